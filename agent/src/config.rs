@@ -13,7 +13,7 @@ use keyward_sdk::{Error, Setting, files};
 
 pub(super) use self::block::Block;
 use super::method::CertFiles;
-use super::proxy::{self, Lending};
+use super::proxy::{self, AutoAuthTokenUse};
 use super::template::Templates;
 use super::token::AutoAuth;
 
@@ -63,7 +63,7 @@ impl Config {
                 all.extend(found.map_err(|why| Error::Invalid(format!("{}: {why}", file.display())))?);
             }
         }
-        Self::of(all, exit_after_auth)
+        Self::from_entries(all, exit_after_auth)
     }
 
     /// The TLS files of the auth method, if it is `cert`.
@@ -71,10 +71,10 @@ impl Config {
         self.auth.as_ref()?.method.cert_files()
     }
 
-    fn of(entries: Vec<(String, Entry)>, exit_after_auth: bool) -> Result<Self, Error> {
+    fn from_entries(entries: Vec<(String, Entry)>, exit_after_auth: bool) -> Result<Self, Error> {
         let warnings = Rc::default();
         let mut top = Block::top(entries, &warnings);
-        top.refuse(&["exec", "env_template"], "`keyward run` starts a program with secrets in its environment")?;
+        top.reject_unsupported(&["exec", "env_template"], "`keyward run` starts a program with secrets in its environment")?;
         let exit_after_auth = top.flag("exit_after_auth")?.unwrap_or(false) || exit_after_auth;
         let mut vault = top.block("vault")?;
         let mut connection = Vec::new();
@@ -105,10 +105,10 @@ impl Config {
 
     /// Checks that the blocks are consistent with each other.
     fn check(&self) -> Result<(), String> {
-        let lends = self.proxy.lending != Lending::Never;
+        let injects_token = self.proxy.token_use != AutoAuthTokenUse::Never;
         let Some(auth) = &self.auth else {
             return match () {
-                () if lends || self.exit_after_auth || !self.templates.all.is_empty() => {
+                () if injects_token || self.exit_after_auth || !self.templates.all.is_empty() => {
                     Err("`template`, `use_auto_auth_token` and `exit_after_auth` need an `auto_auth` block".into())
                 }
                 () if self.proxy.listeners.is_empty() => {
@@ -119,7 +119,7 @@ impl Config {
         };
         let files = auth.sinks.iter().chain(self.templates.all.iter().map(|template| &template.destination));
         let mut paths: Vec<_> = files.map(|file| &file.path).collect();
-        if paths.is_empty() && !lends {
+        if paths.is_empty() && !injects_token {
             return Err(
                 "nothing uses the token of `auto_auth`: add a `template`, a `sink` or `use_auto_auth_token`".into()
             );
@@ -153,7 +153,7 @@ mod tests {
     const METHOD: &str = r#"method "token_file" { config = { token_file_path = "t" } }"#;
 
     fn read(text: &str) -> Result<Config, String> {
-        Config::of(entries(text).unwrap(), false).map_err(|error| error.to_string())
+        Config::from_entries(entries(text).unwrap(), false).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -44,24 +44,24 @@ impl Agent {
         drop(entered);
 
         let (state, inboxes) = State::new(config.proxy.max_stale, explain);
-        let mut leftovers = Leftovers::default();
-        proxy::start(runtime.handle(), &state, &client, config.proxy, &mut leftovers.0)?;
+        let mut cleanup = CleanupPaths::default();
+        proxy::start(runtime.handle(), &state, &client, config.proxy, &mut cleanup.0)?;
         if let Some(path) = config.pid_file {
             let written = fs::write(&path, std::process::id().to_string());
             written.map_err(|error| Error::file(&path, "cannot write", &error))?;
-            leftovers.0.push(path);
+            cleanup.0.push(path);
         }
-        let mut awaited = Vec::new();
+        let mut pending_steps = Vec::new();
         if let Some(auth) = config.auth {
-            awaited = vec![Progress::SinksWritten, Progress::FilesWritten, Progress::CommandsRun];
+            pending_steps = vec![Progress::SinksWritten, Progress::FilesWritten, Progress::CommandsRun];
             if !config.exit_after_auth && (!config.templates.all.is_empty() || state.cache.is_some()) {
                 spawn(&state, events::listen);
             }
-            spawn(&state, move |state| token::keep(state, auth, &login_client, &inboxes.doubts));
-            spawn(&state, move |state| template::keep(state, &config.templates, &inboxes.changes));
+            spawn(&state, move |state| token::run(state, auth, &login_client, &inboxes.token_checks));
+            spawn(&state, move |state| template::run(state, &config.templates, &inboxes.changes));
         }
         let ended =
-            runtime.block_on(attend(&state, signals, inboxes.progress, awaited, config.exit_after_auth, on_ready));
+            runtime.block_on(event_loop(&state, signals, inboxes.progress, pending_steps, config.exit_after_auth, on_ready));
         file::stop_writing();
         runtime.shutdown_background();
         ended
@@ -70,9 +70,9 @@ impl Agent {
 
 /// Files that are removed on shutdown.
 #[derive(Default)]
-struct Leftovers(Vec<PathBuf>);
+struct CleanupPaths(Vec<PathBuf>);
 
-impl Drop for Leftovers {
+impl Drop for CleanupPaths {
     fn drop(&mut self) {
         self.0.iter().for_each(|path| drop(fs::remove_file(path)));
     }
@@ -84,33 +84,33 @@ pub(crate) fn spawn(state: &Arc<State>, work: impl FnOnce(&State) + Send + 'stat
 }
 
 /// Handles signals and progress until shutdown. Calls `on_ready` once the files are written.
-async fn attend(
+async fn event_loop(
     state: &State,
     [mut terminate, mut interrupt, mut hangup]: [Signal; 3],
     mut progress: UnboundedReceiver<Result<Progress, Error>>,
-    mut awaited: Vec<Progress>,
+    mut pending_steps: Vec<Progress>,
     exit_after_auth: bool,
     on_ready: fn(),
 ) -> Result<(), Error> {
     let mut is_ready = false;
     loop {
         // Readiness does not wait for the commands: `systemctl reload` of a unit ordered after this one would deadlock.
-        if !is_ready && awaited.iter().all(|step| *step == Progress::CommandsRun) {
+        if !is_ready && pending_steps.iter().all(|step| *step == Progress::CommandsRun) {
             is_ready = true;
             tracing::info!("the agent is ready");
             on_ready();
         }
-        if exit_after_auth && awaited.is_empty() {
+        if exit_after_auth && pending_steps.is_empty() {
             return Ok(());
         }
         tokio::select! {
             Some(step) = progress.recv() => {
                 let step = step?;
-                awaited.retain(|other| *other != step);
+                pending_steps.retain(|other| *other != step);
             }
             _ = hangup.recv() => {
-                state.doubt_token();
-                state.changed(Change::All);
+                state.request_token_check();
+                state.notify_change(Change::All);
             }
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,

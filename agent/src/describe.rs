@@ -11,16 +11,16 @@ pub type Explain = fn(&Error) -> String;
 pub(crate) fn cause(explain: Explain, error: &Error) -> String {
     match error {
         // The hints for these are meant for a user at a terminal.
-        Error::Refused(refusal) => squeeze(&refusal.to_string()),
-        other => squeeze(&explain(other).trim_start_matches("error: ").trim_end().replace('\n', ";")),
+        Error::Refused(refusal) => collapse_whitespace(&refusal.to_string()),
+        other => collapse_whitespace(&explain(other).trim_start_matches("error: ").trim_end().replace('\n', ";")),
     }
 }
 
 /// Formats an error without hints, such as a file error, on one line.
 pub(crate) fn line(error: &Error) -> String {
-    squeeze(&error.to_string().replace('\n', ";"))
+    collapse_whitespace(&error.to_string().replace('\n', ";"))
 }
 
-fn squeeze(text: &str) -> String {
+fn collapse_whitespace(text: &str) -> String {
     printable(&text.split_whitespace().collect::<Vec<_>>().join(" "))
 }

@@ -12,14 +12,14 @@ use super::state::{Change, State};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// Delay after a rejected subscription: the server has no event stream, or the token may not use it.
-const REFUSED_PAUSE: Duration = Duration::from_secs(60);
+const REJECTED_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) fn listen(state: &State) {
     let (mut backoff, mut last, mut has_warned) = (BACKOFF, None::<String>, false);
     loop {
         let token = state.token();
-        if token.is_counted {
-            state.is_replaced_within(&token, REFUSED_PAUSE);
+        if token.has_use_limit {
+            state.is_replaced_within(&token, REJECTED_DELAY);
             continue;
         }
         match token.client.events(&[], last.as_deref()) {
@@ -28,34 +28,34 @@ pub(super) fn listen(state: &State) {
                 has_warned = false;
                 if last.is_none() {
                     // Changes made before the stream opened are not in it.
-                    state.changed(Change::All);
+                    state.notify_change(Change::All);
                 }
                 for event in stream {
                     backoff.reset();
                     let change = event.change().as_ref().and_then(change);
                     last = event.id.or(last);
                     if let Some(change) = change {
-                        state.with_cache(|cache| cache.forget(&change));
-                        state.changed(change);
+                        state.with_cache(|cache| cache.invalidate(&change));
+                        state.notify_change(change);
                     }
                     if state.is_replaced_within(&token, Duration::ZERO) {
                         break;
                     }
                 }
                 // The stream closes when its token expires or is revoked.
-                state.doubt_token();
+                state.request_token_check();
             }
-            Err(Error::Refused(refusal)) if refusal.status == 401 || refusal.is_about_token() => state.doubt_token(),
+            Err(Error::Refused(refusal)) if refusal.status == 401 || refusal.is_about_token() => state.request_token_check(),
             Err(Error::Refused(refusal)) if refusal.status < 500 => {
                 if last.take().is_some() {
                     // The event ID may be the cause of the rejection. Events after it are lost.
-                    state.with_cache(|cache| cache.forget(&Change::All));
+                    state.with_cache(|cache| cache.invalidate(&Change::All));
                     continue;
                 }
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!("changes are detected by polling only: {}", state.cause(&Error::Refused(refusal)));
                 }
-                state.is_replaced_within(&token, REFUSED_PAUSE);
+                state.is_replaced_within(&token, REJECTED_DELAY);
             }
             Err(_) => {}
         }

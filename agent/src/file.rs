@@ -29,7 +29,7 @@ pub(super) struct Access {
 pub(super) struct Destination {
     pub(super) path: PathBuf,
     pub(super) access: Access,
-    pub(super) creates_folders: bool,
+    pub(super) create_dirs: bool,
 }
 
 impl Destination {
@@ -43,11 +43,11 @@ impl Destination {
         if *stopped {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        if self.creates_folders {
-            fs::DirBuilder::new().recursive(true).mode(0o755).create(folder)?;
+        let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        if self.create_dirs {
+            fs::DirBuilder::new().recursive(true).mode(0o755).create(dir)?;
         }
-        let old = self.old(folder)?;
+        let old = self.trusted_metadata(dir)?;
         let Access { mode, user, group } = self.access;
         let mode = mode.or(old.as_ref().map(|old| old.mode() & 0o777)).unwrap_or(MODE);
         let is_same = |old: &Metadata| {
@@ -58,32 +58,32 @@ impl Destination {
         if old.as_ref().is_some_and(is_same) {
             return Ok(false);
         }
-        let mut fresh = tempfile::Builder::new().prefix(".keyward-").tempfile_in(folder)?;
+        let mut temp_file = tempfile::Builder::new().prefix(".keyward-").tempfile_in(dir)?;
         if let Some(old) = old {
             // Best effort: this user may lack the privilege.
-            fchown(&fresh, None, Some(old.gid())).ok();
-            fchown(&fresh, Some(old.uid()), None).ok();
+            fchown(&temp_file, None, Some(old.gid())).ok();
+            fchown(&temp_file, Some(old.uid()), None).ok();
         }
         if user.is_some() || group.is_some() {
-            fchown(&fresh, user, group)?;
+            fchown(&temp_file, user, group)?;
         }
-        fresh.write_all(content)?;
-        fresh.as_file().set_permissions(Permissions::from_mode(mode))?;
-        fresh.as_file().sync_all()?;
-        fresh.persist(&self.path)?;
+        temp_file.write_all(content)?;
+        temp_file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        temp_file.as_file().sync_all()?;
+        temp_file.persist(&self.path)?;
         Ok(true)
     }
 
     /// Returns the existing file's metadata if its mode and owner can be trusted. In a directory like `/tmp`, any user
     /// may have created it.
-    fn old(&self, folder: &Path) -> io::Result<Option<Metadata>> {
-        let is_open = fs::metadata(folder)?.mode() & 0o002 != 0;
+    fn trusted_metadata(&self, dir: &Path) -> io::Result<Option<Metadata>> {
+        let is_world_writable = fs::metadata(dir)?.mode() & 0o002 != 0;
         let Ok(old) = fs::symlink_metadata(&self.path) else { return Ok(None) };
         if !old.is_file() && !old.is_symlink() {
             return Err(io::Error::other("it is not a regular file"));
         }
         let is_ours = old.uid() == self.access.user.unwrap_or(rustix::process::geteuid().as_raw());
-        Ok(Some(old).filter(|old| old.is_file() && (is_ours || !is_open)))
+        Ok(Some(old).filter(|old| old.is_file() && (is_ours || !is_world_writable)))
     }
 }
 
@@ -98,9 +98,9 @@ mod tests {
 
     #[test]
     fn preserves_mode_and_does_not_follow_symlinks() {
-        let folder = tempfile::tempdir().unwrap();
-        let (path, other) = (folder.path().join("a"), folder.path().join("other"));
-        let mut file = Destination { path: path.clone(), access: Access::default(), creates_folders: false };
+        let dir = tempfile::tempdir().unwrap();
+        let (path, other) = (dir.path().join("a"), dir.path().join("other"));
+        let mut file = Destination { path: path.clone(), access: Access::default(), create_dirs: false };
         let mode = || fs::symlink_metadata(&path).unwrap().mode() & 0o777;
         fs::write(&other, "1").unwrap();
         std::os::unix::fs::symlink(&other, &path).unwrap();
@@ -109,6 +109,6 @@ mod tests {
         assert_eq!((file.write(b"2").unwrap(), file.write(b"3").unwrap(), mode()), (false, true, 0o400));
         file.access.mode = Some(0o600);
         assert_eq!((file.write(b"3").unwrap(), mode()), (true, 0o600));
-        assert_eq!(fs::read_dir(&folder).unwrap().count(), 2);
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 2);
     }
 }

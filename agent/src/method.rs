@@ -63,24 +63,24 @@ impl Method {
         let config = &mut method.block("config")?;
         let kind = match name.as_str() {
             "approle" => {
-                let removes = config.flag("remove_secret_id_file_after_reading")?.unwrap_or(true);
+                let remove_after_reading = config.flag("remove_secret_id_file_after_reading")?.unwrap_or(true);
                 Kind::AppRole {
-                    role_id: Credential::at(config.required("role_id_file_path")?),
+                    role_id: Credential::new(config.required("role_id_file_path")?),
                     secret_id: config
                         .text("secret_id_file_path")?
-                        .map(|path| Credential { removes, ..Credential::at(path) }),
+                        .map(|path| Credential { remove_after_reading, ..Credential::new(path) }),
                     wrapping: config
                         .text("secret_id_response_wrapping_path")?
-                        .map(|path| Wrapping { path, opened: None }),
+                        .map(|path| Wrapping { path, unwrapped: None }),
                 }
             }
             "kubernetes" => {
-                Kind::Jwt { role: Some(config.required("role")?), jwt: config.text("token_path")?.map(Credential::at) }
+                Kind::Jwt { role: Some(config.required("role")?), jwt: config.text("token_path")?.map(Credential::new) }
             }
             "jwt" => {
-                let removes = config.flag("remove_jwt_after_reading")?.unwrap_or(true);
-                let follows_links = config.flag("remove_jwt_follows_symlinks")?.unwrap_or(false);
-                let jwt = Credential { removes, follows_links, ..Credential::at(config.required("path")?) };
+                let remove_after_reading = config.flag("remove_jwt_after_reading")?.unwrap_or(true);
+                let follow_symlinks = config.flag("remove_jwt_follows_symlinks")?.unwrap_or(false);
+                let jwt = Credential { remove_after_reading, follow_symlinks, ..Credential::new(config.required("path")?) };
                 Kind::Jwt { role: config.text("role")?, jwt: Some(jwt) }
             }
             "cert" => {
@@ -93,12 +93,12 @@ impl Method {
                 }
             }
             "userpass" => {
-                let removes = config.flag("remove_password_after_reading")?.unwrap_or(false);
-                let password = Credential { removes, ..Credential::at(config.required("password_file_path")?) };
+                let remove_after_reading = config.flag("remove_password_after_reading")?.unwrap_or(false);
+                let password = Credential { remove_after_reading, ..Credential::new(config.required("password_file_path")?) };
                 Kind::Userpass { username: config.required("username")?, password }
             }
-            "token_file" => Kind::TokenFile(Credential::at(config.required("token_file_path")?)),
-            _ => return Err(method.wrong("type", "must be approle, kubernetes, jwt, cert, userpass or token_file")),
+            "token_file" => Kind::TokenFile(Credential::new(config.required("token_file_path")?)),
+            _ => return Err(method.invalid("type", "must be approle, kubernetes, jwt, cert, userpass or token_file")),
         };
         Ok(Self { mount, kind })
     }
@@ -111,16 +111,16 @@ impl Method {
     pub(super) fn log_in(&mut self, client: &Client) -> Result<Auth, Error> {
         let (credentials, used) = match &mut self.kind {
             Kind::AppRole { role_id, secret_id: file, wrapping } => {
-                let role_id = Hidden(role_id.word()?);
-                let secret_id = match (file.as_mut().map(Credential::word).transpose()?, wrapping) {
-                    (Some(token), Some(wrapping)) => Some(wrapping.open(client, token)?),
+                let role_id = Hidden(role_id.trimmed()?);
+                let secret_id = match (file.as_mut().map(Credential::trimmed).transpose()?, wrapping) {
+                    (Some(token), Some(wrapping)) => Some(wrapping.unwrap_secret_id(client, token)?),
                     (id, _) => id.map(Hidden),
                 };
                 (Credentials::AppRole { role_id, secret_id }, file.as_ref())
             }
             Kind::Jwt { role, jwt } => {
                 let pod_token = || files::service_account_token().map_err(Error::Local);
-                let token = jwt.as_mut().map_or_else(pod_token, Credential::word)?;
+                let token = jwt.as_mut().map_or_else(pod_token, Credential::trimmed)?;
                 (Credentials::Jwt { role: role.clone(), jwt: Hidden(token) }, jwt.as_ref())
             }
             Kind::Cert { name, .. } => (Credentials::Cert { name: name.clone() }, None),
@@ -129,7 +129,7 @@ impl Method {
                 let password = Hidden::new(file.text()?.trim_end_matches(['\r', '\n']));
                 (Credentials::Userpass { username: username.clone(), password }, Some(&*file))
             }
-            Kind::TokenFile(file) => return look_up(client, file.word()?),
+            Kind::TokenFile(file) => return look_up(client, file.trimmed()?),
         };
         let auth = client.login(&self.mount, &credentials)?;
         // Remove only after success, so that an agent restarted before the response still finds the file.
@@ -140,7 +140,7 @@ impl Method {
     /// Returns whether the `token_file` file now contains a different token.
     pub(super) fn has_other_token(&mut self, token: &Secret<String>) -> bool {
         let Kind::TokenFile(file) = &mut self.kind else { return false };
-        file.word().is_ok_and(|found| found.expose() != token.expose())
+        file.trimmed().is_ok_and(|found| found.expose() != token.expose())
     }
 }
 
@@ -160,14 +160,14 @@ fn look_up(client: &Client, token: Secret<String>) -> Result<Auth, Error> {
 /// A credential file. While it is missing or empty, its last content is used.
 struct Credential {
     path: PathBuf,
-    removes: bool,
-    follows_links: bool,
+    remove_after_reading: bool,
+    follow_symlinks: bool,
     last: Option<Secret<String>>,
 }
 
 impl Credential {
-    fn at(path: String) -> Self {
-        Self { path: path.into(), removes: false, follows_links: false, last: None }
+    fn new(path: String) -> Self {
+        Self { path: path.into(), remove_after_reading: false, follow_symlinks: false, last: None }
     }
 
     fn text(&mut self) -> Result<&str, Error> {
@@ -181,17 +181,17 @@ impl Credential {
     }
 
     /// Returns the content without surrounding whitespace.
-    fn word(&mut self) -> Result<Secret<String>, Error> {
+    fn trimmed(&mut self) -> Result<Secret<String>, Error> {
         Ok(Secret::new(pasted(self.text()?).to_owned()))
     }
 
     /// Removes the file if so configured, unless it already contains the next credential.
     fn remove(&self) {
         let is_used = |text: Secret<String>| self.last.as_ref().is_some_and(|last| last.expose() == text.expose());
-        if !self.removes || !read(&self.path).is_ok_and(is_used) {
+        if !self.remove_after_reading || !read(&self.path).is_ok_and(is_used) {
             return;
         }
-        let path = if self.follows_links { fs::canonicalize(&self.path) } else { Ok(self.path.clone()) };
+        let path = if self.follow_symlinks { fs::canonicalize(&self.path) } else { Ok(self.path.clone()) };
         if let Err(error) = path.and_then(fs::remove_file) {
             tracing::warn!("{}", describe::line(&Error::file(&self.path, "cannot remove", &error)));
         }
@@ -212,24 +212,24 @@ struct Wrapping {
     /// The expected creation path of the wrapping token.
     path: String,
     /// The last wrapping token and its content, cached because a token unwraps only once.
-    opened: Option<(Secret<String>, Hidden)>,
+    unwrapped: Option<(Secret<String>, Hidden)>,
 }
 
 impl Wrapping {
-    fn open(&mut self, client: &Client, token: Secret<String>) -> Result<Hidden, Error> {
-        if let Some((_, id)) = self.opened.as_ref().filter(|(opened, _)| opened.expose() == token.expose()) {
+    fn unwrap_secret_id(&mut self, client: &Client, token: Secret<String>) -> Result<Hidden, Error> {
+        if let Some((_, id)) = self.unwrapped.as_ref().filter(|(unwrapped, _)| unwrapped.expose() == token.expose()) {
             return Ok(id.clone());
         }
-        let made_by = client.lookup_wrapping(&token)?.creation_path;
-        if made_by != self.path.trim_matches('/') {
+        let creation_path = client.lookup_wrapping(&token)?.creation_path;
+        if creation_path != self.path.trim_matches('/') {
             return Err(Error::Local(format!(
-                "the wrapping token was created by `{made_by}`, not by `{}`: it may have been tampered with",
+                "the wrapping token was created by `{creation_path}`, not by `{}`: it may have been tampered with",
                 self.path
             )));
         }
         let id = client.unwrap_response(&token)?.data::<NewSecretId>().and_then(|data| data.secret_id);
         let id = id.ok_or_else(|| Error::Unexpected("the wrapping token holds no secret id".into()))?;
-        self.opened = Some((token, id.clone()));
+        self.unwrapped = Some((token, id.clone()));
         Ok(id)
     }
 }

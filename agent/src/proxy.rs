@@ -33,14 +33,14 @@ const MAX_STALE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The blocks `listener`, `api_proxy` and `cache`.
 pub(super) struct Settings {
     pub(super) listeners: Vec<Listener>,
-    pub(super) lending: Lending,
+    pub(super) token_use: AutoAuthTokenUse,
     /// `None` without a cache.
     pub(super) max_stale: Option<Duration>,
 }
 
 /// Which requests are sent with the auto-auth token.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lending {
+pub(super) enum AutoAuthTokenUse {
     Never,
     /// Requests without a token of their own.
     IfNone,
@@ -51,7 +51,7 @@ pub(super) enum Lending {
 struct Proxy {
     state: Arc<State>,
     client: Client,
-    lending: Lending,
+    token_use: AutoAuthTokenUse,
 }
 
 impl Settings {
@@ -59,24 +59,24 @@ impl Settings {
         let has_cache = top.has("cache");
         let (mut cache, mut proxy) = (top.block("cache")?, top.block("api_proxy")?);
         // Older configurations have this setting in `cache`.
-        let lending = proxy.text("use_auto_auth_token")?.or(cache.text("use_auto_auth_token")?);
-        let lending = match lending.map(|text| text.to_lowercase()).as_deref() {
-            None | Some("false" | "0") => Lending::Never,
-            Some("true" | "1") => Lending::IfNone,
-            Some("force") => Lending::Always,
-            Some(_) => return Err(proxy.wrong("use_auto_auth_token", "must be true, false or \"force\"")),
+        let token_use = proxy.text("use_auto_auth_token")?.or(cache.text("use_auto_auth_token")?);
+        let token_use = match token_use.map(|text| text.to_lowercase()).as_deref() {
+            None | Some("false" | "0") => AutoAuthTokenUse::Never,
+            Some("true" | "1") => AutoAuthTokenUse::IfNone,
+            Some("force") => AutoAuthTokenUse::Always,
+            Some(_) => return Err(proxy.invalid("use_auto_auth_token", "must be true, false or \"force\"")),
         };
         let max_stale = if cache.has("max_stale") { cache.duration("max_stale")? } else { Some(MAX_STALE) };
         if max_stale > Some(MAX_STALE_MAX) {
-            return Err(cache.wrong("max_stale", "must be at most 24h"));
+            return Err(cache.invalid("max_stale", "must be at most 24h"));
         }
         let listeners =
-            top.blocks("listener")?.into_iter().filter_map(|block| Listener::read(block, lending).transpose());
+            top.blocks("listener")?.into_iter().filter_map(|block| Listener::read(block, token_use).transpose());
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
-        if lending != Lending::Never && listeners.is_empty() && !has_cache {
-            return Err(proxy.wrong("use_auto_auth_token", "needs a `listener`"));
+        if token_use != AutoAuthTokenUse::Never && listeners.is_empty() && !has_cache {
+            return Err(proxy.invalid("use_auto_auth_token", "needs a `listener`"));
         }
-        Ok(Self { lending, max_stale: max_stale.filter(|_| has_cache && !listeners.is_empty()), listeners })
+        Ok(Self { token_use, max_stale: max_stale.filter(|_| has_cache && !listeners.is_empty()), listeners })
     }
 }
 
@@ -86,18 +86,18 @@ pub(super) fn start(
     state: &Arc<State>,
     client: &Client,
     settings: Settings,
-    made: &mut Vec<PathBuf>,
+    created: &mut Vec<PathBuf>,
 ) -> Result<(), Error> {
     if settings.listeners.is_empty() {
         return Ok(());
     }
     // The agent's client certificate can log in, so it is presented only if the auto-auth token is shared too.
-    let client = if settings.lending == Lending::Never { client.anonymous()? } else { client.plain() };
+    let client = if settings.token_use == AutoAuthTokenUse::Never { client.anonymous()? } else { client.plain() };
     if state.cache.is_some() {
         let client = client.plain();
-        spawn(state, move |state| recheck::keep(state, &client));
+        spawn(state, move |state| recheck::run(state, &client));
     }
-    let proxy = Arc::new(Proxy { state: Arc::clone(state), client, lending: settings.lending });
+    let proxy = Arc::new(Proxy { state: Arc::clone(state), client, token_use: settings.token_use });
     let _entered = runtime.enter();
-    settings.listeners.into_iter().try_for_each(|listener| listener.start(&proxy, made))
+    settings.listeners.into_iter().try_for_each(|listener| listener.start(&proxy, created))
 }

@@ -40,8 +40,8 @@ pub(super) struct FileStatus {
 }
 
 /// The receiving ends of the channels, one per component.
-pub(super) struct Inboxes {
-    pub(super) doubts: Receiver<()>,
+pub(super) struct Receivers {
+    pub(super) token_checks: Receiver<()>,
     pub(super) changes: Receiver<()>,
     pub(super) progress: UnboundedReceiver<Result<Progress, Error>>,
 }
@@ -52,7 +52,7 @@ pub(super) struct Token {
     /// A client that sends it.
     pub(super) client: Client,
     /// Whether the token has a use limit, in which case no use is spent on background requests.
-    pub(super) is_counted: bool,
+    pub(super) has_use_limit: bool,
 }
 
 /// Startup steps. Each is reported once.
@@ -72,7 +72,7 @@ pub(super) enum Change {
 
 impl Change {
     /// Returns whether the change may affect a read of this API path. False positives are possible.
-    pub(super) fn concerns(&self, read: &str) -> bool {
+    pub(super) fn affects(&self, read: &str) -> bool {
         let Self::Secret { mount, path } = self else { return true };
         let rest = read.strip_prefix(mount.as_str()).filter(|rest| rest.starts_with('/'));
         // A path that ends in a slash is a list.
@@ -82,8 +82,8 @@ impl Change {
 
 impl State {
     /// Creates the state. `max_stale` is `None` if there is no cache.
-    pub(super) fn new(max_stale: Option<Duration>, explain: Explain) -> (Arc<Self>, Inboxes) {
-        let ((wake_token, doubts), (wake_templates, changes)) = (sync_channel(1), sync_channel(1));
+    pub(super) fn new(max_stale: Option<Duration>, explain: Explain) -> (Arc<Self>, Receivers) {
+        let ((wake_token, token_checks), (wake_templates, changes)) = (sync_channel(1), sync_channel(1));
         let (progress, reports) = unbounded_channel();
         let state = Self {
             token: Mutex::default(),
@@ -96,12 +96,12 @@ impl State {
             progress,
             explain,
         };
-        (Arc::new(state), Inboxes { doubts, changes, progress: reports })
+        (Arc::new(state), Receivers { token_checks, changes, progress: reports })
     }
 
     /// Waits up to `timeout` for a token.
-    pub(super) fn token_within(&self, patience: Duration) -> Option<Arc<Token>> {
-        let waited = self.logged_in.wait_timeout_while(lock(&self.token), patience, |token| token.is_none());
+    pub(super) fn token_within(&self, timeout: Duration) -> Option<Arc<Token>> {
+        let waited = self.logged_in.wait_timeout_while(lock(&self.token), timeout, |token| token.is_none());
         waited.unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
@@ -115,9 +115,9 @@ impl State {
     }
 
     /// Waits up to `timeout` for `token` to be replaced or cleared, and returns whether it was.
-    pub(super) fn is_replaced_within(&self, token: &Arc<Token>, patience: Duration) -> bool {
+    pub(super) fn is_replaced_within(&self, token: &Arc<Token>, timeout: Duration) -> bool {
         let is_current = |current: &mut Option<Arc<Token>>| current.as_ref().is_some_and(|it| Arc::ptr_eq(it, token));
-        let waited = self.logged_in.wait_timeout_while(lock(&self.token), patience, is_current);
+        let waited = self.logged_in.wait_timeout_while(lock(&self.token), timeout, is_current);
         !is_current(&mut waited.unwrap_or_else(PoisonError::into_inner).0)
     }
 
@@ -127,12 +127,12 @@ impl State {
     }
 
     /// Requests a check of the token, after the server rejected a request.
-    pub(super) fn doubt_token(&self) {
+    pub(super) fn request_token_check(&self) {
         self.wake_token.try_send(()).ok();
     }
 
     /// Notifies the templates to reread the affected secrets.
-    pub(super) fn changed(&self, change: Change) {
+    pub(super) fn notify_change(&self, change: Change) {
         let mut changes = lock(&self.changes);
         let change = if changes.len() < CHANGES_MAX { change } else { Change::All };
         changes.insert(change);

@@ -38,19 +38,19 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 const COMMAND_TRIES_MAX: u32 = 5;
 
 /// Renders the templates on each notification from `changes` and whenever a refresh is due.
-pub(super) fn keep(state: &State, templates: &Templates, changes: &Receiver<()>) {
+pub(super) fn run(state: &State, templates: &Templates, changes: &Receiver<()>) {
     let secrets = Arc::new(Mutex::new(Secrets::new(state.token(), templates.interval, state.explain)));
     let (mut backoff, mut retry_at) = (BACKOFF, Duration::ZERO);
-    let mut pending = Pending(Vec::new());
+    let mut pending = PendingCommands(Vec::new());
     let mut steps = [Progress::FilesWritten, Progress::CommandsRun].into_iter().peekable();
     loop {
         let token = state.token();
         lock(&secrets).begin(token, &state.take_changes(), now());
         let failures: Vec<_> =
             templates.all.iter().filter_map(|template| update(state, template, &secrets, &mut pending).err()).collect();
-        let (mut due, was_refused) = lock(&secrets).end(failures.is_empty(), now());
-        if was_refused {
-            state.doubt_token();
+        let (mut due, token_rejected) = lock(&secrets).end(failures.is_empty(), now());
+        if token_rejected {
+            state.request_token_check();
         }
         if let Some(failure) = failures.first() {
             // A round triggered by a change to another secret does not count as a retry.
@@ -84,7 +84,7 @@ fn update<'a>(
     state: &State,
     template: &'a Template,
     secrets: &Arc<Mutex<Secrets>>,
-    pending: &mut Pending<'a>,
+    pending: &mut PendingCommands<'a>,
 ) -> Result<(), String> {
     let name = template.destination.path.display().to_string();
     let rendered = render::render(template, secrets);
@@ -115,19 +115,19 @@ fn update<'a>(
 }
 
 /// Commands waiting to run. A command shared by several templates runs once.
-struct Pending<'a>(Vec<Waiting<'a>>);
+struct PendingCommands<'a>(Vec<PendingCommand<'a>>);
 
-struct Waiting<'a> {
+struct PendingCommand<'a> {
     command: &'a Command,
     backoff: Backoff,
     due: Duration,
 }
 
-impl<'a> Pending<'a> {
+impl<'a> PendingCommands<'a> {
     fn add(&mut self, command: &'a Command) {
         self.0.retain(|waiting| waiting.command != command);
         let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-        self.0.push(Waiting { command, backoff, due: Duration::ZERO });
+        self.0.push(PendingCommand { command, backoff, due: Duration::ZERO });
     }
 
     /// Runs the commands that are due and returns the last failure.

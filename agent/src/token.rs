@@ -24,9 +24,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Interval of routine checks for revocation.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// Minimum interval between requests about the token.
-const ASK_AFTER_MIN: Duration = Duration::from_millis(250);
+const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// A token that is revoked sooner than this counts as a failed login.
-const SHORT_LIFE: Duration = Duration::from_secs(10);
+const EARLY_REVOCATION: Duration = Duration::from_secs(10);
 
 /// The block `auto_auth`.
 pub(super) struct AutoAuth {
@@ -44,7 +44,7 @@ impl AutoAuth {
             return Err(Error::Invalid("`auto_auth` needs exactly one `method` block".into()));
         };
         let method = Method::read(&mut settings)?;
-        settings.refuse(&["wrap_ttl"], "the token would not be wrapped")?;
+        settings.reject_unsupported(&["wrap_ttl"], "the token would not be wrapped")?;
         let min = settings.duration("min_backoff")?.unwrap_or(BACKOFF_MIN);
         let max = settings.duration("max_backoff")?.unwrap_or(BACKOFF_MAX.max(min));
         let mut sinks = block.blocks("sink")?;
@@ -64,28 +64,28 @@ impl AutoAuth {
 
 fn sink(mut block: Block) -> Result<Destination, Error> {
     if block.kind()? != "file" {
-        return Err(block.wrong("type", "must be `file`"));
+        return Err(block.invalid("type", "must be `file`"));
     }
     let protections = ["wrap_ttl", "dh_type", "dh_path", "derive_key", "aad", "aad_env_var"];
-    block.refuse(&protections, "the file would hold the token in the clear")?;
+    block.reject_unsupported(&protections, "the file would hold the token in the clear")?;
     let mut config = block.block("config")?;
     let (user, group) = (config.id(&["owner", "uid"], USERS)?, config.id(&["group", "gid"], GROUPS)?);
     let access = Access { mode: config.mode("mode")?, user, group };
-    Ok(Destination { path: config.required("path")?.into(), access, creates_folders: false })
+    Ok(Destination { path: config.required("path")?.into(), access, create_dirs: false })
 }
 
 /// Runs the login and renewal loop. A message on `token_checks` means that the token may be revoked.
-pub(super) fn keep(state: &State, mut auth: AutoAuth, client: &Client, doubts: &Receiver<()>) {
-    let (mut has_reported, mut ends) = (false, Duration::MAX);
+pub(super) fn run(state: &State, mut auth: AutoAuth, client: &Client, token_checks: &Receiver<()>) {
+    let (mut has_reported, mut expires_at) = (false, Duration::MAX);
     loop {
-        let asked = now();
+        let sent_at = now();
         let (token, issued) = match log_in(&mut auth.method, client) {
             Ok(done) => done,
             Err(error) if auth.exit_on_err => {
                 return state.report(Err(Error::Local(format!("cannot log in: {}", state.cause(&error)))));
             }
             Err(error) => {
-                if now() >= ends {
+                if now() >= expires_at {
                     state.set_token(None);
                 }
                 let wait = auth.backoff.fail(&OsEntropy);
@@ -100,31 +100,31 @@ pub(super) fn keep(state: &State, mut auth: AutoAuth, client: &Client, doubts: &
             backoff: auth.backoff.clone(),
             stops_at_max_ttl: true,
         };
-        let mut lease = renewer.lease(&issued, asked);
+        let mut lease = renewer.lease(&issued, sent_at);
         match lease.ttl {
             Some(length) => tracing::info!("logged in; the token is valid for {length:?}"),
             None => tracing::info!("logged in; the token does not expire"),
         }
-        state.with_cache(|cache| cache.admit(&token.secret, issued.limits(), asked));
+        state.with_cache(|cache| cache.admit(&token.secret, issued.limits(), sent_at));
         state.set_token(Some(Arc::clone(&token)));
-        state.changed(Change::All);
+        state.notify_change(Change::All);
         let sink_backoff = auth.backoff.clone();
-        let mut holder =
-            Holder { state, auth: &mut auth, token: &token, doubts, sink_backoff, has_reported: &mut has_reported };
-        let ended = renewer.run(&token.client, &mut lease, &mut holder);
+        let mut observer =
+            TokenObserver { state, auth: &mut auth, token: &token, token_checks, sink_backoff, has_reported: &mut has_reported };
+        let ended = renewer.run(&token.client, &mut lease, &mut observer);
         if let Ended::Failed(error) = &ended {
             tracing::warn!("cannot renew the token; logging in again: {}", state.cause(error));
         }
         if matches!(ended, Ended::Revoked) {
             tracing::warn!("the server does not accept the token any more; logging in again");
             state.set_token(None);
-            state.with_cache(|cache| cache.forget_token(&token.secret));
-            if now() - asked < SHORT_LIFE {
+            state.with_cache(|cache| cache.remove_token(&token.secret));
+            if now() - sent_at < EARLY_REVOCATION {
                 pause(auth.backoff.fail(&OsEntropy));
                 continue;
             }
         }
-        ends = lease.expires_at;
+        expires_at = lease.expires_at;
         auth.backoff.reset();
     }
 }
@@ -135,30 +135,30 @@ fn log_in(method: &mut Method, client: &Client) -> Result<(Arc<Token>, Auth), Er
     let mut issued = method.log_in(&client)?;
     let secret = issued.client_token.take().filter(|token| !token.expose().is_empty());
     let Hidden(secret) = secret.ok_or_else(|| Error::Unexpected("it holds no token".into()))?;
-    let is_counted = issued.num_uses.is_some_and(|uses| uses != 0);
-    Ok((Arc::new(Token { client: client.with_token(&secret)?, secret, is_counted }), issued))
+    let has_use_limit = issued.num_uses.is_some_and(|uses| uses != 0);
+    Ok((Arc::new(Token { client: client.with_token(&secret)?, secret, has_use_limit }), issued))
 }
 
 /// Writes the sinks and checks the token between its renewals.
-struct Holder<'a> {
+struct TokenObserver<'a> {
     state: &'a State,
     auth: &'a mut AutoAuth,
     token: &'a Token,
-    doubts: &'a Receiver<()>,
+    token_checks: &'a Receiver<()>,
     sink_backoff: Backoff,
     has_reported: &'a mut bool,
 }
 
-impl Observer for Holder<'_> {
+impl Observer for TokenObserver<'_> {
     fn wait(&mut self, due: Duration) -> ControlFlow<Ended> {
         let check_after =
             if self.write_sinks() { jitter(CHECK_EVERY, &OsEntropy) } else { self.sink_backoff.fail(&OsEntropy) };
-        pause(ASK_AFTER_MIN);
-        let is_doubted = self.doubts.recv_timeout(due.saturating_sub(now()).min(check_after)).is_ok();
+        pause(REQUEST_INTERVAL_MIN);
+        let check_requested = self.token_checks.recv_timeout(due.saturating_sub(now()).min(check_after)).is_ok();
         if self.auth.method.has_other_token(&self.token.secret) {
             return ControlFlow::Break(Ended::Replace);
         }
-        let must_check = now() < due && (is_doubted || !self.token.is_counted);
+        let must_check = now() < due && (check_requested || !self.token.has_use_limit);
         if must_check && self.token.client.lookup_self().is_err_and(|error| error.is_invalid_token()) {
             return ControlFlow::Break(Ended::Revoked);
         }
@@ -175,7 +175,7 @@ impl Observer for Holder<'_> {
     }
 }
 
-impl Holder<'_> {
+impl TokenObserver<'_> {
     /// Writes the token to the sinks. Returns whether all writes succeeded.
     fn write_sinks(&mut self) -> bool {
         let mut is_done = true;

@@ -27,7 +27,7 @@ pub struct Source {
 
 /// Response of `GET sys/import/<source>`.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Known {
+pub struct SourceStatus {
     /// `None` before the first import from this source.
     pub source: Option<Source>,
     /// Paths of all secrets engines and auth methods that users enabled on this server.
@@ -39,7 +39,7 @@ pub struct Known {
 /// Request body of `POST sys/import/<source>`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Begin {
+pub struct BeginRequest {
     /// The source record to store.
     pub source: Source,
     /// The key that signs the long form of the source's tokens.
@@ -82,7 +82,7 @@ pub struct Item<C> {
 
 /// The result of importing one item.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Done {
+pub struct ItemResult {
     /// The outcome.
     pub outcome: Outcome,
     /// Why the item was rejected, or how it differs on this server.
@@ -93,7 +93,7 @@ pub struct Done {
     pub outdated: bool,
 }
 
-impl Done {
+impl ItemResult {
     /// Creates a result that is not outdated.
     pub fn new(outcome: Outcome, note: Option<String>) -> Self {
         Self { outcome, note, outdated: false }
@@ -125,7 +125,7 @@ pub enum Outcome {
 /// Request body of `POST sys/import/<source>/names`, which lists previously imported items.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct NamesAsked {
+pub struct NamesRequest {
     /// As in [`Batch`].
     pub mount: Option<String>,
     /// The `next` cursor of the previous page.
@@ -147,5 +147,5 @@ pub struct Names {
 #[derive(Debug, Deserialize)]
 pub struct BatchResult {
     /// One result per item, in the order of the request.
-    pub items: Vec<Done>,
+    pub items: Vec<ItemResult>,
 }

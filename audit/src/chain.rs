@@ -58,9 +58,9 @@ impl Chain {
     pub(crate) fn link_all(&mut self, signer: &Signer, pieces: &Pieces, out: &mut Vec<u8>) {
         for record in 0..pieces.records.len() {
             let hash = self.link(&signer.stream, pieces, record, out);
-            let cuts = pieces.records[record];
-            self.last_index = self.last_index.max(cuts.index);
-            self.covered_later(&hash, cuts.ts);
+            let offsets = pieces.records[record];
+            self.last_index = self.last_index.max(offsets.index);
+            self.add_uncovered(&hash, offsets.ts);
             if self.tree.count() >= CHECKPOINT_EVENTS {
                 self.checkpoint(signer, out);
             }
@@ -77,7 +77,7 @@ impl Chain {
 
     /// Returns a signed checkpoint of the current state.
     pub(crate) fn signed(&self, signer: &Signer) -> Vec<u8> {
-        let says = Checkpoint {
+        let checkpoint = Checkpoint {
             stream: &signer.stream,
             seq: self.seq,
             hash: self.hash,
@@ -86,7 +86,7 @@ impl Chain {
             merkle_root: self.tree.root(),
             prev_checkpoint: self.prev_checkpoint,
         };
-        says.sign(&signer.key, self.latest)
+        checkpoint.sign(&signer.key, self.latest)
     }
 
     /// Writes a checkpoint to `out`. Does nothing if there are no uncovered events.
@@ -103,11 +103,11 @@ impl Chain {
         let mut pieces = Pieces::default();
         pieces.push(&event, Some(&signer.node), Some(&signed));
         let hash = self.link(&signer.stream, &pieces, 0, out);
-        self.covered(hash);
+        self.mark_covered(hash);
     }
 
     /// Adds a linked event to those the next checkpoint will cover.
-    pub(crate) fn covered_later(&mut self, hash: &[u8; 32], ts: Timestamp) {
+    pub(crate) fn add_uncovered(&mut self, hash: &[u8; 32], ts: Timestamp) {
         if self.tree.count() == 0 {
             self.uncovered_since = ts;
         }
@@ -116,17 +116,17 @@ impl Chain {
     }
 
     /// Marks all events as covered by the checkpoint record with this `hash`.
-    pub(crate) fn covered(&mut self, hash: [u8; 32]) {
+    pub(crate) fn mark_covered(&mut self, hash: [u8; 32]) {
         self.tree = Merkle::new();
         self.prev_checkpoint = Some(hash);
     }
 
     /// Writes one record as a line, adding its `seq` and the previous record's hash. Returns its hash.
     fn link(&mut self, stream: &str, pieces: &Pieces, record: usize, out: &mut Vec<u8>) -> [u8; 32] {
-        let cuts = pieces.records[record];
+        let offsets = pieces.records[record];
         let piece = |n: usize| {
-            let from = if n == 0 { cuts.start } else { cuts.ends[n - 1] };
-            &pieces.bytes[from..cuts.ends[n]]
+            let from = if n == 0 { offsets.start } else { offsets.ends[n - 1] };
+            &pieces.bytes[from..offsets.ends[n]]
         };
         self.seq += 1;
         out.extend_from_slice(piece(0));

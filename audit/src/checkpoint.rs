@@ -72,7 +72,7 @@ pub(crate) struct Checkpoint<'a> {
 /// A parsed checkpoint whose signature has not been verified.
 #[derive(Debug)]
 pub(crate) struct Signed<'a> {
-    pub(crate) says: Checkpoint<'a>,
+    pub(crate) contents: Checkpoint<'a>,
     pub(crate) key: [u8; 32],
     signature: [u8; 64],
     message: Vec<u8>,
@@ -132,7 +132,7 @@ impl<'a> Signed<'a> {
                 _ => {}
             }
         }
-        let says = Checkpoint {
+        let contents = Checkpoint {
             stream: stream.ok_or(NonCanonical)?,
             seq: seq.ok_or(NonCanonical)?,
             hash: hash.ok_or(NonCanonical)?,
@@ -141,11 +141,11 @@ impl<'a> Signed<'a> {
             merkle_root: root.ok_or(NonCanonical)?,
             prev_checkpoint,
         };
-        Ok(Self { says, key: key.ok_or(NonCanonical)?, signature: signature.ok_or(NonCanonical)?, message })
+        Ok(Self { contents, key: key.ok_or(NonCanonical)?, signature: signature.ok_or(NonCanonical)?, message })
     }
 
     /// Verifies the signature against the key embedded in the checkpoint. Does not check that the key is trusted.
-    pub(crate) fn is_signed(&self) -> bool {
+    pub(crate) fn has_valid_signature(&self) -> bool {
         UnparsedPublicKey::new(&ED25519, self.key).verify(&self.message, &self.signature).is_ok()
     }
 }
@@ -170,7 +170,7 @@ pub struct SignedHead {
 pub enum HeadError {
     /// The text is not a canonical checkpoint.
     #[error("this is not a checkpoint of an audit stream")]
-    NotOne,
+    Malformed,
     /// The signature does not match the embedded key.
     #[error("the checkpoint's signature is invalid")]
     BadSignature,
@@ -182,11 +182,11 @@ impl SignedHead {
     /// # Errors
     /// [`HeadError`].
     pub fn read(text: &str) -> Result<Self, HeadError> {
-        let signed = Signed::parse(text.as_bytes()).map_err(|NonCanonical| HeadError::NotOne)?;
-        if !signed.is_signed() {
+        let signed = Signed::parse(text.as_bytes()).map_err(|NonCanonical| HeadError::Malformed)?;
+        if !signed.has_valid_signature() {
             return Err(HeadError::BadSignature);
         }
-        let Checkpoint { stream, seq, hash, .. } = signed.says;
+        let Checkpoint { stream, seq, hash, .. } = signed.contents;
         Ok(Self { stream: stream.to_owned(), seq, hash, key: signed.key, text: text.to_owned() })
     }
 }
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn signature_covers_every_member() {
         let key = AuditKey::from_seed(&Secret::new([7; 32])).unwrap();
-        let says = Checkpoint {
+        let contents = Checkpoint {
             stream: "n1-0001",
             seq: 9,
             hash: [1; 32],
@@ -272,14 +272,14 @@ mod tests {
             merkle_root: [2; 32],
             prev_checkpoint: Some([3; 32]),
         };
-        let object = says.sign(&key, Timestamp(0));
+        let object = contents.sign(&key, Timestamp(0));
         let read = Signed::parse(&object).unwrap();
-        assert_eq!((&read.says, read.key), (&says, key.public()));
-        assert!(read.is_signed());
+        assert_eq!((&read.contents, read.key), (&contents, key.public()));
+        assert!(read.has_valid_signature());
         for at in 0..object.len() {
             let mut edited = object.clone();
             edited[at] ^= 1;
-            assert!(!Signed::parse(&edited).is_ok_and(|read| read.is_signed()), "byte {at} is not covered");
+            assert!(!Signed::parse(&edited).is_ok_and(|read| read.has_valid_signature()), "byte {at} is not covered");
         }
     }
 }

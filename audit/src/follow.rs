@@ -22,7 +22,7 @@ pub struct Follower {
     stream: String,
     /// `seq` of the last record returned or skipped.
     last: u64,
-    open: Option<Open>,
+    open: Option<OpenSegment>,
 }
 
 /// The next item in a stream.
@@ -44,7 +44,7 @@ pub enum Next<'a> {
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenSegment {
     path: PathBuf,
     file: File,
     first: u64,
@@ -111,7 +111,7 @@ impl Follower {
     /// # Errors
     /// A segment cannot be read.
     pub fn next(&mut self, until: u64) -> io::Result<Next<'_>> {
-        let mut looked_again = false;
+        let mut retried = false;
         while self.last < until {
             let Some(open) = &mut self.open else {
                 let mut segments = segments(&self.dir, &self.stream)?;
@@ -120,7 +120,7 @@ impl Follower {
                     return Ok(Next::Nothing);
                 }
                 let (first, path) = segments.swap_remove(at);
-                self.open = Some(Open::new(path, first)?);
+                self.open = Some(OpenSegment::new(path, first)?);
                 if first > self.last + 1 {
                     let missing = Next::Missing(self.last + 1, first - 1);
                     self.last = first - 1;
@@ -150,11 +150,11 @@ impl Follower {
             };
             // A new segment is created only after this one is complete, so read once more for records written since the
             // last read.
-            if next > seq && !looked_again {
-                looked_again = true;
+            if next > seq && !retried {
+                retried = true;
                 continue;
             }
-            self.open = Some(Open::new(path, next)?);
+            self.open = Some(OpenSegment::new(path, next)?);
             if next > self.last + 1 {
                 let missing = Next::Missing(self.last + 1, next - 1);
                 self.last = next - 1;
@@ -165,7 +165,7 @@ impl Follower {
     }
 }
 
-impl Open {
+impl OpenSegment {
     fn new(path: PathBuf, first: u64) -> io::Result<Self> {
         let file =
             File::open(&path).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;

@@ -25,7 +25,7 @@ use keyward_model::{Id, Timestamp};
 use crate::chain::{CHECKPOINT_BYTES_MAX, Chain, LINK_BYTES_MAX, Signer};
 use crate::checkpoint::{AuditKey, CHECKPOINT_EVENTS, SignedHead};
 use crate::record::Batch;
-pub use recover::Cut;
+pub use recover::Truncation;
 pub(crate) use recover::segments;
 
 use disk::{Disk, Segment, sync_dir};
@@ -96,7 +96,7 @@ pub struct Journal {
     filler: Option<JoinHandle<()>>,
     flusher: Option<JoinHandle<()>>,
     node: Id,
-    cut: Option<Cut>,
+    truncation: Option<Truncation>,
     opened_at: u64,
     unfinished: Vec<String>,
     /// Held for as long as the journal is open.
@@ -194,9 +194,9 @@ impl Journal {
             std::thread::Builder::new().name(name.into()).spawn(move || work(&shared)).map(Some).map_err(failed)
         };
         let filler = thread("audit-fill", Shared::fill_ahead)?;
-        let flusher = thread("audit-flush", Shared::flush_for_all)?;
-        let (cut, unfinished, opened_at) = (recovered.cut, recovered.unfinished, recovered.chain.seq);
-        Ok(Self { shared, filler, flusher, node, cut, opened_at, unfinished, _lock: lock })
+        let flusher = thread("audit-flush", Shared::run_flusher)?;
+        let (truncation, unfinished, opened_at) = (recovered.truncation, recovered.unfinished, recovered.chain.seq);
+        Ok(Self { shared, filler, flusher, node, truncation, opened_at, unfinished, _lock: lock })
     }
 
     /// An empty batch for this journal.
@@ -280,16 +280,16 @@ impl Journal {
         self.checkpoint_if(now, |chain| chain.tree.count() > 0)
     }
 
-    fn checkpoint_if(&self, now: Timestamp, wanted: impl Fn(&Chain) -> bool) -> Result<(), JournalError> {
-        let mut state = self.shared.room(0, 0)?;
+    fn checkpoint_if(&self, now: Timestamp, is_due: impl Fn(&Chain) -> bool) -> Result<(), JournalError> {
+        let mut state = self.shared.lock_with_space(0, 0)?;
         let mut chain = state.chain;
-        if !wanted(&chain) {
+        if !is_due(&chain) {
             return Ok(());
         }
         chain.latest = chain.latest.max(now);
         let mut lines = Vec::new();
         chain.checkpoint(&self.shared.signer, &mut lines);
-        self.shared.put(&mut state, &chain, &lines)?;
+        self.shared.write_lines(&mut state, &chain, &lines)?;
         drop(state);
         if self.shared.durability == Durability::Fsync { self.sync() } else { Ok(()) }
     }
@@ -357,8 +357,8 @@ impl Journal {
     }
 
     /// Returns the tail that was truncated when the journal was opened, if any.
-    pub const fn cut(&self) -> Option<&Cut> {
-        self.cut.as_ref()
+    pub const fn truncation(&self) -> Option<&Truncation> {
+        self.truncation.as_ref()
     }
 }
 
@@ -388,7 +388,7 @@ impl Shared {
 
     /// Links the batch and writes it, all or nothing.
     fn write(&self, batch: &mut Batch) -> Result<(), JournalError> {
-        let mut state = self.room(batch.pieces.bytes.len(), batch.len())?;
+        let mut state = self.lock_with_space(batch.pieces.bytes.len(), batch.len())?;
         let segment = &state.segment;
         if self.durability == Durability::Fsync
             && !batch.flusher.as_ref().is_some_and(|flusher| Arc::ptr_eq(&flusher.segment, segment))
@@ -400,19 +400,19 @@ impl Shared {
         let mut chain = state.chain;
         batch.lines.clear();
         chain.link_all(&self.signer, &batch.pieces, &mut batch.lines);
-        self.put(&mut state, &chain, &batch.lines)
+        self.write_lines(&mut state, &chain, &batch.lines)
     }
 
     /// Locks the state once there is space for `records` records totalling `bytes` before linking: the filler is not
     /// writing to that range, and the segment has been rotated if it would exceed its size.
-    fn room(&self, bytes: usize, records: usize) -> Result<MutexGuard<'_, State>, JournalError> {
+    fn lock_with_space(&self, bytes: usize, records: usize) -> Result<MutexGuard<'_, State>, JournalError> {
         let stream = self.signer.stream.len();
         let checkpoints = records / CHECKPOINT_EVENTS as usize + 2;
-        let most = bytes + records * (LINK_BYTES_MAX + stream) + checkpoints * (CHECKPOINT_BYTES_MAX + 2 * stream);
+        let bytes_max = bytes + records * (LINK_BYTES_MAX + stream) + checkpoints * (CHECKPOINT_BYTES_MAX + 2 * stream);
         let mut state = self.lock();
         loop {
             self.check_poison()?;
-            let end = state.end + most as u64;
+            let end = state.end + bytes_max as u64;
             let full = state.end > 0 && end > self.segment_bytes;
             if state.filling && (full || end > state.filled) {
                 state = self.filled.wait(state).unwrap_or_else(PoisonError::into_inner);
@@ -425,7 +425,7 @@ impl Shared {
     }
 
     /// Writes linked lines at the end of the segment and advances the chain. On error, both are unchanged.
-    fn put(&self, state: &mut State, chain: &Chain, lines: &[u8]) -> Result<(), JournalError> {
+    fn write_lines(&self, state: &mut State, chain: &Chain, lines: &[u8]) -> Result<(), JournalError> {
         if let Err((written, source)) = self.disk.write_all_at(&state.segment.file, lines, state.end) {
             return Err(self.undo(state, written, source));
         }
@@ -462,7 +462,7 @@ impl Shared {
         let mut chain = state.chain;
         let mut lines = Vec::new();
         chain.checkpoint(&self.signer, &mut lines);
-        self.put(state, &chain, &lines)?;
+        self.write_lines(state, &chain, &lines)?;
         // Lazily appended records must be durable along with those that follow them. Flushing here in every mode also
         // means that later flushes (to sign a head, for example) can ignore this segment.
         self.sync_segment(&state.segment)?;
@@ -491,17 +491,17 @@ impl Shared {
 
     /// Flushes a segment using its shared file handle, one caller at a time (see [`Flusher`]).
     fn sync_segment(&self, segment: &Segment) -> Result<(), JournalError> {
-        let one = segment.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = segment.flushing.lock().unwrap_or_else(PoisonError::into_inner);
         self.check_poison()?;
         let flushed = self.disk.flush(&segment.file).map_err(|error| self.poison(error));
-        drop(one);
+        drop(guard);
         flushed
     }
 
     fn poison(&self, error: io::Error) -> JournalError {
         self.poisoned.store(true, Ordering::Release);
         self.work.notify_all();
-        self.queue.call();
+        self.queue.notify();
         JournalError::Fatal(Arc::new(error))
     }
 

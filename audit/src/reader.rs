@@ -64,7 +64,7 @@ impl<R: Read> Reader<R> {
             if self.from < self.to {
                 break;
             }
-            if !self.more()? {
+            if !self.fill_buffer()? {
                 return Ok(None);
             }
         }
@@ -83,7 +83,7 @@ impl<R: Read> Reader<R> {
                 return Ok(Some((start, if finished { Token::Line(bytes) } else { Token::Unfinished(bytes) })));
             }
             seen = rest.len();
-            if seen > LINE_BYTES_MAX || !self.more()? {
+            if seen > LINE_BYTES_MAX || !self.fill_buffer()? {
                 let from = self.from;
                 self.skip(seen);
                 return Ok(Some((start, Token::Unfinished(&self.buffer[from..from + seen]))));
@@ -97,7 +97,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads more data into the buffer. Returns `false` at the end of the file.
-    fn more(&mut self) -> io::Result<bool> {
+    fn fill_buffer(&mut self) -> io::Result<bool> {
         self.buffer.copy_within(self.from..self.to, 0);
         self.to -= self.from;
         self.from = 0;

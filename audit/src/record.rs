@@ -6,7 +6,7 @@
 mod details;
 
 use details::{maybe_number, maybe_text, texts};
-use keyward_model::event::{Event, LogPlace};
+use keyward_model::event::{Event, RaftPosition};
 use keyward_model::{Fraction, Id, Timestamp};
 
 use crate::journal::Flusher;
@@ -30,12 +30,12 @@ pub struct Batch {
 #[derive(Debug, Default)]
 pub(crate) struct Pieces {
     pub(crate) bytes: Vec<u8>,
-    pub(crate) records: Vec<Cuts>,
+    pub(crate) records: Vec<PieceOffsets>,
 }
 
 /// Where the pieces of one record end in [`Pieces::bytes`]: before `hash`, `prev`, `seq`, `stream`, and at its end.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cuts {
+pub(crate) struct PieceOffsets {
     pub(crate) start: usize,
     pub(crate) ends: [usize; 5],
     pub(crate) ts: Timestamp,
@@ -65,8 +65,8 @@ impl Batch {
     ///
     /// # Errors
     /// [`IntentError`] if `bytes` are not canonical or lack a required member. The batch is unchanged.
-    pub fn push_intent(&mut self, bytes: &[u8], place: LogPlace) -> Result<(), IntentError> {
-        self.pieces.push_intent(bytes, &self.node, place)
+    pub fn push_intent(&mut self, bytes: &[u8], position: RaftPosition) -> Result<(), IntentError> {
+        self.pieces.push_intent(bytes, &self.node, position)
     }
 
     /// Returns the number of records.
@@ -183,8 +183,8 @@ impl Pieces {
         out.extend_from_slice(b",\"id\":\"ae_");
         out.extend_from_slice(&event.id.text());
         out.push(b'"');
-        if let (Some(place), Some(_)) = (event.replicated, node) {
-            number(out, ",\"index\":", place.index);
+        if let (Some(position), Some(_)) = (event.replicated, node) {
+            number(out, ",\"index\":", position.index);
         }
         if let Some(version) = event.kv_version {
             number(out, ",\"kv_version\":", version);
@@ -236,8 +236,8 @@ impl Pieces {
         if let Some(tenant) = &event.tenant_id {
             text(out, ",\"tenant_id\":", tenant);
         }
-        if let (Some(place), Some(_)) = (event.replicated, node) {
-            number(out, ",\"term\":", place.term);
+        if let (Some(position), Some(_)) = (event.replicated, node) {
+            number(out, ",\"term\":", position.term);
         }
         maybe_text(out, ",\"trace_id\":", more.trace_id.as_deref());
         out.extend_from_slice(b",\"ts\":\"");
@@ -248,30 +248,30 @@ impl Pieces {
         }
         maybe_text(out, ",\"workflow_run_id\":", more.workflow_run_id.as_deref());
         out.push(b'}');
-        let index = event.replicated.map_or(0, |place| place.index);
-        self.records.push(Cuts { start, ends: [hash, prev, seq, stream, out.len()], ts: event.ts, index });
+        let index = event.replicated.map_or(0, |position| position.index);
+        self.records.push(PieceOffsets { start, ends: [hash, prev, seq, stream, out.len()], ts: event.ts, index });
     }
 
     /// Splits an intent into pieces and inserts `node`, `term` and `index` in sorted order.
-    fn push_intent(&mut self, bytes: &[u8], node: &str, place: LogPlace) -> Result<(), IntentError> {
+    fn push_intent(&mut self, bytes: &[u8], node: &str, position: RaftPosition) -> Result<(), IntentError> {
         let members = line::members(bytes).map_err(|line::NonCanonical| IntentError)?;
         let start = self.bytes.len();
         let mut ends = [0; 5];
         let mut piece = 0;
         let mut ts = None;
-        let mut own =
-            [(&b"index"[..], Some(place.index)), (b"node", None), (b"term", Some(place.term))].into_iter().peekable();
-        let mut events = 0;
+        let mut inserted =
+            [(&b"index"[..], Some(position.index)), (b"node", None), (b"term", Some(position.term))].into_iter().peekable();
+        let mut required_members = 0;
         for member in members {
             if CHAIN_MEMBERS.contains(&member.name) {
                 self.bytes.truncate(start);
                 return Err(IntentError);
             }
-            while let Some((name, value)) = own.next_if(|(name, _)| *name < member.name) {
+            while let Some((name, value)) = inserted.next_if(|(name, _)| *name < member.name) {
                 close_pieces(name, &mut piece, &mut ends, self.bytes.len());
-                self.own_member(name, value, node);
+                self.push_inserted_member(name, value, node);
             }
-            if own.peek().is_some_and(|(name, _)| *name == member.name) {
+            if inserted.peek().is_some_and(|(name, _)| *name == member.name) {
                 self.bytes.truncate(start);
                 return Err(IntentError);
             }
@@ -280,22 +280,22 @@ impl Pieces {
             self.bytes.extend_from_slice(member.whole);
             match member.name {
                 b"ts" => ts = member.text().and_then(Timestamp::parse_rfc3339),
-                b"event" | b"id" | b"outcome" | b"v" => events += 1,
+                b"event" | b"id" | b"outcome" | b"v" => required_members += 1,
                 _ => {}
             }
         }
-        let (Some(ts), 4, None, 4) = (ts, events, own.peek(), piece) else {
+        let (Some(ts), 4, None, 4) = (ts, required_members, inserted.peek(), piece) else {
             self.bytes.truncate(start);
             return Err(IntentError);
         };
         self.bytes[start] = b'{';
         self.bytes.push(b'}');
         ends[4] = self.bytes.len();
-        self.records.push(Cuts { start, ends, ts, index: place.index });
+        self.records.push(PieceOffsets { start, ends, ts, index: position.index });
         Ok(())
     }
 
-    fn own_member(&mut self, name: &[u8], value: Option<u64>, node: &str) {
+    fn push_inserted_member(&mut self, name: &[u8], value: Option<u64>, node: &str) {
         self.bytes.extend_from_slice(b",\"");
         self.bytes.extend_from_slice(name);
         match value {
@@ -314,8 +314,8 @@ fn close_pieces(name: &[u8], piece: &mut usize, ends: &mut [usize; 5], at: usize
 }
 
 /// Writes `prefix`, then `value` as a canonical JSON string (RFC 8785).
-fn text(out: &mut Vec<u8>, lead: &str, value: &str) {
-    out.extend_from_slice(lead.as_bytes());
+fn text(out: &mut Vec<u8>, prefix: &str, value: &str) {
+    out.extend_from_slice(prefix.as_bytes());
     out.push(b'"');
     let value = &value[..value.floor_char_boundary(TEXT_BYTES_MAX)];
     // No early exit, so that the loop can be vectorised.
@@ -340,15 +340,15 @@ fn text(out: &mut Vec<u8>, lead: &str, value: &str) {
 }
 
 /// Writes `prefix` (including the opening quote), a value known to need no escaping, and the closing quote.
-fn plain(out: &mut Vec<u8>, lead: &str, value: &str) {
-    out.extend_from_slice(lead.as_bytes());
+fn plain(out: &mut Vec<u8>, prefix: &str, value: &str) {
+    out.extend_from_slice(prefix.as_bytes());
     out.extend_from_slice(value.as_bytes());
     out.push(b'"');
 }
 
 /// Writes `prefix`, then `value` in decimal.
-pub(crate) fn number(out: &mut Vec<u8>, lead: &str, mut value: u64) {
-    out.extend_from_slice(lead.as_bytes());
+pub(crate) fn number(out: &mut Vec<u8>, prefix: &str, mut value: u64) {
+    out.extend_from_slice(prefix.as_bytes());
     let mut digits = [0; 20];
     let mut at = digits.len();
     loop {
@@ -363,8 +363,8 @@ pub(crate) fn number(out: &mut Vec<u8>, lead: &str, mut value: u64) {
 }
 
 /// Writes `prefix`, then `bytes` in lower-case hexadecimal.
-pub(crate) fn hex(out: &mut Vec<u8>, lead: &str, bytes: &[u8]) {
-    out.extend_from_slice(lead.as_bytes());
+pub(crate) fn hex(out: &mut Vec<u8>, prefix: &str, bytes: &[u8]) {
+    out.extend_from_slice(prefix.as_bytes());
     for b in bytes {
         out.extend_from_slice(&HEX[usize::from(*b)]);
     }

@@ -15,12 +15,12 @@ use crate::reader::{Reader, Token};
 use crate::verify::trail::{Trail, trails};
 
 /// Tolerance for out-of-order timestamps, in seconds, since a clock may have been set back.
-const DISORDER_S: i64 = 600;
+const CLOCK_SKEW_S: i64 = 600;
 /// Progress is reported every time this many bytes have been read.
 const PROGRESS_BYTES: u64 = 16 << 20;
 
 /// The action recorded when references are resolved. A search produces such records itself.
-pub const LOOK_UP: &str = "audit_resolve";
+pub const RESOLVE_ACTION: &str = "audit_resolve";
 
 /// Search criteria. Empty and `None` fields match everything.
 #[derive(Clone, Default, Debug)]
@@ -56,7 +56,7 @@ pub struct Search {
     filter: Filter,
     streams: Vec<Cursor>,
     /// The last record returned for each stream, used to skip duplicates from copied files.
-    given: BTreeMap<String, (u64, Vec<u8>)>,
+    last_returned: BTreeMap<String, (u64, Vec<u8>)>,
     progress: Progress,
 }
 
@@ -64,7 +64,7 @@ pub struct Search {
 struct Progress {
     total: u64,
     read: u64,
-    told: u64,
+    reported: u64,
 }
 
 /// Position in one stream of one directory.
@@ -97,14 +97,14 @@ impl Search {
         let mut progress = Progress::default();
         for Trail { stream, segments, .. } in trails(paths)? {
             let sized = segments.into_iter().rev().map(|(_, path)| {
-                let bytes = path.metadata().map_err(|error| named(&path, &error))?.len();
+                let bytes = path.metadata().map_err(|error| with_path(&path, &error))?.len();
                 progress.total += bytes;
                 Ok((path, bytes))
             });
             let segments = sized.collect::<io::Result<_>>()?;
             streams.push(Cursor { stream, segments, open: None, unfinished: None, read_again: None, found: None });
         }
-        Ok(Self { filter, streams, given: BTreeMap::new(), progress })
+        Ok(Self { filter, streams, last_returned: BTreeMap::new(), progress })
     }
 
     /// Whether there are no files to search.
@@ -128,10 +128,10 @@ impl Search {
                 return Ok(None);
             };
             let Some(found) = cursor.found.take() else { return Ok(None) };
-            let again =
-                self.given.get(&cursor.stream).is_some_and(|(seq, line)| (*seq, line) == (found.seq, &found.line));
-            if !again {
-                self.given.insert(cursor.stream.clone(), (found.seq, found.line.clone()));
+            let is_duplicate =
+                self.last_returned.get(&cursor.stream).is_some_and(|(seq, line)| (*seq, line) == (found.seq, &found.line));
+            if !is_duplicate {
+                self.last_returned.insert(cursor.stream.clone(), (found.seq, found.line.clone()));
                 return Ok(Some(found.line));
             }
         }
@@ -147,22 +147,22 @@ impl Cursor {
             }
             let Some((path, reader)) = &mut self.open else { return Ok(()) };
             let before = reader.at();
-            let token = reader.token().map_err(|error| named(path, &error))?;
+            let token = reader.token().map_err(|error| with_path(path, &error))?;
             if let (Some(at), Some(_)) = (self.unfinished, &token) {
                 self.unfinished = None;
                 // A running server may have written records where this reader saw zeros.
                 if self.read_again < Some(at) {
                     self.read_again = Some(at);
-                    reader.rewind(at).map_err(|error| named(path, &error))?;
+                    reader.rewind(at).map_err(|error| with_path(path, &error))?;
                     continue;
                 }
                 note(Note::Damaged(path, at));
             }
             let mut ended = false;
             match token {
-                Some((at, Token::Line(line))) => match filter.look_at(line) {
+                Some((at, Token::Line(line))) => match filter.match_line(line) {
                     Ok(found) => self.found = found,
-                    Err(NoRecord) => note(Note::Damaged(path, at)),
+                    Err(InvalidRecord) => note(Note::Damaged(path, at)),
                 },
                 Some((at, Token::Unfinished(_) | Token::Hole)) if self.segments.is_empty() => {
                     self.unfinished = Some(at)
@@ -184,9 +184,9 @@ impl Cursor {
     /// Opens the next segment that may contain a match.
     fn open_next(&mut self, filter: &Filter, progress: &mut Progress) -> io::Result<bool> {
         while let Some((path, bytes)) = self.segments.pop() {
-            let begins = |path: &Path| first_time(path).map_err(|error| named(path, &error));
+            let begins = |path: &Path| first_time(path).map_err(|error| with_path(path, &error));
             let next = match (filter.since, self.segments.last()) {
-                (Some(since), Some((next, _))) => begins(next)?.map(|next| next.plus_seconds(DISORDER_S) < since),
+                (Some(since), Some((next, _))) => begins(next)?.map(|next| next.plus_seconds(CLOCK_SKEW_S) < since),
                 _ => None,
             };
             if next == Some(true) {
@@ -194,12 +194,12 @@ impl Cursor {
                 continue;
             }
             if let Some(until) = filter.until
-                && begins(&path)?.is_some_and(|first| first.plus_seconds(-DISORDER_S) > until)
+                && begins(&path)?.is_some_and(|first| first.plus_seconds(-CLOCK_SKEW_S) > until)
             {
                 progress.read += bytes + self.segments.drain(..).map(|(_, bytes)| bytes).sum::<u64>();
                 return Ok(false);
             }
-            let reader = Reader::open(&path).map_err(|error| named(&path, &error))?;
+            let reader = Reader::open(&path).map_err(|error| with_path(&path, &error))?;
             self.open = Some((path, reader));
             return Ok(true);
         }
@@ -216,19 +216,19 @@ impl std::fmt::Debug for Cursor {
 impl Progress {
     fn note(&mut self, bytes: u64, note: &mut dyn FnMut(Note<'_>)) {
         self.read += bytes;
-        if self.read >= self.told + PROGRESS_BYTES {
-            self.told = self.read;
+        if self.read >= self.reported + PROGRESS_BYTES {
+            self.reported = self.read;
             note(Note::Read(self.read, self.total));
         }
     }
 }
 
 /// A line that is not a valid record.
-struct NoRecord;
+struct InvalidRecord;
 
 impl Filter {
     /// Returns the record if it matches.
-    fn look_at(&self, line: &[u8]) -> Result<Option<Found>, NoRecord> {
+    fn match_line(&self, line: &[u8]) -> Result<Option<Found>, InvalidRecord> {
         let (mut action, mut event, mut outcome, mut resource, mut ts, mut seq) = (None, None, None, None, None, None);
         let (mut auth, mut subject): (&[u8], &[u8]) = (b"", b"");
         let seen = visit(line, |member: Member<'_>, _| match member.name {
@@ -242,7 +242,7 @@ impl Filter {
             b"ts" => ts = member.text(),
             _ => {}
         });
-        let (Ok(()), Some(event), Some(seq), Some(ts)) = (seen, event, seq, ts) else { return Err(NoRecord) };
+        let (Ok(()), Some(event), Some(seq), Some(ts)) = (seen, event, seq, ts) else { return Err(InvalidRecord) };
         let among = |wanted: &[String], value: Option<&str>| {
             wanted.is_empty() || value.is_some_and(|value| wanted.iter().any(|wanted| wanted == value))
         };
@@ -250,17 +250,17 @@ impl Filter {
             let token = format!("\"{token}\"");
             memmem::find(auth, token.as_bytes()).or(memmem::find(subject, token.as_bytes())).is_some()
         };
-        let fits = among(&self.resources, resource)
+        let is_match = among(&self.resources, resource)
             && among(&self.actions, action)
             && among(&self.events, Some(event))
             && (!self.events.is_empty() || event != EventKind::AuditCheckpoint.name())
-            && (!self.actions.is_empty() || action != Some(LOOK_UP) || outcome == Some("deny"))
+            && (!self.actions.is_empty() || action != Some(RESOLVE_ACTION) || outcome == Some("deny"))
             && (!self.denied || outcome == Some("deny"))
             && (self.tokens.is_empty() || self.tokens.iter().any(called));
-        if !fits {
+        if !is_match {
             return Ok(None);
         }
-        let at = Timestamp::parse_rfc3339(ts).ok_or(NoRecord)?;
+        let at = Timestamp::parse_rfc3339(ts).ok_or(InvalidRecord)?;
         let in_time = self.since.is_none_or(|since| at >= since) && self.until.is_none_or(|until| at < until);
         Ok(in_time.then(|| Found { at, seq, line: line.to_vec() }))
     }
@@ -279,7 +279,7 @@ fn first_time(path: &Path) -> io::Result<Option<Timestamp>> {
     Ok(ts.filter(|_| seen.is_ok()))
 }
 
-fn named(path: &Path, error: &io::Error) -> io::Error {
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 

@@ -148,12 +148,12 @@ pub fn verify(paths: &[PathBuf], expected: &Expected) -> io::Result<Report> {
         let copies = trail::joined(std::mem::replace(&mut trails, others))?;
         let mut checks = Vec::with_capacity(copies.len());
         for (n, trail) in copies.iter().enumerate() {
-            let mut check = StreamCheck::new(&trail.stream, &trail.folder, trail.whole, expected);
+            let mut check = StreamCheck::new(&trail.stream, &trail.dir, trail.from_start, expected);
             for (n, (_, path)) in trail.segments.iter().enumerate() {
                 check.segment(&mut Reader::open(path)?, path, n + 1 == trail.segments.len())?;
             }
             for other in copies.iter().take(n) {
-                if let Some((seq, file)) = fork::between(other, trail)? {
+                if let Some((seq, file)) = fork::find_fork(other, trail)? {
                     check.forked(seq, file);
                 }
             }
@@ -161,10 +161,10 @@ pub fn verify(paths: &[PathBuf], expected: &Expected) -> io::Result<Report> {
         }
         // Only the longest copy must reach the expected heads; the others may be older.
         let furthest = checks.iter().map(StreamCheck::last).max().unwrap_or(0);
-        let mut sought = true;
+        let mut seeking_furthest = true;
         for check in checks {
-            let is_furthest = sought && check.last() == furthest;
-            sought &= !is_furthest;
+            let is_furthest = seeking_furthest && check.last() == furthest;
+            seeking_furthest &= !is_furthest;
             streams.push(check.finish(is_furthest));
         }
     }

@@ -89,7 +89,7 @@ pub(crate) struct Global {
 
 impl Global {
     /// Whether this is a dry run, which sends no change and so needs no confirmation.
-    pub(crate) fn only_shows(&self) -> bool {
+    pub(crate) fn is_dry_run(&self) -> bool {
         self.output_curl_string || self.output_policy
     }
 }

@@ -202,12 +202,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 /// A client for each node.
 fn clients(session: &mut Session, also: &[String]) -> Result<Vec<Client>, CliError> {
     let mut clients = vec![session.client()?.plain()];
-    let told = session.global.address.take();
+    let original_address = session.global.address.take();
     for address in also {
         session.global.address = Some(address.clone());
         clients.push(session.client()?.plain());
     }
-    session.global.address = told;
+    session.global.address = original_address;
     Ok(clients)
 }
 

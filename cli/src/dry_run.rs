@@ -39,7 +39,7 @@ impl DryRun {
                     "a restore cannot be shown as a request or a policy; nothing was sent".into(),
                 ));
             }
-            if self.is_about(request.method, request.path) {
+            if self.is_main_request(request.method, request.path) {
                 self.show(client, request);
             }
             Ok(())
@@ -47,7 +47,7 @@ impl DryRun {
     }
 
     /// Whether this is the command's main request, rather than a preparatory read or mount lookup.
-    fn is_about(&self, method: Method, path: &str) -> bool {
+    fn is_main_request(&self, method: Method, path: &str) -> bool {
         let prepares = self.changes && matches!(method, Method::Get | Method::List);
         !prepares && !path.starts_with(MOUNT_LOOKUP)
     }
@@ -76,8 +76,8 @@ fn curl(client: &Client, request: &Request<'_>, headers: &[String]) -> String {
         match &target.trust {
             Trust::System | Trust::Text(_) => {}
             Trust::File(path) | Trust::FileOrSystem(path) => option("--cacert", path),
-            Trust::Folder(path) => option("--capath", path),
-            Trust::Anyone => words.push("--insecure".into()),
+            Trust::Directory(path) => option("--capath", path),
+            Trust::SkipVerify => words.push("--insecure".into()),
         }
     }
     let mut option = |flag: &str, value: &str| words.extend([flag.to_owned(), quoted(value)]);
@@ -110,7 +110,7 @@ fn curl(client: &Client, request: &Request<'_>, headers: &[String]) -> String {
         option("-H", &format!("{}: {value}", name.trim()));
     }
     if let Some(body) = body {
-        option("-H", &format!("{}: {}", HeaderName::from_static("content-type"), method.media()));
+        option("-H", &format!("{}: {}", HeaderName::from_static("content-type"), method.content_type()));
         option("-d", &body.to_string());
     }
     if target.token.is_some() {

@@ -265,7 +265,7 @@ mod tests {
         let environment = environment(&[("HOME", home.path().to_str().unwrap())]);
         let address = |host: &str| format!("https://{host}:8200");
         for host in ["127.0.0.2", "127.0.0.1", "keyward.example"] {
-            environment.leave_local_server(&LocalServer { address: address(host), ..LocalServer::default() });
+            environment.record_local_server(&LocalServer { address: address(host), ..LocalServer::default() });
         }
         for (asked, found) in [
             ("127.0.0.1", "127.0.0.1"),
@@ -288,9 +288,9 @@ mod tests {
             LocalServer { address: address.into(), ca: Some(ca), ..LocalServer::default() }
         };
         let (one, two) = (server("1", "https://127.0.0.1:8200"), server("2", "https://node.example:8210"));
-        environment.leave_local_server(&one);
-        environment.leave_local_server(&two);
-        environment.leave_local_server(&two);
+        environment.record_local_server(&one);
+        environment.record_local_server(&two);
+        environment.record_local_server(&two);
         assert_eq!(environment.local_server().as_ref(), Some(&two));
         let at = |address: &str| environment.local_server_at(&address.parse().unwrap());
         for (address, found) in [
@@ -306,7 +306,7 @@ mod tests {
             assert_eq!(at(address).as_ref(), found, "{address}");
         }
         fs::remove_file(home.path().join("1")).unwrap();
-        environment.leave_local_server(&two);
+        environment.record_local_server(&two);
         assert_eq!(at("https://127.0.0.1:8200"), None, "its authority is gone");
         fs::write(home.path().join(".keyward-server"), r#"{"address":"https://127.0.0.1:1","ca":null}"#).unwrap();
         assert_eq!(environment.local_server().unwrap().address, "https://127.0.0.1:1", "as older servers write it");

@@ -135,8 +135,8 @@ fn unreachable_hints(unreachable: &Unreachable) -> Vec<String> {
 }
 
 fn authority_hints(authority: &Authority) -> Vec<String> {
-    let looked_at = (!authority.looked_at.is_empty()).then(|| format!("looked at: {}", authority.looked_at));
-    let to_use = match &authority.to_use {
+    let looked_at = (!authority.trusted.is_empty()).then(|| format!("looked at: {}", authority.trusted));
+    let to_use = match &authority.suggested {
         Some(file) => format!("to use: {file} (--ca-cert FILE or KEYWARD_CACERT)"),
         None => "to use: the server's `tls/ca.pem`, which is in its data folder; copy it here and name it with \
                      --ca-cert FILE or KEYWARD_CACERT"

@@ -7,7 +7,7 @@ use crate::error::CliError;
 
 /// Parses the `-header` flags. Headers for tokens and settings are rejected, since they have their own flags and
 /// variables.
-pub(crate) fn own_headers(pairs: &[String]) -> Result<HeaderMap, CliError> {
+pub(crate) fn custom_headers(pairs: &[String]) -> Result<HeaderMap, CliError> {
     let mut headers = HeaderMap::new();
     for pair in pairs {
         // What follows the name may be a secret, also where it was written as for `curl`: `Authorization: Bearer …`.
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn parses_custom_headers() {
-        let headers = |pair: &str| own_headers(&[pair.to_owned()]);
+        let headers = |pair: &str| custom_headers(&[pair.to_owned()]);
         assert_eq!(headers("x-request-id=a=b").unwrap()["x-request-id"], "a=b");
         for bad in ["x", "=a", "a b=c", "X-Vault-Token=t", "a=b\nc"] {
             assert!(headers(bad).is_err(), "{bad}");

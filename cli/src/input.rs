@@ -6,7 +6,7 @@
 
 mod document;
 
-mod unseen;
+mod echo;
 
 use std::fs;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
@@ -27,25 +27,25 @@ type Bytes = Result<Zeroizing<Vec<u8>>, CliError>;
 const STDIN: &str = "standard input";
 
 /// Whether prompts are disabled.
-static ALONE: AtomicBool = AtomicBool::new(false);
+static NON_INTERACTIVE: AtomicBool = AtomicBool::new(false);
 
 /// Whether this is a dry run.
-static SHOWN: AtomicBool = AtomicBool::new(false);
+static DRY_RUN: AtomicBool = AtomicBool::new(false);
 
 /// Starts a dry run: [`secret`] returns placeholders from now on.
-pub(crate) fn only_show() {
-    SHOWN.store(true, Ordering::Relaxed);
+pub(crate) fn start_dry_run() {
+    DRY_RUN.store(true, Ordering::Relaxed);
 }
 
 /// The placeholder for a secret in a dry run. The secret was kept off the screen, and dry-run output ends up in logs.
-pub(crate) fn stand_in(name: &str) -> Option<Zeroizing<String>> {
-    SHOWN.load(Ordering::Relaxed).then(|| Zeroizing::new(format!("<{name}>")))
+pub(crate) fn placeholder(name: &str) -> Option<Zeroizing<String>> {
+    DRY_RUN.load(Ordering::Relaxed).then(|| Zeroizing::new(format!("<{name}>")))
 }
 
 /// The existing data of a secret, for a request that writes it again. In a dry run, placeholders replace the values.
-pub(crate) fn kept(mut data: Map<String, Value>) -> Map<String, Value> {
+pub(crate) fn redact_in_dry_run(mut data: Map<String, Value>) -> Map<String, Value> {
     for (name, value) in &mut data {
-        if let Some(name) = stand_in(name) {
+        if let Some(name) = placeholder(name) {
             *value = name.as_str().into();
         }
     }
@@ -53,8 +53,8 @@ pub(crate) fn kept(mut data: Map<String, Value>) -> Map<String, Value> {
 }
 
 /// Disables prompts: from now on they fail.
-pub(crate) fn never_ask() {
-    ALONE.store(true, Ordering::Relaxed);
+pub(crate) fn disable_prompts() {
+    NON_INTERACTIVE.store(true, Ordering::Relaxed);
 }
 
 /// The parsed `name=value` arguments.
@@ -160,7 +160,7 @@ pub(crate) fn labels(pairs: &[String]) -> Result<Map<String, Value>, CliError> {
 /// # Errors
 /// Nothing was given.
 pub(crate) fn secret(prompt: &str) -> Text {
-    if let Some(name) = stand_in(prompt) {
+    if let Some(name) = placeholder(prompt) {
         return Ok(name);
     }
     let text = if io::stdin().is_terminal() { ask(prompt)? } else { document::text(&read_stdin(None)?, STDIN)? };
@@ -176,7 +176,7 @@ pub(crate) fn secret(prompt: &str) -> Text {
 /// # Errors
 /// Prompts are disabled, or the input is not text.
 pub(crate) fn hidden(name: &str) -> Text {
-    if let Some(name) = stand_in(name) {
+    if let Some(name) = placeholder(name) {
         return Ok(name);
     }
     document::text(&read_stdin(Some(name))?, STDIN)
@@ -188,15 +188,15 @@ pub(crate) fn hidden(name: &str) -> Text {
 /// The input is empty, or the two entries differ.
 pub(crate) fn new_secret(prompt: &str) -> Text {
     let first = secret(prompt)?;
-    if io::stdin().is_terminal() && stand_in(prompt).is_none() && *secret(&format!("{prompt}, again"))? != *first {
+    if io::stdin().is_terminal() && placeholder(prompt).is_none() && *secret(&format!("{prompt}, again"))? != *first {
         return Err(CliError::Usage(format!("the two are not the same; no {prompt} was set")));
     }
     Ok(first)
 }
 
 /// Whether the user can be prompted on a terminal.
-pub(crate) fn is_attended() -> bool {
-    io::stdin().is_terminal() && io::stderr().is_terminal() && !ALONE.load(Ordering::Relaxed)
+pub(crate) fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal() && !NON_INTERACTIVE.load(Ordering::Relaxed)
 }
 
 /// Whether the user answers `question` with `expected`; false without a terminal.
@@ -204,7 +204,7 @@ pub(crate) fn is_attended() -> bool {
 /// # Errors
 /// The terminal cannot be read.
 pub(crate) fn agreed(question: &str, expected: &str) -> Result<bool, CliError> {
-    if !io::stdin().is_terminal() || ALONE.load(Ordering::Relaxed) {
+    if !io::stdin().is_terminal() || NON_INTERACTIVE.load(Ordering::Relaxed) {
         return Ok(false);
     }
     Ok(line(question)? == expected)
@@ -259,12 +259,12 @@ fn read_stdin(name: Option<&str>) -> Bytes {
 }
 
 fn ask(prompt: &str) -> Text {
-    if ALONE.load(Ordering::Relaxed) {
+    if NON_INTERACTIVE.load(Ordering::Relaxed) {
         return Err(CliError::Usage(format!(
             "nothing was given for the {prompt}, and --non-interactive forbids prompting"
         )));
     }
-    let _unseen = unseen::Unseen::begin();
+    let _unseen = echo::EchoGuard::begin();
     rpassword::prompt_password(format!("{prompt}: "))
         .map(Zeroizing::new)
         .map_err(|error| CliError::Local(format!("cannot read from the terminal: {error}")))

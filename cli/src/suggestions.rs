@@ -3,7 +3,7 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Groups of synonyms. Which of them is a command depends on the parent command.
-const SAME: [&[&str]; 10] = [
+const SYNONYMS: [&[&str]; 10] = [
     &["get", "read", "lookup", "show", "info", "cat", "view", "fetch"],
     &["put", "write", "enable", "create", "set", "add", "new", "store", "save", "mount"],
     &["delete", "revoke", "disable", "rm", "remove", "del", "unmount"],
@@ -17,7 +17,7 @@ const SAME: [&[&str]; 10] = [
 ];
 
 /// Commands of `vault` and `bao` that have no counterpart here.
-const ELSEWHERE: [&str; 14] = [
+const UNSUPPORTED: [&str; 14] = [
     "debug",
     "events",
     "hcp",
@@ -60,7 +60,7 @@ fn tip(root: &clap::Command, arguments: &[String], word: &str) -> Option<String>
     }
     let has = |place: &clap::Command, name: &str| place.find_subcommand(name).is_some();
     let meant = |place: &clap::Command| {
-        let same = SAME.iter().find(|same| same.contains(&word));
+        let same = SYNONYMS.iter().find(|same| same.contains(&word));
         same.and_then(|same| same.iter().find(|name| has(place, name))).copied()
     };
     if place.get_name() != root.get_name() {
@@ -72,7 +72,7 @@ fn tip(root: &clap::Command, arguments: &[String], word: &str) -> Option<String>
     let found = if has(kv, word) { Some(("kv", word)) } else { inner.map(|inner| (inner.get_name(), word)) };
     match found.or_else(|| meant(kv).map(|name| ("kv", name))) {
         Some((inner, name)) => Some(format!("did you mean `{path} {inner} {name}`?")),
-        None => ELSEWHERE.contains(&word).then(|| format!("`vault` has `{word}`, Keyward does not")),
+        None => UNSUPPORTED.contains(&word).then(|| format!("`vault` has `{word}`, Keyward does not")),
     }
 }
 

@@ -13,7 +13,7 @@ use subtle::ConstantTimeEq;
 use crate::CryptoError;
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
 use crate::kdf::Prf;
-use crate::place::{Kind, Place};
+use crate::aad::{Kind, Aad};
 
 /// The capsule's contents and wrapping key. The discriminant is part of the stored format.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) enum Capsule {
     /// The root key, under a key split into Shamir shares.
     Shamir = 0x13,
     /// A small installation secret, such as a signing key, under the root key.
-    Held = 0x14,
+    InstallationSecret = 0x14,
 }
 
 const CHECK: usize = 16;
@@ -45,14 +45,14 @@ impl Capsule {
         entropy: &dyn Entropy,
     ) -> Vec<u8> {
         let prf = Prf::new(key);
-        let place = self.place(context, extra);
-        let salt = prf.hedge(entropy, "capsule.salt", [place.as_bytes(), plaintext]);
+        let aad = self.aad(context, extra);
+        let salt = prf.hedge(entropy, "capsule.salt", [aad.as_bytes(), plaintext]);
         let mut out = Vec::with_capacity(2 + extra.len() + SALT + CHECK + plaintext.len() + TAG + DIGEST);
         out.extend_from_slice(&[SUITE, self as u8]);
         out.extend_from_slice(extra);
         out.extend_from_slice(&salt);
         out.extend_from_slice(&check(&prf, &salt));
-        OnceKey::new(prf.derive("capsule", &salt)).seal(place.as_bytes(), plaintext, &mut out);
+        OnceKey::new(prf.derive("capsule", &salt)).seal(aad.as_bytes(), plaintext, &mut out);
         let digest = digest(&out);
         out.extend_from_slice(&digest);
         out
@@ -94,27 +94,27 @@ impl Capsule {
         if !bool::from(check(&prf, salt).ct_eq(stored)) {
             return Err(CryptoError::WrongKey);
         }
-        OnceKey::new(prf.derive("capsule", salt)).open(self.place(context, extra).as_bytes(), sealed)
+        OnceKey::new(prf.derive("capsule", salt)).open(self.aad(context, extra).as_bytes(), sealed)
     }
 
-    fn place(self, context: &[u8], extra: &[u8]) -> Place {
-        let mut place = Place::new(Id::ZERO, Kind::Capsule);
-        place.field(&[self as u8]);
-        place.field(context);
-        place.field(extra);
-        place
+    fn aad(self, context: &[u8], extra: &[u8]) -> Aad {
+        let mut aad = Aad::new(Id::ZERO, Kind::Capsule);
+        aad.field(&[self as u8]);
+        aad.field(context);
+        aad.field(extra);
+        aad
     }
 }
 
 fn check(prf: &Prf, salt: &[u8; SALT]) -> [u8; CHECK] {
-    cut(prf.derive("capsule.check", salt).expose())
+    truncate(prf.derive("capsule.check", salt).expose())
 }
 
 fn digest(bytes: &[u8]) -> [u8; DIGEST] {
-    cut(&Sha256::digest(bytes).into())
+    truncate(&Sha256::digest(bytes).into())
 }
 
-fn cut(bytes: &[u8; 32]) -> [u8; 16] {
+fn truncate(bytes: &[u8; 32]) -> [u8; 16] {
     let mut out = [0; 16];
     out.copy_from_slice(&bytes[..16]);
     out

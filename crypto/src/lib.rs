@@ -22,7 +22,7 @@ pub mod memory;
 
 mod kdf;
 
-mod place;
+mod aad;
 
 mod aead;
 

@@ -41,12 +41,12 @@ impl Names {
 
     /// Seals `segment` under `parent`: 16 bytes of tag, then as many bytes as the segment has. Deterministic.
     pub fn seal(&self, parent: Id, segment: &[u8]) -> Vec<u8> {
-        self.seal_after(&[], parent, segment)
+        self.seal_with_prefix(&[], parent, segment)
     }
 
     /// The row key of `segment` under `parent`: the parent's 16 bytes, then [`Names::seal`].
     pub fn key(&self, parent: Id, segment: &[u8]) -> Vec<u8> {
-        self.seal_after(&parent.0, parent, segment)
+        self.seal_with_prefix(&parent.0, parent, segment)
     }
 
     /// Decrypts a segment sealed under `parent`.
@@ -65,7 +65,7 @@ impl Names {
         Ok(out)
     }
 
-    fn seal_after(&self, prefix: &[u8], parent: Id, segment: &[u8]) -> Vec<u8> {
+    fn seal_with_prefix(&self, prefix: &[u8], parent: Id, segment: &[u8]) -> Vec<u8> {
         let start = prefix.len() + NAME_OVERHEAD;
         let mut out = Vec::with_capacity(start + segment.len());
         out.extend_from_slice(prefix);

@@ -32,10 +32,10 @@ pub enum BcryptError {
     Malformed,
     /// The cost is too low to resist guessing.
     #[error("bcrypt cost of {0} is too low, want {BCRYPT_COST_MIN} at minimum")]
-    TooCheap(u32),
+    CostTooLow(u32),
     /// Logging in would take too long.
     #[error("bcrypt cost of {0} is too high, want {BCRYPT_COST_MAX} at maximum")]
-    TooDear(u32),
+    CostTooHigh(u32),
 }
 
 impl PasswordHash {
@@ -55,8 +55,8 @@ impl PasswordHash {
     pub fn from_bcrypt(text: &str) -> Result<Self, BcryptError> {
         let parts: HashParts = text.parse().map_err(|_| BcryptError::Malformed)?;
         match parts.get_cost() {
-            cost @ ..BCRYPT_COST_MIN => Err(BcryptError::TooCheap(cost)),
-            cost if cost > BCRYPT_COST_MAX => Err(BcryptError::TooDear(cost)),
+            cost @ ..BCRYPT_COST_MIN => Err(BcryptError::CostTooLow(cost)),
+            cost if cost > BCRYPT_COST_MAX => Err(BcryptError::CostTooHigh(cost)),
             _ => Ok(Self(text.to_owned())),
         }
     }
@@ -72,7 +72,7 @@ impl PasswordHash {
     }
 
     /// Verifies `password`. Takes as long as hashing it. A malformed hash matches no password.
-    pub fn proves(&self, password: &SecretBytes) -> bool {
+    pub fn verify(&self, password: &SecretBytes) -> bool {
         let password = password.expose();
         if self.0.starts_with("$2") {
             return password.len() <= BCRYPT_BYTES_MAX && bcrypt::verify(password, &self.0).unwrap_or(false);
@@ -114,10 +114,10 @@ mod tests {
         let long = "x".repeat(72);
         let hash = PasswordHash::of(&secret(&format!("{long}a")), &entropy);
         assert!(hash.is_current(), "{}", hash.text());
-        assert!(PasswordHash::from_text(hash.text().to_owned()).proves(&secret(&format!("{long}a"))));
-        assert!(!hash.proves(&secret(&format!("{long}b"))) && !hash.proves(&secret(&long)));
+        assert!(PasswordHash::from_text(hash.text().to_owned()).verify(&secret(&format!("{long}a"))));
+        assert!(!hash.verify(&secret(&format!("{long}b"))) && !hash.verify(&secret(&long)));
         assert_ne!(hash, PasswordHash::of(&secret(&format!("{long}a")), &entropy), "each has a salt of its own");
-        assert!(!PasswordHash::from_text(String::new()).proves(&secret("")));
+        assert!(!PasswordHash::from_text(String::new()).verify(&secret("")));
     }
 
     #[test]
@@ -125,16 +125,16 @@ mod tests {
         // Made by `htpasswd -nbB -C 5`, from the tests of Apache's and others' tools: `U*U` in the vectors of crypt_blowfish.
         let text = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";
         let hash = PasswordHash::from_bcrypt(text).unwrap();
-        assert!(hash.proves(&secret("U*U")) && !hash.proves(&secret("U*V")) && !hash.is_current());
+        assert!(hash.verify(&secret("U*U")) && !hash.verify(&secret("U*V")) && !hash.is_current());
         let full = PasswordHash(bcrypt::hash("y".repeat(72), 5).unwrap());
-        assert!(full.proves(&secret(&"y".repeat(72))));
-        assert!(!full.proves(&secret(&"y".repeat(73))), "passwords beyond bcrypt's limit are rejected");
+        assert!(full.verify(&secret(&"y".repeat(72))));
+        assert!(!full.verify(&secret(&"y".repeat(73))), "passwords beyond bcrypt's limit are rejected");
         for (text, error) in [
             ("", BcryptError::Malformed),
             ("$2a$05$CCCC", BcryptError::Malformed),
             ("$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$", BcryptError::Malformed),
-            ("$2a$04$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW", BcryptError::TooCheap(4)),
-            ("$2a$31$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW", BcryptError::TooDear(31)),
+            ("$2a$04$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW", BcryptError::CostTooLow(4)),
+            ("$2a$31$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW", BcryptError::CostTooHigh(31)),
         ] {
             assert_eq!(PasswordHash::from_bcrypt(text), Err(error), "{text}");
         }

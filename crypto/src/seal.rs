@@ -31,7 +31,7 @@ impl RootKey {
 
     /// Wraps a small secret that belongs to the installation rather than to its data, bound to `context`.
     pub fn wrap(&self, secret: &[u8], context: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
-        Capsule::Held.seal(&self.0, context, &[], secret, entropy)
+        Capsule::InstallationSecret.seal(&self.0, context, &[], secret, entropy)
     }
 
     /// Unwraps the output of [`RootKey::wrap`] for the same `context`.
@@ -39,7 +39,7 @@ impl RootKey {
     /// # Errors
     /// See [`Seal::unwrap`].
     pub fn unwrap(&self, blob: &[u8], context: &[u8]) -> Result<SecretBytes, CryptoError> {
-        Capsule::Held.open::<0>(&self.0, context, blob)
+        Capsule::InstallationSecret.open::<0>(&self.0, context, blob)
     }
 
     /// Returns the raw key. Every call site needs security review.
@@ -293,8 +293,8 @@ mod tests {
         let seal = passphrase("x");
         for (memory, passes, lanes) in [(u32::MAX, 1, 1), (64, u32::MAX, 1), (64, 1, 17), (0, 0, 0), (15, 1, 2)] {
             let mut extra = [0; PASSPHRASE_EXTRA];
-            for (place, number) in [16, 20, 24].into_iter().zip([memory, passes, lanes]) {
-                extra[place..place + 4].copy_from_slice(&u32::to_be_bytes(number));
+            for (offset, number) in [16, 20, 24].into_iter().zip([memory, passes, lanes]) {
+                extra[offset..offset + 4].copy_from_slice(&u32::to_be_bytes(number));
             }
             let blob = Capsule::Passphrase.seal(&[0; 32], b"c", &extra, &[0; 32], &SeededEntropy::new(1));
             assert_eq!(seal.unwrap(&blob, b"c").unwrap_err(), CryptoError::CostOutOfBounds);

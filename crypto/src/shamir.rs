@@ -45,7 +45,7 @@ pub fn split(key: &[u8; 32], shares: u8, threshold: u8, entropy: &dyn Entropy) -
         return Err(ShareError::Parameters);
     }
     let made =
-        Gf256::split_bytes(threshold.into(), shares.into(), key, Draw(entropy)).map_err(|_| ShareError::Parameters)?;
+        Gf256::split_bytes(threshold.into(), shares.into(), key, EntropyRng(entropy)).map_err(|_| ShareError::Parameters)?;
     Ok(made
         .into_iter()
         .map(|mut share| {
@@ -83,18 +83,18 @@ pub fn combine(shares: &[SecretBytes]) -> Result<Secret<[u8; 32]>, ShareError> {
     if shares.len() < 2 {
         return Err(ShareError::TooFew);
     }
-    let mut turned: Vec<Vec<u8>> = shares.iter().map(|share| share.expose().clone()).collect();
-    turned.iter_mut().for_each(|share| share.rotate_right(1));
-    let combined = Gf256::combine_bytes(&turned);
-    turned.zeroize();
+    let mut rotated: Vec<Vec<u8>> = shares.iter().map(|share| share.expose().clone()).collect();
+    rotated.iter_mut().for_each(|share| share.rotate_right(1));
+    let combined = Gf256::combine_bytes(&rotated);
+    rotated.zeroize();
     let combined = Secret::new(combined.map_err(|_| ShareError::Malformed)?);
     <[u8; 32]>::try_from(combined.expose().as_slice()).map(Secret::new).map_err(|_| ShareError::Malformed)
 }
 
 /// Adapts [`Entropy`] to the RNG traits that vsss-rs requires.
-struct Draw<'a>(&'a dyn Entropy);
+struct EntropyRng<'a>(&'a dyn Entropy);
 
-impl TryRng for Draw<'_> {
+impl TryRng for EntropyRng<'_> {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -115,7 +115,7 @@ impl TryRng for Draw<'_> {
     }
 }
 
-impl TryCryptoRng for Draw<'_> {}
+impl TryCryptoRng for EntropyRng<'_> {}
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,6 @@
 //! One import: planned with a dry run on the server, then applied.
 
-use keyward_api::import::{Begin, Hidden, Known, Source};
+use keyward_api::import::{BeginRequest, Hidden, SourceStatus, Source};
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_sdk::Client;
 use keyward_snapshot::Snapshot;
@@ -65,21 +65,21 @@ impl<'a> Import<'a> {
         mut ask_name: impl FnMut(&str) -> Result<String, E>,
     ) -> Result<(Self, Report), E> {
         let sender = Sender::new(client, snapshot, &options.replace)?;
-        let known = sender.known()?;
+        let known = sender.source_status()?;
         check(snapshot, &known, options)?;
 
         let mut names = Names::new(snapshot, &known, options)?;
         let now = SystemClock.now();
-        while !names.settle(&pass::clashes(&sender, &Reader::new(snapshot, &names, options, now))?, &mut ask_name)? {}
+        while !names.resolve_conflicts(&pass::name_conflicts(&sender, &Reader::new(snapshot, &names, options, now))?, &mut ask_name)? {}
         let reader = Reader::new(snapshot, &names, options, now);
         let (plan, mut planned) = Plan::make(reporter, &sender, &reader)?;
         sender.check_replace()?;
-        let mut strangers = pass::strangers(&sender, &reader)?;
-        if strangers.remove("default") {
+        let mut foreign_policies = pass::foreign_policies(&sender, &reader)?;
+        if foreign_policies.remove("default") {
             planned
                 .warn("sys/policies/acl/default", "it was changed here, and imported tokens get what it allows".into());
         }
-        names.refuse_strangers(&strangers)?;
+        names.reject_foreign_policies(&foreign_policies)?;
         rules::compare(&reader, &known, &mut planned)?;
         unsupported::report(&reader, &mut planned)?;
         Ok((Self { snapshot, options, sender, names, now, plan }, planned))
@@ -97,16 +97,16 @@ impl<'a> Import<'a> {
     pub fn apply(self, reporter: &mut dyn Reporter, done: &mut Report) -> Result<(), Error> {
         let Self { snapshot, options, mut sender, names, now, plan } = self;
         let token_key = snapshot.token_hmac_key()?.map(Hidden);
-        let index = snapshot.about().raft_index.unwrap_or_default();
-        sender.begin(&Begin { source: Source { index, ..names.source() }, token_key })?;
-        plan.carry_out(reporter, &sender, &Reader::new(snapshot, &names, options, now), done)
+        let index = snapshot.info().raft_index.unwrap_or_default();
+        sender.begin(&BeginRequest { source: Source { index, ..names.source() }, token_key })?;
+        plan.apply(reporter, &sender, &Reader::new(snapshot, &names, options, now), done)
     }
 }
 
 /// Rejects risky imports that the user has not confirmed with a flag.
-fn check(snapshot: &Snapshot, known: &Known, options: &Options) -> Result<(), Error> {
+fn check(snapshot: &Snapshot, known: &SourceStatus, options: &Options) -> Result<(), Error> {
     let last = known.source.as_ref().map_or(0, |source| source.index);
-    if let Some(index) = snapshot.about().raft_index.filter(|index| *index < last && !options.older) {
+    if let Some(index) = snapshot.info().raft_index.filter(|index| *index < last && !options.older) {
         return Err(Error::Blocked(format!(
             "a later snapshot of this Vault was already imported (Raft index {last}; this one has {index}); nothing was changed\n\
              this one would undo that import and restore tokens that were revoked since\n\
@@ -118,7 +118,7 @@ fn check(snapshot: &Snapshot, known: &Known, options: &Options) -> Result<(), Er
         return Err(Error::Blocked(format!(
             "logins to this Vault need a second factor ({}), and Keyward has none; nothing was changed\n\
              to allow these logins without one: -without-mfa",
-            Report::some_of(&enforced)
+            Report::summarize(&enforced)
         )));
     }
     Ok(())

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 /// The category that an item is counted under, in the order of the report's table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Sort {
+pub(super) enum Category {
     Mount,
     Kv2,
     Kv1,
@@ -26,7 +26,7 @@ pub(super) enum Sort {
     Member,
 }
 
-impl Sort {
+impl Category {
     /// Returns the machine-readable and the human-readable name.
     pub(super) fn names(self) -> (&'static str, &'static str) {
         match self {
@@ -63,7 +63,7 @@ impl Sort {
             ("identity/group-member/", Self::Member),
         ];
         match engine {
-            None => fixed.into_iter().find(|(below, _)| name.starts_with(below)).map_or(Self::Mount, |(_, sort)| sort),
+            None => fixed.into_iter().find(|(below, _)| name.starts_with(below)).map_or(Self::Mount, |(_, category)| category),
             Some("kv2") => Self::Kv2,
             Some("approle") if name.starts_with("role/") => Self::AppRole,
             Some("approle") => Self::SecretId,
@@ -88,7 +88,7 @@ pub(super) struct ImportItem {
 /// How an item is handled.
 pub(super) enum State {
     /// It is sent.
-    Comes {
+    Send {
         content: Value,
         /// For a KV 2 secret, the values, current version first.
         values: Vec<(u64, Hidden)>,
@@ -96,37 +96,37 @@ pub(super) enum State {
         note: Option<String>,
     },
     /// It is not sent, for this reason. An earlier import of it is left unchanged.
-    Stays(String),
+    Skipped(String),
     /// It is built in, at the source and in Keyward. Treated as removed.
     BuiltIn,
     /// It has expired. Treated as removed.
-    Ended,
+    Expired,
     /// It cannot be read, so its name is unknown.
     Unreadable(String),
     /// It was imported earlier and is not in this snapshot.
-    Gone,
+    Removed,
 }
 
 impl ImportItem {
     /// Creates an item to be sent.
     pub(super) fn new(name: String, content: &impl Serialize) -> Self {
-        Self::with(name, State::Comes { content: json!(content), values: Vec::new(), note: None })
+        Self::with_state(name, State::Send { content: json!(content), values: Vec::new(), note: None })
     }
 
     /// Creates an item in the given state.
-    pub(super) fn with(name: String, state: State) -> Self {
+    pub(super) fn with_state(name: String, state: State) -> Self {
         Self { name, label: None, state }
     }
 
     /// Sets the display name.
-    pub(super) fn called(self, label: impl Into<String>) -> Self {
+    pub(super) fn with_label(self, label: impl Into<String>) -> Self {
         Self { label: Some(label.into()), ..self }
     }
 
     /// Sets the note on how the item differs in Keyward.
-    pub(super) fn noting(mut self, said: Option<String>) -> Self {
-        if let State::Comes { note, .. } = &mut self.state {
-            *note = said;
+    pub(super) fn with_note(mut self, text: Option<String>) -> Self {
+        if let State::Send { note, .. } = &mut self.state {
+            *note = text;
         }
         self
     }

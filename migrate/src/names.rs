@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_api::import::{Known, Source};
+use keyward_api::import::{SourceStatus, Source};
 use keyward_model::text::printable;
 use keyward_snapshot::Snapshot;
 
@@ -12,7 +12,7 @@ use super::report::Report;
 use crate::error::Error;
 
 /// Prefixes that can precede a mount path in a policy rule.
-const BEFORE_MOUNTS: [&str; 5] = ["", "sys/mounts/", "sys/internal/ui/mounts/", "sys/", "sys/leases/revoke-prefix/"];
+const MOUNT_PREFIXES: [&str; 5] = ["", "sys/mounts/", "sys/internal/ui/mounts/", "sys/", "sys/leases/revoke-prefix/"];
 
 /// The mapping from source to target mount paths and policy names.
 pub(super) struct Names {
@@ -20,13 +20,13 @@ pub(super) struct Names {
     mounts: BTreeMap<String, String>,
     policies: BTreeMap<String, String>,
     /// Paths of all mounts of the snapshot.
-    there: Vec<String>,
+    source_mounts: Vec<String>,
     /// Names of all policies of the server.
-    here: BTreeSet<String>,
+    target_policies: BTreeSet<String>,
 }
 
 /// A mount or policy whose path or name is already in use on the target.
-pub(super) enum Clash {
+pub(super) enum NameConflict {
     /// The source path and the reason.
     Mount(String, String),
     /// The source name.
@@ -38,15 +38,15 @@ impl Names {
     ///
     /// # Errors
     /// A flag is malformed, or names no mount of the snapshot.
-    pub(super) fn new(snapshot: &Snapshot, known: &Known, options: &Options) -> Result<Self, Error> {
+    pub(super) fn new(snapshot: &Snapshot, known: &SourceStatus, options: &Options) -> Result<Self, Error> {
         let methods = snapshot.auth_mounts().iter().map(|mount| format!("auth/{}", mount.path));
         let there = snapshot.mounts().iter().map(|mount| mount.path.clone()).chain(methods).collect();
         let Source { mounts, policies, .. } = known.source.clone().unwrap_or_default();
-        let mut names = Self { mounts, policies, there, here: known.policies.clone() };
+        let mut names = Self { mounts, policies, source_mounts: there, target_policies: known.policies.clone() };
         for (from, to) in pairs("-mount", &options.mount)? {
             let paths = [format!("{}/", trim(from)), format!("auth/{}/", trim(from))];
-            let Some(from) = paths.iter().find(|path| names.there.contains(path)) else {
-                let all = Report::some_of(&names.there);
+            let Some(from) = paths.iter().find(|path| names.source_mounts.contains(path)) else {
+                let all = Report::summarize(&names.source_mounts);
                 return Err(Error::Invalid(format!("-mount: the snapshot has no mount `{from}`; it has {all}")));
             };
             names.move_mount(from, to)?;
@@ -64,7 +64,7 @@ impl Names {
 
     /// Returns the remapped mounts as source and target paths.
     pub(super) fn moved(&self) -> impl Iterator<Item = (&str, &str)> {
-        let moved = self.mounts.iter().filter(|(from, to)| from != to && self.there.contains(from));
+        let moved = self.mounts.iter().filter(|(from, to)| from != to && self.source_mounts.contains(from));
         moved.map(|(from, to)| (from.as_str(), to.as_str()))
     }
 
@@ -84,8 +84,8 @@ impl Names {
         for (from, to) in self.moved() {
             let (bare, to_bare) = (from.trim_end_matches('/'), to.trim_end_matches('/'));
             // `secret*` refers to this mount only if no other mount has that prefix.
-            let is_alone = self.there.iter().all(|other| other == from || !other.starts_with(bare));
-            for before in BEFORE_MOUNTS.iter().filter(|before| **before != "sys/" || from.starts_with("auth/")) {
+            let is_alone = self.source_mounts.iter().all(|other| other == from || !other.starts_with(bare));
+            for before in MOUNT_PREFIXES.iter().filter(|before| **before != "sys/" || from.starts_with("auth/")) {
                 if let Some(rest) = path.strip_prefix(before).and_then(|path| path.strip_prefix(bare))
                     && (rest.is_empty() || rest.starts_with('/') || (rest == "*" && is_alone))
                 {
@@ -103,7 +103,7 @@ impl Names {
 
     /// Returns whether the user chose the target's existing policy of this name in place of the snapshot's.
     pub(super) fn shares_policy(&self, name: &str) -> bool {
-        self.policies.get(name).is_some_and(|here| here == name && self.here.contains(name))
+        self.policies.get(name).is_some_and(|here| here == name && self.target_policies.contains(name))
     }
 
     /// Returns true if there are no conflicts. Otherwise gets new names from `ask_name`, and the caller must check
@@ -111,41 +111,41 @@ impl Names {
     ///
     /// # Errors
     /// `ask_name` fails or returns an empty name.
-    pub(super) fn settle<E: From<Error>>(
+    pub(super) fn resolve_conflicts<E: From<Error>>(
         &mut self,
-        clashes: &[Clash],
+        conflicts: &[NameConflict],
         ask_name: &mut impl FnMut(&str) -> Result<String, E>,
     ) -> Result<bool, E> {
         let mut lines = Vec::new();
-        for clash in clashes {
-            if matches!(clash, Clash::Policy(name) if name == "default") {
+        for conflict in conflicts {
+            if matches!(conflict, NameConflict::Policy(name) if name == "default") {
                 lines.push("`default` was changed both in the snapshot and on this server".into());
                 continue;
             }
-            let (problem, flag, name) = match clash {
-                Clash::Mount(path, why) => {
+            let (problem, flag, name) = match conflict {
+                NameConflict::Mount(path, why) => {
                     (format!("{path} cannot be mounted at {}: {why}", self.path(path)), "mount", trim(path))
                 }
-                Clash::Policy(name) => {
+                NameConflict::Policy(name) => {
                     (format!("another policy here is called `{}`", self.policy(name)), "policy", &**name)
                 }
             };
             let problem = printable(&problem);
-            let answer = ask_name(&problem)?;
-            match clash {
-                _ if answer.is_empty() => {
+            let new_name = ask_name(&problem)?;
+            match conflict {
+                _ if new_name.is_empty() => {
                     let other =
                         name.strip_prefix("auth/").map_or(format!("vault-{name}"), |name| format!("auth/vault-{name}"));
                     lines.push(printable(&format!("{problem}; give it another name, such as -{flag}={name}={other}")));
                 }
-                Clash::Mount(path, _) => self.move_mount(path, &answer)?,
-                Clash::Policy(name) => self.rename_policy(name, &answer)?,
+                NameConflict::Mount(path, _) => self.move_mount(path, &new_name)?,
+                NameConflict::Policy(name) => self.rename_policy(name, &new_name)?,
             }
         }
         if lines.is_empty() {
-            return Ok(clashes.is_empty());
+            return Ok(conflicts.is_empty());
         }
-        if clashes.iter().any(|clash| matches!(clash, Clash::Policy(_))) {
+        if conflicts.iter().any(|conflict| matches!(conflict, NameConflict::Policy(_))) {
             lines.push(
                 "-policy=NAME=NAME uses the policy that is here; -replace=sys/policies/acl/NAME replaces it".into(),
             );
@@ -158,13 +158,13 @@ impl Names {
     ///
     /// # Errors
     /// `foreign_policies` is not empty.
-    pub(super) fn refuse_strangers(&self, strangers: &BTreeSet<String>) -> Result<(), Error> {
-        let Some(first) = strangers.first() else { return Ok(()) };
+    pub(super) fn reject_foreign_policies(&self, foreign_policies: &BTreeSet<String>) -> Result<(), Error> {
+        let Some(first) = foreign_policies.first() else { return Ok(()) };
         Err(Error::Blocked(printable(&format!(
             "roles, users or tokens of the snapshot name policies that it does not have, and that exist here: {}; nothing was changed\n\
              to keep them without these rights: -policy={first}=vault-{first}\n\
              to give them these rights: -policy={first}={first}",
-            Report::some_of(strangers)
+            Report::summarize(foreign_policies)
         ))))
     }
 
@@ -220,8 +220,8 @@ mod tests {
         let mut names = Names {
             mounts: BTreeMap::new(),
             policies: [("app".into(), "old".into())].into(),
-            there,
-            here: BTreeSet::new(),
+            source_mounts: there,
+            target_policies: BTreeSet::new(),
         };
         for (from, to) in [("secret/", "/old/"), ("team/", "secret"), ("auth/approle/", "vault"), ("policy/", "p")] {
             names.move_mount(from, to).unwrap();

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use keyward_api::import::{Done, Outcome};
+use keyward_api::import::{ItemResult, Outcome};
 
-use super::item::{ImportItem, Sort, State};
-use super::names::Clash;
+use super::item::{ImportItem, Category, State};
+use super::names::NameConflict;
 use super::read::{Reader, Sink};
 use super::report::Report;
 use super::send::{Queue, Scope, Sender};
@@ -20,7 +20,7 @@ pub(super) struct Plan {
     /// The planned outcome of each item, by mount UUID and item name. `None` if the item is not sent.
     outcomes: Outcomes,
     /// Previously imported items that the source no longer has, in removal order.
-    gone: Vec<(Scope, Vec<String>)>,
+    removed: Vec<(Scope, Vec<String>)>,
 }
 
 type Outcomes = HashMap<Option<String>, HashMap<String, Option<Outcome>>>;
@@ -55,33 +55,33 @@ impl Plan {
             incomplete: BTreeSet::new(),
             count: 0,
         };
-        pass.all(reader)?;
+        pass.send_all(reader)?;
         let mut fixed = sender.names(None)?.names;
         // The contents of a mount that was being moved are unknown.
         for mount in reader.snapshot.mounts().iter().chain(reader.snapshot.auth_mounts()).filter(|mount| mount.tainted)
         {
             fixed.retain(|name| name.strip_prefix("sys/mounts/") != Some(&mount.uuid));
         }
-        let mut gone = Vec::new();
+        let mut removed = Vec::new();
         for uuid in fixed.iter().filter_map(|name| name.strip_prefix("sys/mounts/")) {
-            let (came, uuid) = (sender.names(Some(uuid))?, Some(uuid.to_owned()));
-            let Some((path, engine)) = came.mount else { continue };
+            let (imported, uuid) = (sender.names(Some(uuid))?, Some(uuid.to_owned()));
+            let Some((path, engine)) = imported.mount else { continue };
             let is_refused = pass.outcome(None, &format!("sys/mounts/{}", uuid.as_deref().unwrap_or_default()))
                 == Some(Outcome::Refused);
             // Unreadable entries of an auth method are removed; unreadable secrets are not.
             let is_whole = !pass.incomplete.contains(&uuid) || path.starts_with("auth/");
             if !is_refused && is_whole {
-                gone.push((Scope { uuid, path, engine: Some(engine), planned: None }, came.names));
+                removed.push((Scope { uuid, path, engine: Some(engine), planned: None }, imported.names));
             }
         }
-        gone.push((Scope::default(), fixed));
-        for (scope, names) in &mut gone {
+        removed.push((Scope::default(), fixed));
+        for (scope, names) in &mut removed {
             names.retain(|name| pass.outcomes.get(&scope.uuid).is_none_or(|there| !there.contains_key(name)));
-            names.sort_by_key(|name| std::cmp::Reverse(Sort::of(scope.engine.as_deref(), name)));
+            names.sort_by_key(|name| std::cmp::Reverse(Category::of(scope.engine.as_deref(), name)));
         }
-        pass.remove(&gone, |_| true)?;
+        pass.remove(&removed, |_| true)?;
         reporter.progress("");
-        Ok((Self { outcomes, gone }, report))
+        Ok((Self { outcomes, removed }, report))
     }
 
     /// Applies the plan. Removals run first to free their names, except for tokens, whose children may remain valid,
@@ -89,7 +89,7 @@ impl Plan {
     ///
     /// # Errors
     /// The server rejects a whole request.
-    pub(super) fn carry_out(
+    pub(super) fn apply(
         mut self,
         reporter: &mut dyn Reporter,
         sender: &Sender<'_>,
@@ -98,46 +98,46 @@ impl Plan {
     ) -> Result<(), Error> {
         let mut pass =
             Pass { reporter, sender, report, outcomes: &mut self.outcomes, incomplete: BTreeSet::new(), count: 0 };
-        let goes_last = |sort| matches!(sort, Sort::Token | Sort::Policy);
-        pass.remove(&self.gone, |sort| !goes_last(sort))?;
-        pass.all(reader)?;
-        pass.remove(&self.gone, goes_last)
+        let goes_last = |sort| matches!(sort, Category::Token | Category::Policy);
+        pass.remove(&self.removed, |sort| !goes_last(sort))?;
+        pass.send_all(reader)?;
+        pass.remove(&self.removed, goes_last)
     }
 }
 
 impl Pass<'_, '_> {
-    fn all(&mut self, reader: &Reader<'_>) -> Result<(), Error> {
+    fn send_all(&mut self, reader: &Reader<'_>) -> Result<(), Error> {
         let (fixed, mounts) = (Scope::default(), reader.mounts()?);
         // Existing mounts first: moving one may free its path for a new mount.
-        let mut things: Vec<_> = mounts.iter().map(|mount| mount.item()).collect();
-        things.sort_by_key(|thing| self.outcome(None, &thing.name) == Some(Outcome::New));
-        self.some(&fixed, |sink| things.into_iter().try_for_each(sink))?;
+        let mut items: Vec<_> = mounts.iter().map(|mount| mount.item()).collect();
+        items.sort_by_key(|item| self.outcome(None, &item.name) == Some(Outcome::New));
+        self.send_items(&fixed, |sink| items.into_iter().try_for_each(sink))?;
         self.restrictions(reader, &fixed, |sink| reader.policies(sink).and_then(|()| reader.identity(sink)))?;
-        self.some(&fixed, |sink| reader.settings(sink))?;
+        self.send_items(&fixed, |sink| reader.settings(sink))?;
         for mount in &mounts {
             let (outcome, content) = (self.outcome(None, &mount.item().name), &mount.content);
             if matches!(outcome, Some(Outcome::Refused | Outcome::Taken)) {
                 continue;
             }
             let planned = matches!(outcome, Some(Outcome::New | Outcome::Updated)).then(|| content.clone());
-            let (uuid, engine) = (Some(mount.there.uuid.clone()), Some(content.kind.clone()));
+            let (uuid, engine) = (Some(mount.source.uuid.clone()), Some(content.kind.clone()));
             let scope = Scope { uuid, path: content.path.clone(), engine, planned };
-            self.restrictions(reader, &scope, |sink| reader.revocations(mount.there, sink))?;
-            self.some(&scope, |sink| reader.contents(mount, sink))?;
+            self.restrictions(reader, &scope, |sink| reader.revocations(mount.source, sink))?;
+            self.send_items(&scope, |sink| reader.contents(mount, sink))?;
         }
-        self.some(&fixed, |sink| reader.token_roles(sink).and_then(|()| reader.tokens(sink)))
+        self.send_items(&fixed, |sink| reader.token_roles(sink).and_then(|()| reader.tokens(sink)))
     }
 
-    fn remove(&mut self, gone: &[(Scope, Vec<String>)], is_due: impl Fn(Sort) -> bool) -> Result<(), Error> {
-        for (scope, names) in gone {
-            let mut due = names.iter().filter(|name| is_due(Sort::of(scope.engine.as_deref(), name)));
-            self.some(scope, |sink| {
+    fn remove(&mut self, removed: &[(Scope, Vec<String>)], is_due: impl Fn(Category) -> bool) -> Result<(), Error> {
+        for (scope, names) in removed {
+            let mut due = names.iter().filter(|name| is_due(Category::of(scope.engine.as_deref(), name)));
+            self.send_items(scope, |sink| {
                 due.try_for_each(|name| {
                     let mount = name.strip_prefix("sys/mounts/").filter(|_| scope.uuid.is_none());
-                    let mount = mount.and_then(|uuid| gone.iter().find(|(of, _)| of.uuid.as_deref() == Some(uuid)));
+                    let mount = mount.and_then(|uuid| removed.iter().find(|(of, _)| of.uuid.as_deref() == Some(uuid)));
                     sink(ImportItem {
                         label: mount.map(|(of, _)| of.path.clone()),
-                        ..ImportItem::with(name.clone(), State::Gone)
+                        ..ImportItem::with_state(name.clone(), State::Removed)
                     })
                 })
             })?;
@@ -152,13 +152,13 @@ impl Pass<'_, '_> {
         scope: &Scope,
         read: impl FnOnce(Sink<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let before = self.report.refused();
-        self.some(scope, read)?;
-        if self.sender.dry_run || reader.options.partial || self.report.refused() == before {
+        let before = self.report.rejected_count();
+        self.send_items(scope, read)?;
+        if self.sender.dry_run || reader.options.partial || self.report.rejected_count() == before {
             return Ok(());
         }
         self.reporter.progress("");
-        self.reporter.report(&self.report.refusals());
+        self.reporter.report(&self.report.rejections());
         Err(Error::Blocked(
             "policies, identities or revocation lists were rejected, so the logins and tokens after them were not imported\n\
              without them a caller may have more permissions than in the snapshot; fix the cause, or continue with -partial"
@@ -167,44 +167,44 @@ impl Pass<'_, '_> {
     }
 
     /// Sends the items that `read` produces.
-    fn some(&mut self, scope: &Scope, read: impl FnOnce(Sink<'_>) -> Result<(), Error>) -> Result<(), Error> {
+    fn send_items(&mut self, scope: &Scope, read: impl FnOnce(Sink<'_>) -> Result<(), Error>) -> Result<(), Error> {
         let mut queue = Queue::default();
-        read(&mut |thing| {
-            let is_secret = matches!(Sort::of(scope.engine.as_deref(), &thing.name), Sort::Kv1 | Sort::Kv2);
-            let planned = self.outcome(scope.uuid.as_ref(), &thing.name).filter(|_| is_secret);
-            match thing.state {
-                State::Comes { .. } if planned == Some(Outcome::Same) => {
-                    self.note(scope, thing, Some(Done::new(Outcome::Same, None)));
+        read(&mut |item| {
+            let is_secret = matches!(Category::of(scope.engine.as_deref(), &item.name), Category::Kv1 | Category::Kv2);
+            let planned = self.outcome(scope.uuid.as_ref(), &item.name).filter(|_| is_secret);
+            match item.state {
+                State::Send { .. } if planned == Some(Outcome::Same) => {
+                    self.record(scope, item, Some(ItemResult::new(Outcome::Same, None)));
                 }
-                State::Comes { .. } | State::Gone => self.send(scope, queue.push(thing))?,
-                _ => self.note(scope, thing, None),
+                State::Send { .. } | State::Removed => self.send(scope, queue.push(item))?,
+                _ => self.record(scope, item, None),
             }
             Ok(())
         })?;
         self.send(scope, queue.take())
     }
 
-    fn send(&mut self, scope: &Scope, things: Vec<ImportItem>) -> Result<(), Error> {
-        if things.is_empty() {
+    fn send(&mut self, scope: &Scope, items: Vec<ImportItem>) -> Result<(), Error> {
+        if items.is_empty() {
             return Ok(());
         }
-        for (done, thing) in self.sender.send(scope, &things)?.into_iter().zip(things) {
-            self.note(scope, thing, Some(done));
+        for (done, item) in self.sender.send(scope, &items)?.into_iter().zip(items) {
+            self.record(scope, item, Some(done));
         }
         let doing = if self.sender.dry_run { "compared" } else { "sent" };
         self.reporter.progress(&format!("{doing} {}", self.count));
         Ok(())
     }
 
-    fn note(&mut self, scope: &Scope, thing: ImportItem, done: Option<Done>) {
+    fn record(&mut self, scope: &Scope, item: ImportItem, done: Option<ItemResult>) {
         self.count += 1;
-        self.report.add(scope, &thing, done.as_ref());
-        match thing.state {
+        self.report.add(scope, &item, done.as_ref());
+        match item.state {
             State::Unreadable(_) => drop(self.incomplete.insert(scope.uuid.clone())),
-            State::Comes { .. } | State::Stays(_) => {
-                self.outcomes.entry(scope.uuid.clone()).or_default().insert(thing.name, done.map(|done| done.outcome));
+            State::Send { .. } | State::Skipped(_) => {
+                self.outcomes.entry(scope.uuid.clone()).or_default().insert(item.name, done.map(|done| done.outcome));
             }
-            State::BuiltIn | State::Ended | State::Gone => {}
+            State::BuiltIn | State::Expired | State::Removed => {}
         }
     }
 
@@ -218,17 +218,17 @@ impl Pass<'_, '_> {
 ///
 /// # Errors
 /// The snapshot cannot be read, or the server rejects a request.
-pub(super) fn clashes(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<Clash>, Error> {
+pub(super) fn name_conflicts(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<NameConflict>, Error> {
     let mut clashes = Vec::new();
     for mount in reader.mounts()? {
-        if let Some(why) = taken(sender, mount.item())? {
-            clashes.push(Clash::Mount(mount.path, why));
+        if let Some(why) = conflict_reason(sender, mount.item())? {
+            clashes.push(NameConflict::Mount(mount.path, why));
         }
     }
     for (name, text) in reader.policy_texts()? {
-        let thing = ImportItem::new(format!("sys/policies/acl/{}", reader.names.policy(&name)), &text);
-        if !reader.names.shares_policy(&name) && taken(sender, thing)?.is_some() {
-            clashes.push(Clash::Policy(name));
+        let item = ImportItem::new(format!("sys/policies/acl/{}", reader.names.policy(&name)), &text);
+        if !reader.names.shares_policy(&name) && conflict_reason(sender, item)?.is_some() {
+            clashes.push(NameConflict::Policy(name));
         }
     }
     Ok(clashes)
@@ -239,7 +239,7 @@ pub(super) fn clashes(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<Cl
 ///
 /// # Errors
 /// As [`name_conflicts`].
-pub(super) fn strangers(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<BTreeSet<String>, Error> {
+pub(super) fn foreign_policies(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<BTreeSet<String>, Error> {
     let (there, mut strangers) = (reader.policy_texts()?, BTreeSet::new());
     for name in reader.seen.borrow().policies.iter().filter(|name| !there.contains_key(*name)) {
         if !reader.names.shares_policy(name) && sender.has_own_policy(reader.names.policy(name))? {
@@ -250,7 +250,7 @@ pub(super) fn strangers(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<BTre
 }
 
 /// Returns the server's explanation if the item's name is already in use.
-fn taken(sender: &Sender<'_>, thing: ImportItem) -> Result<Option<String>, Error> {
-    let done = sender.send(&Scope::default(), &[thing])?.pop();
+fn conflict_reason(sender: &Sender<'_>, item: ImportItem) -> Result<Option<String>, Error> {
+    let done = sender.send(&Scope::default(), &[item])?.pop();
     Ok(done.filter(|done| done.outcome == Outcome::Taken).map(|done| done.note.unwrap_or_default()))
 }

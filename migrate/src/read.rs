@@ -55,8 +55,8 @@ pub(super) struct Seen {
 }
 
 /// A mount to import.
-pub(super) struct Mounted<'a> {
-    pub(super) there: &'a Mount,
+pub(super) struct ImportedMount<'a> {
+    pub(super) source: &'a Mount,
     /// Its source path, prefixed with `auth/` for an auth method.
     pub(super) path: String,
     pub(super) content: content::Mount,
@@ -82,14 +82,14 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// A mount's settings cannot be read, or two target paths overlap.
-    pub(super) fn mounts(&self) -> Result<Vec<Mounted<'a>>, Error> {
+    pub(super) fn mounts(&self) -> Result<Vec<ImportedMount<'a>>, Error> {
         let engines = self.snapshot.mounts().iter().map(|mount| (mount, ""));
-        let mut all: Vec<Mounted<'a>> = Vec::new();
-        for (there, room) in engines.chain(self.snapshot.auth_mounts().iter().map(|mount| (mount, "auth/"))) {
-            let Some(engine) = Self::engine(there, !room.is_empty()) else { continue };
-            let path = format!("{room}{}", there.path);
-            let content = self.mount(there, engine, self.names.path(&path))?;
-            let nests = |other: &&Mounted<'_>| {
+        let mut all: Vec<ImportedMount<'a>> = Vec::new();
+        for (source, prefix) in engines.chain(self.snapshot.auth_mounts().iter().map(|mount| (mount, "auth/"))) {
+            let Some(engine) = Self::engine(source, !prefix.is_empty()) else { continue };
+            let path = format!("{prefix}{}", source.path);
+            let content = self.mount(source, engine, self.names.path(&path))?;
+            let nests = |other: &&ImportedMount<'_>| {
                 other.content.path.starts_with(&content.path) || content.path.starts_with(&other.content.path)
             };
             if let Some(other) = all.iter().find(nests) {
@@ -98,20 +98,20 @@ impl<'a> Reader<'a> {
                     other.path, content.path
                 )));
             }
-            all.push(Mounted { there, path, content });
+            all.push(ImportedMount { source, path, content });
         }
         Ok(all)
     }
 
-    fn mount(&self, there: &Mount, engine: &str, path: String) -> Result<content::Mount, Error> {
-        let config = &there.config;
+    fn mount(&self, source: &Mount, engine: &str, path: String) -> Result<content::Mount, Error> {
+        let config = &source.config;
         let lists = [
             ("audit_non_hmac_request_keys", &config.audit_non_hmac_request_keys),
             ("audit_non_hmac_response_keys", &config.audit_non_hmac_response_keys),
             ("passthrough_request_headers", &config.passthrough_request_headers),
             ("allowed_response_headers", &config.allowed_response_headers),
         ];
-        let kv = if engine == "kv2" { self.snapshot.kv2_config(there)? } else { Default::default() };
+        let kv = if engine == "kv2" { self.snapshot.kv2_config(source)? } else { Default::default() };
         Ok(content::Mount {
             token_type: if path.starts_with("auth/") && config.token_type != "default" {
                 config.token_type
@@ -121,12 +121,12 @@ impl<'a> Reader<'a> {
             .into(),
             path,
             kind: engine.to_owned(),
-            description: there.description.clone(),
-            accessor: there.accessor.clone(),
-            options: Some(there.options.clone()).filter(|options| !options.is_empty()),
-            lifetimes: lifetimes(there),
+            description: source.description.clone(),
+            accessor: source.accessor.clone(),
+            options: Some(source.options.clone()).filter(|options| !options.is_empty()),
+            lifetimes: lifetimes(source),
             listing_visibility: config.listing_visibility.clone(),
-            local: there.local,
+            local: source.local,
             lists: lists.into_iter().map(|(name, list)| (name.to_owned(), list.clone())).collect(),
             lockout: config.user_lockout.map(|lockout| Lockout {
                 threshold: u32::try_from(lockout.threshold).unwrap_or(u32::MAX),
@@ -147,8 +147,8 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// `sink` fails, or an entry that restricts access cannot be read.
-    pub(super) fn contents(&self, mount: &Mounted<'_>, sink: Sink<'_>) -> Result<(), Error> {
-        if mount.path.starts_with("auth/") { self.method(mount.there, sink) } else { self.secrets(mount.there, sink) }
+    pub(super) fn contents(&self, mount: &ImportedMount<'_>, sink: Sink<'_>) -> Result<(), Error> {
+        if mount.path.starts_with("auth/") { self.method(mount.source, sink) } else { self.secrets(mount.source, sink) }
     }
 
     /// Returns the ACL policies to import, by source name, with their text rewritten for the target.
@@ -161,13 +161,13 @@ impl<'a> Reader<'a> {
             let policy = policy?;
             let is_own =
                 BUILT_IN.contains(&policy.name.as_str()) || (policy.name == "default" && rules::is_stock(&policy.text));
-            if policy.kind == PolicyKind::Acl && !is_own && policy.end.is_none_or(|end| end > self.now) {
-                let text = rules::follow(&policy.name, &policy.text, self.names)?;
+            if policy.kind == PolicyKind::Acl && !is_own && policy.expires.is_none_or(|end| end > self.now) {
+                let text = rules::rewrite_paths(&policy.name, &policy.text, self.names)?;
                 // Without templates the settings have no effect, and would only make equal policies differ.
                 let is_templated = keyward_policy::parse(&text).is_ok_and(|parsed| parsed.is_templated());
                 let content = content::Policy {
                     text,
-                    expires: policy.end,
+                    expires: policy.expires,
                     allow_slashes_in_templates: is_templated && policy.allow_slashes_in_templates,
                     allow_wildcards_in_templates: is_templated && policy.allow_wildcards_in_templates,
                 };
@@ -192,16 +192,16 @@ impl<'a> Reader<'a> {
             }
             sink(match texts.remove(&policy.name) {
                 Some(_) if self.names.shares_policy(&policy.name) => {
-                    ImportItem::with(name, State::Stays("the existing policy is used instead".into()))
+                    ImportItem::with_state(name, State::Skipped("the existing policy is used instead".into()))
                 }
                 Some(text) => ImportItem::new(name, &text),
                 None if policy.kind != PolicyKind::Acl => {
                     let why =
                         "Keyward has no Sentinel, so requests that it denied are allowed here; write it as a rule";
-                    ImportItem::with(name, State::Stays(why.into()))
+                    ImportItem::with_state(name, State::Skipped(why.into()))
                 }
-                None if policy.end.is_some() => ImportItem::with(name, State::Ended),
-                None => ImportItem::with(name, State::BuiltIn).called(policy.name.clone()),
+                None if policy.expires.is_some() => ImportItem::with_state(name, State::Expired),
+                None => ImportItem::with_state(name, State::BuiltIn).with_label(policy.name.clone()),
             })?;
         }
         Ok(())
@@ -227,20 +227,20 @@ impl<'a> Reader<'a> {
     }
 
     /// Records assigned policies and returns their target names.
-    fn held(&self, there: &[String]) -> Vec<String> {
+    fn assigned_policies(&self, source: &[String]) -> Vec<String> {
         let mut seen = self.seen.borrow_mut();
-        seen.policies.extend(there.iter().cloned());
+        seen.policies.extend(source.iter().cloned());
         if seen.combinations.len() < COMBINATIONS_MAX {
-            seen.combinations.insert(there.to_vec());
+            seen.combinations.insert(source.to_vec());
         }
-        there.iter().map(|name| self.names.policy(name).to_owned()).collect()
+        source.iter().map(|name| self.names.policy(name).to_owned()).collect()
     }
 }
 
-impl Mounted<'_> {
+impl ImportedMount<'_> {
     /// Returns the item for the mount itself.
     pub(super) fn item(&self) -> ImportItem {
-        ImportItem::new(format!("sys/mounts/{}", self.there.uuid), &self.content).called(self.content.path.clone())
+        ImportItem::new(format!("sys/mounts/{}", self.source.uuid), &self.content).with_label(self.content.path.clone())
     }
 }
 
@@ -252,7 +252,7 @@ fn or_unreadable<T>(
 ) -> Result<ImportItem, Error> {
     match item {
         Err(error @ SnapshotError::Entry { .. }) => {
-            Ok(ImportItem::with(String::new(), State::Unreadable(error.to_string())))
+            Ok(ImportItem::with_state(String::new(), State::Unreadable(error.to_string())))
         }
         item => make(item?),
     }

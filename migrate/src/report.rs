@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use keyward_api::import::{Done, Outcome};
+use keyward_api::import::{ItemResult, Outcome};
 use keyward_model::text::printable;
 use keyward_snapshot::Snapshot;
 use serde_json::{Map, Value, json};
 
-use super::item::{ImportItem, Sort, State};
+use super::item::{ImportItem, Category, State};
 use super::send::Scope;
 
 /// Maximum names per remark in the table, and in the JSON output.
@@ -19,19 +19,19 @@ const NAMED_MAX: usize = 10_000;
 /// The counts and remarks of one pass over a snapshot.
 #[derive(Default)]
 pub struct Report {
-    rows: BTreeMap<Sort, Row>,
-    remarks: BTreeMap<(Topic, String), Named>,
+    rows: BTreeMap<Category, Row>,
+    remarks: BTreeMap<(Topic, String), NameList>,
     /// Remarks about the snapshot as a whole, which a second pass does not find again.
-    general: BTreeMap<(Topic, String), Named>,
+    general: BTreeMap<(Topic, String), NameList>,
 }
 
 #[derive(Default)]
 struct Row {
-    there: u64,
+    source_count: u64,
     outcomes: BTreeMap<Outcome, u64>,
     versions: u64,
-    stay: u64,
-    ended: u64,
+    skipped: u64,
+    expired: u64,
     /// Names of the source's built-in items.
     built_in: Vec<String>,
 }
@@ -39,7 +39,7 @@ struct Row {
 /// The category of a remark, in display order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
-    Stays,
+    Skipped,
     Refused,
     Differs,
     Removed,
@@ -49,7 +49,7 @@ enum Topic {
 }
 
 #[derive(Clone, Default)]
-struct Named {
+struct NameList {
     count: usize,
     names: Vec<String>,
 }
@@ -58,7 +58,7 @@ impl Topic {
     /// Returns the machine-readable name and the heading.
     fn names(self) -> (&'static str, &'static str) {
         match self {
-            Self::Stays => ("stays", "Not imported:"),
+            Self::Skipped => ("stays", "Not imported:"),
             Self::Refused => ("refused", "Rejected:"),
             Self::Differs => ("differs", "Behaves differently:"),
             Self::Removed => ("removed", "Removed:"),
@@ -69,7 +69,7 @@ impl Topic {
     }
 }
 
-impl Named {
+impl NameList {
     fn add(&mut self, name: &str) {
         self.count += 1;
         if self.names.len() < NAMED_MAX {
@@ -87,8 +87,8 @@ impl Named {
 
 impl Report {
     /// Formats the first few names.
-    pub(super) fn some_of<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
-        let mut named = Named::default();
+    pub(super) fn summarize<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+        let mut named = NameList::default();
         names.into_iter().for_each(|name| named.add(name));
         printable(&named.shown())
     }
@@ -99,8 +99,8 @@ impl Report {
     }
 
     /// Records something that Keyward does not support.
-    pub(super) fn leave(&mut self, name: &str, why: String) {
-        self.general.entry((Topic::Stays, why)).or_default().add(name);
+    pub(super) fn unsupported(&mut self, name: &str, why: String) {
+        self.general.entry((Topic::Skipped, why)).or_default().add(name);
     }
 
     /// Records something that is imported but behaves differently.
@@ -109,35 +109,35 @@ impl Report {
     }
 
     /// Counts an item, with the server's result if it was sent.
-    pub(super) fn add(&mut self, scope: &Scope, thing: &ImportItem, done: Option<&Done>) {
-        let (sort, shown) = (Sort::of(scope.engine.as_deref(), &thing.name), || scope.shown(thing));
+    pub(super) fn add(&mut self, scope: &Scope, item: &ImportItem, done: Option<&ItemResult>) {
+        let (sort, shown) = (Category::of(scope.engine.as_deref(), &item.name), || scope.display_name(item));
         let mut remark = |topic, text: &str| self.remarks.entry((topic, text.to_owned())).or_default().add(&shown());
-        if let State::Unreadable(why) = &thing.state {
+        if let State::Unreadable(why) = &item.state {
             return remark(Topic::Refused, why);
         }
-        let (row, is_gone) = (self.rows.entry(sort).or_default(), matches!(thing.state, State::Gone));
-        row.there += u64::from(!is_gone);
-        let Some(Done { mut outcome, note, outdated }) = done.cloned() else {
-            return match &thing.state {
+        let (row, is_gone) = (self.rows.entry(sort).or_default(), matches!(item.state, State::Removed));
+        row.source_count += u64::from(!is_gone);
+        let Some(ItemResult { mut outcome, note, outdated }) = done.cloned() else {
+            return match &item.state {
                 State::BuiltIn => row.built_in.push(shown()),
-                State::Stays(why) => {
-                    row.stay += 1;
-                    remark(Topic::Stays, why);
+                State::Skipped(why) => {
+                    row.skipped += 1;
+                    remark(Topic::Skipped, why);
                 }
-                _ => row.ended += 1,
+                _ => row.expired += 1,
             };
         };
         match outcome {
             Outcome::Same if is_gone => return,
             // An application that migrated early renews its token on the target while it expires at the source.
-            Outcome::Conflict if is_gone && sort == Sort::Token => {
+            Outcome::Conflict if is_gone && sort == Category::Token => {
                 outcome = Outcome::Kept;
                 remark(
                     Topic::Kept,
                     "no longer valid at the source, but renewed or used here; revoke it if it was revoked at the source",
                 );
             }
-            Outcome::Conflict if !is_gone && matches!(sort, Sort::Token | Sort::SecretId) => {
+            Outcome::Conflict if !is_gone && matches!(sort, Category::Token | Category::SecretId) => {
                 outcome = Outcome::Kept;
                 remark(Topic::Kept, "revoked or used up here");
             }
@@ -151,7 +151,7 @@ impl Report {
             }
             Outcome::Refused => remark(Topic::Refused, note.as_deref().unwrap_or_default()),
             Outcome::New | Outcome::Updated | Outcome::Same => {
-                let State::Comes { values, note: own, .. } = &thing.state else { return };
+                let State::Send { values, note: own, .. } = &item.state else { return };
                 [own, &note].into_iter().flatten().for_each(|note| remark(Topic::Differs, note));
                 row.versions += if outcome == Outcome::Same { 0 } else { values.len() as u64 };
             }
@@ -160,12 +160,12 @@ impl Report {
     }
 
     /// Returns the number of items rejected so far.
-    pub(super) fn refused(&self) -> u64 {
+    pub(super) fn rejected_count(&self) -> u64 {
         self.total(&[Outcome::Refused])
     }
 
     /// Formats the remarks about rejected items.
-    pub(super) fn refusals(&self) -> String {
+    pub(super) fn rejections(&self) -> String {
         remarks(self.remarks.iter().filter(|((topic, _), _)| matches!(topic, Topic::Refused | Topic::Outdated)))
     }
 
@@ -177,14 +177,14 @@ impl Report {
     /// Returns whether the user has to resolve something, or an item that `planned` expected to import was not
     /// imported.
     pub fn needs_attention(&self, planned: &Self) -> bool {
-        self.remarks.keys().any(|(topic, _)| *topic >= Topic::Outdated) || self.surprises(planned).next().is_some()
+        self.remarks.keys().any(|(topic, _)| *topic >= Topic::Outdated) || self.unplanned_problems(planned).next().is_some()
     }
 
     /// Formats the plan as a table.
     pub fn table(&self) -> String {
         let mut text = format!("{:22}{:>6}   comes over\n", "", "there");
-        for (sort, row) in self.rows.iter().filter(|(_, row)| row.there > 0 || !row.outcomes.is_empty()) {
-            writeln!(text, "{:22}{:>6}   {}", sort.names().1, row.there, row.shown()).ok();
+        for (sort, row) in self.rows.iter().filter(|(_, row)| row.source_count > 0 || !row.outcomes.is_empty()) {
+            writeln!(text, "{:22}{:>6}   {}", sort.names().1, row.source_count, row.shown()).ok();
         }
         let mut all: Vec<_> = self.general.iter().chain(&self.remarks).collect();
         all.sort_by_key(|((topic, _), named)| (*topic, named.names.first()));
@@ -194,7 +194,7 @@ impl Report {
 
     /// Formats the summary shown after the import.
     pub fn conclusion(&self, planned: &Self, took: Duration) -> String {
-        let surprises = remarks(self.surprises(planned));
+        let unplanned_problems = remarks(self.unplanned_problems(planned));
         let end = match (self.needs_attention(planned), self.changes_anything()) {
             (true, _) => "except for the items listed above".to_owned(),
             (false, true) => {
@@ -202,16 +202,16 @@ impl Report {
             }
             (false, false) => "nothing had changed".to_owned(),
         };
-        let gap = if surprises.is_empty() { "" } else { "\n" };
-        format!("{surprises}{gap}done in {:.1} s; {end}\n", took.as_secs_f64())
+        let gap = if unplanned_problems.is_empty() { "" } else { "\n" };
+        format!("{unplanned_problems}{gap}done in {:.1} s; {end}\n", took.as_secs_f64())
     }
 
     /// Returns the report as JSON.
     pub fn document(&self, snapshot: &Snapshot, dry_run: bool) -> Value {
-        let about = snapshot.about();
+        let about = snapshot.info();
         let counts: Map<_, _> =
             self.rows.iter().map(|(sort, row)| (sort.names().0.to_owned(), row.document(*sort))).collect();
-        let remark = |((topic, text), named): (&(Topic, String), &Named)| json!({ "kind": topic.names().0, "text": text, "count": named.count, "names": named.names });
+        let remark = |((topic, text), named): (&(Topic, String), &NameList)| json!({ "kind": topic.names().0, "text": text, "count": named.count, "names": named.names });
         json!({
             "source": {
                 "product": about.product.to_string(),
@@ -234,10 +234,10 @@ impl Report {
     }
 
     /// Returns the problems that the first pass did not report, or reported for fewer items.
-    fn surprises<'a>(&'a self, planned: &'a Self) -> impl Iterator<Item = (&'a (Topic, String), &'a Named)> {
+    fn unplanned_problems<'a>(&'a self, planned: &'a Self) -> impl Iterator<Item = (&'a (Topic, String), &'a NameList)> {
         self.remarks.iter().filter(|(key, named)| {
             matches!(key.0, Topic::Refused | Topic::Outdated | Topic::Conflict)
-                && planned.remarks.get(key).is_none_or(|said| said.count < named.count)
+                && planned.remarks.get(key).is_none_or(|expected| expected.count < named.count)
         })
     }
 }
@@ -259,22 +259,22 @@ impl Row {
             (self.count(Outcome::Kept), "changed here"),
             (self.count(Outcome::Conflict) + self.count(Outcome::Taken), "in conflict"),
             (self.count(Outcome::Refused), "refused"),
-            (self.stay, "left behind"),
-            (self.ended, "ended"),
+            (self.skipped, "left behind"),
+            (self.expired, "ended"),
         ] {
             if count > 0 {
                 write!(text, "; {count} {what}").ok();
             }
         }
         if !self.built_in.is_empty() {
-            write!(text, "; the server's own stay ({})", Report::some_of(&self.built_in)).ok();
+            write!(text, "; the server's own stay ({})", Report::summarize(&self.built_in)).ok();
         }
         text
     }
 
-    fn document(&self, sort: Sort) -> Value {
+    fn document(&self, sort: Category) -> Value {
         let mut counts = json!({
-            "there": self.there,
+            "there": self.source_count,
             "new": self.count(Outcome::New),
             "updated": self.count(Outcome::Updated),
             "same": self.count(Outcome::Same),
@@ -282,10 +282,10 @@ impl Row {
             "kept": self.count(Outcome::Kept),
             "conflict": self.count(Outcome::Conflict) + self.count(Outcome::Taken),
             "refused": self.count(Outcome::Refused),
-            "stays": self.stay + self.built_in.len() as u64,
-            "ended": self.ended,
+            "stays": self.skipped + self.built_in.len() as u64,
+            "ended": self.expired,
         });
-        if sort == Sort::Kv2 {
+        if sort == Category::Kv2 {
             counts["versions"] = self.versions.into();
         }
         counts
@@ -293,7 +293,7 @@ impl Row {
 }
 
 /// Formats remarks under their headings.
-fn remarks<'a>(all: impl IntoIterator<Item = (&'a (Topic, String), &'a Named)>) -> String {
+fn remarks<'a>(all: impl IntoIterator<Item = (&'a (Topic, String), &'a NameList)>) -> String {
     let (mut text, mut heading) = (String::new(), None);
     for ((topic, remark), named) in all {
         if heading.replace(*topic) != Some(*topic) {

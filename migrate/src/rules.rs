@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use keyward_api::import::Known;
+use keyward_api::import::SourceStatus;
 use keyward_model::Timestamp;
 use keyward_model::text::printable;
 use keyward_policy::{Acl, Capabilities, Operation, Policy, Rule, Subject};
@@ -15,7 +15,7 @@ use super::report::Report;
 use crate::error::Error;
 
 /// Path prefixes in Vault's stock `default` policy.
-const STOCK: [&str; 14] = [
+const STOCK_PREFIXES: [&str; 14] = [
     "auth/token/lookup-self",
     "auth/token/renew-self",
     "auth/token/revoke-self",
@@ -33,7 +33,7 @@ const STOCK: [&str; 14] = [
 ];
 
 /// Paths that the stock `default` policy has in every release.
-const ALWAYS: [&str; 6] = [
+const STOCK_REQUIRED_PATHS: [&str; 6] = [
     "auth/token/lookup-self",
     "auth/token/renew-self",
     "auth/token/revoke-self",
@@ -46,13 +46,13 @@ const ALWAYS: [&str; 6] = [
 pub(super) fn is_stock(text: &str) -> bool {
     let is_stock = |rule: &Rule| {
         let is_own = rule.path.contains("{{identity.entity.");
-        let is_known = STOCK.iter().any(|path| rule.path.starts_with(path))
+        let is_known = STOCK_PREFIXES.iter().any(|path| rule.path.starts_with(path))
             || (is_own && rule.path.starts_with("agent-registry/"));
         is_known
             && !rule.capabilities.contains(Capabilities::DENY)
             && (is_own || !rule.path.starts_with("identity/entity/"))
     };
-    let has_all = |rules: &[Rule]| ALWAYS.iter().all(|path| rules.iter().any(|rule| rule.path == *path));
+    let has_all = |rules: &[Rule]| STOCK_REQUIRED_PATHS.iter().all(|path| rules.iter().any(|rule| rule.path == *path));
     keyward_policy::parse(text).is_ok_and(|policy| policy.rules.iter().all(is_stock) && has_all(&policy.rules))
 }
 
@@ -60,17 +60,17 @@ pub(super) fn is_stock(text: &str) -> bool {
 ///
 /// # Errors
 /// A path is written in a form that cannot be replaced, so the policy would apply to another mount.
-pub(super) fn follow(name: &str, text: &str, names: &Names) -> Result<String, Error> {
+pub(super) fn rewrite_paths(name: &str, text: &str, names: &Names) -> Result<String, Error> {
     // The server denies everything to holders of a policy that does not parse.
     let Ok(mut policy) = keyward_policy::parse(text) else { return Ok(text.to_owned()) };
     let moved: BTreeMap<_, _> = policy.rules.iter().map(|rule| (rule.path.clone(), names.path(&rule.path))).collect();
     let parts = text.split('"').map(|part| moved.get(part).map_or(part, String::as_str));
-    let followed = parts.collect::<Vec<_>>().join("\"");
+    let rewritten = parts.collect::<Vec<_>>().join("\"");
     for rule in &mut policy.rules {
         rule.path = names.path(&rule.path);
     }
-    if keyward_policy::parse(&followed).is_ok_and(|followed| followed == policy) {
-        return Ok(followed);
+    if keyward_policy::parse(&rewritten).is_ok_and(|rewritten| rewritten == policy) {
+        return Ok(rewritten);
     }
     Err(Error::Blocked(printable(&format!(
         "the policy `{name}` cannot be rewritten for a mount's new path; nothing was changed\n\
@@ -82,23 +82,23 @@ pub(super) fn follow(name: &str, text: &str, names: &Names) -> Result<String, Er
 ///
 /// # Errors
 /// A policy cannot be read.
-pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -> Result<(), Error> {
+pub(super) fn compare(reader: &Reader<'_>, known: &SourceStatus, report: &mut Report) -> Result<(), Error> {
     let mounts = reader.mounts()?;
     let others = || known.mounts.iter().filter(|path| mounts.iter().all(|mount| mount.content.path != **path));
-    let has_followed = |rule: &Rule| {
+    let is_remapped = |rule: &Rule| {
         reader
             .names
             .moved()
             .any(|(_, to)| rule.path.starts_with(to) || rule.path.strip_suffix('*') == to.strip_suffix('/'))
     };
     let mut policies = BTreeMap::new();
-    for (there, text) in reader.policy_texts()? {
+    for (source_name, text) in reader.policy_texts()? {
         let Ok(mut policy) = keyward_policy::parse(&text.text) else { continue };
-        let shown = format!("sys/policies/acl/{}", reader.names.policy(&there));
+        let shown = format!("sys/policies/acl/{}", reader.names.policy(&source_name));
         if text.text.contains("mfa_methods") {
             report.warn(&shown, "its `mfa_methods` ask for no second factor here".into());
         }
-        if text.allow_slashes_in_templates && reader.snapshot.about().product == Product::Vault {
+        if text.allow_slashes_in_templates && reader.snapshot.info().product == Product::Vault {
             let remark = "its template values may contain `/`, as by default in Vault; if Vault's configuration has \
                           deny_slash_in_templated_paths, set allow_slashes_in_identity_templates=false";
             report.warn(&shown, remark.into());
@@ -116,37 +116,37 @@ pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -
         for other in others().filter(|other| acl.has_access_under(other)) {
             report.warn(&shown, format!("it also reaches {other}, which is not from the snapshot"));
         }
-        for rule in policy.rules.iter().filter(|rule| rule.path.contains(['*', '+']) && !has_followed(rule)) {
+        for rule in policy.rules.iter().filter(|rule| rule.path.contains(['*', '+']) && !is_remapped(rule)) {
             for (from, to) in reader.names.moved().filter(|(from, to)| reaches(rule, from) != reaches(rule, to)) {
                 report.warn(&shown, format!("its rule for `{}` does not follow {from} to {to}", rule.path));
             }
         }
-        policies.insert(there, Arc::new(policy));
+        policies.insert(source_name, Arc::new(policy));
     }
-    let came: BTreeSet<&str> = policies.keys().map(|there| reader.names.policy(there)).chain(["default"]).collect();
-    let own: Vec<_> = known.policies.iter().filter(|name| !came.contains(name.as_str())).collect();
+    let imported: BTreeSet<&str> = policies.keys().map(|source_name| reader.names.policy(source_name)).chain(["default"]).collect();
+    let own: Vec<_> = known.policies.iter().filter(|name| !imported.contains(name.as_str())).collect();
     for role in reader.seen.borrow().open_roles.iter().filter(|_| !own.is_empty()) {
         report.warn(
             role,
-            format!("it may also give policies that are not from the snapshot: {}", Report::some_of(own.clone())),
+            format!("it may also give policies that are not from the snapshot: {}", Report::summarize(own.clone())),
         );
     }
-    if reader.snapshot.about().product != Product::Vault {
+    if reader.snapshot.info().product != Product::Vault {
         return Ok(());
     }
     let has_no_lists = |path: &str| {
         let below = mounts.iter().filter(|mount| mount.content.kind == "kv2");
         below.filter_map(|mount| path.strip_prefix(&mount.content.path)).any(|rest| !rest.starts_with("metadata/"))
     };
-    let (seen, mut said) = (reader.seen.borrow(), BTreeSet::new());
+    let (seen, mut reported) = (reader.seen.borrow(), BTreeSet::new());
     let singles = policies.keys().map(std::slice::from_ref);
     for together in singles.chain(seen.combinations.iter().map(Vec::as_slice)) {
         let (names, held): (Vec<_>, Vec<_>) = together
             .iter()
             .filter_map(|name| Some((reader.names.policy(name), Arc::clone(policies.get(name)?))))
             .unzip();
-        for (path, allowed_here) in other_lists(&held).into_iter().filter(|(path, _)| !has_no_lists(path)) {
-            if said.insert((path.clone(), allowed_here)) {
+        for (path, allowed_here) in list_differences(&held).into_iter().filter(|(path, _)| !has_no_lists(path)) {
+            if reported.insert((path.clone(), allowed_here)) {
                 let [allows, refuses] = if allowed_here { ["Keyward", "Vault"] } else { ["Vault", "Keyward"] };
                 let text = format!(
                     "{allows} lets it list {path} and {refuses} does not; a rule for this exact path behaves the same in both"
@@ -160,14 +160,14 @@ pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -
 
 /// Returns the folders where Vault and Keyward disagree on listing, and whether Keyward allows it. Among wildcard
 /// rules, Vault first takes the best match for the folder name without its slash, and Keyward the best match with it.
-fn other_lists(policies: &[Arc<Policy>]) -> BTreeSet<(String, bool)> {
+fn list_differences(policies: &[Arc<Policy>]) -> BTreeSet<(String, bool)> {
     let acl = compiled(policies);
     let names =
         policies.iter().flat_map(|policy| &policy.rules).map(|rule| rule.path.trim_end_matches('*').trim_matches('/'));
     let differs = |name: &str| {
         let folder = format!("{name}/");
-        let ours = acl.deciding(Operation::List, &folder).filter(|rule| rule.path != folder || name.contains('+'))?;
-        let theirs = acl.deciding(Operation::List, name)?;
+        let ours = acl.deciding_rule(Operation::List, &folder).filter(|rule| rule.path != folder || name.contains('+'))?;
+        let theirs = acl.deciding_rule(Operation::List, name)?;
         (ours.grants != theirs.grants).then_some((folder, ours.grants))
     };
     names.filter(|name| !name.is_empty()).filter_map(differs).collect()
@@ -207,7 +207,7 @@ mod tests {
             (&[("secret/metadata/app/*", "list"), ("secret/*", "read"), ("secret/metadata/app/", "list")], &[]),
             (&[("secret/metadata/app/*", "list"), ("secret/data/app/*", "read")], &[]),
         ] {
-            let found = other_lists(&[Arc::new(keyward_policy::parse(&policy(rules)).unwrap())]);
+            let found = list_differences(&[Arc::new(keyward_policy::parse(&policy(rules)).unwrap())]);
             assert_eq!(
                 found.iter().map(|(path, here)| (path.as_str(), *here)).collect::<Vec<_>>(),
                 expected,

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use keyward_api::import::{Batch, BatchResult, Begin, Done, Hidden, Item, Known, Names, NamesAsked, Outcome, content};
+use keyward_api::import::{Batch, BatchResult, BeginRequest, ItemResult, Hidden, Item, SourceStatus, Names, NamesRequest, Outcome, content};
 use keyward_model::Id;
 use keyward_sdk::{Client, Error as ClientError, Response};
 use keyward_snapshot::Snapshot;
@@ -14,7 +14,7 @@ use super::item::{ImportItem, State};
 use crate::error::Error;
 
 /// Maximum items per request. It is small because parsing blocks other requests on the same server thread.
-const BATCH_THINGS_MAX: usize = 32;
+const BATCH_ITEMS_MAX: usize = 32;
 /// Maximum bytes of values per request, unless a single value is larger.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
@@ -46,34 +46,34 @@ pub(super) struct Scope {
 /// Items waiting to be sent as one batch.
 #[derive(Default)]
 pub(super) struct Queue {
-    things: Vec<ImportItem>,
+    items: Vec<ImportItem>,
     bytes: usize,
 }
 
 impl Scope {
     /// Returns an item's display name.
-    pub(super) fn shown(&self, thing: &ImportItem) -> String {
-        thing.label.clone().unwrap_or_else(|| format!("{}{}", self.path, thing.name))
+    pub(super) fn display_name(&self, entry: &ImportItem) -> String {
+        entry.label.clone().unwrap_or_else(|| format!("{}{}", self.path, entry.name))
     }
 }
 
 impl Queue {
     /// Adds an item. If it does not fit in the batch, returns the previously queued items.
-    pub(super) fn push(&mut self, thing: ImportItem) -> Vec<ImportItem> {
-        let bytes = match &thing.state {
-            State::Comes { content, values, .. } => size(values) + content.as_str().map_or(0, str::len),
+    pub(super) fn push(&mut self, entry: ImportItem) -> Vec<ImportItem> {
+        let bytes = match &entry.state {
+            State::Send { content, values, .. } => size(values) + content.as_str().map_or(0, str::len),
             _ => 0,
         };
-        let is_full = self.things.len() == BATCH_THINGS_MAX || self.bytes + bytes > BATCH_BYTES_MAX;
+        let is_full = self.items.len() == BATCH_ITEMS_MAX || self.bytes + bytes > BATCH_BYTES_MAX;
         let due = if is_full { self.take() } else { Vec::new() };
-        self.things.push(thing);
+        self.items.push(entry);
         self.bytes += bytes;
         due
     }
 
     /// Takes all queued items.
     pub(super) fn take(&mut self) -> Vec<ImportItem> {
-        std::mem::take(self).things
+        std::mem::take(self).items
     }
 }
 
@@ -84,7 +84,7 @@ impl<'a> Sender<'a> {
     /// The snapshot has no cluster ID.
     pub(super) fn new(client: Option<Client>, snapshot: &Snapshot, replace: &'a [String]) -> Result<Self, Error> {
         let system = snapshot.mounts().iter().filter(|mount| mount.kind == "system").map(|mount| &mount.uuid);
-        let source = [&snapshot.about().cluster_id].into_iter().chain(system).find_map(|id| Id::from_uuid(id));
+        let source = [&snapshot.info().cluster_id].into_iter().chain(system).find_map(|id| Id::from_uuid(id));
         let source = source.ok_or(Error::Snapshot("the snapshot has no cluster ID".into()))?;
         let replace = replace.iter().map(|path| (path.trim_start_matches('/'), Cell::new(false))).collect();
         Ok(Self { client, path: format!("sys/import/{}", source.to_uuid()), replace, dry_run: true })
@@ -99,8 +99,8 @@ impl<'a> Sender<'a> {
     ///
     /// # Errors
     /// The server rejects the request or does not support imports.
-    pub(super) fn known(&self) -> Result<Known, Error> {
-        let Some(client) = &self.client else { return Ok(Known::default()) };
+    pub(super) fn source_status(&self) -> Result<SourceStatus, Error> {
+        let Some(client) = &self.client else { return Ok(SourceStatus::default()) };
         let address = &client.target().address.value;
         let unknown =
             || Error::Blocked(format!("{address} cannot import a Vault snapshot\nis it a Keyward of this release?"));
@@ -132,7 +132,7 @@ impl<'a> Sender<'a> {
     ///
     /// # Errors
     /// The server rejects the request.
-    pub(super) fn begin(&mut self, begin: &Begin) -> Result<(), Error> {
+    pub(super) fn begin(&mut self, begin: &BeginRequest) -> Result<(), Error> {
         self.dry_run = false;
         self.post("", begin).map(drop)
     }
@@ -144,8 +144,8 @@ impl<'a> Sender<'a> {
     pub(super) fn names(&self, uuid: Option<&str>) -> Result<Names, Error> {
         let mut all = Names::default();
         while self.client.is_some() {
-            let asked = NamesAsked { mount: uuid.map(str::to_owned), after: all.next.take() };
-            let mut page: Names = data(&self.post("/names", &asked)?)?;
+            let request = NamesRequest { mount: uuid.map(str::to_owned), after: all.next.take() };
+            let mut page: Names = data(&self.post("/names", &request)?)?;
             all.names.append(&mut page.names);
             all = Names { names: all.names, ..page };
             if all.next.is_none() {
@@ -173,29 +173,29 @@ impl<'a> Sender<'a> {
     ///
     /// # Errors
     /// The server rejects the whole request.
-    pub(super) fn send(&self, scope: &Scope, things: &[ImportItem]) -> Result<Vec<Done>, Error> {
-        if let [thing @ ImportItem { state: State::Comes { values, .. }, .. }] = things
+    pub(super) fn send(&self, scope: &Scope, items: &[ImportItem]) -> Result<Vec<ItemResult>, Error> {
+        if let [entry @ ImportItem { state: State::Send { values, .. }, .. }] = items
             && !self.dry_run
             && size(values) > BATCH_BYTES_MAX
         {
-            return self.send_in_pieces(scope, thing, values).map(|done| vec![done]);
+            return self.send_in_pieces(scope, entry, values).map(|done| vec![done]);
         }
-        let item = |thing| match thing {
-            &ImportItem { state: State::Comes { ref values, .. }, .. } if !self.dry_run => {
-                self.item(scope, thing, values)
+        let item = |entry| match entry {
+            &ImportItem { state: State::Send { ref values, .. }, .. } if !self.dry_run => {
+                self.item(scope, entry, values)
             }
-            _ => self.item(scope, thing, &[]),
+            _ => self.item(scope, entry, &[]),
         };
-        self.batch(scope, things.iter().map(item).collect())
+        self.batch(scope, items.iter().map(item).collect())
     }
 
-    fn send_in_pieces(&self, scope: &Scope, thing: &ImportItem, mut values: &[(u64, Hidden)]) -> Result<Done, Error> {
-        let mut first: Option<Done> = None;
+    fn send_in_pieces(&self, scope: &Scope, entry: &ImportItem, mut values: &[(u64, Hidden)]) -> Result<ItemResult, Error> {
+        let mut first: Option<ItemResult> = None;
         loop {
             let count = 1 + (2..=values.len()).take_while(|count| size(&values[..*count]) <= BATCH_BYTES_MAX).count();
             let (piece, rest) = values.split_at(count);
             let done =
-                self.batch(scope, vec![Item { more: !rest.is_empty(), ..self.item(scope, thing, piece) }])?.remove(0);
+                self.batch(scope, vec![Item { more: !rest.is_empty(), ..self.item(scope, entry, piece) }])?.remove(0);
             if !matches!(done.outcome, Outcome::New | Outcome::Updated) {
                 return Ok(done);
             }
@@ -206,22 +206,22 @@ impl<'a> Sender<'a> {
         }
     }
 
-    fn item<'t>(&self, scope: &Scope, thing: &'t ImportItem, values: &[(u64, Hidden)]) -> Item<&'t Value> {
-        let shown = scope.shown(thing);
-        let is_meant = |path: &str| shown == path || (path.ends_with('/') && shown.starts_with(path));
-        let content = if let State::Comes { content, .. } = &thing.state { Some(content) } else { None };
+    fn item<'t>(&self, scope: &Scope, entry: &'t ImportItem, values: &[(u64, Hidden)]) -> Item<&'t Value> {
+        let shown = scope.display_name(entry);
+        let is_match = |path: &str| shown == path || (path.ends_with('/') && shown.starts_with(path));
+        let content = if let State::Send { content, .. } = &entry.state { Some(content) } else { None };
         let mut overwrite = false;
-        for (_, named) in self.replace.iter().filter(|(path, _)| is_meant(path)) {
+        for (_, named) in self.replace.iter().filter(|(path, _)| is_match(path)) {
             named.set(true);
             overwrite = true;
         }
-        Item { name: thing.name.clone(), content, values: values.to_vec(), more: false, overwrite }
+        Item { name: entry.name.clone(), content, values: values.to_vec(), more: false, overwrite }
     }
 
     /// Sends one batch, splitting it in half if it exceeds the server's limits.
-    fn batch(&self, scope: &Scope, items: Vec<Item<&Value>>) -> Result<Vec<Done>, Error> {
+    fn batch(&self, scope: &Scope, items: Vec<Item<&Value>>) -> Result<Vec<ItemResult>, Error> {
         let count = items.len();
-        let all = |outcome, note: Option<String>| Ok(vec![Done::new(outcome, note); count]);
+        let all = |outcome, note: Option<String>| Ok(vec![ItemResult::new(outcome, note); count]);
         if self.client.is_none() || count == 0 {
             return all(Outcome::New, None);
         }

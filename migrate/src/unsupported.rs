@@ -12,15 +12,15 @@ use crate::error::Error;
 /// One of them cannot be read.
 pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Error> {
     let snapshot = reader.snapshot;
-    for (mounts, room) in [(snapshot.mounts(), ""), (snapshot.auth_mounts(), "auth/")] {
-        let stays = |mount: &&Mount| !mount.is_builtin() && Reader::engine(mount, !room.is_empty()).is_none();
-        for mount in mounts.iter().filter(stays) {
-            let why = match (mount.tainted, room, &mount.kind) {
+    for (mounts, prefix) in [(snapshot.mounts(), ""), (snapshot.auth_mounts(), "auth/")] {
+        let is_unsupported = |mount: &&Mount| !mount.is_builtin() && Reader::engine(mount, !prefix.is_empty()).is_none();
+        for mount in mounts.iter().filter(is_unsupported) {
+            let why = match (mount.tainted, prefix, &mount.kind) {
                 (true, ..) => "it was being removed or moved; take a later snapshot if it is needed".into(),
                 (_, "", kind) => format!("Keyward has no {kind} engine; keep a Vault or OpenBao for it"),
                 (_, _, kind) => format!("Keyward has no {kind} auth method; give its users another method"),
             };
-            report.leave(&format!("{room}{}", mount.path), why);
+            report.unsupported(&format!("{prefix}{}", mount.path), why);
         }
     }
     for lease in snapshot.leases() {
@@ -29,7 +29,7 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
         let why = format!(
             "leases of {path}: their accounts will not be revoked; run `vault lease revoke -prefix {path}` before Vault stops, or remove them"
         );
-        report.leave(lease.account.as_deref().unwrap_or(&lease.id), why);
+        report.unsupported(lease.account.as_deref().unwrap_or(&lease.id), why);
     }
     for quota in snapshot.quotas() {
         let quota = quota?;
@@ -37,27 +37,27 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
             "rate-limit" => "a quota; create it again if this server needs it",
             _ => "Keyward does not limit the number of leases",
         };
-        report.leave(&format!("sys/quotas/{}/{}", quota.kind, quota.name), why.into());
+        report.unsupported(&format!("sys/quotas/{}/{}", quota.kind, quota.name), why.into());
     }
     for enforcement in snapshot.mfa_enforcements() {
-        report.leave(
+        report.unsupported(
             &format!("identity/mfa/login-enforcement/{}", enforcement?.name),
             "logins have no second factor here".into(),
         );
     }
     for consumer in snapshot.oidc_consumers() {
-        report.leave(&format!("identity/oidc/{}", consumer?), "Keyward issues no identity tokens".into());
+        report.unsupported(&format!("identity/oidc/{}", consumer?), "Keyward issues no identity tokens".into());
     }
     for device in snapshot.audit_devices()? {
-        report.leave(
+        report.unsupported(
             &format!("sys/audit/{}", device.path),
             "Keyward always writes an audit log; `audit.stream` forwards it".into(),
         );
     }
     let cubbyholes = reader.seen.borrow().cubbyholes;
     if cubbyholes > 0 {
-        report.leave("cubbyhole/", format!("entries in the cubbyholes of tokens ({cubbyholes}) are not imported"));
+        report.unsupported("cubbyhole/", format!("entries in the cubbyholes of tokens ({cubbyholes}) are not imported"));
     }
-    report.leave("batch tokens", "snapshots do not contain them; their holders must log in again".into());
+    report.unsupported("batch tokens", "snapshots do not contain them; their holders must log in again".into());
     Ok(())
 }

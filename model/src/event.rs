@@ -11,7 +11,7 @@ mod kind;
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-pub use details::{BreakGlass, Details, Egress, GrantUse, LeaseLife, Obligation, RotationStep, Slot};
+pub use details::{BreakGlass, Details, Egress, GrantUse, LeaseDetails, Obligation, RotationStep, Slot};
 pub use kind::EventKind;
 
 use serde::de::Error;
@@ -67,7 +67,7 @@ pub struct Event<'a> {
     /// The object affected by an administrative change.
     pub change: Option<ObjectChange<'a>>,
     /// The log entry that carries the change, when it is replicated.
-    pub replicated: Option<LogPlace>,
+    pub replicated: Option<RaftPosition>,
     /// Rarely used fields, boxed to keep read events small.
     pub details: Option<Box<Details<'a>>>,
 }
@@ -182,7 +182,7 @@ impl<'a> ObjectChange<'a> {
 
 /// A position in the replicated log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogPlace {
+pub struct RaftPosition {
     /// Raft term.
     pub term: u64,
     /// Raft index.

@@ -91,9 +91,9 @@ mod tests {
     fn wipes_spare_capacity_without_reallocating() {
         let mut bytes = vec![7u8; 1000];
         bytes.truncate(10);
-        let (capacity, place) = (bytes.capacity(), bytes.as_ptr());
+        let (capacity, pointer) = (bytes.capacity(), bytes.as_ptr());
         bytes.wipe();
-        assert_eq!((bytes.len(), bytes.capacity(), bytes.as_ptr()), (0, capacity, place));
+        assert_eq!((bytes.len(), bytes.capacity(), bytes.as_ptr()), (0, capacity, pointer));
         bytes.resize(capacity, 1);
         bytes.wipe();
         assert_eq!(bytes, b"");

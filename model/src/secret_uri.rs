@@ -21,7 +21,7 @@ pub use error::UriError;
 pub use text::{escape, unescape};
 
 use provider::Provider;
-use text::{Part, never};
+use text::{Part, forbidden_byte};
 
 /// Maximum URI length in bytes.
 pub const URI_BYTES_MAX: usize = 1024;
@@ -211,9 +211,9 @@ pub fn check_mount(name: &str) -> Result<(), UriError> {
 ///
 /// # Errors
 /// The problem with the first malformed segment.
-pub fn parse_path(written: &str) -> Result<String, UriError> {
-    written.bytes().find_map(never).map_or(Ok(()), Err)?;
-    let path = canonical_path(written)?;
+pub fn parse_path(encoded: &str) -> Result<String, UriError> {
+    encoded.bytes().find_map(forbidden_byte).map_or(Ok(()), Err)?;
+    let path = canonical_path(encoded)?;
     Ok(unescape(&path).unwrap_or(path))
 }
 
@@ -234,17 +234,17 @@ fn read(text: &str, form: Form, legacy: bool) -> Result<SecretUri, UriError> {
     if text.len() > URI_BYTES_MAX {
         return Err(UriError::TooLong);
     }
-    text.bytes().find_map(never).map_or(Ok(()), Err)?;
+    text.bytes().find_map(forbidden_byte).map_or(Ok(()), Err)?;
     let Some((scheme, rest)) = text.split_once("://") else {
         return read(&provider::pointer(text, legacy)?, form, legacy);
     };
-    let (provider, engine) = Provider::of_scheme(scheme, legacy)?;
+    let (provider, engine) = Provider::from_scheme(scheme, legacy)?;
 
     let (body, key, query) = split(rest)?;
     let (mount, path) = body.split_once('/').map_or((body, None), |(mount, path)| (mount, Some(path)));
     check_mount(mount)?;
     let path = path.filter(|path| !path.is_empty() || form == Form::Prefix).ok_or(UriError::AmbiguousMount)?;
-    let (path, ending) = end(path, form)?;
+    let (path, ending) = strip_ending(path, form)?;
     let path = path.map(canonical_path).transpose()?.unwrap_or_default();
     let key = key.map(|key| canonical_key(key, form)).transpose()?;
     let selector = query.map(|query| selector(query, form, provider, engine)).transpose()?.flatten();
@@ -270,7 +270,7 @@ fn split(rest: &str) -> Result<(&str, Option<&str>, Option<&str>), UriError> {
 }
 
 /// Strips the suffix that `form` expects from the path. The path is `None` if the URI refers to the whole mount.
-fn end(path: &str, form: Form) -> Result<(Option<&str>, Ending), UriError> {
+fn strip_ending(path: &str, form: Form) -> Result<(Option<&str>, Ending), UriError> {
     let has_one_slash = path.ends_with('/') && !path.ends_with("//") && path != "/";
     match (form, path) {
         (Form::Prefix, "") => Ok((None, Ending::Folder)),
@@ -285,12 +285,12 @@ fn end(path: &str, form: Form) -> Result<(Option<&str>, Ending), UriError> {
     }
 }
 
-fn canonical_path(written: &str) -> Result<String, UriError> {
-    if written.split('/').count() > SEGMENTS_MAX {
+fn canonical_path(encoded: &str) -> Result<String, UriError> {
+    if encoded.split('/').count() > SEGMENTS_MAX {
         return Err(UriError::TooManySegments);
     }
-    let mut path = String::with_capacity(written.len());
-    for (at, segment) in written.split('/').enumerate() {
+    let mut path = String::with_capacity(encoded.len());
+    for (at, segment) in encoded.split('/').enumerate() {
         if at > 0 {
             path.push('/');
         }
@@ -299,12 +299,12 @@ fn canonical_path(written: &str) -> Result<String, UriError> {
     Ok(path)
 }
 
-fn canonical_key(written: &str, form: Form) -> Result<String, UriError> {
+fn canonical_key(encoded: &str, form: Form) -> Result<String, UriError> {
     if form != Form::Secret {
         return Err(UriError::IllegalFragment);
     }
-    let mut key = String::with_capacity(written.len());
-    text::canonical(written, Part::Key, &mut key)?;
+    let mut key = String::with_capacity(encoded.len());
+    text::canonical(encoded, Part::Key, &mut key)?;
     Ok(key)
 }
 
@@ -318,13 +318,13 @@ fn selector(query: &str, form: Form, provider: &Provider, engine: Option<&str>) 
     let (mut version, mut alias) = (None, None);
     for pair in query.split('&') {
         let (name, value) = pair.split_once('=').ok_or(UriError::AmbiguousQuery)?;
-        let place = match name {
+        let slot = match name {
             "version" => &mut version,
             "alias" => &mut alias,
             "mount" => return Err(UriError::DoubleMountSource),
             _ => return Err(UriError::UnknownQueryKey),
         };
-        if place.replace(value).is_some() {
+        if slot.replace(value).is_some() {
             return Err(UriError::AmbiguousQuery);
         }
     }

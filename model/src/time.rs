@@ -58,7 +58,7 @@ impl Timestamp {
         let in_day = self.0.rem_euclid(DAY);
         let (year, month, day) = date(self.0.div_euclid(DAY));
         let mut text = *b"0000-00-00T00:00:00.000000000";
-        for (place, value) in [
+        for (range, value) in [
             (0..4, year),
             (5..7, month),
             (8..10, day),
@@ -68,7 +68,7 @@ impl Timestamp {
             (20..29, in_day % SECOND),
         ] {
             let mut rest = value;
-            for digit in text[place].iter_mut().rev() {
+            for digit in text[range].iter_mut().rev() {
                 *digit = b'0' + (rest % 10) as u8;
                 rest /= 10;
             }
@@ -89,7 +89,7 @@ impl Timestamp {
     }
 
     /// Parses an expiry time in RFC 3339, up to the year 9999. Times beyond the range become [`Timestamp::MAX`].
-    pub fn parse_end(text: &str) -> Option<Self> {
+    pub fn parse_expiry(text: &str) -> Option<Self> {
         Self::parse_rfc3339(text).or_else(|| {
             let pieces = Pieces::parse(text).ok()?;
             let is_moment = pieces.time().is_some() && pieces.offset().is_some();
@@ -98,7 +98,7 @@ impl Timestamp {
     }
 
     /// Formats an expiry time; the inverse of [`Timestamp::parse_expiry`].
-    pub fn end_rfc3339(self) -> String {
+    pub fn expiry_rfc3339(self) -> String {
         if self == Self::MAX { NEVER.to_owned() } else { self.rfc3339() }
     }
 }
@@ -188,11 +188,11 @@ mod tests {
             ("2262-04-12T00:00:00Z", Timestamp::MAX, "9999-12-31T23:59:59Z"),
             ("2262-04-11T00:00:00Z", Timestamp(9_223_286_400 * SECOND), "2262-04-11T00:00:00Z"),
         ] {
-            assert_eq!(Timestamp::parse_end(text), Some(end), "{text}");
-            assert_eq!(end.end_rfc3339(), shown);
+            assert_eq!(Timestamp::parse_expiry(text), Some(end), "{text}");
+            assert_eq!(end.expiry_rfc3339(), shown);
         }
         for text in ["9999-12-31", "9999-12-31T23:59:59", "10000-01-01T00:00:00Z", "1600-01-01T00:00:00Z", "never"] {
-            assert_eq!(Timestamp::parse_end(text), None, "{text}");
+            assert_eq!(Timestamp::parse_expiry(text), None, "{text}");
         }
     }
 

@@ -52,8 +52,8 @@ fn tenants_match_the_published_vectors() {
         let mounts = vector["allowed_mounts"].as_array().filter(|_| vector["tenant"].is_string());
         let mounts: Option<Vec<_>> = mounts.map(|mounts| mounts.iter().filter_map(Value::as_str).collect());
         let uri = SecretUri::parse(vector["uri"].as_str().unwrap(), Form::Secret);
-        let told = uri.and_then(|uri| uri.check_tenant(mounts.as_deref())).map_or_else(UriError::code, |()| "PASS");
-        assert_eq!(told, vector["expect"], "{}", vector["id"]);
+        let result = uri.and_then(|uri| uri.check_tenant(mounts.as_deref())).map_or_else(UriError::code, |()| "PASS");
+        assert_eq!(result, vector["expect"], "{}", vector["id"]);
     }
 }
 
@@ -122,7 +122,7 @@ fn rejects_invalid_and_non_canonical_paths() {
 }
 
 /// Generates strings that are valid or nearly valid URIs.
-fn likely() -> impl Strategy<Value = String> {
+fn uri_like() -> impl Strategy<Value = String> {
     let scheme = "(keyward|openbao|yaml|file|db|Keyward)(\\+(kv2|db|kv1))?";
     let path = "([a-c.]|%20|%2[0-9A-Fa-f]|%5[bB]|%[7-9][bB]|/|\\*){0,12}";
     let rest = "(#([ab/]|%2[0-9a-f]){0,4})?(\\?((version|alias|mount)=[0-2a-c-]{0,3}&?){0,2})?";
@@ -131,11 +131,11 @@ fn likely() -> impl Strategy<Value = String> {
 }
 
 /// A pattern for URIs, many of which are equivalent.
-const ALIKE: &str = "openbao(\\+kv2)?://a/(a|%5[bB])(#(a|%7[bB]))?(\\?(version=[12]|alias=current))?";
+const SIMILAR_URIS: &str = "openbao(\\+kv2)?://a/(a|%5[bB])(#(a|%7[bB]))?(\\?(version=[12]|alias=current))?";
 
 proptest! {
     #[test]
-    fn parsing_is_idempotent(text in prop_oneof![likely(), any::<String>()], legacy: bool) {
+    fn parsing_is_idempotent(text in prop_oneof![uri_like(), any::<String>()], legacy: bool) {
         for form in [Form::Secret, Form::Prefix, Form::Pattern] {
             let parse = if legacy { SecretUri::parse_legacy } else { SecretUri::parse };
             let Ok(uri) = parse(&text, form) else { continue };
@@ -146,7 +146,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_names_have_equal_texts(one in ALIKE, other in ALIKE) {
+    fn equal_names_have_equal_texts(one in SIMILAR_URIS, other in SIMILAR_URIS) {
         let read = |text: &str| SecretUri::parse_legacy(text, Form::Secret).unwrap();
         let (one, other) = (read(&one), read(&other));
         let name = |uri: &SecretUri| (parts(uri), uri.stored_path());

@@ -93,7 +93,7 @@ impl Address {
     }
 
     /// Whether a `Location` header has the origin of this address. Its path is ignored: some servers escape it twice.
-    pub(crate) fn holds(&self, location: &str) -> bool {
+    pub(crate) fn matches_origin(&self, location: &str) -> bool {
         Url::parse(location).is_ok_and(|url| {
             (url.scheme() == "https") == self.https
                 && url.host_str().is_some_and(|host| host.trim_matches(['[', ']']) == self.host)
@@ -107,7 +107,7 @@ impl Address {
 /// # Errors
 /// The address is link-local, unspecified, multicast or broadcast.
 pub fn may_connect(ip: IpAddr) -> Result<(), &'static str> {
-    let refused = match embedded(ip) {
+    let refused = match embedded_ipv4(ip) {
         IpAddr::V4(ip) => {
             if ip.is_link_local() {
                 Some("a link-local address is not allowed")
@@ -135,7 +135,7 @@ pub fn may_connect(ip: IpAddr) -> Result<(), &'static str> {
 }
 
 /// Extracts the IPv4 address from an IPv4-mapped or NAT64 (RFC 6052) address. Other addresses are unchanged.
-fn embedded(ip: IpAddr) -> IpAddr {
+fn embedded_ipv4(ip: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = ip else { return ip };
     let [a, b, c, d, e, f, high, low] = v6.segments();
     if [a, b, c, d, e, f] == [0x64, 0xff9b, 0, 0, 0, 0] {
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn location_matches_by_origin() {
         let address = Address::parse("https://a.example/vault", true).unwrap();
-        for (location, held) in [
+        for (location, matches) in [
             ("https://a.example/v1/secret/data/x", true),
             ("https://a.example:443/other", true),
             ("https://A.example/", true),
@@ -247,7 +247,7 @@ mod tests {
             ("https://a.example@b.example/", false),
             ("/v1/secret", false),
         ] {
-            assert_eq!(address.holds(location), held, "{location}");
+            assert_eq!(address.matches_origin(location), matches, "{location}");
         }
     }
 }

@@ -6,13 +6,13 @@ use hyper::body::{Body as _, Incoming};
 use keyward_model::SecretBytes;
 
 use crate::Outage;
-use crate::outage::of_exchange;
+use crate::outage::from_http_error;
 
 /// Initial buffer size for a response of unknown length.
-const FIRST_ROOM: usize = 4096;
+const INITIAL_CAPACITY: usize = 4096;
 
 /// Converts a secret into reference-counted bytes that are wiped when the last clone is dropped.
-pub fn shared(bytes: SecretBytes) -> Bytes {
+pub fn into_shared_bytes(bytes: SecretBytes) -> Bytes {
     struct Owner(SecretBytes);
     impl AsRef<[u8]> for Owner {
         fn as_ref(&self) -> &[u8] {
@@ -23,21 +23,21 @@ pub fn shared(bytes: SecretBytes) -> Bytes {
 }
 
 /// Reads a response body of at most `bytes_max` bytes.
-pub(crate) async fn collect(mut incoming: Incoming, most: usize) -> Result<SecretBytes, Outage> {
-    let said = incoming.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX));
-    if said.is_some_and(|length| length > most) {
-        return Err(Outage::Large);
+pub(crate) async fn collect(mut incoming: Incoming, bytes_max: usize) -> Result<SecretBytes, Outage> {
+    let declared = incoming.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX));
+    if declared.is_some_and(|length| length > bytes_max) {
+        return Err(Outage::TooLarge);
     }
-    let mut body = SecretBytes::new(Vec::with_capacity(said.unwrap_or(FIRST_ROOM)));
+    let mut body = SecretBytes::new(Vec::with_capacity(declared.unwrap_or(INITIAL_CAPACITY)));
     while let Some(frame) = incoming.frame().await {
-        let Ok(part) = frame.map_err(|error| of_exchange(&error))?.into_data() else { continue };
+        let Ok(part) = frame.map_err(|error| from_http_error(&error))?.into_data() else { continue };
         let length = body.expose().len() + part.len();
-        if length > most {
-            return Err(Outage::Large);
+        if length > bytes_max {
+            return Err(Outage::TooLarge);
         }
         if length > body.expose().capacity() {
             // Grow by hand: a reallocation would leave the old content in memory.
-            let mut larger = SecretBytes::new(Vec::with_capacity(length.next_power_of_two().min(most)));
+            let mut larger = SecretBytes::new(Vec::with_capacity(length.next_power_of_two().min(bytes_max)));
             larger.expose_mut().extend_from_slice(body.expose());
             body = larger;
         }

@@ -38,11 +38,11 @@ pub(crate) struct Connection {
     /// `None` once it is closed.
     driver: Option<Driver>,
     /// The time at which the last request ended.
-    pub(crate) used: Instant,
+    pub(crate) last_used: Instant,
 }
 
 /// A response as received; it may be a redirect.
-pub(crate) struct Answer {
+pub(crate) struct RawResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: SecretBytes,
@@ -52,11 +52,11 @@ impl Connection {
     /// Connects to the first reachable IP address of the host.
     pub(crate) async fn open(address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
         let opening = async {
-            let places = resolver::resolve(address.host(), address.port()).await?;
-            let each = CONNECT_MAX / u32::try_from(places.len()).unwrap_or(u32::MAX);
-            for place in places {
-                if let Ok(Ok(stream)) = timeout(each, TcpStream::connect(place)).await {
-                    return Self::over(stream, address, tls).await;
+            let candidates = resolver::resolve(address.host(), address.port()).await?;
+            let attempt_timeout = CONNECT_MAX / u32::try_from(candidates.len()).unwrap_or(u32::MAX);
+            for candidate in candidates {
+                if let Ok(Ok(stream)) = timeout(attempt_timeout, TcpStream::connect(candidate)).await {
+                    return Self::handshake(stream, address, tls).await;
                 }
             }
             Err(Outage::Unreachable)
@@ -64,17 +64,17 @@ impl Connection {
         timeout(CONNECT_MAX, opening).await.unwrap_or(Err(Outage::Unreachable))
     }
 
-    async fn over(stream: TcpStream, address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
+    async fn handshake(stream: TcpStream, address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
         stream.set_nodelay(true).map_err(|_| Outage::Unreachable)?;
         let stream: Box<dyn Stream> = if address.is_https() {
             let name = ServerName::try_from(address.host().to_owned()).map_err(|_| Outage::UnknownName)?;
             let secured = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
-            Box::new(secured.map_err(|error| outage::of_handshake(&error))?)
+            Box::new(secured.map_err(|error| outage::from_handshake_error(&error))?)
         } else {
             Box::new(stream)
         };
         let (sender, driver) = http1::handshake(TokioIo::new(stream)).await.map_err(|_| Outage::Closed)?;
-        Ok(Self { sender, driver: Some(driver), used: Instant::now() })
+        Ok(Self { sender, driver: Some(driver), last_used: Instant::now() })
     }
 
     /// Whether another request can be sent. Polls the connection to detect that the peer closed it.
@@ -85,29 +85,29 @@ impl Connection {
 
     /// Sends a request and reads the whole response, up to `bytes_max` bytes. The flag in the error is true if the
     /// request was certainly not sent.
-    pub(crate) async fn ask(
+    pub(crate) async fn send(
         &mut self,
         request: http::Request<Full<Bytes>>,
-        most: usize,
-    ) -> Result<Answer, (Outage, bool)> {
+        bytes_max: usize,
+    ) -> Result<RawResponse, (Outage, bool)> {
         let sent = self.sender.try_send_request(request);
         let exchange = async {
-            let answer = sent.await.map_err(|mut error| {
+            let response = sent.await.map_err(|mut error| {
                 let unsent = error.take_message().is_some();
-                (outage::of_exchange(error.error()), unsent)
+                (outage::from_http_error(error.error()), unsent)
             })?;
-            let (head, incoming) = answer.into_parts();
-            let body = body::collect(incoming, most).await.map_err(|outage| (outage, false))?;
-            Ok(Answer { status: head.status, headers: head.headers, body })
+            let (head, incoming) = response.into_parts();
+            let body = body::collect(incoming, bytes_max).await.map_err(|outage| (outage, false))?;
+            Ok(RawResponse { status: head.status, headers: head.headers, body })
         };
         let (mut exchange, driver) = (pin!(exchange), &mut self.driver);
-        let answer = poll_fn(|context| {
+        let response = poll_fn(|context| {
             drive(driver, context);
             exchange.as_mut().poll(context)
         });
-        let answer = answer.await;
-        self.used = Instant::now();
-        answer
+        let response = response.await;
+        self.last_used = Instant::now();
+        response
     }
 }
 

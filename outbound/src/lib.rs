@@ -16,6 +16,6 @@ mod testing;
 mod tls;
 
 pub use address::{Address, may_connect};
-pub use body::shared;
+pub use body::into_shared_bytes;
 pub use outage::Outage;
 pub use service::{Request, Response, Service};

@@ -12,7 +12,7 @@ pub enum Outage {
     /// The host name does not resolve.
     UnknownName,
     /// The host name resolves only to forbidden addresses.
-    Address,
+    ForbiddenAddress,
     /// The certificate is not signed by a trusted authority.
     Untrusted,
     /// The certificate is for another name.
@@ -22,15 +22,15 @@ pub enum Outage {
     /// The peer does not support TLS, or no compatible variant of it.
     NoTls,
     /// The deadline passed.
-    Slow,
+    Timeout,
     /// The peer closed the connection.
     Closed,
     /// The response is not HTTP.
     NotHttp,
     /// The response exceeds the size limit.
-    Large,
+    TooLarge,
     /// The response redirects to an address that is not configured.
-    Elsewhere,
+    Redirect,
 }
 
 impl Outage {
@@ -39,46 +39,46 @@ impl Outage {
         match self {
             Self::Unreachable => "nothing answers at its address",
             Self::UnknownName => "its host name cannot be resolved",
-            Self::Address => "its host name resolves to a forbidden address",
+            Self::ForbiddenAddress => "its host name resolves to a forbidden address",
             Self::Untrusted => "its certificate is not trusted",
             Self::WrongName => "its certificate is for another name",
             Self::Expired => "its certificate is not valid now",
             Self::NoTls => "it does not speak TLS as expected",
-            Self::Slow => "it did not answer in time",
+            Self::Timeout => "it did not answer in time",
             Self::Closed => "it closed the connection before it answered",
             Self::NotHttp => "it does not speak HTTP",
-            Self::Large => "its response is too large",
-            Self::Elsewhere => "it redirects to an address that is not configured",
+            Self::TooLarge => "its response is too large",
+            Self::Redirect => "it redirects to an address that is not configured",
         }
     }
 
     /// Whether the service did not respond at all. Only these errors count for the circuit breaker.
-    pub(crate) fn is_silence(self) -> bool {
-        !matches!(self, Self::NotHttp | Self::Large | Self::Elsewhere)
+    pub(crate) fn is_unresponsive(self) -> bool {
+        !matches!(self, Self::NotHttp | Self::TooLarge | Self::Redirect)
     }
 
     /// Whether the request certainly did not reach the service.
     pub fn is_before_request(self) -> bool {
-        !matches!(self, Self::Slow | Self::Closed | Self::NotHttp | Self::Large | Self::Elsewhere)
+        !matches!(self, Self::Timeout | Self::Closed | Self::NotHttp | Self::TooLarge | Self::Redirect)
     }
 }
 
 /// Classifies an error of the TLS handshake.
-pub(crate) fn of_handshake(error: &io::Error) -> Outage {
+pub(crate) fn from_handshake_error(error: &io::Error) -> Outage {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    tls.map_or(Outage::Closed, of_tls)
+    tls.map_or(Outage::Closed, from_tls_error)
 }
 
 /// Classifies an error while sending a request or reading its response.
-pub(crate) fn of_exchange(error: &hyper::Error) -> Outage {
+pub(crate) fn from_http_error(error: &hyper::Error) -> Outage {
     match error {
-        error if error.is_parse_too_large() => Outage::Large,
+        error if error.is_parse_too_large() => Outage::TooLarge,
         error if error.is_parse() => Outage::NotHttp,
         _ => Outage::Closed,
     }
 }
 
-fn of_tls(error: &rustls::Error) -> Outage {
+fn from_tls_error(error: &rustls::Error) -> Outage {
     use CertificateError as Bad;
     match error {
         rustls::Error::InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {

@@ -11,11 +11,11 @@ use crate::address::{is_local_name, is_loopback, may_connect};
 /// The name does not resolve, or no address is allowed.
 pub(crate) async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, Outage> {
     if let Ok(ip) = host.parse::<IpAddr>() {
-        return may_connect(ip).map(|()| vec![(ip, port).into()]).map_err(|_| Outage::Address);
+        return may_connect(ip).map(|()| vec![(ip, port).into()]).map_err(|_| Outage::ForbiddenAddress);
     }
     let found = tokio::net::lookup_host((host, port)).await.map_err(|_| Outage::UnknownName)?;
     let local = is_local_name(host);
-    let may = |ip| if local { is_loopback(ip) } else { may_connect(ip).is_ok() };
-    let allowed: Vec<_> = found.filter(|address| may(address.ip())).collect();
-    if allowed.is_empty() { Err(Outage::Address) } else { Ok(allowed) }
+    let is_allowed = |ip| if local { is_loopback(ip) } else { may_connect(ip).is_ok() };
+    let allowed: Vec<_> = found.filter(|address| is_allowed(address.ip())).collect();
+    if allowed.is_empty() { Err(Outage::ForbiddenAddress) } else { Ok(allowed) }
 }

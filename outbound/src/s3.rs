@@ -58,7 +58,7 @@ impl Bucket {
     /// # Errors
     /// The endpoint is not allowed, or the authorities cannot be read.
     pub fn new(name: &str, access: Access, clock: Arc<dyn Clock>) -> io::Result<Self> {
-        let unusable = |why| io::Error::other(format!("the S3 endpoint cannot be used: {why}"));
+        let unusable = |reason| io::Error::other(format!("the S3 endpoint cannot be used: {reason}"));
         let urls = urls(name, access.endpoint.as_deref(), &access.region).map_err(unusable)?;
         let address = Address::parse(&urls.base_url()[..Position::BeforePath], false).map_err(unusable)?;
         let service =
@@ -113,7 +113,7 @@ impl Bucket {
         let host = &self.urls.base_url()[Position::BeforeHost..Position::BeforePath];
         outcome.map_err(|failure| match failure {
             Failure::Status(response) => unexpected(&response),
-            Failure::Outage(Outage::Elsewhere) => {
+            Failure::Outage(Outage::Redirect) => {
                 io::Error::other(format!("{host} redirects: check the region of the bucket"))
             }
             Failure::Outage(outage) => {

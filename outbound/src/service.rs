@@ -22,7 +22,7 @@ use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, timeout_at};
 
 use crate::address::Address;
-use crate::body::shared;
+use crate::body::into_shared_bytes;
 use crate::breaker::Breaker;
 use crate::connection::Connection;
 use crate::outage::Outage;
@@ -54,8 +54,8 @@ pub struct Request {
     path: String,
     headers: HeaderMap,
     body: Option<Bytes>,
-    until: Instant,
-    answer_max: usize,
+    deadline: Instant,
+    response_bytes_max: usize,
 }
 
 /// A response from a service.
@@ -72,14 +72,14 @@ pub struct Response {
 impl Request {
     /// Creates a request without a body. `path` is percent-encoded, begins with a slash and may have a query. The
     /// response must arrive by `deadline` and have at most `response_bytes_max` bytes.
-    pub fn new(method: Method, path: String, headers: HeaderMap, until: Instant, answer_max: usize) -> Self {
-        Self { method, path, headers, body: None, until, answer_max }
+    pub fn new(method: Method, path: String, headers: HeaderMap, deadline: Instant, response_bytes_max: usize) -> Self {
+        Self { method, path, headers, body: None, deadline, response_bytes_max }
     }
 
     /// Sets the body.
     #[must_use]
     pub fn with_body(mut self, body: SecretBytes) -> Self {
-        self.body = Some(shared(body));
+        self.body = Some(into_shared_bytes(body));
         self
     }
 
@@ -89,12 +89,12 @@ impl Request {
     }
 
     /// Returns the deadline for the response.
-    pub fn until(&self) -> Instant {
-        self.until
+    pub fn deadline(&self) -> Instant {
+        self.deadline
     }
 
     /// Builds the HTTP request for one address.
-    fn to(&self, address: &Address) -> Result<http::Request<Full<Bytes>>, Outage> {
+    fn to_http(&self, address: &Address) -> Result<http::Request<Full<Bytes>>, Outage> {
         let path = [address.prefix(), &self.path].concat();
         let path = PathAndQuery::from_maybe_shared(Bytes::from(path)).map_err(|_| Outage::NotHttp)?;
         let mut request = http::Request::new(Full::new(self.body.clone().unwrap_or_default()));
@@ -126,7 +126,7 @@ impl Service {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, &'static str> {
         let has_tls = authorities.is_some() || addresses.iter().any(Address::is_https);
-        let tls = if has_tls { tls::configure(authorities)? } else { tls::nobody()? };
+        let tls = if has_tls { tls::with_system_roots(authorities)? } else { tls::without_roots()? };
         Ok(Self::with_tls(addresses, tls, clock))
     }
 
@@ -135,7 +135,7 @@ impl Service {
     /// # Errors
     /// The certificates cannot be loaded.
     pub fn pinned(address: Address, authorities: &str, clock: Arc<dyn Clock>) -> Result<Self, &'static str> {
-        Ok(Self::with_tls(vec![address], tls::only(authorities)?, clock))
+        Ok(Self::with_tls(vec![address], tls::pinned(authorities)?, clock))
     }
 
     fn with_tls(addresses: Vec<Address>, tls: ClientConfig, clock: Arc<dyn Clock>) -> Self {
@@ -157,7 +157,7 @@ impl Service {
     /// # Errors
     /// The last error, if the circuit is open.
     pub fn ready(&self) -> Result<(), Outage> {
-        self.breaker.enter(self.clock.now())
+        self.breaker.admit(self.clock.now())
     }
 
     /// Sends a request even if the circuit breaker is open.
@@ -165,10 +165,10 @@ impl Service {
     /// # Errors
     /// The request fails.
     pub async fn send_now(&self, request: &Request) -> Result<Response, Outage> {
-        let answer = timeout_at(request.until, self.send_anywhere(request)).await.unwrap_or(Err(Outage::Slow));
-        let silence = answer.as_ref().err().copied().filter(|outage| outage.is_silence());
-        self.breaker.tell(self.clock.now(), silence);
-        answer
+        let response = timeout_at(request.deadline, self.send_with_failover(request)).await.unwrap_or(Err(Outage::Timeout));
+        let failure = response.as_ref().err().copied().filter(|outage| outage.is_unresponsive());
+        self.breaker.record(self.clock.now(), failure);
+        response
     }
 
     /// Returns the number of addresses.
@@ -182,9 +182,9 @@ impl Service {
         let first = self.current.load(Ordering::Relaxed);
         for nth in 0..self.addresses.len() {
             let at = (first + nth) % self.addresses.len();
-            let until = probe.until.min(Instant::now() + PROBE_MAX);
-            if let Ok(Ok(Came::Answer(answer))) = timeout_at(until, self.send_to(at, probe)).await
-                && answer.status == StatusCode::OK
+            let deadline = probe.deadline.min(Instant::now() + PROBE_MAX);
+            if let Ok(Ok(Reply::Response(response))) = timeout_at(deadline, self.send_to(at, probe)).await
+                && response.status == StatusCode::OK
             {
                 self.current.store(at, Ordering::Relaxed);
                 return nth > 0;
@@ -194,18 +194,18 @@ impl Service {
     }
 
     /// Sends a request to the current address. Fails over to the next, and follows redirects to configured addresses.
-    async fn send_anywhere(&self, request: &Request) -> Result<Response, Outage> {
+    async fn send_with_failover(&self, request: &Request) -> Result<Response, Outage> {
         let mut at = self.current.load(Ordering::Relaxed);
         let mut sent = 0;
         loop {
             sent += 1;
             match self.send_to(at, request).await {
-                Ok(Came::Answer(answer)) => {
+                Ok(Reply::Response(response)) => {
                     self.current.store(at, Ordering::Relaxed);
-                    return Ok(answer);
+                    return Ok(response);
                 }
-                Ok(Came::Elsewhere(next)) if next != at && sent <= self.addresses.len() => at = next,
-                Ok(Came::Elsewhere(_)) => return Err(Outage::Elsewhere),
+                Ok(Reply::Redirect(next)) if next != at && sent <= self.addresses.len() => at = next,
+                Ok(Reply::Redirect(_)) => return Err(Outage::Redirect),
                 Err(outage) if outage.is_before_request() && sent < self.addresses.len() => {
                     at = (at + 1) % self.addresses.len();
                 }
@@ -214,31 +214,31 @@ impl Service {
         }
     }
 
-    async fn send_to(&self, at: usize, request: &Request) -> Result<Came, Outage> {
+    async fn send_to(&self, at: usize, request: &Request) -> Result<Reply, Outage> {
         let address = &self.addresses[at];
-        let answer = loop {
-            let kept = self.take(at);
-            let was_kept = kept.is_some();
-            let mut connection = match kept {
-                Some(kept) => kept,
+        let response = loop {
+            let pooled = self.take(at);
+            let was_pooled = pooled.is_some();
+            let mut connection = match pooled {
+                Some(pooled) => pooled,
                 None => Connection::open(address, &self.tls).await?,
             };
-            match connection.ask(request.to(address)?, request.answer_max).await {
-                Ok(answer) => {
-                    self.keep(at, connection);
-                    break answer;
+            match connection.send(request.to_http(address)?, request.response_bytes_max).await {
+                Ok(response) => {
+                    self.return_to_pool(at, connection);
+                    break response;
                 }
                 // The peer closed the pooled connection, while it was idle or just now.
-                Err((Outage::Closed, unsent)) if was_kept && (unsent || request.is_repeatable()) => {}
+                Err((Outage::Closed, unsent)) if was_pooled && (unsent || request.is_repeatable()) => {}
                 Err((outage, _)) => return Err(outage),
             }
         };
-        if answer.status.is_redirection() {
-            let location = answer.headers.get(LOCATION).and_then(|location| location.to_str().ok());
-            let next = location.and_then(|location| self.addresses.iter().position(|known| known.holds(location)));
-            return next.map(Came::Elsewhere).ok_or(Outage::Elsewhere);
+        if response.status.is_redirection() {
+            let location = response.headers.get(LOCATION).and_then(|location| location.to_str().ok());
+            let next = location.and_then(|location| self.addresses.iter().position(|known| known.matches_origin(location)));
+            return next.map(Reply::Redirect).ok_or(Outage::Redirect);
         }
-        Ok(Came::Answer(Response { status: answer.status, headers: answer.headers, body: answer.body }))
+        Ok(Reply::Response(Response { status: response.status, headers: response.headers, body: response.body }))
     }
 
     /// Takes an idle connection to this address from the pool.
@@ -246,7 +246,7 @@ impl Service {
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         let pool = pools.get_mut(&Handle::current().id())?;
         let now = Instant::now();
-        pool.retain(|(_, connection)| now < connection.used + IDLE_MAX);
+        pool.retain(|(_, connection)| now < connection.last_used + IDLE_MAX);
         loop {
             let last = pool.iter().rposition(|(to, _)| *to == at)?;
             let (_, mut connection) = pool.remove(last);
@@ -256,7 +256,7 @@ impl Service {
         }
     }
 
-    fn keep(&self, at: usize, connection: Connection) {
+    fn return_to_pool(&self, at: usize, connection: Connection) {
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         let pool = pools.entry(Handle::current().id()).or_default();
         if pool.len() < IDLE_COUNT_MAX {
@@ -266,10 +266,10 @@ impl Service {
 }
 
 /// The reply of one address.
-enum Came {
-    Answer(Response),
+enum Reply {
+    Response(Response),
     /// A redirect to the address with this index.
-    Elsewhere(usize),
+    Redirect(usize),
 }
 
 /// Omits the query, headers and body, which may hold secrets.

@@ -13,10 +13,10 @@ use rustls_platform_verifier::Verifier;
 ///
 /// # Errors
 /// `authorities` has no certificate or an invalid one, or the system has no authorities.
-pub(crate) fn configure(authorities: Option<&str>) -> Result<ClientConfig, &'static str> {
-    let own = authorities.map(read).transpose()?.map(|(own, _)| own).unwrap_or_default();
+pub(crate) fn with_system_roots(authorities: Option<&str>) -> Result<ClientConfig, &'static str> {
+    let certificates = authorities.map(read).transpose()?.map(|(certificates, _)| certificates).unwrap_or_default();
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let verifier = Verifier::new_with_extra_roots(own, Arc::clone(&provider))
+    let verifier = Verifier::new_with_extra_roots(certificates, Arc::clone(&provider))
         .map_err(|_| "this machine has no certificate authorities; configure the store's CA certificate")?;
     Ok(builder(provider)?
         .dangerous() // required for any custom verifier; this one does the full verification
@@ -28,26 +28,26 @@ pub(crate) fn configure(authorities: Option<&str>) -> Result<ClientConfig, &'sta
 ///
 /// # Errors
 /// `authorities` has no certificate or an invalid one.
-pub(crate) fn only(authorities: &str) -> Result<ClientConfig, &'static str> {
+pub(crate) fn pinned(authorities: &str) -> Result<ClientConfig, &'static str> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     Ok(builder(provider)?.with_root_certificates(read(authorities)?.1).with_no_client_auth())
 }
 
 fn read(pem: &str) -> Result<(Vec<CertificateDer<'static>>, RootCertStore), &'static str> {
-    let (mut own, mut store) = (Vec::new(), RootCertStore::empty());
+    let (mut certificates, mut store) = (Vec::new(), RootCertStore::empty());
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         let certificate = certificate.map_err(|_| "its CA certificate is not PEM")?;
         store.add(certificate.clone()).map_err(|_| "its CA certificate cannot be read")?;
-        own.push(certificate);
+        certificates.push(certificate);
     }
-    if own.is_empty() { Err("its CA certificate is not PEM") } else { Ok((own, store)) }
+    if certificates.is_empty() { Err("its CA certificate is not PEM") } else { Ok((certificates, store)) }
 }
 
 /// Trusts no authority; for addresses without TLS.
 ///
 /// # Errors
 /// Only because of a bug.
-pub(crate) fn nobody() -> Result<ClientConfig, &'static str> {
+pub(crate) fn without_roots() -> Result<ClientConfig, &'static str> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     Ok(builder(provider)?.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
 }

@@ -30,7 +30,7 @@ impl Operation {
 
     /// Returns the required capability, or `None` for help, which any capability allows.
     pub fn capability(self) -> Option<&'static str> {
-        WORDS.iter().find(|(_, bit)| self != Self::Help && bit.allows(self)).map(|(word, _)| *word)
+        NAMES.iter().find(|(_, bit)| self != Self::Help && bit.allows(self)).map(|(word, _)| *word)
     }
 }
 
@@ -39,7 +39,7 @@ impl Operation {
 pub struct Capabilities(u16);
 
 /// Every capability name with its bit, in alphabetical order, which is the order they are reported in.
-const WORDS: [(&str, Capabilities); 9] = [
+const NAMES: [(&str, Capabilities); 9] = [
     ("create", Capabilities::CREATE),
     ("delete", Capabilities::DELETE),
     ("deny", Capabilities::DENY),
@@ -74,13 +74,13 @@ impl Capabilities {
     pub const SCAN: Self = Self(1 << 8);
 
     /// Returns the capability with this name (case-sensitive), or `None`.
-    pub fn from_word(word: &str) -> Option<Self> {
-        WORDS.iter().find(|(name, _)| *name == word).map(|(_, bit)| *bit)
+    pub fn from_name(word: &str) -> Option<Self> {
+        NAMES.iter().find(|(name, _)| *name == word).map(|(_, bit)| *bit)
     }
 
     /// Returns the union of both sets. Does not apply the rule that deny wins.
     #[must_use]
-    pub const fn and(self, other: Self) -> Self {
+    pub const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
@@ -116,18 +116,18 @@ impl Capabilities {
     }
 
     /// Returns the capability names in alphabetical order, or only `["deny"]` if the set grants nothing.
-    pub fn words(self) -> Vec<&'static str> {
+    pub fn names(self) -> Vec<&'static str> {
         if !self.grants_any() {
             return vec!["deny"];
         }
-        WORDS.iter().filter(|(_, bit)| self.contains(*bit)).map(|(name, _)| *name).collect()
+        NAMES.iter().filter(|(_, bit)| self.contains(*bit)).map(|(name, _)| *name).collect()
     }
 
     /// Like [`Self::names`], but with the newest capabilities (`patch`, `scan`) last, as in
     /// `sys/internal/ui/resultant-acl`.
-    pub fn words_latest_last(self) -> Vec<&'static str> {
+    pub fn names_newest_last(self) -> Vec<&'static str> {
         let (latest, mut words): (Vec<_>, Vec<_>) =
-            self.words().into_iter().partition(|word| matches!(*word, "patch" | "scan"));
+            self.names().into_iter().partition(|word| matches!(*word, "patch" | "scan"));
         words.extend(latest);
         words
     }
@@ -148,24 +148,24 @@ mod tests {
             (Operation::Patch, "patch"),
             (Operation::Delete, "delete"),
         ] {
-            for (other, bit) in WORDS {
+            for (other, bit) in NAMES {
                 assert_eq!(bit.allows(operation), other == word, "{operation:?} with {other}");
             }
-            assert!(!Capabilities::DENY.and(Capabilities::from_word(word).unwrap()).allows(operation));
+            assert!(!Capabilities::DENY.union(Capabilities::from_name(word).unwrap()).allows(operation));
             assert_eq!(operation.capability(), Some(word));
         }
-        assert_eq!(Capabilities::from_word("Read"), None);
+        assert_eq!(Capabilities::from_name("Read"), None);
         assert!(Capabilities::SUDO.allows(Operation::Help));
         assert!(!Capabilities::NONE.allows(Operation::Help));
-        assert!(!Capabilities::DENY.and(Capabilities::READ).allows(Operation::Help));
+        assert!(!Capabilities::DENY.union(Capabilities::READ).allows(Operation::Help));
     }
 
     #[test]
     fn names_are_sorted_and_empty_set_is_deny() {
-        let set = Capabilities::UPDATE.and(Capabilities::CREATE).and(Capabilities::SUDO).and(Capabilities::PATCH);
-        assert_eq!(set.words(), ["create", "patch", "sudo", "update"]);
-        assert_eq!(set.words_latest_last(), ["create", "sudo", "update", "patch"]);
-        assert_eq!(Capabilities::NONE.words(), ["deny"]);
-        assert_eq!(Capabilities::DENY.and(Capabilities::READ).words(), ["deny"]);
+        let set = Capabilities::UPDATE.union(Capabilities::CREATE).union(Capabilities::SUDO).union(Capabilities::PATCH);
+        assert_eq!(set.names(), ["create", "patch", "sudo", "update"]);
+        assert_eq!(set.names_newest_last(), ["create", "sudo", "update", "patch"]);
+        assert_eq!(Capabilities::NONE.names(), ["deny"]);
+        assert_eq!(Capabilities::DENY.union(Capabilities::READ).names(), ["deny"]);
     }
 }

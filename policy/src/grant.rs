@@ -9,7 +9,7 @@ use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Number of uses by the wrong sender after which a grant is revoked.
-const DRIFTS_MAX: u8 = 3;
+const SENDER_MISMATCHES_MAX: u8 = 3;
 
 /// A grant as stored in its row. The handle that the caller presents is not included.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -95,7 +95,7 @@ pub enum Revalidate {
 
 /// The status of a grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum GrantStatus {
     /// The grant can be used.
     Active,
     /// No uses are left.
@@ -149,7 +149,7 @@ impl Revalidate {
     }
 }
 
-impl Standing {
+impl GrantStatus {
     /// Returns the status as shown in the API.
     pub const fn name(self) -> &'static str {
         match self {
@@ -168,12 +168,12 @@ impl Grant {
     }
 
     /// Returns the status at `now`.
-    pub fn standing(&self, now: Timestamp) -> Standing {
+    pub fn status(&self, now: Timestamp) -> GrantStatus {
         match () {
-            () if self.revoked => Standing::Revoked,
-            () if self.expires <= now => Standing::Expired,
-            () if self.max_uses.is_some_and(|max| self.uses >= max) => Standing::Exhausted,
-            () => Standing::Active,
+            () if self.revoked => GrantStatus::Revoked,
+            () if self.expires <= now => GrantStatus::Expired,
+            () if self.max_uses.is_some_and(|max| self.uses >= max) => GrantStatus::Exhausted,
+            () => GrantStatus::Active,
         }
     }
 
@@ -191,27 +191,27 @@ impl Grant {
     ///
     /// # Errors
     /// The grant's status, if it is not active.
-    pub fn take(&mut self, now: Timestamp) -> Result<(), Standing> {
-        match self.standing(now) {
-            Standing::Active => {
+    pub fn consume_use(&mut self, now: Timestamp) -> Result<(), GrantStatus> {
+        match self.status(now) {
+            GrantStatus::Active => {
                 self.uses = self.uses.saturating_add(u32::from(self.max_uses.is_some()));
                 Ok(())
             }
-            standing => Err(standing),
+            status => Err(status),
         }
     }
 
     /// Revokes the grant, and returns whether that changed anything.
     pub fn revoke(&mut self, now: Timestamp) -> bool {
-        let ends = matches!(self.standing(now), Standing::Active | Standing::Exhausted);
+        let ends = matches!(self.status(now), GrantStatus::Active | GrantStatus::Exhausted);
         self.revoked |= ends;
         ends
     }
 
     /// Records that the grant was presented without the bound key. The third time revokes it.
-    pub fn drift(&mut self, now: Timestamp) {
+    pub fn record_sender_mismatch(&mut self, now: Timestamp) {
         self.drifts = self.drifts.saturating_add(1);
-        if self.drifts >= DRIFTS_MAX {
+        if self.drifts >= SENDER_MISMATCHES_MAX {
             self.revoke(now);
         }
     }
@@ -272,30 +272,30 @@ mod tests {
     #[test]
     fn enforces_max_uses() {
         let mut two = grant(Some(2));
-        assert_eq!((two.take(Timestamp(1)), two.uses_left()), (Ok(()), Some(1)));
-        assert_eq!((two.take(Timestamp(1)), two.uses_left()), (Ok(()), Some(0)));
-        assert_eq!(two.take(Timestamp(1)), Err(Standing::Exhausted));
-        assert_eq!(two.take(two.expires), Err(Standing::Expired));
+        assert_eq!((two.consume_use(Timestamp(1)), two.uses_left()), (Ok(()), Some(1)));
+        assert_eq!((two.consume_use(Timestamp(1)), two.uses_left()), (Ok(()), Some(0)));
+        assert_eq!(two.consume_use(Timestamp(1)), Err(GrantStatus::Exhausted));
+        assert_eq!(two.consume_use(two.expires), Err(GrantStatus::Expired));
         let mut any = grant(None);
-        assert!((0..100).all(|_| any.take(Timestamp(1)).is_ok()));
+        assert!((0..100).all(|_| any.consume_use(Timestamp(1)).is_ok()));
         assert_eq!((any.uses, any.uses_left()), (0, None));
     }
 
     #[test]
     fn third_sender_mismatch_revokes_grant() {
         let mut grant = grant(None);
-        grant.drift(Timestamp(1));
-        grant.drift(Timestamp(1));
-        assert_eq!(grant.standing(Timestamp(1)), Standing::Active);
-        grant.drift(Timestamp(1));
-        assert_eq!(grant.standing(Timestamp(1)), Standing::Revoked);
+        grant.record_sender_mismatch(Timestamp(1));
+        grant.record_sender_mismatch(Timestamp(1));
+        assert_eq!(grant.status(Timestamp(1)), GrantStatus::Active);
+        grant.record_sender_mismatch(Timestamp(1));
+        assert_eq!(grant.status(Timestamp(1)), GrantStatus::Revoked);
     }
 
     #[derive(Clone, Copy, Debug)]
     enum Step {
         Take,
         Revoke,
-        Drift,
+        SenderMismatch,
         Narrow(u32, Option<u32>),
     }
 
@@ -303,7 +303,7 @@ mod tests {
         prop_oneof![
             6 => Just(Step::Take),
             1 => Just(Step::Revoke),
-            1 => Just(Step::Drift),
+            1 => Just(Step::SenderMismatch),
             1 => (0..200u32, proptest::option::of(0..6u32)).prop_map(|(ttl, uses)| Step::Narrow(ttl, uses)),
         ]
     }
@@ -319,9 +319,9 @@ mod tests {
                 now = now.plus_seconds(later);
                 let before = grant.clone();
                 match step {
-                    Step::Take => taken += u32::from(grant.take(now).is_ok()),
+                    Step::Take => taken += u32::from(grant.consume_use(now).is_ok()),
                     Step::Revoke => { grant.revoke(now); }
-                    Step::Drift => grant.drift(now),
+                    Step::SenderMismatch => grant.record_sender_mismatch(now),
                     Step::Narrow(ttl_s, max_uses) => {
                         let bounds = Bounds { ttl_s, max_uses, revalidate: Revalidate::EachUse };
                         grant.narrow(&bounds);
@@ -330,8 +330,8 @@ mod tests {
                 }
                 prop_assert!(grant.expires <= before.expires && grant.uses >= before.uses);
                 prop_assert!(max.is_none_or(|max| taken <= max && grant.max_uses.is_some_and(|now| now <= max)));
-                if matches!(before.standing(now), Standing::Revoked | Standing::Expired) {
-                    prop_assert_eq!(before.standing(now), grant.standing(now));
+                if matches!(before.status(now), GrantStatus::Revoked | GrantStatus::Expired) {
+                    prop_assert_eq!(before.status(now), grant.status(now));
                     prop_assert_eq!(before.uses, grant.uses);
                 }
             }

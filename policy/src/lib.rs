@@ -29,13 +29,13 @@ pub mod names;
 
 pub mod grant;
 
-pub use acl::{Acl, Ask, Deciding, SkipCause, SkippedRule, Verdict};
+pub use acl::{Acl, AclRequest, DecidingRule, SkipCause, SkippedRule, Verdict};
 pub use builtin::{DEFAULT_POLICY, RESPONSE_WRAPPING_POLICY};
 pub use capability::{Capabilities, Operation};
 pub use filter::KeysFilter;
 pub use names::sanitize_policies;
 pub use parameters::Parameters;
-pub use rule::{Limits, Policy, Required, Rule};
+pub use rule::{Limits, Policy, RequiredParameter, Rule};
 pub use sudo::needs_sudo;
 pub use template::{Alias, Entity, Group, Subject};
-pub use text::{PolicyError, accept, format, parse};
+pub use text::{PolicyError, parse_strict, format, parse};

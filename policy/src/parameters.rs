@@ -63,7 +63,7 @@ impl ParameterLists {
 
 /// Whether the parameters of a read, create, update or patch meet the rule's lists.
 pub(crate) fn permitted(limits: &Limits, parameters: Option<&dyn Parameters>) -> bool {
-    if !limits.required.iter().all(|name| get(parameters, &name.given).is_some()) {
+    if !limits.required.iter().all(|name| get(parameters, &name.lowercase).is_some()) {
         return false;
     }
     let (Some(parameters), false) = (parameters, limits.allowed.is_empty() && limits.denied.is_empty()) else {
@@ -72,43 +72,43 @@ pub(crate) fn permitted(limits: &Limits, parameters: Option<&dyn Parameters>) ->
     let (allowed, denied) = (&limits.allowed.0, &limits.denied.0);
     let denies_all = denied.contains_key("*");
     let others_allowed = allowed.is_empty() || allowed.contains_key("*");
-    let mut good = true;
+    let mut is_allowed = true;
     parameters.each(&mut |name, value| {
         let name = name.to_lowercase();
-        good = !denies_all
-            && !denied.get(&name).is_some_and(|listed| listed.is_empty() || touches(listed, value))
+        is_allowed = !denies_all
+            && !denied.get(&name).is_some_and(|listed| listed.is_empty() || any_listed(listed, value))
             && match allowed.get(&name) {
                 None => others_allowed,
                 // A request parameter named `"*"` is an ordinary name, and the listed values are ignored.
                 Some(_) if name == "*" => true,
-                Some(listed) => listed.is_empty() || within(listed, value),
+                Some(listed) => listed.is_empty() || all_listed(listed, value),
             };
-        good
+        is_allowed
     });
-    good
+    is_allowed
 }
 
 /// Whether a list that contains the lower-case `name` rejects this value.
-pub(crate) fn refuses(limits: &Limits, name: &str, value: &Value) -> bool {
-    limits.denied.0.get(name).is_some_and(|listed| listed.is_empty() || touches(listed, value))
-        || limits.allowed.0.get(name).is_some_and(|listed| !listed.is_empty() && !within(listed, value))
+pub(crate) fn rejects(limits: &Limits, name: &str, value: &Value) -> bool {
+    limits.denied.0.get(name).is_some_and(|listed| listed.is_empty() || any_listed(listed, value))
+        || limits.allowed.0.get(name).is_some_and(|listed| !listed.is_empty() && !all_listed(listed, value))
 }
 
 /// Returns the page size of a list request under `pagination_limit`. It is the limit itself if `limit` is absent,
 /// empty, `0` or `max`. Returns `None` if the requested size is larger or invalid.
-pub(crate) fn page(limits: &Limits, limit: u64, parameters: Option<&dyn Parameters>) -> Option<u64> {
-    let Some(asked) = get(parameters, "limit") else {
-        return (!limits.required.iter().any(|name| name.given == "limit")).then_some(limit);
+pub(crate) fn page_size(limits: &Limits, limit: u64, parameters: Option<&dyn Parameters>) -> Option<u64> {
+    let Some(requested) = get(parameters, "limit") else {
+        return (!limits.required.iter().any(|name| name.lowercase == "limit")).then_some(limit);
     };
-    let asked = match &asked {
+    let requested = match &requested {
         Value::String(text) if text.is_empty() || text == "max" => 0,
         Value::String(text) if text.bytes().all(|b| b.is_ascii_digit()) => text.parse().ok()?,
         Value::Number(number) => number.as_u64()?,
         _ => return None,
     };
-    match asked {
+    match requested {
         0 => Some(limit),
-        asked if asked <= limit => Some(asked),
+        requested if requested <= limit => Some(requested),
         _ => None,
     }
 }
@@ -130,15 +130,15 @@ fn get(parameters: Option<&dyn Parameters>, wanted: &str) -> Option<Value> {
 }
 
 /// For denying: whether `value`, or any item of it, is listed.
-fn touches(listed: &[Value], value: &Value) -> bool {
+fn any_listed(listed: &[Value], value: &Value) -> bool {
     listed.iter().any(|item| equal(item, value))
-        || value.as_array().is_some_and(|items| items.iter().any(|item| touches(listed, item)))
+        || value.as_array().is_some_and(|items| items.iter().any(|item| any_listed(listed, item)))
 }
 
 /// For allowing: whether `value`, or every item of it, is listed. An empty list is not.
-fn within(listed: &[Value], value: &Value) -> bool {
+fn all_listed(listed: &[Value], value: &Value) -> bool {
     listed.iter().any(|item| equal(item, value))
-        || value.as_array().is_some_and(|items| !items.is_empty() && items.iter().all(|item| within(listed, item)))
+        || value.as_array().is_some_and(|items| !items.is_empty() && items.iter().all(|item| all_listed(listed, item)))
 }
 
 /// Whether a listed value matches a given one. Strings with a `*` at either end are globs, other scalars compare by
@@ -209,7 +209,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::rule::Required;
+    use crate::rule::RequiredParameter;
 
     fn limits(allowed: Value, denied: Value, required: &[&str]) -> Limits {
         let lists = |value: Value| {
@@ -222,7 +222,7 @@ mod tests {
         Limits {
             allowed: lists(allowed),
             denied: lists(denied),
-            required: required.iter().map(|name| Required::new((*name).to_owned())).collect(),
+            required: required.iter().map(|name| RequiredParameter::new((*name).to_owned())).collect(),
             ..Limits::default()
         }
     }
@@ -330,11 +330,11 @@ mod tests {
             (json!({"limit": "99999999999999999999999"}), None),
         ] {
             let map = given.as_object().map(|map| map as &dyn Parameters);
-            assert_eq!(page(&rule, 10, map), expected, "{given}");
+            assert_eq!(page_size(&rule, 10, map), expected, "{given}");
             if given.get("limit").is_some() {
-                assert_eq!(page(&strict, 10, map), expected, "{given}");
+                assert_eq!(page_size(&strict, 10, map), expected, "{given}");
             }
         }
-        assert_eq!(page(&strict, 10, None), None);
+        assert_eq!(page_size(&strict, 10, None), None);
     }
 }

@@ -67,18 +67,18 @@ impl Rule {
 
 /// The name of a required parameter.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Required {
+pub struct RequiredParameter {
     /// The name as written in the policy.
     pub written: String,
     /// The name in lower case, as a request must send it.
-    pub given: String,
+    pub lowercase: String,
 }
 
-impl Required {
+impl RequiredParameter {
     /// Creates a required parameter from its name in the policy.
     pub fn new(written: String) -> Self {
         let given = written.to_lowercase();
-        Self { written, given }
+        Self { written, lowercase: given }
     }
 }
 
@@ -90,7 +90,7 @@ pub struct Limits {
     /// Parameters that may not be given.
     pub denied: ParameterLists,
     /// Parameters that must be given.
-    pub required: Vec<Required>,
+    pub required: Vec<RequiredParameter>,
     /// The minimum response wrapping TTL.
     pub min_wrapping_ttl: Option<Duration>,
     /// The maximum response wrapping TTL.
@@ -113,7 +113,7 @@ impl Limits {
         self.denied.merge(&other.denied);
         // Build the set from the incoming names, not the existing ones: thousands of rules for one path may each add a
         // name.
-        let mut new: BTreeSet<&Required> = other.required.iter().collect();
+        let mut new: BTreeSet<&RequiredParameter> = other.required.iter().collect();
         for known in &self.required {
             new.remove(known);
         }

@@ -94,8 +94,8 @@ impl Subject {
         if let Some(of_entity) = directive.strip_prefix("entity.") {
             let entity = self.entity.as_ref()?;
             return match of_entity.split_once('.') {
-                None if of_entity == "id" => filled(&entity.id),
-                None if of_entity == "name" => filled(&entity.name),
+                None if of_entity == "id" => non_empty(&entity.id),
+                None if of_entity == "name" => non_empty(&entity.name),
                 Some(("metadata", key)) => entity.metadata.get(key).map(String::as_str),
                 Some(("aliases", rest)) => {
                     let (accessor, of_alias) = rest.split_once('.')?;
@@ -112,8 +112,8 @@ impl Subject {
             _ => false,
         })?;
         match of_group.split_once('.') {
-            None if of_group == "id" => filled(&group.id),
-            None if of_group == "name" => filled(&group.name),
+            None if of_group == "id" => non_empty(&group.id),
+            None if of_group == "name" => non_empty(&group.name),
             Some(("metadata", key)) => group.metadata.get(key).map(String::as_str),
             _ => None,
         }
@@ -123,8 +123,8 @@ impl Subject {
 impl Alias {
     fn value(&self, of_alias: &str) -> Option<&str> {
         match of_alias.split_once('.') {
-            None if of_alias == "id" => filled(&self.id),
-            None if of_alias == "name" => filled(&self.name),
+            None if of_alias == "id" => non_empty(&self.id),
+            None if of_alias == "name" => non_empty(&self.name),
             Some(("metadata", key)) => self.metadata.get(key).map(String::as_str),
             Some(("custom_metadata", key)) => self.custom_metadata.get(key).map(String::as_str),
             _ => None,
@@ -133,7 +133,7 @@ impl Alias {
 }
 
 /// Treats an empty ID or name as missing. Empty metadata, by contrast, is a value.
-fn filled(text: &str) -> Option<&str> {
+fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }
 
@@ -141,7 +141,7 @@ fn filled(text: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    fn note(key: &str, value: &str) -> BTreeMap<String, String> {
+    fn metadata(key: &str, value: &str) -> BTreeMap<String, String> {
         BTreeMap::from([(key.to_owned(), value.to_owned())])
     }
 
@@ -156,11 +156,11 @@ mod tests {
                     mount_accessor: "auth_userpass_1".into(),
                     id: "a1".into(),
                     name: "a/da".into(),
-                    metadata: note("k.v", "m"),
-                    custom_metadata: note("c", "n"),
+                    metadata: metadata("k.v", "m"),
+                    custom_metadata: metadata("c", "n"),
                 }],
             }),
-            groups: vec![Group { id: "g1".into(), name: "ops".into(), metadata: note("floor", "3") }],
+            groups: vec![Group { id: "g1".into(), name: "ops".into(), metadata: metadata("floor", "3") }],
         };
         for (path, expected) in [
             ("a/{{identity.entity.id}}/b", Some("a/e1/b")),

@@ -79,9 +79,9 @@ impl Tree {
             let slot = match self.nodes[at].children.binary_search_by_key(first, |(byte, _)| *byte) {
                 Ok(slot) => slot,
                 Err(slot) => {
-                    let made = self.add(Node { label: key.into(), ..Node::default() });
-                    self.nodes[at].children.insert(slot, (*first, made));
-                    return made as usize;
+                    let new_node = self.add(Node { label: key.into(), ..Node::default() });
+                    self.nodes[at].children.insert(slot, (*first, new_node));
+                    return new_node as usize;
                 }
             };
             let child = self.nodes[at].children[slot].1;
@@ -93,9 +93,9 @@ impl Tree {
                 let (head, tail): (Box<[u8]>, Box<[u8]>) = (label[..common].into(), label[common..].into());
                 let children = vec![(tail[0], child)];
                 self.nodes[child as usize].label = tail;
-                let made = self.add(Node { label: head, children, ..Node::default() });
-                self.nodes[at].children[slot].1 = made;
-                at = made as usize;
+                let new_node = self.add(Node { label: head, children, ..Node::default() });
+                self.nodes[at].children[slot].1 = new_node;
+                at = new_node as usize;
             }
             key = &key[common..];
         }

@@ -10,10 +10,10 @@ use keyward_model::SecretBytes;
 use rustix::fs::{Dir, FileType, OFlags};
 
 use crate::Fault;
-use crate::folder::{Folder, Look, Stamp, content, io, open};
-use crate::kv::{Metadata, Value, Which};
-use crate::only_version::{self, only};
-use crate::text::{decode, push_text, room_for};
+use crate::folder::{Folder, ReadAttempt, FileStamp, content, io, open};
+use crate::kv::{Metadata, Value, WhichVersion};
+use crate::only_version::{self, check_version};
+use crate::text::{decode, push_json_string, json_len_max};
 
 /// Maximum size of a file.
 const BYTES_MAX: usize = 1 << 20;
@@ -41,18 +41,18 @@ impl Files {
     ///
     /// # Errors
     /// The file does not exist or cannot be read.
-    pub async fn read(&self, path: &str, which: Which) -> Result<Value, Fault> {
-        named(path)?;
+    pub async fn read(&self, path: &str, which: WhichVersion) -> Result<Value, Fault> {
+        check_path(path)?;
         let path = path.to_owned();
-        let read = self.folder.look(move |folder| match folder.file(&path) {
+        let read = self.folder.read_stable(move |folder| match folder.file(&path) {
             Ok((file, stamp)) => match content(&file, &stamp, BYTES_MAX, "the file is larger than 1 MiB") {
-                Look::Done(bytes) => Look::Done(bytes.map(|bytes| (bytes, stamp))),
-                Look::Moving => Look::Moving,
+                ReadAttempt::Done(bytes) => ReadAttempt::Done(bytes.map(|bytes| (bytes, stamp))),
+                ReadAttempt::Changing => ReadAttempt::Changing,
             },
-            Err(fault) => Look::Done(Err(fault)),
+            Err(fault) => ReadAttempt::Done(Err(fault)),
         });
         let (bytes, stamp) = read.await?;
-        only(which)?;
+        check_version(which)?;
         Ok(only_version::value(entry(&bytes), stamp.modified()))
     }
 
@@ -61,10 +61,10 @@ impl Files {
     /// # Errors
     /// As [`Files::read`].
     pub async fn metadata(&self, path: &str) -> Result<Metadata, Fault> {
-        named(path)?;
+        check_path(path)?;
         let path = path.to_owned();
-        let found = self.folder.look(move |folder| Look::Done(folder.file(&path).map(|(_, stamp)| stamp)));
-        found.await.map(|stamp: Stamp| only_version::metadata(stamp.modified()))
+        let found = self.folder.read_stable(move |folder| ReadAttempt::Done(folder.file(&path).map(|(_, stamp)| stamp)));
+        found.await.map(|stamp: FileStamp| only_version::metadata(stamp.modified()))
     }
 
     /// Lists a folder, sorted. The folder's path and the names of subfolders end with a slash.
@@ -74,9 +74,9 @@ impl Files {
     pub async fn list(&self, folder: &str) -> Result<Vec<String>, Fault> {
         let below = folder.strip_suffix('/').unwrap_or(folder).to_owned();
         if !below.is_empty() {
-            named(&below)?;
+            check_path(&below)?;
         }
-        let mut names = self.folder.look(move |folder| Look::Done(names(folder, &below))).await?;
+        let mut names = self.folder.read_stable(move |folder| ReadAttempt::Done(names(folder, &below))).await?;
         names.sort_unstable();
         if names.is_empty() { Err(Fault::Absent) } else { Ok(names) }
     }
@@ -84,18 +84,18 @@ impl Files {
 
 /// Rejects paths that would give a file a second name. Kubernetes stores the files of a volume in directories like
 /// `..data` and links to them.
-fn named(path: &str) -> Result<(), Fault> {
+fn check_path(path: &str) -> Result<(), Fault> {
     let hidden = |name: &str| name.is_empty() || name == "." || name.starts_with("..");
     if path.split('/').any(hidden) { Err(Fault::Absent) } else { Ok(()) }
 }
 
 fn names(folder: &Folder, below: &str) -> Result<Vec<String>, Fault> {
-    let directory = open(&folder.own_directory()?, Path::new(below), OFlags::RDONLY | OFlags::DIRECTORY)?;
+    let directory = open(&folder.mount_directory()?, Path::new(below), OFlags::RDONLY | OFlags::DIRECTORY)?;
     let mut names = Vec::new();
     for entry in Dir::read_from(&directory).map_err(|error| io(&error.into()))? {
         let entry = entry.map_err(|error| io(&error.into()))?;
         let Ok(name) = entry.file_name().to_str() else { continue };
-        if named(name).is_err() {
+        if check_path(name).is_err() {
             continue;
         }
         let kind = match entry.file_type() {
@@ -122,24 +122,24 @@ fn names(folder: &Folder, below: &str) -> Result<Vec<String>, Fault> {
 /// Converts a file's content to a JSON object with one key.
 fn entry(bytes: &SecretBytes) -> SecretBytes {
     let bytes = bytes.expose();
-    let mut held = SecretBytes::new(Vec::new());
+    let mut buffer = SecretBytes::new(Vec::new());
     let (name, text) = match text(bytes) {
         Some(Cow::Borrowed(text)) => (TEXT, text),
         Some(Cow::Owned(text)) => {
-            *held.expose_mut() = text.into_bytes();
-            (TEXT, std::str::from_utf8(held.expose()).unwrap_or_default())
+            *buffer.expose_mut() = text.into_bytes();
+            (TEXT, std::str::from_utf8(buffer.expose()).unwrap_or_default())
         }
         None => {
-            *held.expose_mut() = STANDARD.encode(bytes).into_bytes();
-            (BYTES, std::str::from_utf8(held.expose()).unwrap_or_default())
+            *buffer.expose_mut() = STANDARD.encode(bytes).into_bytes();
+            (BYTES, std::str::from_utf8(buffer.expose()).unwrap_or_default())
         }
     };
-    let mut out = SecretBytes::new(Vec::with_capacity(name.len() + 5 + room_for(text)));
+    let mut out = SecretBytes::new(Vec::with_capacity(name.len() + 5 + json_len_max(text)));
     let object = out.expose_mut();
     object.extend_from_slice(b"{\"");
     object.extend_from_slice(name.as_bytes());
     object.extend_from_slice(b"\":");
-    push_text(object, text);
+    push_json_string(object, text);
     object.push(b'}');
     out
 }

@@ -24,15 +24,15 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Attempts to read a file that keeps changing: two seconds in all.
 const ATTEMPTS_MAX: usize = 200;
 /// Timeout for disk access. A network file system may hang forever.
-const ANSWER: Duration = Duration::from_secs(5);
+const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent disk accesses.
 const READERS: usize = 8;
-const GONE: Fault = Fault::Unavailable("the disk does not answer");
+const DISK_UNRESPONSIVE: Fault = Fault::Unavailable("the disk does not answer");
 const BUSY: Fault = Fault::Unavailable("the file is being written; try again");
 
 /// File metadata that changes whenever the file does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Stamp {
+pub(crate) struct FileStamp {
     device: u64,
     inode: u64,
     length: u64,
@@ -41,7 +41,7 @@ pub(crate) struct Stamp {
     changed: (i64, i64),
 }
 
-impl Stamp {
+impl FileStamp {
     fn of(file: &File) -> std::io::Result<Self> {
         let data = file.metadata()?;
         Ok(Self {
@@ -72,11 +72,11 @@ impl Stamp {
 }
 
 /// The result of one attempt to read a file.
-pub(crate) enum Look<T> {
+pub(crate) enum ReadAttempt<T> {
     /// The file was stable, or the attempt failed for good.
     Done(Result<T, Fault>),
     /// The file is being written.
-    Moving,
+    Changing,
 }
 
 /// A configured directory, and a mount's path below it.
@@ -94,26 +94,26 @@ impl Folder {
     }
 
     /// Runs `read` on a blocking thread, and retries while the file is being written.
-    pub(crate) async fn look<T: Send + 'static>(
+    pub(crate) async fn read_stable<T: Send + 'static>(
         &self,
-        read: impl Fn(&Self) -> Look<T> + Send + Sync + 'static,
+        read: impl Fn(&Self) -> ReadAttempt<T> + Send + Sync + 'static,
     ) -> Result<T, Fault> {
         let read = Arc::new(read);
         let attempt = || async {
             let (folder, read) = (self.clone(), Arc::clone(&read));
-            let found = tokio::time::timeout(ANSWER, async {
-                let turn = Arc::clone(&folder.readers).acquire_owned().await;
+            let found = tokio::time::timeout(DISK_TIMEOUT, async {
+                let permit = Arc::clone(&folder.readers).acquire_owned().await;
                 tokio::task::spawn_blocking(move || {
-                    let _turn = turn; // held until the read returns, even after a timeout
+                    let _permit = permit; // held until the read returns, even after a timeout
                     read(&folder)
                 })
                 .await
             });
             // Only the outer error is retried.
             match found.await {
-                Ok(Ok(Look::Done(found))) => Ok(found),
-                Ok(Ok(Look::Moving)) => Err(BUSY),
-                Ok(Err(_)) | Err(_) => Ok(Err(GONE)),
+                Ok(Ok(ReadAttempt::Done(found))) => Ok(found),
+                Ok(Ok(ReadAttempt::Changing)) => Err(BUSY),
+                Ok(Err(_)) | Err(_) => Ok(Err(DISK_UNRESPONSIVE)),
             }
         };
         attempt.retry(ConstantBuilder::new().with_delay(PAUSE).with_max_times(ATTEMPTS_MAX - 1)).await?
@@ -131,17 +131,17 @@ impl Folder {
     }
 
     /// Opens the mount's path as a file.
-    pub(crate) fn own_file(&self) -> Result<(File, Stamp), Fault> {
-        regular(&self.directory(Path::new("."))?, &self.below)
+    pub(crate) fn mount_file(&self) -> Result<(File, FileStamp), Fault> {
+        open_regular(&self.directory(Path::new("."))?, &self.below)
     }
 
     /// Opens a file in the mount's directory. Links must not lead out of that directory.
-    pub(crate) fn file(&self, path: &str) -> Result<(File, Stamp), Fault> {
-        regular(&self.own_directory()?, Path::new(path))
+    pub(crate) fn file(&self, path: &str) -> Result<(File, FileStamp), Fault> {
+        open_regular(&self.mount_directory()?, Path::new(path))
     }
 
     /// Opens the mount's directory.
-    pub(crate) fn own_directory(&self) -> Result<File, Fault> {
+    pub(crate) fn mount_directory(&self) -> Result<File, Fault> {
         self.directory(&self.below).map_err(|fault| match fault {
             Fault::Absent => Fault::Unavailable("the folder is not there"),
             fault => fault,
@@ -165,7 +165,7 @@ pub(crate) fn open(folder: &File, path: &Path, flags: OFlags) -> Result<File, Fa
 }
 
 /// Opens a regular file. Checks the type first, because opening a pipe or device can block or have side effects.
-fn regular(folder: &File, path: &Path) -> Result<(File, Stamp), Fault> {
+fn open_regular(folder: &File, path: &Path) -> Result<(File, FileStamp), Fault> {
     let found = open(folder, path, OFlags::PATH)?;
     let kind = found.metadata().map_err(|error| io(&error))?.file_type();
     if kind.is_dir() {
@@ -178,28 +178,28 @@ fn regular(folder: &File, path: &Path) -> Result<(File, Stamp), Fault> {
     if !file.metadata().map_err(|error| io(&error))?.is_file() {
         return Err(NOT_A_FILE);
     }
-    let stamp = Stamp::of(&file).map_err(|error| io(&error))?;
+    let stamp = FileStamp::of(&file).map_err(|error| io(&error))?;
     Ok((file, stamp))
 }
 
 const NOT_A_FILE: Fault = Fault::Unavailable("this is a pipe, socket or device, not a file");
 
 /// Reads a file's content, unless it changed recently or changes during the read.
-pub(crate) fn content(file: &File, stamp: &Stamp, bytes_max: usize, too_large: &'static str) -> Look<SecretBytes> {
+pub(crate) fn content(file: &File, stamp: &FileStamp, bytes_max: usize, too_large: &'static str) -> ReadAttempt<SecretBytes> {
     let length = usize::try_from(stamp.length).unwrap_or(usize::MAX);
     if length > bytes_max {
-        return Look::Done(Err(Fault::Protocol(too_large.into())));
+        return ReadAttempt::Done(Err(Fault::Protocol(too_large.into())));
     }
     if stamp.is_fresh() {
-        return Look::Moving;
+        return ReadAttempt::Changing;
     }
     let mut bytes = SecretBytes::new(Vec::with_capacity(length + 1));
     // Limit the read so that the buffer never grows.
     let read = file.take(stamp.length + 1).read_to_end(bytes.expose_mut());
-    match (read, Stamp::of(file)) {
-        (Ok(read), Ok(after)) if read == length && after == *stamp => Look::Done(Ok(bytes)),
-        (Ok(_), Ok(_)) => Look::Moving,
-        (Err(error), _) | (_, Err(error)) => Look::Done(Err(io(&error))),
+    match (read, FileStamp::of(file)) {
+        (Ok(read), Ok(after)) if read == length && after == *stamp => ReadAttempt::Done(Ok(bytes)),
+        (Ok(_), Ok(_)) => ReadAttempt::Changing,
+        (Err(error), _) | (_, Err(error)) => ReadAttempt::Done(Err(io(&error))),
     }
 }
 

@@ -6,7 +6,7 @@ use keyward_model::{SecretBytes, Timestamp};
 
 /// Selects the version to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Which {
+pub enum WhichVersion {
     /// The current version.
     Current,
     /// The version with this number, which is not 0.
@@ -59,7 +59,7 @@ pub struct Metadata {
     /// The custom metadata.
     pub custom: BTreeMap<String, String>,
     /// The store's original JSON object with all of the above.
-    pub shown: Box<str>,
+    pub raw_json: Box<str>,
 }
 
 /// A change to a secret.
@@ -88,7 +88,7 @@ pub enum Change<'a> {
     /// Permanently removes the secret with all its versions and metadata.
     Remove,
     /// Sets or patches the secret's metadata.
-    Describe {
+    UpdateMetadata {
         /// A JSON object with the metadata fields of KV version 2.
         settings: &'a str,
         /// Whether to keep the keys of `custom_metadata` that are not mentioned.
@@ -98,11 +98,11 @@ pub enum Change<'a> {
 
 /// The result of a change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Changed {
+pub struct ChangeResult {
     /// The version that was created.
     pub version: Option<u64>,
     /// The store's metadata of that version, as a JSON object.
-    pub shown: Option<Box<str>>,
+    pub raw_json: Option<Box<str>>,
     /// The store's warnings.
     pub warnings: Vec<String>,
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use keyward_model::{SecretBytes, Timestamp};
 
 use crate::Fault;
-use crate::kv::{Metadata, Value, Version, Which};
+use crate::kv::{Metadata, Value, Version, WhichVersion};
 
 /// Checks that `which` selects the only version.
-pub(crate) fn only(which: Which) -> Result<(), Fault> {
+pub(crate) fn check_version(which: WhichVersion) -> Result<(), Fault> {
     match which {
-        Which::Current | Which::Version(1) => Ok(()),
-        Which::Version(_) => Err(Fault::Absent),
+        WhichVersion::Current | WhichVersion::Version(1) => Ok(()),
+        WhichVersion::Version(_) => Err(Fault::Absent),
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn metadata(written: Timestamp) -> Metadata {
         cas_required: false,
         delete_version_after: 0,
         custom: BTreeMap::new(),
-        shown: shown.into(),
+        raw_json: shown.into(),
     }
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 /// The reason why bytes are not supported text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NotText {
+pub(crate) enum EncodingError {
     /// The byte order mark is that of UTF-32.
     Utf32,
     /// The byte order mark is that of UTF-16, but the content is invalid.
@@ -17,38 +17,38 @@ pub(crate) enum NotText {
 ///
 /// # Errors
 /// The encoding is invalid or unsupported.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(NotText::Utf32),
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(EncodingError::Utf32),
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes).map(Cow::Owned),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes).map(Cow::Owned),
         _ => {
             let mark = if bytes.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 };
             let text = std::str::from_utf8(&bytes[mark..]);
-            text.map(Cow::Borrowed).map_err(|error| NotText::Utf8(mark + error.valid_up_to()))
+            text.map(Cow::Borrowed).map_err(|error| EncodingError::Utf8(mark + error.valid_up_to()))
         }
     }
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     if !rest.is_empty() {
-        return Err(NotText::Utf16);
+        return Err(EncodingError::Utf16);
     }
     let mut text = String::with_capacity(bytes.len() * 3 / 2);
     for character in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        text.push(character.map_err(|_| NotText::Utf16)?);
+        text.push(character.map_err(|_| EncodingError::Utf16)?);
     }
     Ok(text)
 }
 
 /// Appends `text` as a JSON string.
-pub(crate) fn push_text(out: &mut Vec<u8>, text: &str) {
+pub(crate) fn push_json_string(out: &mut Vec<u8>, text: &str) {
     serde_json::to_writer(out, text).ok(); // writing to a vector cannot fail
 }
 
 /// Returns an upper bound for the length of `text` as a JSON string. A buffer that grows would leave unwiped copies.
-pub(crate) fn room_for(text: &str) -> usize {
+pub(crate) fn json_len_max(text: &str) -> usize {
     let escaped = |byte: u8| match byte {
         b'"' | b'\\' => 2,
         0..0x20 => 6,
@@ -73,14 +73,14 @@ mod tests {
             assert_eq!(decode(&bytes).unwrap(), "pä𝄞\r\n", "{bytes:?}");
         }
         assert_eq!(decode(b"").unwrap(), "");
-        for (bytes, why) in [
-            (&b"a\n\xe4"[..], NotText::Utf8(2)),
-            (b"\xef\xbb\xbf\xe4", NotText::Utf8(3)),
-            (b"\xff\xfea", NotText::Utf16),
-            (b"\xff\xfe\x00\xd8", NotText::Utf16),
-            (b"\xff\xfe\0\0a\0\0\0", NotText::Utf32),
+        for (bytes, error_kind) in [
+            (&b"a\n\xe4"[..], EncodingError::Utf8(2)),
+            (b"\xef\xbb\xbf\xe4", EncodingError::Utf8(3)),
+            (b"\xff\xfea", EncodingError::Utf16),
+            (b"\xff\xfe\x00\xd8", EncodingError::Utf16),
+            (b"\xff\xfe\0\0a\0\0\0", EncodingError::Utf32),
         ] {
-            assert_eq!(decode(bytes), Err(why), "{bytes:?}");
+            assert_eq!(decode(bytes), Err(error_kind), "{bytes:?}");
         }
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! This file builds the requests, `transport` sends them, `response` parses the responses, and `session` logs in.
 
-mod answer;
+mod response;
 mod path;
 mod session;
 #[cfg(test)]
 mod tests;
-mod wire;
+mod transport;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -20,12 +20,12 @@ use serde::Deserialize;
 
 pub use self::session::Login;
 use self::session::Sessions;
-use self::wire::Wire;
+use self::transport::Transport;
 use crate::Fault;
-use crate::kv::{Change, Changed, Metadata, Value, Which};
+use crate::kv::{Change, ChangeResult, Metadata, Value, WhichVersion};
 
 /// Timeout for one request, including any login, so that callers get a response within five seconds.
-const ANSWER_WITHIN: Duration = Duration::from_secs(4);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The connection settings of a store.
 #[derive(Clone, Debug, Default)]
@@ -56,7 +56,7 @@ pub enum Engine {
 /// A KV engine on another server, with Keyward's session there. Clones share all state, across threads.
 #[derive(Clone)]
 pub struct Vault {
-    wire: Arc<Wire>,
+    wire: Arc<Transport>,
     sessions: Arc<Sessions>,
     engine: Arc<OnceLock<Engine>>,
     /// `/v1/<mount>/`
@@ -70,10 +70,10 @@ impl Vault {
     /// # Errors
     /// [`Fault::Invalid`] if the settings are invalid.
     pub fn new(settings: &Settings, login: Login, clock: Arc<dyn Clock>) -> Result<Self, Fault> {
-        let invalid = |why: &str| Fault::Invalid(why.into());
+        let invalid = |reason: &str| Fault::Invalid(reason.into());
         let addresses = Address::parse_all(&settings.address, settings.strict).map_err(invalid)?;
         let service = Service::new(addresses, settings.ca_cert.as_deref(), Arc::clone(&clock)).map_err(invalid)?;
-        let wire = Arc::new(Wire::new(service, settings.namespace.as_deref(), clock)?);
+        let wire = Arc::new(Transport::new(service, settings.namespace.as_deref(), clock)?);
         let mount = settings.mount.trim_matches('/');
         let mut base = "/v1/".to_owned();
         path::push(&mut base, mount)?;
@@ -87,7 +87,7 @@ impl Vault {
     ///
     /// # Errors
     /// The store is unavailable, the mount does not exist, or Keyward has no access to it.
-    pub async fn ask_engine(&self) -> Result<Engine, Fault> {
+    pub async fn detect_engine(&self) -> Result<Engine, Fault> {
         #[derive(Deserialize)]
         struct Mount {
             path: String,
@@ -106,7 +106,7 @@ impl Vault {
         if response.status == http::StatusCode::FORBIDDEN {
             return Err(Fault::Forbidden("it has no access to that mount, or there is none"));
         }
-        let mount = answer::parse::<answer::Envelope<Mount>>(answer::succeeded(&response)?)?.data;
+        let mount = response::parse::<response::Envelope<Mount>>(response::succeeded(&response)?)?.data;
         let mount = mount.ok_or_else(|| Fault::Protocol("the response has no mount".into()))?;
         if mount.path.trim_matches('/') != &*self.mount {
             return Err(Fault::Invalid(format!("the store has no mount `{}`", self.mount).into()));
@@ -123,21 +123,21 @@ impl Vault {
     ///
     /// # Errors
     /// The version does not exist, or the request fails.
-    pub async fn read(&self, path: &str, which: Which) -> Result<Value, Fault> {
+    pub async fn read(&self, path: &str, which: WhichVersion) -> Result<Value, Fault> {
         match (self.engine().await?, which) {
-            (Engine::V1, Which::Current) => {
-                answer::plain_value(&self.call(Method::GET, self.url("", path)?, None).await?)
+            (Engine::V1, WhichVersion::Current) => {
+                response::plain_value(&self.call(Method::GET, self.url("", path)?, None).await?)
             }
-            (Engine::V1, Which::Version(_)) => Err(Fault::Unsupported("KV version 1 keeps no versions")),
+            (Engine::V1, WhichVersion::Version(_)) => Err(Fault::Unsupported("KV version 1 keeps no versions")),
             (Engine::V2, _) => {
                 let mut url = self.url("data/", path)?;
                 match which {
-                    Which::Current => {}
+                    WhichVersion::Current => {}
                     // The store would return the current version.
-                    Which::Version(0) => return Err(Fault::Absent),
-                    Which::Version(number) => url.push_str(&format!("?version={number}")),
+                    WhichVersion::Version(0) => return Err(Fault::Absent),
+                    WhichVersion::Version(number) => url.push_str(&format!("?version={number}")),
                 }
-                answer::value(&self.call(Method::GET, url, None).await?, which)
+                response::value(&self.call(Method::GET, url, None).await?, which)
             }
         }
     }
@@ -149,7 +149,7 @@ impl Vault {
     pub async fn metadata(&self, path: &str) -> Result<Metadata, Fault> {
         match self.engine().await? {
             Engine::V1 => Err(Fault::Unsupported("KV version 1 keeps no metadata")),
-            Engine::V2 => answer::metadata(&self.call(Method::GET, self.url("metadata/", path)?, None).await?),
+            Engine::V2 => response::metadata(&self.call(Method::GET, self.url("metadata/", path)?, None).await?),
         }
     }
 
@@ -164,17 +164,17 @@ impl Vault {
             "" => format!("{}{below}?list=true", self.base),
             folder => self.url(below, folder)? + "/?list=true",
         };
-        answer::names(&self.call(Method::GET, url, None).await?)
+        response::names(&self.call(Method::GET, url, None).await?)
     }
 
     /// Changes a secret.
     ///
     /// # Errors
     /// The store rejects or does not support the change. If it does not respond, the outcome is unknown.
-    pub async fn change(&self, path: &str, change: Change<'_>) -> Result<Changed, Fault> {
+    pub async fn change(&self, path: &str, change: Change<'_>) -> Result<ChangeResult, Fault> {
         let (method, url, body) = match (self.engine().await?, change) {
             (Engine::V1, Change::Write { data, cas: None }) => {
-                (Method::POST, self.url("", path)?, Some(joined(&[data.expose()])))
+                (Method::POST, self.url("", path)?, Some(concat_secret(&[data.expose()])))
             }
             (Engine::V1, Change::Write { .. }) => return Err(Fault::Unsupported("KV version 1 has no check-and-set")),
             (Engine::V1, Change::Delete(None) | Change::Remove) => (Method::DELETE, self.url("", path)?, None),
@@ -196,12 +196,12 @@ impl Vault {
             }
             (Engine::V2, Change::Destroy(which)) => (Method::PUT, self.url("destroy/", path)?, Some(versions(which))),
             (Engine::V2, Change::Remove) => (Method::DELETE, self.url("metadata/", path)?, None),
-            (Engine::V2, Change::Describe { settings, patch }) => {
+            (Engine::V2, Change::UpdateMetadata { settings, patch }) => {
                 let method = if patch { Method::PATCH } else { Method::POST };
-                (method, self.url("metadata/", path)?, Some(joined(&[settings.as_bytes()])))
+                (method, self.url("metadata/", path)?, Some(concat_secret(&[settings.as_bytes()])))
             }
         };
-        answer::changed(&self.call(method, url, body).await?)
+        response::changed(&self.call(method, url, body).await?)
     }
 
     /// Reads the engine's configuration, as the store's JSON object.
@@ -211,7 +211,7 @@ impl Vault {
     pub async fn config(&self) -> Result<Box<str>, Fault> {
         match self.engine().await? {
             Engine::V1 => Err(Fault::Unsupported("KV version 1 has no settings")),
-            Engine::V2 => answer::shown(&self.call(Method::GET, format!("{}config", self.base), None).await?),
+            Engine::V2 => response::raw_data(&self.call(Method::GET, format!("{}config", self.base), None).await?),
         }
     }
 
@@ -219,17 +219,17 @@ impl Vault {
     ///
     /// # Errors
     /// The store rejects the change. If it does not respond, the outcome is unknown.
-    pub async fn configure(&self, settings: &str) -> Result<Changed, Fault> {
-        let body = Some(joined(&[settings.as_bytes()]));
+    pub async fn configure(&self, settings: &str) -> Result<ChangeResult, Fault> {
+        let body = Some(concat_secret(&[settings.as_bytes()]));
         match self.engine().await? {
             Engine::V1 => Err(Fault::Unsupported("KV version 1 has no settings")),
-            Engine::V2 => answer::warned(&self.call(Method::POST, format!("{}config", self.base), body).await?),
+            Engine::V2 => response::warnings_only(&self.call(Method::POST, format!("{}config", self.base), body).await?),
         }
     }
 
     /// Returns when the session expires unless renewed; `None` if it never expires or there is no session.
     pub fn session_ends(&self) -> Option<Timestamp> {
-        self.sessions.ends()
+        self.sessions.expires_at()
     }
 
     /// Revokes the session's token if Keyward obtained it by login. The next request logs in again.
@@ -242,14 +242,14 @@ impl Vault {
     /// # Errors
     /// The store rejects Keyward's credentials or does not respond.
     pub async fn keep_session(&self) -> Result<(), Fault> {
-        self.sessions.keep().await
+        self.sessions.keep_alive().await
     }
 
     async fn engine(&self) -> Result<Engine, Fault> {
         if let Some(engine) = self.engine.get() {
             return Ok(*engine);
         }
-        let engine = self.ask_engine().await?;
+        let engine = self.detect_engine().await?;
         Ok(*self.engine.get_or_init(|| engine))
     }
 
@@ -263,20 +263,20 @@ impl Vault {
 
     /// Sends a request with the session's token. If the store rejects the token, starts a new session and retries once.
     async fn call(&self, method: Method, url: String, body: Option<SecretBytes>) -> Result<Response, Fault> {
-        let mut request = self.wire.request(method, url, ANSWER_WITHIN);
+        let mut request = self.wire.request(method, url, REQUEST_TIMEOUT);
         if let Some(body) = body {
             request = request.with_body(body);
         }
         // Each step enforces the deadline itself. An enclosing timer would add a tenth of the store's response time.
-        let until = request.until();
+        let until = request.deadline();
         let session = self.sessions.get(until).await?;
         let response = self.wire.send(request.clone(), Some(&session.token)).await?;
-        if !answer::is_dead_token(&response) {
+        if !response::is_invalid_token(&response) {
             return Ok(response);
         }
-        let session = self.sessions.instead_of(&session, until).await?;
+        let session = self.sessions.replace_expired(&session, until).await?;
         let response = self.wire.send(request, Some(&session.token)).await?;
-        if answer::is_dead_token(&response) { Err(self.sessions.refuse(&session)) } else { Ok(response) }
+        if response::is_invalid_token(&response) { Err(self.sessions.mark_rejected(&session)) } else { Ok(response) }
     }
 }
 
@@ -288,15 +288,15 @@ impl fmt::Debug for Vault {
 
 fn version(data: &SecretBytes, cas: Option<u64>) -> SecretBytes {
     let options = cas.map_or_else(|| "{}".to_owned(), |cas| format!(r#"{{"cas":{cas}}}"#));
-    joined(&[br#"{"options":"#, options.as_bytes(), br#","data":"#, data.expose(), b"}"])
+    concat_secret(&[br#"{"options":"#, options.as_bytes(), br#","data":"#, data.expose(), b"}"])
 }
 
 fn versions(which: &[u64]) -> SecretBytes {
     let numbers = which.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
-    joined(&[br#"{"versions":["#, numbers.as_bytes(), b"]}"])
+    concat_secret(&[br#"{"versions":["#, numbers.as_bytes(), b"]}"])
 }
 
 /// Concatenates into a buffer of the exact size: one that grows would leave unwiped copies.
-fn joined(parts: &[&[u8]]) -> SecretBytes {
+fn concat_secret(parts: &[&[u8]]) -> SecretBytes {
     SecretBytes::new(parts.concat())
 }

@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 
 use keyward_model::{SecretBytes, Timestamp};
 
-pub use self::tree::{Tree, Wrong};
+pub use self::tree::{Tree, YamlError};
 use crate::Fault;
-use crate::folder::{Folder, Look, Stamp, content};
-use crate::kv::{Metadata, Value, Which};
-use crate::only_version::{self, only};
+use crate::folder::{Folder, ReadAttempt, FileStamp, content};
+use crate::kv::{Metadata, Value, WhichVersion};
+use crate::only_version::{self, check_version};
 
 /// Maximum size of the file.
 const BYTES_MAX: usize = 4 << 20;
@@ -32,19 +32,19 @@ const EMPTY: Fault = Fault::Unavailable("the YAML file is empty");
 pub struct Yaml {
     folder: Folder,
     name: Arc<str>,
-    seen: Arc<Mutex<Option<Seen>>>,
+    cached: Arc<Mutex<Option<CachedFile>>>,
 }
 
 /// The cached result of the last read.
 #[derive(Debug)]
-struct Seen {
-    stamp: Stamp,
+struct CachedFile {
+    stamp: FileStamp,
     /// When this stamp was first seen.
     since: Instant,
     /// Whether an unchanged stamp guarantees unchanged content.
     settled: bool,
     /// A hash of the content, with a random key.
-    sum: u64,
+    hash: u64,
     hasher: RandomState,
     found: Result<Arc<Tree>, Fault>,
 }
@@ -52,17 +52,17 @@ struct Seen {
 impl Yaml {
     /// Creates a provider for the file at `path` below the configured directory.
     pub fn new(configured: &Path, path: &str) -> Self {
-        Self { folder: Folder::new(configured, &PathBuf::from(path)), name: path.into(), seen: Arc::default() }
+        Self { folder: Folder::new(configured, &PathBuf::from(path)), name: path.into(), cached: Arc::default() }
     }
 
     /// Reads a secret.
     ///
     /// # Errors
     /// The secret does not exist, or the file is missing or invalid.
-    pub async fn read(&self, path: &str, which: Which) -> Result<Value, Fault> {
+    pub async fn read(&self, path: &str, which: WhichVersion) -> Result<Value, Fault> {
         let (tree, written) = self.tree().await?;
         let entries = tree.entries(path).ok_or(Fault::Absent)?;
-        only(which)?;
+        check_version(which)?;
         Ok(only_version::value(SecretBytes::new(entries.expose().clone()), written))
     }
 
@@ -86,42 +86,42 @@ impl Yaml {
 
     /// Returns the file's current content and its modification time.
     async fn tree(&self) -> Result<(Arc<Tree>, Timestamp), Fault> {
-        let (name, seen) = (Arc::clone(&self.name), Arc::clone(&self.seen));
-        self.folder.look(move |folder| look(folder, &name, &seen)).await
+        let (name, cached) = (Arc::clone(&self.name), Arc::clone(&self.cached));
+        self.folder.read_stable(move |folder| load(folder, &name, &cached)).await
     }
 }
 
-fn look(folder: &Folder, name: &str, seen: &Mutex<Option<Seen>>) -> Look<(Arc<Tree>, Timestamp)> {
+fn load(folder: &Folder, name: &str, cached: &Mutex<Option<CachedFile>>) -> ReadAttempt<(Arc<Tree>, Timestamp)> {
     // Held during the read, so that concurrent requests share its result.
-    let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-    let (file, stamp) = match folder.own_file() {
+    let mut cached = cached.lock().unwrap_or_else(PoisonError::into_inner);
+    let (file, stamp) = match folder.mount_file() {
         Ok(opened) => opened,
-        Err(Fault::Absent) => return Look::Done(Err(Fault::Unavailable("the YAML file is not there"))),
-        Err(fault) => return Look::Done(Err(fault)),
+        Err(Fault::Absent) => return ReadAttempt::Done(Err(Fault::Unavailable("the YAML file is not there"))),
+        Err(fault) => return ReadAttempt::Done(Err(fault)),
     };
-    let before = seen.take().filter(|seen| seen.stamp == stamp);
-    let (now, since) = (Instant::now(), before.as_ref().map(|seen| seen.since));
+    let before = cached.take().filter(|cached| cached.stamp == stamp);
+    let (now, since) = (Instant::now(), before.as_ref().map(|cached| cached.since));
     let since = since.unwrap_or(now);
     let current = match before {
         Some(before) if before.settled => before,
         before => {
             let bytes = match content(&file, &stamp, BYTES_MAX, "the YAML file is larger than 4 MiB") {
-                Look::Done(Ok(bytes)) if bytes.expose().is_empty() => return Look::Done(Err(EMPTY)),
-                Look::Done(Ok(bytes)) => bytes,
-                Look::Done(Err(fault)) => return Look::Done(Err(fault)),
-                Look::Moving => return Look::Moving,
+                ReadAttempt::Done(Ok(bytes)) if bytes.expose().is_empty() => return ReadAttempt::Done(Err(EMPTY)),
+                ReadAttempt::Done(Ok(bytes)) => bytes,
+                ReadAttempt::Done(Err(fault)) => return ReadAttempt::Done(Err(fault)),
+                ReadAttempt::Changing => return ReadAttempt::Changing,
             };
             let settled = now.duration_since(since) >= SETTLED;
-            let hasher = before.as_ref().map_or_else(RandomState::new, |seen| seen.hasher.clone());
-            let sum = hasher.hash_one(bytes.expose());
-            let found = before.filter(|seen| seen.sum == sum).map(|seen| seen.found).unwrap_or_else(|| {
+            let hasher = before.as_ref().map_or_else(RandomState::new, |cached| cached.hasher.clone());
+            let hash = hasher.hash_one(bytes.expose());
+            let found = before.filter(|cached| cached.hash == hash).map(|cached| cached.found).unwrap_or_else(|| {
                 let tree = Tree::parse(bytes.expose()).map(Arc::new);
-                tree.map_err(|wrong| Fault::Protocol(format!("{name}, {wrong}").into()))
+                tree.map_err(|error| Fault::Protocol(format!("{name}, {error}").into()))
             });
-            Seen { stamp, since, settled, sum, hasher, found }
+            CachedFile { stamp, since, settled, hash, hasher, found }
         }
     };
     let found = current.found.clone().map(|tree| (tree, stamp.modified()));
-    *seen = Some(current);
-    Look::Done(found)
+    *cached = Some(current);
+    ReadAttempt::Done(found)
 }

@@ -19,7 +19,7 @@ use keyward_model::{
     Change, Command, Id, ManualClock, Outcome, Row, SeededEntropy, StateSum, Table, Timestamp, VersionBlob,
 };
 use keyward_raft::fs::OsFs;
-use keyward_raft::log::{Ground, Log, Options};
+use keyward_raft::log::{LogEnv, Log, Options};
 use keyward_raft::types::{Batch, Entry, log_id};
 use keyward_raft::{Node, Observer};
 use keyward_storage::{Position, Store, row_digest};
@@ -70,8 +70,8 @@ impl Leader {
     fn next(&mut self) -> Command {
         let (id, before) = (self.next_version, self.sum);
         self.next_version += 1;
-        let place = usize::try_from(id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32).unwrap() % self.rows.len();
-        let (row, digest, versions) = &mut self.rows[place];
+        let row_index = usize::try_from(id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32).unwrap() % self.rows.len();
+        let (row, digest, versions) = &mut self.rows[row_index];
         row.rev += 1;
         row.head = Some(id);
         if row.rev > 1 {
@@ -93,21 +93,21 @@ impl Leader {
 /// Appends batches sequentially, waiting for each flush.
 fn append(base: &std::path::Path, batch: u64, size: usize) {
     let dir = tempfile::tempdir_in(base).unwrap();
-    let ground = Ground {
+    let env = LogEnv {
         fs: Arc::new(OsFs),
         dir: dir.path().to_path_buf(),
-        chance: Arc::new(SeededEntropy::new(1)),
+        entropy: Arc::new(SeededEntropy::new(1)),
         clock: Arc::new(ManualClock::new(Timestamp(0))),
         failed: Box::new(|error| println!("failed: {error}")),
         inline: false,
     };
-    let log = Log::open(ground, Options::default()).unwrap();
+    let log = Log::open(env, Options::default()).unwrap();
     let payload = Bytes::from(vec![7; size]);
     let (sender, receiver) = mpsc::channel();
     let mut index = 0;
     let mut times = Vec::new();
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(2) {
+    let started_at = Instant::now();
+    while started_at.elapsed() < Duration::from_secs(2) {
         let entry =
             |index| Entry { log_id: log_id(1, 1, index), payload: EntryPayload::Normal(Batch::new(payload.clone())) };
         let entries: Vec<Entry> = (index..index + batch).map(entry).collect();
@@ -119,7 +119,7 @@ fn append(base: &std::path::Path, batch: u64, size: usize) {
         times.push(start.elapsed());
         log.release(index);
     }
-    report(&format!("append {batch:>3} x {size} B"), began.elapsed(), index, &mut times);
+    report(&format!("append {batch:>3} x {size} B"), started_at.elapsed(), index, &mut times);
     log.close().unwrap();
 }
 
@@ -134,14 +134,14 @@ fn commands(base: &std::path::Path, clients: usize) {
     let leader = Arc::new(Mutex::new(Leader::new(1000)));
     let cpu = cpu();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut times = runtime.block_on(async {
         let mut tasks = Vec::new();
         for _ in 0..clients {
             let (node, leader) = (Arc::clone(&node), Arc::clone(&leader));
             tasks.push(tokio::spawn(async move {
                 let mut times = Vec::new();
-                while began.elapsed() < Duration::from_secs(4) {
+                while started_at.elapsed() < Duration::from_secs(4) {
                     let start = Instant::now();
                     let submission = {
                         let mut leader = leader.lock().unwrap();
@@ -159,7 +159,7 @@ fn commands(base: &std::path::Path, clients: usize) {
         }
         times
     });
-    let (elapsed, count) = (began.elapsed(), times.len() as u64);
+    let (elapsed, count) = (started_at.elapsed(), times.len() as u64);
     report(&format!("command, {clients:>3} clients"), elapsed, count, &mut times);
     let status = node.status();
     let entries = status.last_log_index.unwrap_or(0);

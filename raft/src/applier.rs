@@ -15,31 +15,31 @@ use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 use tokio::sync::{Notify, watch};
 
-use crate::arrivals::{Waiter, tell_all};
+use crate::completion::{Waiter, complete_all};
 use crate::jobs::{Job, Jobs};
 use crate::log::record::{decode_membership, encode_membership};
 use crate::log::{Log, closed};
 use crate::observer::Observer;
-use crate::settler::Settler;
+use crate::checkpointer::Checkpointer;
 use crate::snapshot::SnapshotData;
-use crate::store::Purging;
-use crate::submit::Landed;
-use crate::transit::Transit;
+use crate::store::PurgeState;
+use crate::submit::SubmitResult;
+use crate::retention::LogRetention;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, Types, log_id};
 
 /// Number of state sums retained for comparison with other nodes.
-const SUMS_KEPT: usize = 1024;
+const SUMS_RETAINED: usize = 1024;
 /// Number of state sums that a follower reports to the leader.
-const SUMS_TOLD: usize = 16;
+const SUMS_REPORTED: usize = 16;
 
 /// Factor by which the log may exceed its size limit while a member is receiving a snapshot.
-const KEPT_FACTOR: u64 = 4;
+const RETENTION_FACTOR: u64 = 4;
 
 /// Interval between checks for shutdown while waiting for a slow log flush.
-const STOP_LOOK: Duration = Duration::from_millis(200);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The progress of the state machine, shared between threads.
-pub(crate) struct Standing {
+pub(crate) struct AppliedState {
     state: Mutex<State>,
     /// Index after the last applied entry.
     applied_next: watch::Sender<u64>,
@@ -60,25 +60,25 @@ struct State {
 pub(crate) struct Applier {
     pub(crate) jobs: Jobs,
     pub(crate) writer: Option<Writer>,
-    pub(crate) standing: Arc<Standing>,
-    pub(crate) purging: Arc<Purging>,
+    pub(crate) applied_state: Arc<AppliedState>,
+    pub(crate) purging: Arc<PurgeState>,
     pub(crate) log: Log,
     pub(crate) log_bytes_max: u64,
     /// Bytes of log retained for other members, if there are any.
-    pub(crate) log_bytes_kept: u64,
+    pub(crate) log_bytes_retained: u64,
     /// The log retained for members that are receiving a snapshot.
-    pub(crate) transit: Arc<Transit>,
+    pub(crate) retention: Arc<LogRetention>,
     pub(crate) observer: Arc<dyn Observer>,
-    pub(crate) settler: Arc<Settler>,
+    pub(crate) checkpointer: Arc<Checkpointer>,
     pub(crate) compact: Arc<Notify>,
 }
 
-impl Standing {
+impl AppliedState {
     /// Reads the applied position and the membership from `writer`.
     ///
     /// # Errors
     /// The stored membership cannot be decoded.
-    pub(crate) fn of(store: Store, writer: &Writer) -> io::Result<Self> {
+    pub(crate) fn new(store: Store, writer: &Writer) -> io::Result<Self> {
         let membership = stored_membership(writer)?;
         let applied = writer.applied().map(to_log_id);
         let applied_next = watch::Sender::new(applied.map_or(0, |at| at.index + 1));
@@ -88,7 +88,7 @@ impl Standing {
     }
 
     /// Waits until entry `index` is applied and visible to readers.
-    pub(crate) async fn reach(&self, index: u64) {
+    pub(crate) async fn wait_applied(&self, index: u64) {
         // This fails only if the sender is dropped, and `self` owns it.
         drop(self.applied_next.subscribe().wait_for(|next| *next > index).await);
     }
@@ -104,7 +104,7 @@ impl Standing {
     }
 
     /// Announces that all entries up to `last` are visible to readers and reflected in the observer's caches.
-    fn show(&self, last: Option<LogId>) {
+    fn publish(&self, last: Option<LogId>) {
         self.applied_term.store(term_of(last), Ordering::Release);
         self.applied_next.send_replace(last.map_or(0, |at| at.index + 1));
     }
@@ -133,17 +133,17 @@ impl Standing {
     /// Returns the state sums after the most recent entries, newest last.
     pub(crate) fn sums(&self) -> Vec<(u64, StateSum)> {
         let state = self.state();
-        state.sums.range(state.sums.len().saturating_sub(SUMS_TOLD)..).copied().collect()
+        state.sums.range(state.sums.len().saturating_sub(SUMS_REPORTED)..).copied().collect()
     }
 
     /// Returns the index of the first entry for which another node's reported sum differs from this node's.
-    pub(crate) fn differs(&self, told: &[(u64, StateSum)]) -> Option<u64> {
+    pub(crate) fn first_mismatch(&self, reported: &[(u64, StateSum)]) -> Option<u64> {
         let state = self.state();
-        let differs = |(index, sum): &&(u64, StateSum)| {
+        let first_mismatch = |(index, sum): &&(u64, StateSum)| {
             let at = state.sums.binary_search_by_key(index, |(index, _)| *index);
             at.ok().and_then(|at| state.sums.get(at)).is_some_and(|(_, own)| own != sum)
         };
-        told.iter().find(differs).map(|(index, _)| *index)
+        reported.iter().find(first_mismatch).map(|(index, _)| *index)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -160,16 +160,16 @@ impl Applier {
                     let result = self.apply(batch).map_err(|error| self.failed(&error));
                     drop(done.send(result));
                 }
-                Job::Promise(durable, done) => {
+                Job::AdvanceSnapshot(durable, done) => {
                     let durable = durable.map_err(|error| self.failed(&error.into()));
-                    drop(done.send(durable.and_then(|durable| self.promise(durable.map(to_log_id)))));
+                    drop(done.send(durable.and_then(|durable| self.advance_snapshot(durable.map(to_log_id)))));
                 }
                 Job::Install(meta, data, done) => {
                     let result = self.install(&meta, &data).map_err(|error| self.failed(&error));
                     drop(done.send(result));
                 }
                 Job::Stop(done) => {
-                    drop(done.send(self.standing.store().make_durable().map(drop).map_err(io::Error::other)));
+                    drop(done.send(self.applied_state.store().make_durable().map(drop).map_err(io::Error::other)));
                     return;
                 }
             }
@@ -186,31 +186,31 @@ impl Applier {
     }
 
     fn apply(&mut self, batch: Vec<EntryResponder<Types>>) -> Result<(), ApplyError> {
-        let mut loads = Vec::with_capacity(batch.len());
+        let mut decoded_entries = Vec::with_capacity(batch.len());
         let mut responders = Vec::with_capacity(batch.len());
         for (entry, responder) in batch {
             responders.extend(responder);
-            loads.push(Load::of(entry.log_id, entry.payload)?);
+            decoded_entries.push(DecodedEntry::decode(entry.log_id, entry.payload)?);
         }
-        let Some(last) = loads.last().map(|load| load.at) else { return Ok(()) };
+        let Some(last) = decoded_entries.last().map(|decoded| decoded.at) else { return Ok(()) };
         self.wait_for_log(last)?;
-        let entries: Vec<keyward_storage::Entry<'_>> = loads.iter().map(Load::entry).collect();
+        let entries: Vec<keyward_storage::Entry<'_>> = decoded_entries.iter().map(DecodedEntry::entry).collect();
         let outcomes = self.write(&entries)?;
         let writer = self.writer.as_ref().ok_or(ApplyError::NoWriter)?;
         let done = outcomes.last().is_some_and(|outcomes| outcomes.iter().all(|outcome| *outcome == Outcome::Done));
-        if done && loads.last().and_then(|load| load.leaves).is_some_and(|leaves| leaves != writer.sum()) {
+        if done && decoded_entries.last().and_then(|decoded| decoded.expected_sum).is_some_and(|expected_sum| expected_sum != writer.sum()) {
             return Err(ApplyError::Damaged { at: last });
         }
-        let membership = writer.membership().filter(|(at, _)| loads.iter().any(|load| to_position(load.at) == *at));
+        let membership = writer.membership().filter(|(at, _)| decoded_entries.iter().any(|decoded| to_position(decoded.at) == *at));
         drop(entries);
 
         let membership =
             membership.map(|(at, bytes)| read_membership(at, &bytes)).transpose().map_err(ApplyError::Io)?;
         let changes = membership.is_some() || outcomes.iter().any(|outcomes| !outcomes.is_empty());
         let sum = writer.sum();
-        let mut state = self.standing.state();
+        let mut state = self.applied_state.state();
         state.applied = Some(last);
-        if state.sums.len() >= SUMS_KEPT {
+        if state.sums.len() >= SUMS_RETAINED {
             state.sums.pop_front();
         }
         state.sums.push_back((last.index, sum));
@@ -219,28 +219,28 @@ impl Applier {
         }
         drop(state);
 
-        let mut told = Vec::new();
-        for (load, outcomes) in loads.into_iter().zip(outcomes) {
-            let done: Vec<(Command, Outcome)> = load.commands.into_iter().zip(outcomes).collect();
+        let mut reported = Vec::new();
+        for (decoded, outcomes) in decoded_entries.into_iter().zip(outcomes) {
+            let done: Vec<(Command, Outcome)> = decoded.commands.into_iter().zip(outcomes).collect();
             if !done.is_empty() {
-                self.observer.applied(to_position(load.at), &done);
+                self.observer.applied(to_position(decoded.at), &done);
             }
-            told.extend(load.waiters.into_iter().zip(done.into_iter().map(|(_, outcome)| Ok(outcome))));
+            reported.extend(decoded.waiters.into_iter().zip(done.into_iter().map(|(_, outcome)| Ok(outcome))));
         }
         // The observer has invalidated its caches, so reads from here on see no stale data.
-        self.standing.show(Some(last));
-        tell_all(told);
+        self.applied_state.publish(Some(last));
+        complete_all(reported);
         for responder in responders {
             responder.send(());
         }
         self.log.release(last.index + 1);
         if changes {
             // An idle leader writes blank entries, which are no reason to write to the database.
-            self.settler.mark();
+            self.checkpointer.mark_dirty();
         }
         if self.log.bytes() > self.log_bytes_max
             && self.may_purge(last)
-            && !self.purging.asked.swap(true, Ordering::AcqRel)
+            && !self.purging.requested.swap(true, Ordering::AcqRel)
         {
             self.compact.notify_one();
         }
@@ -255,9 +255,9 @@ impl Applier {
         if self.log.is_durable(last.index) {
             return Ok(());
         }
-        let flushed = self.log.flushing();
+        let flushed = self.log.flush_receiver();
         loop {
-            match flushed.recv_timeout(STOP_LOOK) {
+            match flushed.recv_timeout(STOP_POLL_INTERVAL) {
                 Ok(result) => return result.map_err(ApplyError::Io),
                 Err(RecvTimeoutError::Disconnected) => return Err(ApplyError::Io(closed())),
                 // The log may wait for disk space indefinitely.
@@ -269,7 +269,7 @@ impl Applier {
 
     /// Applies `entries`, retrying for as long as the disk is full. They are committed, so they cannot be skipped.
     fn write(&mut self, entries: &[keyward_storage::Entry<'_>]) -> Result<Vec<Vec<Outcome>>, ApplyError> {
-        self.wait_for_room()?;
+        self.wait_for_observer()?;
         let mut waited = false;
         loop {
             match self.writer.as_mut().ok_or(ApplyError::NoWriter)?.apply(entries) {
@@ -290,84 +290,84 @@ impl Applier {
     }
 
     /// Waits until the observer has capacity for the results of more entries.
-    fn wait_for_room(&mut self) -> Result<(), ApplyError> {
+    fn wait_for_observer(&mut self) -> Result<(), ApplyError> {
         if self.observer.has_room() {
             return Ok(());
         }
-        self.log.mark_held(true);
+        self.log.mark_apply_blocked(true);
         while !self.observer.has_room() {
             if !self.jobs.wait_for_space() {
                 return Err(ApplyError::Stopped);
             }
         }
-        self.log.mark_held(false);
+        self.log.mark_apply_blocked(false);
         Ok(())
     }
 
     /// Advances the snapshot, which allows the log to be purged, to `durable`, or less far if other members need the
     /// entries.
-    fn promise(&self, durable: Option<LogId>) -> io::Result<(SnapshotMeta, SnapshotData)> {
+    fn advance_snapshot(&self, durable: Option<LogId>) -> io::Result<(SnapshotMeta, SnapshotData)> {
         self.purging.durable_next.fetch_max(durable.map_or(0, |at| at.index + 1), Ordering::AcqRel);
-        let upto = self.purged_next(durable)?;
+        let upto = self.purge_limit(durable)?;
         // A membership entry may have been applied since `durable` was read. The observer's data derived from the
         // entries must be durable too.
-        if upto > durable || self.is_kept(upto.map(|upto| upto.index)) || self.observer.before_purge().is_err() {
-            return self.put_off();
+        if upto > durable || self.is_retained(upto.map(|upto| upto.index)) || self.observer.before_purge().is_err() {
+            return self.defer_purge();
         }
-        let mut state = self.standing.state();
+        let mut state = self.applied_state.state();
         if state.snapshot.as_ref().is_none_or(|last| last.last_log_id < upto) {
             let meta = SnapshotMeta { last_log_id: upto, last_membership: state.membership.clone() };
             state.snapshot = Some(meta);
         } else {
-            self.purging.asked.store(false, Ordering::Release);
+            self.purging.requested.store(false, Ordering::Release);
         }
         drop(state);
-        self.standing.snapshot().ok_or_else(|| io::Error::other("there is no snapshot yet"))
+        self.applied_state.snapshot().ok_or_else(|| io::Error::other("there is no snapshot yet"))
     }
 
     /// Returns whether any entries can be purged once `last` is applied.
     fn may_purge(&self, last: LogId) -> bool {
-        let next = if self.keeps_for_others() { self.log.before_last(self.log_bytes_kept) } else { Some(last.index) };
-        let members = self.standing.state().membership.log_id().map(|id| id.index);
-        next > self.log.purged().map(|purged| purged.index) && !self.is_kept(next.max(members))
+        let next = if self.retains_for_followers() { self.log.before_last(self.log_bytes_retained) } else { Some(last.index) };
+        let members = self.applied_state.state().membership.log_id().map(|id| id.index);
+        next > self.log.purged().map(|purged| purged.index) && !self.is_retained(next.max(members))
     }
 
     /// Returns whether entries up to `upto` are retained for a member that is receiving a snapshot.
     ///
     /// Without them the member would need another snapshot as soon as it has this one, for as long as the write load
     /// lasts. On a full disk there are no writes, and freeing space takes priority.
-    fn is_kept(&self, upto: Option<u64>) -> bool {
+    fn is_retained(&self, upto: Option<u64>) -> bool {
         !self.log.is_full()
-            && self.log.bytes() <= self.log_bytes_max.saturating_mul(KEPT_FACTOR)
-            && self.transit.first().is_some_and(|index| upto > Some(index))
+            && self.log.bytes() <= self.log_bytes_max.saturating_mul(RETENTION_FACTOR)
+            && self.retention.retained_after().is_some_and(|index| upto > Some(index))
     }
 
     /// Returns how far the log may be purged, given that the state is durable up to `durable`.
     ///
     /// If there are other members, part of the log is retained until it expires, so that a follower that lags slightly
     /// does not need a full snapshot.
-    fn purged_next(&self, durable: Option<LogId>) -> io::Result<Option<LogId>> {
+    fn purge_limit(&self, durable: Option<LogId>) -> io::Result<Option<LogId>> {
         // A snapshot includes its membership, which must not come from a later entry.
-        let members = *self.standing.state().membership.log_id();
-        if !self.keeps_for_others() {
+        let members = *self.applied_state.state().membership.log_id();
+        if !self.retains_for_followers() {
             return Ok(durable.max(members));
         }
-        let before = self.log.before_last(self.log_bytes_kept).max(self.log.outdated());
+        let before = self.log.before_last(self.log_bytes_retained).max(self.log.last_expired());
         let before = before.map(|index| self.log.read(index..index + 1, u64::MAX)).transpose()?;
         let before =
             before.and_then(|entries| entries.first().map(|entry| entry.log_id)).filter(|id| Some(*id) <= durable);
         Ok(before.max(self.log.purged()).max(members))
     }
 
-    fn keeps_for_others(&self) -> bool {
-        self.log_bytes_kept > 0 && self.standing.state().membership.nodes().count() > 1
+    fn retains_for_followers(&self) -> bool {
+        self.log_bytes_retained > 0 && self.applied_state.state().membership.nodes().count() > 1
     }
 
     /// Returns the previous snapshot, so nothing more is purged. After startup that is the start of the log: the state
     /// must be durable up to there, or the log would not have been purged.
-    fn put_off(&self) -> io::Result<(SnapshotMeta, SnapshotData)> {
-        self.purging.asked.store(false, Ordering::Release);
-        let mut state = self.standing.state();
+    fn defer_purge(&self) -> io::Result<(SnapshotMeta, SnapshotData)> {
+        self.purging.requested.store(false, Ordering::Release);
+        let mut state = self.applied_state.state();
         // Store the snapshot as well as returning it: openraft stops a leader that has no snapshot for a follower that
         // needs one.
         if let (None, Some(purged)) = (&state.snapshot, self.log.purged()) {
@@ -379,7 +379,7 @@ impl Applier {
 
     /// Replaces the state with a snapshot. Existing readers continue on the old state until they release it.
     fn install(&mut self, meta: &SnapshotMeta, data: &SnapshotData) -> Result<(), ApplyError> {
-        let store = self.standing.state().store.clone();
+        let store = self.applied_state.state().store.clone();
         let received = match data {
             SnapshotData::File(path) => path.clone(),
             SnapshotData::Live(other) => {
@@ -396,14 +396,14 @@ impl Applier {
         let writer = store.writer()?;
         let applied = writer.applied().map(to_log_id);
         if applied != meta.last_log_id {
-            return Err(ApplyError::OtherSnapshot);
+            return Err(ApplyError::SnapshotMismatch);
         }
         let membership = stored_membership(&writer).map_err(ApplyError::Io)?;
-        self.settler.mark();
+        self.checkpointer.mark_dirty();
         self.purging.durable_next.store(applied.map_or(0, |at| at.index + 1), Ordering::Release);
         let sum = writer.sum();
         self.writer = Some(writer);
-        let mut state = self.standing.state();
+        let mut state = self.applied_state.state();
         *state = State {
             applied,
             membership,
@@ -413,19 +413,19 @@ impl Applier {
         };
         drop(state);
         self.observer.replaced(&store);
-        self.standing.show(applied);
+        self.applied_state.publish(applied);
         Ok(())
     }
 }
 
 /// A decoded log entry.
-pub(crate) struct Load {
+pub(crate) struct DecodedEntry {
     at: LogId,
     kind: Kind,
     commands: Vec<Command>,
-    waiters: Vec<Waiter<Landed>>,
+    waiters: Vec<Waiter<SubmitResult>>,
     /// The expected state sum after this entry, if known.
-    leaves: Option<StateSum>,
+    expected_sum: Option<StateSum>,
 }
 
 enum Kind {
@@ -434,17 +434,17 @@ enum Kind {
     Membership(Vec<u8>),
 }
 
-impl Load {
-    pub(crate) fn of(at: LogId, payload: crate::types::Payload) -> Result<Self, ApplyError> {
-        let mut leaves = None;
+impl DecodedEntry {
+    pub(crate) fn decode(at: LogId, payload: crate::types::Payload) -> Result<Self, ApplyError> {
+        let mut expected_sum = None;
         let (kind, commands, waiters) = match payload {
             EntryPayload::Blank => (Kind::Blank, Vec::new(), Vec::new()),
             EntryPayload::Membership(membership) => {
                 (Kind::Membership(encode_membership(&membership)), Vec::new(), Vec::new())
             }
-            EntryPayload::Normal(batch) => match batch.flight().take() {
+            EntryPayload::Normal(batch) => match batch.handle().take() {
                 Some(passengers) => {
-                    leaves = passengers.leaves;
+                    expected_sum = passengers.expected_sum;
                     (Kind::Commands, passengers.commands, passengers.waiters)
                 }
                 None => {
@@ -453,7 +453,7 @@ impl Load {
                 }
             },
         };
-        Ok(Self { at, kind, commands, waiters, leaves })
+        Ok(Self { at, kind, commands, waiters, expected_sum })
     }
 
     /// Returns the entry's index.
@@ -491,7 +491,7 @@ pub(crate) enum ApplyError {
     #[error("the node stopped while the disk was full or slow; pending entries are applied at the next start")]
     Stopped,
     #[error("the snapshot does not match its metadata; fetch it again")]
-    OtherSnapshot,
+    SnapshotMismatch,
 }
 
 fn stored_membership(writer: &Writer) -> io::Result<StoredMembership> {

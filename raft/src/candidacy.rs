@@ -33,8 +33,8 @@ mod tests {
 
     #[test]
     fn candidacy_round_trips() {
-        for said in [Candidacy::Barred, Candidacy::Reluctant, Candidacy::Willing] {
-            assert_eq!(Candidacy::decode(&[said.encode()]), Some(said));
+        for candidacy in [Candidacy::Barred, Candidacy::Reluctant, Candidacy::Willing] {
+            assert_eq!(Candidacy::decode(&[candidacy.encode()]), Some(candidacy));
         }
         assert_eq!(Candidacy::decode(&[3]), None);
         assert_eq!(Candidacy::decode(&[1, 1]), None);

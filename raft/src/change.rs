@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use crate::candidacy::Candidacy;
-use crate::link::Board;
+use crate::link::ConnectionTable;
 use crate::link::frame::Kind;
 use crate::link::message::Lane;
 use crate::machine::Machine;
@@ -60,7 +60,7 @@ pub enum ChangeError {
     Timeout,
     /// The change was rejected; nothing changed.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The node is stopping.
     #[error("the node is stopping")]
     Stopped,
@@ -70,20 +70,20 @@ pub enum ChangeError {
 pub(crate) struct Changes {
     raft: Raft<Types, Machine>,
     roster: Arc<Roster>,
-    board: Arc<Board>,
-    turn: Mutex<()>,
+    connections: Arc<ConnectionTable>,
+    change_lock: Mutex<()>,
 }
 
 impl Changes {
-    pub(crate) fn new(raft: Raft<Types, Machine>, roster: Arc<Roster>, board: Arc<Board>) -> Self {
-        Self { raft, roster, board, turn: Mutex::new(()) }
+    pub(crate) fn new(raft: Raft<Types, Machine>, roster: Arc<Roster>, connections: Arc<ConnectionTable>) -> Self {
+        Self { raft, roster, connections, change_lock: Mutex::new(()) }
     }
 
     pub(crate) async fn add_learner(&self, node: u64, address: String) -> Result<(), ChangeError> {
         if let Some(member) = self.member(node) {
             return match member.address == address {
                 true => Ok(()),
-                false => Err(ChangeError::Refused(format!("node {node:016x} is a member with another address"))),
+                false => Err(ChangeError::Rejected(format!("node {node:016x} is a member with another address"))),
             };
         }
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(node, BasicNode::new(address))]))).await
@@ -92,16 +92,16 @@ impl Changes {
     pub(crate) async fn promote(&self, node: u64) -> Result<(), ChangeError> {
         match self.member(node).map(|member| member.role) {
             None => Err(ChangeError::NotMember { node }),
-            Some(Role::Voter) => self.settle().await,
+            Some(Role::Voter) => self.finish_joint_change().await,
             Some(Role::Learner) => self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node]))).await,
         }
     }
 
     pub(crate) async fn remove(&self, node: u64) -> Result<(), ChangeError> {
-        let Some(member) = self.member(node) else { return self.settle().await };
-        let gone = BTreeSet::from([node]);
+        let Some(member) = self.member(node) else { return self.finish_joint_change().await };
+        let removed = BTreeSet::from([node]);
         match member.role {
-            Role::Learner => self.change(ChangeMembers::RemoveNodes(gone)).await,
+            Role::Learner => self.change(ChangeMembers::RemoveNodes(removed)).await,
             Role::Voter if self.is_only_voter() => Err(ChangeError::LastVoter { node }),
             Role::Voter if node == self.roster.node_id() => {
                 // Transfer leadership and let the next leader do the removal, so the cluster is not left without a
@@ -109,7 +109,7 @@ impl Changes {
                 self.hand_over(None).await?;
                 Err(ChangeError::NotLeader { leader: self.roster.leader() })
             }
-            Role::Voter => self.change(ChangeMembers::RemoveVoters(gone)).await,
+            Role::Voter => self.change(ChangeMembers::RemoveVoters(removed)).await,
         }
     }
 
@@ -137,7 +137,7 @@ impl Changes {
         }
     }
 
-    pub(crate) async fn readdress(&self, node: u64, address: String) -> Result<(), ChangeError> {
+    pub(crate) async fn set_address(&self, node: u64, address: String) -> Result<(), ChangeError> {
         match self.member(node) {
             None => Err(ChangeError::NotMember { node }),
             Some(member) if member.address == address => Ok(()),
@@ -147,14 +147,14 @@ impl Changes {
 
     /// Replaces the state of a single-node cluster. No member can be added meanwhile.
     pub(crate) async fn restore(&self, file: PathBuf, index: u64) -> Result<(), ChangeError> {
-        let _turn = self.turn.lock().await;
+        let _guard = self.change_lock.lock().await;
         let restored = restore(&self.raft, self.roster.node_id(), file, index).await;
-        self.roster.take(&self.raft, &self.board);
-        restored.map_err(|error| ChangeError::Refused(error.to_string()))
+        self.roster.refresh(&self.raft, &self.connections);
+        restored.map_err(|error| ChangeError::Rejected(error.to_string()))
     }
 
     /// Completes a joint consensus change that a previous leader left unfinished.
-    pub(crate) async fn settle(&self) -> Result<(), ChangeError> {
+    pub(crate) async fn finish_joint_change(&self) -> Result<(), ChangeError> {
         let joint = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
@@ -166,14 +166,14 @@ impl Changes {
     /// Transfers leadership to `to`, or to the most eligible voter, on request or at shutdown. If the only eligible
     /// voters lag too far, waits briefly for one to catch up.
     pub(crate) async fn hand_over(&self, to: Option<u64>) -> Result<(), ChangeError> {
-        let least = match self.roster.candidacy() {
+        let min_candidacy = match self.roster.candidacy() {
             Candidacy::Barred | Candidacy::Reluctant => Candidacy::Reluctant,
             // A less eligible node would transfer leadership back.
             Candidacy::Willing => Candidacy::Willing,
         };
         let (until, mut metrics) = (Instant::now() + TAKE_OVER_MAX, self.raft.metrics());
-        while !self.hand_over_to(to, least).await? {
-            if to.is_some() || Instant::now() >= until || !self.has_heir(least, u64::MAX).await? {
+        while !self.hand_over_to(to, min_candidacy).await? {
+            if to.is_some() || Instant::now() >= until || !self.has_eligible_voter(min_candidacy, u64::MAX).await? {
                 return Err(ChangeError::Timeout);
             }
             // On timeout, the loop makes one more attempt.
@@ -185,7 +185,7 @@ impl Changes {
     }
 
     /// Returns the minimum candidacy required of a successor, or `None` if this node is willing to lead.
-    fn relief(&self) -> Option<Candidacy> {
+    fn successor_candidacy(&self) -> Option<Candidacy> {
         match self.roster.candidacy() {
             Candidacy::Barred => Some(Candidacy::Reluctant),
             Candidacy::Reluctant => Some(Candidacy::Willing),
@@ -194,60 +194,60 @@ impl Changes {
     }
 
     /// Returns whether this node should step aside and a suitable successor appears to exist.
-    pub(crate) async fn has_relief(&self) -> Result<bool, ChangeError> {
-        match self.relief() {
-            Some(least) => self.has_heir(least, LAG_MAX).await,
+    pub(crate) async fn has_successor(&self) -> Result<bool, ChangeError> {
+        match self.successor_candidacy() {
+            Some(min_candidacy) => self.has_eligible_voter(min_candidacy, LAG_MAX).await,
             None => Ok(false),
         }
     }
 
     /// Transfers leadership to a more eligible node, unless this node has become willing again.
     pub(crate) async fn step_aside(&self) -> Result<(), ChangeError> {
-        let Some(least) = self.relief() else { return Ok(()) };
-        if self.hand_over_to(None, least).await? { Ok(()) } else { Err(ChangeError::Timeout) }
+        let Some(min_candidacy) = self.successor_candidacy() else { return Ok(()) };
+        if self.hand_over_to(None, min_candidacy).await? { Ok(()) } else { Err(ChangeError::Timeout) }
     }
 
     /// Attempts a transfer. Returns whether this node is no longer the leader; `false` if there was no suitable
     /// candidate.
-    async fn hand_over_to(&self, to: Option<u64>, least: Candidacy) -> Result<bool, ChangeError> {
-        if to == Some(self.roster.node_id()) && self.roster.leads() {
+    async fn hand_over_to(&self, to: Option<u64>, min_candidacy: Candidacy) -> Result<bool, ChangeError> {
+        if to == Some(self.roster.node_id()) && self.roster.is_leader() {
             return Ok(true);
         }
         let mut leadership = self.roster.leadership();
-        let mut asked = None;
+        let mut attempted = None;
         let candidates = self.candidates(to, LAG_MAX)?;
-        let turns = [Candidacy::Willing, Candidacy::Reluctant].into_iter().filter(|turn| *turn >= least);
-        let turns: Vec<_> = turns.flat_map(|turn| candidates.iter().map(move |candidate| (turn, *candidate))).collect();
-        for (turn, candidate) in turns {
+        let attempts = [Candidacy::Willing, Candidacy::Reluctant].into_iter().filter(|turn| *turn >= min_candidacy);
+        let attempts: Vec<_> = attempts.flat_map(|turn| candidates.iter().map(move |candidate| (turn, *candidate))).collect();
+        for (turn, candidate) in attempts {
             // Check first: an openraft leader accepts no more writes once it has started a transfer, whatever the
             // result.
             if self.candidacy(candidate).await != Some(turn) {
                 continue;
             }
             let leading = *leadership.borrow_and_update();
-            if !leading.leads {
+            if !leading.is_leader {
                 break;
             }
-            asked = Some((self.vote(), candidate));
+            attempted = Some((self.vote(), candidate));
             self.raft.trigger().transfer_leader(candidate).await.map_err(|_| ChangeError::Stopped)?;
-            let other = leadership.wait_for(|now| !now.leads && now.leader.is_some());
+            let other = leadership.wait_for(|now| !now.is_leader && now.leader.is_some());
             match timeout_at(Instant::now() + TAKE_OVER_MAX, other).await {
                 Ok(Ok(_)) => return Ok(true),
                 Ok(Err(_)) => return Err(ChangeError::Stopped),
                 Err(_) => {}
             }
         }
-        match asked {
+        match attempted {
             Some((vote, candidate)) if self.vote() == vote => self.stand_down(vote, candidate).await,
-            _ => Ok(!self.roster.leads()),
+            _ => Ok(!self.roster.is_leader()),
         }
     }
 
     /// Returns whether a recently responsive voter is eligible and lags by at most `lag_max` entries. A voter that does
     /// not respond to the query counts as eligible.
-    async fn has_heir(&self, least: Candidacy, lag_max: u64) -> Result<bool, ChangeError> {
+    async fn has_eligible_voter(&self, min_candidacy: Candidacy, lag_max: u64) -> Result<bool, ChangeError> {
         for node in self.candidates(None, lag_max)? {
-            if self.candidacy(node).await.is_none_or(|candidacy| candidacy >= least) {
+            if self.candidacy(node).await.is_none_or(|candidacy| candidacy >= min_candidacy) {
                 return Ok(true);
             }
         }
@@ -293,13 +293,13 @@ impl Changes {
     /// Queries the candidacy of `node`. Returns `None` if it does not respond.
     pub(crate) async fn candidacy(&self, node: u64) -> Option<Candidacy> {
         // Use the heartbeat lane: a leader with a large replication backlog may still have to transfer leadership.
-        let link = self.board.link(node, Lane::Beat, None)?;
-        Candidacy::decode(&link.call(Kind::Stands, Vec::new(), TAKE_OVER_MAX).await.ok()?)
+        let link = self.connections.link(node, Lane::Heartbeat, None)?;
+        Candidacy::decode(&link.call(Kind::Candidacy, Vec::new(), TAKE_OVER_MAX).await.ok()?)
     }
 
     /// Returns the transfer targets, most up to date first: `to`, or the voters that lag by at most `lag_max` entries.
     fn candidates(&self, to: Option<u64>, lag_max: u64) -> Result<Vec<u64>, ChangeError> {
-        if !self.roster.leads() {
+        if !self.roster.is_leader() {
             return Err(ChangeError::NotLeader { leader: self.roster.leader() });
         }
         let own = self.roster.node_id();
@@ -331,8 +331,8 @@ impl Changes {
     async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), ChangeError> {
         let until = Instant::now() + CHANGE_MAX;
         let changing = async {
-            let _turn = self.turn.lock().await;
-            let _change = self.roster.change();
+            let _guard = self.change_lock.lock().await;
+            let _change = self.roster.begin_change();
             loop {
                 // A removed voter must not be retained as a learner.
                 match self.raft.change_membership(change.clone(), false).await {
@@ -342,7 +342,7 @@ impl Changes {
             }
         };
         let changed = timeout_at(until, changing).await.unwrap_or(Err(ChangeError::Timeout));
-        self.roster.take(&self.raft, &self.board);
+        self.roster.refresh(&self.raft, &self.connections);
         changed
     }
 
@@ -364,7 +364,7 @@ impl Changes {
                 }
                 Ok(())
             }
-            RaftError::APIError(error) => Err(ChangeError::Refused(error.to_string())),
+            RaftError::APIError(error) => Err(ChangeError::Rejected(error.to_string())),
         }
     }
 }
@@ -375,7 +375,7 @@ pub(crate) fn members(raft: &Raft<Types, Machine>) -> Vec<Member> {
     let metrics = metrics.borrow_watched();
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
     let matched = |node| metrics.replication.as_ref()?.get(&node)?.map(|id| id.index);
-    let heard = |node| {
+    let heard_ago = |node| {
         let elapsed = metrics.heartbeat.as_ref()?.get(&node)?.as_ref()?.elapsed();
         Some(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
     };
@@ -384,7 +384,7 @@ pub(crate) fn members(raft: &Raft<Types, Machine>) -> Vec<Member> {
         address: node.addr.clone(),
         role: if voters.contains(id) { Role::Voter } else { Role::Learner },
         matched: matched(*id),
-        heard_ms: heard(*id),
+        heard_ms: heard_ago(*id),
     };
     metrics.membership_config.nodes().map(member).collect()
 }

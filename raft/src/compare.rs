@@ -6,38 +6,38 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::applier::Standing;
-use crate::link::Board;
+use crate::applier::AppliedState;
+use crate::link::ConnectionTable;
 use crate::link::frame::Kind;
-use crate::link::message::{Lane, decode_differs, encode_sums};
+use crate::link::message::{Lane, decode_mismatch, encode_sums};
 use crate::observer::Observer;
 use crate::roster::Roster;
 
 /// Interval between comparisons.
-const ROUND: Duration = Duration::from_secs(1);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Compares state sums with the leader until the node stops.
 pub(crate) async fn compare(
-    board: Arc<Board>,
+    connections: Arc<ConnectionTable>,
     roster: Arc<Roster>,
-    standing: Arc<Standing>,
+    applied_state: Arc<AppliedState>,
     observer: Arc<dyn Observer>,
 ) {
-    let mut tick = interval(ROUND);
+    let mut tick = interval(COMPARE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut told = None;
+    let mut last_reported = None;
     loop {
         tick.tick().await;
         let Some(leader) = roster.leader().filter(|leader| *leader != roster.node_id()) else { continue };
-        let sums = standing.sums();
+        let sums = applied_state.sums();
         let last = sums.last().map(|(index, _)| (leader, *index));
-        if last.is_none() || last == told {
+        if last.is_none() || last == last_reported {
             continue;
         }
-        let Some(link) = board.link(leader, Lane::Log, None) else { continue };
-        let Ok(answer) = link.call(Kind::Sums, encode_sums(&sums), ROUND).await else { continue };
-        match decode_differs(&answer) {
-            Some(None) => told = last,
+        let Some(link) = connections.link(leader, Lane::Log, None) else { continue };
+        let Ok(response) = link.call(Kind::Sums, encode_sums(&sums), COMPARE_INTERVAL).await else { continue };
+        match decode_mismatch(&response) {
+            Some(None) => last_reported = last,
             Some(Some(index)) => {
                 let message = format!(
                     "after log entry {index} the state of this node differs from that of the leader, node {leader:016x}: \

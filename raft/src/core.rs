@@ -11,64 +11,64 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
-use crate::applier::Standing;
+use crate::applier::AppliedState;
 use crate::candidacy::Candidacy;
 use crate::change::{ChangeError, Changes};
 use crate::compare::compare;
-use crate::fitness;
+use crate::disk_health;
 use crate::jobs::Job;
-use crate::link::{Board, Commits, Dialer, Host};
+use crate::link::{ConnectionTable, CommitThrottle, Dialer, LinkServer};
 use crate::log::Log;
-use crate::loss::Loss;
+use crate::leader_loss::LeaderLossDetector;
 use crate::machine::Machine;
 use crate::network::Network;
 use crate::node::Stop;
 use crate::observer::Observer;
-use crate::options::{Fresh, StartError, Timing};
+use crate::options::{InitMode, StartError, Timing};
 use crate::reads::{Reads, Rounds};
 use crate::roster::{REMOVED, Roster};
-use crate::store::{LogStore, Purging};
-use crate::submit::{Coalescer, LANDING_MAX};
+use crate::store::{LogStore, PurgeState};
+use crate::submit::{Coalescer, DRAIN_MAX};
 use crate::transfer::{self, Outgoing, Receiver};
-use crate::transit::Transit;
+use crate::retention::LogRetention;
 use crate::types::Types;
 
 /// Delay between leadership transfer attempts when there is no successor.
-const NOBODY_PAUSE: Duration = Duration::from_millis(250);
+const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Delay between attempts to free space on a full disk.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Timeout for openraft to shut down.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// Number of checks for expired entries per `age_max` period.
-const LOOKS_PER_AGE: u32 = 24;
+const CHECKS_PER_AGE: u32 = 24;
 
 /// The state owned by the raft thread.
 pub(crate) struct Core {
     pub(crate) node_id: u64,
     pub(crate) address: String,
-    pub(crate) fresh: Fresh,
+    pub(crate) init_mode: InitMode,
     pub(crate) timing: Timing,
     pub(crate) log: Log,
-    pub(crate) purging: Arc<Purging>,
+    pub(crate) purging: Arc<PurgeState>,
     pub(crate) jobs: mpsc::Sender<Job>,
-    pub(crate) standing: Arc<Standing>,
+    pub(crate) applied_state: Arc<AppliedState>,
     pub(crate) coalescer: Arc<Coalescer>,
     pub(crate) compact: Arc<Notify>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) roster: Arc<Roster>,
     pub(crate) reads: Arc<Reads>,
     pub(crate) dialer: Arc<dyn Dialer>,
-    pub(crate) transit: Arc<Transit>,
+    pub(crate) retention: Arc<LogRetention>,
 }
 
 /// Handles to the started raft thread.
 pub(crate) struct Started {
     pub(crate) raft: Raft<Types, Machine>,
     pub(crate) runtime: Handle,
-    pub(crate) host: Arc<Host>,
+    pub(crate) link_server: Arc<LinkServer>,
     pub(crate) changes: Arc<Changes>,
 }
 
@@ -79,76 +79,76 @@ impl Core {
     /// Runs the thread.
     pub(crate) fn run(self, ready: &Ready, stopping: oneshot::Receiver<Stop>) {
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime.block_on(self.live(ready, stopping)),
+            Ok(runtime) => runtime.block_on(self.run_until_stopped(ready, stopping)),
             Err(error) => drop(ready.send(Err(StartError::Thread(error)))),
         }
     }
 
-    async fn live(self, ready: &Ready, stopping: oneshot::Receiver<Stop>) {
-        let beat = Duration::from_millis(self.timing.heartbeat_ms);
-        let board = Arc::new(Board::new(self.node_id, Arc::clone(&self.dialer), beat, Arc::clone(&self.transit)));
-        let raft = match self.start(&board).await {
+    async fn run_until_stopped(self, ready: &Ready, stopping: oneshot::Receiver<Stop>) {
+        let heartbeat_interval = Duration::from_millis(self.timing.heartbeat_ms);
+        let connections = Arc::new(ConnectionTable::new(self.node_id, Arc::clone(&self.dialer), heartbeat_interval, Arc::clone(&self.retention)));
+        let raft = match self.start(&connections).await {
             Ok(raft) => raft,
             Err(error) => return drop(ready.send(Err(error))),
         };
-        self.roster.take(&raft, &board);
-        let changes = Arc::new(Changes::new(raft.clone(), Arc::clone(&self.roster), Arc::clone(&board)));
-        let loss = Arc::new(Loss::new(raft.clone(), Arc::clone(&board), Arc::clone(&self.roster)));
-        let host = Arc::new(Host {
+        self.roster.refresh(&raft, &connections);
+        let changes = Arc::new(Changes::new(raft.clone(), Arc::clone(&self.roster), Arc::clone(&connections)));
+        let leader_loss = Arc::new(LeaderLossDetector::new(raft.clone(), Arc::clone(&connections), Arc::clone(&self.roster)));
+        let link_server = Arc::new(LinkServer {
             log: self.log.clone(),
             raft: raft.clone(),
-            board: Arc::clone(&board),
+            connections: Arc::clone(&connections),
             roster: Arc::clone(&self.roster),
             reads: Arc::clone(&self.reads),
-            standing: Arc::clone(&self.standing),
-            receiver: Receiver::new(self.log.clone(), &self.standing.directory()),
-            loss,
-            commits: Commits::default(),
-            beat,
+            applied_state: Arc::clone(&self.applied_state),
+            receiver: Receiver::new(self.log.clone(), &self.applied_state.directory()),
+            leader_loss,
+            commits: CommitThrottle::default(),
+            heartbeat_interval,
         });
-        let started = Started { raft: raft.clone(), runtime: Handle::current(), host, changes: Arc::clone(&changes) };
+        let started = Started { raft: raft.clone(), runtime: Handle::current(), link_server, changes: Arc::clone(&changes) };
         drop(ready.send(Ok(started)));
         let rounds = Rounds {
             reads: Arc::clone(&self.reads),
             raft: raft.clone(),
             roster: Arc::clone(&self.roster),
-            standing: Arc::clone(&self.standing),
-            board: Arc::clone(&board),
+            applied_state: Arc::clone(&self.applied_state),
+            connections: Arc::clone(&connections),
         };
         let (roster, alone, handing_over) = (Arc::clone(&self.roster), Arc::clone(&self.roster), Arc::clone(&changes));
         let observer = Arc::clone(&self.observer);
-        let comparing = compare(Arc::clone(&board), Arc::clone(&self.roster), Arc::clone(&self.standing), observer);
+        let comparing = compare(Arc::clone(&connections), Arc::clone(&self.roster), Arc::clone(&self.applied_state), observer);
         let tasks = [
-            tokio::spawn(Arc::clone(&self.roster).follow(raft.clone(), Arc::clone(&board))),
+            tokio::spawn(Arc::clone(&self.roster).watch_metrics(raft.clone(), Arc::clone(&connections))),
             tokio::spawn(rounds.run()),
             tokio::spawn(comparing),
-            tokio::spawn(notice_removal(Arc::clone(&board), Arc::clone(&self.observer))),
+            tokio::spawn(watch_removal(Arc::clone(&connections), Arc::clone(&self.observer))),
             tokio::spawn(finish_changes(Arc::clone(&changes), Arc::clone(&roster))),
             tokio::spawn(step_aside(changes, Arc::clone(&roster), Arc::clone(&self.coalescer))),
-            tokio::spawn(fitness::watch(raft.clone(), self.log.clone(), Arc::clone(&roster))),
-            tokio::spawn(turn_away(Arc::clone(&self.coalescer), roster)),
+            tokio::spawn(disk_health::watch(raft.clone(), self.log.clone(), Arc::clone(&roster))),
+            tokio::spawn(fail_writes_on_step_down(Arc::clone(&self.coalescer), roster)),
             tokio::spawn(compact(raft.clone(), self.compact, self.log.clone())),
         ];
         let mut proposing = tokio::spawn(propose(raft.clone(), Arc::clone(&self.coalescer), self.observer));
         let stop = stopping.await;
         if stop.is_ok() {
-            let mut starving = self.log.starving();
-            let landing = async {
+            let mut stalled = self.log.stalled();
+            let draining = async {
                 drop((&mut proposing).await);
-                self.coalescer.landed().await;
+                self.coalescer.drained().await;
             };
-            let landed_or_never = async {
+            let drained_or_stalled = async {
                 tokio::select! {
-                    () = landing => {}
+                    () = draining => {}
                     // Disk space may never become available.
-                    _ = starving.wait_for(|starving| *starving) => {}
+                    _ = stalled.wait_for(|stalled| *stalled) => {}
                 }
             };
             if alone.is_alone() {
-                landed_or_never.await;
+                drained_or_stalled.await;
             } else {
                 // Without a quorum, in-flight writes never complete.
-                drop(timeout(LANDING_MAX, landed_or_never).await);
+                drop(timeout(DRAIN_MAX, drained_or_stalled).await);
                 proposing.abort();
                 drop(handing_over.hand_over(None).await);
             }
@@ -156,72 +156,72 @@ impl Core {
         proposing.abort();
         tasks.iter().for_each(tokio::task::JoinHandle::abort);
         self.reads.stop();
-        end(&raft).await;
-        if let Ok(tell) = stop {
+        shut_down(&raft).await;
+        if let Ok(reply) = stop {
             let (sender, receiver) = oneshot::channel();
-            let asked = self.jobs.send(Job::Stop(sender));
-            let state = if asked.is_ok() { receiver.await.unwrap_or(Ok(())) } else { Ok(()) };
-            drop(tell.send(self.log.close().and(state)));
+            let requested = self.jobs.send(Job::Stop(sender));
+            let state = if requested.is_ok() { receiver.await.unwrap_or(Ok(())) } else { Ok(()) };
+            drop(reply.send(self.log.close().and(state)));
         }
     }
 
-    async fn start(&self, board: &Arc<Board>) -> Result<Raft<Types, Machine>, StartError> {
-        let config = config(self.timing).validate().map_err(|error| said(&error))?;
-        if self.fresh == Fresh::Found {
-            self.log.found_anew();
+    async fn start(&self, connections: &Arc<ConnectionTable>) -> Result<Raft<Types, Machine>, StartError> {
+        let config = config(self.timing).validate().map_err(|error| start_error(&error))?;
+        if self.init_mode == InitMode::Bootstrap {
+            self.log.reset_bootstrap_vote();
         }
         let store = LogStore::new(self.log.clone(), Arc::clone(&self.purging));
-        let machine = Machine::new(self.jobs.clone(), Arc::clone(&self.standing));
-        transfer::clean(&self.standing.directory()).map_err(|error| said(&error))?;
-        let (board, roster) = (Arc::clone(board), Arc::clone(&self.roster));
-        let network = Network { board, roster, outgoing: Arc::new(Outgoing::new(self.log.clone())) };
+        let machine = Machine::new(self.jobs.clone(), Arc::clone(&self.applied_state));
+        transfer::remove_leftovers(&self.applied_state.directory()).map_err(|error| start_error(&error))?;
+        let (connections, roster) = (Arc::clone(connections), Arc::clone(&self.roster));
+        let network = Network { connections, roster, outgoing: Arc::new(Outgoing::new(self.log.clone())) };
         let raft =
-            Raft::new(self.node_id, Arc::new(config), network, store, machine).await.map_err(|error| said(&error))?;
-        let started = self.take_part(&raft).await;
+            Raft::new(self.node_id, Arc::new(config), network, store, machine).await.map_err(|error| start_error(&error))?;
+        let started = self.initialize_or_recover(&raft).await;
         if started.is_err() {
-            end(&raft).await;
+            shut_down(&raft).await;
         }
         started.map(|()| raft)
     }
 
-    async fn take_part(&self, raft: &Raft<Types, Machine>) -> Result<(), StartError> {
-        if raft.is_initialized().await.map_err(|error| said(&error))? {
+    async fn initialize_or_recover(&self, raft: &Raft<Types, Machine>) -> Result<(), StartError> {
+        if raft.is_initialized().await.map_err(|error| start_error(&error))? {
             let voters: Vec<u64> = raft.voter_ids().collect();
             if voters != [self.node_id] {
                 let is_member = voters.contains(&self.node_id) || raft.learner_ids().any(|id| id == self.node_id);
                 // A joining node may have a log whose membership does not include it yet, or no longer does.
-                return if is_member || self.fresh != Fresh::Found {
+                return if is_member || self.init_mode != InitMode::Bootstrap {
                     Ok(())
                 } else {
                     let what = format!("this node is {}, the log's voters are {voters:?}", self.node_id);
-                    Err(StartError::Apart { what })
+                    Err(StartError::Inconsistent { what })
                 };
             }
             // This is the only voter, so do not wait for the election timeout.
-            raft.trigger().elect(false).await.map_err(|error| said(&error))?;
+            raft.trigger().elect(false).await.map_err(|error| start_error(&error))?;
         } else {
-            match self.fresh {
-                Fresh::Found => {
+            match self.init_mode {
+                InitMode::Bootstrap => {
                     let members = BTreeMap::from([(self.node_id, BasicNode::new(&self.address))]);
-                    raft.initialize(members).await.map_err(|error| said(&error))?;
+                    raft.initialize(members).await.map_err(|error| start_error(&error))?;
                 }
-                Fresh::Join => return Ok(()),
-                Fresh::Refuse => return Err(StartError::Empty),
+                InitMode::Join => return Ok(()),
+                InitMode::RequireExisting => return Err(StartError::Empty),
             }
         }
-        raft.wait_for_recovery(None).await.map_err(|error| said(&error))?;
+        raft.wait_for_recovery(None).await.map_err(|error| start_error(&error))?;
         Ok(())
     }
 }
 
 /// Shuts openraft down, with a timeout. Any remaining tasks are dropped with the runtime.
-async fn end(raft: &Raft<Types, Machine>) {
+async fn shut_down(raft: &Raft<Types, Machine>) {
     if timeout(STOP_MAX, raft.shutdown()).await.is_err() {
         tracing::warn!("raft did not stop within {} s; shutting down without it", STOP_MAX.as_secs());
     }
 }
 
-fn said(error: &dyn Display) -> StartError {
+fn start_error(error: &dyn Display) -> StartError {
     StartError::Raft(error.to_string())
 }
 
@@ -249,8 +249,8 @@ fn config(timing: Timing) -> Config {
 /// Proposes batches to the openraft core in queue order.
 async fn propose(raft: Raft<Types, Machine>, coalescer: Arc<Coalescer>, observer: Arc<dyn Observer>) {
     while let Some(proposal) = coalescer.next().await {
-        let (batch, answer) = proposal.into_parts();
-        if let Err(error) = raft.client_write_ff(batch, Some(answer)).await {
+        let (batch, responder) = proposal.into_parts();
+        if let Err(error) = raft.client_write_ff(batch, Some(responder)).await {
             observer.failed(&format!("raft has stopped: {error}"));
             return coalescer.abandon();
         }
@@ -258,27 +258,27 @@ async fn propose(raft: Raft<Types, Machine>, coalescer: Arc<Coalescer>, observer
 }
 
 /// Reports a fatal error once this node learns of its removal, from its own log or from a member.
-async fn notice_removal(board: Arc<Board>, observer: Arc<dyn Observer>) {
-    board.removed().await;
+async fn watch_removal(connections: Arc<ConnectionTable>, observer: Arc<dyn Observer>) {
+    connections.removed().await;
     observer.failed(REMOVED);
 }
 
 /// Triggers a snapshot, which makes the state durable and lets openraft purge the log, when the log is too large, holds
 /// expired entries, or the disk is full.
-async fn compact(raft: Raft<Types, Machine>, asked: Arc<Notify>, log: Log) {
-    let every = log.age_max() / LOOKS_PER_AGE;
-    let mut looks = tokio::time::interval_at(Instant::now() + every, every);
+async fn compact(raft: Raft<Types, Machine>, requested: Arc<Notify>, log: Log) {
+    let every = log.age_max() / CHECKS_PER_AGE;
+    let mut checks = tokio::time::interval_at(Instant::now() + every, every);
     loop {
         tokio::select! {
-            () = asked.notified() => {}
-            () = log.filled() => {}
+            () = requested.notified() => {}
+            () = log.wait_full() => {}
             // openraft silently drops triggers while it is building a snapshot. That snapshot may have started before
             // the disk filled up and purge nothing, and a full disk has no writes that would trigger another.
-            () = tokio::time::sleep(FULL_PAUSE), if log.is_full() => {}
+            () = tokio::time::sleep(DISK_FULL_RETRY_DELAY), if log.is_full() => {}
             // Destroyed data must leave the log even if nothing has been written for days.
-            _ = looks.tick() => {
-                log.renew();
-                if log.outdated().is_none() {
+            _ = checks.tick() => {
+                log.rotate_if_old();
+                if log.last_expired().is_none() {
                     continue;
                 }
             }
@@ -292,10 +292,10 @@ async fn compact(raft: Raft<Types, Machine>, asked: Arc<Notify>, log: Log) {
 /// Completes any unfinished membership change whenever this node becomes the leader.
 async fn finish_changes(changes: Arc<Changes>, roster: Arc<Roster>) {
     let mut leadership = roster.leadership();
-    while leadership.wait_for(|now| now.leads).await.is_ok() {
+    while leadership.wait_for(|now| now.is_leader).await.is_ok() {
         // On failure, it is completed before the next change or by the next leader.
-        drop(changes.settle().await);
-        if leadership.wait_for(|now| !now.leads).await.is_err() {
+        drop(changes.finish_joint_change().await);
+        if leadership.wait_for(|now| !now.is_leader).await.is_err() {
             return;
         }
     }
@@ -303,13 +303,13 @@ async fn finish_changes(changes: Arc<Changes>, roster: Arc<Roster>) {
 
 /// Transfers leadership whenever this node is the leader but not willing, as soon as there is a successor.
 async fn step_aside(changes: Arc<Changes>, roster: Arc<Roster>, coalescer: Arc<Coalescer>) {
-    let mut told = None;
+    let mut last_warned = None;
     loop {
-        roster.leads_unwillingly().await;
-        let aside = match changes.has_relief().await {
+        roster.wait_unwilling_leader().await;
+        let aside = match changes.has_successor().await {
             // Pause writes only once there is a successor, since there may be none for a long time.
             Ok(true) => {
-                let _hold = coalescer.hold_landed().await;
+                let _hold = coalescer.pause_and_drain().await;
                 changes.step_aside().await
             }
             Ok(false) => Err(ChangeError::Timeout),
@@ -317,20 +317,20 @@ async fn step_aside(changes: Arc<Changes>, roster: Arc<Roster>, coalescer: Arc<C
         };
         if let Err(error) = aside {
             let (term, candidacy) = (roster.leading_term(), roster.candidacy());
-            if candidacy != Candidacy::Willing && told.replace((term, candidacy)) != Some((term, candidacy)) {
+            if candidacy != Candidacy::Willing && last_warned.replace((term, candidacy)) != Some((term, candidacy)) {
                 tracing::warn!(error = %error, ?candidacy, "this node should give up leadership, but no other node can take over yet");
             }
-            tokio::time::sleep(NOBODY_PAUSE).await;
+            tokio::time::sleep(TRANSFER_RETRY_DELAY).await;
         }
     }
 }
 
 /// Fails pending writes whenever this node loses leadership.
-async fn turn_away(coalescer: Arc<Coalescer>, roster: Arc<Roster>) {
+async fn fail_writes_on_step_down(coalescer: Arc<Coalescer>, roster: Arc<Roster>) {
     let mut leadership = roster.leadership();
-    while leadership.wait_for(|now| now.leads).await.is_ok() {
-        let Ok(now) = leadership.wait_for(|now| !now.leads).await.map(|now| *now) else { return };
-        coalescer.turn_away(now.leader);
+    while leadership.wait_for(|now| now.is_leader).await.is_ok() {
+        let Ok(now) = leadership.wait_for(|now| !now.is_leader).await.map(|now| *now) else { return };
+        coalescer.fail_not_leader(now.leader);
     }
 }
 
@@ -341,17 +341,17 @@ async fn turn_away(coalescer: Arc<Coalescer>, roster: Arc<Roster>) {
 ///
 /// # Errors
 /// The state is ahead of the log, or lacks entries that the log has purged.
-pub(crate) fn check_together(log: &Log, applied: Option<Position>, installed: Option<u64>) -> Result<(), StartError> {
+pub(crate) fn check_consistency(log: &Log, applied: Option<Position>, installed: Option<u64>) -> Result<(), StartError> {
     let last = log.last().map(|last| last.index);
     let applied = applied.map(|at| at.index);
     if applied > last && applied != installed {
         let show = |index: Option<u64>| index.map_or_else(|| "nothing".to_owned(), |index| format!("entry {index}"));
-        return Err(StartError::Apart {
+        return Err(StartError::Inconsistent {
             what: format!("the state holds {}, the log ends with {}", show(applied), show(last)),
         });
     }
     match log.purged().map(|purged| purged.index) {
-        Some(purged) if applied < Some(purged) => Err(StartError::Apart {
+        Some(purged) if applied < Some(purged) => Err(StartError::Inconsistent {
             what: format!("the log begins after entry {purged}, which the state does not hold"),
         }),
         _ => Ok(()),

@@ -22,7 +22,7 @@ pub(crate) type Done<T> = oneshot::Sender<io::Result<T>>;
 pub(crate) enum Job {
     Apply(Vec<EntryResponder<Types>>, Done<()>),
     /// Advances the snapshot, given the most recently observed durable position of the state.
-    Promise(Result<Option<Position>, StoreError>, Done<(SnapshotMeta, SnapshotData)>),
+    AdvanceSnapshot(Result<Option<Position>, StoreError>, Done<(SnapshotMeta, SnapshotData)>),
     Install(SnapshotMeta, SnapshotData, Done<()>),
     Stop(Done<()>),
 }
@@ -31,18 +31,18 @@ pub(crate) enum Job {
 pub(crate) struct Jobs {
     queue: Receiver<Job>,
     /// Jobs received while another job was waiting.
-    behind: VecDeque<Job>,
+    deferred: VecDeque<Job>,
 }
 
 impl Jobs {
     /// Wraps `queue`.
     pub(crate) fn new(queue: Receiver<Job>) -> Self {
-        Self { queue, behind: VecDeque::new() }
+        Self { queue, deferred: VecDeque::new() }
     }
 
     /// Blocks until the next job. Returns `None` once all senders are dropped.
     pub(crate) fn next(&mut self) -> Option<Job> {
-        self.behind.pop_front().or_else(|| self.queue.recv().ok())
+        self.deferred.pop_front().or_else(|| self.queue.recv().ok())
     }
 
     /// Returns whether the thread should abandon its current job and stop.
@@ -50,10 +50,10 @@ impl Jobs {
         loop {
             match self.queue.try_recv() {
                 Ok(stop @ Job::Stop(_)) => {
-                    self.behind.push_front(stop);
+                    self.deferred.push_front(stop);
                     return true;
                 }
-                Ok(job) => self.behind.push_back(job),
+                Ok(job) => self.deferred.push_back(job),
                 Err(TryRecvError::Empty) => return false,
                 Err(TryRecvError::Disconnected) => return true,
             }
@@ -66,10 +66,10 @@ impl Jobs {
         loop {
             match self.queue.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok(stop @ Job::Stop(_)) => {
-                    self.behind.push_front(stop);
+                    self.deferred.push_front(stop);
                     return false;
                 }
-                Ok(job) => self.behind.push_back(job),
+                Ok(job) => self.deferred.push_back(job),
                 Err(RecvTimeoutError::Timeout) => return true,
                 Err(RecvTimeoutError::Disconnected) => return false,
             }

@@ -35,11 +35,11 @@ pub mod reads;
 
 pub mod submit;
 
-mod flight;
+mod batch_handle;
 
-pub mod arrivals;
+pub mod completion;
 
-mod answer;
+mod responder;
 
 pub mod fs;
 
@@ -61,7 +61,7 @@ mod jobs;
 
 mod applier;
 
-mod settler;
+mod checkpointer;
 
 mod compare;
 
@@ -69,23 +69,23 @@ mod network;
 
 mod transfer;
 
-mod transit;
+mod retention;
 
-mod loss;
+mod leader_loss;
 
-mod fitness;
+mod disk_health;
 
-pub use arrivals::Arrivals;
+pub use completion::CompletionQueue;
 pub use candidacy::Candidacy;
 pub use change::ChangeError;
 pub use link::{Connection, Dialer};
 pub use node::{Node, Status};
 pub use observer::Observer;
-pub use options::{Fresh, Options, StartError, Timing};
+pub use options::{InitMode, Options, StartError, Timing};
 pub use reads::{ReadError, ReadPoint};
 pub use roster::{Leadership, Member, REMOVED, Role};
 pub use submit::{Submission, SubmitError};
-pub use survivor::{Remains, Survivor};
+pub use survivor::{SurvivorSummary, Survivor};
 
 #[cfg(test)]
 mod suite;

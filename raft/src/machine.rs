@@ -9,7 +9,7 @@ use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use crate::applier::Standing;
+use crate::applier::AppliedState;
 use crate::jobs::Job;
 use crate::snapshot::SnapshotData;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, Types};
@@ -23,16 +23,16 @@ const APPLIED_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone)]
 pub struct Machine {
     jobs: mpsc::Sender<Job>,
-    standing: Arc<Standing>,
+    applied_state: Arc<AppliedState>,
 }
 
 impl Machine {
     /// Creates a handle that sends its work to `jobs`.
-    pub(crate) fn new(jobs: mpsc::Sender<Job>, standing: Arc<Standing>) -> Self {
-        Self { jobs, standing }
+    pub(crate) fn new(jobs: mpsc::Sender<Job>, applied_state: Arc<AppliedState>) -> Self {
+        Self { jobs, applied_state }
     }
 
-    async fn ask<T>(&self, job: impl FnOnce(oneshot::Sender<io::Result<T>>) -> Job) -> io::Result<T> {
+    async fn run_job<T>(&self, job: impl FnOnce(oneshot::Sender<io::Result<T>>) -> Job) -> io::Result<T> {
         let stopped = || io::Error::other("the state machine has stopped");
         let (sender, receiver) = oneshot::channel();
         self.jobs.send(job(sender)).map_err(|_| stopped())?;
@@ -45,7 +45,7 @@ impl RaftStateMachine<Types> for Machine {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        Ok(self.standing.applied())
+        Ok(self.applied_state.applied())
     }
 
     async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
@@ -61,11 +61,11 @@ impl RaftStateMachine<Types> for Machine {
             batch.push((entry, responder));
             if bytes >= APPLIED_BYTES_MAX {
                 let full = std::mem::take(&mut batch);
-                self.ask(|done| Job::Apply(full, done)).await?;
+                self.run_job(|done| Job::Apply(full, done)).await?;
                 bytes = 0;
             }
         }
-        self.ask(|done| Job::Apply(batch, done)).await
+        self.run_job(|done| Job::Apply(batch, done)).await
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -74,11 +74,11 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let meta = meta.clone();
-        self.ask(|done| Job::Install(meta, snapshot, done)).await
+        self.run_job(|done| Job::Install(meta, snapshot, done)).await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<MachineSnapshot>> {
-        Ok(self.standing.snapshot().map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+        Ok(self.applied_state.snapshot().map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
 
@@ -88,10 +88,10 @@ impl RaftSnapshotBuilder<Types> for Machine {
     // A snapshot here is only a guarantee that the live database is durable up to a position. No file is created until
     // a follower needs one.
     async fn build_snapshot(&mut self) -> io::Result<MachineSnapshot> {
-        let store = self.standing.store();
+        let store = self.applied_state.store();
         // Syncing is slow, so do it off the state machine thread.
         let durable = spawn_blocking(move || store.make_durable()).await.map_err(io::Error::other)?;
-        let (meta, snapshot) = self.ask(|done| Job::Promise(durable, done)).await?;
+        let (meta, snapshot) = self.run_job(|done| Job::AdvanceSnapshot(durable, done)).await?;
         Ok(Snapshot { meta, snapshot })
     }
 }

@@ -16,15 +16,15 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-use crate::link::Board;
-use crate::link::call::{Answer, CallError, Link};
+use crate::link::ConnectionTable;
+use crate::link::call::{ResponseFuture, CallError, Link};
 use crate::link::frame::Kind;
 use crate::link::message::{
-    Appended, Lane, decode_appended, decode_transferred, decode_voted, encode_append, encode_transfer, encode_vote,
+    AppendResult, Lane, decode_append_response, decode_transfer_response, decode_vote_response, encode_append, encode_transfer, encode_vote,
 };
 use crate::roster::Roster;
 use crate::snapshot::SnapshotData;
-use crate::transfer::{Outgoing, SnapshotFile, reach};
+use crate::transfer::{Outgoing, SnapshotFile, check_reachable};
 use crate::types::{LogId, Types, Vote};
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
@@ -32,7 +32,7 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
 /// Timeout for an append. It is long because a follower's disk may be slow.
 const APPEND_MAX: Duration = Duration::from_secs(10);
 /// Timeout for a heartbeat on the link. openraft gives up on it sooner.
-const BEAT_MAX: Duration = Duration::from_secs(5);
+const HEARTBEAT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of in-flight appends per node.
 const APPENDS_MAX: usize = 64;
 /// Maximum bytes of in-flight appends per node, unless a single append is larger.
@@ -40,14 +40,14 @@ const APPENDS_BYTES_MAX: usize = 8 << 20;
 
 /// Creates clients for other nodes.
 pub(crate) struct Network {
-    pub(crate) board: Arc<Board>,
+    pub(crate) connections: Arc<ConnectionTable>,
     pub(crate) roster: Arc<Roster>,
     pub(crate) outgoing: Arc<Outgoing>,
 }
 
 /// An RPC client for one node and lane.
 pub(crate) struct Client {
-    board: Arc<Board>,
+    connections: Arc<ConnectionTable>,
     roster: Arc<Roster>,
     outgoing: Arc<Outgoing>,
     node: u64,
@@ -59,9 +59,9 @@ pub(crate) struct Client {
 
 impl Network {
     fn client(&self, node: u64, address: &str, lane: Lane) -> Client {
-        let (board, roster) = (Arc::clone(&self.board), Arc::clone(&self.roster));
+        let (connections, roster) = (Arc::clone(&self.connections), Arc::clone(&self.roster));
         let outgoing = Arc::clone(&self.outgoing);
-        Client { board, roster, outgoing, node, address: address.to_owned(), lane, unsent: None }
+        Client { connections, roster, outgoing, node, address: address.to_owned(), lane, unsent: None }
     }
 }
 
@@ -73,7 +73,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &openraft::BasicNode) -> Client {
-        self.client(target, &node.addr, Lane::Beat)
+        self.client(target, &node.addr, Lane::Heartbeat)
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &openraft::BasicNode) -> Client {
@@ -83,19 +83,19 @@ impl RaftNetworkFactory<Types> for Network {
 
 impl Client {
     fn link(&self) -> Result<Link, CallError> {
-        let link = self.board.link(self.node, self.lane, Some(&self.address));
+        let link = self.connections.link(self.node, self.lane, Some(&self.address));
         link.ok_or_else(|| CallError::Unreachable("the peer was removed".to_owned()))
     }
 
-    async fn ask<T>(
+    async fn request_and_decode<T>(
         &self,
         kind: Kind,
         body: Vec<u8>,
-        patience: Duration,
+        response_timeout: Duration,
         decode: impl FnOnce(&[u8]) -> Option<T>,
     ) -> Result<T, RPCError<Types>> {
-        let answer = self.link().map_err(failed)?.call(kind, body, patience).await.map_err(failed)?;
-        decode(&answer).ok_or_else(|| RPCError::Network(NetworkError::from_string("invalid response")))
+        let reply = self.link().map_err(rpc_error)?.call(kind, body, response_timeout).await.map_err(rpc_error)?;
+        decode(&reply).ok_or_else(|| RPCError::Network(NetworkError::from_string("invalid response")))
     }
 }
 
@@ -107,16 +107,16 @@ impl RaftNetworkV2<Types> for Client {
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let body = encode_append(&rpc, self.roster.leads());
-        let appended = self.ask(Kind::Append, body, APPEND_MAX, decode_appended).await?;
+        let body = encode_append(&rpc, self.roster.is_leader());
+        let appended = self.request_and_decode(Kind::Append, body, APPEND_MAX, decode_append_response).await?;
         let (vote, prev) = (rpc.vote, rpc.prev_log_id);
         let last = rpc.entries.last().map(|entry| entry.log_id).or(prev);
-        check_word(&self.board, self.node, vote, &appended, prev, last)?;
+        check_acknowledgement(&self.connections, self.node, vote, &appended, prev, last)?;
         Ok(match appended {
-            Appended::All => AppendEntriesResponse::Success,
-            Appended::UpTo(last) => AppendEntriesResponse::PartialSuccess(last),
-            Appended::Conflict => AppendEntriesResponse::Conflict,
-            Appended::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote),
+            AppendResult::All => AppendEntriesResponse::Success,
+            AppendResult::UpTo(last) => AppendEntriesResponse::PartialSuccess(last),
+            AppendResult::Conflict => AppendEntriesResponse::Conflict,
+            AppendResult::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote),
         })
     }
 
@@ -129,14 +129,14 @@ impl RaftNetworkV2<Types> for Client {
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            let link = self.link().map_err(failed)?;
-            let patience = if self.lane == Lane::Beat { BEAT_MAX } else { APPEND_MAX };
-            let (board, roster, node) = (Arc::clone(&self.board), Arc::clone(&self.roster), self.node);
-            let under_way = VecDeque::new();
-            let pipe =
-                Pipe { board, roster, node, input: Some(input), link, patience, under_way, bytes: 0, over: false };
-            let answers: BoxStream<'s, _> = Box::pin(pipe);
-            Ok(answers)
+            let link = self.link().map_err(rpc_error)?;
+            let response_timeout = if self.lane == Lane::Heartbeat { HEARTBEAT_MAX } else { APPEND_MAX };
+            let (connections, roster, node) = (Arc::clone(&self.connections), Arc::clone(&self.roster), self.node);
+            let in_flight = VecDeque::new();
+            let pipeline =
+                AppendPipeline { connections, roster, node, input: Some(input), link, response_timeout, in_flight, bytes: 0, finished: false };
+            let responses: BoxStream<'s, _> = Box::pin(pipeline);
+            Ok(responses)
         })
     }
 
@@ -145,7 +145,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(Kind::Vote, encode_vote(&rpc), option.soft_ttl(), decode_voted).await
+        self.request_and_decode(Kind::Vote, encode_vote(&rpc), option.soft_ttl(), decode_vote_response).await
     }
 
     async fn pre_vote(
@@ -153,7 +153,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(Kind::PreVote, encode_vote(&rpc), option.soft_ttl(), decode_voted).await
+        self.request_and_decode(Kind::PreVote, encode_vote(&rpc), option.soft_ttl(), decode_vote_response).await
     }
 
     async fn full_snapshot(
@@ -166,17 +166,17 @@ impl RaftNetworkV2<Types> for Client {
         let SnapshotData::Live(store) = snapshot.snapshot else {
             return Err(Unreachable::from_string("only a snapshot of the live database can be sent").into());
         };
-        let unreachable = |why: &dyn std::fmt::Display| StreamingError::from(Unreachable::from_string(why));
-        let Some(address) = self.board.address(self.node, Some(&self.address)) else {
+        let unreachable = |reason: &dyn std::fmt::Display| StreamingError::from(Unreachable::from_string(reason));
+        let Some(address) = self.connections.address(self.node, Some(&self.address)) else {
             return Err(unreachable(&"the peer was removed"));
         };
         let index = snapshot.meta.last_log_id.map_or(0, |last| last.index);
         let sending = async {
-            reach(&self.board, self.node, &address).await.map_err(|error| unreachable(&error))?;
-            self.board.transit().keep(self.node, index);
+            check_reachable(&self.connections, self.node, &address).await.map_err(|error| unreachable(&error))?;
+            self.connections.retention().retain_for(self.node, index);
             let file = self.outgoing.file(&store, index).await.map_err(|error| unreachable(&error))?;
             self.unsent = Some(Arc::clone(&file));
-            let sent = file.send(&self.board, self.node, &address, vote).await.map_err(|error| unreachable(&error))?;
+            let sent = file.send(&self.connections, self.node, &address, vote).await.map_err(|error| unreachable(&error))?;
             self.unsent = None;
             Ok(SnapshotResponse::new(sent))
         };
@@ -193,7 +193,7 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let response =
-            self.ask(Kind::Transfer, encode_transfer(&request), option.soft_ttl(), decode_transferred).await?;
+            self.request_and_decode(Kind::Transfer, encode_transfer(&request), option.soft_ttl(), decode_transfer_response).await?;
         response.ok_or_else(|| Unreachable::from_string("the peer declines to campaign").into())
     }
 
@@ -204,30 +204,30 @@ impl RaftNetworkV2<Types> for Client {
     }
 }
 
-fn failed(error: CallError) -> RPCError<Types> {
+fn rpc_error(error: CallError) -> RPCError<Types> {
     match error {
-        CallError::Unreachable(why) => Unreachable::from_string(why).into(),
-        CallError::Broken(why) => NetworkError::from_string(why).into(),
+        CallError::Unreachable(reason) => Unreachable::from_string(reason).into(),
+        CallError::Broken(reason) => NetworkError::from_string(reason).into(),
     }
 }
 
 /// Records a node's acknowledgement, and fails if the node lacks entries that it acknowledged earlier. openraft assumes
 /// that this never happens.
-fn check_word(
-    board: &Board,
+fn check_acknowledgement(
+    connections: &ConnectionTable,
     node: u64,
     vote: Vote,
-    appended: &Appended,
+    appended: &AppendResult,
     prev: Option<LogId>,
     last: Option<LogId>,
 ) -> Result<(), RPCError<Types>> {
     let upto = match appended {
-        Appended::All => last,
-        Appended::UpTo(upto) => *upto,
-        Appended::HigherVote(_) => None,
-        Appended::Conflict => {
-            let went_back = prev.is_some_and(|entry| board.went_back(node, vote, entry));
-            return if went_back {
+        AppendResult::All => last,
+        AppendResult::UpTo(upto) => *upto,
+        AppendResult::HigherVote(_) => None,
+        AppendResult::Conflict => {
+            let regressed = prev.is_some_and(|entry| connections.has_regressed(node, vote, entry));
+            return if regressed {
                 Err(Unreachable::from_string("the peer lacks entries that it had acknowledged").into())
             } else {
                 Ok(())
@@ -235,36 +235,36 @@ fn check_word(
         }
     };
     if let Some(upto) = upto {
-        board.acknowledge(node, vote, upto);
+        connections.acknowledge(node, vote, upto);
     }
     Ok(())
 }
 
 /// A pipeline of appends to one node. Responses are yielded in order.
-struct Pipe<S> {
-    board: Arc<Board>,
+struct AppendPipeline<S> {
+    connections: Arc<ConnectionTable>,
     roster: Arc<Roster>,
     node: u64,
     input: Option<S>,
     link: Link,
-    patience: Duration,
-    under_way: VecDeque<UnderWay>,
+    response_timeout: Duration,
+    in_flight: VecDeque<InFlightAppend>,
     bytes: usize,
-    over: bool,
+    finished: bool,
 }
 
-struct UnderWay {
-    answer: Answer,
+struct InFlightAppend {
+    reply: ResponseFuture,
     vote: Vote,
     prev: Option<LogId>,
     last: Option<LogId>,
     bytes: usize,
 }
 
-impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipe<S> {
+impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendPipeline<S> {
     /// Sends the available requests, up to the in-flight limits.
     fn send(&mut self, context: &mut Context<'_>) {
-        while self.under_way.len() < APPENDS_MAX
+        while self.in_flight.len() < APPENDS_MAX
             && (self.bytes < APPENDS_BYTES_MAX)
             && let Some(input) = &mut self.input
         {
@@ -273,10 +273,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipe<S> {
                 Poll::Ready(None) => self.input = None,
                 Poll::Ready(Some(request)) => {
                     let (vote, prev) = (request.vote, request.prev_log_id);
-                    let body = encode_append(&request, self.roster.leads());
+                    let body = encode_append(&request, self.roster.is_leader());
                     let (last, bytes) = (request.entries.last().map(|entry| entry.log_id).or(prev), body.len());
-                    let answer = self.link.call(Kind::Append, body, self.patience);
-                    self.under_way.push_back(UnderWay { answer, vote, prev, last, bytes });
+                    let reply = self.link.call(Kind::Append, body, self.response_timeout);
+                    self.in_flight.push_back(InFlightAppend { reply, vote, prev, last, bytes });
                     self.bytes += bytes;
                 }
             }
@@ -284,38 +284,38 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipe<S> {
     }
 }
 
-impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for Pipe<S> {
+impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for AppendPipeline<S> {
     type Item = Result<StreamAppendResult<Types>, RPCError<Types>>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.over {
+        if self.finished {
             return Poll::Ready(None);
         }
         self.send(context);
-        let Some(first) = self.under_way.front_mut() else {
+        let Some(first) = self.in_flight.front_mut() else {
             return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
         };
-        let answer = std::task::ready!(Pin::new(&mut first.answer).poll(context));
-        let Some(first) = self.under_way.pop_front() else { return Poll::Ready(None) };
+        let reply = std::task::ready!(Pin::new(&mut first.reply).poll(context));
+        let Some(first) = self.in_flight.pop_front() else { return Poll::Ready(None) };
         self.bytes -= first.bytes;
-        let said = answer.map(|body| decode_appended(&body));
-        let kept = match &said {
-            Ok(Some(appended)) => check_word(&self.board, self.node, first.vote, appended, first.prev, first.last),
+        let decoded = reply.map(|body| decode_append_response(&body));
+        let checked = match &decoded {
+            Ok(Some(appended)) => check_acknowledgement(&self.connections, self.node, first.vote, appended, first.prev, first.last),
             _ => Ok(()),
         };
-        let result = match said {
-            _ if let Err(error) = kept => Err(error),
-            Err(error) => Err(failed(error)),
-            Ok(Some(Appended::All)) => Ok(Ok(first.last)),
-            Ok(Some(Appended::UpTo(last))) => Ok(Ok(last)),
-            Ok(Some(Appended::HigherVote(vote))) => Ok(Err(StreamAppendError::HigherVote(vote))),
-            Ok(Some(Appended::Conflict)) if let Some(prev) = first.prev => Ok(Err(StreamAppendError::Conflict(prev))),
-            Ok(Some(Appended::Conflict) | None) => {
+        let result = match decoded {
+            _ if let Err(error) = checked => Err(error),
+            Err(error) => Err(rpc_error(error)),
+            Ok(Some(AppendResult::All)) => Ok(Ok(first.last)),
+            Ok(Some(AppendResult::UpTo(last))) => Ok(Ok(last)),
+            Ok(Some(AppendResult::HigherVote(vote))) => Ok(Err(StreamAppendError::HigherVote(vote))),
+            Ok(Some(AppendResult::Conflict)) if let Some(prev) = first.prev => Ok(Err(StreamAppendError::Conflict(prev))),
+            Ok(Some(AppendResult::Conflict) | None) => {
                 Err(RPCError::Network(NetworkError::from_string("invalid response")))
             }
         };
         // After an error, openraft starts a new stream from its updated state.
-        self.over = !matches!(result, Ok(Ok(_)));
+        self.finished = !matches!(result, Ok(Ok(_)));
         Poll::Ready(Some(result))
     }
 }

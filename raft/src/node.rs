@@ -20,25 +20,25 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::applier::{Applier, Standing, to_position};
-use crate::arrivals::Arrivals;
+use crate::applier::{Applier, AppliedState, to_position};
+use crate::completion::CompletionQueue;
 use crate::candidacy::Candidacy;
 use crate::change::{ChangeError, Changes, members};
-use crate::core::{Core, Started, check_together};
+use crate::core::{Core, Started, check_consistency};
 use crate::jobs::Jobs;
 use crate::link::frame::Kind;
 use crate::link::message::Lane;
-use crate::link::{Connection, Host};
-use crate::log::{Ground, Log};
+use crate::link::{Connection, LinkServer};
+use crate::log::{LogEnv, Log};
 use crate::machine::Machine;
 use crate::observer::Observer;
 use crate::options::{Options, StartError};
 use crate::reads::{ReadPoint, Reads};
 use crate::roster::{Leadership, Member, Roster};
-use crate::settler::Settler;
-use crate::store::Purging;
+use crate::checkpointer::Checkpointer;
+use crate::store::PurgeState;
 use crate::submit::{Coalescer, Submission, SubmitError};
-use crate::transit::Transit;
+use crate::retention::LogRetention;
 use crate::types::Types;
 
 /// The status of a node. Values may be slightly out of date.
@@ -82,22 +82,22 @@ pub struct Node {
     raft: Raft<Types, Machine>,
     log: Log,
     coalescer: Arc<Coalescer>,
-    purging: Arc<Purging>,
+    purging: Arc<PurgeState>,
     stop: Mutex<Option<oneshot::Sender<Stop>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    settler: Arc<Settler>,
+    checkpointer: Arc<Checkpointer>,
     runtime: Handle,
     roster: Arc<Roster>,
     reads: Arc<Reads>,
     changes: Arc<Changes>,
-    host: Arc<Host>,
+    link_server: Arc<LinkServer>,
 }
 
 /// Timeout for another node to respond to a ping.
-const GREETING_MAX: Duration = Duration::from_secs(1);
+const PING_MAX: Duration = Duration::from_secs(1);
 
 /// Timeout for members to report their candidacy for an operator's request.
-const SAYING_MAX: Duration = Duration::from_millis(500);
+const CANDIDACY_QUERY_MAX: Duration = Duration::from_millis(500);
 
 /// A request for a clean shutdown, carrying the channel for its result.
 pub(crate) type Stop = oneshot::Sender<io::Result<()>>;
@@ -119,78 +119,78 @@ impl Node {
     /// [`StartError`]; nothing is left running.
     pub fn start(options: Options, store: Store, observer: Arc<dyn Observer>) -> Result<Self, StartError> {
         let fatal = Arc::clone(&observer);
-        let ground = Ground {
+        let env = LogEnv {
             fs: options.fs,
             dir: options.dir,
-            chance: options.entropy,
+            entropy: options.entropy,
             clock: options.clock,
             failed: Box::new(move |error| fatal.failed(error)),
             inline: false,
         };
-        let log = Log::open(ground, options.log)?;
+        let log = Log::open(env, options.log)?;
         let writer = store.writer()?;
-        check_together(&log, writer.applied(), store.installed())?;
+        check_consistency(&log, writer.applied(), store.installed())?;
         let durable = store.make_durable()?;
-        let purging = Arc::new(Purging::default());
+        let purging = Arc::new(PurgeState::default());
         purging.durable_next.store(durable.map_or(0, |at| at.index + 1), Ordering::Release);
-        let standing =
-            Arc::new(Standing::of(store.clone(), &writer).map_err(|error| StartError::Raft(error.to_string()))?);
+        let applied_state =
+            Arc::new(AppliedState::new(store.clone(), &writer).map_err(|error| StartError::Raft(error.to_string()))?);
         let (jobs, job_queue) = mpsc::channel();
         let compact = Arc::new(Notify::new());
-        let settler = Arc::new(Settler::default());
-        let transit = Arc::new(Transit::default());
+        let checkpointer = Arc::new(Checkpointer::default());
+        let retention = Arc::new(LogRetention::default());
         let applier = Applier {
             jobs: Jobs::new(job_queue),
             writer: Some(writer),
-            standing: Arc::clone(&standing),
+            applied_state: Arc::clone(&applied_state),
             purging: Arc::clone(&purging),
             log: log.clone(),
             log_bytes_max: options.log_bytes_max,
-            log_bytes_kept: options.log_bytes_max / 4,
-            transit: Arc::clone(&transit),
+            log_bytes_retained: options.log_bytes_max / 4,
+            retention: Arc::clone(&retention),
             observer: Arc::clone(&observer),
-            settler: Arc::clone(&settler),
+            checkpointer: Arc::clone(&checkpointer),
             compact: Arc::clone(&compact),
         };
         let mut threads = Vec::new();
         let spawn =
             |name: &str, body: Box<dyn FnOnce() + Send>| thread::Builder::new().name(name.to_owned()).spawn(body);
         threads.push(spawn("sm-writer", Box::new(move || applier.run())).map_err(StartError::Thread)?);
-        let (settling, told, marked) = (Arc::clone(&settler), Arc::clone(&observer), log.clone());
-        let settle = move || {
-            if let Err(error) = settling.run(&store, &marked) {
-                told.failed(&error.to_string());
+        let (thread_checkpointer, thread_observer, thread_log) = (Arc::clone(&checkpointer), Arc::clone(&observer), log.clone());
+        let checkpoint = move || {
+            if let Err(error) = thread_checkpointer.run(&store, &thread_log) {
+                thread_observer.failed(&error.to_string());
             }
         };
-        threads.push(spawn("sm-settler", Box::new(settle)).map_err(StartError::Thread)?);
+        threads.push(spawn("sm-settler", Box::new(checkpoint)).map_err(StartError::Thread)?);
 
-        let silence_max = Duration::from_millis(options.timing.election_max_ms);
-        let (roster, reads) = (Arc::new(Roster::new(options.node_id, silence_max)), Arc::new(Reads::new()));
+        let leader_timeout = Duration::from_millis(options.timing.election_max_ms);
+        let (roster, reads) = (Arc::new(Roster::new(options.node_id, leader_timeout)), Arc::new(Reads::new()));
         let coalescer = Arc::new(Coalescer::new(log.clone(), options.log.segment_bytes, Arc::clone(&roster)));
         let core = Core {
             node_id: options.node_id,
             address: options.address,
-            fresh: options.fresh,
+            init_mode: options.init_mode,
             timing: options.timing,
             log: log.clone(),
             purging: Arc::clone(&purging),
             jobs,
-            standing,
+            applied_state,
             coalescer: Arc::clone(&coalescer),
             compact,
             observer,
             roster: Arc::clone(&roster),
             reads: Arc::clone(&reads),
             dialer: options.dialer,
-            transit,
+            retention,
         };
         let (ready, started) = mpsc::channel();
         let (stop, stopping) = oneshot::channel();
         threads.push(spawn("raft", Box::new(move || core.run(&ready, stopping))).map_err(StartError::Thread)?);
-        let Started { raft, runtime, host, changes } = match started.recv() {
+        let Started { raft, runtime, link_server, changes } = match started.recv() {
             Ok(Ok(started)) => started,
             failed => {
-                settler.stop();
+                checkpointer.stop();
                 threads.into_iter().for_each(|thread| drop(thread.join()));
                 return Err(match failed {
                     Ok(Err(error)) => error,
@@ -208,12 +208,12 @@ impl Node {
             purging,
             stop,
             threads,
-            settler,
+            checkpointer,
             runtime,
             roster,
             reads,
             changes,
-            host,
+            link_server,
         })
     }
 
@@ -239,11 +239,11 @@ impl Node {
     /// [`SubmitError`]: the command was not queued and has no effect.
     pub fn enqueue_for(
         &self,
-        arrivals: &Arrivals,
+        completions: &CompletionQueue,
         command: Command,
-        leaves: StateSum,
+        expected_sum: StateSum,
     ) -> Result<Submission, SubmitError> {
-        self.coalescer.enqueue(command, Some(leaves), Some(arrivals))
+        self.coalescer.enqueue(command, Some(expected_sum), Some(completions))
     }
 
     /// Enqueues `command` and returns a future for its outcome, which may be awaited on any runtime.
@@ -309,15 +309,15 @@ impl Node {
     /// Serves an inbound connection, authenticated as `peer`, until it closes. A peer that is not a member is rejected,
     /// unless this node knows no members yet.
     pub fn accept(&self, peer: u64, connection: Box<dyn Connection>) {
-        let host = Arc::clone(&self.host);
-        self.spawn(async move { host.accept(peer, connection) });
+        let link_server = Arc::clone(&self.link_server);
+        self.spawn(async move { link_server.accept(peer, connection) });
     }
 
     /// Like [`Node::accept`], for a peer that the state machine records as removed. Once no membership needs the peer,
     /// it is notified of its removal and stops.
-    pub fn turn_away(&self, peer: u64, connection: Box<dyn Connection>) {
-        let host = Arc::clone(&self.host);
-        self.spawn(async move { host.turn_away(peer, connection) });
+    pub fn accept_removed(&self, peer: u64, connection: Box<dyn Connection>) {
+        let link_server = Arc::clone(&self.link_server);
+        self.spawn(async move { link_server.accept_removed(peer, connection) });
     }
 
     /// Spawns a future, such as a listener for other nodes, on the raft thread's runtime. It must not block.
@@ -365,9 +365,9 @@ impl Node {
     ///
     /// # Errors
     /// [`ChangeError`].
-    pub async fn readdress(&self, node: u64, address: &str) -> Result<(), ChangeError> {
+    pub async fn set_address(&self, node: u64, address: &str) -> Result<(), ChangeError> {
         let address = address.to_owned();
-        self.change(|changes| async move { changes.readdress(node, address).await }).await
+        self.change(|changes| async move { changes.set_address(node, address).await }).await
     }
 
     /// Transfers leadership to `to`, or else to the most up-to-date of the most eligible voters. Used on request and at
@@ -378,7 +378,7 @@ impl Node {
     pub async fn hand_over(&self, to: Option<u64>) -> Result<(), ChangeError> {
         let coalescer = Arc::clone(&self.coalescer);
         let handing_over = |changes: Arc<Changes>| async move {
-            let _hold = coalescer.hold_landed().await;
+            let _hold = coalescer.pause_and_drain().await;
             changes.hand_over(to).await
         };
         self.change(handing_over).await
@@ -393,7 +393,7 @@ impl Node {
     pub async fn restore(&self, file: PathBuf, index: u64) -> Result<(), ChangeError> {
         let coalescer = Arc::clone(&self.coalescer);
         let restoring = |changes: Arc<Changes>| async move {
-            let _hold = coalescer.hold_landed().await;
+            let _hold = coalescer.pause_and_drain().await;
             changes.restore(file, index).await
         };
         self.change(restoring).await
@@ -421,25 +421,25 @@ impl Node {
     /// eligible node can take over.
     pub fn campaign(&self, candidacy: Candidacy) {
         self.roster.set_candidacy(candidacy);
-        self.roster.stand(&self.raft);
+        self.roster.update_election_flag(&self.raft);
     }
 
     /// Bars this node from leadership in preparation for shutdown, overriding [`Node::campaign`]. If it is the leader,
     /// call [`Node::hand_over`] next; the successor will not transfer leadership back.
     pub fn retire(&self) {
         self.roster.retire();
-        self.roster.stand(&self.raft);
+        self.roster.update_election_flag(&self.raft);
     }
 
     /// Pings all other members. If this node has been removed, they report it and the node stops. This is for a node
     /// that neither campaigns nor hears from a leader, and so would never contact them.
-    pub fn greet(&self) {
-        let (board, own, members) = (Arc::clone(&self.host.board), self.node_id, self.members());
+    pub fn ping_members(&self) {
+        let (connections, own, members) = (Arc::clone(&self.link_server.connections), self.node_id, self.members());
         self.spawn(async move {
             for member in members.iter().filter(|member| member.node != own) {
-                if let Some(link) = board.link(member.node, Lane::Beat, None) {
+                if let Some(link) = connections.link(member.node, Lane::Heartbeat, None) {
                     // The ping only serves to trigger the link's handshake.
-                    drop(link.call(Kind::Ping, Vec::new(), GREETING_MAX).await);
+                    drop(link.call(Kind::Ping, Vec::new(), PING_MAX).await);
                 }
             }
         });
@@ -452,18 +452,18 @@ impl Node {
 
     /// Returns the candidacy reported by each member, including this node. Members that do not respond are omitted.
     pub async fn candidacies(&self) -> BTreeMap<u64, Candidacy> {
-        let mut asking = JoinSet::new();
+        let mut queries = JoinSet::new();
         for node in self.members().into_iter().map(|member| member.node).filter(|node| *node != self.node_id) {
             let changes = Arc::clone(&self.changes);
-            let ask =
-                async move { Some((node, tokio::time::timeout(SAYING_MAX, changes.candidacy(node)).await.ok()??)) };
-            asking.spawn_on(ask, &self.runtime);
+            let query =
+                async move { Some((node, tokio::time::timeout(CANDIDACY_QUERY_MAX, changes.candidacy(node)).await.ok()??)) };
+            queries.spawn_on(query, &self.runtime);
         }
-        let mut said = BTreeMap::from([(self.node_id, self.roster.candidacy())]);
-        while let Some(answer) = asking.join_next().await {
-            said.extend(answer.ok().flatten());
+        let mut candidacies = BTreeMap::from([(self.node_id, self.roster.candidacy())]);
+        while let Some(response) = queries.join_next().await {
+            candidacies.extend(response.ok().flatten());
         }
-        said
+        candidacies
     }
 
     /// Subscribes to leadership changes.
@@ -472,8 +472,8 @@ impl Node {
     }
 
     /// Returns whether this node is the leader. Cheap.
-    pub fn leads(&self) -> bool {
-        self.roster.leads()
+    pub fn is_leader(&self) -> bool {
+        self.roster.is_leader()
     }
 
     /// Returns this node's term as leader, once it has applied all entries committed in earlier terms. Cheap.
@@ -482,7 +482,7 @@ impl Node {
     /// read point.
     pub fn settled_term(&self) -> Option<u64> {
         // The first entry of a term is applied after all entries of earlier terms.
-        self.roster.leading_term().filter(|term| self.host.standing.applied_term() == *term)
+        self.roster.leading_term().filter(|term| self.link_server.applied_state.applied_term() == *term)
     }
 
     /// Returns how long this node has been the leader without a [`Node::settled_term`]. Cheap.
@@ -497,8 +497,8 @@ impl Node {
 
     /// Returns an upper bound on the staleness of this follower's state: the time since it received the latest commit
     /// index that it has fully applied. Returns `None` if that is not known yet. Cheap.
-    pub fn age(&self) -> Option<Duration> {
-        self.roster.age(self.host.standing.applied_next())
+    pub fn staleness(&self) -> Option<Duration> {
+        self.roster.staleness(self.link_server.applied_state.applied_next())
     }
 
     /// Waits until this node's state includes every write acknowledged before the call.
@@ -510,8 +510,8 @@ impl Node {
     }
 
     /// Like [`Node::read_point`], but delivers the result through `completions` together with the rest of its round.
-    pub fn read_point_for(&self, arrivals: &Arrivals) -> ReadPoint {
-        if self.is_alone() { ReadPoint::reached() } else { self.reads.state(Some(arrivals)) }
+    pub fn read_point_for(&self, completions: &CompletionQueue) -> ReadPoint {
+        if self.is_alone() { ReadPoint::reached() } else { self.reads.state(Some(completions)) }
     }
 
     /// Shuts down cleanly: rejects new commands, completes the queued ones, and makes the state and the log durable. On
@@ -526,10 +526,10 @@ impl Node {
         self.retire();
         self.coalescer.close();
         let (sender, receiver) = oneshot::channel();
-        let gone = || io::Error::other("the node has already stopped");
-        stop.send(sender).map_err(|_| gone())?;
-        let result = receiver.await.unwrap_or_else(|_| Err(gone()));
-        self.settler.stop();
+        let stopped = || io::Error::other("the node has already stopped");
+        stop.send(sender).map_err(|_| stopped())?;
+        let result = receiver.await.unwrap_or_else(|_| Err(stopped()));
+        self.checkpointer.stop();
         result
     }
 }
@@ -538,7 +538,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.coalescer.close();
         drop(self.stop.lock().unwrap_or_else(PoisonError::into_inner).take());
-        self.settler.stop();
+        self.checkpointer.stop();
         let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
         for thread in threads {
             drop(thread.join());

@@ -18,7 +18,7 @@ pub struct Options {
     /// The node's ID, generated randomly once per data directory and never reused.
     pub node_id: u64,
     /// The behaviour when both the log and the state are empty.
-    pub fresh: Fresh,
+    pub init_mode: InitMode,
     /// The file system of the log.
     pub fs: Arc<dyn Fs>,
     /// The source of segment epochs.
@@ -40,13 +40,13 @@ pub struct Options {
 
 /// The startup behaviour of a node that has no data yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fresh {
+pub enum InitMode {
     /// Bootstrap a cluster with this node as its only voter.
-    Found,
+    Bootstrap,
     /// Wait to be contacted by the leader of an existing cluster.
     Join,
     /// Fail to start, because a log must exist.
-    Refuse,
+    RequireExisting,
 }
 
 /// Heartbeat and election timing in milliseconds. Requires `heartbeat < election_min < election_max`.
@@ -77,7 +77,7 @@ pub enum StartError {
     Store(#[from] StoreError),
     /// The log and the state are inconsistent with each other.
     #[error("raft log and state database do not belong together: {what}; restore both from one backup")]
-    Apart {
+    Inconsistent {
         /// A description of the inconsistency.
         what: String,
     },

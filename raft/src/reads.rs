@@ -12,9 +12,9 @@ use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::applier::Standing;
-use crate::arrivals::{Arrivals, Waiter, tell_all};
-use crate::link::Board;
+use crate::applier::AppliedState;
+use crate::completion::{CompletionQueue, Waiter, complete_all};
+use crate::link::ConnectionTable;
 use crate::link::frame::Kind;
 use crate::link::message::{Lane, decode_read_point};
 use crate::machine::Machine;
@@ -24,7 +24,7 @@ use crate::types::Types;
 /// Timeout for reaching a read point.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Delay before checking for a leader again if no change is announced.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// An error waiting for a read point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -64,8 +64,8 @@ impl Future for ReadPoint {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut self.0 {
             State::Reached => Poll::Ready(Ok(())),
-            State::Waiting(answer) => {
-                Pin::new(answer).poll(context).map(|answer| answer.unwrap_or(Err(ReadError::Stopped)))
+            State::Waiting(response) => {
+                Pin::new(response).poll(context).map(|response| response.unwrap_or(Err(ReadError::Stopped)))
             }
         }
     }
@@ -79,12 +79,12 @@ pub(crate) struct Reads {
 
 #[derive(Default)]
 struct Queue {
-    waiting: Vec<Asked>,
+    waiting: Vec<ReadRequest>,
     stopped: bool,
 }
 
 /// A queued request.
-enum Asked {
+enum ReadRequest {
     /// A local read, waiting for this node's state to catch up.
     State(Waiter<Result<(), ReadError>>),
     /// A follower's request for the read index.
@@ -102,23 +102,23 @@ impl Reads {
     }
 
     /// Queues a local read. The result is delivered through `completions`, if given.
-    pub(crate) fn state(&self, arrivals: Option<&Arrivals>) -> ReadPoint {
-        let (waiter, receiver) = Waiter::new(arrivals);
-        self.push(Asked::State(waiter));
+    pub(crate) fn state(&self, completions: Option<&CompletionQueue>) -> ReadPoint {
+        let (waiter, receiver) = Waiter::new(completions);
+        self.push(ReadRequest::State(waiter));
         ReadPoint(State::Waiting(receiver))
     }
 
     /// Queues a follower's request for the read index. It is never forwarded, since only the leader can serve it.
     pub(crate) fn index(&self) -> oneshot::Receiver<Result<u64, ReadError>> {
         let (waiter, receiver) = Waiter::new(None);
-        self.push(Asked::Index(waiter));
+        self.push(ReadRequest::Index(waiter));
         receiver
     }
 
-    fn push(&self, asked: Asked) {
+    fn push(&self, request: ReadRequest) {
         let mut queue = self.queue();
         if !queue.stopped {
-            queue.waiting.push(asked);
+            queue.waiting.push(request);
         }
         drop(queue);
         self.wake.notify_one();
@@ -131,7 +131,7 @@ impl Reads {
         queue.waiting.clear();
     }
 
-    fn take(&self) -> Vec<Asked> {
+    fn take(&self) -> Vec<ReadRequest> {
         std::mem::take(&mut self.queue().waiting)
     }
 }
@@ -141,8 +141,8 @@ pub(crate) struct Rounds {
     pub(crate) reads: Arc<Reads>,
     pub(crate) raft: Raft<Types, Machine>,
     pub(crate) roster: Arc<Roster>,
-    pub(crate) standing: Arc<Standing>,
-    pub(crate) board: Arc<Board>,
+    pub(crate) applied_state: Arc<AppliedState>,
+    pub(crate) connections: Arc<ConnectionTable>,
 }
 
 impl Rounds {
@@ -155,27 +155,27 @@ impl Rounds {
                 continue;
             }
             let until = Instant::now() + WAIT_MAX;
-            let (mut here, mut there) = (Vec::new(), Vec::new());
-            for asked in waiting {
-                match asked {
-                    Asked::State(waiter) => here.push(waiter),
-                    Asked::Index(waiter) => there.push(waiter),
+            let (mut local, mut remote) = (Vec::new(), Vec::new());
+            for request in waiting {
+                match request {
+                    ReadRequest::State(waiter) => local.push(waiter),
+                    ReadRequest::Index(waiter) => remote.push(waiter),
                 }
             }
             // Fail requests from followers immediately if this node is not the leader.
-            if !there.is_empty() && !self.roster.leads() {
-                tell_all(there.drain(..).map(|waiter| (waiter, Err(ReadError::NoLeader))));
+            if !remote.is_empty() && !self.roster.is_leader() {
+                complete_all(remote.drain(..).map(|waiter| (waiter, Err(ReadError::NoLeader))));
             }
             let index = timeout_at(until, self.index()).await.unwrap_or(Err(ReadError::NoLeader));
-            tell_all(there.into_iter().map(|waiter| (waiter, index)));
-            let standing = Arc::clone(&self.standing);
+            complete_all(remote.into_iter().map(|waiter| (waiter, index)));
+            let applied_state = Arc::clone(&self.applied_state);
             // The next round need not wait for this round's index to be applied.
             tokio::spawn(async move {
                 let reached = match index {
-                    Ok(index) => timeout_at(until, standing.reach(index)).await.map_err(|_| ReadError::Timeout),
+                    Ok(index) => timeout_at(until, applied_state.wait_applied(index)).await.map_err(|_| ReadError::Timeout),
                     Err(error) => Err(error),
                 };
-                tell_all(here.into_iter().map(|waiter| (waiter, reached)));
+                complete_all(local.into_iter().map(|waiter| (waiter, reached)));
             });
         }
     }
@@ -185,15 +185,15 @@ impl Rounds {
         let mut leadership = self.roster.leadership();
         loop {
             let now = *leadership.borrow_and_update();
-            let asking = async {
+            let querying = async {
                 match now.leader {
-                    Some(_) if now.leads => self.own_index().await,
+                    Some(_) if now.is_leader => self.own_index().await,
                     Some(leader) => self.leaders_index(leader).await,
                     None => Ok(None),
                 }
             };
             let found = tokio::select! {
-                found = asking => found?,
+                found = querying => found?,
                 // A deposed leader may never respond, and all later requests wait behind this round.
                 changed = leadership.wait_for(|seen| *seen != now) => match changed {
                     Ok(_) => continue,
@@ -204,7 +204,7 @@ impl Rounds {
                 return Ok(index);
             }
             // Leadership has changed or is about to. Retry on the change, or after the delay at the latest.
-            if let Ok(Err(_)) = timeout(PAUSE, leadership.changed()).await {
+            if let Ok(Err(_)) = timeout(RETRY_DELAY, leadership.changed()).await {
                 return Err(ReadError::Stopped);
             }
         }
@@ -223,9 +223,9 @@ impl Rounds {
 
     /// Requests the read index from `leader`. Returns `None` if it is unreachable or no longer the leader.
     async fn leaders_index(&self, leader: u64) -> Result<Option<u64>, ReadError> {
-        let Some(link) = self.board.link(leader, Lane::Log, None) else { return Ok(None) };
+        let Some(link) = self.connections.link(leader, Lane::Log, None) else { return Ok(None) };
         match link.call(Kind::ReadPoint, Vec::new(), WAIT_MAX).await {
-            Ok(answer) => Ok(decode_read_point(&answer).and_then(Result::ok)),
+            Ok(response) => Ok(decode_read_point(&response).and_then(Result::ok)),
             Err(_) => Ok(None),
         }
     }

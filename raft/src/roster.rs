@@ -10,7 +10,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::candidacy::Candidacy;
-use crate::link::Board;
+use crate::link::ConnectionTable;
 use crate::machine::Machine;
 use crate::types::Types;
 
@@ -50,48 +50,48 @@ pub struct Leadership {
     /// The current leader, if known.
     pub leader: Option<u64>,
     /// Whether this node is the leader.
-    pub leads: bool,
+    pub is_leader: bool,
 }
 
 /// This node's view of membership and leadership.
 pub(crate) struct Roster {
     node_id: u64,
     alone: AtomicBool,
-    leads: AtomicBool,
+    is_leader: AtomicBool,
     candidacy: watch::Sender<Candidacy>,
     /// The highest candidacy that this node's disk allows.
-    fitness: watch::Sender<Candidacy>,
+    disk_candidacy: watch::Sender<Candidacy>,
     /// This node is shutting down.
     retired: AtomicBool,
     leadership: watch::Sender<Leadership>,
     /// The number of membership changes in progress. While there are any, [`Roster::is_alone`] is `false`.
     changes: AtomicUsize,
     sole_voter: AtomicBool,
-    began: Instant,
+    started_at: Instant,
     /// The time of the last contact from a leader, in milliseconds after `started_at`.
     heard_ms: AtomicU64,
-    news: Mutex<News>,
+    freshness: Mutex<Freshness>,
     /// The time without contact after which a leader is considered lost.
-    silence_max: Duration,
+    leader_timeout: Duration,
     woken: Notify,
     /// A term, and the time this node first saw it.
-    leads_since: Mutex<(u64, Instant)>,
+    term_since: Mutex<(u64, Instant)>,
     /// Held while updating `alone` or openraft's election flag.
-    judging: Mutex<()>,
+    update_lock: Mutex<()>,
 }
 
 /// Tracks when this node's state last matched a leader's commit index. Times are milliseconds after the roster's
 /// creation.
 #[derive(Default)]
-struct News {
+struct Freshness {
     /// The arrival time of the latest commit index that is fully applied.
     reached_ms: Option<u64>,
     /// A newer commit index that is not applied yet: the index after the last committed entry, and its arrival time.
     awaited: Option<(u64, u64)>,
 }
 
-impl News {
-    fn settle(&mut self, applied_next: u64) {
+impl Freshness {
+    fn advance(&mut self, applied_next: u64) {
         if let Some((_, at_ms)) = self.awaited.take_if(|(commit_next, _)| *commit_next <= applied_next) {
             self.reached_ms = Some(at_ms);
         }
@@ -100,24 +100,24 @@ impl News {
 
 impl Roster {
     /// Creates an empty roster. A leader without contact for longer than `leader_timeout` is considered lost.
-    pub(crate) fn new(node_id: u64, silence_max: Duration) -> Self {
+    pub(crate) fn new(node_id: u64, leader_timeout: Duration) -> Self {
         Self {
             node_id,
             alone: AtomicBool::new(false),
-            leads: AtomicBool::new(false),
+            is_leader: AtomicBool::new(false),
             candidacy: watch::Sender::new(Candidacy::Barred), // until `set_candidacy` is called
-            fitness: watch::Sender::new(Candidacy::Willing),
+            disk_candidacy: watch::Sender::new(Candidacy::Willing),
             retired: AtomicBool::new(false),
             leadership: watch::Sender::new(Leadership::default()),
             changes: AtomicUsize::new(0),
             sole_voter: AtomicBool::new(false),
-            began: Instant::now(),
+            started_at: Instant::now(),
             heard_ms: AtomicU64::new(0),
-            news: Mutex::default(),
-            silence_max,
+            freshness: Mutex::default(),
+            leader_timeout,
             woken: Notify::new(),
-            leads_since: Mutex::new((0, Instant::now())),
-            judging: Mutex::new(()),
+            term_since: Mutex::new((0, Instant::now())),
+            update_lock: Mutex::new(()),
         }
     }
 
@@ -125,7 +125,7 @@ impl Roster {
     #[cfg(test)]
     pub(crate) fn leading() -> Self {
         let roster = Self::new(1, Duration::ZERO);
-        roster.leads.store(true, Ordering::Release);
+        roster.is_leader.store(true, Ordering::Release);
         roster
     }
 
@@ -135,8 +135,8 @@ impl Roster {
     }
 
     /// Returns the time without contact after which a leader is considered lost.
-    pub(crate) fn silence_max(&self) -> Duration {
-        self.silence_max
+    pub(crate) fn leader_timeout(&self) -> Duration {
+        self.leader_timeout
     }
 
     /// Returns whether this node is the only voter and the leader, with no membership change in progress.
@@ -145,20 +145,20 @@ impl Roster {
     }
 
     /// Returns whether this node is the leader.
-    pub(crate) fn leads(&self) -> bool {
-        self.leads.load(Ordering::Acquire)
+    pub(crate) fn is_leader(&self) -> bool {
+        self.is_leader.load(Ordering::Acquire)
     }
 
     /// Returns the current term if this node is the leader.
     pub(crate) fn leading_term(&self) -> Option<u64> {
         let leadership = *self.leadership.borrow();
-        leadership.leads.then_some(leadership.term)
+        leadership.is_leader.then_some(leadership.term)
     }
 
     /// Returns an upper bound on how long this node has been the leader: the time since it first saw its term.
     pub(crate) fn led_for(&self) -> Option<Duration> {
         let term = self.leading_term()?;
-        let (seen, since) = *self.leads_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let (seen, since) = *self.term_since.lock().unwrap_or_else(PoisonError::into_inner);
         (seen == term).then(|| since.elapsed())
     }
 
@@ -167,8 +167,8 @@ impl Roster {
         if self.is_retired() {
             return Candidacy::Barred;
         }
-        let fitness = *self.fitness.borrow();
-        fitness.min(*self.candidacy.borrow())
+        let disk_candidacy = *self.disk_candidacy.borrow();
+        disk_candidacy.min(*self.candidacy.borrow())
     }
 
     /// Sets this node's eligibility for leadership. It has no effect after [`Roster::retire`].
@@ -177,13 +177,13 @@ impl Roster {
     }
 
     /// Sets the highest candidacy that this node's disk allows. Returns whether it changed.
-    pub(crate) fn set_fitness(&self, fitness: Candidacy) -> bool {
-        self.fitness.send_if_modified(|now| std::mem::replace(now, fitness) != fitness)
+    pub(crate) fn set_disk_candidacy(&self, disk_candidacy: Candidacy) -> bool {
+        self.disk_candidacy.send_if_modified(|now| std::mem::replace(now, disk_candidacy) != disk_candidacy)
     }
 
     /// Enables openraft's automatic elections only if this node is willing. Call this after every change of candidacy.
-    pub(crate) fn stand(&self, raft: &Raft<Types, Machine>) {
-        let _judging = self.judging.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn update_election_flag(&self, raft: &Raft<Types, Machine>) {
+        let _guard = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
         raft.runtime_config().elect(self.candidacy() == Candidacy::Willing);
     }
 
@@ -198,14 +198,14 @@ impl Roster {
 
     /// Waits until this node is the leader but not willing. Never returns for a retired node, whose shutdown transfers
     /// leadership after in-flight writes complete.
-    pub(crate) async fn leads_unwillingly(&self) {
+    pub(crate) async fn wait_unwilling_leader(&self) {
         let (mut leadership, mut candidacy) = (self.leadership(), self.candidacy.subscribe());
-        let mut fitness = self.fitness.subscribe();
-        while !self.leads() || self.is_alone() || self.is_retired() || self.candidacy() == Candidacy::Willing {
+        let mut disk_candidacy = self.disk_candidacy.subscribe();
+        while !self.is_leader() || self.is_alone() || self.is_retired() || self.candidacy() == Candidacy::Willing {
             // These fail only if the sender is dropped, and `self` owns it.
             tokio::select! {
                 _ = candidacy.changed() => {}
-                _ = fitness.changed() => {}
+                _ = disk_candidacy.changed() => {}
                 _ = leadership.changed() => {}
             }
         }
@@ -223,61 +223,61 @@ impl Roster {
 
     /// Marks a membership change as in progress until the guard is dropped. Another voter may be added, so this node
     /// does not count as alone.
-    pub(crate) fn change(self: &Arc<Self>) -> Change {
+    pub(crate) fn begin_change(self: &Arc<Self>) -> ChangeGuard {
         self.changes.fetch_add(1, Ordering::AcqRel);
-        self.judge();
-        Change(Arc::clone(self))
+        self.update_alone();
+        ChangeGuard(Arc::clone(self))
     }
 
     /// Records contact from a node that claims to be the leader. `commit_next` is the index after the last committed
     /// entry, or `None` if the sender cannot be sure of it. This node has applied all entries before `applied_next`.
-    pub(crate) fn hear(&self, commit_next: Option<u64>, applied_next: u64) {
-        let now = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    pub(crate) fn record_leader_contact(&self, commit_next: Option<u64>, applied_next: u64) {
+        let now = u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.heard_ms.store(now, Ordering::Release);
-        let mut news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
-        news.settle(applied_next);
+        let mut freshness = self.freshness.lock().unwrap_or_else(PoisonError::into_inner);
+        freshness.advance(applied_next);
         if let Some(commit_next) = commit_next {
-            news.awaited.get_or_insert((commit_next, now));
+            freshness.awaited.get_or_insert((commit_next, now));
         }
-        news.settle(applied_next);
-        drop(news);
-        if !self.leads() && self.leader().is_none() {
+        freshness.advance(applied_next);
+        drop(freshness);
+        if !self.is_leader() && self.leader().is_none() {
             self.woken.notify_one();
         }
     }
 
     fn is_silent(&self) -> bool {
         let heard = Duration::from_millis(self.heard_ms.load(Ordering::Acquire));
-        self.began.elapsed().saturating_sub(heard) > self.silence_max
+        self.started_at.elapsed().saturating_sub(heard) > self.leader_timeout
     }
 
     /// Returns an upper bound on the staleness of this follower's state, given that it has applied all entries before
     /// `applied_next`. Returns `None` until it has received a leader's commit index and caught up with it.
-    pub(crate) fn age(&self, applied_next: u64) -> Option<Duration> {
-        let mut news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
-        news.settle(applied_next);
-        let reached = Duration::from_millis(news.reached_ms?);
-        drop(news);
-        Some(self.began.elapsed().saturating_sub(reached))
+    pub(crate) fn staleness(&self, applied_next: u64) -> Option<Duration> {
+        let mut freshness = self.freshness.lock().unwrap_or_else(PoisonError::into_inner);
+        freshness.advance(applied_next);
+        let reached = Duration::from_millis(freshness.reached_ms?);
+        drop(freshness);
+        Some(self.started_at.elapsed().saturating_sub(reached))
     }
 
     /// Returns whether a quorum has recently acknowledged this leader. Always true for a sole voter.
-    fn has_majority(&self, raft: &Raft<Types, Machine>) -> bool {
+    fn has_quorum(&self, raft: &Raft<Types, Machine>) -> bool {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let term = metrics.current_term;
-        let mut since = self.leads_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.term_since.lock().unwrap_or_else(PoisonError::into_inner);
         if since.0 != term {
             *since = (term, Instant::now());
         }
         let began = since.1.elapsed();
         drop(since);
-        let answered = metrics.last_quorum_acked.as_ref().map_or(began, |at| at.elapsed());
-        metrics.membership_config.voter_ids().eq([self.node_id]) || answered.min(began) <= self.silence_max * 2
+        let since_quorum_ack = metrics.last_quorum_acked.as_ref().map_or(began, |at| at.elapsed());
+        metrics.membership_config.voter_ids().eq([self.node_id]) || since_quorum_ack.min(began) <= self.leader_timeout * 2
     }
 
     /// Updates the roster whenever openraft's metrics change. An unresponsive leader counts as no leader.
-    pub(crate) async fn follow(self: Arc<Self>, raft: Raft<Types, Machine>, board: Arc<Board>) {
+    pub(crate) async fn watch_metrics(self: Arc<Self>, raft: Raft<Types, Machine>, connections: Arc<ConnectionTable>) {
         let mut metrics = raft.server_metrics();
         loop {
             // Losing the leader, or losing or regaining a quorum, is detected only by a timer.
@@ -287,47 +287,47 @@ impl Roster {
                     return;
                 },
                 () = self.woken.notified() => {}
-                () = tokio::time::sleep(self.silence_max / 2), if watches => {}
+                () = tokio::time::sleep(self.leader_timeout / 2), if watches => {}
             }
-            self.take(&raft, &board);
+            self.refresh(&raft, &connections);
         }
     }
 
     /// Updates the roster from openraft's current metrics, and closes the links of former members.
-    pub(crate) fn take(&self, raft: &Raft<Types, Machine>, board: &Board) {
-        let has_majority = self.has_majority(raft);
+    pub(crate) fn refresh(&self, raft: &Raft<Types, Machine>, connections: &ConnectionTable) {
+        let has_quorum = self.has_quorum(raft);
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let (members, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
-        let book = members.nodes().map(|(id, node)| (*id, node.addr.clone())).collect();
+        let addresses = members.nodes().map(|(id, node)| (*id, node.addr.clone())).collect();
         // An uncommitted membership may be rolled back.
-        let settled = members.log_id() == committed.log_id();
-        board.keep(book, members.log_id().as_ref().map_or(0, |id| id.index), settled);
-        self.sole_voter.store(settled && members.voter_ids().eq([self.node_id]), Ordering::Release);
-        let leads = metrics.current_leader == Some(self.node_id) && has_majority;
-        self.leads.store(leads, Ordering::Release);
-        self.judge();
+        let is_committed = members.log_id() == committed.log_id();
+        connections.set_membership(addresses, members.log_id().as_ref().map_or(0, |id| id.index), is_committed);
+        self.sole_voter.store(is_committed && members.voter_ids().eq([self.node_id]), Ordering::Release);
+        let is_leader = metrics.current_leader == Some(self.node_id) && has_quorum;
+        self.is_leader.store(is_leader, Ordering::Release);
+        self.update_alone();
         let others = metrics.current_leader.filter(|leader| *leader != self.node_id && !self.is_silent());
-        let leader = if leads { Some(self.node_id) } else { others };
-        let leadership = Leadership { term: metrics.vote.leader_id.term, leader, leads };
+        let leader = if is_leader { Some(self.node_id) } else { others };
+        let leadership = Leadership { term: metrics.vote.leader_id.term, leader, is_leader };
         self.leadership.send_if_modified(|known| std::mem::replace(known, leadership) != leadership);
     }
 
-    fn judge(&self) {
-        let _judging = self.judging.lock().unwrap_or_else(PoisonError::into_inner);
+    fn update_alone(&self) {
+        let _guard = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let sole_voter = self.sole_voter.load(Ordering::Acquire);
-        let alone = sole_voter && self.leads() && self.changes.load(Ordering::Acquire) == 0;
+        let alone = sole_voter && self.is_leader() && self.changes.load(Ordering::Acquire) == 0;
         self.alone.store(alone, Ordering::Release);
     }
 }
 
 /// A guard for a membership change in progress.
-pub(crate) struct Change(Arc<Roster>);
+pub(crate) struct ChangeGuard(Arc<Roster>);
 
-impl Drop for Change {
+impl Drop for ChangeGuard {
     fn drop(&mut self) {
         self.0.changes.fetch_sub(1, Ordering::AcqRel);
-        self.0.judge();
+        self.0.update_alone();
     }
 }
 
@@ -338,15 +338,15 @@ mod tests {
     #[test]
     fn staleness_is_known_once_commit_index_is_applied() {
         let roster = Roster::new(1, Duration::ZERO);
-        assert!(roster.age(9).is_none(), "no leader has made contact");
-        roster.hear(None, 3);
-        assert!(roster.age(3).is_none(), "the sender cannot be sure of the commit index");
-        roster.hear(Some(5), 3);
-        assert!(roster.age(4).is_none(), "it lacks an entry");
-        roster.hear(Some(9), 4);
-        assert!(roster.age(4).is_none(), "the first commit index is still awaited");
-        assert!(roster.age(5).is_some());
-        roster.hear(Some(9), 5);
-        assert!(roster.age(5).is_some(), "it was up to date a moment ago");
+        assert!(roster.staleness(9).is_none(), "no leader has made contact");
+        roster.record_leader_contact(None, 3);
+        assert!(roster.staleness(3).is_none(), "the sender cannot be sure of the commit index");
+        roster.record_leader_contact(Some(5), 3);
+        assert!(roster.staleness(4).is_none(), "it lacks an entry");
+        roster.record_leader_contact(Some(9), 4);
+        assert!(roster.staleness(4).is_none(), "the first commit index is still awaited");
+        assert!(roster.staleness(5).is_some());
+        roster.record_leader_contact(Some(9), 5);
+        assert!(roster.staleness(5).is_some(), "it was up to date a moment ago");
     }
 }

@@ -11,7 +11,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, RaftLogReader};
 use tokio::task::spawn_blocking;
 
-use crate::flight::Flight;
+use crate::batch_handle::BatchHandle;
 use crate::log::Log;
 use crate::types::{Entry, LogId, Types, Vote};
 
@@ -22,21 +22,21 @@ const PIECE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Clone)]
 pub struct LogStore {
     log: Log,
-    purging: Arc<Purging>,
+    purging: Arc<PurgeState>,
 }
 
 /// Purge state shared by the log and the state machine.
 #[derive(Debug, Default)]
-pub struct Purging {
+pub struct PurgeState {
     /// Entries below this index are durable in the state database.
     pub durable_next: AtomicU64,
     /// A purge has been requested and has not happened yet.
-    pub asked: AtomicBool,
+    pub requested: AtomicBool,
 }
 
 impl LogStore {
     /// The store over `log`.
-    pub fn new(log: Log, purging: Arc<Purging>) -> Self {
+    pub fn new(log: Log, purging: Arc<PurgeState>) -> Self {
         Self { log, purging }
     }
 }
@@ -107,16 +107,16 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: Send,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let mut flights = Vec::new();
+        let mut handles = Vec::new();
         for entry in &entries {
             if let EntryPayload::Normal(batch) = &entry.payload {
-                batch.flight().mark_logged();
-                flights.push(batch.flight().clone());
+                batch.handle().mark_logged();
+                handles.push(batch.handle().clone());
             }
         }
         let done = move |result| {
             // Do this before notifying openraft, so that the log can write the next batch while this one is applied.
-            flights.iter().for_each(Flight::leave_log);
+            handles.iter().for_each(BatchHandle::finish_append);
             callback.io_completed(result);
         };
         self.log.append(entries, Box::new(done))
@@ -135,7 +135,7 @@ impl RaftLogStorage<Types> for LogStore {
                 format!("entry {} must not be purged: the state is durable only below {durable_next}", upto.index);
             return Err(io::Error::other(message));
         }
-        self.purging.asked.store(false, Ordering::Release);
+        self.purging.requested.store(false, Ordering::Release);
         self.log.purge(upto);
         Ok(())
     }
@@ -157,7 +157,7 @@ fn indices(range: &impl RangeBounds<u64>) -> Range<u64> {
 
 /// Reads the first entries of `range`. Disk reads run on a blocking thread so that they do not delay heartbeats.
 async fn read(log: &Log, range: Range<u64>) -> io::Result<Vec<Entry>> {
-    if log.is_at_hand(range.start) {
+    if log.is_cached(range.start) {
         return log.read(range, PIECE_BYTES_MAX);
     }
     let log = log.clone();

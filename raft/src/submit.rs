@@ -18,9 +18,9 @@ use openraft::errors::ClientWriteError;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
-use crate::answer::Answer;
-use crate::arrivals::{Arrivals, Waiter, tell_all};
-use crate::flight::{Flight, Passengers};
+use crate::responder::CallbackResponder;
+use crate::completion::{CompletionQueue, Waiter, complete_all};
+use crate::batch_handle::{BatchHandle, PendingCommands};
 use crate::log::Log;
 use crate::log::record::BODY_BYTES_MAX;
 use crate::roster::Roster;
@@ -40,7 +40,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const ENTRY_OVERHEAD_BYTES: usize = 8 << 10;
 
 /// Maximum wait for in-flight batches before a leadership transfer.
-pub(crate) const LANDING_MAX: Duration = Duration::from_secs(2);
+pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// The reason a command has no outcome.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -77,18 +77,18 @@ pub enum SubmitError {
 }
 
 /// The result of a submitted command.
-pub(crate) type Landed = Result<Outcome, SubmitError>;
+pub(crate) type SubmitResult = Result<Outcome, SubmitError>;
 
 /// A future for the result of a queued command.
 #[derive(Debug)]
 #[must_use = "await this to get the command's outcome"]
-pub struct Submission(oneshot::Receiver<Landed>);
+pub struct Submission(oneshot::Receiver<SubmitResult>);
 
 impl Future for Submission {
-    type Output = Landed;
+    type Output = SubmitResult;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(context).map(|answer| answer.unwrap_or(Err(SubmitError::Unknown)))
+        Pin::new(&mut self.0).poll(context).map(|response| response.unwrap_or(Err(SubmitError::Unknown)))
     }
 }
 
@@ -105,32 +105,32 @@ pub(crate) struct Coalescer {
 
 #[derive(Default)]
 struct Queue {
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedCommand>,
     bytes: usize,
     /// Batches that are proposed and not applied.
     in_flight: usize,
     /// In-flight batches that are not yet durable.
     in_log: usize,
     /// The in-flight batches, whose waiters still need a result.
-    flights: VecDeque<Flight>,
+    handles: VecDeque<BatchHandle>,
     /// The number of active [`PauseGuard`]s. Nothing is proposed while there are any.
-    holds: usize,
+    pauses: usize,
     closed: bool,
 }
 
-struct Waiting {
+struct QueuedCommand {
     command: Command,
     bytes: usize,
     /// The state sum that the submitter expects after this command.
-    leaves: Option<StateSum>,
-    waiter: Waiter<Landed>,
+    expected_sum: Option<StateSum>,
+    waiter: Waiter<SubmitResult>,
 }
 
 impl Queue {
     /// Returns whether a batch may be proposed. A batch proposed during a flush would wait for the next flush anyway,
     /// so it is better left here to grow.
     fn is_open(&self) -> bool {
-        self.in_log == 0 && self.in_flight < IN_FLIGHT_MAX && self.holds == 0
+        self.in_log == 0 && self.in_flight < IN_FLIGHT_MAX && self.pauses == 0
     }
 }
 
@@ -151,20 +151,20 @@ impl Coalescer {
     pub(crate) fn enqueue(
         &self,
         command: Command,
-        leaves: Option<StateSum>,
-        arrivals: Option<&Arrivals>,
+        expected_sum: Option<StateSum>,
+        completions: Option<&CompletionQueue>,
     ) -> Result<Submission, SubmitError> {
         let bytes = command.size_hint();
         if bytes > self.command_bytes_max {
             return Err(SubmitError::TooLarge { bytes, bytes_max: self.command_bytes_max });
         }
-        if !self.roster.leads() {
+        if !self.roster.is_leader() {
             return Err(SubmitError::NotLeader { leader: self.roster.leader() });
         }
         if self.log.is_full() {
             return Err(SubmitError::DiskFull { reserve_bytes: self.log.needed_bytes() });
         }
-        let (waiter, receiver) = Waiter::new(arrivals);
+        let (waiter, receiver) = Waiter::new(completions);
         let mut queue = self.queue();
         if queue.closed {
             return Err(SubmitError::Stopped);
@@ -173,7 +173,7 @@ impl Coalescer {
             return Err(SubmitError::Overloaded);
         }
         queue.bytes += bytes;
-        queue.waiting.push_back(Waiting { command, bytes, leaves, waiter });
+        queue.waiting.push_back(QueuedCommand { command, bytes, expected_sum, waiter });
         // A full pipeline picks up the next batch by itself, and the first queued command has already woken the
         // proposer.
         let wake = queue.is_open() && queue.waiting.len() == 1;
@@ -203,45 +203,45 @@ impl Coalescer {
             queue.bytes = 0;
             std::mem::take(&mut queue.waiting)
         };
-        tell_all(waiting.into_iter().map(|waiting| (waiting.waiter, Err(SubmitError::Stopped))));
+        complete_all(waiting.into_iter().map(|waiting| (waiting.waiter, Err(SubmitError::Stopped))));
     }
 
     /// Handles the loss of leadership or quorum. Queued commands fail with [`SubmitError::NotLeader`], and in-flight
     /// ones with [`SubmitError::Unknown`].
-    pub(crate) fn turn_away(&self, leader: Option<u64>) {
-        let (waiting, flights) = {
+    pub(crate) fn fail_not_leader(&self, leader: Option<u64>) {
+        let (waiting, handles) = {
             let mut queue = self.queue();
             queue.bytes = 0;
-            (std::mem::take(&mut queue.waiting), queue.flights.clone())
+            (std::mem::take(&mut queue.waiting), queue.handles.clone())
         };
-        tell_all(waiting.into_iter().map(|waiting| (waiting.waiter, Err(SubmitError::NotLeader { leader }))));
+        complete_all(waiting.into_iter().map(|waiting| (waiting.waiter, Err(SubmitError::NotLeader { leader }))));
         // Even batches that are not in the log yet may still reach it, so their outcome is unknown too.
-        flights.iter().for_each(Flight::lose);
+        handles.iter().for_each(BatchHandle::fail_unknown);
     }
 
     /// Pauses proposals until the guard is dropped. A command that fails with `NotLeader` meanwhile was never proposed.
-    pub(crate) fn hold(self: &Arc<Self>) -> Hold {
-        self.queue().holds += 1;
-        Hold(Arc::clone(self))
+    pub(crate) fn pause(self: &Arc<Self>) -> PauseGuard {
+        self.queue().pauses += 1;
+        PauseGuard(Arc::clone(self))
     }
 
     /// Like [`Coalescer::pause`], but also waits until in-flight batches complete, stall on disk space, or time out.
     /// This avoids unknown outcomes across a leadership transfer.
-    pub(crate) async fn hold_landed(self: &Arc<Self>) -> Hold {
-        let hold = self.hold();
-        let mut starving = self.log.starving();
-        let landing = async {
+    pub(crate) async fn pause_and_drain(self: &Arc<Self>) -> PauseGuard {
+        let hold = self.pause();
+        let mut stalled = self.log.stalled();
+        let draining = async {
             tokio::select! {
-                () = self.landed() => {}
-                _ = starving.wait_for(|starving| *starving) => {}
+                () = self.drained() => {}
+                _ = stalled.wait_for(|stalled| *stalled) => {}
             }
         };
-        drop(timeout(LANDING_MAX, landing).await);
+        drop(timeout(DRAIN_MAX, draining).await);
         hold
     }
 
     /// Waits until no batch is in flight.
-    pub(crate) async fn landed(&self) {
+    pub(crate) async fn drained(&self) {
         loop {
             let idle = self.idle.notified();
             if self.queue().in_flight == 0 {
@@ -254,11 +254,11 @@ impl Coalescer {
     /// Waits until another batch may be proposed and returns it. Returns `None` once the queue is closed and empty.
     pub(crate) async fn next(self: &Arc<Self>) -> Option<Proposal> {
         loop {
-            if let Some(passengers) = self.take() {
-                let encoded = Bytes::from(encode_batch(&passengers.commands));
-                let flight = Flight::new(passengers, Arc::downgrade(self));
-                self.queue().flights.push_back(flight.clone());
-                return Some(Proposal { encoded, guard: Guard { flight, queue: Arc::clone(self) } });
+            if let Some(pending) = self.take() {
+                let encoded = Bytes::from(encode_batch(&pending.commands));
+                let handle = BatchHandle::new(pending, Arc::downgrade(self));
+                self.queue().handles.push_back(handle.clone());
+                return Some(Proposal { encoded, guard: PipelineSlot { handle, queue: Arc::clone(self) } });
             }
             if self.is_done() {
                 return None;
@@ -272,7 +272,7 @@ impl Coalescer {
         queue.closed && queue.waiting.is_empty()
     }
 
-    fn take(&self) -> Option<Passengers> {
+    fn take(&self) -> Option<PendingCommands> {
         let mut queue = self.queue();
         if queue.waiting.is_empty() || !queue.is_open() {
             return None;
@@ -281,7 +281,7 @@ impl Coalescer {
         queue.in_log += 1;
         let room = queue.waiting.len().min(BATCH_COMMANDS_MAX);
         let (mut commands, mut waiters, mut bytes) = (Vec::with_capacity(room), Vec::with_capacity(room), 0);
-        let mut leaves = None;
+        let mut expected_sum = None;
         while commands.len() < BATCH_COMMANDS_MAX
             && queue.waiting.front().is_some_and(|next| bytes == 0 || bytes + next.bytes <= self.batch_bytes_max)
             && let Some(next) = queue.waiting.pop_front()
@@ -289,14 +289,14 @@ impl Coalescer {
             bytes += next.bytes;
             commands.push(next.command);
             waiters.push(next.waiter);
-            leaves = next.leaves;
+            expected_sum = next.expected_sum;
         }
         queue.bytes -= bytes;
-        Some(Passengers { commands, waiters, leaves })
+        Some(PendingCommands { commands, waiters, expected_sum })
     }
 
     /// Signals that a batch is durable or was rejected, so the next one may be proposed.
-    pub(crate) fn log_is_free(&self) {
+    pub(crate) fn on_append_finished(&self) {
         let mut queue = self.queue();
         queue.in_log -= 1;
         let wake = queue.is_open() && !queue.waiting.is_empty();
@@ -308,11 +308,11 @@ impl Coalescer {
 }
 
 /// Pauses proposals while it exists.
-pub(crate) struct Hold(Arc<Coalescer>);
+pub(crate) struct PauseGuard(Arc<Coalescer>);
 
-impl Drop for Hold {
+impl Drop for PauseGuard {
     fn drop(&mut self) {
-        self.0.queue().holds -= 1;
+        self.0.queue().pauses -= 1;
         self.0.wake.notify_one();
     }
 }
@@ -320,39 +320,39 @@ impl Drop for Hold {
 /// A batch that is about to be proposed.
 pub(crate) struct Proposal {
     encoded: Bytes,
-    guard: Guard,
+    guard: PipelineSlot,
 }
 
 impl Proposal {
     /// Returns the entry's data, and the responder to call when it is applied or rejected.
-    pub(crate) fn into_parts(self) -> (Batch, Answer<openraft::raft::ClientWriteResult<Types>>) {
-        let batch = Batch::with_flight(self.encoded, self.guard.flight.clone());
+    pub(crate) fn into_parts(self) -> (Batch, CallbackResponder<openraft::raft::ClientWriteResult<Types>>) {
+        let batch = Batch::with_handle(self.encoded, self.guard.handle.clone());
         let guard = self.guard;
-        let answer = Answer::new(move |result: openraft::raft::ClientWriteResult<Types>| {
+        let response = CallbackResponder::new(move |result: openraft::raft::ClientWriteResult<Types>| {
             let leader = match result {
                 Ok(_) => return drop(guard),
                 Err(ClientWriteError::ForwardToLeader(forward)) => forward.leader_id,
                 Err(_) => None,
             };
-            guard.flight.refuse(&SubmitError::NotLeader { leader });
+            guard.handle.reject(&SubmitError::NotLeader { leader });
         });
-        (batch, answer)
+        (batch, response)
     }
 }
 
 /// A slot in the pipeline, released on drop. Any remaining waiters then get an error.
-struct Guard {
-    flight: Flight,
+struct PipelineSlot {
+    handle: BatchHandle,
     queue: Arc<Coalescer>,
 }
 
-impl Drop for Guard {
+impl Drop for PipelineSlot {
     fn drop(&mut self) {
-        self.flight.refuse(&SubmitError::Stopped);
-        self.flight.leave_log();
+        self.handle.reject(&SubmitError::Stopped);
+        self.handle.finish_append();
         let mut queue = self.queue.queue();
         queue.in_flight -= 1;
-        queue.flights.retain(|flight| !flight.is(&self.flight));
+        queue.handles.retain(|handle| !handle.is_same(&self.handle));
         let (more, idle) = (queue.is_open() && !queue.waiting.is_empty(), queue.in_flight == 0);
         drop(queue);
         if more {
@@ -370,7 +370,7 @@ mod tests {
 
     use super::*;
     use crate::fs::sim::SimFs;
-    use crate::log::{Ground, Options};
+    use crate::log::{LogEnv, Options};
 
     fn command(intent: usize) -> Command {
         let (request, before, signature) = (Id([0; 16]), StateSum::default(), [0; 32]);
@@ -378,16 +378,16 @@ mod tests {
     }
 
     fn coalescer() -> Arc<Coalescer> {
-        let ground = Ground {
+        let env = LogEnv {
             fs: Arc::new(SimFs::new()),
             dir: "log".into(),
-            chance: Arc::new(SeededEntropy::new(1)),
+            entropy: Arc::new(SeededEntropy::new(1)),
             clock: Arc::new(ManualClock::new(Timestamp(0))),
             failed: Box::new(|_| {}),
             inline: true,
         };
         let segment_bytes = 4 << 20;
-        let log = Log::open(ground, Options { segment_bytes, reserve_bytes: 0, ..Options::default() }).unwrap();
+        let log = Log::open(env, Options { segment_bytes, reserve_bytes: 0, ..Options::default() }).unwrap();
         Arc::new(Coalescer::new(log, segment_bytes, Arc::new(Roster::leading())))
     }
 
@@ -399,10 +399,10 @@ mod tests {
         assert_eq!(first.commands.len(), BATCH_COMMANDS_MAX);
         assert!(first.commands.iter().enumerate().all(|(at, command)| command.intent.len() == at));
         assert!(queue.take().is_none(), "one is being flushed");
-        queue.log_is_free();
+        queue.on_append_finished();
         assert_eq!(queue.take().unwrap().commands.len(), 600 - BATCH_COMMANDS_MAX);
         queue.enqueue(command(1), None, None).map(drop).unwrap();
-        queue.log_is_free();
+        queue.on_append_finished();
         assert!(queue.take().is_none(), "two are in flight");
         drop(waiting);
 
@@ -422,13 +422,13 @@ mod tests {
         assert_eq!(queue.enqueue(command(9), None, None).err(), Some(SubmitError::Overloaded));
         let (first, last) = (waiting.remove(0), waiting.pop().unwrap());
         let proposal = queue.next().await.unwrap();
-        proposal.guard.flight.mark_logged();
+        proposal.guard.handle.mark_logged();
         drop(proposal);
         assert_eq!(first.await, Err(SubmitError::Unknown), "it was in the log");
         queue.abandon();
         assert_eq!(last.await, Err(SubmitError::Stopped));
         assert_eq!(queue.enqueue(command(9), None, None).err(), Some(SubmitError::Stopped));
         assert!(queue.next().await.is_none());
-        queue.landed().await;
+        queue.drained().await;
     }
 }

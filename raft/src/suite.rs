@@ -15,14 +15,14 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 use tokio::sync::Notify;
 
-use crate::applier::{Applier, Standing};
+use crate::applier::{Applier, AppliedState};
 use crate::fs::OsFs;
-use crate::log::{Ground, Log, Options};
+use crate::log::{LogEnv, Log, Options};
 use crate::machine::{Machine, MachineSnapshot};
 use crate::observer::Observer;
-use crate::settler::Settler;
+use crate::checkpointer::Checkpointer;
 use crate::snapshot::SnapshotData;
-use crate::store::{LogStore, Purging};
+use crate::store::{LogStore, PurgeState};
 use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types};
 
 struct Builder;
@@ -38,38 +38,38 @@ impl Observer for Quiet {
 impl StoreBuilder<Types, LogStore, Padded, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, Padded), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
-        let ground = Ground {
+        let env = LogEnv {
             fs: Arc::new(OsFs),
             dir: dir.path().join("log"),
-            chance: Arc::new(SeededEntropy::new(5)),
+            entropy: Arc::new(SeededEntropy::new(5)),
             clock: Arc::new(ManualClock::new(Timestamp(0))),
             failed: Box::new(|_| {}), // the directory is removed while the threads still run
             inline: false,
         };
-        let log = Log::open(ground, Options { segment_bytes: 16 << 10, ..Options::default() }).unwrap();
+        let log = Log::open(env, Options { segment_bytes: 16 << 10, ..Options::default() }).unwrap();
         let store_options = keyward_storage::Options::default();
         let store = Store::open(&dir.path().join("state"), &store_options).unwrap();
         let writer = store.writer().unwrap();
-        let purging = Arc::new(Purging::default());
+        let purging = Arc::new(PurgeState::default());
         // The suite purges without ever having made a snapshot.
         purging.durable_next.store(u64::MAX, std::sync::atomic::Ordering::Release);
-        let standing = Arc::new(Standing::of(store, &writer).unwrap());
+        let applied_state = Arc::new(AppliedState::new(store, &writer).unwrap());
         let (jobs, queue) = mpsc::channel();
         let applier = Applier {
             jobs: crate::jobs::Jobs::new(queue),
             writer: Some(writer),
-            standing: Arc::clone(&standing),
+            applied_state: Arc::clone(&applied_state),
             purging: Arc::default(),
             log: log.clone(),
             log_bytes_max: u64::MAX,
-            log_bytes_kept: 0,
-            transit: Arc::default(),
+            log_bytes_retained: 0,
+            retention: Arc::default(),
             observer: Arc::new(Quiet),
-            settler: Arc::new(Settler::default()),
+            checkpointer: Arc::new(Checkpointer::default()),
             compact: Arc::new(Notify::new()),
         };
         thread::spawn(move || applier.run());
-        Ok((dir, LogStore::new(log, purging), Padded(Machine::new(jobs, standing))))
+        Ok((dir, LogStore::new(log, purging), Padded(Machine::new(jobs, applied_state))))
     }
 }
 

@@ -13,11 +13,11 @@ use keyward_model::{Clock, Entropy, Timestamp};
 use keyward_storage::{Position, Store};
 use openraft::{BasicNode, EntryPayload};
 
-use crate::applier::{Load, to_log_id, to_position};
-use crate::core::check_together;
+use crate::applier::{DecodedEntry, to_log_id, to_position};
+use crate::core::check_consistency;
 use crate::fs::OsFs;
 use crate::log::record::decode_membership;
-use crate::log::{self, Done, Ground, Log};
+use crate::log::{self, Done, LogEnv, Log};
 use crate::options::StartError;
 use crate::roster::{Member, Role};
 use crate::types::{Entry, LogId, Membership, Vote, log_id};
@@ -25,11 +25,11 @@ use crate::types::{Entry, LogId, Membership, Vote, log_id};
 /// Maximum bytes of entries applied at once, unless a single entry is larger.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 /// Number of entries read at once when searching the log backwards.
-const SEARCHED_AT_ONCE: u64 = 256;
+const SEARCH_BATCH_ENTRIES: u64 = 256;
 
 /// A summary of the data on a surviving node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Remains {
+pub struct SurvivorSummary {
     /// The last entry in its log, committed or not. `None` if the log is empty.
     pub last: Option<Position>,
     /// The last entry that it knows to be committed.
@@ -47,7 +47,7 @@ pub struct Remains {
 pub struct Survivor {
     node_id: u64,
     log: Log,
-    remains: Remains,
+    summary: SurvivorSummary,
 }
 
 impl Survivor {
@@ -65,45 +65,45 @@ impl Survivor {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, StartError> {
         let failed = Box::new(|error: &str| tracing::error!(error, "the log cannot be used"));
-        let ground = Ground { fs: Arc::new(OsFs), dir, chance: entropy, clock, failed, inline: false };
-        let log = Log::open(ground, options)?;
+        let env = LogEnv { fs: Arc::new(OsFs), dir, entropy, clock, failed, inline: false };
+        let log = Log::open(env, options)?;
         let reader = store.reader()?;
         let applied = reader.meta()?.applied;
         if applied.map(|at| at.index) > log.last().map(|last| last.index) {
             // A snapshot was installed but the log was not updated yet. A normal start fixes that.
             let what = "the state is ahead of the log; start the server once, stop it, and try again";
-            return Err(StartError::Apart { what: what.to_owned() });
+            return Err(StartError::Inconsistent { what: what.to_owned() });
         }
         drop(reader);
         catch_up(&log, store)?;
         let reader = store.reader()?;
         let (applied, stored) = (reader.meta()?.applied, reader.membership()?);
-        let unread = |error: io::Error| StartError::Raft(format!("the log cannot be read: {error}"));
-        let (membership, at) = search(&log).map_err(unread)?;
+        let read_error = |error: io::Error| StartError::Raft(format!("the log cannot be read: {error}"));
+        let (membership, at) = search(&log).map_err(read_error)?;
         let membership = match (membership, stored) {
             (Some(membership), _) => membership,
             (None, None) => Membership::default(),
             (None, Some((_, bytes))) => decode_membership(&bytes)
                 .ok_or_else(|| StartError::Raft("the members in the state cannot be read".to_owned()))?,
         };
-        let remains = Remains {
+        let summary = SurvivorSummary {
             last: log.last().map(to_position),
             committed: log.committed().map(|last| last.index),
             applied: applied.map(|at| at.index),
             at,
             members: members_of(&membership),
         };
-        Ok(Self { node_id, log, remains })
+        Ok(Self { node_id, log, summary })
     }
 
     /// Returns a summary of the node's data.
-    pub fn remains(&self) -> &Remains {
-        &self.remains
+    pub fn summary(&self) -> &SurvivorSummary {
+        &self.summary
     }
 
     /// Returns whether the node is already the only member.
     pub fn is_alone(&self) -> bool {
-        matches!(&self.remains.members[..], [only] if only.node == self.node_id && only.role == Role::Voter)
+        matches!(&self.summary.members[..], [only] if only.node == self.node_id && only.role == Role::Voter)
     }
 
     /// Durably appends a membership with this node, at `address`, as the only member. At the next start it becomes the
@@ -111,9 +111,9 @@ impl Survivor {
     ///
     /// # Errors
     /// The write failed; the membership may or may not have changed.
-    pub fn stand_alone(self, address: &str) -> io::Result<()> {
+    pub fn force_single_member(self, address: &str) -> io::Result<()> {
         if !self.is_alone() {
-            let last = self.remains.last.map(to_log_id);
+            let last = self.summary.last.map(to_log_id);
             let voted = self.log.vote().map_or(0, |vote| vote.leader_id.term);
             // Use a new term, so the entry cannot be confused with another leader's.
             let term = last.map_or(voted, |last: LogId| voted.max(last.leader_id.term)) + 1;
@@ -134,15 +134,15 @@ fn catch_up(log: &Log, store: &Store) -> Result<(), StartError> {
     let failed =
         |error: &dyn std::fmt::Display| StartError::Raft(format!("the state cannot be brought up to date: {error}"));
     let mut writer = store.writer()?;
-    check_together(log, writer.applied(), store.installed())?;
+    check_consistency(log, writer.applied(), store.installed())?;
     let end = log.committed().min(log.last()).map_or(0, |last| last.index + 1);
     let mut next = writer.applied().map_or(0, |at| at.index + 1);
     while next < end {
         let entries = log.read(next..end, PIECE_BYTES_MAX).map_err(|error| failed(&error))?;
-        let loads = entries.into_iter().map(|entry| Load::of(entry.log_id, entry.payload));
-        let loads = loads.collect::<Result<Vec<_>, _>>().map_err(|error| failed(&error))?;
-        writer.apply(&loads.iter().map(Load::entry).collect::<Vec<_>>())?;
-        match loads.last() {
+        let decoded = entries.into_iter().map(|entry| DecodedEntry::decode(entry.log_id, entry.payload));
+        let decoded = decoded.collect::<Result<Vec<_>, _>>().map_err(|error| failed(&error))?;
+        writer.apply(&decoded.iter().map(DecodedEntry::entry).collect::<Vec<_>>())?;
+        match decoded.last() {
             Some(last) => next = last.index() + 1,
             None => return Err(failed(&"the log ends too early")),
         }
@@ -152,9 +152,9 @@ fn catch_up(log: &Log, store: &Store) -> Result<(), StartError> {
 }
 
 /// Runs the log `operation` and blocks until it is durable.
-fn durably(ask: impl FnOnce(Done) -> io::Result<()>) -> io::Result<()> {
+fn durably(operation: impl FnOnce(Done) -> io::Result<()>) -> io::Result<()> {
     let (sender, receiver) = mpsc::channel();
-    ask(Box::new(move |result| drop(sender.send(result))))?;
+    operation(Box::new(move |result| drop(sender.send(result))))?;
     receiver.recv().unwrap_or_else(|_| Err(io::Error::other("the log was closed")))
 }
 
@@ -164,7 +164,7 @@ fn search(log: &Log) -> io::Result<(Option<Membership>, Option<Timestamp>)> {
     let first = log.purged().map_or(0, |purged| purged.index + 1);
     let mut end = log.last().map_or(0, |last| last.index + 1);
     while end > first && (membership.is_none() || at.is_none()) {
-        let begin = end.saturating_sub(SEARCHED_AT_ONCE).max(first);
+        let begin = end.saturating_sub(SEARCH_BATCH_ENTRIES).max(first);
         for entry in log.read(begin..end, u64::MAX)?.into_iter().rev() {
             match entry.payload {
                 EntryPayload::Membership(found) => drop(membership.get_or_insert(found)),

@@ -23,10 +23,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::applier::{read_membership, to_log_id};
-use crate::link::Board;
+use crate::link::ConnectionTable;
 use crate::link::call::connect;
 use crate::link::frame::{CHUNK_BYTES, Frame, Kind, Wire};
-use crate::link::message::{Bid, Installed, Lane, Offer, decode_chunk, encode_chunk};
+use crate::link::message::{OfferResponse, InstallResult, Lane, Offer, decode_chunk, encode_chunk};
 use crate::log::Log;
 use crate::machine::Machine;
 use crate::snapshot::SnapshotData;
@@ -40,7 +40,7 @@ const FLUSH_BYTES: u64 = 8 << 20;
 /// Timeout for receiving the next frame, on either side.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Interval between a follower's keepalives while it verifies and installs a snapshot.
-const SIGN: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a leader retains an unused snapshot file, in case another follower or a retry needs it.
 const UNUSED_MAX: Duration = Duration::from_secs(30);
 /// Prefix and suffix of a leader's snapshot file name.
@@ -54,7 +54,7 @@ const ARRIVED: (&str, &str) = ("arrived-", ".snapshot");
 ///
 /// # Errors
 /// The directory cannot be read, or a file cannot be removed.
-pub(crate) fn clean(directory: &Path) -> io::Result<()> {
+pub(crate) fn remove_leftovers(directory: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let name = entry?.file_name();
         let Some(name) = name.to_str() else { continue };
@@ -92,8 +92,8 @@ impl Drop for SnapshotFile {
 ///
 /// # Errors
 /// The peer is unreachable or rejects this node.
-pub(crate) async fn reach(board: &Board, node: u64, address: &str) -> io::Result<()> {
-    connect(board.dialer(), address, board.hello(node, Lane::Snapshot)).await.map(drop)
+pub(crate) async fn check_reachable(connections: &ConnectionTable, node: u64, address: &str) -> io::Result<()> {
+    connect(connections.dialer(), address, connections.hello(node, Lane::Snapshot)).await.map(drop)
 }
 
 /// Creates snapshot files one at a time, and shares them between concurrent transfers.
@@ -121,29 +121,29 @@ impl Outgoing {
         if let Some(file) = last.upgrade().filter(is_enough) {
             return Ok(file);
         }
-        keep_reserve(&self.log, store.file_bytes().map_err(io::Error::other)?, "create a snapshot for a member")?;
+        check_space(&self.log, store.file_bytes().map_err(io::Error::other)?, "create a snapshot for a member")?;
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let path = store.directory().join(format!("{}{number}{}", OUTGOING.0, OUTGOING.1));
         let store = store.clone();
         // Use a separate task that owns the lock, because the caller may be cancelled and retry.
-        let making = tokio::spawn(async move {
-            let made = spawn_blocking(move || make(&store, path)).await.map_err(io::Error::other)?;
-            let file = Arc::new(made?);
+        let creating = tokio::spawn(async move {
+            let created = spawn_blocking(move || create_snapshot(&store, path)).await.map_err(io::Error::other)?;
+            let file = Arc::new(created?);
             *last = Arc::downgrade(&file);
-            let kept = Arc::clone(&file);
+            let retained = Arc::clone(&file);
             drop(tokio::spawn(async move {
                 sleep(UNUSED_MAX).await;
-                drop(kept);
+                drop(retained);
             }));
             Ok(file)
         });
-        making.await.map_err(io::Error::other)?
+        creating.await.map_err(io::Error::other)?
     }
 }
 
 /// Checks that `bytes` are free for the operation `what`, in addition to the reserve without which this node rejects
 /// writes.
-fn keep_reserve(log: &Log, bytes: u64, what: &str) -> io::Result<()> {
+fn check_space(log: &Log, bytes: u64, what: &str) -> io::Result<()> {
     if log.has_room(bytes)? {
         return Ok(());
     }
@@ -151,7 +151,7 @@ fn keep_reserve(log: &Log, bytes: u64, what: &str) -> io::Result<()> {
     Err(io::ErrorKind::StorageFull.into())
 }
 
-fn make(store: &Store, path: PathBuf) -> io::Result<SnapshotFile> {
+fn create_snapshot(store: &Store, path: PathBuf) -> io::Result<SnapshotFile> {
     let meta = store.snapshot_into(&path).map_err(io::Error::other)?;
     let mut file = SnapshotFile { path, bytes: 0, hash: [0; 32], index: meta.applied.map_or(0, |at| at.index) };
     (file.bytes, file.hash) = hash(&file.path)?;
@@ -176,37 +176,37 @@ impl SnapshotFile {
     ///
     /// # Errors
     /// The node is unreachable, the link broke, or the snapshot arrived corrupted.
-    pub(crate) async fn send(&self, board: &Board, node: u64, address: &str, vote: Vote) -> io::Result<Vote> {
-        let mut wire = connect(board.dialer(), address, board.hello(node, Lane::Snapshot)).await?;
-        board.transit().keep(node, self.index);
+    pub(crate) async fn send(&self, connections: &ConnectionTable, node: u64, address: &str, vote: Vote) -> io::Result<Vote> {
+        let mut wire = connect(connections.dialer(), address, connections.hello(node, Lane::Snapshot)).await?;
+        connections.retention().retain_for(node, self.index);
         let offer = Offer { vote, bytes: self.bytes, hash: self.hash };
-        wire.ask(Kind::Offer, 0, &offer.encode());
-        let mut offset = match Bid::decode(&answer(&mut wire, Kind::Offer).await?).ok_or_else(broken)? {
-            Bid::HigherVote(vote) => return Ok(vote),
-            Bid::From(offset) if offset <= self.bytes => offset,
-            Bid::From(_) => return Err(broken()),
+        wire.queue_request(Kind::Offer, 0, &offer.encode());
+        let mut offset = match OfferResponse::decode(&read_response(&mut wire, Kind::Offer).await?).ok_or_else(protocol_error)? {
+            OfferResponse::HigherVote(vote) => return Ok(vote),
+            OfferResponse::From(offset) if offset <= self.bytes => offset,
+            OfferResponse::From(_) => return Err(protocol_error()),
         };
         let mut file = tokio::fs::File::open(&self.path).await?;
         file.seek(io::SeekFrom::Start(offset)).await?;
-        let mut under_way = 0;
-        while offset < self.bytes || under_way > 0 {
-            if offset < self.bytes && under_way < PARTS_MAX {
+        let mut in_flight = 0;
+        while offset < self.bytes || in_flight > 0 {
+            if offset < self.bytes && in_flight < PARTS_MAX {
                 let size = usize::try_from(self.bytes - offset).unwrap_or(usize::MAX).min(CHUNK_BYTES);
                 let mut part = vec![0; size];
                 file.read_exact(&mut part).await?;
-                wire.ask(Kind::Chunk, offset, &encode_chunk(offset, &part));
+                wire.queue_request(Kind::Chunk, offset, &encode_chunk(offset, &part));
                 offset += size as u64;
-                under_way += 1;
+                in_flight += 1;
             } else {
-                answer(&mut wire, Kind::Chunk).await?;
-                board.transit().keep(node, self.index);
-                under_way -= 1;
+                read_response(&mut wire, Kind::Chunk).await?;
+                connections.retention().retain_for(node, self.index);
+                in_flight -= 1;
             }
         }
-        wire.ask(Kind::Finish, 0, &[]);
-        match Installed::decode(&answer(&mut wire, Kind::Finish).await?).ok_or_else(broken)? {
-            Installed::Yes(vote) => Ok(vote),
-            Installed::Broken => {
+        wire.queue_request(Kind::Finish, 0, &[]);
+        match InstallResult::decode(&read_response(&mut wire, Kind::Finish).await?).ok_or_else(protocol_error)? {
+            InstallResult::Done(vote) => Ok(vote),
+            InstallResult::Corrupt => {
                 Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot was corrupted in transfer"))
             }
         }
@@ -214,12 +214,12 @@ impl SnapshotFile {
 }
 
 /// Returns the body of the next response, which must be of `kind`. Keepalives are skipped and reset the timeout.
-async fn answer(wire: &mut Wire, kind: Kind) -> io::Result<Bytes> {
+async fn read_response(wire: &mut Wire, kind: Kind) -> io::Result<Bytes> {
     loop {
         match next(wire).await? {
-            Frame { kind: Kind::Ping, is_answer: false, .. } => {}
-            Frame { kind: found, is_answer: true, body, .. } if found == kind => return Ok(body),
-            _ => return Err(broken()),
+            Frame { kind: Kind::Ping, is_response: false, .. } => {}
+            Frame { kind: found, is_response: true, body, .. } if found == kind => return Ok(body),
+            _ => return Err(protocol_error()),
         }
     }
 }
@@ -228,7 +228,7 @@ async fn next(wire: &mut Wire) -> io::Result<Frame> {
     timeout(SILENCE_MAX, wire.next()).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-fn broken() -> io::Error {
+fn protocol_error() -> io::Error {
     io::ErrorKind::InvalidData.into()
 }
 
@@ -239,14 +239,14 @@ pub(crate) struct Receiver {
     options: keyward_storage::Options,
     number: AtomicU64,
     /// The offer of the partly received snapshot, and the number of bytes received.
-    arrived: Arc<Mutex<Option<(Offer, u64)>>>,
+    progress: Arc<Mutex<Option<(Offer, u64)>>>,
 }
 
 impl Receiver {
     /// Creates a receiver that stores files in `directory`, the state directory.
     pub(crate) fn new(log: Log, directory: &Path) -> Self {
-        let (number, arrived) = (AtomicU64::new(0), Arc::default());
-        Self { log, directory: directory.to_owned(), options: keyward_storage::Options::default(), number, arrived }
+        let (number, progress) = (AtomicU64::new(0), Arc::default());
+        Self { log, directory: directory.to_owned(), options: keyward_storage::Options::default(), number, progress }
     }
 
     /// Receives one snapshot from `wire` and installs it.
@@ -256,78 +256,78 @@ impl Receiver {
     /// full.
     pub(crate) async fn receive(&self, raft: &Raft<Types, Machine>, mut wire: Wire) -> io::Result<()> {
         let frame = next(&mut wire).await?;
-        let offer = (frame.kind == Kind::Offer && !frame.is_answer).then(|| Offer::decode(&frame.body)).flatten();
-        let offer = offer.ok_or_else(broken)?;
+        let offer = (frame.kind == Kind::Offer && !frame.is_response).then(|| Offer::decode(&frame.body)).flatten();
+        let offer = offer.ok_or_else(protocol_error)?;
         let vote = raft.server_metrics().borrow_watched().vote;
         if vote > offer.vote {
-            wire.answer(Kind::Offer, frame.id, &Bid::HigherVote(vote).encode());
+            wire.queue_response(Kind::Offer, frame.id, &OfferResponse::HigherVote(vote).encode());
             return wire.flush().await;
         }
-        let mut arrived = Arc::clone(&self.arrived).lock_owned().await;
-        let have =
-            arrived.filter(|(of, _)| of.hash == offer.hash && of.bytes == offer.bytes).map_or(0, |(_, have)| have);
-        let taken = match keep_reserve(&self.log, offer.bytes.saturating_sub(have), "receive the leader's snapshot") {
+        let mut progress = Arc::clone(&self.progress).lock_owned().await;
+        let received =
+            progress.filter(|(of, _)| of.hash == offer.hash && of.bytes == offer.bytes).map_or(0, |(_, received)| received);
+        let result = match check_space(&self.log, offer.bytes.saturating_sub(received), "receive the leader's snapshot") {
             Ok(()) => {
-                wire.answer(Kind::Offer, frame.id, &Bid::From(have).encode());
-                self.take_parts(&mut wire, &mut arrived, offer, have).await
+                wire.queue_response(Kind::Offer, frame.id, &OfferResponse::From(received).encode());
+                self.receive_chunks(&mut wire, &mut progress, offer, received).await
             }
             Err(error) => Err(error),
         };
-        if taken.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
-            *arrived = None;
+        if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
+            *progress = None;
             drop(tokio::fs::remove_file(self.directory.join(INCOMING)).await);
         }
-        let finish = taken?;
-        *arrived = None;
+        let finish = result?;
+        *progress = None;
         // Use a unique name, so that the next transfer cannot write to a file that is being installed.
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let incoming = self.directory.join(INCOMING);
         let path = self.directory.join(format!("{}{number}{}", ARRIVED.0, ARRIVED.1));
         // Use a separate task, so that a closed link neither leaves the file behind nor removes it during installation.
-        let installing = install(raft.clone(), self.log.clone(), (incoming, path), offer, self.options, arrived);
+        let installing = install(raft.clone(), self.log.clone(), (incoming, path), offer, self.options, progress);
         let installing = tokio::spawn(installing);
         let installed = async { installing.await.map_err(io::Error::other)? };
-        let installed = with_signs(&mut wire, installed).await?;
-        wire.answer(Kind::Finish, finish, &installed.encode());
+        let installed = with_keepalive(&mut wire, installed).await?;
+        wire.queue_response(Kind::Finish, finish, &installed.encode());
         wire.flush().await
     }
 
     /// Writes chunks to the file until the sender signals the end.
-    async fn take_parts(
+    async fn receive_chunks(
         &self,
         wire: &mut Wire,
-        arrived: &mut Option<(Offer, u64)>,
+        progress: &mut Option<(Offer, u64)>,
         offer: Offer,
-        mut have: u64,
+        mut received: u64,
     ) -> io::Result<u64> {
         let mut options = tokio::fs::OpenOptions::new();
         let mut file =
             options.create(true).truncate(false).write(true).mode(0o600).open(self.directory.join(INCOMING)).await?;
-        file.set_len(have).await?;
-        file.seek(io::SeekFrom::Start(have)).await?;
+        file.set_len(received).await?;
+        file.seek(io::SeekFrom::Start(received)).await?;
         loop {
-            *arrived = Some((offer, have));
+            *progress = Some((offer, received));
             let frame = next(wire).await?;
-            match (frame.kind, frame.is_answer) {
+            match (frame.kind, frame.is_response) {
                 (Kind::Chunk, false) => {
-                    let (offset, part) = decode_chunk(&frame.body).ok_or_else(broken)?;
-                    let end = have + part.len() as u64;
-                    if offset != have || end > offer.bytes {
-                        return Err(broken());
+                    let (offset, part) = decode_chunk(&frame.body).ok_or_else(protocol_error)?;
+                    let end = received + part.len() as u64;
+                    if offset != received || end > offer.bytes {
+                        return Err(protocol_error());
                     }
                     file.write_all(&part).await?;
                     file.flush().await?;
-                    if end / FLUSH_BYTES > have / FLUSH_BYTES {
+                    if end / FLUSH_BYTES > received / FLUSH_BYTES {
                         file.sync_data().await?;
                     }
-                    have = end;
-                    wire.answer(Kind::Chunk, frame.id, &[]);
+                    received = end;
+                    wire.queue_response(Kind::Chunk, frame.id, &[]);
                 }
                 (Kind::Finish, false) => {
                     file.sync_all().await?;
                     return Ok(frame.id);
                 }
-                _ => return Err(broken()),
+                _ => return Err(protocol_error()),
             }
         }
     }
@@ -340,13 +340,13 @@ async fn install(
     (incoming, path): (PathBuf, PathBuf),
     offer: Offer,
     options: keyward_storage::Options,
-    turn: OwnedMutexGuard<Option<(Offer, u64)>>,
-) -> io::Result<Installed> {
+    receive_lock: OwnedMutexGuard<Option<(Offer, u64)>>,
+) -> io::Result<InstallResult> {
     tokio::fs::rename(incoming, &path).await?;
     let installed = examine_and_install(&raft, &log, &path, offer, options).await;
     // The file still exists if it was invalid or not needed.
     drop(tokio::fs::remove_file(&path).await);
-    drop(turn);
+    drop(receive_lock);
     installed
 }
 
@@ -361,10 +361,10 @@ pub(crate) async fn examine_and_install(
     path: &Path,
     offer: Offer,
     options: keyward_storage::Options,
-) -> io::Result<Installed> {
+) -> io::Result<InstallResult> {
     let file = path.to_owned();
     let examined = spawn_blocking(move || examine(&file, offer, &options)).await.map_err(io::Error::other)?;
-    let Ok(meta) = examined else { return Ok(Installed::Broken) };
+    let Ok(meta) = examined else { return Ok(InstallResult::Corrupt) };
     let last = meta.last_log_id;
     let snapshot = Snapshot { meta, snapshot: SnapshotData::File(path.to_owned()) };
     let response = raft.install_full_snapshot(offer.vote, snapshot).await.map_err(io::Error::other)?;
@@ -375,29 +375,29 @@ pub(crate) async fn examine_and_install(
     }
     // A later leader may have overwritten the entries.
     let newer = log.vote().filter(|now| *now > response.vote);
-    Ok(Installed::Yes(newer.unwrap_or(response.vote)))
+    Ok(InstallResult::Done(newer.unwrap_or(response.vote)))
 }
 
 fn examine(path: &Path, offer: Offer, options: &keyward_storage::Options) -> io::Result<SnapshotMeta> {
     if hash(path)? != (offer.bytes, offer.hash) {
-        return Err(broken());
+        return Err(protocol_error());
     }
-    let held = keyward_storage::examine(path, options).map_err(io::Error::other)?;
-    let last_membership = match held.membership {
+    let contents = keyward_storage::examine(path, options).map_err(io::Error::other)?;
+    let last_membership = match contents.membership {
         Some((at, bytes)) => read_membership(at, &bytes).map_err(io::Error::other)?,
         None => StoredMembership::default(),
     };
-    Ok(SnapshotMeta { last_log_id: held.meta.applied.map(to_log_id), last_membership })
+    Ok(SnapshotMeta { last_log_id: contents.meta.applied.map(to_log_id), last_membership })
 }
 
 /// Awaits `work`, sending keepalives to the peer meanwhile.
-async fn with_signs<T>(wire: &mut Wire, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_keepalive<T>(wire: &mut Wire, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let mut work = std::pin::pin!(work);
-    let mut tick = tokio::time::interval(SIGN);
+    let mut tick = tokio::time::interval(KEEPALIVE_INTERVAL);
     loop {
         tokio::select! {
             done = &mut work => return done,
-            _ = tick.tick() => wire.ask(Kind::Ping, 0, &[]),
+            _ = tick.tick() => wire.queue_request(Kind::Ping, 0, &[]),
             frame = wire.next() => drop(frame?),
         }
     }

@@ -5,8 +5,8 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::BasicNode;
 
-use crate::answer::Answer;
-use crate::flight::Flight;
+use crate::responder::CallbackResponder;
+use crate::batch_handle::BatchHandle;
 
 /// The openraft type configuration. No openraft serialisation is stored on disk: `log::record` defines the encodings.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -26,7 +26,7 @@ impl openraft::RaftTypeConfig for Types {
     type Entry = openraft::Entry<LeaderId, Self::Payload>;
     type AsyncRuntime = openraft::impls::TokioRuntime;
     type Responder<T>
-        = Answer<T>
+        = CallbackResponder<T>
     where
         T: Send + 'static;
     type Batch<T>
@@ -61,18 +61,18 @@ pub fn log_id(term: u64, node: u64, index: u64) -> LogId {
 #[derive(Clone)]
 pub struct Batch {
     bytes: Bytes,
-    flight: Flight,
+    handle: BatchHandle,
 }
 
 impl Batch {
     /// Creates a batch without local waiters, such as one received from the leader.
     pub fn new(bytes: Bytes) -> Self {
-        Self { bytes, flight: Flight::default() }
+        Self { bytes, handle: BatchHandle::default() }
     }
 
     /// Creates a batch with local waiters.
-    pub(crate) fn with_flight(bytes: Bytes, flight: Flight) -> Self {
-        Self { bytes, flight }
+    pub(crate) fn with_handle(bytes: Bytes, handle: BatchHandle) -> Self {
+        Self { bytes, handle }
     }
 
     /// The encoded commands.
@@ -81,8 +81,8 @@ impl Batch {
     }
 
     /// Returns the handle to the waiters and the unencoded commands.
-    pub(crate) fn flight(&self) -> &Flight {
-        &self.flight
+    pub(crate) fn handle(&self) -> &BatchHandle {
+        &self.handle
     }
 }
 

@@ -23,16 +23,16 @@ use serde_json::Value;
 use self::address::{authority_of, parse_proxy, resolve, set_name};
 pub use self::address::{is_loopback, parse_address};
 pub use self::dpop::DpopSigner;
-use self::fault::{diagnose, said_https};
+use self::fault::{diagnose, is_https_required};
 pub use self::header::header_value;
 use crate::error::{Error, ErrorDetails, Fault, Refusal, TokenSent, Unreachable};
 use crate::{Method, Options, Request, Response, Setting, Target, tls};
 
 /// Characters to percent-encode in a path: all except RFC 3986 unreserved characters and `/`.
-const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+const PATH_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 /// Timeout of a streamed response. The server closes the stream sooner.
-const STREAM_MAX: Duration = Duration::from_secs(3600);
+const STREAM_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// The header that carries a grant handle.
 pub const GRANT_HEADER: &str = "keyward-grant";
@@ -43,11 +43,11 @@ pub struct Client {
     /// Headers sent with every request, in addition to the target's.
     extra: HeaderMap,
     /// Maximum retries of a write whose outcome the server reports as unknown.
-    again_max: usize,
+    retries_max: usize,
     /// The token as a header value.
     token: Option<HeaderValue>,
     /// Signs DPoP proofs for requests.
-    sender: Option<Arc<DpopSigner>>,
+    signer: Option<Arc<DpopSigner>>,
     target: Arc<Target>,
     options: Arc<Options>,
     base: Url,
@@ -114,9 +114,9 @@ impl Client {
         Ok(Self {
             http,
             extra: HeaderMap::new(),
-            again_max: retry::RETRIES_MAX,
+            retries_max: retry::RETRIES_MAX,
             token,
-            sender: None,
+            signer: None,
             target: Arc::new(target),
             options: Arc::new(options),
             base,
@@ -128,8 +128,8 @@ impl Client {
     pub fn plain(&self) -> Self {
         let (target, options) = (Arc::clone(&self.target), Arc::clone(&self.options));
         let (http, extra, base) = (self.http.clone(), self.extra.clone(), self.base.clone());
-        let (token, sender) = (self.token.clone(), self.sender.clone());
-        Self { http, extra, again_max: self.again_max, token, sender, target, options, base, wrap_ttl: None }
+        let (token, signer) = (self.token.clone(), self.signer.clone());
+        Self { http, extra, retries_max: self.retries_max, token, signer, target, options, base, wrap_ttl: None }
     }
 
     /// Returns a client for another node of the cluster, with the same token and CAs.
@@ -151,8 +151,8 @@ impl Client {
     }
 
     /// Sets the signer for DPoP proofs.
-    pub fn proving(mut self, sender: Option<Arc<DpopSigner>>) -> Self {
-        self.sender = sender;
+    pub fn with_dpop(mut self, signer: Option<Arc<DpopSigner>>) -> Self {
+        self.signer = signer;
         self
     }
 
@@ -161,11 +161,11 @@ impl Client {
     ///
     /// # Errors
     /// The handle is not a valid header value.
-    pub fn using(mut self, handle: &Secret<String>) -> Result<Self, Error> {
+    pub fn with_grant(mut self, handle: &Secret<String>) -> Result<Self, Error> {
         let mut value = header_value(handle.expose(), "the grant's handle")?;
         value.set_sensitive(true);
         self.extra.insert(GRANT_HEADER, value);
-        self.again_max = 0;
+        self.retries_max = 0;
         Ok(self)
     }
 
@@ -197,7 +197,7 @@ impl Client {
 
     /// Whether requests carry a DPoP proof.
     pub fn uses_dpop(&self) -> bool {
-        self.sender.is_some()
+        self.signer.is_some()
     }
 
     /// The address as a URL.
@@ -259,7 +259,7 @@ impl Client {
         if matches!(method, Method::Get | Method::List) {
             return self.try_send(method, path, query, body, None);
         }
-        retry::write(self.again_max, |id| self.try_send(method, path, query, body, id))
+        retry::write(self.retries_max, |id| self.try_send(method, path, query, body, id))
     }
 
     /// Sends a request, and resends it once if the server rejects it with a new DPoP nonce.
@@ -273,7 +273,7 @@ impl Client {
     ) -> Result<Option<Response>, Error> {
         match self.send_once(method, path, query, body, id) {
             Err(Error::Refused(refusal))
-                if refusal.is("USE_DPOP_NONCE") && self.sender.as_ref().is_some_and(|sender| sender.has_nonce()) =>
+                if refusal.is("USE_DPOP_NONCE") && self.signer.as_ref().is_some_and(|signer| signer.has_nonce()) =>
             {
                 self.send_once(method, path, query, body, id)
             }
@@ -302,16 +302,16 @@ impl Client {
         &self,
         path: &str,
         query: &[(&str, &str)],
-        field: Option<(&'static str, &str)>,
+        extra_header: Option<(&'static str, &str)>,
     ) -> Result<HttpResponse, Error> {
-        let (method, mut again) = (Method::Get, self.sender.is_some());
+        let (method, mut may_retry) = (Method::Get, self.signer.is_some());
         loop {
-            let response = self.exchange(method, path, query, None, field, Some(STREAM_MAX))?;
+            let response = self.exchange(method, path, query, None, extra_header, Some(STREAM_TIME_MAX))?;
             if response.status().is_success() {
                 return Ok(response);
             }
             match self.read(response, method, path) {
-                Err(Error::Refused(refusal)) if again && refusal.is("USE_DPOP_NONCE") => again = false,
+                Err(Error::Refused(refusal)) if may_retry && refusal.is("USE_DPOP_NONCE") => may_retry = false,
                 refused => {
                     refused?;
                     return Err(Error::Refused(self.refusal(404, method, path, Vec::new(), None)));
@@ -327,7 +327,7 @@ impl Client {
         path: &str,
         query: &[(&str, &str)],
         body: Option<&Value>,
-        field: Option<(&'static str, &str)>,
+        extra_header: Option<(&'static str, &str)>,
         timeout: Option<Duration>,
     ) -> Result<HttpResponse, Error> {
         let url = self.url(method, path, query)?;
@@ -341,7 +341,7 @@ impl Client {
         };
         let credentials = self.credentials(verb.as_str(), &url)?;
         let mut request = self.http.request(verb, url).headers(self.extra.clone()).headers(credentials);
-        if let Some((name, value)) = field {
+        if let Some((name, value)) = extra_header {
             request = request.header(name, value);
         }
         if let Some(timeout) = timeout {
@@ -351,12 +351,12 @@ impl Client {
             request = request.header("x-vault-wrap-ttl", ttl);
         }
         if let Some(body) = body {
-            request = request.header("content-type", method.media()).body(body.to_string());
+            request = request.header("content-type", method.content_type()).body(body.to_string());
         }
         let response = request.send().map_err(|error| self.unreachable(&error))?;
         let nonce = response.headers().get(dpop::NONCE).and_then(|text| text.to_str().ok());
-        if let (Some(sender), Some(nonce)) = (&self.sender, nonce) {
-            sender.learn(nonce.to_owned());
+        if let (Some(signer), Some(nonce)) = (&self.signer, nonce) {
+            signer.set_nonce(nonce.to_owned());
         }
         Ok(response)
     }
@@ -368,9 +368,9 @@ impl Client {
     /// Reads a whole response.
     fn read(&self, response: HttpResponse, method: Method, path: &str) -> Result<Option<Response>, Error> {
         let status = response.status().as_u16();
-        let said = |name: &str| response.headers().get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
-        let location = said("location").map(String::into_boxed_str);
-        let details = ErrorDetails::of_headers(said);
+        let header_text = |name: &str| response.headers().get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
+        let location = header_text("location").map(String::into_boxed_str);
+        let details = ErrorDetails::from_headers(header_text);
         let bytes = Secret::new(response.bytes().map_err(|error| self.unreachable(&error))?.to_vec());
         let parsed: Option<Value> = serde_json::from_slice(bytes.expose()).ok();
         match (status, parsed) {
@@ -383,10 +383,10 @@ impl Client {
             (404, body) if body.as_ref().map(messages).unwrap_or_default().is_empty() => Ok(None),
             (_, body) => {
                 let errors = body.as_ref().map(messages).unwrap_or_default();
-                if errors.is_empty() && said_https(bytes.expose()) {
+                if errors.is_empty() && is_https_required(bytes.expose()) {
                     return Err(self.unreachable_because(Fault::NotHttp));
                 }
-                let details = body.as_ref().and_then(ErrorDetails::of_problem).unwrap_or(details);
+                let details = body.as_ref().and_then(ErrorDetails::from_problem).unwrap_or(details);
                 Err(Error::Refused(Refusal {
                     details: Box::new(details),
                     ..self.refusal(status, method, path, errors, location)
@@ -397,8 +397,8 @@ impl Client {
 
     /// Returns the authentication headers: the token, with a DPoP proof if there is a signer.
     fn credentials(&self, method: &str, url: &Url) -> Result<HeaderMap, Error> {
-        match (&self.sender, &self.target.token) {
-            (Some(sender), Some(token)) => sender.prove(method, url.as_str(), token.expose()),
+        match (&self.signer, &self.target.token) {
+            (Some(signer), Some(token)) => signer.prove(method, url.as_str(), token.expose()),
             _ => Ok(self.token.iter().map(|token| (HeaderName::from_static("x-vault-token"), token.clone())).collect()),
         }
     }
@@ -454,7 +454,7 @@ impl Client {
 
 /// Percent-encodes a path, keeping its separators.
 pub fn encode_path(path: &str) -> String {
-    utf8_percent_encode(path, IN_PATH).to_string()
+    utf8_percent_encode(path, PATH_ENCODE_SET).to_string()
 }
 
 fn unreachable_at(address: String, origin: String, fault: Fault, options: &Options) -> Error {
@@ -479,7 +479,7 @@ mod tests {
     fn client(address: &str) -> Client {
         Client::new(Target {
             address: found(address),
-            trust: Trust::Anyone,
+            trust: Trust::SkipVerify,
             identity: None,
             token: Some(Secret::new("t".into())),
             namespace: None,

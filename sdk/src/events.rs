@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::{Client, Error};
 
 /// The server sends a keep-alive every 15 seconds, so a connection that is silent this long is dead.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+const IDLE_MAX: Duration = Duration::from_secs(45);
 /// Maximum lines to read ahead.
 const LINES_MAX: usize = 1024;
 
@@ -54,7 +54,7 @@ fn events(stream: impl Read + Send + 'static) -> impl Iterator<Item = Event> {
     std::iter::from_fn(move || {
         let mut event = Event::default();
         loop {
-            match lines.recv_timeout(SILENCE_MAX).ok()? {
+            match lines.recv_timeout(IDLE_MAX).ok()? {
                 line if line.is_empty() => return Some(event),
                 line => event.read(&line),
             }

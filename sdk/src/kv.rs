@@ -92,27 +92,27 @@ impl SecretPath {
 /// The server rejects the request, or its response names no mount.
 pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<SecretPath, Error> {
     let path = trim(path);
-    let asked = mount.map_or(path, trim);
-    if asked.is_empty() {
+    let lookup_path = mount.map_or(path, trim);
+    if lookup_path.is_empty() {
         return Err(Error::Invalid("name the secret as `mount/path`".into()));
     }
-    let Some(answer) = client.plain().get(&format!("{MOUNT_LOOKUP}{asked}"), &[])? else {
+    let Some(response) = client.plain().get(&format!("{MOUNT_LOOKUP}{lookup_path}"), &[])? else {
         // Servers that predate this endpoint have only version 1.
-        let (mount, rest) = asked.split_once('/').unwrap_or((asked, ""));
-        return Ok(place(Engine::V1, mount, if asked == path { rest } else { path }));
+        let (mount, rest) = lookup_path.split_once('/').unwrap_or((lookup_path, ""));
+        return Ok(secret_path(Engine::V1, mount, if lookup_path == path { rest } else { path }));
     };
-    let info: MountInfo = answer.data().unwrap_or_default();
+    let info: MountInfo = response.data().unwrap_or_default();
     let found = trim(&info.path);
     if found.is_empty() {
-        return Err(Error::Unexpected(format!("the server names no mount for `{asked}`")));
+        return Err(Error::Unexpected(format!("the server names no mount for `{lookup_path}`")));
     }
     let engine = if info.options.is_kv2() { Engine::V2 } else { Engine::V1 };
     if mount.is_some() {
-        return Ok(place(engine, found, path));
+        return Ok(secret_path(engine, found, path));
     }
     let rest = path.strip_prefix(found).filter(|rest| rest.is_empty() || rest.starts_with('/'));
-    rest.map(|rest| place(engine, found, trim(rest)))
-        .ok_or_else(|| Error::Unexpected(format!("the server says `{asked}` is on `{found}`")))
+    rest.map(|rest| secret_path(engine, found, trim(rest)))
+        .ok_or_else(|| Error::Unexpected(format!("the server says `{lookup_path}` is on `{found}`")))
 }
 
 /// Reads a secret; `None` if it or the selected version does not exist or is deleted. `query` may have `version` or `alias`.
@@ -150,7 +150,7 @@ fn trim(path: &str) -> &str {
     path.trim_matches('/')
 }
 
-fn place(engine: Engine, mount: &str, path: &str) -> SecretPath {
+fn secret_path(engine: Engine, mount: &str, path: &str) -> SecretPath {
     SecretPath { engine, mount: mount.to_owned(), path: path.to_owned() }
 }
 
@@ -164,16 +164,16 @@ mod tests {
 
     #[test]
     fn paths_of_both_engines() {
-        let v2 = place(Engine::V2, "a/b", "c/d");
+        let v2 = secret_path(Engine::V2, "a/b", "c/d");
         assert_eq!((v2.value(), v2.below("metadata")), ("a/b/data/c/d".into(), "a/b/metadata/c/d".into()));
-        assert_eq!(place(Engine::V1, "a", "c").value(), "a/c");
-        assert_eq!(place(Engine::V2, "a", "").below("metadata"), "a/metadata");
-        assert!(place(Engine::V1, "a", "c").versioned().is_err());
+        assert_eq!(secret_path(Engine::V1, "a", "c").value(), "a/c");
+        assert_eq!(secret_path(Engine::V2, "a", "").below("metadata"), "a/metadata");
+        assert!(secret_path(Engine::V1, "a", "c").versioned().is_err());
     }
 
     #[test]
     fn not_found_error_hints_at_redundant_data_prefix() {
-        let Error::NotFound(message, Some(hint)) = place(Engine::V2, "secret", "data/app").absent(None) else {
+        let Error::NotFound(message, Some(hint)) = secret_path(Engine::V2, "secret", "data/app").absent(None) else {
             panic!()
         };
         assert!(message.contains("secret/data/data/app") && hint.contains("`secret/app`"), "{message}: {hint}");

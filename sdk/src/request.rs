@@ -34,7 +34,7 @@ impl Method {
     }
 
     /// Returns the content type of the request body.
-    pub const fn media(self) -> &'static str {
+    pub const fn content_type(self) -> &'static str {
         match self {
             Self::Patch => "application/merge-patch+json",
             Self::Get | Self::List | Self::Put | Self::Post | Self::Delete => "application/json",

@@ -25,11 +25,11 @@ pub enum Trust {
     /// Certificates signed by a CA in this PEM file or trusted by the operating system.
     FileOrSystem(String),
     /// Only certificates signed by a CA in the PEM files of this directory.
-    Folder(String),
+    Directory(String),
     /// Only certificates signed by a CA in this PEM text.
     Text(String),
     /// Any certificate. This protects against eavesdropping, but not against impersonation of the server.
-    Anyone,
+    SkipVerify,
 }
 
 /// A client certificate and its key, as PEM files.
@@ -62,9 +62,9 @@ pub fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<ClientCon
             let verifier = Verifier::new_with_extra_roots(own, provider);
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier.map_err(|error| system(&error))?))
         }
-        Trust::Folder(path) => builder.with_root_certificates(roots(&read_all(Path::new(path))?, path)?),
+        Trust::Directory(path) => builder.with_root_certificates(roots(&read_all(Path::new(path))?, path)?),
         Trust::Text(pem) => builder.with_root_certificates(roots(pem.as_bytes(), "the given authority")?),
-        Trust::Anyone => builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyone(provider))),
+        Trust::SkipVerify => builder.dangerous().with_custom_certificate_verifier(Arc::new(NoCertificateVerification(provider))),
     };
     let Some(identity) = identity else { return Ok(builder.with_no_client_auth()) };
     let unreadable = |path: &str, error: &dyn std::fmt::Display| {
@@ -86,9 +86,9 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
 }
 
 /// Concatenates all files in a directory. The PEM parser later skips other content.
-fn read_all(folder: &Path) -> Result<Vec<u8>, Error> {
-    let unreadable = |error: io::Error| Error::file(folder, "cannot read the authorities in", &error);
-    let mut paths = fs::read_dir(folder)
+fn read_all(dir: &Path) -> Result<Vec<u8>, Error> {
+    let unreadable = |error: io::Error| Error::file(dir, "cannot read the authorities in", &error);
+    let mut paths = fs::read_dir(dir)
         .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>())
         .map_err(unreadable)?;
     paths.retain(|path| path.is_file());
@@ -117,9 +117,9 @@ fn roots(pem: &[u8], name: &str) -> Result<RootCertStore, Error> {
 
 /// `--tls-skip-verify`: the signature of the handshake is still checked, the certificate is not.
 #[derive(Debug)]
-struct AcceptAnyone(Arc<CryptoProvider>);
+struct NoCertificateVerification(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for AcceptAnyone {
+impl ServerCertVerifier for NoCertificateVerification {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

@@ -13,32 +13,32 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use keyward_audit::{Journal, JournalError};
-use keyward_cluster::heads;
-pub use keyward_cluster::unseal::automatic::kind_in_folder;
+use keyward_cluster::audit_heads;
+pub use keyward_cluster::unseal::automatic::seal_kind_in_directory;
 use keyward_cluster::unseal::automatic::{UnsealError, unseal_by_key_file};
-use keyward_core::audit::outcomes::Outcomes;
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::write_recorder::WriteRecorder;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::audit::stream::AuditStream;
 use keyward_core::error::Refusal;
 use keyward_core::error::failure::Failure;
 use keyward_core::formats;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::events::Events;
-use keyward_core::runtime::observer::{Applied, Observed};
+use keyward_core::runtime::observer::{ApplyObserver, Observed};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::event::{EventKind, EventOutcome, LogPlace};
+use keyward_model::event::{EventKind, EventOutcome, RaftPosition};
 use keyward_model::{Clock, Entropy, Id, OsEntropy, Secret, SecretBytes, SystemClock};
 use keyward_node::config::{Config, ConfigError, Durability, SealKind};
 use keyward_node::identity::{Identity, IdentityError};
 use keyward_node::key_file::KeyFileError;
 use keyward_node::tls::{Acceptor, TlsError};
 use keyward_node::{files, identity, key_file, limits};
-use keyward_peers::dialer::Members;
+use keyward_peers::dialer::MemberDialer;
 use keyward_peers::node::ClusterError;
 use keyward_peers::{Cluster, node, pending, rows, waiting};
 use keyward_raft::fs::OsFs;
 use keyward_raft::{Candidacy, Node, REMOVED, StartError, Timing};
-use keyward_state::idempotency::Remembered;
+use keyward_state::idempotency::IdempotencyCounts;
 use keyward_state::keys::KeySlot;
 use keyward_state::seal::NewSeal;
 use keyward_state::{Barrier, Generations, StateError};
@@ -47,7 +47,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 
 pub use crate::boot::inspect::inspect;
-use crate::http::serve::{self, Serving};
+use crate::http::serve::{self, ServeContext};
 use crate::plugins;
 pub use crate::sys::initialise::Dev;
 use crate::sys::initialise::{Initialised, initialise};
@@ -89,7 +89,7 @@ pub enum BootError {
     Storage(#[from] StoreError),
     /// The audit stream does not match the head that the cluster recorded for it.
     #[error("{0}")]
-    AuditCut(String),
+    AuditTruncated(String),
     /// Raft failed to start.
     #[error(transparent)]
     Raft(#[from] StartError),
@@ -169,25 +169,25 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     drop(keyward_crypto::memory::harden_process().inspect_err(|error| {
         tracing::warn!(error = %error, "could not disable core dumps and tracing of this process");
     }));
-    config.limits.connections_max = limits::make_room(config.limits.connections_max);
+    config.limits.connections_max = limits::raise_descriptor_limit(config.limits.connections_max);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
-    make_folder(&config.data)?;
-    settle_waiting(&config)?;
+    create_dir(&config.data)?;
+    update_waiting_marker(&config)?;
     // A node that is waiting for its peers will be invited again, so an unfinished join is not an error.
     if config.cluster.peers.is_empty() || !waiting::is_marked(&config.data) {
-        node::refuse_unfinished(&config.data)?;
+        node::check_join_finished(&config.data)?;
     }
-    recovery::forget_void_restore(&config.data)?;
-    let identity = Identity::of_folder(&config.data, &*entropy)?;
-    let called = identity::last_name(&config.data);
-    config.cluster.node_name = config.cluster.node_name.or_else(|| called.clone());
-    let cluster = Arc::new(Cluster::of_folder(&config, &identity, &*entropy)?.with_discovery(&config)?);
-    if called.as_deref() != Some(cluster.name()) {
-        if let Some(called) = called {
-            tracing::warn!("node name changed to `{}` from `{called}`", cluster.name());
+    recovery::clear_aborted_restore(&config.data)?;
+    let identity = Identity::load(&config.data, &*entropy)?;
+    let previous_name = identity::last_name(&config.data);
+    config.cluster.node_name = config.cluster.node_name.or_else(|| previous_name.clone());
+    let cluster = Arc::new(Cluster::load(&config, &identity, &*entropy)?.with_discovery(&config)?);
+    if previous_name.as_deref() != Some(cluster.name()) {
+        if let Some(previous_name) = previous_name {
+            tracing::warn!("node name changed to `{}` from `{previous_name}`", cluster.name());
         }
-        identity::keep_name(&config.data, cluster.name())?;
+        identity::save_name(&config.data, cluster.name())?;
     }
     let journal = Arc::new(open_journal(&config, identity)?);
     let audit_stream = AuditStream::start(&config, &journal);
@@ -196,30 +196,30 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let store = Store::open(&config.data.join("state"), &store_options)?;
     keyward_backup::restore::staging::clean(&store);
     let (generations, keys) = (Arc::new(Generations::default()), Arc::new(KeySlot::default()));
-    *generations.repeats() = Remembered::of_state(&store.reader()?)?;
-    generations.note_time(store.reader()?.newest()?);
+    *generations.idempotency_counts() = IdempotencyCounts::load(&store.reader()?)?;
+    generations.record_time(store.reader()?.newest()?);
     let failure = Arc::new(Failure::default());
-    let observed = Observed::new(Outcomes::new(Arc::clone(&journal), Arc::clone(&failure)));
+    let observed = Observed::new(WriteRecorder::new(Arc::clone(&journal), Arc::clone(&failure)));
     let fail = Arc::clone(&failure);
-    let observer = Applied::new(
+    let observer = ApplyObserver::new(
         Arc::clone(&generations),
         Arc::clone(&keys),
         observed.clone(),
         Box::new(move |error| fail.stop(error)),
     );
-    let held = store.reader()?.meta()?.applied.map_or(0, |at| at.index);
+    let applied_index = store.reader()?.meta()?.applied.map_or(0, |at| at.index);
     let node = Node::start(
         keyward_raft::Options {
             dir: config.data.join("log"),
             node_id: cluster.number(),
-            fresh: cluster.fresh(),
+            init_mode: cluster.fresh(),
             fs: Arc::new(OsFs),
             entropy: Arc::clone(&entropy),
             clock: Arc::clone(&clock),
             log: log_options(dev),
             log_bytes_max: LOG_BYTES_MAX,
             timing: Timing::default(),
-            dialer: Arc::new(Members(Arc::clone(&cluster))),
+            dialer: Arc::new(MemberDialer(Arc::clone(&cluster))),
             address: cluster.address().unwrap_or_default(),
         },
         store.clone(),
@@ -231,15 +231,15 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
         )
         .into());
     }
-    let is_gone = rows::is_gone(&store.reader()?, cluster.number())?;
+    let is_removed = rows::is_removed(&store.reader()?, cluster.number())?;
     // While the membership still includes this node, its removal may need its vote to commit.
-    if is_gone && !node.members().iter().any(|member| member.node == cluster.number()) {
+    if is_removed && !node.members().iter().any(|member| member.node == cluster.number()) {
         return Err(ClusterError::Content(REMOVED.to_owned()).into());
     }
     // Check before appending: replaying the Raft log would restore some missing records and hide a truncation.
-    heads::check_own(&journal, &store.reader()?).map_err(BootError::AuditCut)?;
-    make_audit_good(&node, held, &observed.outcomes)?;
-    recall_events(&node, held, &observed.events)?;
+    audit_heads::check_own(&journal, &store.reader()?).map_err(BootError::AuditTruncated)?;
+    replay_missing_audit_records(&node, applied_index, &observed.write_recorder)?;
+    reload_events(&node, applied_index, &observed.events)?;
     let barrier = Arc::new(Barrier::new(node, Arc::clone(&clock), Arc::clone(&entropy), generations, keys));
     // A backup restored without keys can only be unsealed by the key files of its original nodes.
     if !cluster.restore().is_some_and(|restore| restore.sealed) {
@@ -250,7 +250,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
         formats::check(format).map_err(ClusterError::Content)?;
     }
     // In a cluster, a sealed node (which cannot write) or one being removed must not campaign.
-    if barrier.node().is_alone() || !(barrier.is_sealed() || is_gone) {
+    if barrier.node().is_alone() || !(barrier.is_sealed() || is_removed) {
         barrier.node().campaign(Candidacy::Willing);
     }
     let tls = Acceptor::from_config(&config.listen, &config.data.join("tls"), clock.now().seconds())?;
@@ -261,8 +261,8 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let app = App::new(barrier, cluster, observed, config, store);
     plugins::REGISTRY.install(&app);
     let app = Arc::new(app.with_tls(tls.clone()).with_audit_stream(audit_stream));
-    let made = on_this_thread(&app, async |worker| {
-        note_start(&worker).await;
+    let made = with_local_worker(&app, async |worker| {
+        audit_startup(&worker).await;
         match dev {
             Some(dev) => prepare_dev(&worker, dev).await.map(Some),
             None => Ok(None),
@@ -271,10 +271,10 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let (root_token, unseal_key) =
         made.map_or((None, None), |made| (Some(made.root_token), made.keys.into_iter().next()));
     let (stop, stopping) = watch::channel(false);
-    let serving = Serving { app: Arc::clone(&app), tls: tls.clone(), runs_jobs: false, stop: stopping };
+    let serving = ServeContext { app: Arc::clone(&app), tls: tls.clone(), runs_jobs: false, stop: stopping };
     let mut workers = Vec::new();
     for (number, listener) in listeners.into_iter().enumerate() {
-        let serving = Serving { runs_jobs: number == 0, ..serving.clone() };
+        let serving = ServeContext { runs_jobs: number == 0, ..serving.clone() };
         let thread = std::thread::Builder::new()
             .name(format!("api-{number}"))
             .stack_size(WORKER_STACK_BYTES)
@@ -314,7 +314,7 @@ impl Running {
         // leadership back.
         let node = self.app.barrier.node();
         node.retire();
-        if node.leads() && !node.is_alone() {
+        if node.is_leader() && !node.is_alone() {
             let handing_over = Builder::new_current_thread().enable_time().build();
             if let Ok(Err(error)) = handing_over.map(|runtime| runtime.block_on(node.hand_over(None))) {
                 tracing::warn!(error = %error, "leadership transfer failed before shutdown");
@@ -325,10 +325,10 @@ impl Running {
             drop(worker.join());
         }
         self.app.catch_up_audit();
-        let well = !self.failure.happened();
-        if well {
-            let given = on_this_thread(&self.app, async |worker| {
-                heads::last(&worker).await;
+        let healthy = !self.failure.happened();
+        if healthy {
+            let given = with_local_worker(&self.app, async |worker| {
+                audit_heads::submit_final(&worker).await;
                 Ok(())
             });
             if let Err(error) = given {
@@ -351,7 +351,7 @@ impl Running {
         if let Some(stream) = &self.app.audit_stream {
             stream.finish();
         }
-        well && !self.failure.happened()
+        healthy && !self.failure.happened()
     }
 }
 
@@ -377,7 +377,7 @@ pub(crate) fn open_journal(config: &Config, identity: Identity) -> Result<Journa
         key: identity.audit_key,
     };
     let journal = Journal::open(&config.data.join("audit"), identity.node, identity.incarnation, options)?;
-    if let Some(cut) = journal.cut() {
+    if let Some(cut) = journal.truncation() {
         tracing::warn!(?cut, "truncated an incomplete audit record left by the previous shutdown");
     }
     Ok(journal)
@@ -387,14 +387,14 @@ pub(crate) fn open_journal(config: &Config, identity: Identity) -> Result<Journa
 ///
 /// Records up to `applied_index`, the last index applied before startup, are rebuilt from the log, which does not contain
 /// command outcomes. Entries applied since then are recorded normally.
-fn make_audit_good(node: &Node, held: u64, outcomes: &Outcomes) -> Result<(), BootError> {
-    let missing = outcomes.first_missing()..=held;
+fn replay_missing_audit_records(node: &Node, applied_index: u64, outcomes: &WriteRecorder) -> Result<(), BootError> {
+    let missing = outcomes.first_missing()..=applied_index;
     if !missing.is_empty() {
         let mut batch = outcomes.journal().batch();
         let entries = node.read_commands(missing).map_err(|source| BootError::File { path: "log".into(), source })?;
         for (position, commands) in entries {
-            let place = LogPlace { term: position.term, index: position.index };
-            outcomes.make_good(&mut batch, place, commands.iter().map(|command| command.intent.as_slice()));
+            let place = RaftPosition { term: position.term, index: position.index };
+            outcomes.add_missing(&mut batch, place, commands.iter().map(|command| command.intent.as_slice()));
         }
         outcomes.journal().append(&mut batch)?;
     }
@@ -403,23 +403,23 @@ fn make_audit_good(node: &Node, held: u64, outcomes: &Outcomes) -> Result<(), Bo
 }
 
 /// Reloads recent events from the log, so that watchers can resume from their position before the restart.
-fn recall_events(node: &Node, held: u64, events: &Events) -> Result<(), BootError> {
+fn reload_events(node: &Node, applied_index: u64, events: &Events) -> Result<(), BootError> {
     events
-        .recall(held, |range| node.read_commands(range))
+        .load_from_log(applied_index, |range| node.read_commands(range))
         .map_err(|source| BootError::File { path: "log".into(), source })
 }
 
 /// Updates the "waiting for peers" marker: sets it in the empty data directory of a node with peers, and clears it once
 /// the node has joined.
-fn settle_waiting(config: &Config) -> Result<(), BootError> {
+fn update_waiting_marker(config: &Config) -> Result<(), BootError> {
     let (data, has_peers) = (&config.data, !config.cluster.peers.is_empty());
     let settled = match waiting::is_marked(data) {
         false if has_peers => waiting::mark_if_new(data),
         false => Ok(()),
         // A release that predates the marker may have initialised this directory.
-        true if kind_in_folder(data)?.is_some() => waiting::unmark(data),
+        true if seal_kind_in_directory(data)?.is_some() => waiting::unmark(data),
         true if node::cluster_of(data)?.is_some() => waiting::discard(data),
-        true if has_peers || pending::is_kept(data) => Ok(()),
+        true if has_peers || pending::exists(data) => Ok(()),
         true => waiting::unmark(data),
     };
     settled.map_err(|source| BootError::File { path: data.clone(), source })
@@ -437,7 +437,7 @@ fn listen(config: &mut Config) -> Result<Vec<std::net::TcpListener>, BootError> 
 }
 
 /// Runs `work` with a temporary worker on the current thread, for use when no worker threads are running.
-pub(crate) fn on_this_thread<T>(
+pub(crate) fn with_local_worker<T>(
     app: &Arc<App>,
     work: impl AsyncFnOnce(Worker) -> Result<T, BootError>,
 ) -> Result<T, BootError> {
@@ -449,9 +449,9 @@ pub(crate) fn on_this_thread<T>(
     runtime.block_on(work(worker))
 }
 
-async fn note_start(worker: &Worker) {
+async fn audit_startup(worker: &Worker) {
     let barrier = &worker.app.barrier;
-    let mut facts = Facts::of_server(barrier);
+    let mut facts = AuditContext::for_server(barrier);
     facts.kind = EventKind::SysStart;
     let mut recorded = worker.record(&facts, EventOutcome::Success, None).await;
     if worker.app.config.seal.peer_unseal {
@@ -474,8 +474,8 @@ async fn prepare_dev(worker: &Worker, dev: &Dev) -> Result<Initialised, BootErro
     initialise(worker, id, new_seal, None, Some(dev)).await.map_err(BootError::Start)
 }
 
-fn make_folder(path: &Path) -> Result<(), BootError> {
-    files::make_folder(path).map_err(|source| BootError::File { path: path.to_owned(), source })
+fn create_dir(path: &Path) -> Result<(), BootError> {
+    files::create_private_dir(path).map_err(|source| BootError::File { path: path.to_owned(), source })
 }
 
 #[cfg(test)]

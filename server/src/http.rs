@@ -6,7 +6,7 @@ pub mod serve;
 
 mod routes;
 
-mod waiting;
+mod request_timer;
 
 mod plain;
 

@@ -3,7 +3,7 @@
 
 use keyward_auth::{approle, cert, identity, jwt, kubernetes, token, userpass};
 use keyward_backup::status;
-use keyward_cluster::{heads, key_files};
+use keyward_cluster::{audit_heads, key_files};
 use keyward_core::pipeline::registry::Registry;
 use keyward_secrets::engines::{cubbyhole, external, folder, kv1, kv2};
 
@@ -34,11 +34,11 @@ pub static REGISTRY: Registry = Registry {
         &kubernetes::ENGINE,
         &cert::ENGINE,
     ],
-    native: &[&native::FACE, &bulk::FACE, &grants::FACE, &policies::FACE, &events::FACE],
+    native: &[&native::API, &bulk::API, &grants::API, &policies::API, &events::API],
     routers: &[&rest::ROUTER],
     jobs: &[keyward_cluster::jobs::JOBS, keyward_core::jobs::JOBS, keyward_secrets::JOBS, keyward_backup::JOBS],
     workflows: &[&sys::mounts::closing::WORKFLOW, &keyward_secrets::migration::WORKFLOW],
-    calls: &[heads::GIVE, key_files::ENROL, status::NOTE],
+    calls: &[audit_heads::SUBMIT, key_files::ENROL, status::REPORT_BACKUP],
 };
 
 #[cfg(test)]

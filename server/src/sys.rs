@@ -29,13 +29,13 @@ pub mod tools;
 pub mod wrapping;
 
 use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::tables::engine::Stands;
+use keyward_core::tables::engine::MountPoint;
 use keyward_policy::Operation;
 
 /// The engine that serves all paths under `sys/`.
 pub static ENGINE: Engine = Engine {
     kind: "system",
-    stands: Stands::Fixed("sys/"),
+    mount_point: MountPoint::Fixed("sys/"),
     endpoints: &[
         status::ENDPOINTS,
         wrapping::ENDPOINTS,
@@ -62,27 +62,27 @@ pub static ENGINE: Engine = Engine {
         tools::ENDPOINTS,
         audit::ENDPOINTS,
     ],
-    imports: &[
+    importers: &[
         mounts::import::MOUNT,
         mounts::import::TOKEN_STORE,
         policy::import::POLICY,
         keyward_auth::password_policies::IMPORTER,
     ],
-    refuses: Some(is_no_path),
+    excludes_path: Some(is_non_canonical_path),
     ..Engine::SECRETS
 };
 
 /// Prefixes under which a list request may name a folder.
-const LISTED: [&str; 7] =
+const LISTABLE_PREFIXES: [&str; 7] =
     ["mounts/", "auth/", "remount/status/", "policies/", "policy/", "leases/", "plugins/catalog/"];
 
 /// Returns whether a path is non-canonical. Each object has exactly one path, so that the handler acts on the path that
 /// the policy authorised.
-fn is_no_path(rest: &str, operation: Operation) -> bool {
+fn is_non_canonical_path(rest: &str, operation: Operation) -> bool {
     let listing = matches!(operation, Operation::List | Operation::Scan);
     // A preflight request names a mount with its trailing slash, and is read-only.
     let ends = rest.ends_with('/') && !rest.starts_with("internal/ui/mounts/");
-    let below = |place: &&str| rest.strip_prefix(*place).is_some_and(|path| !path.is_empty());
-    let listed = listing && LISTED.iter().any(below);
+    let below = |prefix: &&str| rest.strip_prefix(*prefix).is_some_and(|path| !path.is_empty());
+    let listed = listing && LISTABLE_PREFIXES.iter().any(below);
     rest.contains("//") || (ends && !listed && !["policies/acl/", "policy/"].contains(&rest))
 }

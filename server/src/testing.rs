@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use keyward_core::audit::outcomes::Outcomes;
+use keyward_core::audit::write_recorder::WriteRecorder;
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::request::{Head, Request};
 use keyward_core::runtime::app::App;
-use keyward_core::runtime::observer::{Applied, Observed};
+use keyward_core::runtime::observer::{ApplyObserver, Observed};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, ManualClock, Secret, SeededEntropy, Timestamp};
 use keyward_node::config::Config;
 use keyward_node::identity::Identity;
 use keyward_raft::fs::OsFs;
-use keyward_raft::{Fresh, Node, Timing};
+use keyward_raft::{InitMode, Node, Timing};
 use keyward_state::keys::KeySlot;
 use keyward_state::seal::NewSeal;
 use keyward_state::{Barrier, Generations};
@@ -44,35 +44,35 @@ pub(crate) fn on_a_node_of(
     set: impl FnOnce(&mut Config),
     test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock),
 ) {
-    let folder = tempfile::tempdir().unwrap();
-    let mut config = Config { data: folder.path().to_owned(), ..Config::default() };
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = Config { data: dir.path().to_owned(), ..Config::default() };
     set(&mut config);
     let clock = Arc::new(ManualClock::new(Timestamp(1_700_000_000_000_000_000)));
     let entropy = Arc::new(SeededEntropy::new(7));
-    let identity = Identity::of_folder(&config.data, &*entropy).unwrap();
-    let cluster = Arc::new(keyward_peers::Cluster::of_folder(&config, &identity, &*entropy).unwrap());
+    let identity = Identity::load(&config.data, &*entropy).unwrap();
+    let cluster = Arc::new(keyward_peers::Cluster::load(&config, &identity, &*entropy).unwrap());
     let journal = Arc::new(boot::open_journal(&config, identity).unwrap());
     let store_options = keyward_storage::Options::default();
     let store = Store::open(&config.data.join("state"), &store_options).unwrap();
     let (generations, keys) = (Arc::new(Generations::default()), Arc::new(KeySlot::default()));
-    let observed = Observed::new(Outcomes::new(Arc::clone(&journal), Arc::default()));
+    let observed = Observed::new(WriteRecorder::new(Arc::clone(&journal), Arc::default()));
     let failed = Box::new(|error: &str| panic!("{error}"));
-    let observer = Applied::new(Arc::clone(&generations), Arc::clone(&keys), observed.clone(), failed);
+    let observer = ApplyObserver::new(Arc::clone(&generations), Arc::clone(&keys), observed.clone(), failed);
     let options = keyward_raft::Options {
         dir: config.data.join("log"),
         node_id: cluster.number(),
-        fresh: Fresh::Found,
+        init_mode: InitMode::Bootstrap,
         fs: Arc::new(OsFs),
         entropy: entropy.clone(),
         clock: clock.clone(),
         log: keyward_raft::log::Options::default(),
         log_bytes_max: 1 << 20,
         timing: Timing::default(),
-        dialer: Arc::new(keyward_raft::link::Nobody),
+        dialer: Arc::new(keyward_raft::link::NoopDialer),
         address: String::new(),
     };
     let node = Node::start(options, store.clone(), Arc::new(observer)).unwrap();
-    observed.outcomes.open();
+    observed.write_recorder.open();
     let barrier = Arc::new(Barrier::new(node, clock.clone(), entropy, generations, keys));
     let app = Arc::new(App::new(barrier, cluster, observed, config, store));
     registry.install(&app);
@@ -113,12 +113,12 @@ pub(crate) fn request_with(
 }
 
 /// Builds and executes a request, and returns the response status and body.
-pub(crate) async fn ask(worker: &Rc<Worker>, token: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
-    answer(worker, request(worker, token, method, path, body)).await
+pub(crate) async fn send_request(worker: &Rc<Worker>, token: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
+    execute_request(worker, request(worker, token, method, path, body)).await
 }
 
 /// Executes `request` and returns the response status and body.
-pub(crate) async fn answer(worker: &Rc<Worker>, request: Request) -> (u16, Value) {
+pub(crate) async fn execute_request(worker: &Rc<Worker>, request: Request) -> (u16, Value) {
     let answer = pep::enforce(worker, &Rc::new(request)).await.unwrap();
     (answer.status, serde_json::from_slice(&answer.body(Id::ZERO)).unwrap_or_default())
 }

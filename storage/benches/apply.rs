@@ -53,19 +53,19 @@ impl Load {
         for &number in which {
             let id = self.next_version;
             self.next_version += 1;
-            let place = number as usize;
-            self.revs[place] += 1;
+            let index = number as usize;
+            self.revs[index] += 1;
             let mut body = vec![0; 200];
             self.entropy.fill(&mut body);
             let row =
-                Row { key: key(number), rev: self.revs[place], group: Vec::new(), due: None, head: Some(id), body };
+                Row { key: key(number), rev: self.revs[index], group: Vec::new(), due: None, head: Some(id), body };
             let before = sum;
             let digest = row_digest(Table::Secrets, &row);
             if row.rev > 1 {
-                sum = sum.minus(self.digests[place]);
+                sum = sum.minus(self.digests[index]);
             }
             sum = sum.plus(digest);
-            self.digests[place] = digest;
+            self.digests[index] = digest;
             let mut payload = vec![0; 300];
             self.entropy.fill(&mut payload);
             let blob = VersionBlob { wrapped: vec![1; 60], payload };
@@ -117,7 +117,7 @@ fn apply(c: &mut Criterion, folder: &Path, rows: u64) {
     let (stop, stopped) = mpsc::channel::<()>();
     let background = std::thread::spawn(move || {
         while stopped.recv_timeout(Duration::from_millis(250)) == Err(RecvTimeoutError::Timeout) {
-            store.settle().unwrap();
+            store.flush().unwrap();
             store.checkpoint(Kind::Passive).unwrap();
         }
     });

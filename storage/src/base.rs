@@ -9,19 +9,19 @@ use keyward_model::{Row, Table, Timestamp};
 use rusqlite::{Connection, params};
 
 use crate::checkpoint::{self, Checkpoint, Kind};
-use crate::memtable::{Blob, Full, Layer, Memtable, Payload, Standing};
+use crate::memtable::{Blob, FrozenLayer, Layer, Memtable, Payload, AppliedState};
 use crate::reader::Meta;
 use crate::scrub::{PAGE_BYTES, Scrub};
 use crate::sql::{PerTable, per_table};
-use crate::store::private;
+use crate::store::open_private;
 use crate::{Position, StoreError, connect, lookup, migrate};
 
 /// The writing connection. After any error but [`StoreError::DiskFull`] it rejects all further work: a failed write
 /// leaves the disk in an unknown state, so a later commit could not be trusted.
 #[derive(Debug)]
-pub(crate) struct Base {
+pub(crate) struct Database {
     connection: Connection,
-    standing: Standing,
+    state: AppliedState,
     /// The schema version that a binary must support to open this database.
     version: i64,
     /// Held open so that we receive errors from the kernel's background writeback.
@@ -30,25 +30,25 @@ pub(crate) struct Base {
     wal_bytes_max: u64,
     broken: bool,
     /// The time and page count of the last failed attempt to truncate the write-ahead log.
-    held_up: Option<(Instant, u64)>,
+    failed_truncation: Option<(Instant, u64)>,
     /// A retired layer, freed at the next transaction, when no reader uses it any more.
-    let_go: Option<Arc<Layer>>,
+    retired_layer: Option<Arc<Layer>>,
     scrub: Scrub,
 }
 
-impl Base {
+impl Database {
     /// Takes over a writer's `connection`. `wal_path` is its write-ahead log, which should stay below `wal_bytes_max`.
     pub(crate) fn open(connection: Connection, wal_path: PathBuf, wal_bytes_max: u64) -> Result<Self, StoreError> {
         let membership = lookup::membership(&connection)?.map(Arc::new);
-        let standing = Standing { meta: lookup::meta(&connection)?, newest: lookup::newest(&connection)?, membership };
-        let (wal, version) = (private(&wal_path)?, migrate::version(&connection)?);
-        let (broken, held_up, let_go, scrub) = (false, None, None, Scrub::new());
-        Ok(Self { connection, standing, version, wal, wal_path, wal_bytes_max, broken, held_up, let_go, scrub })
+        let state = AppliedState { meta: lookup::meta(&connection)?, newest: lookup::newest(&connection)?, membership };
+        let (wal, version) = (open_private(&wal_path)?, migrate::version(&connection)?);
+        let (broken, failed_truncation, retired_layer, scrub) = (false, None, None, Scrub::new());
+        Ok(Self { connection, state, version, wal, wal_path, wal_bytes_max, broken, failed_truncation, retired_layer, scrub })
     }
 
     /// Returns the applied state that the database contains.
-    pub(crate) fn standing(&self) -> &Standing {
-        &self.standing
+    pub(crate) fn state(&self) -> &AppliedState {
+        &self.state
     }
 
     /// Writes the memtable's current content in one transaction, plus one for any layer left over from a full disk.
@@ -56,20 +56,20 @@ impl Base {
     /// # Errors
     /// [`StoreError::DiskFull`] leaves the rest in the memtable, and the call can be retried. Other SQLite errors are
     /// fatal.
-    pub(crate) fn settle(&mut self, memtable: &Memtable) -> Result<(), StoreError> {
+    pub(crate) fn flush(&mut self, memtable: &Memtable) -> Result<(), StoreError> {
         let now = memtable.view().index();
-        while self.standing.index() < now {
-            self.settle_next(memtable)?;
+        while self.state.index() < now {
+            self.flush_next_layer(memtable)?;
         }
         Ok(())
     }
 
-    fn settle_next(&mut self, memtable: &Memtable) -> Result<(), StoreError> {
-        self.whole()?;
-        let Some(leaving) = memtable.leave()? else { return Ok(()) };
+    fn flush_next_layer(&mut self, memtable: &Memtable) -> Result<(), StoreError> {
+        self.check_usable()?;
+        let Some(flushing) = memtable.begin_flush()? else { return Ok(()) };
         // Cleared only on success.
         self.broken = true;
-        let written = self.run(BEGIN).and_then(|()| self.write(&leaving));
+        let written = self.run(BEGIN).and_then(|()| self.write(&flushing));
         match written.and_then(|version| self.run(COMMIT).map(|()| version)) {
             Ok(version) => self.version = version,
             Err(error) => {
@@ -79,17 +79,17 @@ impl Base {
                 return Err(error);
             }
         }
-        self.let_go = memtable.settle()?;
-        self.standing = leaving.standing;
+        self.retired_layer = memtable.finish_flush()?;
+        self.state = flushing.state;
         self.keep_wal_small()?;
         self.broken = false;
         Ok(())
     }
 
     /// Frees the memtable layers that are already in the database.
-    pub(crate) fn forget(&mut self, memtable: &Memtable) -> Result<(), StoreError> {
-        self.let_go = None;
-        memtable.forget()
+    pub(crate) fn evict_flushed(&mut self, memtable: &Memtable) -> Result<(), StoreError> {
+        self.retired_layer = None;
+        memtable.evict_flushed()
     }
 
     /// Checkpoints the write-ahead log, waiting only briefly for readers.
@@ -97,9 +97,9 @@ impl Base {
     /// # Errors
     /// SQLite fails. A full disk is not an error: the checkpoint is then incomplete.
     pub(crate) fn checkpoint(&mut self, kind: Kind) -> Result<Checkpoint, StoreError> {
-        self.whole()?;
+        self.check_usable()?;
         self.broken = true;
-        let done = self.move_log(kind)?;
+        let done = self.run_checkpoint(kind)?;
         self.broken = false;
         Ok(done)
     }
@@ -109,7 +109,7 @@ impl Base {
     /// # Errors
     /// SQLite fails. A full disk is not an error: the pages are scrubbed later.
     pub(crate) fn sweep(&mut self) -> Result<bool, StoreError> {
-        self.whole()?;
+        self.check_usable()?;
         if !self.scrub.is_swept() {
             self.broken = true;
             self.scrub.sweep(&self.connection)?;
@@ -120,8 +120,8 @@ impl Base {
     }
 
     /// Returns the status of the write-ahead log, without locks or disk reads.
-    pub(crate) fn look(&self) -> Result<Checkpoint, StoreError> {
-        checkpoint::look(&self.connection)
+    pub(crate) fn wal_status(&self) -> Result<Checkpoint, StoreError> {
+        checkpoint::status(&self.connection)
     }
 
     /// Makes the database durable and returns its last applied position.
@@ -129,7 +129,7 @@ impl Base {
     /// # Errors
     /// The disk fails; its content is then unknown.
     pub(crate) fn make_durable(&mut self) -> Result<Option<Position>, StoreError> {
-        self.whole()?;
+        self.check_usable()?;
         self.broken = true;
         self.scrub()?;
         // Checkpoint as much as possible. Pages held back by a reader or a full disk stay in the write-ahead log, from
@@ -137,17 +137,17 @@ impl Base {
         checkpoint::run(&self.connection, Kind::Passive)?;
         self.wal.sync_data().map_err(|e| StoreError::flush(&self.wal_path, &e))?;
         self.broken = false;
-        Ok(self.standing.meta.applied)
+        Ok(self.state.meta.applied)
     }
 
-    fn whole(&self) -> Result<(), StoreError> {
+    fn check_usable(&self) -> Result<(), StoreError> {
         if self.broken { Err(StoreError::Broken) } else { Ok(()) }
     }
 
     /// Overwrites erased data in the pages of the write-ahead log, before a checkpoint copies them.
     fn scrub(&mut self) -> Result<(), StoreError> {
-        let frames = self.look()?.pages;
-        self.scrub.look(&self.wal, frames).map_err(|e| StoreError::file("reading", &self.wal_path, &e))?;
+        let frames = self.wal_status()?.pages;
+        self.scrub.scan_wal(&self.wal, frames).map_err(|e| StoreError::file("reading", &self.wal_path, &e))?;
         self.clean()
     }
 
@@ -162,7 +162,7 @@ impl Base {
         }
     }
 
-    fn move_log(&mut self, kind: Kind) -> Result<Checkpoint, StoreError> {
+    fn run_checkpoint(&mut self, kind: Kind) -> Result<Checkpoint, StoreError> {
         self.scrub()?;
         let wait =
             |time| self.connection.busy_timeout(time).map_err(|e| StoreError::doing("setting the busy timeout", &e));
@@ -175,25 +175,25 @@ impl Base {
 
     /// Truncates the write-ahead log if the background checkpoints do not keep up.
     fn keep_wal_small(&mut self) -> Result<(), StoreError> {
-        let pages = self.look()?.pages;
+        let pages = self.wal_status()?.pages;
         if pages * PAGE_BYTES as u64 > self.wal_bytes_max {
             // Back off: each attempt waits for readers, and a full scan takes long.
-            let vain = |(at, of): (Instant, u64)| at.elapsed() < AGAIN && pages < of.saturating_mul(2);
-            if !self.held_up.is_some_and(vain) {
-                let emptied = self.move_log(Kind::Truncate)?.complete;
-                self.held_up = (!emptied).then(|| (Instant::now(), pages));
+            let backing_off = |(at, of): (Instant, u64)| at.elapsed() < TRUNCATE_RETRY_DELAY && pages < of.saturating_mul(2);
+            if !self.failed_truncation.is_some_and(backing_off) {
+                let emptied = self.run_checkpoint(Kind::Truncate)?.complete;
+                self.failed_truncation = (!emptied).then(|| (Instant::now(), pages));
             }
         }
         Ok(())
     }
 
     /// Writes one layer and returns the schema version that the database then requires.
-    fn write(&self, Full { layer, standing }: &Full) -> Result<i64, StoreError> {
-        let (last_version, mut version) = (self.standing.meta.last_version, self.version);
+    fn write(&self, FrozenLayer { layer, state }: &FrozenLayer) -> Result<i64, StoreError> {
+        let (last_version, mut version) = (self.state.meta.last_version, self.version);
         layer.each(
             |table, key, row| {
                 if row.is_some() {
-                    version = version.max(migrate::step_of(table));
+                    version = version.max(migrate::required_version(table));
                 }
                 self.write_row(table, key, row)
             },
@@ -202,13 +202,13 @@ impl Base {
         if version > self.version {
             migrate::set_version(&self.connection, version)?;
         }
-        let position = |standing: &Standing| standing.membership.as_ref().map(|members| members.0);
-        if let Some(members) = &standing.membership
-            && position(standing) != position(&self.standing)
+        let position = |state: &AppliedState| state.membership.as_ref().map(|members| members.0);
+        if let Some(members) = &state.membership
+            && position(state) != position(&self.state)
         {
             self.write_membership(members.0, &members.1)?;
         }
-        self.write_meta(&standing.meta, standing.newest)?;
+        self.write_meta(&state.meta, state.newest)?;
         Ok(version)
     }
 
@@ -224,8 +224,8 @@ impl Base {
         let failed = |e: rusqlite::Error| StoreError::at("versions", &id.to_be_bytes(), &e);
         let Some(blob) = blob else { return self.execute(ERASE, [id.cast_signed()]).map(drop).map_err(failed) };
         let touched = match &blob.payload {
-            Payload::Here(payload) => self.execute(PUT_VERSION, params![id.cast_signed(), blob.wrapped, &payload[..]]),
-            Payload::Beneath(_) => self.execute(REWRAP, params![id.cast_signed(), blob.wrapped]),
+            Payload::InMemory(payload) => self.execute(PUT_VERSION, params![id.cast_signed(), blob.wrapped, &payload[..]]),
+            Payload::InDatabase(_) => self.execute(REWRAP, params![id.cast_signed(), blob.wrapped]),
         };
         one_row(touched.map_err(failed)?, "versions", &id.to_be_bytes())
     }
@@ -267,7 +267,7 @@ fn one_row(touched: usize, table: &'static str, key: &[u8]) -> Result<(), StoreE
 /// How long a checkpoint waits for readers.
 const READERS_WAIT: Duration = Duration::from_millis(20);
 /// Delay after a failed attempt to truncate the write-ahead log, unless the log has doubled in size.
-const AGAIN: Duration = Duration::from_secs(1);
+const TRUNCATE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 const BEGIN: &str = "-- storage::base::begin\nBEGIN IMMEDIATE";
 const COMMIT: &str = "-- storage::base::commit\nCOMMIT";

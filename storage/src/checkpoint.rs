@@ -34,8 +34,8 @@ impl Checkpoint {
 }
 
 /// Returns the status of the log without copying anything.
-pub(crate) fn look(connection: &Connection) -> Result<Checkpoint, StoreError> {
-    ask(connection, LOOK)
+pub(crate) fn status(connection: &Connection) -> Result<Checkpoint, StoreError> {
+    query(connection, LOOK)
 }
 
 /// Runs one checkpoint.
@@ -45,14 +45,14 @@ pub(crate) fn run(connection: &Connection, kind: Kind) -> Result<Checkpoint, Sto
         Kind::Restart => RESTART,
         Kind::Truncate => TRUNCATE,
     };
-    ask(connection, text)
+    query(connection, text)
 }
 
-fn ask(connection: &Connection, text: &str) -> Result<Checkpoint, StoreError> {
-    let answer = connection.prepare_cached(text).and_then(|mut statement| {
+fn query(connection: &Connection, text: &str) -> Result<Checkpoint, StoreError> {
+    let result = connection.prepare_cached(text).and_then(|mut statement| {
         statement.query_row([], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?, row.get::<_, i64>(2)?)))
     });
-    match answer {
+    match result {
         Ok((busy, pages, moved)) => Ok(Checkpoint {
             complete: busy == 0 && pages == moved,
             pages: u64::try_from(pages).unwrap_or(0),

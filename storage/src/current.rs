@@ -8,14 +8,14 @@ use std::fs::{read_dir, read_to_string, remove_file, rename};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use crate::store::{Store, beside, private, sync_directory};
+use crate::store::{Store, with_suffix, open_private, sync_directory};
 use crate::{Position, StoreError};
 
 /// The name of the pointer file.
 const POINTER: &str = "state.current";
 
 /// Suffixes of SQLite's auxiliary files. A snapshot starts without a write-ahead log, and so has a journal.
-const BESIDE: [&str; 3] = ["-wal", "-shm", "-journal"];
+const AUXILIARY_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
 
 /// The content of the pointer file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,12 +61,12 @@ impl Current {
     /// Durably makes this the current database.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), StoreError> {
         let path = directory.join(POINTER);
-        let arriving = beside(&path, ".new");
-        discard(&arriving)?;
-        let mut file = private(&arriving)?;
+        let temporary = with_suffix(&path, ".new");
+        discard(&temporary)?;
+        let mut file = open_private(&temporary)?;
         let written = writeln!(file, "{} {}", self.number, self.installed.unwrap_or(0)).and_then(|()| file.sync_all());
-        written.map_err(|e| StoreError::file("writing", &arriving, &e))?;
-        rename(&arriving, &path).map_err(|e| StoreError::file("renaming", &arriving, &e))?;
+        written.map_err(|e| StoreError::file("writing", &temporary, &e))?;
+        rename(&temporary, &path).map_err(|e| StoreError::file("renaming", &temporary, &e))?;
         sync_directory(directory)
     }
 
@@ -77,7 +77,7 @@ impl Current {
         for entry in read_dir(directory).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
             let Some(name) = name.to_str() else { continue };
-            let base = BESIDE.iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name);
+            let base = AUXILIARY_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
             if base != own && is_state(base) {
                 discard(&directory.join(name))?;
             }
@@ -89,7 +89,7 @@ impl Current {
 /// Removes the database `file` and its auxiliary files.
 pub(crate) fn discard_state(file: &Path) -> Result<(), StoreError> {
     // Remove the database last: orphaned auxiliary files could be attributed to another database.
-    BESIDE.iter().chain([&""]).try_for_each(|ending| discard(&beside(file, ending)))
+    AUXILIARY_SUFFIXES.iter().chain([&""]).try_for_each(|suffix| discard(&with_suffix(file, suffix)))
 }
 
 pub(crate) fn discard(path: &Path) -> Result<(), StoreError> {

@@ -8,11 +8,11 @@ use sha2::{Digest, Sha256};
 /// The encoding is unambiguous: a fixed header (domain, table, revision, due, head, and the lengths of what follows),
 /// then key, group and body. It is part of the replicated protocol: all nodes and the signed sum depend on it.
 pub fn row_digest(table: Table, row: &Row) -> [u8; 32] {
-    Parts { rev: row.rev, group: &row.group, due: row.due, head: row.head, body: &row.body }.digest(table, &row.key)
+    RowRef { rev: row.rev, group: &row.group, due: row.due, head: row.head, body: &row.body }.digest(table, &row.key)
 }
 
 /// The columns of a row, borrowed from a database page.
-pub(crate) struct Parts<'a> {
+pub(crate) struct RowRef<'a> {
     pub(crate) rev: u64,
     pub(crate) group: &'a [u8],
     pub(crate) due: Option<i64>,
@@ -20,7 +20,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) body: &'a [u8],
 }
 
-impl Parts<'_> {
+impl RowRef<'_> {
     pub(crate) fn digest(&self, table: Table, key: &[u8]) -> [u8; 32] {
         let mut header = [0u8; HEADER];
         let (domain, rest) = header.split_at_mut(DOMAIN.len());
@@ -35,8 +35,8 @@ impl Parts<'_> {
             self.group.len() as u64,
             self.body.len() as u64,
         ];
-        for (place, field) in numbers.chunks_exact_mut(8).zip(fields) {
-            place.copy_from_slice(&field.to_le_bytes());
+        for (slot, field) in numbers.chunks_exact_mut(8).zip(fields) {
+            slot.copy_from_slice(&field.to_le_bytes());
         }
         let mut hash = Sha256::new();
         hash.update(header);

@@ -133,8 +133,8 @@ impl StoreError {
 
     /// Reports corrupt data under `key`.
     pub(crate) fn corrupt(table: &'static str, key: &[u8], what: impl Into<String>) -> Self {
-        let shown = key.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-        Self::Corrupt { table, key: shown, what: what.into() }
+        let hex_key = key.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+        Self::Corrupt { table, key: hex_key, what: what.into() }
     }
 
     /// Classifies a system failure or a bug as `Ok`. Returns the message as `Err` if the data is corrupt.

@@ -11,7 +11,7 @@ use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
 use crate::StoreError;
-use crate::digest::Parts;
+use crate::digest::RowRef;
 
 /// The tables with secondary indexes, and the column of each index.
 const INDEXES: [(Table, &[Column]); 8] = [
@@ -40,7 +40,7 @@ type Entry<'a> = (&'a [u8], i64, &'a [u8]);
 
 /// The expected content of the indexes, computed from the tables.
 #[derive(Default)]
-pub(crate) struct Expected {
+pub(crate) struct ExpectedIndexes {
     /// Random for each check, so that an attacker cannot craft other entries with the same sum.
     hasher: RandomState,
     tables: [Rows; INDEXES.len()],
@@ -54,9 +54,9 @@ struct Rows {
     sums: [u128; 2],
 }
 
-impl Expected {
+impl ExpectedIndexes {
     /// Adds the next row of a table, in storage order.
-    pub(crate) fn add(&mut self, table: Table, key: &[u8], parts: &Parts<'_>) {
+    pub(crate) fn add(&mut self, table: Table, key: &[u8], parts: &RowRef<'_>) {
         let Some(at) = INDEXES.iter().position(|(indexed, _)| *indexed == table) else { return };
         let rows = &mut self.tables[at];
         rows.is_disordered |= rows.last.as_deref() >= Some(key);
@@ -68,19 +68,19 @@ impl Expected {
 
     /// Compares the indexes with the rows. Must run in the transaction that read the rows.
     pub(crate) fn check(&self, connection: &Connection) -> Result<(), StoreError> {
-        for table in self.doubted(connection) {
+        for table in self.suspect_tables(connection) {
             let text = format!("-- storage::indexes::check\nPRAGMA integrity_check({})", table.name());
-            let answer = connection.query_row(&text, [], |row| row.get::<_, String>(0));
-            let answer = answer.map_err(|e| StoreError::doing("checking an index", &e))?;
-            if answer != "ok" {
-                return Err(StoreError::corrupt("sqlite_schema", &[], answer));
+            let report = connection.query_row(&text, [], |row| row.get::<_, String>(0));
+            let report = report.map_err(|e| StoreError::doing("checking an index", &e))?;
+            if report != "ok" {
+                return Err(StoreError::corrupt("sqlite_schema", &[], report));
             }
         }
         Ok(())
     }
 
     /// Returns the tables that the scan cannot confirm as intact.
-    fn doubted(&self, connection: &Connection) -> Vec<Table> {
+    fn suspect_tables(&self, connection: &Connection) -> Vec<Table> {
         let is_ours = has_only_our_definitions(connection).unwrap_or(false);
         let is_sound = |table, columns: &[Column], rows: &Rows| {
             let agrees = |&column: &Column| self.sum(connection, table, column) == Some(rows.sums[column as usize]);
@@ -145,9 +145,9 @@ mod tests {
         for step in [TOKENS].iter().chain(steps) {
             open().execute_batch(&format!("PRAGMA writable_schema = ON; {step}")).unwrap();
         }
-        let (connection, mut expected) = (open(), Expected::default());
-        lookup::each_parts(&connection, &Table::ALL, |table, key, parts| expected.add(table, key, parts)).unwrap();
-        (expected.doubted(&connection), expected.check(&connection).is_err())
+        let (connection, mut expected) = (open(), ExpectedIndexes::default());
+        lookup::each_row_ref(&connection, &Table::ALL, |table, key, parts| expected.add(table, key, parts)).unwrap();
+        (expected.suspect_tables(&connection), expected.check(&connection).is_err())
     }
 
     #[test]

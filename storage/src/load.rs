@@ -47,7 +47,7 @@ impl Loader {
     /// # Errors
     /// The disk fails or is full, or the schema forbids the row.
     pub fn row(&mut self, table: Table, row: &Row) -> Result<(), StoreError> {
-        self.version = self.version.max(migrate::step_of(table));
+        self.version = self.version.max(migrate::required_version(table));
         let (rev, head) = (row.rev.cast_signed(), row.head.map(u64::cast_signed));
         self.put(PUT.of(table), params![row.key, rev, row.group, row.due, head, row.body], row.body.len())
     }

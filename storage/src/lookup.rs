@@ -3,7 +3,7 @@
 use keyward_model::{Row, StateSum, Table, Timestamp, VersionBlob};
 use rusqlite::{Connection, OptionalExtension, params};
 
-use crate::digest::Parts;
+use crate::digest::RowRef;
 use crate::reader::Meta;
 use crate::sql::{PerTable, per_table};
 use crate::{Position, StoreError};
@@ -187,10 +187,10 @@ pub(crate) fn membership(connection: &Connection) -> Result<Option<(Position, Ve
 }
 
 /// Calls `visit` for every row of `tables`, without copying.
-pub(crate) fn each_parts(
+pub(crate) fn each_row_ref(
     connection: &Connection,
     tables: &[Table],
-    mut take: impl FnMut(Table, &[u8], &Parts<'_>),
+    mut visit: impl FnMut(Table, &[u8], &RowRef<'_>),
 ) -> Result<(), StoreError> {
     for &table in tables {
         let failed = |e: rusqlite::Error| StoreError::at(table.name(), &[], &e);
@@ -199,7 +199,7 @@ pub(crate) fn each_parts(
         while let Some(row) = rows.next().map_err(failed)? {
             let key = key(row).map_err(failed)?;
             let parts = parts(row, 1).map_err(|e| StoreError::at(table.name(), key, &e))?;
-            take(table, key, &parts);
+            visit(table, key, &parts);
         }
     }
     Ok(())
@@ -209,25 +209,25 @@ pub(crate) fn each_parts(
 pub(crate) fn each_row<E: From<StoreError>>(
     connection: &Connection,
     table: Table,
-    mut take: impl FnMut(Row) -> Result<(), E>,
+    mut visit: impl FnMut(Row) -> Result<(), E>,
 ) -> Result<(), E> {
     let failed = |e: rusqlite::Error| StoreError::at(table.name(), &[], &e);
     let mut statement = connection.prepare_cached(ALL.of(table)).map_err(failed)?;
     let mut rows = statement.query_map([], |row| Ok(owned(key(row)?.to_vec(), &parts(row, 1)?))).map_err(failed)?;
-    rows.try_for_each(|row| take(row.map_err(failed)?))
+    rows.try_for_each(|row| visit(row.map_err(failed)?))
 }
 
 /// Calls `visit` for every blob and its id, until it fails.
 pub(crate) fn each_version<E: From<StoreError>>(
     connection: &Connection,
-    mut take: impl FnMut(u64, VersionBlob) -> Result<(), E>,
+    mut visit: impl FnMut(u64, VersionBlob) -> Result<(), E>,
 ) -> Result<(), E> {
     let failed = |e: rusqlite::Error| StoreError::at("versions", &[], &e);
     let mut statement = connection.prepare_cached(ALL_VERSIONS).map_err(failed)?;
     let rows = statement.query_map([], |row| <(i64, Vec<u8>, Vec<u8>)>::try_from(row));
     rows.map_err(failed)?.try_for_each(|row| {
         let (id, wrapped, payload) = row.map_err(failed)?;
-        take(id.cast_unsigned(), VersionBlob { wrapped, payload })
+        visit(id.cast_unsigned(), VersionBlob { wrapped, payload })
     })
 }
 
@@ -237,8 +237,8 @@ fn key<'a>(row: &'a rusqlite::Row<'_>) -> rusqlite::Result<&'a [u8]> {
 }
 
 /// Borrows the columns rev, grp, due, head and body, starting at column `at`.
-pub(crate) fn parts<'a>(row: &'a rusqlite::Row<'_>, at: usize) -> rusqlite::Result<Parts<'a>> {
-    Ok(Parts {
+pub(crate) fn parts<'a>(row: &'a rusqlite::Row<'_>, at: usize) -> rusqlite::Result<RowRef<'a>> {
+    Ok(RowRef {
         rev: row.get_ref(at)?.as_i64()?.cast_unsigned(),
         group: row.get_ref(at + 1)?.as_blob()?,
         due: row.get_ref(at + 2)?.as_i64_or_null()?,
@@ -247,7 +247,7 @@ pub(crate) fn parts<'a>(row: &'a rusqlite::Row<'_>, at: usize) -> rusqlite::Resu
     })
 }
 
-fn owned(key: Vec<u8>, parts: &Parts<'_>) -> Row {
+fn owned(key: Vec<u8>, parts: &RowRef<'_>) -> Row {
     Row {
         key,
         rev: parts.rev,

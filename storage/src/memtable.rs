@@ -29,11 +29,11 @@ const PAGE_BYTES: usize = 4096;
 const ROW_PAGES: usize = 2;
 
 /// Number of tracked views at which dropped ones are pruned.
-const SHOWN_MAX: usize = 1024;
+const TRACKED_VIEWS_MAX: usize = 1024;
 
 /// A row with its digest.
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct DigestedRow {
     pub(crate) row: Row,
     pub(crate) digest: [u8; 32],
 }
@@ -49,22 +49,22 @@ pub(crate) struct Blob {
 #[derive(Clone, Debug)]
 pub(crate) enum Payload {
     /// Recently written, and held in memory.
-    Here(Arc<[u8]>),
+    InMemory(Arc<[u8]>),
     /// Only in the database, with this length. A keyring rotation rewraps the data key of every version, and their
     /// payloads would not fit in memory.
-    Beneath(usize),
+    InDatabase(usize),
 }
 
 impl Blob {
     pub(crate) fn new(VersionBlob { wrapped, payload }: &VersionBlob) -> Self {
-        Self { wrapped: wrapped.clone(), payload: Payload::Here(payload.as_slice().into()) }
+        Self { wrapped: wrapped.clone(), payload: Payload::InMemory(payload.as_slice().into()) }
     }
 
     /// Returns the complete blob `id`, reading its payload from `connection` if necessary.
-    pub(crate) fn whole(&self, connection: &Connection, id: u64) -> Result<Option<VersionBlob>, StoreError> {
+    pub(crate) fn load(&self, connection: &Connection, id: u64) -> Result<Option<VersionBlob>, StoreError> {
         let payload = match &self.payload {
-            Payload::Here(payload) => Some(payload.to_vec()),
-            Payload::Beneath(_) => lookup::version(connection, id)?.map(|blob| blob.payload),
+            Payload::InMemory(payload) => Some(payload.to_vec()),
+            Payload::InDatabase(_) => lookup::version(connection, id)?.map(|blob| blob.payload),
         };
         Ok(payload.map(|payload| VersionBlob { wrapped: self.wrapped.clone(), payload }))
     }
@@ -72,8 +72,8 @@ impl Blob {
     /// Returns the number of bytes that the database writes for this blob.
     fn bytes(&self) -> usize {
         let payload = match &self.payload {
-            Payload::Here(payload) => payload.len(),
-            Payload::Beneath(bytes) => *bytes,
+            Payload::InMemory(payload) => payload.len(),
+            Payload::InDatabase(bytes) => *bytes,
         };
         self.wrapped.len() + payload
     }
@@ -84,8 +84,8 @@ pub(crate) type Latest<T> = Option<Arc<T>>;
 
 /// The changes of one command.
 #[derive(Debug, Default)]
-pub(crate) struct Left {
-    pub(crate) rows: Vec<(Table, Vec<u8>, Latest<Kept>)>,
+pub(crate) struct CommandChanges {
+    pub(crate) rows: Vec<(Table, Vec<u8>, Latest<DigestedRow>)>,
     pub(crate) versions: Vec<(u64, Latest<Blob>)>,
 }
 
@@ -106,7 +106,7 @@ impl<T> Values<T> {
         self.0.push((batch, value));
         // The batch in progress is not visible yet.
         let seen = self.0.iter().rposition(|(of, _)| *of <= oldest).unwrap_or(0);
-        added - self.0.drain(..seen).map(|(_, gone)| size(&gone)).sum::<isize>()
+        added - self.0.drain(..seen).map(|(_, dropped)| size(&dropped)).sum::<isize>()
     }
 }
 
@@ -122,7 +122,7 @@ pub(crate) struct Layer(RwLock<Changes>);
 
 #[derive(Debug, Default)]
 struct Changes {
-    rows: [BTreeMap<Vec<u8>, Values<Kept>>; Table::ALL.len()],
+    rows: [BTreeMap<Vec<u8>, Values<DigestedRow>>; Table::ALL.len()],
     /// Table, group and key of each row that has, or had, a group.
     groups: BTreeSet<(Table, Vec<u8>, Vec<u8>)>,
     versions: BTreeMap<u64, Values<Blob>>,
@@ -132,23 +132,23 @@ struct Changes {
 }
 
 impl Changes {
-    fn rows(&self, table: Table) -> &BTreeMap<Vec<u8>, Values<Kept>> {
+    fn rows(&self, table: Table) -> &BTreeMap<Vec<u8>, Values<DigestedRow>> {
         &self.rows[table as usize - 1]
     }
 
-    fn put(&mut self, batch: u64, oldest: u64, left: Left) {
-        for (table, key, kept) in left.rows {
-            if let Some(Kept { row, .. }) = kept.as_deref()
+    fn put(&mut self, batch: u64, oldest: u64, command_changes: CommandChanges) {
+        for (table, key, entry) in command_changes.rows {
+            if let Some(DigestedRow { row, .. }) = entry.as_deref()
                 && !row.group.is_empty()
             {
                 self.groups.insert((table, row.group.clone(), key.clone()));
             }
             let values = self.rows[table as usize - 1].entry(key).or_default();
             self.changed += usize::from(values.0.is_empty());
-            let size = |Kept { row, .. }: &Kept| 2 * row.key.len() + row.group.len() + row.body.len();
-            self.bytes = self.bytes.saturating_add_signed(values.put(batch, oldest, kept, size));
+            let size = |DigestedRow { row, .. }: &DigestedRow| 2 * row.key.len() + row.group.len() + row.body.len();
+            self.bytes = self.bytes.saturating_add_signed(values.put(batch, oldest, entry, size));
         }
-        for (id, blob) in left.versions {
+        for (id, blob) in command_changes.versions {
             let grown = self.versions.entry(id).or_default().put(batch, oldest, blob, Blob::bytes);
             self.bytes = self.bytes.saturating_add_signed(grown);
         }
@@ -169,8 +169,8 @@ impl Layer {
         let changes = self.read();
         for table in Table::ALL {
             for (key, values) in changes.rows(table) {
-                let last = values.0.last().and_then(|(_, kept)| kept.as_deref());
-                row(table, key, last.map(|kept| &kept.row))?;
+                let last = values.0.last().and_then(|(_, entry)| entry.as_deref());
+                row(table, key, last.map(|entry| &entry.row))?;
             }
         }
         for (id, values) in &changes.versions {
@@ -182,13 +182,13 @@ impl Layer {
 
 /// The metadata of the state as of the last applied entry.
 #[derive(Clone, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct AppliedState {
     pub(crate) meta: Meta,
     pub(crate) newest: Timestamp,
     pub(crate) membership: Option<Arc<(Position, Vec<u8>)>>,
 }
 
-impl Standing {
+impl AppliedState {
     /// Returns the index of the last applied entry.
     pub(crate) fn index(&self) -> Option<u64> {
         self.meta.applied.map(|at| at.index)
@@ -197,51 +197,51 @@ impl Standing {
 
 /// An immutable layer, with the applied state after it.
 #[derive(Clone, Debug)]
-pub(crate) struct Full {
+pub(crate) struct FrozenLayer {
     pub(crate) layer: Arc<Layer>,
-    pub(crate) standing: Standing,
+    pub(crate) state: AppliedState,
 }
 
 /// A consistent view of the memtable.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     batch: u64,
-    growing: Arc<Layer>,
+    active: Arc<Layer>,
     /// The layer that is being flushed.
-    leaving: Option<Full>,
+    flushing: Option<FrozenLayer>,
     /// The last flushed layer. It is retained because recent changes are read most, and each transaction empties the
     /// readers' caches.
-    settled: Option<Full>,
+    flushed: Option<FrozenLayer>,
     /// The index of the last entry that is only in the database.
-    beneath: Option<u64>,
-    pub(crate) standing: Standing,
+    base_index: Option<u64>,
+    pub(crate) state: AppliedState,
 }
 
 impl View {
     /// Returns the index of the last applied entry.
     pub(crate) fn index(&self) -> Option<u64> {
-        self.standing.index()
+        self.state.index()
     }
 
     /// Returns the index of the last entry that is only in the database.
-    pub(crate) fn beneath(&self) -> Option<u64> {
-        self.beneath
+    pub(crate) fn base_index(&self) -> Option<u64> {
+        self.base_index
     }
 
     /// Whether this view and a database at `index` form a consistent state: there is no gap between them, and the
     /// database is not ahead.
-    pub(crate) fn fits(&self, index: Option<u64>) -> bool {
-        self.beneath <= index && index <= self.index()
+    pub(crate) fn is_consistent_with(&self, index: Option<u64>) -> bool {
+        self.base_index <= index && index <= self.index()
     }
 
     /// The layers, the newest first.
     fn layers(&self) -> impl DoubleEndedIterator<Item = &Layer> {
-        let full = [&self.leaving, &self.settled].into_iter().flatten().map(|full| &*full.layer);
-        std::iter::once(&*self.growing).chain(full)
+        let frozen = [&self.flushing, &self.flushed].into_iter().flatten().map(|frozen| &*frozen.layer);
+        std::iter::once(&*self.active).chain(frozen)
     }
 
     /// Returns the row, if the memtable has an entry for it.
-    pub(crate) fn row(&self, table: Table, key: &[u8]) -> Option<Latest<Kept>> {
+    pub(crate) fn row(&self, table: Table, key: &[u8]) -> Option<Latest<DigestedRow>> {
         self.layers().find_map(|layer| layer.read().rows(table).get(key)?.at(self.batch).cloned())
     }
 
@@ -257,12 +257,12 @@ impl View {
         table: Table,
         prefix: &[u8],
         range: (Bound<&[u8]>, Bound<&[u8]>),
-    ) -> BTreeMap<Vec<u8>, Latest<Kept>> {
+    ) -> BTreeMap<Vec<u8>, Latest<DigestedRow>> {
         let mut found = BTreeMap::new();
         for layer in self.layers().rev() {
             let changes = layer.read();
-            let there = changes.rows(table).range::<[u8], _>(range).take_while(|(key, _)| key.starts_with(prefix));
-            found.extend(there.filter_map(|(key, values)| Some((key.clone(), values.at(self.batch)?.clone()))));
+            let matching = changes.rows(table).range::<[u8], _>(range).take_while(|(key, _)| key.starts_with(prefix));
+            found.extend(matching.filter_map(|(key, values)| Some((key.clone(), values.at(self.batch)?.clone()))));
         }
         found
     }
@@ -272,24 +272,24 @@ impl View {
         let mut found = BTreeMap::new();
         for layer in self.layers().rev() {
             let changes = layer.read();
-            let there = changes.versions.range::<u64, _>(range);
-            found.extend(there.filter_map(|(id, values)| Some((*id, values.at(self.batch)?.clone()))));
+            let matching = changes.versions.range::<u64, _>(range);
+            found.extend(matching.filter_map(|(id, values)| Some((*id, values.at(self.batch)?.clone()))));
         }
         found
     }
 
     /// Returns the memtable's rows of a group, by key.
-    pub(crate) fn group(&self, table: Table, group: &[u8]) -> BTreeMap<Vec<u8>, Arc<Kept>> {
+    pub(crate) fn group(&self, table: Table, group: &[u8]) -> BTreeMap<Vec<u8>, Arc<DigestedRow>> {
         let mut keys = BTreeSet::new();
         for layer in self.layers() {
             let changes = layer.read();
             let from = (table, group.to_vec(), Vec::new());
-            let there = changes.groups.range(from..).take_while(|(there, of, _)| *there == table && of == group);
-            keys.extend(there.map(|(.., key)| key.clone()));
+            let matching = changes.groups.range(from..).take_while(|(matching, of, _)| *matching == table && of == group);
+            keys.extend(matching.map(|(.., key)| key.clone()));
         }
         let belongs = |key: Vec<u8>| {
-            let kept = self.row(table, &key)??;
-            (kept.row.group == group).then_some((key, kept))
+            let entry = self.row(table, &key)??;
+            (entry.row.group == group).then_some((key, entry))
         };
         keys.into_iter().filter_map(belongs).collect()
     }
@@ -301,27 +301,27 @@ pub(crate) struct Memtable {
     view: ArcSwap<View>,
     /// Locked while a new view is built. Lists the views that may still be in use, oldest first, with their batch
     /// numbers.
-    turn: Mutex<VecDeque<(u64, Weak<View>)>>,
+    writer_lock: Mutex<VecDeque<(u64, Weak<View>)>>,
     /// Whether a batch has unpublished changes. If the lock is free, the batch was abandoned, which is permanent.
-    half: AtomicBool,
+    incomplete: AtomicBool,
 }
 
 /// Exclusive access for building and publishing the next view.
-pub(crate) struct Turn<'a> {
+pub(crate) struct Batch<'a> {
     memtable: &'a Memtable,
     /// The view under construction.
     pub(crate) next: View,
-    shown: MutexGuard<'a, VecDeque<(u64, Weak<View>)>>,
+    views: MutexGuard<'a, VecDeque<(u64, Weak<View>)>>,
 }
 
 impl Memtable {
     /// Creates an empty memtable over a database with this applied state.
-    pub(crate) fn new(standing: Standing) -> Self {
-        let (growing, beneath) = (Arc::default(), standing.index());
-        let view = View { batch: 0, growing, leaving: None, settled: None, beneath, standing };
+    pub(crate) fn new(state: AppliedState) -> Self {
+        let (active, base_index) = (Arc::default(), state.index());
+        let view = View { batch: 0, active, flushing: None, flushed: None, base_index, state };
         let view = Arc::new(view);
-        let shown = VecDeque::from([(view.batch, Arc::downgrade(&view))]);
-        Self { view: ArcSwap::new(view), turn: Mutex::new(shown), half: AtomicBool::new(false) }
+        let views = VecDeque::from([(view.batch, Arc::downgrade(&view))]);
+        Self { view: ArcSwap::new(view), writer_lock: Mutex::new(views), incomplete: AtomicBool::new(false) }
     }
 
     /// Returns the latest view.
@@ -333,32 +333,32 @@ impl Memtable {
     ///
     /// # Errors
     /// [`StoreError::Broken`] if an earlier batch was abandoned: its changes must not be published or built upon.
-    pub(crate) fn begin(&self) -> Result<Turn<'_>, StoreError> {
-        let mut shown = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.half.load(Ordering::Relaxed) {
+    pub(crate) fn begin(&self) -> Result<Batch<'_>, StoreError> {
+        let mut views = self.writer_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.incomplete.load(Ordering::Relaxed) {
             return Err(StoreError::Broken);
         }
-        while shown.front().is_some_and(|(_, view)| view.strong_count() == 0) {
-            shown.pop_front();
+        while views.front().is_some_and(|(_, view)| view.strong_count() == 0) {
+            views.pop_front();
         }
-        if shown.len() >= SHOWN_MAX {
-            shown.retain(|(_, view)| view.strong_count() > 0);
+        if views.len() >= TRACKED_VIEWS_MAX {
+            views.retain(|(_, view)| view.strong_count() > 0);
         }
         let mut next = View::clone(&self.view.load());
         next.batch += 1;
-        Ok(Turn { memtable: self, next, shown })
+        Ok(Batch { memtable: self, next, views })
     }
 
     /// Estimates the bytes that are not flushed yet.
     pub(crate) fn bytes(&self) -> usize {
         let view = self.view.load();
-        view.growing.read().bytes + view.leaving.as_ref().map_or(0, |full| full.layer.read().bytes)
+        view.active.read().bytes + view.flushing.as_ref().map_or(0, |frozen| frozen.layer.read().bytes)
     }
 
     /// Estimates the pages that the next flush writes.
     pub(crate) fn pages(&self) -> usize {
         let view = self.view.load();
-        let changes = view.growing.read();
+        let changes = view.active.read();
         (changes.changed * ROW_PAGES).max(changes.bytes / PAGE_BYTES)
     }
 
@@ -367,19 +367,19 @@ impl Memtable {
     ///
     /// # Errors
     /// As [`Memtable::begin`].
-    pub(crate) fn leave(&self) -> Result<Option<Full>, StoreError> {
+    pub(crate) fn begin_flush(&self) -> Result<Option<FrozenLayer>, StoreError> {
         let mut turn = self.begin()?;
         let next = &mut turn.next;
-        if next.leaving.is_none() {
-            if next.settled.as_ref().map_or(next.beneath, |full| full.standing.index()) == next.index() {
+        if next.flushing.is_none() {
+            if next.flushed.as_ref().map_or(next.base_index, |frozen| frozen.state.index()) == next.index() {
                 return Ok(None);
             }
-            let layer = std::mem::take(&mut next.growing);
-            next.leaving = Some(Full { layer, standing: next.standing.clone() });
+            let layer = std::mem::take(&mut next.active);
+            next.flushing = Some(FrozenLayer { layer, state: next.state.clone() });
         }
-        let leaving = next.leaving.clone();
-        turn.end();
-        Ok(leaving)
+        let flushing = next.flushing.clone();
+        turn.publish();
+        Ok(flushing)
     }
 
     /// Marks the frozen layer as flushed and returns the layer that it replaces. Freeing that is slow, and should not
@@ -387,47 +387,47 @@ impl Memtable {
     ///
     /// # Errors
     /// As [`Memtable::begin`].
-    pub(crate) fn settle(&self) -> Result<Option<Arc<Layer>>, StoreError> {
+    pub(crate) fn finish_flush(&self) -> Result<Option<Arc<Layer>>, StoreError> {
         let mut turn = self.begin()?;
         let next = &mut turn.next;
-        let settled = next.leaving.take();
-        let before = std::mem::replace(&mut next.settled, settled);
+        let flushed = next.flushing.take();
+        let before = std::mem::replace(&mut next.flushed, flushed);
         if let Some(before) = &before {
-            next.beneath = before.standing.index();
+            next.base_index = before.state.index();
         }
-        turn.end();
-        Ok(before.map(|full| full.layer))
+        turn.publish();
+        Ok(before.map(|frozen| frozen.layer))
     }
 
     /// Drops the flushed layer.
     ///
     /// # Errors
     /// As [`Memtable::begin`].
-    pub(crate) fn forget(&self) -> Result<(), StoreError> {
+    pub(crate) fn evict_flushed(&self) -> Result<(), StoreError> {
         let mut turn = self.begin()?;
-        if let Some(before) = turn.next.settled.take() {
-            turn.next.beneath = before.standing.index();
-            turn.end();
+        if let Some(before) = turn.next.flushed.take() {
+            turn.next.base_index = before.state.index();
+            turn.publish();
         }
         Ok(())
     }
 }
 
-impl Turn<'_> {
+impl Batch<'_> {
     /// Adds the changes of one command. Until it is published, only later commands of this batch see them.
-    pub(crate) fn put(&self, left: Left) {
-        self.memtable.half.store(true, Ordering::Relaxed);
-        let mut changes = self.next.growing.0.write().unwrap_or_else(PoisonError::into_inner);
-        let oldest = self.shown.front().map_or(0, |(batch, _)| *batch);
-        changes.put(self.next.batch, oldest, left);
+    pub(crate) fn put(&self, command_changes: CommandChanges) {
+        self.memtable.incomplete.store(true, Ordering::Relaxed);
+        let mut changes = self.next.active.0.write().unwrap_or_else(PoisonError::into_inner);
+        let oldest = self.views.front().map_or(0, |(batch, _)| *batch);
+        changes.put(self.next.batch, oldest, command_changes);
     }
 
     /// Publishes the batch to readers.
-    pub(crate) fn end(mut self) {
+    pub(crate) fn publish(mut self) {
         let view = Arc::new(self.next);
-        self.shown.push_back((view.batch, Arc::downgrade(&view)));
+        self.views.push_back((view.batch, Arc::downgrade(&view)));
         self.memtable.view.store(view);
-        self.memtable.half.store(false, Ordering::Relaxed);
+        self.memtable.incomplete.store(false, Ordering::Relaxed);
     }
 }
 
@@ -439,25 +439,25 @@ mod tests {
 
     fn memtable() -> Memtable {
         let meta = Meta { applied: None, sum: StateSum::default(), signature: [0; 32], last_version: 0 };
-        Memtable::new(Standing { meta, newest: Timestamp(0), membership: None })
+        Memtable::new(AppliedState { meta, newest: Timestamp(0), membership: None })
     }
 
-    fn row(rev: u64) -> Left {
+    fn row(rev: u64) -> CommandChanges {
         let row = Row { key: vec![1], rev, group: Vec::new(), due: None, head: None, body: vec![0; 1000] };
-        let kept = Arc::new(Kept { row, digest: [0; 32] });
-        Left { rows: vec![(Table::Secrets, vec![1], Some(kept))], versions: Vec::new() }
+        let entry = Arc::new(DigestedRow { row, digest: [0; 32] });
+        CommandChanges { rows: vec![(Table::Secrets, vec![1], Some(entry))], versions: Vec::new() }
     }
 
     /// Puts the row as log entry `rev`.
     fn put(memtable: &Memtable, rev: u64) {
         let mut turn = memtable.begin().unwrap();
         turn.put(row(rev));
-        turn.next.standing.meta.applied = Some(Position { term: 1, leader: 1, index: rev });
-        turn.end();
+        turn.next.state.meta.applied = Some(Position { term: 1, leader: 1, index: rev });
+        turn.publish();
     }
 
     fn rev(view: &View) -> Option<u64> {
-        view.row(Table::Secrets, &[1]).flatten().map(|kept| kept.row.rev)
+        view.row(Table::Secrets, &[1]).flatten().map(|entry| entry.row.rev)
     }
 
     #[test]
@@ -473,10 +473,10 @@ mod tests {
         assert_eq!(rev(&memtable.view()), Some(100));
         assert!(memtable.bytes() < 5_000, "{}", memtable.bytes());
 
-        let layer = Arc::downgrade(&memtable.leave().unwrap().unwrap().layer);
-        assert!(memtable.settle().unwrap().is_none());
+        let layer = Arc::downgrade(&memtable.begin_flush().unwrap().unwrap().layer);
+        assert!(memtable.finish_flush().unwrap().is_none());
         assert_eq!(rev(&memtable.view()), Some(100), "the flushed layer is retained");
-        memtable.forget().unwrap();
+        memtable.evict_flushed().unwrap();
         assert_eq!((layer.strong_count(), rev(&memtable.view())), (0, None));
     }
 
@@ -484,11 +484,11 @@ mod tests {
     fn abandoned_batch_is_never_published() {
         let memtable = memtable();
         put(&memtable, 1);
-        let leaving = memtable.leave().unwrap();
+        let flushing = memtable.begin_flush().unwrap();
         let turn = memtable.begin().unwrap();
         turn.put(row(2));
         drop(turn);
-        assert!(leaving.is_some() && memtable.settle().is_err() && memtable.leave().is_err());
+        assert!(flushing.is_some() && memtable.finish_flush().is_err() && memtable.begin_flush().is_err());
         assert_eq!(rev(&memtable.view()), Some(1));
     }
 }

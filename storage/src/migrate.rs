@@ -17,18 +17,18 @@ struct Migration {
     name: &'static str,
     sql: &'static str,
     /// Tables whose first row raises `user_version` to this migration. If empty, the migration raises it at once.
-    waits_for: &'static [Table],
+    deferred_until_used: &'static [Table],
 }
 
 /// All migrations in order, numbered from 1. A released migration never changes.
 const MIGRATIONS: &[Migration] = &[
-    Migration { name: "0001_state", sql: include_str!("../migrations/0001_state.sql"), waits_for: &[] },
-    Migration { name: "0002_repeats", sql: include_str!("../migrations/0002_repeats.sql"), waits_for: &[] },
-    Migration { name: "0003_newest", sql: include_str!("../migrations/0003_newest.sql"), waits_for: &[] },
+    Migration { name: "0001_state", sql: include_str!("../migrations/0001_state.sql"), deferred_until_used: &[] },
+    Migration { name: "0002_repeats", sql: include_str!("../migrations/0002_repeats.sql"), deferred_until_used: &[] },
+    Migration { name: "0003_newest", sql: include_str!("../migrations/0003_newest.sql"), deferred_until_used: &[] },
     Migration {
         name: "0004_tenants",
         sql: include_str!("../migrations/0004_tenants.sql"),
-        waits_for: &[
+        deferred_until_used: &[
             Table::Tenants,
             Table::Subjects,
             Table::PolicySets,
@@ -61,8 +61,8 @@ pub(crate) fn set_version(connection: &Connection, number: i64) -> Result<(), St
 }
 
 /// Returns the schema version required once `table` has rows; 0 if the table requires nothing extra.
-pub(crate) fn step_of(table: Table) -> i64 {
-    (1..).zip(MIGRATIONS).find(|(_, step)| step.waits_for.contains(&table)).map_or(0, |(number, _)| number)
+pub(crate) fn required_version(table: Table) -> i64 {
+    (1..).zip(MIGRATIONS).find(|(_, step)| step.deferred_until_used.contains(&table)).map_or(0, |(number, _)| number)
 }
 
 /// Runs the pending migrations, each in its own transaction.
@@ -85,7 +85,7 @@ pub(crate) fn run(connection: &mut Connection, file: &Path) -> Result<(), StoreE
         let step = connection.transaction_with_behavior(TransactionBehavior::Immediate).map_err(|e| failed(&e))?;
         step.execute_batch(migration.sql).map_err(|e| failed(&e))?;
         step.execute(RECORD, (number, migration.name, checksum)).map_err(|e| failed(&e))?;
-        if migration.waits_for.is_empty() {
+        if migration.deferred_until_used.is_empty() {
             set_version(&step, number)?;
         }
         step.commit().map_err(|e| failed(&e))?;

@@ -9,7 +9,7 @@ use crate::{Options, Store, base, lookup, plan};
 fn hot_statements_use_their_index() {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::open(folder.path(), &Options::default()).unwrap();
-    let connection = connect::open(store.place().file(), Role::Writer, &Options::default()).unwrap();
+    let connection = connect::open(store.generation().file(), Role::Writer, &Options::default()).unwrap();
     let statements = [
         lookup::ROW.of(Table::Tokens),
         lookup::SECRET,
@@ -62,7 +62,7 @@ fn hot_statements_use_their_index() {
 fn statements_are_not_replanned_for_new_values() {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::open(folder.path(), &Options::default()).unwrap();
-    let connection = connect::open(store.place().file(), Role::Reader, &Options::default()).unwrap();
+    let connection = connect::open(store.generation().file(), Role::Reader, &Options::default()).unwrap();
     for table in Table::ALL {
         for text in [lookup::ROW.of(table), lookup::SECRET, plan::STANDING.of(table)] {
             for value in 0..5u8 {

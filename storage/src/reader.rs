@@ -9,28 +9,28 @@ use keyward_model::{Row, StateSum, Table, Timestamp, VersionBlob};
 use rusqlite::Connection;
 
 use crate::connect::{self, Role};
-use crate::indexes::Expected;
-use crate::memtable::{Kept, Latest, View};
-use crate::recent::Recent;
-use crate::store::Place;
+use crate::indexes::ExpectedIndexes;
+use crate::memtable::{DigestedRow, Latest, View};
+use crate::recent::ReadCache;
+use crate::store::Generation;
 use crate::{Position, Store, StoreError, lookup};
 
 /// A reader, one per thread. Each call sees everything applied before it, even after a snapshot was installed. All
 /// reads between [`Reader::pin`] and [`Reader::unpin`] see the same state.
 #[derive(Debug)]
 pub struct Reader {
-    held: RefCell<Held>,
-    recent: RefCell<Recent>,
+    inner: RefCell<ReaderConnection>,
+    recent: RefCell<ReadCache>,
     store: Store,
 }
 
 /// A connection to one generation of the database.
 #[derive(Debug)]
-struct Held {
+struct ReaderConnection {
     connection: Connection,
     pinned: Option<Pinned>,
     /// Keeps the files alive. Declared after the connection, so that they are removed after it is closed.
-    place: Arc<Place>,
+    generation: Arc<Generation>,
 }
 
 /// The state that a read transaction sees.
@@ -67,7 +67,7 @@ pub struct Verification {
 
 impl Reader {
     pub(crate) fn open(store: Store) -> Result<Self, StoreError> {
-        Ok(Self { held: RefCell::new(Held::open(&store)?), recent: RefCell::default(), store })
+        Ok(Self { inner: RefCell::new(ReaderConnection::open(&store)?), recent: RefCell::default(), store })
     }
 
     /// Pins the current state: lookups until [`Reader::unpin`] see it and share one database lock. Calling it again
@@ -76,14 +76,14 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn pin(&self) -> Result<(), StoreError> {
-        let mut held = self.held.borrow_mut();
-        if !held.place.counts() {
+        let mut inner = self.inner.borrow_mut();
+        if !inner.generation.is_current() {
             // Unpin first: if the new database fails to open, the old one must not be read as current.
-            held.unpin()?;
-            *held = Held::open(&self.store)?;
+            inner.unpin()?;
+            *inner = ReaderConnection::open(&self.store)?;
             self.recent.take();
         }
-        self.recent.borrow_mut().hold(held.pin()?);
+        self.recent.borrow_mut().set_base_index(inner.pin()?);
         Ok(())
     }
 
@@ -92,18 +92,18 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn unpin(&self) -> Result<(), StoreError> {
-        self.held.borrow_mut().unpin()
+        self.inner.borrow_mut().unpin()
     }
 
     /// Runs `read` on the pinned state, or on the current one if none is pinned.
-    fn look<T>(&self, read: impl FnOnce(&Connection, &View) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        let held = self.held.borrow();
-        if let Some(pinned) = &held.pinned {
-            return read(&held.connection, &pinned.view);
+    fn with_state<T>(&self, read: impl FnOnce(&Connection, &View) -> Result<T, StoreError>) -> Result<T, StoreError> {
+        let inner = self.inner.borrow();
+        if let Some(pinned) = &inner.pinned {
+            return read(&inner.connection, &pinned.view);
         }
-        drop(held);
+        drop(inner);
         self.pin()?;
-        let found = self.look(read);
+        let found = self.with_state(read);
         self.unpin()?;
         found
     }
@@ -113,8 +113,8 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn row(&self, table: Table, key: &[u8]) -> Result<Option<Row>, StoreError> {
-        self.look(|connection, view| match view.row(table, key) {
-            Some(latest) => Ok(latest.map(|kept| kept.row.clone())),
+        self.with_state(|connection, view| match view.row(table, key) {
+            Some(latest) => Ok(latest.map(|entry| entry.row.clone())),
             None => lookup::row(connection, table, key),
         })
     }
@@ -122,9 +122,9 @@ impl Reader {
     /// Returns the latest row under `key` if the memtable has it, ignoring any pin and the database. `Some(None)` means
     /// that it was removed.
     pub fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Row>> {
-        let place = Arc::clone(&self.held.borrow().place);
-        let latest = place.memtable().view().row(table, key).filter(|_| place.counts())?;
-        Some(latest.map(|kept| kept.row.clone()))
+        let generation = Arc::clone(&self.inner.borrow().generation);
+        let latest = generation.memtable().view().row(table, key).filter(|_| generation.is_current())?;
+        Some(latest.map(|entry| entry.row.clone()))
     }
 
     /// Returns the secret's row under `key` and the version blob that its `head` refers to, in one lookup. The blob is
@@ -133,25 +133,25 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn secret(&self, key: &[u8]) -> Result<Option<(Row, Option<VersionBlob>)>, StoreError> {
-        self.look(|connection, view| {
+        self.with_state(|connection, view| {
             if let Some(latest) = view.row(Table::Secrets, key) {
-                let Some(kept) = latest else { return Ok(None) };
-                let blob = kept.row.head.map(|head| version(connection, view, head)).transpose()?.flatten();
-                return Ok(Some((kept.row.clone(), blob)));
+                let Some(entry) = latest else { return Ok(None) };
+                let blob = entry.row.head.map(|head| version(connection, view, head)).transpose()?.flatten();
+                return Ok(Some((entry.row.clone(), blob)));
             }
             let mut recent = self.recent.borrow_mut();
             let mut found = match recent.get(key) {
                 Some(found) => found.clone(),
                 None => {
                     let Some(found) = lookup::secret(connection, key)? else { return Ok(None) };
-                    recent.note(key, &found);
+                    recent.record(key, &found);
                     found
                 }
             };
             if let Some(head) = found.0.head
                 && let Some(latest) = view.version(head)
             {
-                found.1 = latest.map_or(Ok(None), |blob| blob.whole(connection, head))?;
+                found.1 = latest.map_or(Ok(None), |blob| blob.load(connection, head))?;
             }
             Ok(Some(found))
         })
@@ -162,7 +162,7 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn version(&self, id: u64) -> Result<Option<VersionBlob>, StoreError> {
-        self.look(|connection, view| version(connection, view, id))
+        self.with_state(|connection, view| version(connection, view, id))
     }
 
     /// Returns up to `limit` rows after `after` whose keys begin with `prefix`, in key order.
@@ -176,16 +176,16 @@ impl Reader {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
-        self.look(|connection, view| {
-            let (mut found, mut from) = (Vec::new(), first(prefix, after));
+        self.with_state(|connection, view| {
+            let (mut found, mut from) = (Vec::new(), range_start(prefix, after));
             loop {
                 let page = lookup::page(connection, table, prefix, &from, limit)?;
                 let last = page.last().filter(|_| page.len() >= limit).map(|row| row.key.clone());
                 let upto = last.as_deref().map_or(Bound::Unbounded, Bound::Included);
                 let latest = view.rows(table, prefix, (Bound::Included(&from), upto));
-                found.extend(laid_over(page, latest));
+                found.extend(merge_page(page, latest));
                 match last {
-                    Some(last) if found.len() < limit => from = first(prefix, Some(&last)),
+                    Some(last) if found.len() < limit => from = range_start(prefix, Some(&last)),
                     _ => break,
                 }
             }
@@ -199,7 +199,7 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn has_child(&self, table: Table, prefix: &[u8]) -> Result<bool, StoreError> {
-        let has = self.look(|connection, view| {
+        let has = self.with_state(|connection, view| {
             let key = lookup::first_key(connection, table, prefix)?.filter(|key| key.starts_with(prefix));
             if key.is_some_and(|key| view.row(table, &key).is_none()) {
                 return Ok(Some(true));
@@ -215,7 +215,7 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn count(&self, table: Table) -> Result<u64, StoreError> {
-        self.look(|connection, view| {
+        self.with_state(|connection, view| {
             let mut count = lookup::count(connection, table)?;
             for (key, latest) in view.rows(table, &[], ALL) {
                 count += u64::from(latest.is_some());
@@ -237,21 +237,21 @@ impl Reader {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
-        self.look(|connection, view| {
-            let mut from = first(&[], after);
+        self.with_state(|connection, view| {
+            let mut from = range_start(&[], after);
             let mut found: BTreeMap<Vec<u8>, Row> = BTreeMap::new();
             let latest = view.group(table, group);
-            found.extend(latest.into_iter().filter(|(key, _)| *key >= from).map(|(key, kept)| (key, kept.row.clone())));
-            let mut settled = 0;
-            while settled < limit {
+            found.extend(latest.into_iter().filter(|(key, _)| *key >= from).map(|(key, entry)| (key, entry.row.clone())));
+            let mut from_database = 0;
+            while from_database < limit {
                 let page = lookup::group(connection, table, group, &from, limit)?;
                 let last = page.last().filter(|_| page.len() >= limit).map(|row| row.key.clone());
                 let unchanged = page.into_iter().filter(|row| view.row(table, &row.key).is_none());
                 let before = found.len();
                 found.extend(unchanged.map(|row| (row.key.clone(), row)));
-                settled += found.len() - before;
+                from_database += found.len() - before;
                 let Some(last) = last else { break };
-                from = first(&[], Some(&last));
+                from = range_start(&[], Some(&last));
             }
             Ok(found.into_values().take(limit).collect())
         })
@@ -263,11 +263,11 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn due(&self, table: Table, until: i64, limit: usize) -> Result<Vec<Row>, StoreError> {
-        self.look(|connection, view| {
+        self.with_state(|connection, view| {
             let latest = view.rows(table, &[], ALL);
             // Each memtable entry may shadow one row of the page.
             let page = lookup::due(connection, table, until, limit.saturating_add(latest.len()))?;
-            let mut found = laid_over(page, latest);
+            let mut found = merge_page(page, latest);
             found.retain(|row| row.due.is_some_and(|due| due <= until));
             found.sort_by(|a, b| (a.due, &a.key).cmp(&(b.due, &b.key)));
             found.truncate(limit);
@@ -288,7 +288,7 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn versions_after(&self, id: u64, limit: usize) -> Result<Vec<(u64, Vec<u8>)>, StoreError> {
-        self.look(|connection, view| {
+        self.with_state(|connection, view| {
             let (mut found, mut after) = (Vec::new(), id);
             loop {
                 let page = lookup::versions_after(connection, after, limit)?;
@@ -317,7 +317,7 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn meta(&self) -> Result<Meta, StoreError> {
-        self.look(|_, view| Ok(view.standing.meta))
+        self.with_state(|_, view| Ok(view.state.meta))
     }
 
     /// Returns the latest timestamp of any applied command; 0 before the first.
@@ -325,7 +325,7 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn newest(&self) -> Result<Timestamp, StoreError> {
-        self.look(|_, view| Ok(view.standing.newest))
+        self.with_state(|_, view| Ok(view.state.newest))
     }
 
     /// Returns the last applied membership and its log position.
@@ -333,20 +333,20 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn membership(&self) -> Result<Option<(Position, Vec<u8>)>, StoreError> {
-        self.look(|_, view| Ok(view.standing.membership.as_deref().cloned()))
+        self.with_state(|_, view| Ok(view.state.membership.as_deref().cloned()))
     }
 
     /// Calls `visit` for every row of one consistent state, table by table, until it fails.
     ///
     /// # Errors
     /// The database fails or is corrupt, or `visit` fails.
-    pub fn each_row<E: From<StoreError>>(&self, mut take: impl FnMut(Table, Row) -> Result<(), E>) -> Result<(), E> {
-        self.look(|connection, view| {
+    pub fn each_row<E: From<StoreError>>(&self, mut visit: impl FnMut(Table, Row) -> Result<(), E>) -> Result<(), E> {
+        self.with_state(|connection, view| {
             Ok(Table::ALL.into_iter().try_for_each(|table| {
                 let latest = view.rows(table, &[], ALL);
-                let unchanged = |row: Row| if latest.contains_key(&row.key) { Ok(()) } else { take(table, row) };
+                let unchanged = |row: Row| if latest.contains_key(&row.key) { Ok(()) } else { visit(table, row) };
                 lookup::each_row(connection, table, unchanged)?;
-                latest.values().flatten().try_for_each(|kept| take(table, kept.row.clone()))
+                latest.values().flatten().try_for_each(|entry| visit(table, entry.row.clone()))
             }))
         })?
     }
@@ -357,13 +357,13 @@ impl Reader {
     /// As [`Reader::each_row`].
     pub fn each_version<E: From<StoreError>>(
         &self,
-        mut take: impl FnMut(u64, VersionBlob) -> Result<(), E>,
+        mut visit: impl FnMut(u64, VersionBlob) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.look(|connection, view| {
+        self.with_state(|connection, view| {
             let latest = view.versions((Bound::Unbounded, Bound::Unbounded));
-            let unchanged = |id, blob| if latest.contains_key(&id) { Ok(()) } else { take(id, blob) };
+            let unchanged = |id, blob| if latest.contains_key(&id) { Ok(()) } else { visit(id, blob) };
             Ok(lookup::each_version(connection, unchanged).and_then(|()| {
-                latest.keys().try_for_each(|id| version(connection, view, *id)?.map_or(Ok(()), |blob| take(*id, blob)))
+                latest.keys().try_for_each(|id| version(connection, view, *id)?.map_or(Ok(()), |blob| visit(*id, blob)))
             }))
         })?
     }
@@ -375,56 +375,56 @@ impl Reader {
     /// The database fails, or [`StoreError::Corrupt`] if an index does not match. A wrong sum is not an error; see
     /// [`Verification`].
     pub fn verify(&self) -> Result<Verification, StoreError> {
-        self.look(|connection, view| {
+        self.with_state(|connection, view| {
             let (mut found, mut rows) = (StateSum::default(), 0);
             let mut add = |digest| {
                 found = found.plus(digest);
                 rows += 1;
             };
             let latest = Table::ALL.map(|table| view.rows(table, &[], ALL));
-            latest.iter().flat_map(BTreeMap::values).flatten().for_each(|kept| add(kept.digest));
-            let mut indexes = Expected::default();
-            lookup::each_parts(connection, &Table::ALL, |table, key, parts| {
+            latest.iter().flat_map(BTreeMap::values).flatten().for_each(|entry| add(entry.digest));
+            let mut indexes = ExpectedIndexes::default();
+            lookup::each_row_ref(connection, &Table::ALL, |table, key, parts| {
                 indexes.add(table, key, parts);
                 if !latest[table as usize - 1].contains_key(key) {
                     add(parts.digest(table, key));
                 }
             })?;
             indexes.check(connection)?;
-            Ok(Verification { meta: view.standing.meta, found, rows })
+            Ok(Verification { meta: view.state.meta, found, rows })
         })
     }
 }
 
-impl Held {
+impl ReaderConnection {
     fn open(store: &Store) -> Result<Self, StoreError> {
-        let place = store.place();
-        Ok(Self { connection: connect::open(place.file(), Role::Reader, store.options())?, pinned: None, place })
+        let generation = store.generation();
+        Ok(Self { connection: connect::open(generation.file(), Role::Reader, store.options())?, pinned: None, generation })
     }
 
     /// Pins the latest view, and returns the index of the last entry that is only in the database.
     fn pin(&mut self) -> Result<Option<u64>, StoreError> {
-        let view = self.place.memtable().view();
+        let view = self.generation.memtable().view();
         if let Some(pinned) = &mut self.pinned
-            && view.fits(pinned.index)
+            && view.is_consistent_with(pinned.index)
         {
-            let beneath = view.beneath();
+            let base_index = view.base_index();
             pinned.view = view;
-            return Ok(beneath);
+            return Ok(base_index);
         }
         self.unpin()?;
         let mut before = None;
         loop {
             // Take the view first: everything that it lacks was in the database before it was published.
-            let view = self.place.memtable().view();
+            let view = self.generation.memtable().view();
             lookup::transaction(&self.connection, lookup::BEGIN)?;
             let index = lookup::index(&self.connection);
             if let Ok(index) = index
-                && view.fits(index)
+                && view.is_consistent_with(index)
             {
-                let beneath = view.beneath();
+                let base_index = view.base_index();
                 self.pinned = Some(Pinned { view, index });
-                return Ok(beneath);
+                return Ok(base_index);
             }
             lookup::transaction(&self.connection, lookup::COMMIT)?;
             // Either a flush happened in between and the next view will match, or this is a different database.
@@ -443,20 +443,20 @@ impl Held {
 
 fn version(connection: &Connection, view: &View, id: u64) -> Result<Option<VersionBlob>, StoreError> {
     match view.version(id) {
-        Some(latest) => latest.map_or(Ok(None), |blob| blob.whole(connection, id)),
+        Some(latest) => latest.map_or(Ok(None), |blob| blob.load(connection, id)),
         None => lookup::version(connection, id),
     }
 }
 
 /// Merges a page of rows with the memtable's entries for the same range, in key order.
-fn laid_over(page: Vec<Row>, latest: BTreeMap<Vec<u8>, Latest<Kept>>) -> Vec<Row> {
+fn merge_page(page: Vec<Row>, latest: BTreeMap<Vec<u8>, Latest<DigestedRow>>) -> Vec<Row> {
     if latest.is_empty() {
         return page;
     }
     let mut found: BTreeMap<Vec<u8>, Row> = page.into_iter().map(|row| (row.key.clone(), row)).collect();
     for (key, latest) in latest {
         match latest {
-            Some(kept) => drop(found.insert(key, kept.row.clone())),
+            Some(entry) => drop(found.insert(key, entry.row.clone())),
             None => drop(found.remove(&key)),
         }
     }
@@ -464,7 +464,7 @@ fn laid_over(page: Vec<Row>, latest: BTreeMap<Vec<u8>, Latest<Kept>>) -> Vec<Row
 }
 
 /// Returns the smallest key of a range: `prefix` itself, or the successor of `after`.
-fn first(prefix: &[u8], after: Option<&[u8]>) -> Vec<u8> {
+fn range_start(prefix: &[u8], after: Option<&[u8]>) -> Vec<u8> {
     match after {
         Some(after) if after >= prefix => [after, &[0]].concat(),
         _ => prefix.to_vec(),

@@ -8,12 +8,12 @@ use keyward_model::{Row, VersionBlob};
 /// Maximum size of the young generation. The old generation may be as large again.
 const BYTES_MAX: usize = 1 << 20;
 /// Maximum size of one entry, so that it cannot evict all others.
-const ONE_BYTES_MAX: usize = BYTES_MAX / 16;
+const ENTRY_BYTES_MAX: usize = BYTES_MAX / 16;
 /// Number of key hashes that are tracked to detect a second read.
 const SEEN: usize = 4096;
 
 /// A row with the blob that it refers to.
-pub(crate) type Found = (Row, Option<VersionBlob>);
+pub(crate) type CachedSecret = (Row, Option<VersionBlob>);
 
 /// A cache that admits a key on its second read, so that a scan does not fill it. SQLite takes ten times as long, and
 /// most reads are of a few secrets.
@@ -21,25 +21,25 @@ pub(crate) type Found = (Row, Option<VersionBlob>);
 /// The entries reflect the database as of one log index. They are valid as long as the memtable has all later changes
 /// and is consulted first.
 #[derive(Debug)]
-pub(crate) struct Recent {
+pub(crate) struct ReadCache {
     upto: Option<u64>,
-    young: HashMap<Vec<u8>, Found>,
+    young: HashMap<Vec<u8>, CachedSecret>,
     young_bytes: usize,
-    old: HashMap<Vec<u8>, Found>,
+    old: HashMap<Vec<u8>, CachedSecret>,
     seen: Vec<u64>,
     hasher: RandomState,
 }
 
-impl Default for Recent {
+impl Default for ReadCache {
     fn default() -> Self {
         let (young, old, hasher) = (HashMap::new(), HashMap::new(), RandomState::new());
         Self { upto: None, young, young_bytes: 0, old, seen: vec![0; SEEN], hasher }
     }
 }
 
-impl Recent {
+impl ReadCache {
     /// Clears the cache if `upto`, the last entry that is only in the database, has changed: the entries may be stale.
-    pub(crate) fn hold(&mut self, upto: Option<u64>) {
+    pub(crate) fn set_base_index(&mut self, upto: Option<u64>) {
         if self.upto != upto {
             self.upto = upto;
             self.young.clear();
@@ -49,7 +49,7 @@ impl Recent {
     }
 
     /// Returns the cached entry for `key`.
-    pub(crate) fn get(&mut self, key: &[u8]) -> Option<&Found> {
+    pub(crate) fn get(&mut self, key: &[u8]) -> Option<&CachedSecret> {
         if let Some((key, found)) = self.old.remove_entry(key) {
             self.put(key, found);
         }
@@ -58,16 +58,16 @@ impl Recent {
     }
 
     /// Records a read of `key`, and caches the entry if this is not the first.
-    pub(crate) fn note(&mut self, key: &[u8], found: &Found) {
+    pub(crate) fn record(&mut self, key: &[u8], found: &CachedSecret) {
         let hash = self.hasher.hash_one(key);
         let slot = usize::try_from(hash % SEEN as u64).ok().and_then(|at| self.seen.get_mut(at));
         let again = slot.is_some_and(|seen| std::mem::replace(seen, hash) == hash);
-        if again && bytes(key, found) <= ONE_BYTES_MAX {
+        if again && bytes(key, found) <= ENTRY_BYTES_MAX {
             self.put(key.to_vec(), found.clone());
         }
     }
 
-    fn put(&mut self, key: Vec<u8>, found: Found) {
+    fn put(&mut self, key: Vec<u8>, found: CachedSecret) {
         self.young_bytes += bytes(&key, &found);
         self.young.insert(key, found);
         if self.young_bytes > BYTES_MAX {
@@ -77,7 +77,7 @@ impl Recent {
     }
 }
 
-fn bytes(key: &[u8], (row, blob): &Found) -> usize {
+fn bytes(key: &[u8], (row, blob): &CachedSecret) -> usize {
     let blob = blob.as_ref().map_or(0, |blob| blob.wrapped.len() + blob.payload.len());
     2 * key.len() + row.group.len() + row.body.len() + blob
 }
@@ -86,30 +86,30 @@ fn bytes(key: &[u8], (row, blob): &Found) -> usize {
 mod tests {
     use super::*;
 
-    fn found(fill: u8) -> Found {
+    fn found(fill: u8) -> CachedSecret {
         (Row { key: vec![fill], rev: 1, group: Vec::new(), due: None, head: None, body: vec![fill; 1000] }, None)
     }
 
     #[test]
     fn caches_only_repeated_reads_within_limit() {
-        let mut recent = Recent::default();
-        recent.note(b"once", &found(1));
+        let mut recent = ReadCache::default();
+        recent.record(b"once", &found(1));
         assert_eq!(recent.get(b"once"), None);
-        recent.note(b"once", &found(1));
+        recent.record(b"once", &found(1));
         assert_eq!(recent.get(b"once"), Some(&found(1)));
         for key in 0..10_000_u32 {
-            recent.note(&key.to_be_bytes(), &found(2));
-            recent.note(&key.to_be_bytes(), &found(2));
+            recent.record(&key.to_be_bytes(), &found(2));
+            recent.record(&key.to_be_bytes(), &found(2));
             recent.get(b"once");
         }
         assert_eq!(recent.get(b"once"), Some(&found(1)), "a frequently read entry stays cached");
         assert!((recent.young.len() + recent.old.len()) * 1000 < 2 * BYTES_MAX);
         for _ in 0..3 {
             let (row, _) = found(3);
-            recent.note(b"large", &(Row { body: vec![3; BYTES_MAX], ..row }, None));
+            recent.record(b"large", &(Row { body: vec![3; BYTES_MAX], ..row }, None));
         }
         assert!(recent.get(b"large").is_none() && recent.get(b"once").is_some());
-        recent.hold(Some(7));
+        recent.set_base_index(Some(7));
         assert_eq!(recent.get(b"once"), None, "a new base index clears the cache");
     }
 }

@@ -37,7 +37,7 @@ const PAGES_MAX: u32 = 1 << 25;
 pub(crate) struct Scrub {
     /// The salt of the write-ahead log, and how many of its frames were read.
     read: ([u8; 8], u64),
-    soiled: BTreeSet<u32>,
+    dirty_pages: BTreeSet<u32>,
     /// The next page of the file to scan; `None` when the sweep is complete.
     next: Option<u32>,
 }
@@ -45,14 +45,14 @@ pub(crate) struct Scrub {
 impl Scrub {
     /// Creates the state for a database that was just opened.
     pub(crate) fn new() -> Self {
-        Self { read: ([0; 8], 0), soiled: BTreeSet::new(), next: Some(1) }
+        Self { read: ([0; 8], 0), dirty_pages: BTreeSet::new(), next: Some(1) }
     }
 
     /// Scans the frames added to the write-ahead log since the last call. The log now has `frames` frames.
     ///
     /// # Errors
     /// The log cannot be read.
-    pub(crate) fn look(&mut self, wal: &File, frames: u64) -> io::Result<()> {
+    pub(crate) fn scan_wal(&mut self, wal: &File, frames: u64) -> io::Result<()> {
         if frames == 0 {
             return Ok(());
         }
@@ -62,18 +62,18 @@ impl Scrub {
         salt.copy_from_slice(&header[SALT]);
         let (last_salt, last) = self.read;
         let mut from = if salt == last_salt { last } else { 0 };
-        let mut some = Vec::new();
+        let mut buffer = Vec::new();
         while from < frames {
             let count = FRAMES_AT_ONCE.min(frames - from);
-            some.resize(count as usize * (FRAME_BYTES + PAGE_BYTES), 0);
-            wal.read_exact_at(&mut some, HEADER_BYTES + from * (FRAME_BYTES + PAGE_BYTES) as u64)?;
-            for frame in some.chunks_exact(FRAME_BYTES + PAGE_BYTES) {
+            buffer.resize(count as usize * (FRAME_BYTES + PAGE_BYTES), 0);
+            wal.read_exact_at(&mut buffer, HEADER_BYTES + from * (FRAME_BYTES + PAGE_BYTES) as u64)?;
+            for frame in buffer.chunks_exact(FRAME_BYTES + PAGE_BYTES) {
                 let (head, page) = frame.split_at(FRAME_BYTES);
                 let number = u32::from_be_bytes([head[0], head[1], head[2], head[3]]);
-                if middle(page).is_some_and(|middle| is_soiled(&page[middle])) {
-                    self.soiled.insert(number);
+                if middle(page).is_some_and(|unallocated| has_residue(&page[unallocated])) {
+                    self.dirty_pages.insert(number);
                 } else {
-                    self.soiled.remove(&number);
+                    self.dirty_pages.remove(&number);
                 }
             }
             from += count;
@@ -98,8 +98,8 @@ impl Scrub {
         for number in first..end {
             // An unreadable page is no reason to stop the node. It may never be needed, and a read that needs it fails.
             let page = read(writer, number).unwrap_or_default();
-            if page.and_then(|page| middle(&page).map(|middle| is_soiled(&page[middle]))) == Some(true) {
-                self.soiled.insert(number);
+            if page.and_then(|page| middle(&page).map(|unallocated| has_residue(&page[unallocated]))) == Some(true) {
+                self.dirty_pages.insert(number);
             }
         }
         self.next = (end <= count).then_some(end);
@@ -111,22 +111,22 @@ impl Scrub {
     /// # Errors
     /// SQLite fails. After a full disk, the next call retries the same pages.
     pub(crate) fn clean(&mut self, writer: &Connection) -> Result<(), StoreError> {
-        if self.soiled.is_empty() {
+        if self.dirty_pages.is_empty() {
             return Ok(());
         }
         run(writer, BEGIN)?;
         // In a larger file, an overflow page could be mistaken for a b-tree page.
         let known = page_count(writer)? < PAGES_MAX;
-        for number in self.soiled.iter().filter(|_| known) {
+        for number in self.dirty_pages.iter().filter(|_| known) {
             let Some(mut page) = read(writer, *number)? else { continue };
-            if let Some(middle) = middle(&page) {
-                page[middle].fill(0);
+            if let Some(unallocated) = middle(&page) {
+                page[unallocated].fill(0);
                 let values = (number, page);
                 writer.prepare_cached(WRITE).and_then(|mut write| write.execute(values)).map_err(|e| failed(&e))?;
             }
         }
         run(writer, COMMIT)?;
-        self.soiled.clear();
+        self.dirty_pages.clear();
         Ok(())
     }
 }
@@ -146,8 +146,8 @@ fn middle(page: &[u8]) -> Option<Range<usize>> {
 }
 
 /// Whether an unallocated region holds anything but stale cell pointers, which are smaller than the page size.
-fn is_soiled(middle: &[u8]) -> bool {
-    middle.chunks_exact(2).any(|pair| usize::from(pair[0]) >= PAGE_BYTES >> 8)
+fn has_residue(unallocated: &[u8]) -> bool {
+    unallocated.chunks_exact(2).any(|pair| usize::from(pair[0]) >= PAGE_BYTES >> 8)
 }
 
 fn page_count(connection: &Connection) -> Result<u32, StoreError> {

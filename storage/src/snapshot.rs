@@ -15,7 +15,7 @@ use rusqlite::Connection;
 use crate::connect::{self, Role};
 use crate::current::discard_state;
 use crate::reader::Meta;
-use crate::store::{Place, sync_directory};
+use crate::store::{Generation, sync_directory};
 use crate::{Options, Position, Store, StoreError, lookup, migrate};
 
 impl Store {
@@ -26,9 +26,9 @@ impl Store {
     /// # Errors
     /// `file` exists, or SQLite or the operating system fails. A partial file is removed.
     pub fn snapshot_into(&self, file: &Path) -> Result<Meta, StoreError> {
-        self.settle()?;
-        let made = new_file(file)?;
-        let written = self.write_snapshot(file, &made);
+        self.flush()?;
+        let created = new_file(file)?;
+        let written = self.write_snapshot(file, &created);
         if written.is_err() {
             // Report the first error.
             drop(remove_file(file));
@@ -36,16 +36,16 @@ impl Store {
         written
     }
 
-    fn write_snapshot(&self, file: &Path, made: &File) -> Result<Meta, StoreError> {
+    fn write_snapshot(&self, file: &Path, created: &File) -> Result<Meta, StoreError> {
         let Some(name) = file.to_str() else {
             let cause = "its name is not UTF-8, choose another".to_owned();
             return Err(StoreError::Io { doing: format!("opening `{}`", file.display()), cause });
         };
-        let place = self.place();
-        let connection = connect::open(place.file(), Role::Reader, self.options())?;
-        let (written, flushed) = flushing(made, || connection.execute(SNAPSHOT, [name]));
+        let generation = self.generation();
+        let connection = connect::open(generation.file(), Role::Reader, self.options())?;
+        let (written, flushed) = with_periodic_sync(created, || connection.execute(SNAPSHOT, [name]));
         written.map_err(|e| StoreError::doing("writing a snapshot", &e))?;
-        flushed.and_then(|()| made.sync_all()).map_err(|e| StoreError::flush(file, &e))?;
+        flushed.and_then(|()| created.sync_all()).map_err(|e| StoreError::flush(file, &e))?;
         if let Some(directory) = file.parent() {
             sync_directory(directory)?;
         }
@@ -59,35 +59,35 @@ impl Store {
     /// # Errors
     /// [`StoreError::WriterTaken`], else as [`Store::open`]. The old state is untouched until the switch.
     pub fn install(&self, snapshot: &Path) -> Result<(), StoreError> {
-        let _seat = self.take_seat()?;
+        let _lock = self.lock_writer()?;
         let directory = self.directory();
-        let held = lookup::meta(&connect::open(snapshot, Role::Reader, self.options())?)?;
-        let next = self.place().current().next(held.applied);
+        let meta = lookup::meta(&connect::open(snapshot, Role::Reader, self.options())?)?;
+        let next = self.generation().current().next(meta.applied);
         let file = next.file(directory);
         File::open(snapshot).and_then(|opened| opened.sync_all()).map_err(|e| StoreError::flush(snapshot, &e))?;
         // Auxiliary files of an interrupted installation would be attributed to this database.
         discard_state(&file)?;
         rename(snapshot, &file).map_err(|e| StoreError::file("renaming", snapshot, &e))?;
-        let place = Place::open(directory, next, self.options())?;
-        place.current().write(directory)?;
-        self.replace(place);
+        let generation = Generation::open(directory, next, self.options())?;
+        generation.current().write(directory)?;
+        self.replace(generation);
         Ok(())
     }
 }
 
 /// Runs `write`, which fills `file`, and syncs the file periodically meanwhile. Otherwise the kernel buffers gigabytes
 /// and writes them at once, which delays every sync of the Raft log.
-fn flushing<T>(file: &File, write: impl FnOnce() -> T) -> (T, io::Result<()>) {
+fn with_periodic_sync<T>(file: &File, write: impl FnOnce() -> T) -> (T, io::Result<()>) {
     thread::scope(|scope| {
-        let (over, is_over) = mpsc::channel::<()>();
+        let (done, done_receiver) = mpsc::channel::<()>();
         let flusher = thread::Builder::new().spawn_scoped(scope, move || {
-            while is_over.recv_timeout(FLUSH_EVERY) == Err(RecvTimeoutError::Timeout) {
+            while done_receiver.recv_timeout(FLUSH_EVERY) == Err(RecvTimeoutError::Timeout) {
                 file.sync_data()?;
             }
             Ok(())
         });
         let written = write();
-        drop(over);
+        drop(done);
         // If the thread could not start, the only effect is that other writes are slower.
         let flushed = flusher.map_or(Ok(()), |flusher| {
             flusher.join().unwrap_or_else(|_| Err(io::Error::other("the sync thread panicked")))
@@ -120,12 +120,12 @@ pub fn examine(file: &Path, options: &Options) -> Result<Snapshot, StoreError> {
 fn check(connection: &Connection, file: &Path) -> Result<Meta, StoreError> {
     migrate::check_version(connection, file)?;
     let failed = |e: rusqlite::Error| StoreError::doing("checking a snapshot", &e);
-    let answer: String = connection.query_row(QUICK_CHECK, [], |row| row.get(0)).map_err(failed)?;
-    if answer != "ok" {
-        return Err(StoreError::corrupt("sqlite_schema", &[], answer));
+    let report: String = connection.query_row(QUICK_CHECK, [], |row| row.get(0)).map_err(failed)?;
+    if report != "ok" {
+        return Err(StoreError::corrupt("sqlite_schema", &[], report));
     }
     let (meta, mut found) = (lookup::meta(connection)?, StateSum::default());
-    lookup::each_parts(connection, &migrate::tables(connection)?, |table, key, parts| {
+    lookup::each_row_ref(connection, &migrate::tables(connection)?, |table, key, parts| {
         found = found.plus(parts.digest(table, key));
     })?;
     if found != meta.sum {

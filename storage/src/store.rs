@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::base::Base;
+use crate::base::Database;
 use crate::connect::{self, Role};
 use crate::current::{Current, discard_state};
 use crate::memtable::Memtable;
@@ -46,7 +46,7 @@ impl Default for Options {
 struct Shared {
     directory: PathBuf,
     /// The current generation.
-    place: Mutex<Arc<Place>>,
+    generation: Mutex<Arc<Generation>>,
     options: Options,
     writer_taken: AtomicBool,
     /// Held while any handle exists, so that only this process writes.
@@ -56,27 +56,27 @@ struct Shared {
 /// One database file with its memtable. Installing a snapshot starts a new generation; the files of the old one are
 /// removed when its last reference is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Generation {
     file: PathBuf,
     current: Current,
     memtable: Memtable,
     /// `None` once this generation is replaced.
-    base: Mutex<Option<Base>>,
+    base: Mutex<Option<Database>>,
     replaced: AtomicBool,
 }
 
-impl Place {
+impl Generation {
     /// Opens and migrates the database that `current` refers to in `directory`.
     pub(crate) fn open(directory: &Path, current: Current, options: &Options) -> Result<Self, StoreError> {
         let file = current.file(directory);
-        private(&file)?;
+        open_private(&file)?;
         connect::check_header(&file)?;
         let mut connection = connect::open(&file, Role::Writer, options)?;
         connect::mark(&connection, &file)?;
         migrate::run(&mut connection, &file)?;
-        let base = Base::open(connection, beside(&file, "-wal"), options.wal_bytes_max)?;
+        let base = Database::open(connection, with_suffix(&file, "-wal"), options.wal_bytes_max)?;
         sync_directory(directory)?;
-        let memtable = Memtable::new(base.standing().clone());
+        let memtable = Memtable::new(base.state().clone());
         Ok(Self { file, current, memtable, base: Mutex::new(Some(base)), replaced: AtomicBool::new(false) })
     }
 
@@ -91,7 +91,7 @@ impl Place {
     }
 
     /// Whether this generation has not been replaced.
-    pub(crate) fn counts(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         !self.replaced.load(Ordering::Acquire)
     }
 
@@ -100,14 +100,14 @@ impl Place {
         &self.memtable
     }
 
-    pub(crate) fn base(&self) -> MutexGuard<'_, Option<Base>> {
+    pub(crate) fn base(&self) -> MutexGuard<'_, Option<Database>> {
         self.base.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Place {
+impl Drop for Generation {
     fn drop(&mut self) {
-        if !self.counts() {
+        if !self.is_current() {
             // Any leftovers are removed at the next start.
             drop(discard_state(&self.file));
         }
@@ -123,14 +123,14 @@ impl Store {
     /// # Errors
     /// The file's metadata cannot be read.
     pub fn file_bytes(&self) -> Result<u64, StoreError> {
-        let place = self.place();
-        let told = std::fs::metadata(place.file());
-        told.map(|told| told.len()).map_err(|e| StoreError::file("reading the metadata of", place.file(), &e))
+        let generation = self.generation();
+        let metadata = std::fs::metadata(generation.file());
+        metadata.map(|metadata| metadata.len()).map_err(|e| StoreError::file("reading the metadata of", generation.file(), &e))
     }
 
     /// Returns the size of the write-ahead log on disk, without waiting for the database.
     pub fn wal_bytes(&self) -> u64 {
-        std::fs::metadata(beside(self.place().file(), "-wal")).map_or(0, |found| found.len())
+        std::fs::metadata(with_suffix(self.generation().file(), "-wal")).map_or(0, |found| found.len())
     }
 
     /// Opens the database in `directory`, creating both if necessary, and migrates its schema.
@@ -146,9 +146,9 @@ impl Store {
         let lock = lock(&directory.join(Self::FILE))?;
         let current = Current::read(directory)?;
         current.clean(directory)?;
-        let place = Mutex::new(Arc::new(Place::open(directory, current, options)?));
+        let generation = Mutex::new(Arc::new(Generation::open(directory, current, options)?));
         let (directory, options, writer_taken) = (directory.to_owned(), *options, AtomicBool::new(false));
-        Ok(Self(Arc::new(Shared { directory, place, options, writer_taken, _lock: lock })))
+        Ok(Self(Arc::new(Shared { directory, generation, options, writer_taken, _lock: lock })))
     }
 
     /// Returns the writer. Only one can exist at a time.
@@ -156,16 +156,16 @@ impl Store {
     /// # Errors
     /// [`StoreError::WriterTaken`] while another exists, or the connection cannot be opened.
     pub fn writer(&self) -> Result<Writer, StoreError> {
-        let seat = self.take_seat()?;
-        Ok(Writer::new(connect::open(seat.place.file(), Role::Reader, self.options())?, seat))
+        let writer_lock = self.lock_writer()?;
+        Ok(Writer::new(connect::open(writer_lock.generation.file(), Role::Reader, self.options())?, writer_lock))
     }
 
     /// Takes the exclusive right to write, if it is free.
-    pub(crate) fn take_seat(&self) -> Result<WriterSeat, StoreError> {
+    pub(crate) fn lock_writer(&self) -> Result<WriterLock, StoreError> {
         if self.0.writer_taken.swap(true, Ordering::SeqCst) {
             return Err(StoreError::WriterTaken);
         }
-        Ok(WriterSeat { store: self.clone(), place: self.place() })
+        Ok(WriterLock { store: self.clone(), generation: self.generation() })
     }
 
     /// Returns a reader with its own connection; use one per thread.
@@ -182,21 +182,21 @@ impl Store {
     /// # Errors
     /// After [`StoreError::DiskFull`] the changes stay in the memtable, and the call can be retried. After any other
     /// error the node must stop.
-    pub fn settle(&self) -> Result<(), StoreError> {
-        self.with_base((), Base::settle)
+    pub fn flush(&self) -> Result<(), StoreError> {
+        self.with_base((), Database::flush)
     }
 
     /// Estimates the pages that the next [`Store::flush`] writes.
-    pub fn waiting_pages(&self) -> usize {
-        self.place().memtable.pages()
+    pub fn pending_pages(&self) -> usize {
+        self.generation().memtable.pages()
     }
 
     /// Frees the part of the memtable that is already in the database.
     ///
     /// # Errors
     /// [`StoreError::Broken`] if the writer failed.
-    pub fn forget(&self) -> Result<(), StoreError> {
-        self.with_base((), Base::forget)
+    pub fn evict_flushed(&self) -> Result<(), StoreError> {
+        self.with_base((), Database::evict_flushed)
     }
 
     /// Checkpoints the write-ahead log. Each call costs two disk syncs, so prefer few large checkpoints.
@@ -222,7 +222,7 @@ impl Store {
     /// # Errors
     /// SQLite fails, and the node must stop.
     pub fn wal(&self) -> Result<Checkpoint, StoreError> {
-        self.with_base(Checkpoint::NONE, |base, _| base.look())
+        self.with_base(Checkpoint::NONE, |base, _| base.wal_status())
     }
 
     /// Makes the applied state durable and returns its position. The state up to there survives a power loss, so the
@@ -231,7 +231,7 @@ impl Store {
     /// # Errors
     /// The disk fails. Its content is then unknown, and the node must stop.
     pub fn make_durable(&self) -> Result<Option<Position>, StoreError> {
-        self.with_base(None, |base, memtable| match base.settle(memtable) {
+        self.with_base(None, |base, memtable| match base.flush(memtable) {
             Ok(()) | Err(StoreError::DiskFull) => base.make_durable(),
             Err(error) => Err(error),
         })
@@ -240,17 +240,17 @@ impl Store {
     /// Runs `work` on the current database. Returns `fallback` if another thread has just replaced it with a snapshot.
     fn with_base<T>(
         &self,
-        nothing: T,
-        work: impl FnOnce(&mut Base, &Memtable) -> Result<T, StoreError>,
+        fallback: T,
+        work: impl FnOnce(&mut Database, &Memtable) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let place = self.place();
-        let mut base = place.base();
-        base.as_mut().map_or(Ok(nothing), |base| work(base, &place.memtable))
+        let generation = self.generation();
+        let mut base = generation.base();
+        base.as_mut().map_or(Ok(fallback), |base| work(base, &generation.memtable))
     }
 
     /// Returns the snapshot's last log index at installation, if this state came from a snapshot.
     pub fn installed(&self) -> Option<u64> {
-        self.place().current.installed()
+        self.generation().current.installed()
     }
 
     /// Returns the store's directory.
@@ -259,15 +259,15 @@ impl Store {
     }
 
     /// Returns the current generation.
-    pub(crate) fn place(&self) -> Arc<Place> {
-        Arc::clone(&self.0.place.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn generation(&self) -> Arc<Generation> {
+        Arc::clone(&self.0.generation.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Makes `generation` the current one.
-    pub(crate) fn replace(&self, place: Place) {
-        let mut counting = self.0.place.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = std::mem::replace(&mut *counting, Arc::new(place));
-        drop(counting);
+    pub(crate) fn replace(&self, generation: Generation) {
+        let mut slot = self.0.generation.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut *slot, Arc::new(generation));
+        drop(slot);
         before.replaced.store(true, Ordering::Release);
         *before.base() = None;
     }
@@ -279,29 +279,29 @@ impl Store {
 
 /// The exclusive right to write, released on drop.
 #[derive(Debug)]
-pub(crate) struct WriterSeat {
+pub(crate) struct WriterLock {
     pub(crate) store: Store,
-    pub(crate) place: Arc<Place>,
+    pub(crate) generation: Arc<Generation>,
 }
 
-impl Drop for WriterSeat {
+impl Drop for WriterLock {
     fn drop(&mut self) {
         self.store.0.writer_taken.store(false, Ordering::SeqCst);
     }
 }
 
 /// Appends `suffix` to the file name of `path`.
-pub(crate) fn beside(path: &Path, ending: &str) -> PathBuf {
+pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(ending);
+    name.push(suffix);
     name.into()
 }
 
 /// Locks the database's lock file. The operating system releases the lock when the process ends, even after a crash.
 pub(crate) fn lock(file: &Path) -> Result<File, StoreError> {
     // Do not lock the database itself: SQLite does, and closing any other handle to it would drop SQLite's locks.
-    let path = beside(file, ".lock");
-    let lock = private(&path)?;
+    let path = with_suffix(file, ".lock");
+    let lock = open_private(&path)?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(StoreError::InUse { path: file.to_owned() }),
@@ -310,7 +310,7 @@ pub(crate) fn lock(file: &Path) -> Result<File, StoreError> {
 }
 
 /// Opens `path` for writing. A new file is accessible only to its owner.
-pub(crate) fn private(path: &Path) -> Result<File, StoreError> {
+pub(crate) fn open_private(path: &Path) -> Result<File, StoreError> {
     OpenOptions::new()
         .read(true)
         .write(true)

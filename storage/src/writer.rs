@@ -3,9 +3,9 @@
 use keyward_model::{Outcome, StateSum};
 use rusqlite::Connection;
 
-use crate::memtable::Turn;
-use crate::plan::{self, Past};
-use crate::store::WriterSeat;
+use crate::memtable::Batch;
+use crate::plan::{self, PriorState};
+use crate::store::WriterLock;
 use crate::{Content, Entry, Position, StoreError, lookup};
 
 /// Size of unflushed changes above which the writer flushes them itself.
@@ -19,12 +19,12 @@ pub struct Writer {
     /// Reads the rows that are not in the memtable.
     connection: Connection,
     broken: bool,
-    seat: WriterSeat,
+    writer_lock: WriterLock,
 }
 
 impl Writer {
-    pub(crate) fn new(connection: Connection, seat: WriterSeat) -> Self {
-        Self { connection, broken: false, seat }
+    pub(crate) fn new(connection: Connection, writer_lock: WriterLock) -> Self {
+        Self { connection, broken: false, writer_lock }
     }
 
     /// Applies `entries` atomically and returns the outcome of each command of each entry, in order.
@@ -45,20 +45,20 @@ impl Writer {
         if entries.is_empty() {
             return Ok(Vec::new());
         }
-        if self.seat.place.memtable().bytes() > WAITING_BYTES_MAX {
-            self.seat.store.settle()?;
+        if self.writer_lock.generation.memtable().bytes() > WAITING_BYTES_MAX {
+            self.writer_lock.store.flush()?;
         }
         // Cleared only on success.
         self.broken = true;
         check_order(self.applied(), entries)?;
-        let mut turn = self.seat.place.memtable().begin()?;
+        let mut batch = self.writer_lock.generation.memtable().begin()?;
         // One read transaction for all lookups. Rows that a concurrent flush writes are still in the view, so they are
         // never read from the database.
         self.run(lookup::BEGIN)?;
         let outcomes =
-            entries.iter().map(|entry| step(&mut turn, &self.connection, entry)).collect::<Result<_, _>>()?;
+            entries.iter().map(|entry| apply_entry(&mut batch, &self.connection, entry)).collect::<Result<_, _>>()?;
         self.run(lookup::COMMIT)?;
-        turn.end();
+        batch.publish();
         self.broken = false;
         Ok(outcomes)
     }
@@ -69,47 +69,47 @@ impl Writer {
 
     /// The last applied entry.
     pub fn applied(&self) -> Option<Position> {
-        self.seat.place.memtable().view().standing.meta.applied
+        self.writer_lock.generation.memtable().view().state.meta.applied
     }
 
     /// The sum over all rows.
     pub fn sum(&self) -> StateSum {
-        self.seat.place.memtable().view().standing.meta.sum
+        self.writer_lock.generation.memtable().view().state.meta.sum
     }
 
     /// Returns the last applied membership and its log position.
     pub fn membership(&self) -> Option<(Position, Vec<u8>)> {
-        self.seat.place.memtable().view().standing.membership.as_deref().cloned()
+        self.writer_lock.generation.memtable().view().state.membership.as_deref().cloned()
     }
 }
 
-fn step(turn: &mut Turn<'_>, connection: &Connection, entry: &Entry<'_>) -> Result<Vec<Outcome>, StoreError> {
+fn apply_entry(batch: &mut Batch<'_>, connection: &Connection, entry: &Entry<'_>) -> Result<Vec<Outcome>, StoreError> {
     let mut outcomes = Vec::new();
     match entry.content {
         Content::Blank => {}
         Content::Membership(members) => {
-            turn.next.standing.membership = Some((entry.position, members.to_vec()).into());
+            batch.next.state.membership = Some((entry.position, members.to_vec()).into());
         }
         Content::Commands(commands) => {
             outcomes.reserve_exact(commands.len());
             for command in commands {
-                let meta = turn.next.standing.meta;
-                let past = Past { view: &turn.next, connection };
-                let Some(fit) = plan::fit(&past, meta.sum, meta.last_version, command)? else {
+                let meta = batch.next.state.meta;
+                let prior = PriorState { view: &batch.next, connection };
+                let Some(planned) = plan::prepare(&prior, meta.sum, meta.last_version, command)? else {
                     outcomes.push(Outcome::Stale);
                     continue;
                 };
-                turn.put(fit.left);
-                let standing = &mut turn.next.standing;
-                standing.meta.sum = fit.sum;
-                standing.meta.last_version = fit.last_version;
-                standing.meta.signature = command.signature;
-                standing.newest = command.at.max(standing.newest);
+                batch.put(planned.changes);
+                let state = &mut batch.next.state;
+                state.meta.sum = planned.sum;
+                state.meta.last_version = planned.last_version;
+                state.meta.signature = command.signature;
+                state.newest = command.at.max(state.newest);
                 outcomes.push(Outcome::Done);
             }
         }
     }
-    turn.next.standing.meta.applied = Some(entry.position);
+    batch.next.state.meta.applied = Some(entry.position);
     Ok(outcomes)
 }
 

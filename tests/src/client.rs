@@ -9,13 +9,13 @@ use std::time::Duration;
 use serde_json::Value;
 
 /// The default response timeout. The server's own deadline is 90 s; no test needs that long.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A client with one connection, kept alive between requests.
 pub struct Client {
     host: String,
     token: String,
-    patience: Duration,
+    timeout: Duration,
     connection: Option<BufReader<TcpStream>>,
 }
 
@@ -34,19 +34,19 @@ impl Client {
     /// Creates a client for the server at `http://host:port`. It connects on the first request.
     pub fn new(address: &str, token: &str) -> Self {
         let host = address.strip_prefix("http://").expect("an address with http://").trim_end_matches('/');
-        Self { host: host.to_owned(), token: token.to_owned(), patience: ANSWER_MAX, connection: None }
+        Self { host: host.to_owned(), token: token.to_owned(), timeout: RESPONSE_WAIT_MAX, connection: None }
     }
 
     /// Sets the timeout for connecting and for each read and write.
     #[must_use]
-    pub fn with_patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// Returns a client for the same server with another token.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
-        Self { host: self.host.clone(), token: token.to_owned(), patience: self.patience, connection: None }
+        Self { host: self.host.clone(), token: token.to_owned(), timeout: self.timeout, connection: None }
     }
 
     /// Returns a client for the same server without a token.
@@ -158,7 +158,7 @@ impl Client {
     }
 
     /// Whether the server closed the connection after the last response, with or without `Connection: close`.
-    pub fn is_hung_up(&mut self) -> bool {
+    pub fn is_disconnected(&mut self) -> bool {
         match &mut self.connection {
             None => true,
             Some(connection) => !matches!(connection.read(&mut [0]), Ok(1..)),
@@ -174,10 +174,10 @@ impl Client {
             return Ok(());
         }
         let address = self.host.to_socket_addrs()?.next().ok_or(std::io::ErrorKind::AddrNotAvailable)?;
-        let stream = TcpStream::connect_timeout(&address, self.patience)?;
+        let stream = TcpStream::connect_timeout(&address, self.timeout)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(self.patience))?;
-        stream.set_write_timeout(Some(self.patience))?;
+        stream.set_read_timeout(Some(self.timeout))?;
+        stream.set_write_timeout(Some(self.timeout))?;
         self.connection = Some(BufReader::new(stream));
         Ok(())
     }
@@ -212,8 +212,8 @@ impl Response {
 
 /// Whether the peer has closed the connection.
 fn is_closed(stream: &TcpStream) -> bool {
-    let looked = stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0]));
-    let closed = match looked {
+    let peeked = stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0]));
+    let closed = match peeked {
         Ok(count) => count == 0,
         Err(error) => error.kind() != std::io::ErrorKind::WouldBlock,
     };

@@ -20,7 +20,7 @@ use crate::{slow_disk, suite};
 /// The time limit for a cluster to converge. It normally takes a second; the rest is for a busy machine.
 pub const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// The timeout of status requests, after which a node counts as unresponsive.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Clusters on loopback get blocks of `LOOPBACK_BLOCK` addresses from here on.
 const LOOPBACK_START: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 const LOOPBACK_BLOCK: u32 = 16;
@@ -39,7 +39,7 @@ pub struct Cluster {
     folder: TempDir,
     /// A block of loopback addresses. Each node has its own address, so it keeps its ports across restarts.
     loopback: Reservation,
-    _alone: MutexGuard<'static, ()>,
+    _exclusive: MutexGuard<'static, ()>,
 }
 
 /// A node's paths and addresses, and its process while it runs.
@@ -64,37 +64,37 @@ pub struct Node {
 impl Cluster {
     /// Starts `nodes` voters, each on its own loopback address.
     pub fn start(nodes: usize) -> Self {
-        Self::founded(nodes, None, binary())
+        Self::bootstrap(nodes, None, binary())
     }
 
     /// Like [`Cluster::start`], with the binary of another release.
     pub fn of_release(binary: &Path, nodes: usize) -> Self {
-        Self::founded(nodes, None, binary)
+        Self::bootstrap(nodes, None, binary)
     }
 
     /// Starts voters in separate network namespaces, or records a skip if this machine cannot.
-    pub fn apart(nodes: usize) -> Option<Self> {
-        Self::apart_with(nodes, 0)
+    pub fn in_namespaces(nodes: usize) -> Option<Self> {
+        Self::in_namespaces_with_spare(nodes, 0)
     }
 
     /// Like [`Cluster::in_namespaces`], with namespaces for `more` additional nodes.
-    pub fn apart_with(nodes: usize, more: usize) -> Option<Self> {
-        Network::new(nodes + more).map(|network| Self::founded(nodes, Some(network), binary()))
+    pub fn in_namespaces_with_spare(nodes: usize, more: usize) -> Option<Self> {
+        Network::new(nodes + more).map(|network| Self::bootstrap(nodes, Some(network), binary()))
     }
 
     /// Returns a loopback cluster without nodes, for the caller to bootstrap.
-    pub fn unfounded() -> Self {
+    pub fn without_nodes() -> Self {
         Self::empty(None)
     }
 
     fn empty(network: Option<Network>) -> Self {
-        let alone = alone();
+        let lock_exclusive = alone();
         let folder = tempfile::tempdir().unwrap();
         let loopback = Reservation::new("loopback", 0..LOOPBACK_BLOCKS);
-        Self { nodes: Vec::new(), root: String::new(), network, folder, loopback, _alone: alone }
+        Self { nodes: Vec::new(), root: String::new(), network, folder, loopback, _exclusive: lock_exclusive }
     }
 
-    fn founded(nodes: usize, network: Option<Network>, binary: &Path) -> Self {
+    fn bootstrap(nodes: usize, network: Option<Network>, binary: &Path) -> Self {
         let mut cluster = Self::empty(network);
         let founder = cluster.add();
         binary.clone_into(&mut cluster.nodes[founder].binary);
@@ -116,11 +116,11 @@ impl Cluster {
     /// Adds a node without starting it, and returns its number.
     pub fn add(&mut self) -> usize {
         let number = self.nodes.len();
-        let place = match &self.network {
+        let ip = match &self.network {
             Some(network) => network.address(number),
             None => Ipv4Addr::from(LOOPBACK_START.to_bits() + self.loopback.number * LOOPBACK_BLOCK + number as u32),
         };
-        self.nodes.push(Node::new(self.folder.path(), number, place));
+        self.nodes.push(Node::new(self.folder.path(), number, ip));
         number
     }
 
@@ -141,9 +141,9 @@ impl Cluster {
     }
 
     /// Requests a join token from node `at`.
-    pub fn join_token(&self, at: usize, wishes: &Value) -> String {
-        let answer = self.client(at).post("sys/cluster/join-token", wishes).expect(200).json();
-        answer["data"]["join_token"].as_str().unwrap_or_else(|| panic!("no token in {answer}")).to_owned()
+    pub fn join_token(&self, at: usize, params: &Value) -> String {
+        let response = self.client(at).post("sys/cluster/join-token", params).expect(200).json();
+        response["data"]["join_token"].as_str().unwrap_or_else(|| panic!("no token in {response}")).to_owned()
     }
 
     /// Starts a node with a join token.
@@ -202,7 +202,7 @@ impl Cluster {
     /// Returns the node among `nodes` that reports itself as leader, if any.
     pub fn leader_among(&self, nodes: &[usize]) -> Option<usize> {
         let leads =
-            |node: usize| self.ask(node, "sys/leader").is_some_and(|answer| answer["is_self"] == true).then_some(node);
+            |node: usize| self.query(node, "sys/leader").is_some_and(|response| response["is_self"] == true).then_some(node);
         nodes.iter().copied().find_map(leads)
     }
 
@@ -212,9 +212,9 @@ impl Cluster {
     }
 
     /// Reads `path` from a node. Returns `None` unless it responds with 200 in time.
-    pub fn ask(&self, node: usize, path: &str) -> Option<Value> {
-        let answer = self.client(node).with_patience(PATIENCE).try_call("GET", path, &[], None).ok()?;
-        (answer.status == 200).then(|| answer.json())
+    pub fn query(&self, node: usize, path: &str) -> Option<Value> {
+        let response = self.client(node).with_timeout(STATUS_TIMEOUT).try_call("GET", path, &[], None).ok()?;
+        (response.status == 200).then(|| response.json())
     }
 
     /// Waits until all running nodes are voters and have caught up with the leader.
@@ -224,17 +224,17 @@ impl Cluster {
             let members = self.members(self.leader_among(&awake)?)?;
             (members.len() == awake.len() && members.iter().all(|member| member["role"] == "voter")).then_some(())
         });
-        self.agree(&awake);
+        self.await_applied(&awake);
     }
 
     /// Returns the members as reported by node `at`.
     pub fn members(&self, at: usize) -> Option<Vec<Value>> {
-        self.ask(at, "sys/cluster/members")?["data"]["members"].as_array().cloned()
+        self.query(at, "sys/cluster/members")?["data"]["members"].as_array().cloned()
     }
 
     /// Waits until these nodes have applied all that their leader had committed when this was called.
-    pub fn agree(&self, nodes: &[usize]) {
-        let index = |node, what: &str| self.ask(node, "sys/leader")?[what].as_u64();
+    pub fn await_applied(&self, nodes: &[usize]) {
+        let index = |node, what: &str| self.query(node, "sys/leader")?[what].as_u64();
         let (target, _) = self.wait("a leader that reports its commit index", || {
             index(self.leader_among(nodes)?, "raft_committed_index")
         });
@@ -246,12 +246,12 @@ impl Cluster {
     }
 
     /// Polls until the closure returns `Some`. On timeout, prints each node's status and panics.
-    pub fn wait<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> (T, Duration) {
-        suite::try_wait(SETTLE_MAX, look).unwrap_or_else(|| {
-            let tell =
-                |path: &str, node| self.ask(node, path).map_or("no response".to_owned(), |said| said.to_string());
+    pub fn wait<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> (T, Duration) {
+        suite::try_wait(SETTLE_MAX, poll).unwrap_or_else(|| {
+            let describe =
+                |path: &str, node| self.query(node, path).map_or("no response".to_owned(), |response| response.to_string());
             for node in self.awake() {
-                eprintln!("node {node}: {}\n{}", tell("sys/leader", node), tell("sys/cluster/members", node));
+                eprintln!("node {node}: {}\n{}", describe("sys/leader", node), describe("sys/cluster/members", node));
             }
             panic!("{what}: not within {SETTLE_MAX:?}");
         })
@@ -272,7 +272,7 @@ impl Cluster {
     }
 
     /// Waits for a node to exit on its own, and returns its standard error.
-    pub fn await_end(&mut self, node: usize) -> String {
+    pub fn await_exit(&mut self, node: usize) -> String {
         let mut server = self.take(node);
         suite::wait_for("the node exits", SETTLE_MAX, || (!server.is_alive()).then_some(()));
         server.kill();
@@ -313,20 +313,20 @@ impl Cluster {
 }
 
 impl Node {
-    fn new(folder: &Path, number: usize, place: Ipv4Addr) -> Self {
+    fn new(folder: &Path, number: usize, ip: Ipv4Addr) -> Self {
         let folder = folder.join(format!("node{number}"));
         let (data, config) = (folder.join("data"), folder.join("keyward.toml"));
         std::fs::create_dir_all(&folder).unwrap();
-        let address = format!("{place}:8200");
+        let address = format!("{ip}:8200");
         let text = format!(
             "data = {data:?}\n\
              [listen]\naddress = \"{address}\"\ntls = \"plain_anywhere\"\n\
-             [cluster]\nlisten = \"{place}:8201\"\nnode_name = \"node{number}\"\nsettle_s = 1\n"
+             [cluster]\nlisten = \"{ip}:8201\"\nnode_name = \"node{number}\"\nsettle_s = 1\n"
         );
         std::fs::write(&config, text).unwrap();
         Self {
             address: format!("http://{address}"),
-            node_address: format!("{place}:8201"),
+            node_address: format!("{ip}:8201"),
             data,
             binary: binary().to_owned(),
             config,
@@ -349,6 +349,6 @@ impl Node {
 ///
 /// This matters under `cargo test`. nextest runs each test in its own process, and `.config/nextest.toml` limits them.
 fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
+    static EXCLUSIVE: Mutex<()> = Mutex::new(());
+    EXCLUSIVE.lock().unwrap_or_else(PoisonError::into_inner)
 }

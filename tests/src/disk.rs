@@ -38,7 +38,7 @@ impl Disk {
         for user in [true, false] {
             match Self::hold(folder, mib, user) {
                 Ok(disk) => return Ok(disk),
-                Err(said) => why += &format!("{}: {said}; ", if user { "a user namespace" } else { "as root" }),
+                Err(output_text) => why += &format!("{}: {output_text}; ", if user { "a user namespace" } else { "as root" }),
             }
         }
         Err(why.trim_end_matches("; ").to_owned())
@@ -53,16 +53,16 @@ impl Disk {
         unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let holder = unshare.spawn().map_err(|error| format!("unshare: {error}"))?;
         let mut disk = Self { holder, user, folder: folder.to_owned() };
-        let mut said = [0; 8];
-        if disk.holder.stdout.as_mut().unwrap().read_exact(&mut said).is_ok() {
-            fs::read_dir(disk.seen()).map_err(|error| format!("cannot list the mount: {error}"))?;
+        let mut output_text = [0; 8];
+        if disk.holder.stdout.as_mut().unwrap().read_exact(&mut output_text).is_ok() {
+            fs::read_dir(disk.outside_path()).map_err(|error| format!("cannot list the mount: {error}"))?;
             let entered = disk.command(Path::new("true")).output().map_err(|error| format!("nsenter: {error}"))?;
-            let said = String::from_utf8_lossy(&entered.stderr).trim().to_owned();
-            return if entered.status.success() { Ok(disk) } else { Err(said) };
+            let output_text = String::from_utf8_lossy(&entered.stderr).trim().to_owned();
+            return if entered.status.success() { Ok(disk) } else { Err(output_text) };
         }
-        let mut said = String::new();
-        disk.holder.stderr.as_mut().unwrap().read_to_string(&mut said).ok();
-        Err(said.trim().to_owned())
+        let mut output_text = String::new();
+        disk.holder.stderr.as_mut().unwrap().read_to_string(&mut output_text).ok();
+        Err(output_text.trim().to_owned())
     }
 
     /// The mount point, for processes started with [`Disk::command`].
@@ -71,7 +71,7 @@ impl Disk {
     }
 
     /// The path of the disk from outside the namespace.
-    pub fn seen(&self) -> PathBuf {
+    pub fn outside_path(&self) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.holder.id()));
         root.join(self.folder.strip_prefix("/").unwrap())
     }
@@ -118,14 +118,14 @@ impl Disk {
     }
 
     fn ballast(&self) -> PathBuf {
-        self.seen().join("ballast")
+        self.outside_path().join("ballast")
     }
 
     fn used_kib(&self) -> u64 {
         let mut df = self.command(Path::new("df"));
         let output = df.args(["-k", "--output=used"]).arg(&self.folder).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        said.lines().nth(1).and_then(|line| line.trim().parse().ok()).unwrap_or_else(|| panic!("df: {said}"))
+        let output_text = String::from_utf8_lossy(&output.stdout).into_owned();
+        output_text.lines().nth(1).and_then(|line| line.trim().parse().ok()).unwrap_or_else(|| panic!("df: {output_text}"))
     }
 
     fn resize(&self, size: &str) -> bool {

@@ -88,15 +88,15 @@ impl Vault {
             root: String::new(),
             keys: Vec::new(),
         };
-        vault.listens();
-        let made = vault.client().with_patience(START_MAX).put("sys/init", init).expect(200).json();
+        vault.await_listening();
+        let made = vault.client().with_timeout(START_MAX).put("sys/init", init).expect(200).json();
         let keys = &made[if seal.is_empty() { "keys_base64" } else { "recovery_keys_base64" }];
         vault.root = made["root_token"].as_str().unwrap().to_owned();
         vault.keys = serde_json::from_value(keys.clone()).unwrap();
         if seal.is_empty() {
             vault.unseal();
         } else {
-            vault.is_active();
+            vault.await_active();
         }
         Some(vault)
     }
@@ -108,7 +108,7 @@ impl Vault {
 
     /// Takes a Raft snapshot. The file exists until `self` is dropped, even after [`Vault::stop`].
     pub fn snapshot(&self) -> PathBuf {
-        let taken = self.client().with_patience(START_MAX).get("sys/storage/raft/snapshot").expect(200);
+        let taken = self.client().with_timeout(START_MAX).get("sys/storage/raft/snapshot").expect(200);
         let path = tempfile::Builder::new().suffix(".snap").tempfile_in(&self.folder).unwrap().keep().unwrap().1;
         std::fs::write(&path, taken.body).unwrap();
         path
@@ -121,10 +121,10 @@ impl Vault {
 
     /// Unseals Vault and waits until it is active.
     pub fn unseal(&self) {
-        let mut client = self.client().with_patience(START_MAX);
+        let mut client = self.client().with_timeout(START_MAX);
         let opened = |key| client.put("sys/unseal", &json!({ "key": key })).expect(200).json()["sealed"] == false;
         assert!(self.keys.iter().any(opened), "its keys do not unseal Vault");
-        self.is_active();
+        self.await_active();
     }
 
     /// Kills the process.
@@ -136,24 +136,24 @@ impl Vault {
     /// Restarts Vault, sealed.
     pub fn restart(&mut self) {
         self.process = run(&self.program, &self.folder);
-        self.listens();
+        self.await_listening();
     }
 
     /// Suspends or resumes the process.
-    pub fn freeze(&self, still: bool) {
-        let signal = if still { "-STOP" } else { "-CONT" };
+    pub fn freeze(&self, frozen: bool) {
+        let signal = if frozen { "-STOP" } else { "-CONT" };
         assert!(Command::new("kill").args([signal, &self.process.id().to_string()]).status().unwrap().success());
     }
 
-    fn is_active(&self) {
+    fn await_active(&self) {
         suite::wait_for("Vault is active", START_MAX, || (self.client().get("sys/health").status == 200).then_some(()));
     }
 
-    fn listens(&self) {
+    fn await_listening(&self) {
         suite::wait_for("Vault listens", START_MAX, || {
             self.client()
                 .try_call("GET", "sys/seal-status", &[], None)
-                .is_ok_and(|answer| answer.status == 200)
+                .is_ok_and(|response| response.status == 200)
                 .then_some(())
         });
     }

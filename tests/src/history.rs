@@ -58,7 +58,7 @@ pub enum Action {
 pub enum Outcome {
     /// The operation was executed, or rejected because of the secret's state. Either way the response reveals that
     /// state.
-    Answered(Answer),
+    Answered(Reply),
     /// The operation certainly had no effect and revealed nothing.
     Failed,
     /// It may take effect at any time after its call, or never.
@@ -67,7 +67,7 @@ pub enum Outcome {
 
 /// A server's response to an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum Reply {
     /// A put created a version.
     Written {
         /// The new version number.
@@ -95,7 +95,7 @@ pub enum Answer {
 
 impl Operation {
     /// Returns the response, if there was one.
-    pub fn answer(&self) -> Option<Answer> {
+    pub fn answer(&self) -> Option<Reply> {
         match self.outcome {
             Outcome::Answered(answer) => Some(answer),
             Outcome::Failed | Outcome::Unknown => None,
@@ -104,7 +104,7 @@ impl Operation {
 
     /// Whether the operation got a response other than a rejection.
     pub fn succeeded(&self) -> bool {
-        self.answer().is_some_and(|answer| answer != Answer::Refused)
+        self.answer().is_some_and(|answer| answer != Reply::Refused)
     }
 
     /// Whether the operation changes the secret on success.
@@ -129,7 +129,7 @@ pub fn load(path: &Path) -> Vec<Operation> {
 }
 
 /// Saves a failed history under the target directory for inspection.
-pub fn keep(history: &[Operation], name: &str) -> PathBuf {
+pub fn save_failed(history: &[Operation], name: &str) -> PathBuf {
     let path = suite::scratch_dir("histories").join(format!("{name}.jsonl"));
     save(history, &path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     path
@@ -153,14 +153,14 @@ pub struct Violation {
     /// The affected secret.
     pub key: u32,
     /// A description of the violation.
-    pub why: String,
+    pub reason: String,
     /// The relevant operations; the last one exposes the violation.
     pub evidence: Vec<Operation>,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "secret {}: {}", self.key, self.why)?;
+        writeln!(f, "secret {}: {}", self.key, self.reason)?;
         for operation in &self.evidence {
             let milliseconds = |nanoseconds: u64| nanoseconds as f64 / 1e6;
             writeln!(
@@ -185,8 +185,8 @@ mod tests {
     fn history_round_trips_through_a_file() {
         let operation = |action, outcome| Operation { client: 1, key: 2, called: 3, returned: 4, action, outcome };
         let history = [
-            operation(Action::Put { value: u64::MAX, cas: Some(0) }, Outcome::Answered(Answer::Written { version: 1 })),
-            operation(Action::Get { version: None }, Outcome::Answered(Answer::Absent)),
+            operation(Action::Put { value: u64::MAX, cas: Some(0) }, Outcome::Answered(Reply::Written { version: 1 })),
+            operation(Action::Get { version: None }, Outcome::Answered(Reply::Absent)),
             operation(Action::Delete, Outcome::Unknown),
             operation(Action::Promote { from: 2, to: 1 }, Outcome::Failed),
         ];

@@ -31,11 +31,11 @@ use crate::owners::Owners;
 /// The limit on search steps per secret. Histories of a thousand operations take a few thousand.
 const STEPS_MAX: u64 = 5_000_000;
 /// The limit on operations shown for a violation.
-const SHOWN_MAX: usize = 12;
+const EVIDENCE_MAX: usize = 12;
 
 /// Statistics of a successful check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Effort {
+pub struct CheckStats {
     /// Operations with a response.
     pub answered: usize,
     /// Writes without a response.
@@ -48,8 +48,8 @@ pub struct Effort {
 ///
 /// # Errors
 /// The first secret with no valid order, with the operations that block the longest valid prefix.
-pub fn check(history: &[Operation]) -> Result<Effort, Violation> {
-    let mut sum = Effort::default();
+pub fn check(history: &[Operation]) -> Result<CheckStats, Violation> {
+    let mut sum = CheckStats::default();
     for operations in by_key(history).into_values() {
         let owners = Owners::of(&operations)?;
         let steps: Vec<Step> = operations.iter().filter_map(|operation| Step::of(operation, &owners)).collect();
@@ -110,7 +110,7 @@ impl<'a> Search<'a> {
         (next[last], previous[end]) = (end, last);
         let known = |step: &Step<'_>| match step.number {
             Number::Known(number) => Some(number),
-            Number::NotAmong => None,
+            Number::Unobserved => None,
         };
         Self {
             steps,
@@ -131,7 +131,7 @@ impl<'a> Search<'a> {
         let mut path = vec![self.node(State::default(), Vec::new())];
         while self.open > 0 {
             let Some(node) = path.last_mut() else {
-                return Err(self.misfit(&furthest, "no order of these operations explains their responses"));
+                return Err(self.violation(&furthest, "no order of these operations explains their responses"));
             };
             if self.open < furthest.0 {
                 furthest = (self.open, node.state.clone(), self.done.clone());
@@ -143,7 +143,7 @@ impl<'a> Search<'a> {
                 continue;
             };
             if self.taken > STEPS_MAX {
-                return Err(self.misfit(&furthest, "undecided: the search reached its step limit"));
+                return Err(self.violation(&furthest, "undecided: the search reached its step limit"));
             }
             self.lift(step);
             if self.seen.insert((self.done.clone(), after.clone())) {
@@ -172,23 +172,23 @@ impl<'a> Search<'a> {
                     continue;
                 }
                 Effect::To(after) => match steps[entry].class().map(|class| best.entry(class)) {
-                    Some(Entry::Occupied(place)) => {
-                        let other = &mut choices[*place.get()];
+                    Some(Entry::Occupied(slot)) => {
+                        let other = &mut choices[*slot.get()];
                         if steps[entry].deadline() < steps[other.0].deadline() {
                             other.0 = entry;
                         }
                     }
-                    Some(Entry::Vacant(place)) => {
-                        place.insert(choices.len());
+                    Some(Entry::Vacant(slot)) => {
+                        slot.insert(choices.len());
                         choices.push((entry, after));
                     }
                     None => choices.push((entry, after)),
                 },
-                Effect::Nothing | Effect::Misfit => {}
+                Effect::Nothing | Effect::Mismatch => {}
             }
             entry = self.next[entry];
         }
-        choices.retain(|(step, after)| self.needs.leaves_hope(*step, &state, after, &self.done));
+        choices.retain(|(step, after)| self.needs.is_viable(*step, &state, after, &self.done));
         // Try the earliest call first.
         choices.reverse();
         Node { state, taken, choices }
@@ -222,16 +222,16 @@ impl<'a> Search<'a> {
 
     /// Builds the violation for the longest valid prefix: the candidate next operations, the most urgent one, and those
     /// that need the then current version.
-    fn misfit(&self, (_, state, done): &(usize, State, Done), what: &str) -> Violation {
+    fn violation(&self, (_, state, done): &(usize, State, Done), what: &str) -> Violation {
         let open = || self.steps.iter().enumerate().filter(|(number, _)| !is_done(done, *number)).map(|(_, step)| step);
         let first = open().filter(|step| step.is_answered()).min_by_key(|step| step.operation.returned);
         let Some(first) = first.map(|step| step.operation) else {
-            return Violation { key: 0, why: what.to_owned(), evidence: Vec::new() };
+            return Violation { key: 0, reason: what.to_owned(), evidence: Vec::new() };
         };
         let near = open().map(|step| step.operation).filter(|other| other.called <= first.returned && *other != first);
         let need = self.needs.of(state.current, done).map(|step| self.steps[step].operation);
-        let mut evidence: Vec<Operation> = near.take(SHOWN_MAX).chain([first]).cloned().collect();
-        for needing in need.take(SHOWN_MAX) {
+        let mut evidence: Vec<Operation> = near.take(EVIDENCE_MAX).chain([first]).cloned().collect();
+        for needing in need.take(EVIDENCE_MAX) {
             if !evidence.contains(needing) {
                 evidence.push(needing.clone());
             }
@@ -240,7 +240,7 @@ impl<'a> Search<'a> {
         let why = format!(
             "{what}; newest {newest}, current {current}, deleted {deleted:?}, and none of these can be next, or the last ones come too late:"
         );
-        Violation { key: first.key, why, evidence }
+        Violation { key: first.key, reason: why, evidence }
     }
 }
 

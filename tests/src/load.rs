@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, Response};
 use crate::cluster::{Cluster, MOUNT};
-use crate::history::{self, Action, Answer, Operation, Outcome};
-use crate::linearizable::{self, Effort};
+use crate::history::{self, Action, Reply, Operation, Outcome};
+use crate::linearizable::{self, CheckStats};
 use crate::order;
-use crate::suite::{self, Chance};
+use crate::suite::{self, SeededRng};
 
 /// The response timeout, after which the outcome counts as unknown. A node without a leader responds after two seconds.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for [`LoadHandle::progress`].
 const PROGRESS_MAX: Duration = Duration::from_secs(60);
 /// The first client number of the final readers, above those of the load.
@@ -25,7 +25,7 @@ const AUDITOR: u32 = 1000;
 /// The first client number used by [`probe`].
 const PROBER: u32 = 500;
 /// The time allowed for a request to leave this process.
-const ON_ITS_WAY: Duration = Duration::from_millis(50);
+const SEND_DELAY: Duration = Duration::from_millis(50);
 
 /// The parameters of a load.
 #[derive(Clone, Debug)]
@@ -44,9 +44,9 @@ pub struct Load {
 
 impl Load {
     /// Eight clients on ten secrets, some hundred requests a second together.
-    pub fn new(folder: &str, chance: &mut Chance) -> Self {
+    pub fn new(folder: &str, rng: &mut SeededRng) -> Self {
         let pause = Duration::from_millis(15);
-        Self { clients: 8, keys: 10, pause, folder: folder.to_owned(), seed: chance.word() }
+        Self { clients: 8, keys: 10, pause, folder: folder.to_owned(), seed: rng.next_u64() }
     }
 
     /// The secret that only [`probe`] and [`write_quiet`] touch.
@@ -81,14 +81,14 @@ impl Targets {
         *self.addresses.write().unwrap() = chosen;
     }
 
-    fn any(&self, chance: &mut Chance) -> String {
+    fn any(&self, rng: &mut SeededRng) -> String {
         let addresses = self.addresses.read().unwrap();
-        addresses[chance.below(addresses.len() as u64) as usize].clone()
+        addresses[rng.below(addresses.len() as u64) as usize].clone()
     }
 }
 
 /// A handle to a running load, for the code that injects faults.
-pub struct Watch {
+pub struct LoadHandle {
     origin: Instant,
     succeeded: AtomicU64,
     /// A counter for values written outside the load's clients.
@@ -96,7 +96,7 @@ pub struct Watch {
     over: AtomicBool,
 }
 
-impl Watch {
+impl LoadHandle {
     /// Returns the current time on the history's clock.
     pub fn now(&self) -> u64 {
         self.origin.elapsed().as_nanos() as u64
@@ -115,7 +115,7 @@ impl Watch {
         (u64::from(PROBER) << 32) + self.values.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn ask(&self, client: &mut Client, load: &Load, number: u32, key: u32, action: Action) -> Operation {
+    fn perform_timed(&self, client: &mut Client, load: &Load, number: u32, key: u32, action: Action) -> Operation {
         let called = self.now();
         let (outcome, _) = perform(client, &load.folder, key, action);
         Operation { client: number, key, called, returned: self.now(), action, outcome }
@@ -127,13 +127,13 @@ pub struct Run {
     /// Every operation.
     pub history: Vec<Operation>,
     /// Counts of failed and unknown operations, by cause.
-    pub troubles: BTreeMap<String, u64>,
+    pub failures: BTreeMap<String, u64>,
     load: Load,
 }
 
 /// Runs clients against `targets` until `faults` returns.
-pub fn run<T>(targets: &Targets, load: &Load, faults: impl FnOnce(&Watch) -> T) -> (Run, T) {
-    let watch = Watch {
+pub fn run<T>(targets: &Targets, load: &Load, faults: impl FnOnce(&LoadHandle) -> T) -> (Run, T) {
+    let watch = LoadHandle {
         origin: Instant::now(),
         succeeded: AtomicU64::new(0),
         values: AtomicU64::new(0),
@@ -147,17 +147,17 @@ pub fn run<T>(targets: &Targets, load: &Load, faults: impl FnOnce(&Watch) -> T) 
             })
             .collect();
         // Stop the clients even if `faults` panics, or the scope would wait forever.
-        let over = Over(&watch.over);
+        let over = StopOnDrop(&watch.over);
         let result = faults(&watch);
         drop(over);
         let parts: Vec<_> = workers.into_iter().map(|worker| worker.join().expect("a client")).collect();
         (parts, result)
     });
-    let mut run = Run { history: Vec::new(), troubles: BTreeMap::new(), load: load.clone() };
-    for (history, troubles) in parts {
+    let mut run = Run { history: Vec::new(), failures: BTreeMap::new(), load: load.clone() };
+    for (history, failures) in parts {
         run.history.extend(history);
-        for (trouble, count) in troubles {
-            *run.troubles.entry(trouble).or_default() += count;
+        for (failure, count) in failures {
+            *run.failures.entry(failure).or_default() += count;
         }
     }
     (run, result)
@@ -172,49 +172,49 @@ pub fn probe(
     cluster: &Cluster,
     node: usize,
     load: &Load,
-    watch: &Watch,
+    watch: &LoadHandle,
     quiet: u64,
     meanwhile: impl FnOnce(),
 ) -> Vec<Operation> {
-    let asking = AtomicU64::new(0);
+    let started = AtomicU64::new(0);
     let reads = (0..load.keys).map(|key| (key, Action::Get { version: None }));
     let write = Action::Put { value: watch.value(), cas: Some(quiet) };
     let actions: Vec<_> = reads.chain([(load.quiet(), write)]).collect();
     std::thread::scope(|scope| {
-        let askers: Vec<_> = actions
+        let probes: Vec<_> = actions
             .iter()
             .map(|&(key, action)| {
-                let asking = &asking;
-                let mut client = cluster.client(node).with_patience(PATIENCE);
+                let started = &started;
+                let mut client = cluster.client(node).with_timeout(REQUEST_TIMEOUT);
                 scope.spawn(move || {
-                    asking.fetch_add(1, Ordering::Relaxed);
-                    watch.ask(&mut client, load, PROBER + key, key, action)
+                    started.fetch_add(1, Ordering::Relaxed);
+                    watch.perform_timed(&mut client, load, PROBER + key, key, action)
                 })
             })
             .collect();
         suite::wait_for("the probes", PROGRESS_MAX, || {
-            (asking.load(Ordering::Relaxed) == actions.len() as u64).then_some(())
+            (started.load(Ordering::Relaxed) == actions.len() as u64).then_some(())
         });
-        suite::rest(ON_ITS_WAY);
+        suite::rest(SEND_DELAY);
         meanwhile();
-        askers.into_iter().map(|asker| asker.join().expect("a probe")).collect()
+        probes.into_iter().map(|thread| thread.join().expect("a probe")).collect()
     })
 }
 
 /// Writes the quiet secret through one node, and returns the operation and the new version.
-pub fn write_quiet(cluster: &Cluster, node: usize, load: &Load, watch: &Watch) -> (Operation, u64) {
+pub fn write_quiet(cluster: &Cluster, node: usize, load: &Load, watch: &LoadHandle) -> (Operation, u64) {
     let action = Action::Put { value: watch.value(), cas: None };
-    let mut client = cluster.client(node).with_patience(PATIENCE);
-    let operation = watch.ask(&mut client, load, PROBER + load.quiet(), load.quiet(), action);
-    let Some(Answer::Written { version }) = operation.answer() else {
+    let mut client = cluster.client(node).with_timeout(REQUEST_TIMEOUT);
+    let operation = watch.perform_timed(&mut client, load, PROBER + load.quiet(), load.quiet(), action);
+    let Some(Reply::Written { version }) = operation.answer() else {
         panic!("node {node} does not write: {operation:?}")
     };
     (operation, version)
 }
 
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -227,7 +227,7 @@ impl Run {
     }
 
     /// Returns the number of failed or unknown operations.
-    pub fn troubled(&self) -> usize {
+    pub fn failure_count(&self) -> usize {
         self.history.iter().filter(|operation| operation.answer().is_none()).count()
     }
 
@@ -249,7 +249,7 @@ impl Run {
 
     /// Adds final reads from each node to the history: the current version and the newest few from every node, and each
     /// older version from one node in turn.
-    pub fn look(&mut self, cluster: &Cluster, nodes: &[usize]) {
+    pub fn read_final_state(&mut self, cluster: &Cluster, nodes: &[usize]) {
         // The readers' clock starts when the last client finished.
         let end = self.history.iter().map(|operation| operation.returned).max().unwrap_or_default() + 1;
         let origin = Instant::now();
@@ -269,8 +269,8 @@ impl Run {
                             for version in numbers.chain([None]) {
                                 let called = end + origin.elapsed().as_nanos() as u64;
                                 let action = Action::Get { version };
-                                let (outcome, trouble) = perform(&mut client, folder, key, action);
-                                assert_eq!(trouble, None, "node {node} must serve reads after the load");
+                                let (outcome, failure) = perform(&mut client, folder, key, action);
+                                assert_eq!(failure, None, "node {node} must serve reads after the load");
                                 let returned = end + origin.elapsed().as_nanos() as u64;
                                 let client = AUDITOR + turn as u32;
                                 seen.push(Operation { client, key, called, returned, action, outcome });
@@ -287,21 +287,21 @@ impl Run {
 
     /// Checks the history and prints a summary. Fewer than `least` successful operations prove nothing and fail the
     /// check.
-    pub fn judge(&self, name: &str, least: usize) -> Effort {
+    pub fn check_history(&self, name: &str, least: usize) -> CheckStats {
         let succeeded = self.succeeded();
         let judged = order::check(&self.history).and_then(|()| linearizable::check(&self.history));
         match judged {
             Ok(effort) => {
-                assert!(succeeded >= least, "{name}: only {succeeded} operations succeeded: {:?}", self.troubles);
+                assert!(succeeded >= least, "{name}: only {succeeded} operations succeeded: {:?}", self.failures);
                 eprintln!(
                     "{name}: {} operations are linearizable, {succeeded} succeeded, {} writes have no response; {:?}",
-                    effort.answered, effort.unknown, self.troubles
+                    effort.answered, effort.unknown, self.failures
                 );
                 effort
             }
             Err(violation) => {
-                let kept = history::keep(&self.history, name);
-                panic!("{name}: the history in {} is wrong: {violation}", kept.display());
+                let saved = history::save_failed(&self.history, name);
+                panic!("{name}: the history in {} is wrong: {violation}", saved.display());
             }
         }
     }
@@ -309,12 +309,12 @@ impl Run {
 
 /// Returns the newest version number of a secret, as one node reports it.
 fn newest(client: &mut Client, folder: &str, key: u32) -> u64 {
-    let answer = client.get(&format!("{MOUNT}/metadata/{folder}/k{key}"));
-    if answer.status == 404 {
+    let response = client.get(&format!("{MOUNT}/metadata/{folder}/k{key}"));
+    if response.status == 404 {
         return 0;
     }
-    let answer = answer.expect(200).json();
-    let versions = answer["data"]["versions"].as_object().expect("versions");
+    let response = response.expect(200).json();
+    let versions = response["data"]["versions"].as_object().expect("versions");
     versions.keys().filter_map(|number| number.parse().ok()).max().unwrap_or(0)
 }
 
@@ -323,8 +323,8 @@ struct Worker<'a> {
     number: u32,
     load: &'a Load,
     targets: &'a Targets,
-    watch: &'a Watch,
-    chance: Chance,
+    watch: &'a LoadHandle,
+    rng: SeededRng,
     clients: BTreeMap<String, Client>,
     /// The newest and the current version of each secret, as far as this client knows.
     known: Vec<(u64, u64)>,
@@ -332,13 +332,13 @@ struct Worker<'a> {
 }
 
 impl<'a> Worker<'a> {
-    fn new(number: u32, load: &'a Load, targets: &'a Targets, watch: &'a Watch) -> Self {
+    fn new(number: u32, load: &'a Load, targets: &'a Targets, watch: &'a LoadHandle) -> Self {
         Self {
             number,
             load,
             targets,
             watch,
-            chance: Chance::seeded(load.seed ^ u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15)),
+            rng: SeededRng::seeded(load.seed ^ u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15)),
             clients: BTreeMap::new(),
             known: vec![(0, 0); load.keys as usize],
             written: 0,
@@ -346,20 +346,20 @@ impl<'a> Worker<'a> {
     }
 
     fn work(mut self) -> (Vec<Operation>, BTreeMap<String, u64>) {
-        let (mut history, mut troubles) = (Vec::new(), BTreeMap::new());
+        let (mut history, mut failures) = (Vec::new(), BTreeMap::new());
         while !self.watch.over.load(Ordering::Relaxed) {
-            let key = self.chance.below(u64::from(self.load.keys)) as u32;
+            let key = self.rng.below(u64::from(self.load.keys)) as u32;
             let action = self.choose(key);
-            let target = self.targets.any(&mut self.chance);
+            let target = self.targets.any(&mut self.rng);
             let client = self
                 .clients
                 .entry(target)
-                .or_insert_with_key(|address| Client::new(address, &self.targets.root).with_patience(PATIENCE));
+                .or_insert_with_key(|address| Client::new(address, &self.targets.root).with_timeout(REQUEST_TIMEOUT));
             let called = self.watch.now();
-            let (outcome, trouble) = perform(client, &self.load.folder, key, action);
+            let (outcome, failure) = perform(client, &self.load.folder, key, action);
             let operation = Operation { client: self.number, key, called, returned: self.watch.now(), action, outcome };
-            if let Some(trouble) = trouble {
-                *troubles.entry(trouble).or_default() += 1;
+            if let Some(failure) = failure {
+                *failures.entry(failure).or_default() += 1;
             }
             self.learn(&operation);
             if operation.succeeded() {
@@ -368,19 +368,19 @@ impl<'a> Worker<'a> {
             history.push(operation);
             suite::rest(self.load.pause);
         }
-        (history, troubles)
+        (history, failures)
     }
 
     fn choose(&mut self, key: u32) -> Action {
         let (newest, current) = self.known[key as usize];
-        match self.chance.below(20) {
+        match self.rng.below(20) {
             0..8 => Action::Get { version: None },
-            8..10 if newest > 0 => Action::Get { version: Some(1 + self.chance.below(newest)) },
+            8..10 if newest > 0 => Action::Get { version: Some(1 + self.rng.below(newest)) },
             8..13 => self.put(None),
             13..17 => self.put(Some(current)),
             17 => Action::Delete,
             _ if key.is_multiple_of(2) && newest > 0 => {
-                Action::Promote { from: current, to: 1 + self.chance.below(newest) }
+                Action::Promote { from: current, to: 1 + self.rng.below(newest) }
             }
             _ => Action::Get { version: None },
         }
@@ -394,11 +394,11 @@ impl<'a> Worker<'a> {
     fn learn(&mut self, operation: &Operation) {
         let (newest, current) = &mut self.known[operation.key as usize];
         match (operation.action, operation.answer()) {
-            (Action::Put { .. }, Some(Answer::Written { version })) => *current = version,
-            (Action::Get { version: None }, Some(Answer::Value { version, .. } | Answer::Deleted { version })) => {
+            (Action::Put { .. }, Some(Reply::Written { version })) => *current = version,
+            (Action::Get { version: None }, Some(Reply::Value { version, .. } | Reply::Deleted { version })) => {
                 *current = version;
             }
-            (Action::Promote { to, .. }, Some(Answer::Done)) => *current = to,
+            (Action::Promote { to, .. }, Some(Reply::Done)) => *current = to,
             _ => {}
         }
         *newest = (*newest).max(*current);
@@ -411,15 +411,15 @@ fn perform(client: &mut Client, folder: &str, key: u32, action: Action) -> (Outc
         return (Outcome::Failed, Some(format!("no connection: {:?}", error.kind())));
     }
     let (verb, path, body) = request(folder, key, action);
-    let answer = client.try_call(verb, &path, &[], body.as_ref());
-    match answer {
-        Ok(answer) if answer.status == 503 => {
-            let text = answer.json()["errors"][0].as_str().unwrap_or_default().to_owned();
+    let response = client.try_call(verb, &path, &[], body.as_ref());
+    match response {
+        Ok(response) if response.status == 503 => {
+            let text = response.json()["errors"][0].as_str().unwrap_or_default().to_owned();
             // A 503 had no effect unless it says otherwise, as docs/concepts/consistency.md guarantees.
             let outcome = if text.contains("not known whether") { Outcome::Unknown } else { Outcome::Failed };
             (outcome, Some(format!("503 {text}")))
         }
-        Ok(answer) => (Outcome::Answered(read(action, &answer)), None),
+        Ok(response) => (Outcome::Answered(read(action, &response)), None),
         Err(error) => {
             let kind = match error.kind() {
                 ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
@@ -446,21 +446,21 @@ fn request(folder: &str, key: u32, action: Action) -> (&'static str, String, Opt
     }
 }
 
-fn read(action: Action, answer: &Response) -> Answer {
-    let body = answer.json();
+fn read(action: Action, response: &Response) -> Reply {
+    let body = response.json();
     let number = |pointer: &str| body.pointer(pointer).and_then(Value::as_u64);
-    let meant = match (action, answer.status) {
-        (Action::Put { .. }, 200) => number("/data/version").map(|version| Answer::Written { version }),
-        (Action::Put { cas: Some(_), .. }, 400) if answer.text().contains("check-and-set") => Some(Answer::Refused),
-        (Action::Delete | Action::Promote { .. }, 204) => Some(Answer::Done),
-        (Action::Promote { .. }, 400 | 404) => Some(Answer::Refused),
+    let reply = match (action, response.status) {
+        (Action::Put { .. }, 200) => number("/data/version").map(|version| Reply::Written { version }),
+        (Action::Put { cas: Some(_), .. }, 400) if response.text().contains("check-and-set") => Some(Reply::Refused),
+        (Action::Delete | Action::Promote { .. }, 204) => Some(Reply::Done),
+        (Action::Promote { .. }, 400 | 404) => Some(Reply::Refused),
         (Action::Get { .. }, 200) => number("/data/metadata/version")
             .zip(number("/data/data/value"))
-            .map(|(version, value)| Answer::Value { version, value }),
+            .map(|(version, value)| Reply::Value { version, value }),
         (Action::Get { .. }, 404) => {
-            Some(number("/data/metadata/version").map_or(Answer::Absent, |version| Answer::Deleted { version }))
+            Some(number("/data/metadata/version").map_or(Reply::Absent, |version| Reply::Deleted { version }))
         }
         _ => None,
     };
-    meant.unwrap_or_else(|| panic!("{action:?} got status {}: {}", answer.status, answer.text()))
+    reply.unwrap_or_else(|| panic!("{action:?} got status {}: {}", response.status, response.text()))
 }

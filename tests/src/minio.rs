@@ -66,8 +66,8 @@ impl Minio {
         command.env("MINIO_UPDATE", "off").env("MINIO_BROWSER", "off").env("MINIO_CI_CD", "on");
         self.process = Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
         suite::wait_for("MinIO is ready", Duration::from_secs(60), || {
-            let answer = Client::new(&self.endpoint, "").send("GET", "/minio/health/cluster", &[], None);
-            answer.ok().filter(|answer| answer.status == 200)
+            let response = Client::new(&self.endpoint, "").send("GET", "/minio/health/cluster", &[], None);
+            response.ok().filter(|response| response.status == 200)
         });
     }
 

@@ -47,12 +47,12 @@ impl Network {
     fn build(&self) -> Result<(), String> {
         let bridge = self.bridge();
         run("ip", &["link", "add", &bridge, "type", "bridge"], "")?;
-        run("ip", &["address", "add", &format!("{}/28", self.place(ADDRESSES - 2)), "dev", &bridge], "")?;
+        run("ip", &["address", "add", &format!("{}/28", self.subnet_address(ADDRESSES - 2)), "dev", &bridge], "")?;
         run("ip", &["link", "set", &bridge, "up"], "")?;
         for node in 0..self.nodes {
-            let (space, outer) = (self.space(node), format!("{}v{node}", self.name));
-            run("ip", &["netns", "add", &space], "")?;
-            run("ip", &["link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &space], "")?;
+            let (namespace, outer) = (self.namespace(node), format!("{}v{node}", self.name));
+            run("ip", &["netns", "add", &namespace], "")?;
+            run("ip", &["link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &namespace], "")?;
             run("ip", &["link", "set", &outer, "master", &bridge, "up"], "")?;
             let address = format!("{}/28", self.address(node));
             self.inside(node, &["ip", "address", "add", &address, "dev", "eth0"], "")?;
@@ -66,26 +66,26 @@ impl Network {
     /// A node's address.
     pub fn address(&self, node: usize) -> Ipv4Addr {
         assert!(node < self.nodes, "there is no node {node}");
-        self.place(1 + node as u32)
+        self.subnet_address(1 + node as u32)
     }
 
     /// Returns a command that runs `program` in a node's namespace. The spawned process is the program itself.
     pub fn command(&self, node: usize, program: &std::path::Path) -> Command {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.space(node)]).arg(program);
+        command.args(["netns", "exec", &self.namespace(node)]).arg(program);
         command
     }
 
     /// Drops all packets from `sender` to `receiver`. The other direction is unaffected.
-    pub fn deafen(&self, hearer: usize, speaker: usize) {
-        let rule = format!("add rule inet cut input ip saddr {} counter drop\n", self.address(speaker));
-        self.inside(hearer, &["nft", "-f", "-"], &rule).unwrap();
+    pub fn drop_incoming(&self, receiver: usize, sender: usize) {
+        let rule = format!("add rule inet cut input ip saddr {} counter drop\n", self.address(sender));
+        self.inside(receiver, &["nft", "-f", "-"], &rule).unwrap();
     }
 
     /// Cuts both ways between two nodes.
     pub fn cut(&self, one: usize, other: usize) {
-        self.deafen(one, other);
-        self.deafen(other, one);
+        self.drop_incoming(one, other);
+        self.drop_incoming(other, one);
     }
 
     /// Cuts a node off from all others.
@@ -100,15 +100,15 @@ impl Network {
 
     /// Restores all cut links and returns the number of packets dropped. Zero means that the cuts were never exercised.
     pub fn heal(&self) -> u64 {
-        let mut swallowed = 0;
+        let mut dropped = 0;
         for node in 0..self.nodes {
-            swallowed += self.swallowed(node);
+            dropped += self.dropped(node);
             self.inside(node, &["nft", "-f", "-"], "flush chain inet cut input\n").unwrap();
         }
-        swallowed
+        dropped
     }
 
-    fn swallowed(&self, node: usize) -> u64 {
+    fn dropped(&self, node: usize) -> u64 {
         let text = self.inside(node, &["nft", "-j", "list", "chain", "inet", "cut", "input"], "").unwrap();
         let listed: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("nft: {error}: {text}"));
         let parts = listed["nftables"].as_array().into_iter().flatten();
@@ -124,15 +124,15 @@ impl Network {
     }
 
     /// Undoes [`Network::delay`].
-    pub fn hasten(&self, node: usize) {
+    pub fn remove_delay(&self, node: usize) {
         self.inside(node, &["tc", "qdisc", "del", "dev", "eth0", "root"], "").unwrap();
     }
 
     fn inside(&self, node: usize, command: &[&str], input: &str) -> Result<String, String> {
-        run("ip", &[&["netns", "exec", &self.space(node)], command].concat(), input)
+        run("ip", &[&["netns", "exec", &self.namespace(node)], command].concat(), input)
     }
 
-    fn place(&self, number: u32) -> Ipv4Addr {
+    fn subnet_address(&self, number: u32) -> Ipv4Addr {
         Ipv4Addr::from(FIRST_ADDRESS.to_bits() + self.subnet.number * ADDRESSES + number)
     }
 
@@ -140,7 +140,7 @@ impl Network {
         format!("{}b", self.name)
     }
 
-    fn space(&self, node: usize) -> String {
+    fn namespace(&self, node: usize) -> String {
         format!("{}n{node}", self.name)
     }
 }
@@ -149,7 +149,7 @@ impl Drop for Network {
     fn drop(&mut self) {
         // Ignore errors: the network may be only partly built.
         for node in 0..self.nodes {
-            run("ip", &["netns", "del", &self.space(node)], "").ok();
+            run("ip", &["netns", "del", &self.namespace(node)], "").ok();
         }
         run("ip", &["link", "del", &self.bridge()], "").ok();
     }
@@ -167,8 +167,8 @@ fn sweep() {
         let firsts = text.lines().filter_map(|line| line.split_ascii_whitespace().next());
         firsts.filter(|name| owner_is_gone(name)).map(str::to_owned).collect()
     };
-    for space in run("ip", &["netns", "list"], "").map(names).unwrap_or_default() {
-        run("ip", &["netns", "del", &space], "").ok();
+    for namespace in run("ip", &["netns", "list"], "").map(names).unwrap_or_default() {
+        run("ip", &["netns", "del", &namespace], "").ok();
     }
     for bridge in run("ip", &["-br", "link", "show", "type", "bridge"], "").map(names).unwrap_or_default() {
         run("ip", &["link", "del", &bridge], "").ok();
@@ -177,23 +177,23 @@ fn sweep() {
 
 /// Runs a program and returns its output or an error message.
 fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
-    let said = |what: &dyn std::fmt::Display| format!("{program} {}: {what}", arguments.join(" "));
+    let describe = |what: &dyn std::fmt::Display| format!("{program} {}: {what}", arguments.join(" "));
     let mut child = Command::new(program)
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| said(&error))?;
+        .map_err(|error| describe(&error))?;
     if let Some(mut pipe) = child.stdin.take() {
         // A program that reads no input may already have exited; the exit status is checked below.
         std::io::Write::write_all(&mut pipe, input.as_bytes()).ok();
     }
-    let output = child.wait_with_output().map_err(|error| said(&error))?;
+    let output = child.wait_with_output().map_err(|error| describe(&error))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    Err(said(&String::from_utf8_lossy(&output.stderr).trim()))
+    Err(describe(&String::from_utf8_lossy(&output.stderr).trim()))
 }
 
 #[cfg(test)]
@@ -203,7 +203,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_millis(300);
+    const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
     /// Whether a TCP connection attempt from one node to another gets any reply.
     fn reaches(network: &Network, from: usize, to: usize) -> bool {
@@ -217,7 +217,7 @@ mod tests {
     fn cuts_and_heals_links() {
         let Some(network) = Network::new(3) else { return };
         assert!(reaches(&network, 0, 1) && reaches(&network, 1, 0));
-        network.deafen(0, 1);
+        network.drop_incoming(0, 1);
         // Both directions fail: one loses its request, the other its reply.
         assert!(!reaches(&network, 1, 0) && !reaches(&network, 0, 1) && reaches(&network, 0, 2));
         assert!(network.heal() > 0, "packets of the cut link were counted");
@@ -225,10 +225,10 @@ mod tests {
         network.isolate(2);
         assert!(!reaches(&network, 2, 0) && !reaches(&network, 2, 1) && reaches(&network, 0, 1));
         // The tests themselves are not cut off.
-        let refused = TcpStream::connect_timeout(&(network.address(2), 9).into(), PATIENCE).unwrap_err();
+        let refused = TcpStream::connect_timeout(&(network.address(2), 9).into(), CONNECT_TIMEOUT).unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
         assert!(network.heal() > 0);
         let other = Network::new(1).unwrap();
-        assert!(TcpListener::bind((other.place(ADDRESSES - 2), 0)).is_ok(), "two networks can coexist");
+        assert!(TcpListener::bind((other.subnet_address(ADDRESSES - 2), 0)).is_ok(), "two networks can coexist");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! They detect less than [`crate::linearizable`] but give clearer messages, so run them first.
 
-use crate::history::{Action, Answer, Operation, Outcome, Violation, by_key};
+use crate::history::{Action, Reply, Operation, Outcome, Violation, by_key};
 use crate::owners::Owners;
 
 /// Checks, for each secret, that version numbers are unique, increasing and without gaps; that every value read was
@@ -22,15 +22,15 @@ pub fn check(history: &[Operation]) -> Result<(), Violation> {
 
 /// A version without a known write must come from a write without a response, so there must be enough of those.
 fn check_gaps(operations: &[&Operation], owners: &Owners) -> Result<(), Violation> {
-    let doubtful = |operation: &&&Operation| match operation.action {
+    let unconfirmed = |operation: &&&Operation| match operation.action {
         Action::Put { value, .. } => operation.outcome == Outcome::Unknown && owners.version_of(value).is_none(),
         Action::Get { .. } | Action::Delete | Action::Promote { .. } => false,
     };
-    let (gaps, doubtful) = (owners.gaps(), operations.iter().filter(doubtful).count());
-    if gaps.len() > doubtful {
+    let (gaps, unconfirmed) = (owners.gaps(), operations.iter().filter(unconfirmed).count());
+    if gaps.len() > unconfirmed {
         let key = operations.first().map_or(0, |operation| operation.key);
-        let why = format!("versions {gaps:?} were left out, and only {doubtful} writes have no answer");
-        return Err(Violation { key, why, evidence: Vec::new() });
+        let reason = format!("versions {gaps:?} were left out, and only {unconfirmed} writes have no answer");
+        return Err(Violation { key, reason, evidence: Vec::new() });
     }
     Ok(())
 }
@@ -63,22 +63,22 @@ fn check_floor(operations: &[&Operation]) -> Result<(), Violation> {
         let operation = operations[number];
         let known = at_call[number];
         let (version, wrong) = match (operation.action, operation.answer()) {
-            (Action::Put { .. }, Some(Answer::Written { version })) => (version, version <= known.version),
-            (Action::Get { version: None }, Some(Answer::Value { version, .. } | Answer::Deleted { version })) => {
+            (Action::Put { .. }, Some(Reply::Written { version })) => (version, version <= known.version),
+            (Action::Get { version: None }, Some(Reply::Value { version, .. } | Reply::Deleted { version })) => {
                 // A promotion moves `current` back; then a lower number is no error.
                 (version, !promoted && version < known.version)
             }
-            (Action::Get { version: None }, Some(Answer::Absent)) => (0, known.version > 0),
-            (Action::Get { version: Some(asked) }, Some(Answer::Absent)) => (0, asked <= known.version),
-            (Action::Get { .. }, Some(Answer::Value { version, .. } | Answer::Deleted { version })) => (version, false),
+            (Action::Get { version: None }, Some(Reply::Absent)) => (0, known.version > 0),
+            (Action::Get { version: Some(requested) }, Some(Reply::Absent)) => (0, requested <= known.version),
+            (Action::Get { .. }, Some(Reply::Value { version, .. } | Reply::Deleted { version })) => (version, false),
             _ => continue,
         };
         if wrong {
             let own = known.by.is_some_and(|by| by.client == operation.client);
             let who = if own { "this client itself" } else { "another client" };
-            let why = format!("{who} knew of version {} before this was asked", known.version);
+            let reason = format!("{who} knew of version {} before this was asked", known.version);
             let evidence = known.by.into_iter().chain([operation]).cloned().collect();
-            return Err(Violation { key: operation.key, why, evidence });
+            return Err(Violation { key: operation.key, reason, evidence });
         }
         if version > floor.version {
             floor = Floor { version, by: Some(operation) };
@@ -99,10 +99,10 @@ mod tests {
         Action::Put { value, cas: None }
     }
     const fn written(version: u64) -> Outcome {
-        Outcome::Answered(Answer::Written { version })
+        Outcome::Answered(Reply::Written { version })
     }
     const fn value(version: u64, value: u64) -> Outcome {
-        Outcome::Answered(Answer::Value { version, value })
+        Outcome::Answered(Reply::Value { version, value })
     }
 
     fn verdict(rows: &[Row]) -> Result<(), String> {
@@ -114,7 +114,7 @@ mod tests {
             action,
             outcome,
         };
-        check(&rows.iter().map(operation).collect::<Vec<_>>()).map_err(|violation| violation.why)
+        check(&rows.iter().map(operation).collect::<Vec<_>>()).map_err(|violation| violation.reason)
     }
 
     #[test]
@@ -124,15 +124,15 @@ mod tests {
         assert_eq!(with((0, 4, 5, READ, value(2, 8))), Ok(()));
         // Overlapping the second write, either value is right.
         assert_eq!(with((0, 2, 5, READ, value(1, 7))), Ok(()));
-        for (row, why) in [
+        for (row, reason) in [
             ((1, 4, 5, READ, value(1, 7)), "this client itself knew of version 2 before this was asked"),
             ((0, 4, 5, READ, value(1, 7)), "another client knew of version 2 before this was asked"),
             (
-                (0, 4, 5, READ, Outcome::Answered(Answer::Absent)),
+                (0, 4, 5, READ, Outcome::Answered(Reply::Absent)),
                 "another client knew of version 2 before this was asked",
             ),
             (
-                (0, 4, 5, Action::Get { version: Some(2) }, Outcome::Answered(Answer::Absent)),
+                (0, 4, 5, Action::Get { version: Some(2) }, Outcome::Answered(Reply::Absent)),
                 "another client knew of version 2 before this was asked",
             ),
             ((0, 4, 5, put(9), written(4)), "versions [3] were left out, and only 0 writes have no answer"),
@@ -140,7 +140,7 @@ mod tests {
             ((0, 4, 5, READ, value(3, 8)), "value 8 is in the versions 2 and 3"),
             ((0, 4, 5, READ, value(3, 9)), "value 9 was never written"),
         ] {
-            assert_eq!(with(row), Err(why.to_owned()), "{row:?}");
+            assert_eq!(with(row), Err(reason.to_owned()), "{row:?}");
         }
     }
 
@@ -150,7 +150,7 @@ mod tests {
             (0, 0, 1, put(7), written(1)),
             (1, 0, 9, put(8), Outcome::Unknown),
             (0, 4, 5, put(9), written(3)),
-            (0, 6, 7, Action::Promote { from: 3, to: 1 }, Outcome::Answered(Answer::Done)),
+            (0, 6, 7, Action::Promote { from: 3, to: 1 }, Outcome::Answered(Reply::Done)),
             (0, 8, 9, READ, value(1, 7)),
         ];
         assert_eq!(verdict(&rows), Ok(()));

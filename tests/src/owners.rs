@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Action, Answer, Operation, Outcome, Violation};
+use crate::history::{Action, Reply, Operation, Outcome, Violation};
 
 /// The observed mapping between the versions and values of one secret.
 #[derive(Debug, Default)]
@@ -27,9 +27,9 @@ impl Owners {
         let mut seen: BTreeMap<u64, &Operation> = BTreeMap::new();
         for &operation in operations {
             let (version, value) = match (operation.action, operation.answer()) {
-                (Action::Put { value, .. }, Some(Answer::Written { version })) => (version, value),
-                (Action::Get { .. }, Some(Answer::Value { version, value })) => (version, value),
-                (_, Some(Answer::Deleted { version })) => {
+                (Action::Put { value, .. }, Some(Reply::Written { version })) => (version, value),
+                (Action::Get { .. }, Some(Reply::Value { version, value })) => (version, value),
+                (_, Some(Reply::Deleted { version })) => {
                     owners.highest = owners.highest.max(version);
                     continue;
                 }
@@ -38,13 +38,13 @@ impl Owners {
             owners.highest = owners.highest.max(version);
             let other = owners.values.insert(version, value).filter(|other| *other != value);
             if let Some(other) = other {
-                let why = format!("version {version} has the values {other} and {value}");
-                return Err(violation(why, seen.get(&version).copied().into_iter().chain([operation])));
+                let reason = format!("version {version} has the values {other} and {value}");
+                return Err(violation(reason, seen.get(&version).copied().into_iter().chain([operation])));
             }
             let other = owners.versions.insert(value, version).filter(|other| *other != version);
             if let Some(other) = other {
-                let why = format!("value {value} is in the versions {other} and {version}");
-                return Err(violation(why, seen.get(&other).copied().into_iter().chain([operation])));
+                let reason = format!("value {value} is in the versions {other} and {version}");
+                return Err(violation(reason, seen.get(&other).copied().into_iter().chain([operation])));
             }
             seen.entry(version).or_insert(operation);
         }
@@ -61,11 +61,11 @@ impl Owners {
             }
         }
         for &read in operations {
-            let Some(Answer::Value { value, .. }) = read.answer() else { continue };
+            let Some(Reply::Value { value, .. }) = read.answer() else { continue };
             let Some(&writer) = writers.get(&value) else {
                 return Err(violation(format!("value {value} was never written"), [read]));
             };
-            if matches!(writer.outcome, Outcome::Failed | Outcome::Answered(Answer::Refused)) {
+            if matches!(writer.outcome, Outcome::Failed | Outcome::Answered(Reply::Refused)) {
                 return Err(violation(format!("value {value} is there, and its write was refused"), [writer, read]));
             }
             if read.returned < writer.called {
@@ -91,7 +91,7 @@ impl Owners {
     }
 }
 
-fn violation<'a>(why: String, evidence: impl IntoIterator<Item = &'a Operation>) -> Violation {
+fn violation<'a>(reason: String, evidence: impl IntoIterator<Item = &'a Operation>) -> Violation {
     let evidence: Vec<_> = evidence.into_iter().cloned().collect();
-    Violation { key: evidence.last().map_or(0, |operation| operation.key), why, evidence }
+    Violation { key: evidence.last().map_or(0, |operation| operation.key), reason, evidence }
 }

@@ -7,7 +7,7 @@
 
 mod compare;
 
-mod places;
+mod json_path;
 
 mod scenario;
 
@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
-pub use places::{at, dig};
-pub use scenario::{Answer, Scenario, Step};
+pub use json_path::{at, dig};
+pub use scenario::{RecordedResponse, Scenario, Step};
 use serde_json::{Map, Value};
 use volatile::Run;
 
@@ -56,17 +56,17 @@ pub struct Outcome {
     /// The whole body received, with volatile values replaced.
     pub body: Value,
     /// The recorded responses.
-    pub recorded: Vec<Answer>,
+    pub recorded: Vec<RecordedResponse>,
 }
 
 /// Replays a scenario with the root token `root`. `run_id` replaces `${RUN}` and must be unique per server.
-pub fn run(scenario: &Scenario, address: &str, root: &str, word: &str) -> Vec<Outcome> {
-    let mut variables = BTreeMap::from([("ROOT".to_owned(), Value::from(root)), ("RUN".to_owned(), Value::from(word))]);
-    let run = Run(word);
-    scenario.steps.iter().map(|step| repeat(scenario, step, address, &run, &mut variables)).collect()
+pub fn run(scenario: &Scenario, address: &str, root: &str, run_id: &str) -> Vec<Outcome> {
+    let mut variables = BTreeMap::from([("ROOT".to_owned(), Value::from(root)), ("RUN".to_owned(), Value::from(run_id))]);
+    let run = Run(run_id);
+    scenario.steps.iter().map(|step| replay_step(scenario, step, address, &run, &mut variables)).collect()
 }
 
-fn repeat(
+fn replay_step(
     scenario: &Scenario,
     recorded: &Step,
     address: &str,
@@ -88,13 +88,13 @@ fn repeat(
     let ignored = [&["request_id".to_owned()][..], &shown(&scenario.ignore)[..], &shown(&recorded.ignore)[..]].concat();
     let unordered = shown(&recorded.unordered);
     let trim = |mut body: Value| {
-        ignored.iter().for_each(|place| places::drop(&mut body, place));
-        unordered.iter().for_each(|place| places::sort(&mut body, place));
+        ignored.iter().for_each(|place| json_path::drop(&mut body, place));
+        unordered.iter().for_each(|place| json_path::sort(&mut body, place));
         body
     };
     let normal = trim(run.normalise(&body, None));
     let (seen, keeps) = match &recorded.keep {
-        Some(kept) => (places::keep(&normal, &shown(kept)), true),
+        Some(compared) => (json_path::keep(&normal, &shown(compared)), true),
         None => (normal.clone(), false),
     };
 

@@ -34,7 +34,7 @@ pub struct Server {
     child: Child,
     /// `http://host:port`, as the node itself printed it.
     pub address: String,
-    greeting: String,
+    stdout_text: String,
     lines: Receiver<String>,
     stderr: Arc<Mutex<Vec<u8>>>,
     reader: Option<std::thread::JoinHandle<()>>,
@@ -98,16 +98,16 @@ impl Server {
         let lines = lines_of(BufReader::new(child.stdout.take().unwrap()));
         let stderr = Arc::new(Mutex::new(Vec::new()));
         let mut pipe = child.stderr.take().unwrap();
-        let kept = Arc::clone(&stderr);
+        let captured = Arc::clone(&stderr);
         let reader = std::thread::spawn(move || {
             let mut buffer = [0; 8192];
             while let Ok(count @ 1..) = pipe.read(&mut buffer) {
-                kept.lock().unwrap().extend_from_slice(&buffer[..count]);
+                captured.lock().unwrap().extend_from_slice(&buffer[..count]);
             }
         });
         let mut server =
-            Self { child, address: String::new(), greeting: String::new(), lines, stderr, reader: Some(reader) };
-        server.await_greeting()?;
+            Self { child, address: String::new(), stdout_text: String::new(), lines, stderr, reader: Some(reader) };
+        server.await_address()?;
         let Ok(health) = server.client().try_call("GET", "sys/health", &[], None) else {
             // A node may start listening and then hit a fatal error.
             suite::wait_for("the unresponsive node exits", START_MAX, || (!server.is_alive()).then_some(()));
@@ -119,13 +119,13 @@ impl Server {
     }
 
     /// Waits for the address that the node prints once it listens.
-    fn await_greeting(&mut self) -> Result<(), String> {
+    fn await_address(&mut self) -> Result<(), String> {
         loop {
             let Ok(line) = self.lines.recv_timeout(START_MAX) else {
                 return Err(self.failure());
             };
-            self.greeting += &line;
-            self.greeting.push('\n');
+            self.stdout_text += &line;
+            self.stdout_text.push('\n');
             if let Some(at) = line.find("http://") {
                 self.address = line[at..].trim().to_owned();
                 return Ok(());
@@ -136,7 +136,7 @@ impl Server {
     /// Kills the process after a failed start, and returns its exit status and output.
     fn failure(&mut self) -> String {
         let ended = self.kill();
-        format!("it did not get ready ({ended}):\n{}{}", self.greeting, self.stderr())
+        format!("it did not get ready ({ended}):\n{}{}", self.stdout_text, self.stderr())
     }
 
     /// Returns a new client with the root token of development servers.
@@ -146,9 +146,9 @@ impl Server {
 
     /// Initialises a new durable server with its key file, leaves it unsealed, and returns the root token.
     pub fn initialise(&self) -> String {
-        let answer = self.client().without_token().put("sys/init", &json!({}));
-        assert_eq!(answer.status, 200, "{}", answer.text());
-        answer.json()["root_token"].as_str().unwrap().to_owned()
+        let response = self.client().without_token().put("sys/init", &json!({}));
+        assert_eq!(response.status, 200, "{}", response.text());
+        response.json()["root_token"].as_str().unwrap().to_owned()
     }
 
     /// Whether the process still runs.
@@ -163,8 +163,8 @@ impl Server {
 
     /// Everything the process has written to its standard output and standard error.
     pub fn output(&mut self) -> Vec<u8> {
-        self.greeting.extend(self.lines.try_iter().map(|line| line + "\n"));
-        let mut all = self.greeting.clone().into_bytes();
+        self.stdout_text.extend(self.lines.try_iter().map(|line| line + "\n"));
+        let mut all = self.stdout_text.clone().into_bytes();
         all.extend_from_slice(&self.stderr.lock().unwrap());
         all
     }

@@ -18,11 +18,11 @@ fn probe() -> Result<(), String> {
     let start = Instant::now();
     let output = command(Path::new("sync"), probe).arg("-d").arg(std::env::temp_dir().join(".")).output();
     let output = output.map_err(|error| format!("strace: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     match (output.status.success(), start.elapsed()) {
         (true, took) if took >= probe => Ok(()),
         (true, took) => Err(format!("strace added no delay: {took:?}")),
-        (false, _) => Err(format!("strace: {said}")),
+        (false, _) => Err(format!("strace: {stderr}")),
     }
 }
 

@@ -38,24 +38,24 @@ fn created(directory: PathBuf) -> PathBuf {
 }
 
 /// The polling interval.
-const GLANCE: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Polls until the closure returns `Some`, and returns the value and the time waited. Panics after `limit`.
-pub fn wait_for<T>(what: &str, limit: Duration, look: impl FnMut() -> Option<T>) -> (T, Duration) {
-    try_wait(limit, look).unwrap_or_else(|| panic!("{what}: not within {limit:?}"))
+pub fn wait_for<T>(what: &str, limit: Duration, poll: impl FnMut() -> Option<T>) -> (T, Duration) {
+    try_wait(limit, poll).unwrap_or_else(|| panic!("{what}: not within {limit:?}"))
 }
 
 /// Like [`wait_for`], but returns `None` on timeout.
-pub fn try_wait<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<(T, Duration)> {
+pub fn try_wait<T>(limit: Duration, mut poll: impl FnMut() -> Option<T>) -> Option<(T, Duration)> {
     let start = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return Some((found, start.elapsed()));
         }
         if start.elapsed() >= limit {
             return None;
         }
-        rest(GLANCE);
+        rest(POLL_INTERVAL);
     }
 }
 
@@ -76,11 +76,11 @@ pub fn is_root() -> bool {
 }
 
 /// A seeded random number generator (SplitMix64).
-pub struct Chance(u64);
+pub struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     /// Seeds from `KEYWARD_SEED`, or else from the process id, and prints the seed so that a failure can be reproduced.
-    pub fn announced(suite: &str) -> Self {
+    pub fn from_env(suite: &str) -> Self {
         let seed = match std::env::var("KEYWARD_SEED") {
             Ok(text) => text.parse().expect("KEYWARD_SEED is a number"),
             Err(_) => u64::from(std::process::id()).wrapping_mul(0x9E37_79B9_7F4A_7C15),
@@ -95,7 +95,7 @@ impl Chance {
     }
 
     /// The next 64 bits.
-    pub fn word(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -105,6 +105,6 @@ impl Chance {
 
     /// Returns a number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        self.word() % bound
+        self.next_u64() % bound
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::suite::{self, Chance};
+use crate::suite::{self, SeededRng};
 
 /// The API path of the secret that all grants cover.
 pub const PATH: &str = "secret/data/app/db";
@@ -28,15 +28,15 @@ const SIZES: [u32; 6] = [1, 2, 5, 20, 100, 200];
 /// The limit on grants created in one request.
 const BATCH_MAX: u32 = 10;
 /// The number of uses after which a client moves to the next node.
-const STAY: u64 = 64;
+const USES_PER_NODE: u64 = 64;
 /// The target number of uses with an idempotency key. The server stores 4,096 keys per token.
 const KEYED: u64 = 1_500;
 /// The response timeout, after which the outcome counts as unknown.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for [`Uses::progress`].
 const PROGRESS_MAX: Duration = Duration::from_secs(60);
 /// The pause after a failed or unknown request.
-const BREATH: Duration = Duration::from_millis(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// A load that uses many grants concurrently.
 pub struct Uses {
@@ -46,8 +46,8 @@ pub struct Uses {
     sizes: &'static [u32],
     /// Every nth use has an `Idempotency-Key`.
     keyed_each: u64,
-    all: Mutex<Vec<Arc<Granted>>>,
-    open: Mutex<Vec<Arc<Granted>>>,
+    all: Mutex<Vec<Arc<TrackedGrant>>>,
+    open: Mutex<Vec<Arc<TrackedGrant>>>,
     /// Set while a client creates more grants.
     making: AtomicBool,
     taken: AtomicU64,
@@ -58,7 +58,7 @@ pub struct Uses {
 }
 
 /// A grant and the outcomes that its clients observed.
-struct Granted {
+struct TrackedGrant {
     id: String,
     handle: String,
     max: u32,
@@ -72,15 +72,15 @@ struct Granted {
 
 /// The outcome of one use of a grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum UseOutcome {
     /// The value was disclosed; holds the number of remaining uses.
     Value(u32),
     /// The grant has no uses left.
     Exhausted,
     /// An earlier attempt of the same request consumed the use.
-    Gone,
+    AlreadyConsumed,
     /// No use was consumed.
-    Nothing,
+    NotConsumed,
     /// A use may have been consumed.
     Unknown,
 }
@@ -112,29 +112,29 @@ pub fn write_secret(client: &mut Client) {
 }
 
 /// Uses a grant once.
-pub fn take(client: &mut Client, handle: &str, id: Option<&str>) -> Told {
+pub fn take(client: &mut Client, handle: &str, id: Option<&str>) -> UseOutcome {
     if client.connect().is_err() {
-        return Told::Nothing;
+        return UseOutcome::NotConsumed;
     }
     let mut fields = vec![("Keyward-Grant", handle)];
     fields.extend(id.map(|id| ("Idempotency-Key", id)));
-    let Ok(answer) = client.try_call("POST", "secrets/read", &fields, Some(&json!({"uri": URI}))) else {
-        return Told::Unknown;
+    let Ok(response) = client.try_call("POST", "secrets/read", &fields, Some(&json!({"uri": URI}))) else {
+        return UseOutcome::Unknown;
     };
-    let (text, body) = (answer.text(), answer.json());
-    assert!(answer.status == 200 || !text.contains(VALUE), "an error response discloses the value: {text}");
-    match (answer.status, body["code"].as_str().unwrap_or_default()) {
+    let (text, body) = (response.text(), response.json());
+    assert!(response.status == 200 || !text.contains(VALUE), "an error response discloses the value: {text}");
+    match (response.status, body["code"].as_str().unwrap_or_default()) {
         (200, _) => {
             assert_eq!(body["data"]["password"], VALUE, "{text}");
             let left = body["grant"]["uses_remaining"].as_u64().unwrap_or_else(|| panic!("no count: {text}"));
-            Told::Value(left as u32)
+            UseOutcome::Value(left as u32)
         }
-        (403, "GRANT_EXHAUSTED") => Told::Exhausted,
-        (409, "USE_ALREADY_CONSUMED") => Told::Gone,
+        (403, "GRANT_EXHAUSTED") => UseOutcome::Exhausted,
+        (409, "USE_ALREADY_CONSUMED") => UseOutcome::AlreadyConsumed,
         // A 503 had no effect unless it says otherwise, as docs/concepts/consistency.md guarantees.
-        (503, _) if text.contains("not known whether") => Told::Unknown,
-        (503, _) => Told::Nothing,
-        _ => panic!("a use got status {}: {text}", answer.status),
+        (503, _) if text.contains("not known whether") => UseOutcome::Unknown,
+        (503, _) => UseOutcome::NotConsumed,
+        _ => panic!("a use got status {}: {text}", response.status),
     }
 }
 
@@ -158,17 +158,17 @@ impl Uses {
     }
 
     /// Runs the clients until `faults` returns.
-    pub fn run(&self, chance: &mut Chance, faults: impl FnOnce(&mut Chance)) {
+    pub fn run(&self, rng: &mut SeededRng, faults: impl FnOnce(&mut SeededRng)) {
         std::thread::scope(|scope| {
             for number in 0..self.clients {
-                let chance = Chance::seeded(chance.word());
+                let rng = SeededRng::seeded(rng.next_u64());
                 scope.spawn(move || {
-                    let _over = Over(&self.over);
-                    self.work(number, chance);
+                    let _over = StopOnDrop(&self.over);
+                    self.work(number, rng);
                 });
             }
-            let _over = Over(&self.over);
-            faults(chance);
+            let _over = StopOnDrop(&self.over);
+            faults(rng);
         });
     }
 
@@ -187,41 +187,41 @@ impl Uses {
     }
 
     fn connections(&self) -> Vec<Client> {
-        self.addresses.iter().map(|address| Client::new(address, &self.root).with_patience(PATIENCE)).collect()
+        self.addresses.iter().map(|address| Client::new(address, &self.root).with_timeout(REQUEST_TIMEOUT)).collect()
     }
 
-    fn work(&self, number: u64, mut chance: Chance) {
+    fn work(&self, number: u64, mut rng: SeededRng) {
         let mut clients = self.connections();
         let mut at = number;
         for turn in 1u64.. {
             if self.over.load(Ordering::Relaxed) {
                 return;
             }
-            at += u64::from(turn.is_multiple_of(STAY));
-            let Some(grant) = self.choose(&mut clients[(at % 3) as usize], &mut chance) else {
+            at += u64::from(turn.is_multiple_of(USES_PER_NODE));
+            let Some(grant) = self.choose(&mut clients[(at % 3) as usize], &mut rng) else {
                 at += 1;
-                suite::rest(BREATH);
+                suite::rest(RETRY_PAUSE);
                 continue;
             };
             let id = turn.is_multiple_of(self.keyed_each).then(|| format!("{number}-{turn}"));
             let mut first = true;
             loop {
-                let told = take(&mut clients[(at % 3) as usize], &grant.handle, id.as_deref());
-                if told == Told::Unknown {
+                let outcome = take(&mut clients[(at % 3) as usize], &grant.handle, id.as_deref());
+                if outcome == UseOutcome::Unknown {
                     self.unanswered.fetch_add(u64::from(first), Ordering::Relaxed);
                     first = false;
                 }
-                grant.note(told, id.is_some());
-                match told {
-                    Told::Value(_) => drop(self.taken.fetch_add(1, Ordering::Relaxed)),
-                    Told::Exhausted => {
+                grant.note(outcome, id.is_some());
+                match outcome {
+                    UseOutcome::Value(_) => drop(self.taken.fetch_add(1, Ordering::Relaxed)),
+                    UseOutcome::Exhausted => {
                         self.refused.fetch_add(1, Ordering::Relaxed);
                         self.open.lock().unwrap().retain(|open| !Arc::ptr_eq(open, &grant));
                     }
-                    Told::Gone => {}
-                    Told::Nothing | Told::Unknown => {
+                    UseOutcome::AlreadyConsumed => {}
+                    UseOutcome::NotConsumed | UseOutcome::Unknown => {
                         at += 1;
-                        suite::rest(BREATH);
+                        suite::rest(RETRY_PAUSE);
                         // With an idempotency key, retry until the server reports a definite outcome.
                         if !first && id.is_some() {
                             continue;
@@ -234,16 +234,16 @@ impl Uses {
     }
 
     /// Picks an open grant, and creates more if few are left.
-    fn choose(&self, client: &mut Client, chance: &mut Chance) -> Option<Arc<Granted>> {
+    fn choose(&self, client: &mut Client, rng: &mut SeededRng) -> Option<Arc<TrackedGrant>> {
         if self.open.lock().unwrap().len() < OPEN && !self.making.swap(true, Ordering::Relaxed) {
-            let max = self.sizes[chance.below(self.sizes.len() as u64) as usize];
+            let max = self.sizes[rng.below(self.sizes.len() as u64) as usize];
             let made = make(client, max, BATCH_MAX.min(400 / max));
             self.all.lock().unwrap().extend(made.iter().cloned());
             self.open.lock().unwrap().extend(made);
             self.making.store(false, Ordering::Relaxed);
         }
         let open = self.open.lock().unwrap();
-        (!open.is_empty()).then(|| Arc::clone(&open[chance.below(open.len() as u64) as usize]))
+        (!open.is_empty()).then(|| Arc::clone(&open[rng.below(open.len() as u64) as usize]))
     }
 
     /// Verifies each grant after the faults: compares its count on one node with the observed outcomes, consumes its
@@ -278,14 +278,14 @@ impl Uses {
 }
 
 /// Creates `count` grants with `max` uses each. Returns none if the node is unavailable.
-fn make(client: &mut Client, max: u32, count: u32) -> Vec<Arc<Granted>> {
+fn make(client: &mut Client, max: u32, count: u32) -> Vec<Arc<TrackedGrant>> {
     let items: Vec<_> = (0..count).map(|_| json!({"uri": URI, "required": true})).collect();
     let body = json!({"items": items, "max_uses": max, "ttl_seconds": 3600});
-    let answer = client.try_call("POST", "grants/batch", &[], Some(&body));
-    let Some(answer) = answer.ok().filter(|answer| answer.status != 503) else { return Vec::new() };
-    let made = answer.expect(201).json();
+    let response = client.try_call("POST", "grants/batch", &[], Some(&body));
+    let Some(response) = response.ok().filter(|response| response.status != 503) else { return Vec::new() };
+    let made = response.expect(201).json();
     let text = |grant: &Value, name: &str| grant[name].as_str().expect("a text").to_owned();
-    let granted = |grant: &Value| Granted {
+    let granted = |grant: &Value| TrackedGrant {
         id: text(grant, "grant_id"),
         handle: text(grant, "handle"),
         max,
@@ -296,17 +296,17 @@ fn make(client: &mut Client, max: u32, count: u32) -> Vec<Arc<Granted>> {
     made["grants"].as_array().expect("grants").iter().map(|grant| Arc::new(granted(grant))).collect()
 }
 
-impl Granted {
+impl TrackedGrant {
     /// Records the outcome of a use. `keyed` uses are retried until their outcome is known.
-    fn note(&self, told: Told, keyed: bool) {
-        match told {
-            Told::Value(left) => {
+    fn note(&self, outcome: UseOutcome, keyed: bool) {
+        match outcome {
+            UseOutcome::Value(left) => {
                 let new = self.left.lock().unwrap().insert(left);
                 assert!(new, "{}: one use disclosed the value twice, {left} are left", self.id);
             }
-            Told::Gone => drop(self.gone.fetch_add(1, Ordering::Relaxed)),
-            Told::Unknown if !keyed => drop(self.unknown.fetch_add(1, Ordering::Relaxed)),
-            Told::Unknown | Told::Exhausted | Told::Nothing => {}
+            UseOutcome::AlreadyConsumed => drop(self.gone.fetch_add(1, Ordering::Relaxed)),
+            UseOutcome::Unknown if !keyed => drop(self.unknown.fetch_add(1, Ordering::Relaxed)),
+            UseOutcome::Unknown | UseOutcome::Exhausted | UseOutcome::NotConsumed => {}
         }
     }
 
@@ -330,12 +330,12 @@ impl Granted {
             self.max
         );
         for number in counted..self.max {
-            let told = take(&mut clients[(turn + number as usize) % nodes], &self.handle, None);
-            assert_eq!(told, Told::Value(self.max - number - 1), "{}: what is left can be used", self.id);
-            self.note(told, false);
+            let outcome = take(&mut clients[(turn + number as usize) % nodes], &self.handle, None);
+            assert_eq!(outcome, UseOutcome::Value(self.max - number - 1), "{}: what is left can be used", self.id);
+            self.note(outcome, false);
         }
         for client in clients.iter_mut() {
-            assert_eq!(take(client, &self.handle, None), Told::Exhausted, "{}: beyond its {}", self.id, self.max);
+            assert_eq!(take(client, &self.handle, None), UseOutcome::Exhausted, "{}: beyond its {}", self.id, self.max);
         }
         assert_eq!(count(&mut clients[(turn + 1) % nodes]), self.max, "{}", self.id);
         // A request consumes at most one use, so uses counted beyond the responses must belong to requests without one.
@@ -362,9 +362,9 @@ impl fmt::Display for Tally {
 }
 
 /// Stops the load on drop, including when any thread panics.
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

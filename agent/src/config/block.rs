@@ -25,7 +25,7 @@ impl Block {
     }
 
     /// Builds an error about a setting. It never includes the value, which may be a credential.
-    pub(crate) fn wrong(&self, name: &str, why: &str) -> Error {
+    pub(crate) fn invalid(&self, name: &str, why: &str) -> Error {
         Error::Invalid(format!("the setting `{}{name}` {why}", self.prefix))
     }
 
@@ -34,10 +34,10 @@ impl Block {
     }
 
     /// Rejects unsupported security settings, unless they are disabled.
-    pub(crate) fn refuse(&mut self, names: &[&str], why: &str) -> Result<(), Error> {
+    pub(crate) fn reject_unsupported(&mut self, names: &[&str], why: &str) -> Result<(), Error> {
         let is_off = |entry: &Entry| matches!(entry, Entry::Text(text) | Entry::Number(text) if ["", "false", "0"].contains(&text.as_str()));
         match names.iter().find(|name| !self.take(name).iter().all(is_off)) {
-            Some(name) => Err(self.wrong(name, &format!("is not supported: {why}"))),
+            Some(name) => Err(self.invalid(name, &format!("is not supported: {why}"))),
             None => Ok(()),
         }
     }
@@ -55,7 +55,7 @@ impl Block {
             Entry::Block(entries) => {
                 Ok(Self { prefix: format!("{}{name}.", self.prefix), entries, warnings: Rc::clone(&self.warnings) })
             }
-            _ => Err(self.wrong(name, "must be a block")),
+            _ => Err(self.invalid(name, "must be a block")),
         };
         taken.into_iter().map(block).collect()
     }
@@ -83,22 +83,22 @@ impl Block {
     }
 
     /// Takes a string or a list of strings.
-    pub(crate) fn texts(&mut self, name: &str) -> Result<Vec<String>, Error> {
+    pub(crate) fn strings(&mut self, name: &str) -> Result<Vec<String>, Error> {
         let taken = self.take(name);
         let text = |entry| match entry {
             Entry::Text(text) | Entry::Number(text) => Ok(text),
-            _ => Err(self.wrong(name, "must be a string")),
+            _ => Err(self.invalid(name, "must be a string")),
         };
         taken.into_iter().map(text).collect()
     }
 
     /// Takes a string. If several files set it, the last one wins.
     pub(crate) fn text(&mut self, name: &str) -> Result<Option<String>, Error> {
-        Ok(self.texts(name)?.pop().filter(|text| !text.is_empty()))
+        Ok(self.strings(name)?.pop().filter(|text| !text.is_empty()))
     }
 
     pub(crate) fn required(&mut self, name: &str) -> Result<String, Error> {
-        self.text(name)?.ok_or_else(|| self.wrong(name, "is missing"))
+        self.text(name)?.ok_or_else(|| self.invalid(name, "is missing"))
     }
 
     pub(crate) fn path(&mut self, name: &str) -> Result<Option<PathBuf>, Error> {
@@ -110,7 +110,7 @@ impl Block {
             None => Ok(None),
             Some("true" | "t" | "1") => Ok(Some(true)),
             Some("false" | "f" | "0") => Ok(Some(false)),
-            Some(_) => Err(self.wrong(name, "must be true or false")),
+            Some(_) => Err(self.invalid(name, "must be true or false")),
         }
     }
 
@@ -118,7 +118,7 @@ impl Block {
     pub(crate) fn duration(&mut self, name: &str) -> Result<Option<Duration>, Error> {
         let Some(text) = self.text(name)? else { return Ok(None) };
         let nanos = duration::parse(&text).ok().and_then(|nanos| u64::try_from(nanos).ok());
-        let nanos = nanos.ok_or_else(|| self.wrong(name, "must be a duration like \"30s\" or \"5m\""))?;
+        let nanos = nanos.ok_or_else(|| self.invalid(name, "must be a duration like \"30s\" or \"5m\""))?;
         Ok(Some(Duration::from_nanos(nanos)).filter(|time| !time.is_zero()))
     }
 
@@ -132,11 +132,11 @@ impl Block {
             Some(_) => None,
         };
         // `400` and `440` without the leading zero are 0620 and 0670, which is certainly a mistake.
-        let is_meant = |mode: &u32| {
+        let is_plausible = |mode: &u32| {
             let is_sound = |bits: u32| bits & !(mode >> 6) == 0 && (bits == 0 || bits & 4 != 0);
             (0o400..=0o777).contains(mode) && is_sound(mode >> 3 & 7) && is_sound(mode & 7)
         };
-        mode.filter(is_meant).map(Some).ok_or_else(|| self.wrong(name, "must be a file mode like \"0640\""))
+        mode.filter(is_plausible).map(Some).ok_or_else(|| self.invalid(name, "must be a file mode like \"0640\""))
     }
 
     /// Takes a user or group ID, set under one of `names` as a number or as a name in the file `table`.
@@ -148,7 +148,7 @@ impl Block {
             lines.lines().find_map(|line| line.strip_prefix(&text)?.strip_prefix(':')?.split(':').nth(1)?.parse().ok())
         };
         let id = text.parse().ok().or_else(listed).filter(|id| *id != u32::MAX);
-        id.map(Some).ok_or_else(|| self.wrong(name, &format!("must be a number, or a name in {table}")))
+        id.map(Some).ok_or_else(|| self.invalid(name, &format!("must be a number, or a name in {table}")))
     }
 }
 

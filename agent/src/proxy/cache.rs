@@ -16,8 +16,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::state::Change;
 
-pub(super) const ANSWER_BYTES_MAX: usize = 1 << 20;
-const ANSWERS_MAX: usize = 4096;
+pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const RESPONSES_MAX: usize = 4096;
 const BYTES_MAX: usize = 32 << 20;
 const TOKENS_MAX: usize = 256;
 const TARGET_BYTES_MAX: usize = 2048;
@@ -29,16 +29,16 @@ type TokenId = [u8; 32];
 
 pub(crate) struct Cache {
     max_stale: Duration,
-    tokens: BTreeMap<TokenId, Known>,
+    tokens: BTreeMap<TokenId, TokenEntry>,
     slots: BTreeMap<(TokenId, Key), Slot>,
     /// Serial number of the newest slot.
     serial: u64,
 }
 
-struct Known {
+struct TokenEntry {
     secret: Secret<String>,
-    ends: Duration,
-    used: Duration,
+    expires_at: Duration,
+    last_used: Duration,
 }
 
 /// A request that may be cached.
@@ -52,19 +52,19 @@ pub(super) struct Key {
 struct Slot {
     serial: u64,
     /// When the request for this response was sent.
-    asked: Duration,
+    sent_at: Duration,
     body: Option<Bytes>,
 }
 
 /// A slot reserved for a request in flight. If the slot is invalidated in the meantime, the response is not cached.
-pub(super) struct Ticket {
+pub(super) struct Reservation {
     at: (TokenId, Key),
     serial: u64,
 }
 
 impl Key {
     /// Returns `None` unless the request is a plain read of a secret.
-    pub(super) fn of(head: &Parts, path: &str, headers: &HeaderMap) -> Option<Self> {
+    pub(super) fn from_request(head: &Parts, path: &str, headers: &HeaderMap) -> Option<Self> {
         // Grants, proofs, wrapping, namespaces, and any other header that changes the meaning of a request.
         let is_special = |name: &HeaderName| {
             let name = name.as_str();
@@ -93,78 +93,78 @@ impl Cache {
     }
 
     /// Records a token's limits from a login, renewal or lookup that was sent at `sent_at`.
-    pub(crate) fn admit(&mut self, token: &Secret<String>, limits: TokenLimits, asked: Duration) {
+    pub(crate) fn admit(&mut self, token: &Secret<String>, limits: TokenLimits, sent_at: Duration) {
         let Some(seconds) = limits.ttl_s.filter(|_| limits.num_uses == Some(0)) else {
-            return self.forget_token(token);
+            return self.remove_token(token);
         };
         let lifetime = Duration::from_secs(seconds).checked_sub(ROUNDING).unwrap_or(Duration::MAX);
         if self.tokens.len() >= TOKENS_MAX && !self.tokens.contains_key(&id(token)) {
-            let idlest = self.tokens.iter().min_by_key(|(_, known)| known.used).map(|(id, _)| *id);
-            self.tokens.retain(|id, _| Some(*id) != idlest);
-            self.slots.retain(|(id, _), _| Some(*id) != idlest);
+            let least_recent = self.tokens.iter().min_by_key(|(_, entry)| entry.last_used).map(|(id, _)| *id);
+            self.tokens.retain(|id, _| Some(*id) != least_recent);
+            self.slots.retain(|(id, _), _| Some(*id) != least_recent);
         }
-        let (secret, ends) = (Secret::new(token.expose().clone()), asked.saturating_add(lifetime));
-        self.tokens.insert(id(token), Known { secret, ends, used: asked });
+        let (secret, expires_at) = (Secret::new(token.expose().clone()), sent_at.saturating_add(lifetime));
+        self.tokens.insert(id(token), TokenEntry { secret, expires_at, last_used: sent_at });
     }
 
     /// Reserves a slot for the response, if the token is eligible for caching.
-    pub(super) fn begin(&mut self, token: &Secret<String>, key: Key, now: Duration) -> Option<Ticket> {
+    pub(super) fn reserve(&mut self, token: &Secret<String>, key: Key, now: Duration) -> Option<Reservation> {
         let at = (id(token), key);
-        self.tokens.get_mut(&at.0)?.used = now;
+        self.tokens.get_mut(&at.0)?.last_used = now;
         if !self.slots.contains_key(&at) {
-            if self.slots.len() >= ANSWERS_MAX {
+            if self.slots.len() >= RESPONSES_MAX {
                 self.evict();
             }
             self.serial += 1;
-            self.slots.insert(at.clone(), Slot { serial: self.serial, asked: now, body: None });
+            self.slots.insert(at.clone(), Slot { serial: self.serial, sent_at: now, body: None });
         }
-        Some(Ticket { serial: self.slots.get(&at)?.serial, at })
+        Some(Reservation { serial: self.slots.get(&at)?.serial, at })
     }
 
-    pub(super) fn put(&mut self, ticket: &Ticket, body: &[u8], asked: Duration) {
-        let slot = self.slots.get_mut(&ticket.at).filter(|slot| slot.serial == ticket.serial && slot.asked <= asked);
+    pub(super) fn put(&mut self, reservation: &Reservation, body: &[u8], sent_at: Duration) {
+        let slot = self.slots.get_mut(&reservation.at).filter(|slot| slot.serial == reservation.serial && slot.sent_at <= sent_at);
         let Some(slot) = slot else { return };
-        (slot.body, slot.asked) = (Some(Bytes::copy_from_slice(body)), asked);
+        (slot.body, slot.sent_at) = (Some(Bytes::copy_from_slice(body)), sent_at);
         while self.slots.values().filter_map(|slot| slot.body.as_ref()).map(Bytes::len).sum::<usize>() > BYTES_MAX {
             self.evict();
         }
     }
 
     /// Returns the cached response and its age, unless it or its token has expired.
-    pub(super) fn get(&self, ticket: &Ticket, now: Duration) -> Option<(Bytes, Duration)> {
-        let (known, slot) = (self.tokens.get(&ticket.at.0)?, self.slots.get(&ticket.at)?);
-        let age = now.saturating_sub(slot.asked);
-        Some((slot.body.clone()?, age)).filter(|_| now < known.ends && age < self.max_stale)
+    pub(super) fn get(&self, reservation: &Reservation, now: Duration) -> Option<(Bytes, Duration)> {
+        let (entry, slot) = (self.tokens.get(&reservation.at.0)?, self.slots.get(&reservation.at)?);
+        let age = now.saturating_sub(slot.sent_at);
+        Some((slot.body.clone()?, age)).filter(|_| now < entry.expires_at && age < self.max_stale)
     }
 
-    pub(super) fn remove(&mut self, ticket: &Ticket) {
-        self.slots.remove(&ticket.at);
+    pub(super) fn remove(&mut self, reservation: &Reservation) {
+        self.slots.remove(&reservation.at);
     }
 
     /// Drops the responses that a change affects, for all tokens.
-    pub(crate) fn forget(&mut self, change: &Change) {
-        self.slots.retain(|(_, key), _| !change.concerns(&key.path));
+    pub(crate) fn invalidate(&mut self, change: &Change) {
+        self.slots.retain(|(_, key), _| !change.affects(&key.path));
     }
 
-    pub(super) fn forget_answers(&mut self, token: &Secret<String>) {
-        self.forget_paths(token, |_| true);
+    pub(super) fn invalidate_responses(&mut self, token: &Secret<String>) {
+        self.invalidate_paths(token, |_| true);
     }
 
-    pub(super) fn forget_paths(&mut self, token: &Secret<String>, is_lost: impl Fn(&str) -> bool) {
+    pub(super) fn invalidate_paths(&mut self, token: &Secret<String>, is_denied: impl Fn(&str) -> bool) {
         let token = id(token);
-        self.slots.retain(|(id, key), _| *id != token || !is_lost(&key.path));
+        self.slots.retain(|(id, key), _| *id != token || !is_denied(&key.path));
     }
 
-    pub(crate) fn forget_token(&mut self, token: &Secret<String>) {
-        self.forget_answers(token);
+    pub(crate) fn remove_token(&mut self, token: &Secret<String>) {
+        self.invalidate_responses(token);
         self.tokens.remove(&id(token));
     }
 
     /// Drops expired entries. Returns each token that has cached responses, with their paths.
     pub(super) fn sweep(&mut self, now: Duration) -> Vec<(Secret<String>, Vec<String>)> {
         let Self { tokens, slots, max_stale, .. } = self;
-        tokens.retain(|_, known| now < known.ends);
-        slots.retain(|(id, _), slot| tokens.contains_key(id) && now.saturating_sub(slot.asked) < *max_stale);
+        tokens.retain(|_, entry| now < entry.expires_at);
+        slots.retain(|(id, _), slot| tokens.contains_key(id) && now.saturating_sub(slot.sent_at) < *max_stale);
         let mut paths = BTreeMap::<_, Vec<_>>::new();
         slots.keys().for_each(|(id, key)| paths.entry(id).or_default().push(key.path.clone()));
         paths
@@ -174,7 +174,7 @@ impl Cache {
     }
 
     fn evict(&mut self) {
-        if let Some(oldest) = self.slots.iter().min_by_key(|(_, slot)| slot.asked).map(|(at, _)| at.clone()) {
+        if let Some(oldest) = self.slots.iter().min_by_key(|(_, slot)| slot.sent_at).map(|(at, _)| at.clone()) {
             self.slots.remove(&oldest);
         }
     }
@@ -219,9 +219,9 @@ mod tests {
             (json!({ "ttl": 10, "expire_time": "soon", "num_uses": 0 }), 8),
         ] {
             let (mut cache, token) = cache_with(&about);
-            let ticket = cache.begin(&token, key("a/b"), at(0)).unwrap();
-            cache.put(&ticket, b"x", at(0));
-            assert!(cache.get(&ticket, at(last)).is_some() && cache.get(&ticket, at(last + 1)).is_none(), "{about}");
+            let reservation = cache.reserve(&token, key("a/b"), at(0)).unwrap();
+            cache.put(&reservation, b"x", at(0));
+            assert!(cache.get(&reservation, at(last)).is_some() && cache.get(&reservation, at(last + 1)).is_none(), "{about}");
             assert!(cache.sweep(at(last + 1)).is_empty() && cache.slots.is_empty());
         }
     }
@@ -230,16 +230,16 @@ mod tests {
     fn unknown_and_limited_use_tokens_are_not_cached() {
         for about in [json!({ "lease_duration": 60, "num_uses": 2 }), json!({ "lease_duration": 60 }), Value::Null] {
             let (mut cache, token) = cache_with(&about);
-            assert!(cache.begin(&token, key("a/b"), at(0)).is_none(), "{about}");
+            assert!(cache.reserve(&token, key("a/b"), at(0)).is_none(), "{about}");
         }
     }
 
     #[test]
     fn response_in_flight_during_revocation_is_not_cached() {
         let (mut cache, token) = cache_with(&json!({ "lease_duration": 0, "num_uses": 0 }));
-        let slow = cache.begin(&token, key("a/b"), at(0)).unwrap();
-        cache.forget_answers(&token);
-        let later = cache.begin(&token, key("a/b"), at(0)).unwrap();
+        let slow = cache.reserve(&token, key("a/b"), at(0)).unwrap();
+        cache.invalidate_responses(&token);
+        let later = cache.reserve(&token, key("a/b"), at(0)).unwrap();
         cache.put(&slow, b"x", at(0));
         assert!(cache.get(&later, at(1)).is_none());
     }
@@ -248,12 +248,12 @@ mod tests {
     fn evicts_oldest_entries() {
         let (mut cache, token) = cache_with(&json!({ "lease_duration": 0, "num_uses": 0 }));
         for n in 0..40 {
-            let ticket = cache.begin(&token, key(&format!("a/{n}")), at(n)).unwrap();
-            cache.put(&ticket, &vec![0; ANSWER_BYTES_MAX], at(n));
+            let reservation = cache.reserve(&token, key(&format!("a/{n}")), at(n)).unwrap();
+            cache.put(&reservation, &vec![0; RESPONSE_BYTES_MAX], at(n));
         }
-        assert_eq!(cache.slots.values().map(|slot| slot.asked).min(), Some(at(8)));
-        (0..=ANSWERS_MAX - 32).for_each(|n| drop(cache.begin(&token, key(&format!("b/{n}")), at(50))));
-        assert_eq!(cache.slots.len(), ANSWERS_MAX);
+        assert_eq!(cache.slots.values().map(|slot| slot.sent_at).min(), Some(at(8)));
+        (0..=RESPONSES_MAX - 32).for_each(|n| drop(cache.reserve(&token, key(&format!("b/{n}")), at(50))));
+        assert_eq!(cache.slots.len(), RESPONSES_MAX);
         for n in 0..TOKENS_MAX {
             cache.admit(&Secret::new(n.to_string()), limits(&json!({ "lease_duration": 0, "num_uses": 0 })), at(60));
         }
@@ -278,7 +278,7 @@ mod tests {
         ] {
             let request = hyper::Request::builder().method(method).header("x-vault-token", "t").header(header, "1");
             let (head, ()) = request.body(()).unwrap().into_parts();
-            assert_eq!(Key::of(&head, path, &head.headers).is_some(), has_key, "{method} {path} {header}");
+            assert_eq!(Key::from_request(&head, path, &head.headers).is_some(), has_key, "{method} {path} {header}");
         }
     }
 }

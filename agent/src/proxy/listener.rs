@@ -20,8 +20,8 @@ use tokio::net::{TcpListener, UnixListener, UnixSocket};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
-use super::request::{Door, answer};
-use super::{Lending, Proxy};
+use super::request::{RequestChecks, handle};
+use super::{AutoAuthTokenUse, Proxy};
 use crate::config::{Block, GROUPS, USERS};
 use crate::file::Access;
 
@@ -35,7 +35,7 @@ pub(crate) struct Listener {
     address: Address,
     /// The certificate and key files.
     tls: Option<(PathBuf, PathBuf)>,
-    door: Door,
+    checks: RequestChecks,
 }
 
 enum Address {
@@ -53,15 +53,15 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Listener {
     /// Reads a `listener` block. Returns `None` if its role is not to serve API requests.
-    pub(super) fn read(mut block: Block, lending: Lending) -> Result<Option<Self>, Error> {
+    pub(super) fn read(mut block: Block, token_use: AutoAuthTokenUse) -> Result<Option<Self>, Error> {
         let kind = block.kind()?;
         if block.text("role")?.is_some_and(|role| role != "default") {
             block.warn("a `listener` with a `role` is not opened: the agent has no metrics".into());
             return Ok(None);
         }
-        block.refuse(&["tls_require_and_verify_client_cert"], "use a Unix socket and its mode")?;
+        block.reject_unsupported(&["tls_require_and_verify_client_cert"], "use a Unix socket and its mode")?;
         if block.text("tls_min_version")?.as_deref() == Some("tls13") {
-            return Err(block.wrong("tls_min_version", "is not supported: the agent accepts TLS 1.2 and 1.3"));
+            return Err(block.invalid("tls_min_version", "is not supported: the agent accepts TLS 1.2 and 1.3"));
         }
         let text = block.required("address")?;
         let address = match kind.as_str() {
@@ -71,31 +71,31 @@ impl Listener {
                 Address::Unix(text.strip_prefix("unix://").unwrap_or(&text).into(), access)
             }
             "tcp" => Address::Tcp(socket(&text)?),
-            _ => return Err(block.wrong("type", "must be `unix` or `tcp`")),
+            _ => return Err(block.invalid("type", "must be `unix` or `tcp`")),
         };
         let tls = match (block.flag("tls_disable")?, block.path("tls_cert_file")?, block.path("tls_key_file")?) {
             (Some(true), ..) => None,
             (_, Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None, None) if kind == "unix" => None,
-            _ => return Err(block.wrong("tls_cert_file", "and `tls_key_file` are needed, or `tls_disable = true`")),
+            _ => return Err(block.invalid("tls_cert_file", "and `tls_key_file` are needed, or `tls_disable = true`")),
         };
         let is_loopback = matches!(address, Address::Tcp(address) if address.ip().is_loopback());
-        if kind == "tcp" && !is_loopback && lending != Lending::Never {
+        if kind == "tcp" && !is_loopback && token_use != AutoAuthTokenUse::Never {
             block.warn(format!(
                 "any client that can reach {text} over the network has the permissions of the agent's token"
             ));
         }
         let needs_header = block.flag("require_request_header")?.unwrap_or(false);
-        let door = Door { needs_header, needs_local_host: is_loopback && tls.is_none() };
-        Ok(Some(Self { address, tls, door }))
+        let checks = RequestChecks { needs_header, needs_local_host: is_loopback && tls.is_none() };
+        Ok(Some(Self { address, tls, checks }))
     }
 
     /// Starts listening. The path of a Unix socket is added to `created`.
-    pub(super) fn start(self, proxy: &Arc<Proxy>, made: &mut Vec<PathBuf>) -> Result<(), Error> {
+    pub(super) fn start(self, proxy: &Arc<Proxy>, created: &mut Vec<PathBuf>) -> Result<(), Error> {
         let tls = self.tls.as_ref().map(acceptor).transpose().map_err(Error::Local)?;
         let bound = match &self.address {
             Address::Unix(path, access) => {
-                let bound = bind(path, *access, made).map_err(|error| Error::file(path, "cannot listen on", &error))?;
+                let bound = bind(path, *access, created).map_err(|error| Error::file(path, "cannot listen on", &error))?;
                 tracing::info!("listening on {}", path.display());
                 Bound::Unix(bound)
             }
@@ -113,8 +113,8 @@ impl Listener {
     }
 
     async fn accept(self, bound: Bound, mut tls: Option<TlsAcceptor>, proxy: Arc<Proxy>) {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
             let accepted: io::Result<Box<dyn Stream>> = match &bound {
                 Bound::Unix(bound) => bound.accept().await.map(|(stream, _)| Box::new(stream) as _),
                 Bound::Tcp(bound) => bound.accept().await.map(|(stream, _)| {
@@ -128,21 +128,21 @@ impl Listener {
             };
             // Pick up a renewed certificate immediately; ignore a partly written one.
             tls = self.tls.as_ref().and_then(|files| acceptor(files).ok()).or(tls);
-            let served = serve(stream, tls.clone(), Arc::clone(&proxy), self.door);
+            let served = serve(stream, tls.clone(), Arc::clone(&proxy), self.checks);
             tokio::spawn(async move {
                 served.await;
-                drop(place);
+                drop(permit);
             });
         }
     }
 }
 
-async fn serve(mut stream: Box<dyn Stream>, tls: Option<TlsAcceptor>, proxy: Arc<Proxy>, door: Door) {
+async fn serve(mut stream: Box<dyn Stream>, tls: Option<TlsAcceptor>, proxy: Arc<Proxy>, checks: RequestChecks) {
     if let Some(tls) = tls {
         let Ok(Ok(secured)) = tokio::time::timeout(IDLE_MAX, tls.accept(stream)).await else { return };
         stream = Box::new(secured);
     }
-    let service = service_fn(|request| answer(Arc::clone(&proxy), door, request));
+    let service = service_fn(|request| handle(Arc::clone(&proxy), checks, request));
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX);
     builder.serve_connection(TokioIo::new(stream), service).await.ok();
@@ -160,7 +160,7 @@ fn socket(text: &str) -> Result<SocketAddr, Error> {
 }
 
 /// Binds a Unix socket. Its mode and owner are set before it accepts connections.
-fn bind(path: &Path, access: Access, made: &mut Vec<PathBuf>) -> io::Result<UnixListener> {
+fn bind(path: &Path, access: Access, created: &mut Vec<PathBuf>) -> io::Result<UnixListener> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
     let is_dead = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
     if is_socket && std::os::unix::net::UnixStream::connect(path).is_err_and(is_dead) {
@@ -168,7 +168,7 @@ fn bind(path: &Path, access: Access, made: &mut Vec<PathBuf>) -> io::Result<Unix
     }
     let socket = UnixSocket::new_stream()?;
     socket.bind(path)?;
-    made.push(path.to_owned());
+    created.push(path.to_owned());
     fs::set_permissions(path, Permissions::from_mode(access.mode.unwrap_or(SOCKET_MODE)))?;
     if access.user.is_some() || access.group.is_some() {
         chown(path, access.user, access.group)?;

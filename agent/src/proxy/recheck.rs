@@ -15,7 +15,7 @@ const RECHECK_EVERY: Duration = Duration::from_secs(5);
 /// Maximum paths per request.
 const PATHS_MAX: usize = 64;
 
-pub(super) fn keep(state: &State, client: &Client) {
+pub(super) fn run(state: &State, client: &Client) {
     loop {
         pause(RECHECK_EVERY);
         for (token, paths) in state.with_cache(|cache| cache.sweep(now())).unwrap_or_default() {
@@ -25,7 +25,7 @@ pub(super) fn keep(state: &State, client: &Client) {
                 Err(Error::Refused(refusal))
                     if matches!(refusal.status, 502..=504) && !refusal.errors.concat().contains("sealed") => {}
                 Err(_) => {
-                    state.with_cache(|cache| cache.forget_answers(&token));
+                    state.with_cache(|cache| cache.invalidate_responses(&token));
                     tracing::debug!("dropped the cached responses of a token that the server does not confirm");
                 }
             }
@@ -35,21 +35,21 @@ pub(super) fn keep(state: &State, client: &Client) {
 
 fn recheck(state: &State, client: &Client, token: &Secret<String>, paths: &[String]) -> Result<(), Error> {
     let client = client.with_token(token)?;
-    let asked = now();
+    let sent_at = now();
     let limits = client.lookup_self()?.limits();
-    state.with_cache(|cache| cache.admit(token, limits, asked));
+    state.with_cache(|cache| cache.admit(token, limits, sent_at));
     let paths: Vec<_> = paths.iter().map(String::as_str).filter(|path| !path.starts_with(MOUNT_LOOKUP)).collect();
     for paths in paths.chunks(PATHS_MAX) {
         let capabilities = client.capabilities(paths)?;
-        let lost: Vec<_> = paths.iter().copied().filter(|path| !capabilities.allows(path, needed_for(path))).collect();
-        if !lost.is_empty() {
-            state.with_cache(|cache| cache.forget_paths(token, |path| lost.contains(&path)));
-            tracing::debug!("dropped {} cached responses that their token may no longer read", lost.len());
+        let denied: Vec<_> = paths.iter().copied().filter(|path| !capabilities.allows(path, required_capability(path))).collect();
+        if !denied.is_empty() {
+            state.with_cache(|cache| cache.invalidate_paths(token, |path| denied.contains(&path)));
+            tracing::debug!("dropped {} cached responses that their token may no longer read", denied.len());
         }
     }
     Ok(())
 }
 
-fn needed_for(path: &str) -> &'static str {
+fn required_capability(path: &str) -> &'static str {
     if path.ends_with('/') { "list" } else { "read" }
 }

@@ -45,7 +45,7 @@ pub(super) fn watch(client: Client, mappings: Vec<Mapping>, supervisor: SyncSend
 }
 
 fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
-    let concerns = |event: ChangeEvent| {
+    let is_relevant = |event: ChangeEvent| {
         event.kind == EventKind::Resync
             || event.secret().is_some_and(|uri| secrets.contains(&format!("{}/{}", uri.mount(), uri.stored_path())))
     };
@@ -56,7 +56,7 @@ fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
             // Changes made before the stream opened are not in it.
             wake.try_send(()).ok();
             for event in stream {
-                if event.change().is_some_and(concerns) {
+                if event.change().is_some_and(is_relevant) {
                     wake.try_send(()).ok();
                 }
             }

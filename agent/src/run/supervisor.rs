@@ -56,13 +56,13 @@ pub(super) fn run(
 ) -> Result<Exit, Error> {
     let mut supervisor = Supervisor { reporter, options, values, files: Files::default(), warning: None };
     loop {
-        let made = supervisor.files.set(&supervisor.values.files);
-        made.map_err(|error| Error::Local(format!("cannot create an in-memory file: {error}")))?;
+        let created = supervisor.files.set(&supervisor.values.files);
+        created.map_err(|error| Error::Local(format!("cannot create an in-memory file: {error}")))?;
         let mut program = match supervisor.start() {
             Ok(program) => program,
             Err(error) => return Ok(Exit::NotStarted(error)),
         };
-        let ended = supervisor.attend(&mut program, events).map_err(|error| {
+        let ended = supervisor.supervise(&mut program, events).map_err(|error| {
             program.signal_all(Signal::TERM);
             Error::Local(format!("cannot supervise the program: {error}"))
         })?;
@@ -94,7 +94,7 @@ impl Supervisor<'_> {
     }
 
     /// Handles events until the program exits. Returns `None` if it was stopped for a restart.
-    fn attend(&mut self, program: &mut Program, events: &Receiver<Event>) -> io::Result<Option<ExitStatus>> {
+    fn supervise(&mut self, program: &mut Program, events: &Receiver<Event>) -> io::Result<Option<ExitStatus>> {
         let (mut stopping, mut terminating) = (None::<Instant>, false);
         loop {
             let mut ended = program.child.try_wait()?;

@@ -80,11 +80,11 @@ impl Values {
 }
 
 fn secret(client: &Client, mapping: &Mapping) -> Result<SecretData, Error> {
-    let place = kv::locate(client, None, &mapping.secret)?;
-    let place = if mapping.selector.is_some() { place.versioned()? } else { place };
+    let location = kv::locate(client, None, &mapping.secret)?;
+    let location = if mapping.selector.is_some() { location.versioned()? } else { location };
     let selector = mapping.selector.as_ref().map(|(name, value)| (*name, value.as_str()));
-    let data = kv::read(client, &place, selector.as_slice())?;
-    data.ok_or_else(|| place.absent(selector.map(|(name, value)| format!("{name} {value}")).as_deref()))
+    let data = kv::read(client, &location, selector.as_slice())?;
+    data.ok_or_else(|| location.absent(selector.map(|(name, value)| format!("{name} {value}")).as_deref()))
 }
 
 /// Returns the values of `data` that the mapping selects, keyed by variable name.

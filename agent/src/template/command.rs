@@ -26,8 +26,8 @@ impl Command {
     /// Reads `exec`, or the older `command`, of a template.
     pub(super) fn read(template: &mut Block) -> Result<Option<Self>, Error> {
         let mut exec = template.block("exec")?;
-        exec.refuse(&["env"], "the command gets the agent's environment")?;
-        let words = if exec.has("command") { exec.texts("command")? } else { template.texts("command")? };
+        exec.reject_unsupported(&["env"], "the command gets the agent's environment")?;
+        let words = if exec.has("command") { exec.strings("command")? } else { template.strings("command")? };
         let timeout = exec.duration("timeout")?.or(template.duration("command_timeout")?).unwrap_or(TIMEOUT);
         Ok(words.first().is_some_and(|word| !word.is_empty()).then_some(Self { words, timeout }))
     }

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::render::OUTPUT_BYTES_MAX;
 use super::secrets::{Call, Secrets};
-use super::values::{Values, map, of_json};
+use super::values::{Values, map, from_json};
 use crate::state::lock;
 
 /// Maximum indentation width.
@@ -49,7 +49,7 @@ const FUNCTIONS: &[(&[&str], usize, Function)] = &[
     (&["toJSONPretty"], 1, |c, a| string(escape_html(&format!("{:#}", c.values().json(&a[0]))))),
     (&["toUnescapedJSON"], 1, |c, a| string(c.values().json(&a[0]).to_string())),
     (&["toUnescapedJSONPretty"], 1, |c, a| string(format!("{:#}", c.values().json(&a[0])))),
-    (&["parseJSON"], 1, |_, a| Ok(of_json(&text(&a[0])?.parse().map_err(|_| "the text is not JSON")?))),
+    (&["parseJSON"], 1, |_, a| Ok(from_json(&text(&a[0])?.parse().map_err(|_| "the text is not JSON")?))),
     (&["parseInt"], 1, |_, a| Ok(Value::Int(text(&a[0])?.parse().map_err(|_| "the text is not a whole number")?))),
     (&["parseBool"], 1, parse_bool),
     (&["toLower", "sprig_lower"], 1, |_, a| string(text(&a[0])?.to_lowercase())),
@@ -111,7 +111,7 @@ fn secret(context: &Context, arguments: &[Value]) -> Outcome {
     };
     let fetched = lock(&context.secrets).get(&call)?;
     let envelope = &fetched.envelope;
-    let data = envelope.data.as_ref().map_or(Value::Nil, |data| context.values().of_secret(data));
+    let data = envelope.data.as_ref().map_or(Value::Nil, |data| context.values().convert_secret(data));
     let auth = envelope.auth.as_ref().map_or(Value::Nil, |auth| {
         map([
             ("ClientToken", field(&auth.client_token)),
@@ -135,7 +135,7 @@ fn secret(context: &Context, arguments: &[Value]) -> Outcome {
 
 /// Converts a response field. A missing field becomes nil.
 fn field(value: &impl Serialize) -> Value {
-    of_json(&json!(value))
+    from_json(&json!(value))
 }
 
 fn secrets(context: &Context, arguments: &[Value]) -> Outcome {
@@ -197,9 +197,9 @@ fn contains(whole: &Value, part: &Value) -> Outcome {
 /// Empty lines stay empty.
 fn indent(_: &Context, arguments: &[Value]) -> Outcome {
     let width = usize::try_from(number(&arguments[0])?).ok().filter(|width| *width <= INDENT_MAX);
-    let blanks = " ".repeat(width.ok_or_else(|| format!("the width must be from 0 to {INDENT_MAX}"))?);
+    let padding = " ".repeat(width.ok_or_else(|| format!("the width must be from 0 to {INDENT_MAX}"))?);
     let lines = text(&arguments[1])?.split_inclusive('\n');
-    string(lines.flat_map(|line| [if line == "\n" { "" } else { &blanks }, line]).collect::<String>())
+    string(lines.flat_map(|line| [if line == "\n" { "" } else { &padding }, line]).collect::<String>())
 }
 
 fn string(text: impl AsRef<str>) -> Outcome {

@@ -17,7 +17,7 @@ use crate::describe;
 /// Maximum size of the output.
 pub(super) const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// Maximum total `range` iterations per render.
-const TURNS_MAX: u64 = 1_000_000;
+const ITERATIONS_MAX: u64 = 1_000_000;
 const MISSING: &str = "the template prints a key that is missing or null; `error_on_missing_key = true` names a missing one, `false` \
                        prints `<no value>`";
 
@@ -37,7 +37,7 @@ pub(super) fn parse(template: &Template) -> Result<gotmpl::Template, String> {
     };
     let missing = if template.error_on_missing_key == Some(true) { MissingKey::Error } else { MissingKey::ZeroValue };
     let (left, right) = &template.delimiters;
-    let engine = gotmpl::Template::new(&name).delims(left, right).missing_key(missing).max_range_iters(TURNS_MAX);
+    let engine = gotmpl::Template::new(&name).delims(left, right).missing_key(missing).max_range_iters(ITERATIONS_MAX);
     let engine = engine.parse(&text).map_err(explain)?;
     if !is_balanced(&text, left, right) {
         return Err(format!("{}: an `end` is missing, or an `end` or `else` closes nothing", printable(&name)));
@@ -58,17 +58,17 @@ pub(super) fn render(template: &Template, secrets: &Arc<Mutex<Secrets>>) -> Resu
     let context = Arc::new(Context { secrets: Arc::clone(secrets), values: Mutex::default() });
     let prints_missing = template.error_on_missing_key == Some(false);
     let engine = functions::add(parse(template)?, &context);
-    let engine = if prints_missing { engine } else { refuse_missing(engine) };
-    let mut output = Output { text: Zeroizing::default(), prints_missing, refusal: None };
+    let engine = if prints_missing { engine } else { reject_missing_keys(engine) };
+    let mut output = Output { text: Zeroizing::default(), prints_missing, failure: None };
     match engine.execute_fmt(&mut output, &Value::Nil) {
         Ok(()) => Ok(Zeroizing::new(context.values().bytes(&output.text))),
-        Err(error) => Err(output.refusal.map_or_else(|| explain(error), str::to_owned)),
+        Err(error) => Err(output.failure.map_or_else(|| explain(error), str::to_owned)),
     }
 }
 
 /// Makes Go's formatting functions fail on a missing key. They would otherwise print a placeholder, which an
 /// application would use as its password.
-fn refuse_missing(engine: gotmpl::Template) -> gotmpl::Template {
+fn reject_missing_keys(engine: gotmpl::Template) -> gotmpl::Template {
     ["print", "println", "printf", "urlquery", "html", "js"].into_iter().fold(engine, |engine, name| {
         engine.func(name, move |arguments| {
             if arguments.contains(&Value::Nil) {
@@ -94,16 +94,16 @@ fn explain(error: TemplateError) -> String {
 struct Output {
     text: Zeroizing<String>,
     prints_missing: bool,
-    refusal: Option<&'static str>,
+    failure: Option<&'static str>,
 }
 
 impl fmt::Write for Output {
     fn write_str(&mut self, piece: &str) -> fmt::Result {
         // What Go prints for a missing key.
         if piece == "<no value>" && !self.prints_missing {
-            self.refusal = Some(MISSING);
+            self.failure = Some(MISSING);
         } else if self.text.len() + piece.len() > OUTPUT_BYTES_MAX {
-            self.refusal = Some("the output is larger than 16 MiB");
+            self.failure = Some("the output is larger than 16 MiB");
         } else {
             self.text.push_str(piece);
             return Ok(());
@@ -137,7 +137,7 @@ mod tests {
         for call in ["urlquery", "print 1", "printf \"%q\"", "html", "js"] {
             let run = |at: usize| {
                 let engine = gotmpl::Template::new("t").parse(&format!("{{{{ index . {at} | {call} }}}}")).unwrap();
-                refuse_missing(engine).execute_to_string(&data).map_err(explain)
+                reject_missing_keys(engine).execute_to_string(&data).map_err(explain)
             };
             assert_eq!(
                 run(0).unwrap(),

@@ -41,7 +41,7 @@ pub(super) struct Fetched {
     certificate: IssuedCertificate,
 }
 
-struct Held {
+struct CachedResponse {
     /// The requested path. List paths end in a slash.
     path: String,
     fetched: Arc<Fetched>,
@@ -55,37 +55,37 @@ pub(super) struct Secrets {
     token: Arc<Token>,
     interval: Duration,
     explain: Explain,
-    held: BTreeMap<Call, Held>,
+    cached: BTreeMap<Call, CachedResponse>,
     /// Requests that failed in this round. They are not retried until the next one.
     failed: BTreeMap<Call, String>,
     /// Set if the server was unreachable in this round: each further request would wait as long.
     outage: Option<String>,
-    was_refused: bool,
+    token_rejected: bool,
     versions: BTreeMap<String, Option<u64>>,
 }
 
 impl Secrets {
     pub(super) fn new(token: Arc<Token>, interval: Duration, explain: Explain) -> Self {
-        let (held, failed, versions) = Default::default();
-        Self { token, interval, explain, held, failed, outage: None, was_refused: false, versions }
+        let (cached, failed, versions) = Default::default();
+        Self { token, interval, explain, cached, failed, outage: None, token_rejected: false, versions }
     }
 
     /// Starts a round of rendering all templates.
     pub(super) fn begin(&mut self, token: Arc<Token>, changes: &BTreeSet<Change>, now: Duration) {
         // Leases expire with the token that created them.
         let is_same = self.token.secret.expose() == token.secret.expose();
-        self.held.retain(|_, held| {
-            held.is_used = false;
-            is_same && held.due > now && (held.is_issued || !changes.iter().any(|change| change.concerns(&held.path)))
+        self.cached.retain(|_, cached| {
+            cached.is_used = false;
+            is_same && cached.due > now && (cached.is_issued || !changes.iter().any(|change| change.affects(&cached.path)))
         });
         self.failed.clear();
-        (self.token, self.outage, self.was_refused) = (token, None, false);
+        (self.token, self.outage, self.token_rejected) = (token, None, false);
     }
 
     /// Ends the round. Returns the time of the next one, and whether the server rejected the token.
     pub(super) fn end(&mut self, is_complete: bool, now: Duration) -> (Duration, bool) {
-        self.held.retain(|_, held| held.is_used || !is_complete);
-        (self.held.values().map(|held| held.due).fold(now + self.interval, Duration::min), self.was_refused)
+        self.cached.retain(|_, cached| cached.is_used || !is_complete);
+        (self.cached.values().map(|cached| cached.due).fold(now + self.interval, Duration::min), self.token_rejected)
     }
 
     /// Returns the secrets requested since the last call, with their versions.
@@ -95,30 +95,30 @@ impl Secrets {
 
     /// The response to a call, which is sent only if no current response is cached.
     pub(super) fn get(&mut self, call: &Call) -> Result<Arc<Fetched>, String> {
-        if let Some(held) = self.held.get_mut(call) {
-            held.is_used = true;
-            self.versions.insert(held.path.clone(), held.fetched.version);
-            return Ok(Arc::clone(&held.fetched));
+        if let Some(cached) = self.cached.get_mut(call) {
+            cached.is_used = true;
+            self.versions.insert(cached.path.clone(), cached.fetched.version);
+            return Ok(Arc::clone(&cached.fetched));
         }
         if let Some(why) = self.failed.get(call).or(self.outage.as_ref()) {
             return Err(why.clone());
         }
-        if self.held.len() >= CALLS_MAX {
+        if self.cached.len() >= CALLS_MAX {
             return Err(format!("the templates read more than {CALLS_MAX} secrets"));
         }
-        let asked = now();
-        match self.ask(call) {
+        let sent_at = now();
+        match self.fetch(call) {
             Ok((path, fetched)) => {
                 let lifetime = fetched.lifetime();
-                let due = asked.saturating_add(jitter(lifetime.map_or(self.interval, |time| time / 3 * 2), &OsEntropy));
+                let due = sent_at.saturating_add(jitter(lifetime.map_or(self.interval, |time| time / 3 * 2), &OsEntropy));
                 let is_issued = lifetime.is_some() || matches!(call, Call::Write(..));
-                self.held
-                    .insert(call.clone(), Held { path, fetched: Arc::new(fetched), due, is_issued, is_used: true });
+                self.cached
+                    .insert(call.clone(), CachedResponse { path, fetched: Arc::new(fetched), due, is_issued, is_used: true });
                 self.get(call)
             }
             Err(error) => {
                 let why = describe::cause(self.explain, &error);
-                self.was_refused |= error.is_invalid_token();
+                self.token_rejected |= error.is_invalid_token();
                 self.outage = matches!(error, Error::Unreachable(_)).then(|| why.clone());
                 self.failed.insert(call.clone(), why.clone());
                 Err(why)
@@ -126,7 +126,7 @@ impl Secrets {
         }
     }
 
-    fn ask(&self, call: &Call) -> Result<(String, Fetched), Error> {
+    fn fetch(&self, call: &Call) -> Result<(String, Fetched), Error> {
         let client = &self.token.client;
         let (Call::Read(written) | Call::List(written) | Call::Write(written, _)) = call;
         let (name, query) = written.split_once('?').unwrap_or((written, ""));
@@ -135,15 +135,15 @@ impl Secrets {
         let query: Vec<_> = query.iter().map(|(name, value)| (&**name, &**value)).collect();
         let prefix = if matches!(call, Call::List(_)) { "metadata" } else { "data" };
         let (path, engine) = match kv::locate(client, None, name) {
-            Ok(place) => (place.as_written_or_below(prefix), place.engine),
+            Ok(location) => (location.as_written_or_below(prefix), location.engine),
             Err(error) if error.is_transient() => return Err(error),
             // Send the request anyway: its error is more informative.
             Err(_) => (name.trim_matches('/').to_owned(), Engine::V1),
         };
-        let answer = match call {
+        let response = match call {
             Call::List(_) => {
-                let answer = client.send(Method::List, &path, &query, None)?;
-                return Ok((format!("{path}/"), answer.as_ref().map(Fetched::of).unwrap_or_default()));
+                let response = client.send(Method::List, &path, &query, None)?;
+                return Ok((format!("{path}/"), response.as_ref().map(Fetched::from_response).unwrap_or_default()));
             }
             Call::Read(_) => client.get(&path, &query)?,
             Call::Write(_, pairs) => {
@@ -155,15 +155,15 @@ impl Secrets {
             }
         };
         // A deleted version is a 404 with metadata.
-        match answer.filter(|answer| answer.status != 404) {
-            Some(answer) => Ok((path, Fetched::of(&answer))),
+        match response.filter(|response| response.status != 404) {
+            Some(response) => Ok((path, Fetched::from_response(&response))),
             None => Err(Error::NotFound(format!("no value found at `{path}`"), None)),
         }
     }
 }
 
 impl Fetched {
-    fn of(response: &Response) -> Self {
+    fn from_response(response: &Response) -> Self {
         Self {
             envelope: response.decode(),
             keys: response.data::<KeyList>().unwrap_or_default().keys,

@@ -45,7 +45,7 @@ impl Templates {
         let retries = match retry.text("num_retries")?.as_deref() {
             None | Some("0") => RETRIES,
             Some("-1") => 0,
-            Some(text) => text.parse().map_err(|_| retry.wrong("num_retries", "must be a number"))?,
+            Some(text) => text.parse().map_err(|_| retry.invalid("num_retries", "must be a number"))?,
         };
         Ok(Self {
             all: top.blocks("template")?.into_iter().map(Template::read).collect::<Result<_, _>>()?,
@@ -58,7 +58,7 @@ impl Templates {
 
 impl Template {
     fn read(mut block: Block) -> Result<Self, Error> {
-        block.refuse(&["sandbox_path", "function_denylist", "function_blacklist"], "templates are not confined")?;
+        block.reject_unsupported(&["sandbox_path", "function_denylist", "function_blacklist"], "templates are not confined")?;
         let text = match (block.path("source")?, block.text("contents")?) {
             (Some(path), None) => Text::Source(path),
             (None, Some(text)) => Text::Contents(text),
@@ -75,7 +75,7 @@ impl Template {
             destination: Destination {
                 path: block.required("destination")?.into(),
                 access: Access { mode: block.mode("perms")?, user, group },
-                creates_folders: block.flag("create_dest_dirs")?.unwrap_or(true),
+                create_dirs: block.flag("create_dest_dirs")?.unwrap_or(true),
             },
             command: Command::read(&mut block)?,
         };

@@ -22,7 +22,7 @@ pub(super) struct Values {
 
 impl Values {
     /// Converts the `data` of a response.
-    pub(super) fn of_secret(&mut self, data: &SecretData) -> Value {
+    pub(super) fn convert_secret(&mut self, data: &SecretData) -> Value {
         let mut number = |number: &serde_json::Number| {
             let text: Arc<str> = number.to_string().into();
             self.numbers.insert(text.as_ptr().addr(), Arc::clone(&text));
@@ -71,7 +71,7 @@ impl Values {
 }
 
 /// Converts JSON, keeping numbers as numeric values.
-pub(super) fn of_json(json: &Json) -> Value {
+pub(super) fn from_json(json: &Json) -> Value {
     convert(json, &mut |number| {
         number.as_i64().map_or_else(|| number.as_f64().map_or(Value::Nil, Value::Float), Value::Int)
     })

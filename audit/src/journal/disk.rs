@@ -86,7 +86,7 @@ impl Disk {
 
     fn write_at(&self, file: &File, bytes: &[u8], at: u64) -> io::Result<usize> {
         #[cfg(test)]
-        let bytes = self.faults.cut(file, bytes, at)?;
+        let bytes = self.faults.fitting_prefix(file, bytes, at)?;
         file.write_at(bytes, at)
     }
 }
@@ -139,7 +139,7 @@ pub(super) mod faults {
         }
 
         /// Returns the prefix of `bytes` that fits.
-        pub(super) fn cut<'a>(&self, file: &File, bytes: &'a [u8], at: u64) -> io::Result<&'a [u8]> {
+        pub(super) fn fitting_prefix<'a>(&self, file: &File, bytes: &'a [u8], at: u64) -> io::Result<&'a [u8]> {
             let max = self.file_bytes_max.load(Ordering::SeqCst).max(file.metadata()?.len());
             let fits = usize::try_from(max.saturating_sub(at)).unwrap_or(usize::MAX).min(bytes.len());
             if fits == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(&bytes[..fits]) }

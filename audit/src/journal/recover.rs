@@ -22,11 +22,11 @@ use crate::line;
 use crate::reader::{Reader, Token};
 
 /// Range size at which binary search switches to a linear scan. Much longer than any line.
-const READ_THROUGH_BYTES: u64 = 512 << 10;
+const LINEAR_SCAN_BYTES: u64 = 512 << 10;
 
 /// The tail truncated from a stream after an unclean shutdown.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Cut {
+pub struct Truncation {
     /// The segment.
     pub path: PathBuf,
     /// Byte offset of the truncation.
@@ -34,7 +34,7 @@ pub struct Cut {
     /// Bytes removed, excluding trailing zeros.
     pub bytes: u64,
     /// Path of a copy of the removed bytes, if they included complete lines.
-    pub kept: Option<PathBuf>,
+    pub saved_to: Option<PathBuf>,
 }
 
 /// The recovered state from which the stream continues.
@@ -42,7 +42,7 @@ pub(super) struct Recovered {
     pub(super) chain: Chain,
     pub(super) segment: Segment,
     pub(super) end: u64,
-    pub(super) cut: Option<Cut>,
+    pub(super) truncation: Option<Truncation>,
     /// See [`Journal::unfinished`](super::Journal::unfinished).
     pub(super) unfinished: Vec<String>,
 }
@@ -55,11 +55,11 @@ struct Scan {
     /// End of the last record.
     end: u64,
     /// Whether the segment has a checkpoint, which gives the highest Raft index recorded.
-    knows_index: bool,
+    has_checkpoint: bool,
     /// End of the last byte that is not zero.
     used: u64,
     /// Whether complete lines follow the first hole.
-    lines_behind: bool,
+    lines_after_hole: bool,
 }
 
 /// Returns the file name of the segment that starts with record `first`. Names sort in record order.
@@ -71,11 +71,11 @@ pub(super) fn segment_name(stream: &str, first: u64) -> String {
 /// empty.
 pub(super) fn recover(dir: &Path, stream: &str) -> Result<Recovered, JournalError> {
     let mut segments = segments(dir, stream).map_err(|source| io_error(dir, source))?;
-    let mut cut = None;
+    let mut truncation = None;
     while let Some((first, path)) = segments.pop() {
         let scan = scan(&path, stream, first)?;
         if scan.used > scan.end {
-            cut = Some(set_aside(&path, &scan).map_err(|source| io_error(&path, source))?);
+            truncation = Some(save_tail(&path, &scan).map_err(|source| io_error(&path, source))?);
         }
         if scan.end == 0 {
             fs::remove_file(&path).and_then(|()| sync_dir(dir)).map_err(|source| io_error(&path, source))?;
@@ -85,15 +85,15 @@ pub(super) fn recover(dir: &Path, stream: &str) -> Result<Recovered, JournalErro
         let trimmed = segment.file.set_len(scan.end).and_then(|()| segment.file.sync_all());
         trimmed.map_err(|source| io_error(&path, source))?;
         let mut chain = scan.chain;
-        if let (false, Some((first, path))) = (scan.knows_index, segments.pop()) {
+        if let (false, Some((first, path))) = (scan.has_checkpoint, segments.pop()) {
             // The previous segment ends with a checkpoint.
             chain.last_index = chain.last_index.max(self::scan(&path, stream, first)?.chain.last_index);
         }
-        return Ok(Recovered { chain, segment, end: scan.end, cut, unfinished: scan.unfinished });
+        return Ok(Recovered { chain, segment, end: scan.end, truncation, unfinished: scan.unfinished });
     }
     let segment = Segment::create(&dir.join(segment_name(stream, 1)))?;
     sync_dir(dir).map_err(|source| io_error(dir, source))?;
-    Ok(Recovered { chain: Chain::start(stream), segment, end: 0, cut, unfinished: Vec::new() })
+    Ok(Recovered { chain: Chain::start(stream), segment, end: 0, truncation, unfinished: Vec::new() })
 }
 
 /// The stream's segments with their first `seq`, in order.
@@ -119,7 +119,7 @@ pub(super) fn hash_of(dir: &Path, stream: &str, seq: u64) -> io::Result<Option<[
     let file = fs::File::open(&path)?;
     // Records are ordered by `seq`, so use binary search.
     let (mut from, mut to) = (0, file.metadata()?.len());
-    while to - from > READ_THROUGH_BYTES {
+    while to - from > LINEAR_SCAN_BYTES {
         let middle = from + (to - from) / 2;
         match first_record(&file, middle..to, |_| true)? {
             Some(found) if found.seq <= seq => from = found.at,
@@ -131,7 +131,7 @@ pub(super) fn hash_of(dir: &Path, stream: &str, seq: u64) -> io::Result<Option<[
 }
 
 /// A record in a segment.
-struct Found {
+struct RecordLocation {
     at: u64,
     seq: u64,
     hash: [u8; 32],
@@ -139,7 +139,7 @@ struct Found {
 
 /// Returns the first record that starts in `part` and whose `seq` satisfies `wanted`. If `part` starts mid-line, that
 /// partial line is skipped.
-fn first_record(mut file: &fs::File, part: Range<u64>, wanted: impl Fn(u64) -> bool) -> io::Result<Option<Found>> {
+fn first_record(mut file: &fs::File, part: Range<u64>, wanted: impl Fn(u64) -> bool) -> io::Result<Option<RecordLocation>> {
     file.seek(SeekFrom::Start(part.start))?;
     let mut reader = Reader::new(file);
     while let Some((at, token)) = reader.token()? {
@@ -151,7 +151,7 @@ fn first_record(mut file: &fs::File, part: Range<u64>, wanted: impl Fn(u64) -> b
         if let Ok(line) = line::parse(bytes)
             && wanted(line.seq)
         {
-            return Ok(Some(Found { at, seq: line.seq, hash: line.hash }));
+            return Ok(Some(RecordLocation { at, seq: line.seq, hash: line.hash }));
         }
     }
     Ok(None)
@@ -165,14 +165,14 @@ fn scan(path: &Path, stream: &str, first: u64) -> Result<Scan, JournalError> {
         chain: Chain::start(stream),
         unfinished: Vec::new(),
         end: 0,
-        knows_index: false,
+        has_checkpoint: false,
         used: 0,
-        lines_behind: false,
+        lines_after_hole: false,
     };
     let mut torn = false;
     while let Some((at, token)) = reader.token().map_err(failed)? {
         match token {
-            Token::Line(_) if torn => scan.lines_behind = true,
+            Token::Line(_) if torn => scan.lines_after_hole = true,
             Token::Line(bytes) => {
                 let damaged = || JournalError::Damaged { path: path.to_path_buf(), at };
                 let line = line::parse(bytes).map_err(|line::NonCanonical| damaged())?;
@@ -180,7 +180,7 @@ fn scan(path: &Path, stream: &str, first: u64) -> Result<Scan, JournalError> {
                     // The previous segment ended with a checkpoint.
                     scan.chain.seq = first - 1;
                     scan.chain.hash = line.prev;
-                    scan.chain.covered(line.prev);
+                    scan.chain.mark_covered(line.prev);
                 }
                 let follows = line.seq == scan.chain.seq + 1 && line.prev == scan.chain.hash && line.stream == stream;
                 if !follows || next(&line.prev, &line.covered) != line.hash {
@@ -192,14 +192,14 @@ fn scan(path: &Path, stream: &str, first: u64) -> Result<Scan, JournalError> {
                 let mut is_next = line.index != Some(scan.chain.last_index);
                 if line.event == EventKind::AuditCheckpoint.name() {
                     let signed = Signed::parse(line.checkpoint.unwrap_or_default());
-                    let says = signed.map_err(|line::NonCanonical| damaged())?.says;
-                    index = says.index;
-                    is_next = says.count < CHECKPOINT_EVENTS; // a full one may split the records of one index
-                    scan.knows_index = true;
-                    scan.chain.covered(line.hash);
+                    let contents = signed.map_err(|line::NonCanonical| damaged())?.contents;
+                    index = contents.index;
+                    is_next = contents.count < CHECKPOINT_EVENTS; // a full one may split the records of one index
+                    scan.has_checkpoint = true;
+                    scan.chain.mark_covered(line.hash);
                 } else {
                     let ts = Timestamp::parse_rfc3339(line.ts).ok_or_else(damaged)?;
-                    scan.chain.covered_later(&line.hash, ts);
+                    scan.chain.add_uncovered(&line.hash, ts);
                 }
                 if is_next {
                     scan.unfinished.clear();
@@ -219,16 +219,16 @@ fn scan(path: &Path, stream: &str, first: u64) -> Result<Scan, JournalError> {
 }
 
 /// Describes the tail to be truncated, and saves a copy if it contains complete lines.
-fn set_aside(path: &Path, scan: &Scan) -> io::Result<Cut> {
-    let mut cut = Cut { path: path.to_path_buf(), at: scan.end, bytes: scan.used - scan.end, kept: None };
-    if scan.lines_behind {
-        let kept = path.with_extension(format!("torn-{}", cut.at));
+fn save_tail(path: &Path, scan: &Scan) -> io::Result<Truncation> {
+    let mut truncation = Truncation { path: path.to_path_buf(), at: scan.end, bytes: scan.used - scan.end, saved_to: None };
+    if scan.lines_after_hole {
+        let saved_to = path.with_extension(format!("torn-{}", truncation.at));
         let mut from = fs::File::open(path)?;
-        from.seek(SeekFrom::Start(cut.at))?;
-        let mut to = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&kept)?;
-        io::copy(&mut from.take(cut.bytes), &mut to)?;
+        from.seek(SeekFrom::Start(truncation.at))?;
+        let mut to = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&saved_to)?;
+        io::copy(&mut from.take(truncation.bytes), &mut to)?;
         to.sync_all()?;
-        cut.kept = Some(kept);
+        truncation.saved_to = Some(saved_to);
     }
-    Ok(cut)
+    Ok(truncation)
 }

@@ -10,15 +10,15 @@ use super::{JournalError, Shared};
 /// Appenders waiting for a flush. A ticket covers everything that was in the stream when it was issued.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    line: Mutex<Line>,
+    state: Mutex<QueueState>,
     /// Signalled when a ticket is issued or the journal is closing.
-    called: Condvar,
+    changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct QueueState {
     /// The newest ticket.
-    drawn: u64,
+    issued: u64,
     /// Highest ticket whose records are durable.
     durable: u64,
     waiting: Vec<(u64, Waker)>,
@@ -36,34 +36,34 @@ pub struct Flushed {
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, Line> {
-        self.line.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Issues a ticket covering the current contents of the stream.
-    fn draw(&self) -> u64 {
-        let mut line = self.lock();
-        line.drawn += 1;
-        self.called.notify_one();
-        line.drawn
+    fn issue_ticket(&self) -> u64 {
+        let mut state = self.lock();
+        state.issued += 1;
+        self.changed.notify_one();
+        state.issued
     }
 
     /// Wakes the flush thread to recheck its state.
-    pub(super) fn call(&self) {
+    pub(super) fn notify(&self) {
         // Hold the lock, or the notification could be lost between the thread's check and its wait.
-        let _line = self.lock();
-        self.called.notify_one();
+        let _guard = self.lock();
+        self.changed.notify_one();
     }
 
     /// Wakes waiters with tickets up to `last`. Releases the lock first, since woken tasks poll immediately.
-    fn call_up<'a>(&'a self, mut line: MutexGuard<'a, Line>, last: u64) -> MutexGuard<'a, Line> {
+    fn wake_up_to<'a>(&'a self, mut state: MutexGuard<'a, QueueState>, last: u64) -> MutexGuard<'a, QueueState> {
         let (done, waiting): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut line.waiting).into_iter().partition(|(ticket, _)| *ticket <= last);
-        line.waiting = waiting;
+            std::mem::take(&mut state.waiting).into_iter().partition(|(ticket, _)| *ticket <= last);
+        state.waiting = waiting;
         if done.is_empty() {
-            return line;
+            return state;
         }
-        drop(line);
+        drop(state);
         done.into_iter().for_each(|(_, waker)| waker.wake());
         self.lock()
     }
@@ -71,39 +71,39 @@ impl Queue {
     /// Stops the thread once there are no waiters.
     pub(super) fn stop(&self) {
         self.lock().stop = true;
-        self.called.notify_one();
+        self.changed.notify_one();
     }
 }
 
 impl Shared {
     /// Flushes for all waiters until the journal is closed. A failed flush wakes all of them immediately.
-    pub(super) fn flush_for_all(&self) {
-        let mut line = self.queue.lock();
+    pub(super) fn run_flusher(&self) {
+        let mut state = self.queue.lock();
         loop {
-            let drawn = line.drawn;
+            let issued = state.issued;
             if self.poisoned.load(Ordering::Acquire) {
-                line = self.queue.call_up(line, u64::MAX);
-            } else if line.durable < drawn {
-                drop(line);
+                state = self.queue.wake_up_to(state, u64::MAX);
+            } else if state.durable < issued {
+                drop(state);
                 // Segments closed in the meantime were flushed on rotation.
                 let segment = Arc::clone(&self.lock().segment);
                 let flushed = self.sync_segment(&segment);
-                line = self.queue.lock();
+                state = self.queue.lock();
                 if flushed.is_ok() {
-                    line.durable = drawn;
-                    line = self.queue.call_up(line, drawn);
+                    state.durable = issued;
+                    state = self.queue.wake_up_to(state, issued);
                 }
                 continue;
             }
-            if line.stop {
+            if state.stop {
                 return;
             }
-            line = self.queue.called.wait(line).unwrap_or_else(PoisonError::into_inner);
+            state = self.queue.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
     pub(super) fn ticket(self: &Arc<Self>) -> Flushed {
-        Flushed { shared: Arc::clone(self), ticket: Some(self.queue.draw()) }
+        Flushed { shared: Arc::clone(self), ticket: Some(self.queue.issue_ticket()) }
     }
 
     pub(super) fn no_ticket(self: &Arc<Self>) -> Flushed {
@@ -116,16 +116,16 @@ impl Future for Flushed {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Some(own) = self.ticket else { return Poll::Ready(Ok(())) };
-        let mut line = self.shared.queue.lock();
-        if line.durable >= own {
+        let mut state = self.shared.queue.lock();
+        if state.durable >= own {
             return Poll::Ready(Ok(()));
         }
         if let Err(error) = self.shared.check_poison() {
             return Poll::Ready(Err(error));
         }
-        match line.waiting.iter_mut().find(|(ticket, _)| *ticket == own) {
+        match state.waiting.iter_mut().find(|(ticket, _)| *ticket == own) {
             Some((_, waker)) => waker.clone_from(context.waker()),
-            None => line.waiting.push((own, context.waker().clone())),
+            None => state.waiting.push((own, context.waker().clone())),
         }
         Poll::Pending
     }

@@ -2,7 +2,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use keyward_model::Secret;
-use keyward_model::event::{Event, EventKind, EventOutcome, LogPlace, Ulid};
+use keyward_model::event::{Event, EventKind, EventOutcome, RaftPosition, Ulid};
 use tempfile::TempDir;
 
 use super::*;
@@ -70,7 +70,7 @@ fn continues_stream_after_clean_shutdown() {
     assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(!fs::read(path).unwrap().contains(&0), "zero padding is truncated");
     let journal = open(&audit);
-    assert_eq!((journal.head(), journal.cut()), (head, None));
+    assert_eq!((journal.head(), journal.truncation()), (head, None));
     append(&journal, 2);
     assert_eq!(whole(&audit), 5);
 }
@@ -145,13 +145,13 @@ fn truncates_torn_write_at_any_offset() {
         fs::write(&copy, [&bytes[..cut], &vec![0; zeros]].concat()).unwrap();
         let journal = open_with(crashed.path(), 64 << 10, Durability::Kernel).unwrap();
         let whole_lines = if cut < first_line { before } else { first_line };
-        let expected = (cut > whole_lines).then(|| Cut {
+        let expected = (cut > whole_lines).then(|| Truncation {
             path: copy.clone(),
             at: whole_lines as u64,
             bytes: (cut - whole_lines) as u64,
-            kept: None,
+            saved_to: None,
         });
-        assert_eq!(journal.cut(), expected.as_ref(), "cut at {cut}");
+        assert_eq!(journal.truncation(), expected.as_ref(), "cut at {cut}");
         assert_eq!(journal.head().0, if cut < first_line { 2 } else { 3 });
         append(&journal, 1);
         drop(journal);
@@ -171,9 +171,9 @@ fn saves_copy_of_lines_after_hole() {
     bytes[line + 10..3 * line].fill(0);
     fs::write(&path, &bytes).unwrap();
     let journal = open(dir.path());
-    let cut = journal.cut().unwrap();
+    let cut = journal.truncation().unwrap();
     assert_eq!((cut.at, journal.head().0), (line as u64, 1));
-    assert_eq!(fs::read(cut.kept.as_ref().unwrap()).unwrap(), bytes[line..]);
+    assert_eq!(fs::read(cut.saved_to.as_ref().unwrap()).unwrap(), bytes[line..]);
 }
 
 #[test]
@@ -200,8 +200,8 @@ fn recovers_from_full_disk_without_loss() {
     let journal = open_with(dir.path(), 1 << 20, Durability::Kernel).unwrap();
     append(&journal, 5);
     // Run out of space at many offsets, including mid-record.
-    let rooms = (0..1_500).step_by(13);
-    for room in rooms.clone() {
+    let free_sizes = (0..1_500).step_by(13);
+    for free_bytes in free_sizes.clone() {
         let seq = journal.head().0;
         let state = journal.shared.lock();
         let mut state = journal.shared.filled.wait_while(state, |state| state.filling).unwrap();
@@ -210,10 +210,10 @@ fn recovers_from_full_disk_without_loss() {
         state.filled = end;
         state.no_space = true;
         drop(state);
-        journal.shared.disk.faults.file_bytes_max.store(end + room, Ordering::SeqCst);
+        journal.shared.disk.faults.file_bytes_max.store(end + free_bytes, Ordering::SeqCst);
         let mut batch = journal.batch();
         (0..3).for_each(|n| batch.push(&read_event(n)));
-        assert!(matches!(journal.append(&mut batch), Err(JournalError::Full)), "room for {room}");
+        assert!(matches!(journal.append(&mut batch), Err(JournalError::Full)), "room for {free_bytes}");
         assert_eq!((journal.head().0, batch.len()), (seq, 3));
         let state = journal.shared.lock();
         let state = journal.shared.filled.wait_while(state, |state| state.filling).unwrap();
@@ -224,7 +224,7 @@ fn recovers_from_full_disk_without_loss() {
         journal.append(&mut batch).unwrap();
     }
     drop(journal);
-    assert_eq!(whole(dir.path()), 5 + 3 * rooms.count() as u64);
+    assert_eq!(whole(dir.path()), 5 + 3 * free_sizes.count() as u64);
 }
 
 #[test]
@@ -296,8 +296,8 @@ fn failed_shared_flush_is_reported_to_all_waiters() {
             scope.spawn(|| {
                 let mut batch = journal.batch();
                 batch.push(&read_event(1));
-                let told = journal.append_shared(&mut batch).and_then(wait);
-                assert!(matches!(told, Err(JournalError::Fatal(_))), "{told:?}");
+                let result = journal.append_shared(&mut batch).and_then(wait);
+                assert!(matches!(result, Err(JournalError::Fatal(_))), "{result:?}");
             });
         }
     });
@@ -321,7 +321,7 @@ fn recovers_last_index() {
     let journal = open_with(dir.path(), 4 << 10, Durability::Fsync).unwrap();
     let mut batch = journal.batch();
     for index in [7, 9, 8] {
-        batch.push(&Event { replicated: Some(LogPlace { term: 1, index }), ..read_event(index) });
+        batch.push(&Event { replicated: Some(RaftPosition { term: 1, index }), ..read_event(index) });
     }
     journal.append_lazy(&mut batch).unwrap();
     assert_eq!(journal.last_index(), 9);
@@ -341,7 +341,7 @@ fn reports_possibly_torn_replicated_batch() {
     let mut batch = journal.batch();
     let intents: Vec<Vec<u8>> = (10..13).map(|n| crate::intent(&read_event(n))).collect();
     for intent in &intents {
-        batch.push_intent(intent, LogPlace { term: 1, index: 7 }).unwrap();
+        batch.push_intent(intent, RaftPosition { term: 1, index: 7 }).unwrap();
     }
     journal.append_lazy(&mut batch).unwrap();
     drop(journal);

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io::Write;
 
 use keyward_model::event::{
-    Auth, BreakGlass, Details, Egress, Event, GrantUse, LeaseLife, ObjectChange, Obligation, RotationStep, Slot,
+    Auth, BreakGlass, Details, Egress, Event, GrantUse, LeaseDetails, ObjectChange, Obligation, RotationStep, Slot,
     Subject,
 };
 
@@ -19,8 +19,8 @@ pub(super) fn of<'e, 'a>(event: &'e Event<'a>) -> &'e Details<'a> {
 }
 
 /// Writes `prefix`, then an object. `members` must write a comma before each member.
-pub(super) fn object(out: &mut Vec<u8>, lead: &str, members: impl FnOnce(&mut Vec<u8>)) {
-    out.extend_from_slice(lead.as_bytes());
+pub(super) fn object(out: &mut Vec<u8>, prefix: &str, members: impl FnOnce(&mut Vec<u8>)) {
+    out.extend_from_slice(prefix.as_bytes());
     let start = out.len();
     members(out);
     match out.get_mut(start) {
@@ -31,9 +31,9 @@ pub(super) fn object(out: &mut Vec<u8>, lead: &str, members: impl FnOnce(&mut Ve
 }
 
 /// Writes `prefix`, then the items as an array. Writes nothing if there are none.
-fn list<T>(out: &mut Vec<u8>, lead: &str, items: &[T], item: impl Fn(&mut Vec<u8>, &str, &T)) {
+fn list<T>(out: &mut Vec<u8>, prefix: &str, items: &[T], item: impl Fn(&mut Vec<u8>, &str, &T)) {
     for (at, one) in items.iter().enumerate() {
-        out.extend_from_slice(if at == 0 { lead.as_bytes() } else { b"," });
+        out.extend_from_slice(if at == 0 { prefix.as_bytes() } else { b"," });
         out.extend_from_slice(if at == 0 { b"[" } else { b"" });
         item(out, "", one);
     }
@@ -42,25 +42,25 @@ fn list<T>(out: &mut Vec<u8>, lead: &str, items: &[T], item: impl Fn(&mut Vec<u8
     }
 }
 
-pub(super) fn texts(out: &mut Vec<u8>, lead: &str, items: &[Cow<'_, str>]) {
-    list(out, lead, items, |out, lead, one| text(out, lead, one));
+pub(super) fn texts(out: &mut Vec<u8>, prefix: &str, items: &[Cow<'_, str>]) {
+    list(out, prefix, items, |out, prefix, one| text(out, prefix, one));
 }
 
-pub(super) fn maybe_text(out: &mut Vec<u8>, lead: &str, value: Option<&str>) {
+pub(super) fn maybe_text(out: &mut Vec<u8>, prefix: &str, value: Option<&str>) {
     if let Some(value) = value {
-        text(out, lead, value);
+        text(out, prefix, value);
     }
 }
 
-pub(super) fn maybe_number(out: &mut Vec<u8>, lead: &str, value: Option<u64>) {
+pub(super) fn maybe_number(out: &mut Vec<u8>, prefix: &str, value: Option<u64>) {
     if let Some(value) = value {
-        number(out, lead, value);
+        number(out, prefix, value);
     }
 }
 
-fn maybe_sha256(out: &mut Vec<u8>, lead: &str, value: Option<&[u8; 32]>) {
+fn maybe_sha256(out: &mut Vec<u8>, prefix: &str, value: Option<&[u8; 32]>) {
     if let Some(value) = value {
-        hex(out, lead, value);
+        hex(out, prefix, value);
         out.push(b'"');
     }
 }
@@ -152,8 +152,8 @@ pub(super) fn egress(out: &mut Vec<u8>, egress: &Egress<'_>) {
     });
 }
 
-fn slot(out: &mut Vec<u8>, lead: &str, slot: &Slot<'_>) {
-    object(out, lead, |out| {
+fn slot(out: &mut Vec<u8>, prefix: &str, slot: &Slot<'_>) {
+    object(out, prefix, |out| {
         maybe_number(out, ",\"kv_version\":", slot.kv_version);
         text(out, ",\"placement\":", slot.placement);
         maybe_text(out, ",\"pointer_ref\":", slot.pointer_ref.as_deref());
@@ -172,8 +172,8 @@ pub(super) fn grant(out: &mut Vec<u8>, grant: &GrantUse<'_>) {
 }
 
 pub(super) fn obligations(out: &mut Vec<u8>, obligations: &[Obligation<'_>]) {
-    list(out, ",\"obligations\":", obligations, |out, lead, one| {
-        object(out, lead, |out| {
+    list(out, ",\"obligations\":", obligations, |out, prefix, one| {
+        object(out, prefix, |out| {
             text(out, ",\"id\":", &one.id);
             text(out, ",\"name\":", &one.name);
             text(out, ",\"status\":", one.status);
@@ -181,7 +181,7 @@ pub(super) fn obligations(out: &mut Vec<u8>, obligations: &[Obligation<'_>]) {
     });
 }
 
-pub(super) fn lease(out: &mut Vec<u8>, lease: &LeaseLife<'_>) {
+pub(super) fn lease(out: &mut Vec<u8>, lease: &LeaseDetails<'_>) {
     object(out, ",\"lease\":", |out| {
         text(out, ",\"id\":", &lease.id);
         out.extend_from_slice(if lease.renewable { b",\"renewable\":true" } else { b",\"renewable\":false" });

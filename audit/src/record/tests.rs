@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use keyward_model::event::{
-    Auth, BreakGlass, Details, Egress, EventKind, EventOutcome, GrantUse, LeaseLife, ObjectChange, Obligation,
+    Auth, BreakGlass, Details, Egress, EventKind, EventOutcome, GrantUse, LeaseDetails, ObjectChange, Obligation,
     RotationStep, Slot, Subject, Ulid,
 };
 use proptest::option;
@@ -93,13 +93,13 @@ fn renders_read_record() {
 
 #[test]
 fn intent_gets_log_position_when_pushed() {
-    let place = LogPlace { term: 3, index: 41 };
+    let position = RaftPosition { term: 3, index: 41 };
     let event = Event { version_status: Some("CURRENT"), ..read_event(7) };
     let mut direct = Pieces::default();
-    direct.push(&Event { replicated: Some(place), ..event.clone() }, Some("n1"), None);
+    direct.push(&Event { replicated: Some(position), ..event.clone() }, Some("n1"), None);
     let mut later = Pieces::default();
     later.push(&read_event(1), Some("n1"), None);
-    assert_eq!(later.push_intent(&intent(&event), "n1", place), Ok(()));
+    assert_eq!(later.push_intent(&intent(&event), "n1", position), Ok(()));
     let lines = lines_of(&later);
     let second = lines.split(|&b| b == b'\n').nth(1).unwrap();
     let direct = lines_of(&direct);
@@ -113,7 +113,7 @@ fn intent_gets_log_position_when_pushed() {
 
     let before = later.bytes.len();
     for bad in [&b"{}"[..], b"", b"{\"v\":1}", &direct[..direct.len() - 1], &intent(&event)[1..]] {
-        assert_eq!(later.push_intent(bad, "n1", place), Err(IntentError));
+        assert_eq!(later.push_intent(bad, "n1", position), Err(IntentError));
         assert_eq!((later.bytes.len(), later.records.len()), (before, 2));
     }
 }
@@ -151,7 +151,7 @@ fn full(word: &str, n: u64, whole: bool) -> Event<'static> {
         determining: vec![text(), text()],
         obligations: vec![Obligation { id: text(), name: text(), status: "met" }],
         grant: Some(GrantUse { id: text(), uses: n, max_uses: number, ttl_s: n, batch_id: maybe() }),
-        lease: Some(LeaseLife { id: text(), ttl_s: n, renewable: whole }),
+        lease: Some(LeaseDetails { id: text(), ttl_s: n, renewable: whole }),
         egress: Some(Egress {
             execution_id: text(),
             connector: "http",
@@ -192,7 +192,7 @@ fn full(word: &str, n: u64, whole: bool) -> Event<'static> {
             scopes: texts(),
         }),
         change: Some(ObjectChange { object: text(), before_sha256: hash, after_sha256: hash, approvers: texts() }),
-        replicated: Some(LogPlace { term: 1, index: n }),
+        replicated: Some(RaftPosition { term: 1, index: n }),
         pointer_ref: Some("pr1.1.AAECAwQFBgcICQoLDA0ODw".into()),
         details: Some(Box::new(details)),
         ..read_event(n)
@@ -241,7 +241,7 @@ fn any_usual_event() -> impl Strategy<Value = Event<'static>> {
         (option::of(0..1u64 << 53), word(), option::of(0..1u64 << 53), word(), option::of((0..9u64, 0..99u64))),
     )
         .prop_map(|((ts, id, kind, code, tenant, subject), (auth, mfa, jti, ip, request, resource), rest)| {
-            let (kv_version, alias, latency_us, change, place) = rest;
+            let (kv_version, alias, latency_us, change, position) = rest;
             Event {
                 code,
                 tenant_id: tenant.map(Into::into),
@@ -260,7 +260,7 @@ fn any_usual_event() -> impl Strategy<Value = Event<'static>> {
                 decision_source: code.map(|_| "guard"),
                 latency_us,
                 change: change.map(|object| ObjectChange::new(object.into())),
-                replicated: place.map(|(term, index)| LogPlace { term, index }),
+                replicated: position.map(|(term, index)| RaftPosition { term, index }),
                 ..Event::new(Ulid(id), Timestamp(ts), EventKind::ALL[kind], EventOutcome::Deny)
             }
         })
@@ -300,11 +300,11 @@ proptest! {
 
     #[test]
     fn pushed_intent_equals_directly_rendered_event(event in any_event(), term in 0..9u64, index in 0..99u64) {
-        let place = LogPlace { term, index };
+        let position = RaftPosition { term, index };
         let mut direct = Pieces::default();
-        direct.push(&Event { replicated: Some(place), ..event.clone() }, Some("n1"), None);
+        direct.push(&Event { replicated: Some(position), ..event.clone() }, Some("n1"), None);
         let mut later = Pieces::default();
-        prop_assert!(later.push_intent(&intent(&event), "n1", place).is_ok());
+        prop_assert!(later.push_intent(&intent(&event), "n1", position).is_ok());
         prop_assert_eq!(&later.bytes, &direct.bytes);
         prop_assert_eq!(later.records[0].ends, direct.records[0].ends);
     }

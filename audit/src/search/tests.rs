@@ -10,7 +10,7 @@ use crate::{AuditKey, Durability, Journal, Options};
 const START: Timestamp = Timestamp(1_700_000_000_000_000_000);
 
 /// Whether the record written at this second should match.
-type Fits = fn(i64) -> bool;
+type Predicate = fn(i64) -> bool;
 
 /// Writes one record per second, alternating between resources `a` and `b`. Every third has token 7 and every tenth is
 /// a denial.
@@ -64,7 +64,7 @@ fn applies_each_filter() {
     let paths = [dir.path().to_path_buf()];
     assert!(std::fs::read_dir(dir.path()).unwrap().count() > 3, "several segments");
     let at = |second| Some(START.plus_seconds(second));
-    let cases: [(Filter, Fits); 8] = [
+    let cases: [(Filter, Predicate); 8] = [
         (Filter::default(), |_| true),
         (Filter { resources: text(&["rr1.1.a"]), ..Filter::default() }, |n| n % 2 == 0),
         (Filter { resources: text(&["rr1.1.a", "rr1.1.b"]), ..Filter::default() }, |_| true),
@@ -84,8 +84,8 @@ fn applies_each_filter() {
 
 #[test]
 fn merges_nodes_in_time_order_and_skips_copies() {
-    let place = TempDir::new().unwrap();
-    let [one, two, copy] = ["one", "two", "copy"].map(|name| place.path().join(name));
+    let dir = TempDir::new().unwrap();
+    let [one, two, copy] = ["one", "two", "copy"].map(|name| dir.path().join(name));
     write(&one, 1, 0..300);
     write(&two, 2, 100..400);
     std::fs::create_dir(&copy).unwrap();
@@ -128,9 +128,9 @@ fn concurrent_writes_are_not_reported_as_damage() {
     let files = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path());
     let segment = files.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
     let whole = std::fs::read(&segment).unwrap();
-    let mut begun = whole.clone();
-    begun[10_000..].fill(0);
-    std::fs::write(&segment, begun).unwrap();
+    let mut partial = whole.clone();
+    partial[10_000..].fill(0);
+    std::fs::write(&segment, partial).unwrap();
     let mut search = Search::begin(&[dir.path().to_owned()], Filter::default()).unwrap();
     let mut next = || search.next(&mut |note| assert!(!matches!(note, Note::Damaged(..)))).unwrap();
     assert!(next().is_some());

@@ -9,17 +9,17 @@ use crate::line;
 use crate::reader::{Reader, Token};
 
 /// Returns the first record on which the two trails disagree, with its file in the second trail.
-pub(super) fn between(one: &Trail, other: &Trail) -> io::Result<Option<(u64, PathBuf)>> {
-    let (mut one, mut other) = (Walk::along(one), Walk::along(other));
+pub(super) fn find_fork(one: &Trail, other: &Trail) -> io::Result<Option<(u64, PathBuf)>> {
+    let (mut one, mut other) = (TrailReader::new(one), TrailReader::new(other));
     let (mut left, mut right) = (one.step()?, other.step()?);
-    while let (Some((seq, hash)), Some((beside, found))) = (left, right) {
-        if seq == beside && hash != found {
+    while let (Some((seq, hash)), Some((other_seq, other_hash))) = (left, right) {
+        if seq == other_seq && hash != other_hash {
             return Ok(other.file.map(|file| (seq, file)));
         }
-        if seq <= beside {
+        if seq <= other_seq {
             left = one.step()?;
         }
-        if beside <= seq {
+        if other_seq <= seq {
             right = other.step()?;
         }
     }
@@ -27,14 +27,14 @@ pub(super) fn between(one: &Trail, other: &Trail) -> io::Result<Option<(u64, Pat
 }
 
 /// Iterates over a trail's records. Unreadable lines are skipped, since `StreamCheck` reports them.
-struct Walk<'a> {
+struct TrailReader<'a> {
     segments: Iter<'a, (u64, PathBuf)>,
     reader: Option<Reader>,
     file: Option<PathBuf>,
 }
 
-impl<'a> Walk<'a> {
-    fn along(trail: &'a Trail) -> Self {
+impl<'a> TrailReader<'a> {
+    fn new(trail: &'a Trail) -> Self {
         Self { segments: trail.segments.iter(), reader: None, file: None }
     }
 

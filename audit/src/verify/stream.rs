@@ -33,7 +33,7 @@ pub(super) struct StreamCheck<'a> {
 
 impl<'a> StreamCheck<'a> {
     /// If `from_start`, the stream must begin with its first record.
-    pub(super) fn new(stream: &str, folder: &Path, whole: bool, expected: &'a Expected) -> Self {
+    pub(super) fn new(stream: &str, folder: &Path, from_start: bool, expected: &'a Expected) -> Self {
         Self {
             expected,
             report: StreamReport {
@@ -48,8 +48,8 @@ impl<'a> StreamCheck<'a> {
                 errors_omitted: 0,
                 torn_tail: false,
             },
-            hash: whole.then(|| genesis(stream)),
-            tree: whole.then(Merkle::new),
+            hash: from_start.then(|| genesis(stream)),
+            tree: from_start.then(Merkle::new),
             checkpoint: None,
             overdue: false,
             recent: vec![(0, [0; 32]); RECENT],
@@ -64,7 +64,7 @@ impl<'a> StreamCheck<'a> {
         while let Some((_, token)) = reader.token()? {
             if unfinished {
                 // More data follows, so this is not a tail torn by a crash.
-                self.found(self.report.last + 1, FindingKind::NonCanonical);
+                self.add_finding(self.report.last + 1, FindingKind::NonCanonical);
                 unfinished = false;
             }
             match token {
@@ -87,7 +87,7 @@ impl<'a> StreamCheck<'a> {
     /// Reports that another directory has a different record at `seq`.
     pub(super) fn forked(&mut self, seq: u64, file: PathBuf) {
         self.file = Some(file);
-        self.found(seq, FindingKind::Fork);
+        self.add_finding(seq, FindingKind::Fork);
     }
 
     /// `seq` of the last record so far.
@@ -99,7 +99,7 @@ impl<'a> StreamCheck<'a> {
     pub(super) fn finish(mut self, furthest: bool) -> StreamReport {
         for head in self.expected.heads.iter().filter(|_| furthest) {
             if head.stream == self.report.stream && head.seq > self.report.last {
-                self.found(self.report.last + 1, FindingKind::Gap);
+                self.add_finding(self.report.last + 1, FindingKind::Gap);
             }
         }
         self.report.ok = self.report.errors.is_empty();
@@ -108,13 +108,13 @@ impl<'a> StreamCheck<'a> {
 
     /// Returns the report for a stream with no files.
     pub(super) fn missing(mut self) -> StreamReport {
-        self.found(1, FindingKind::Gap);
+        self.add_finding(1, FindingKind::Gap);
         self.report
     }
 
     /// Reports unreadable data. The next record shows whether one is missing.
     fn unreadable(&mut self) {
-        self.found(self.report.last + 1, FindingKind::NonCanonical);
+        self.add_finding(self.report.last + 1, FindingKind::NonCanonical);
         self.tree = None;
     }
 
@@ -126,25 +126,25 @@ impl<'a> StreamCheck<'a> {
         }
         let computed = next(&line.prev, &line.covered);
         if computed != line.hash {
-            self.found(line.seq, FindingKind::HashMismatch);
+            self.add_finding(line.seq, FindingKind::HashMismatch);
         }
         if line.seq <= self.report.last || line.seq == 0 {
             let known = self.recent[line.seq as usize % RECENT];
             let forged = known.0 == line.seq && known.1 != line.hash;
-            self.found(line.seq, if forged { FindingKind::Fork } else { FindingKind::DuplicateSeq });
+            self.add_finding(line.seq, if forged { FindingKind::Fork } else { FindingKind::DuplicateSeq });
             // Do not advance the chain.
             return;
         }
         if self.hash.is_some() && line.seq != self.report.last + 1 {
-            self.found(line.seq, FindingKind::Gap);
+            self.add_finding(line.seq, FindingKind::Gap);
             self.tree = None;
             self.checkpoint = None;
         } else if self.hash.is_some_and(|hash| hash != line.prev) || line.stream != self.report.stream {
-            self.found(line.seq, FindingKind::PrevMismatch);
+            self.add_finding(line.seq, FindingKind::PrevMismatch);
         }
         for head in &self.expected.heads {
             if head.stream == self.report.stream && head.seq == line.seq && head.hash != line.hash {
-                self.found(line.seq, FindingKind::Fork);
+                self.add_finding(line.seq, FindingKind::Fork);
             }
         }
         self.recent[line.seq as usize % RECENT] = (line.seq, line.hash);
@@ -154,7 +154,7 @@ impl<'a> StreamCheck<'a> {
             tree.push(&line.hash);
             if tree.count() > CHECKPOINT_EVENTS && !self.overdue {
                 self.overdue = true;
-                self.found(line.seq, FindingKind::MissingCheckpoint);
+                self.add_finding(line.seq, FindingKind::MissingCheckpoint);
             }
         }
         self.report.last = line.seq;
@@ -176,28 +176,28 @@ impl<'a> StreamCheck<'a> {
         self.report.checkpoints += 1;
         match line.checkpoint.map(Signed::parse) {
             Some(Ok(signed)) => {
-                let says = &signed.says;
-                if !signed.is_signed() {
-                    self.found(line.seq, FindingKind::BadSignature);
+                let contents = &signed.contents;
+                if !signed.has_valid_signature() {
+                    self.add_finding(line.seq, FindingKind::BadSignature);
                 }
                 if !self.may_sign(&signed.key) {
-                    self.found(line.seq, FindingKind::UnknownKey);
+                    self.add_finding(line.seq, FindingKind::UnknownKey);
                 }
-                let place = says.stream == line.stream && says.seq + 1 == line.seq && says.hash == line.prev;
-                let fits = self.tree.is_none_or(|tree| (tree.count(), tree.root()) == (says.count, says.merkle_root));
-                if !place || !fits {
-                    self.found(line.seq, FindingKind::MerkleMismatch);
+                let position_matches = contents.stream == line.stream && contents.seq + 1 == line.seq && contents.hash == line.prev;
+                let tree_matches = self.tree.is_none_or(|tree| (tree.count(), tree.root()) == (contents.count, contents.merkle_root));
+                if !position_matches || !tree_matches {
+                    self.add_finding(line.seq, FindingKind::MerkleMismatch);
                 }
                 let follows = match self.checkpoint {
-                    Some(last) => says.prev_checkpoint == Some(last),
+                    Some(last) => contents.prev_checkpoint == Some(last),
                     // If the stream was read from its start, this is its first checkpoint and must have no predecessor.
-                    None => self.tree.is_none() || self.report.first != 1 || says.prev_checkpoint.is_none(),
+                    None => self.tree.is_none() || self.report.first != 1 || contents.prev_checkpoint.is_none(),
                 };
                 if !follows {
-                    self.found(line.seq, FindingKind::MissingCheckpoint);
+                    self.add_finding(line.seq, FindingKind::MissingCheckpoint);
                 }
             }
-            _ => self.found(line.seq, FindingKind::NonCanonical),
+            _ => self.add_finding(line.seq, FindingKind::NonCanonical),
         }
         self.tree = Some(Merkle::new());
         self.checkpoint = Some(line.hash);
@@ -211,7 +211,7 @@ impl<'a> StreamCheck<'a> {
         (keys.is_empty() || keys.contains(key)) && known.into_iter().all(|known| known == key)
     }
 
-    fn found(&mut self, seq: u64, kind: FindingKind) {
+    fn add_finding(&mut self, seq: u64, kind: FindingKind) {
         if self.report.errors.len() < FINDINGS_MAX {
             self.report.errors.push(Finding { seq, kind, file: self.file.clone() });
         } else {

@@ -16,7 +16,7 @@ fn key(n: u8) -> AuditKey {
 }
 
 /// Writes a stream of `events` and returns its lines and head.
-fn written(dir: &Path, segment_bytes: u64, events: u64, n: u8) -> (Vec<u8>, Head) {
+fn write_stream(dir: &Path, segment_bytes: u64, events: u64, n: u8) -> (Vec<u8>, Head) {
     let options = Options { segment_bytes, durability: Durability::Kernel, key: key(n) };
     let journal = Journal::open(dir, Id([0x11; 16]), 1, options).unwrap();
     let mut batch = journal.batch();
@@ -59,7 +59,7 @@ fn keys(n: u8) -> Expected {
 #[test]
 fn accepts_intact_stream() {
     let dir = TempDir::new().unwrap();
-    let (text, head) = written(dir.path(), 64 << 10, 1_500, 1);
+    let (text, head) = write_stream(dir.path(), 64 << 10, 1_500, 1);
     assert!(files(dir.path()).len() > 5);
     let report = verify(&[dir.path().to_owned()], &Expected { heads: vec![head], ..keys(1) }).unwrap();
     assert_eq!((report.ok, report.streams.len()), (true, 1), "{report:?}");
@@ -78,7 +78,7 @@ fn accepts_intact_stream() {
 #[test]
 fn detects_any_modified_byte() {
     let dir = TempDir::new().unwrap();
-    let (text, head) = written(dir.path(), 1 << 20, 3, 1);
+    let (text, head) = write_stream(dir.path(), 1 << 20, 3, 1);
     for at in 0..text.len() {
         for to in [0, b'\n', b' ', text[at] ^ 1] {
             if to == text[at] {
@@ -98,7 +98,7 @@ fn detects_any_modified_byte() {
 fn detects_missing_repeated_and_reordered_lines() {
     use FindingKind::*;
     let dir = TempDir::new().unwrap();
-    let (text, _) = written(dir.path(), 1 << 20, 6, 1);
+    let (text, _) = write_stream(dir.path(), 1 << 20, 6, 1);
     let lines: Vec<&[u8]> = text.split_inclusive(|&b| b == b'\n').collect();
     assert_eq!(lines.len(), 7);
     let pick = |order: &[usize]| order.iter().flat_map(|&n| lines[n].to_vec()).collect::<Vec<u8>>();
@@ -111,7 +111,7 @@ fn detects_missing_repeated_and_reordered_lines() {
 
     // A different but self-consistent history of the same stream.
     let other = TempDir::new().unwrap();
-    let (forged, _) = written(other.path(), 1 << 20, 6, 2);
+    let (forged, _) = write_stream(other.path(), 1 << 20, 6, 2);
     let forged: Vec<&[u8]> = forged.split_inclusive(|&b| b == b'\n').collect();
     let spliced = [&pick(&[0, 1, 2]), forged[3], forged[4], forged[5], forged[6]].concat();
     assert!(kinds(&spliced, &keys(1)).is_superset(&BTreeSet::from([PrevMismatch, UnknownKey])));
@@ -124,21 +124,21 @@ fn detects_missing_repeated_and_reordered_lines() {
 #[test]
 fn expected_head_detects_truncation() {
     let dir = TempDir::new().unwrap();
-    let (text, head) = written(dir.path(), 1 << 20, 6, 1);
+    let (text, head) = write_stream(dir.path(), 1 << 20, 6, 1);
     let end = text[..text.len() - 1].iter().rposition(|&b| b == b'\n').unwrap() + 1;
-    let remembers = |head: &Head| Expected { heads: vec![head.clone()], ..keys(1) };
-    assert!(check(&text[..end], &remembers(&head)).ok);
+    let expecting = |head: &Head| Expected { heads: vec![head.clone()], ..keys(1) };
+    assert!(check(&text[..end], &expecting(&head)).ok);
     let shorter = text[..end - 1].iter().rposition(|&b| b == b'\n').unwrap() + 1;
-    assert_eq!(kinds(&text[..shorter], &remembers(&head)), BTreeSet::from([FindingKind::Gap]));
-    assert_eq!(kinds(&text, &remembers(&Head { hash: [0; 32], ..head.clone() })), BTreeSet::from([FindingKind::Fork]));
+    assert_eq!(kinds(&text[..shorter], &expecting(&head)), BTreeSet::from([FindingKind::Gap]));
+    assert_eq!(kinds(&text, &expecting(&Head { hash: [0; 32], ..head.clone() })), BTreeSet::from([FindingKind::Fork]));
     let elsewhere = Head { stream: "gone-0001".into(), ..head };
-    assert!(!check(&text, &remembers(&elsewhere)).ok);
+    assert!(!check(&text, &expecting(&elsewhere)).ok);
 }
 
 #[test]
 fn torn_tail_is_not_tampering() {
     let dir = TempDir::new().unwrap();
-    let (text, _) = written(dir.path(), 1 << 20, 3, 1);
+    let (text, _) = write_stream(dir.path(), 1 << 20, 3, 1);
     let zeros = check(&[&text[..], &[0; 9_000]].concat(), &keys(1));
     assert!(zeros.ok && !zeros.streams[0].torn_tail);
     let torn = check(&[&text[..text.len() - 9], &[0; 9_000]].concat(), &keys(1));
@@ -152,7 +152,7 @@ fn torn_tail_is_not_tampering() {
 #[test]
 fn detects_missing_checkpoint() {
     let dir = TempDir::new().unwrap();
-    let (text, _) = written(dir.path(), 8 << 20, 1_200, 1);
+    let (text, _) = write_stream(dir.path(), 8 << 20, 1_200, 1);
     let lines: Vec<&[u8]> = text.split_inclusive(|&b| b == b'\n').collect();
     // An attacker without the key relinks the chain without its checkpoint.
     let mut chain = crate::chain::Chain::start(STREAM);
@@ -176,10 +176,10 @@ fn detects_missing_checkpoint() {
 
 #[test]
 fn reports_first_record_of_fork() {
-    let place = TempDir::new().unwrap();
-    let [one, copy, other] = ["a", "b", "c"].map(|name| place.path().join(name));
+    let root = TempDir::new().unwrap();
+    let [one, copy, other] = ["a", "b", "c"].map(|name| root.path().join(name));
     fs::create_dir(&copy).unwrap();
-    written(&one, 4 << 10, 20, 1);
+    write_stream(&one, 4 << 10, 20, 1);
     for path in files(&one) {
         fs::copy(&path, copy.join(path.file_name().unwrap())).unwrap();
     }
@@ -203,16 +203,16 @@ fn reports_first_record_of_fork() {
     assert_eq!(found[0].file.as_deref(), files(&copy).last().map(PathBuf::as_path));
     assert_eq!(found[0].seq, before.streams[0].last, "{report:?}");
 
-    written(&other, 4 << 10, 20, 2);
+    write_stream(&other, 4 << 10, 20, 2);
     let report = verify(&both(&other), &Expected::default()).unwrap();
     assert_eq!(report.streams.iter().map(|stream| stream.errors.len()).sum::<usize>(), 1, "{report:?}");
 }
 
 #[test]
 fn closed_segments_may_be_moved_to_an_archive() {
-    let place = TempDir::new().unwrap();
-    let [live, archive, copy] = ["live", "archive", "copy"].map(|name| place.path().join(name));
-    let (_, head) = written(&live, 4 << 10, 60, 1);
+    let root = TempDir::new().unwrap();
+    let [live, archive, copy] = ["live", "archive", "copy"].map(|name| root.path().join(name));
+    let (_, head) = write_stream(&live, 4 << 10, 60, 1);
     let all = files(&live);
     assert!(all.len() > 4);
     for folder in [&archive, &copy] {
@@ -244,13 +244,13 @@ fn closed_segments_may_be_moved_to_an_archive() {
     let report = check(&[&live, &copy]);
     assert!(report.ok, "the earlier records are in the copy: {report:?}");
     let moved = files(&archive).pop().unwrap();
-    fs::rename(&moved, place.path().join("lost")).unwrap();
+    fs::rename(&moved, root.path().join("lost")).unwrap();
     assert_eq!(kinds(&check(&[&archive, &live])), [FindingKind::Gap]);
-    fs::rename(place.path().join("lost"), &moved).unwrap();
+    fs::rename(root.path().join("lost"), &moved).unwrap();
 
     // Replace the newest segments with a different history.
-    let other = place.path().join("other");
-    written(&other, 4 << 10, 60, 2);
+    let other = root.path().join("other");
+    write_stream(&other, 4 << 10, 60, 2);
     for path in &files(&other)[..2] {
         fs::remove_file(path).unwrap();
     }
@@ -288,11 +288,11 @@ fn signed_head_round_trips_and_pins_key() {
     assert_eq!(journal.head().0, head.seq + 1, "the second call has nothing to checkpoint");
     let again = journal.signed_head().unwrap().unwrap();
     drop(journal);
-    let remembers = |head: &SignedHead| Expected { heads: vec![head.clone().into()], ..Expected::default() };
+    let expecting = |head: &SignedHead| Expected { heads: vec![head.clone().into()], ..Expected::default() };
     let folder = [dir.path().to_owned()];
-    assert!(verify(&folder, &remembers(&head)).unwrap().ok);
-    assert!(verify(&folder, &remembers(&again)).unwrap().ok);
+    assert!(verify(&folder, &expecting(&head)).unwrap().ok);
+    assert!(verify(&folder, &expecting(&again)).unwrap().ok);
     // An expected head also pins the stream's signing key.
-    let report = verify(&folder, &remembers(&SignedHead { key: key(2).public(), ..head })).unwrap();
+    let report = verify(&folder, &expecting(&SignedHead { key: key(2).public(), ..head })).unwrap();
     assert!(report.streams[0].errors.iter().all(|found| found.kind == FindingKind::UnknownKey) && !report.ok);
 }

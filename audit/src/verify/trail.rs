@@ -12,9 +12,9 @@ use crate::reader::{Reader, Token};
 #[derive(Debug)]
 pub(crate) struct Trail {
     pub(crate) stream: String,
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
     /// A directory was given rather than single files, so the stream must begin with its first record.
-    pub(crate) whole: bool,
+    pub(crate) from_start: bool,
     /// Each segment's declared first `seq` and its path.
     pub(crate) segments: Vec<(u64, PathBuf)>,
 }
@@ -54,7 +54,7 @@ pub(crate) fn joined(mut copies: Vec<Trail>) -> io::Result<Vec<Trail>> {
         match before {
             Some((end, one)) => {
                 *end = last;
-                one.folder = trail.folder;
+                one.dir = trail.dir;
                 one.segments.extend(trail.segments);
             }
             None => out.push((last, trail)),
@@ -65,7 +65,7 @@ pub(crate) fn joined(mut copies: Vec<Trail>) -> io::Result<Vec<Trail>> {
     let ranges: Vec<(u64, u64)> = out.iter().map(|(last, trail)| (trail.first(), *last)).collect();
     for (_, trail) in &mut out {
         let first = trail.first();
-        trail.whole &= !ranges.iter().any(|(from, to)| *from < first && first <= *to);
+        trail.from_start &= !ranges.iter().any(|(from, to)| *from < first && first <= *to);
     }
     Ok(out.into_iter().map(|(_, trail)| trail).collect())
 }
@@ -75,21 +75,21 @@ pub(crate) fn trails(paths: &[PathBuf]) -> io::Result<Vec<Trail>> {
     let mut files = BTreeSet::new();
     for path in paths {
         if !path.is_dir() {
-            files.insert((false, beginning(path.clone())?));
+            files.insert((false, identify_segment(path.clone())?));
             continue;
         }
         for entry in fs::read_dir(path)? {
             let path = entry?.path();
             if path.extension().is_some_and(|extension| extension == "jsonl") {
-                files.insert((true, beginning(path)?));
+                files.insert((true, identify_segment(path)?));
             }
         }
     }
     let mut trails: BTreeMap<(String, PathBuf, bool), Trail> = BTreeMap::new();
-    for (whole, Segment { stream, first, path }) in files {
-        let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        let trail = trails.entry((stream.clone(), folder.clone(), whole));
-        trail.or_insert(Trail { stream, folder, whole, segments: Vec::new() }).segments.push((first, path));
+    for (from_start, Segment { stream, first, path }) in files {
+        let dir = path.parent().unwrap_or(Path::new("")).to_owned();
+        let trail = trails.entry((stream.clone(), dir.clone(), from_start));
+        trail.or_insert(Trail { stream, dir, from_start, segments: Vec::new() }).segments.push((first, path));
     }
     Ok(trails.into_values().collect())
 }
@@ -103,7 +103,7 @@ struct Segment {
 }
 
 /// Identifies a segment from its first record, or from its file name if that record is unreadable.
-fn beginning(path: PathBuf) -> io::Result<Segment> {
+fn identify_segment(path: PathBuf) -> io::Result<Segment> {
     let mut reader = Reader::open(&path)?;
     if let Some((_, Token::Line(bytes))) = reader.token()?
         && let Ok(line) = line::parse(bytes)

@@ -38,14 +38,14 @@ impl Bare {
         let endpoint = child.stdout.take().ok_or_else(|| failed("it has no output")).and_then(|stdout| {
             let mut line = String::new();
             BufReader::new(stdout).read_line(&mut line).map_err(|error| failed(&error.to_string()))?;
-            let said: Value = serde_json::from_str(&line).map_err(|_| failed("it did not report its address"))?;
-            let port = said["port"].as_u64().and_then(|port| u16::try_from(port).ok());
-            Endpoint::bare(port.ok_or_else(|| failed("it reported no port"))?, said["certificate"].as_str())
+            let announcement: Value = serde_json::from_str(&line).map_err(|_| failed("it did not report its address"))?;
+            let port = announcement["port"].as_u64().and_then(|port| u16::try_from(port).ok());
+            Endpoint::bare(port.ok_or_else(|| failed("it reported no port"))?, announcement["certificate"].as_str())
         });
         match endpoint {
             Ok(endpoint) => Ok(Self { child, node: [Node { endpoint, requests: server.requests.clone() }] }),
             Err(error) => {
-                end(&mut child);
+                terminate(&mut child);
                 Err(error)
             }
         }
@@ -64,11 +64,11 @@ impl Bare {
 
 impl Drop for Bare {
     fn drop(&mut self) {
-        end(&mut self.child);
+        terminate(&mut self.child);
     }
 }
 
-fn end(child: &mut Child) {
+fn terminate(child: &mut Child) {
     drop(child.stdin.take());
     // The child may already have exited.
     child.kill().ok();

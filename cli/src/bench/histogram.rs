@@ -87,8 +87,8 @@ mod tests {
         fn quantile_is_within_one_percent(value in 0u64..(1 << TOP_BITS)) {
             let mut histogram = Histogram::new();
             histogram.record(value);
-            let told = histogram.quantile(0.5);
-            prop_assert!(told >= value && told - value <= value / 100 + 1, "{} reported as {}", value, told);
+            let reported = histogram.quantile(0.5);
+            prop_assert!(reported >= value && reported - value <= value / 100 + 1, "{} reported as {}", value, reported);
         }
     }
 

@@ -12,7 +12,7 @@ use tokio::runtime;
 use super::endpoint::{Endpoint, Stream};
 use super::histogram::Histogram;
 use super::request::{Operation, Requests};
-use super::response::{Answer, Reader};
+use super::response::{ResponseSummary, Reader};
 use crate::error::CliError;
 
 /// A connection gives up after this many consecutive failures.
@@ -68,7 +68,7 @@ pub(crate) struct Tally {
     /// Latencies of successful responses within the window, in nanoseconds.
     pub(crate) latencies: Histogram,
     /// The number of successful responses, including the warm-up.
-    pub(crate) answers: u64,
+    pub(crate) responses: u64,
     /// Error counts by description, such as `status 503`.
     pub(crate) errors: BTreeMap<String, u64>,
     /// The length of the window.
@@ -121,7 +121,7 @@ impl Load<'_> {
             let connected: io::Result<Vec<_>> = runtime.block_on(async {
                 let mut streams = Vec::new();
                 for number in numbers {
-                    let mut line = Line { nodes: self.nodes, at: number % self.nodes.len() };
+                    let mut line = Failover { nodes: self.nodes, at: number % self.nodes.len() };
                     streams.push((number, line.open().await?, line));
                 }
                 Ok(streams)
@@ -185,19 +185,19 @@ pub(crate) fn sample(node: &Node, operation: Operation) -> Result<Sizes, CliErro
     })
 }
 
-async fn exchange(stream: &mut Stream, reader: &mut Reader, request: &[u8]) -> io::Result<Answer> {
+async fn exchange(stream: &mut Stream, reader: &mut Reader, request: &[u8]) -> io::Result<ResponseSummary> {
     stream.write_all(request).await?;
     stream.flush().await?;
     reader.next(stream).await
 }
 
 /// The node that a connection currently uses.
-struct Line<'a> {
+struct Failover<'a> {
     nodes: &'a [Node],
     at: usize,
 }
 
-impl Line<'_> {
+impl Failover<'_> {
     /// Connects, failing over to the next node on an error.
     async fn open(&mut self) -> io::Result<Stream> {
         let mut opened = self.nodes[self.at].endpoint.connect().await;
@@ -212,7 +212,7 @@ impl Line<'_> {
 }
 
 struct Connection<'a> {
-    line: Line<'a>,
+    line: Failover<'a>,
     /// For each node.
     requests: Vec<Requests>,
     keys: Keys<'a>,
@@ -241,7 +241,7 @@ impl Connection<'_> {
             match answer {
                 Ok(answer) if (200..300).contains(&answer.status) => {
                     failures = 0;
-                    tally.answers += 1;
+                    tally.responses += 1;
                     if before >= self.count_from && self.stop.is_none_or(|stop| after <= stop) {
                         tally.latencies.record(u64::try_from((after - before).as_nanos()).unwrap_or(u64::MAX));
                         self.silence.end(self.count_from, after);
@@ -270,7 +270,7 @@ impl Tally {
     fn new() -> Self {
         Self {
             latencies: Histogram::new(),
-            answers: 0,
+            responses: 0,
             errors: BTreeMap::new(),
             elapsed: Duration::ZERO,
             silence: Duration::ZERO,
@@ -284,7 +284,7 @@ impl Tally {
     /// Merges the results of another thread or connection for the same window.
     fn add(&mut self, other: Self) {
         self.latencies.add(&other.latencies);
-        self.answers += other.answers;
+        self.responses += other.responses;
         for (what, count) in other.errors {
             *self.errors.entry(what).or_default() += count;
         }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::error::CliError;
 
 /// Distinct JWTs per subject.
-const JWTS_OF_A_CALLER: usize = 16;
+const JWTS_PER_CALLER: usize = 16;
 /// The TTL of credentials and tokens in seconds.
 const TTL_S: i64 = 24 * 3600;
 /// The name of the role, and the audience of JWTs.
@@ -126,7 +126,7 @@ impl<'a> Mount<'a> {
             let signature = URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()).map_err(failed)?);
             Ok(json!({"role": NAME, "jwt": format!("{signed}.{signature}")}))
         };
-        (0..callers * JWTS_OF_A_CALLER).map(sign).collect()
+        (0..callers * JWTS_PER_CALLER).map(sign).collect()
     }
 
     fn configure_cluster(&self, key: &str, authority: &str) -> Result<(), CliError> {

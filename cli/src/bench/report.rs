@@ -25,7 +25,7 @@ pub(crate) struct Line {
 pub(crate) struct Measured {
     latencies: Histogram,
     seconds: f64,
-    answers: u64,
+    responses: u64,
     processor: Option<Duration>,
     errors: BTreeMap<String, u64>,
     silence: Duration,
@@ -36,7 +36,7 @@ impl Default for Measured {
         Self {
             latencies: Histogram::new(),
             seconds: 0.0,
-            answers: 0,
+            responses: 0,
             processor: Some(Duration::ZERO),
             errors: BTreeMap::new(),
             silence: Duration::ZERO,
@@ -61,7 +61,7 @@ impl Measured {
     pub(crate) fn add(&mut self, (tally, processor): (Tally, Option<Duration>)) {
         self.latencies.add(&tally.latencies);
         self.seconds += tally.elapsed.as_secs_f64();
-        self.answers += tally.answers;
+        self.responses += tally.responses;
         self.silence = self.silence.max(tally.silence);
         self.processor = self.processor.zip(processor).map(|(sum, more)| sum + more);
         for (what, count) in tally.errors {
@@ -82,7 +82,7 @@ impl Measured {
 
     #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
     fn processor_us(&self) -> Option<f64> {
-        self.processor.filter(|_| self.answers > 0).map(|time| time.as_secs_f64() * 1e6 / self.answers as f64)
+        self.processor.filter(|_| self.responses > 0).map(|time| time.as_secs_f64() * 1e6 / self.responses as f64)
     }
 
     fn errors(&self) -> u64 {

@@ -180,7 +180,7 @@ mod tests {
     fn a_key_is_set_in_place() {
         let client = Client::new(Target {
             address: Setting { value: "http://127.0.0.1:8200".into(), origin: String::new() },
-            trust: Trust::Anyone,
+            trust: Trust::SkipVerify,
             identity: None,
             token: Some(Secret::new("t".into())),
             namespace: None,

@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
 
 /// The response bodies and the TLS acceptor.
 #[derive(Clone)]
-struct Answers {
+struct Responses {
     read: Bytes,
     list: Bytes,
     write: Bytes,
@@ -63,7 +63,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), CliError> {
         false => (None, None),
     };
     let Arguments { read_bytes, list_bytes, write_bytes, .. } = *arguments;
-    let answers = Answers { read: filler(read_bytes), list: filler(list_bytes), write: filler(write_bytes), tls };
+    let responses = Responses { read: filler(read_bytes), list: filler(list_bytes), write: filler(write_bytes), tls };
     let first = listen(0).map_err(failed)?;
     let port = first.local_addr().map_err(failed)?.port();
     let mut listeners = vec![first];
@@ -71,8 +71,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), CliError> {
         listeners.push(listen(port).map_err(failed)?);
     }
     for listener in listeners {
-        let answers = answers.clone();
-        thread::Builder::new().spawn(move || serve(listener, &answers)).map_err(failed)?;
+        let responses = responses.clone();
+        thread::Builder::new().spawn(move || serve(listener, &responses)).map_err(failed)?;
     }
     let mut out = io::stdout().lock();
     writeln!(out, "{}", json!({"port": port, "certificate": certificate}))?;
@@ -81,7 +81,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), CliError> {
     Ok(())
 }
 
-fn serve(listener: std::net::TcpListener, answers: &Answers) -> io::Result<()> {
+fn serve(listener: std::net::TcpListener, responses: &Responses) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let listener = TcpListener::from_std(listener)?;
@@ -89,14 +89,14 @@ fn serve(listener: std::net::TcpListener, answers: &Answers) -> io::Result<()> {
             let (stream, _) = listener.accept().await?;
             stream.set_nodelay(true)?;
             // The client counts broken connections.
-            tokio::spawn(connection(stream, answers.clone()));
+            tokio::spawn(connection(stream, responses.clone()));
         }
     })
 }
 
-async fn connection(stream: TcpStream, answers: Answers) {
-    let tls = answers.tls.clone();
-    let service = service_fn(move |request| answer(request, answers.clone()));
+async fn connection(stream: TcpStream, responses: Responses) {
+    let tls = responses.tls.clone();
+    let service = service_fn(move |request| respond(request, responses.clone()));
     let http = http1::Builder::new();
     match tls {
         None => http.serve_connection(TokioIo::new(stream), service).await.ok(),
@@ -107,13 +107,13 @@ async fn connection(stream: TcpStream, answers: Answers) {
     };
 }
 
-async fn answer(request: Request<Incoming>, answers: Answers) -> Result<Response<Full<Bytes>>, hyper::Error> {
+async fn respond(request: Request<Incoming>, responses: Responses) -> Result<Response<Full<Bytes>>, hyper::Error> {
     let body = match (request.method(), request.uri().query()) {
-        (&Method::GET, None) => answers.read,
-        (&Method::GET, Some(_)) => answers.list,
+        (&Method::GET, None) => responses.read,
+        (&Method::GET, Some(_)) => responses.list,
         _ => {
             request.into_body().collect().await?;
-            answers.write
+            responses.write
         }
     };
     let mut response = Response::new(Full::new(body));

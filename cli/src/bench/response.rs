@@ -6,7 +6,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 const HEADERS_MAX: usize = 64;
 /// The largest accepted response.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 16 << 10;
 
 /// Reads consecutive responses from one connection.
@@ -17,7 +17,7 @@ pub(crate) struct Reader {
 
 /// A summary of one response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct ResponseSummary {
     /// The HTTP status.
     pub(crate) status: u16,
     /// Bytes of the body, without the framing of chunks.
@@ -36,11 +36,11 @@ impl Reader {
     ///
     /// # Errors
     /// The connection ends or breaks, or the bytes are not an HTTP/1.1 response with a known length.
-    pub(crate) async fn next(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Answer> {
+    pub(crate) async fn next(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<ResponseSummary> {
         self.filled = 0;
         loop {
             if self.filled == self.bytes.len() {
-                if self.filled >= ANSWER_BYTES_MAX {
+                if self.filled >= RESPONSE_BYTES_MAX {
                     return Err(invalid("a response of more than 64 MiB"));
                 }
                 self.bytes.resize(self.filled * 2, 0);
@@ -58,7 +58,7 @@ impl Reader {
 }
 
 /// Returns the response and its end offset; `None` if it is incomplete.
-fn parse(bytes: &[u8]) -> io::Result<Option<(Answer, usize)>> {
+fn parse(bytes: &[u8]) -> io::Result<Option<(ResponseSummary, usize)>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut headers);
     let start = match head.parse(bytes) {
@@ -83,11 +83,11 @@ fn parse(bytes: &[u8]) -> io::Result<Option<(Answer, usize)>> {
     }
     if chunked {
         let end = chunks(&bytes[start..])?;
-        return Ok(end.map(|(body_bytes, taken)| (Answer { status, body_bytes, last }, start + taken)));
+        return Ok(end.map(|(body_bytes, taken)| (ResponseSummary { status, body_bytes, last }, start + taken)));
     }
     let Some(length) = length else { return Err(invalid("a response without a length")) };
     let end = start.saturating_add(length);
-    Ok((bytes.len() >= end).then_some((Answer { status, body_bytes: length, last }, end)))
+    Ok((bytes.len() >= end).then_some((ResponseSummary { status, body_bytes: length, last }, end)))
 }
 
 /// Returns the decoded and encoded sizes of a chunked body; `None` if it is incomplete.
@@ -100,7 +100,7 @@ fn chunks(bytes: &[u8]) -> io::Result<Option<(usize, usize)>> {
             Ok(httparse::Status::Partial) => return Ok(None),
             Err(_) => return Err(invalid("a chunk without a size")),
         };
-        let size = usize::try_from(size).ok().filter(|size| *size <= ANSWER_BYTES_MAX);
+        let size = usize::try_from(size).ok().filter(|size| *size <= RESPONSE_BYTES_MAX);
         let Some(size) = size else { return Err(invalid("a chunk that is too large")) };
         // The line end after the chunk; after the last one, that of the (empty) trailers.
         at += taken + size + 2;
@@ -131,7 +131,7 @@ mod tests {
         for (bytes, status, body_bytes, last) in
             [(PLAIN, 200, 5, false), (CHUNKED, 404, 6, false), (EMPTY, 204, 0, true)]
         {
-            assert_eq!(parse(bytes).unwrap(), Some((Answer { status, body_bytes, last }, bytes.len())));
+            assert_eq!(parse(bytes).unwrap(), Some((ResponseSummary { status, body_bytes, last }, bytes.len())));
             for part in 0..bytes.len() {
                 assert_eq!(parse(&bytes[..part]).unwrap(), None, "{part}");
             }

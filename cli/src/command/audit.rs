@@ -1,6 +1,6 @@
 //! `audit`: searches, follows and verifies the audit trail.
 
-mod place;
+mod location;
 
 mod search;
 
@@ -97,8 +97,8 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<Report, CliError> 
     let keys = arguments.keys.as_deref().map(|file| lines(file, key)).transpose()?.unwrap_or_default();
     let mut heads = arguments.checkpoints.as_deref().map(|file| lines(file, head)).transpose()?.unwrap_or_default();
     if arguments.cluster {
-        let kept = of_cluster(session)?;
-        for line in texts(&kept) {
+        let stored = cluster_heads(session)?;
+        for line in checkpoints(&stored) {
             heads.push(head(&line).ok_or_else(|| CliError::Unexpected("a head has an invalid signature".into()))?);
         }
     }
@@ -116,22 +116,22 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<Report, CliError> 
 }
 
 /// Fetches the stream heads stored by the cluster, as sent.
-fn of_cluster(session: &mut Session) -> Result<Value, CliError> {
+fn cluster_heads(session: &mut Session) -> Result<Value, CliError> {
     let answer = session.client()?.plain().get("sys/audit-heads", &[])?;
     Ok(answer.map(|answer| answer.body["data"]["heads"].clone()).unwrap_or_default())
 }
 
 /// The signed checkpoints of the heads.
-fn texts(heads: &Value) -> impl Iterator<Item = String> + use<> {
+fn checkpoints(heads: &Value) -> impl Iterator<Item = String> + use<> {
     keyward_api::decode::<Vec<StreamHead>>(heads).into_iter().filter_map(|head| head.checkpoint)
 }
 
 fn show_heads(session: &mut Session) -> Result<(), CliError> {
-    let heads = of_cluster(session)?;
+    let heads = cluster_heads(session)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
         return session.output.document(&heads);
     }
-    session.output.text(&texts(&heads).map(|line| format!("{line}\n")).collect::<String>())
+    session.output.text(&checkpoints(&heads).map(|line| format!("{line}\n")).collect::<String>())
 }
 
 fn show(session: &mut Session, report: &Report) -> Result<(), CliError> {
@@ -164,7 +164,7 @@ fn show(session: &mut Session, report: &Report) -> Result<(), CliError> {
             let file = finding.file.as_ref().map(|file| format!(", {}", file.display())).unwrap_or_default();
             let what = match finding.kind {
                 FindingKind::Gap if finding.seq > stream.last => "the end is missing: the heads refer to later records",
-                kind => words(kind),
+                kind => describe(kind),
             };
             session.output.hint(&format!("{} at record {}{file}: {what}", stream.stream, finding.seq));
         }
@@ -175,7 +175,7 @@ fn show(session: &mut Session, report: &Report) -> Result<(), CliError> {
     Ok(())
 }
 
-const fn words(kind: FindingKind) -> &'static str {
+const fn describe(kind: FindingKind) -> &'static str {
     match kind {
         FindingKind::Gap => "records are missing here",
         FindingKind::HashMismatch => "the record was changed",
@@ -210,14 +210,14 @@ fn key(line: &str) -> Option<[u8; 32]> {
 }
 
 fn head(line: &str) -> Option<Head> {
-    let said: Value = serde_json::from_str(line).ok()?;
-    if said.get("signature").is_some() {
+    let parsed: Value = serde_json::from_str(line).ok()?;
+    if parsed.get("signature").is_some() {
         return SignedHead::read(line).ok().map(Head::from);
     }
     Some(Head {
-        stream: said["stream"].as_str()?.to_owned(),
-        seq: said["seq"].as_u64()?,
-        hash: key(said["hash"].as_str()?)?,
+        stream: parsed["stream"].as_str()?.to_owned(),
+        seq: parsed["seq"].as_u64()?,
+        hash: key(parsed["hash"].as_str()?)?,
         key: None,
     })
 }

@@ -151,16 +151,16 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::List(arguments) => list(session, &arguments),
         Command::Enable(arguments) => enable(session, &arguments),
         Command::Disable(Disable { path, yes }) => {
-            let (path, client) = (place(&path)?, session.client()?.plain());
+            let (path, client) = (mount_path(&path)?, session.client()?.plain());
             if !yes {
                 let loss = "will be removed with its users and roles, and its tokens will be revoked";
-                mount::agree(session, &client, "sys/auth", path, loss)?;
+                mount::confirm_removal(session, &client, "sys/auth", path, loss)?;
             }
             client.send(Method::Delete, &format!("sys/auth/{path}"), &[], None)?;
             session.output.say(&format!("disabled auth/{path}/ (if it was there)"))
         }
         Command::Tune(arguments) => {
-            let path = place(&arguments.path)?;
+            let path = mount_path(&arguments.path)?;
             let mut body = arguments.settings.config();
             let Settings { description, options, .. } = &arguments.settings;
             put(&mut body, "description", description.as_deref());
@@ -177,7 +177,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             session.output.say(&format!("tuned auth/{path}/"))
         }
         Command::Move(Move { from, to }) => {
-            let (from, to) = (format!("auth/{}", place(&from)?), format!("auth/{}", place(&to)?));
+            let (from, to) = (format!("auth/{}", mount_path(&from)?), format!("auth/{}", mount_path(&to)?));
             let client = session.client()?.plain();
             mount::relocate(session, &client, &from, &to)
         }
@@ -189,7 +189,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
 ///
 /// # Errors
 /// The path is empty, for example because a shell variable was unset.
-pub(crate) fn place(path: &str) -> Result<&str, CliError> {
+pub(crate) fn mount_path(path: &str) -> Result<&str, CliError> {
     let around = |c| matches!(c, '/' | '\r' | '\n');
     let path = match path.trim_matches(around) {
         "auth" => "",
@@ -203,7 +203,7 @@ pub(crate) fn place(path: &str) -> Result<&str, CliError> {
 
 fn enable(session: &mut Session, arguments: &Enable) -> Result<(), CliError> {
     let method = canonical(&arguments.method);
-    let path = place(arguments.path.as_deref().unwrap_or(&method))?;
+    let path = mount_path(arguments.path.as_deref().unwrap_or(&method))?;
     let Settings { description, options, .. } = &arguments.settings;
     let mut body = Map::from_iter([("type".to_owned(), method.as_str().into())]);
     put(&mut body, "description", description.as_deref());
@@ -257,7 +257,7 @@ fn help(session: &mut Session, method: Option<&str>) -> Result<(), CliError> {
     if let Some(help) = known(&name) {
         return session.output.text(help);
     }
-    let path = place(word)?;
+    let path = mount_path(word)?;
     let kind = kind(&session.client()?.plain(), path)?;
     match kind.as_deref().map(|kind| (kind, known(kind))) {
         Some((kind, Some(help))) => {

@@ -65,19 +65,19 @@ fn examine(session: &mut Session, arguments: &Arguments) -> Result<u8, CliError>
     let address = session.address();
     let local = session.env.local_server_at(&keyward_sdk::parse_address(&address)?);
     let survey = match session.client() {
-        Ok(client) => Survey::take(&client.plain()),
+        Ok(client) => Survey::collect(&client.plain()),
         // A missing CA file may be the problem itself; the other files can still be checked.
         Err(error @ CliError::Local(_)) => Survey::failed(&address.value, error),
         Err(error) => return Err(error),
     };
     let mut report = Report::default();
-    judge(&survey, &mut report);
+    check_survey(&survey, &mut report);
     Machine::find(arguments, local).check(&survey, &mut report);
     report.print(&mut session.output)?;
     Ok(report.exit_code())
 }
 
-fn judge(survey: &Survey, report: &mut Report) {
+fn check_survey(survey: &Survey, report: &mut Report) {
     for node in &survey.nodes {
         node::check(node, report);
     }

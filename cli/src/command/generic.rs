@@ -66,11 +66,11 @@ pub(crate) struct Unwrap {
 pub(crate) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     let parameters = query(&arguments.parameters)?;
-    let answer = session
+    let response = session
         .client()?
         .get(path, &borrowed(&parameters))?
         .ok_or_else(|| CliError::Absent(format!("no value found at `{path}`"), None))?;
-    show(session, &answer.body)
+    show(session, &response.body)
 }
 
 /// `write`.
@@ -95,11 +95,11 @@ pub(crate) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     if path == "sys/wrapping/wrap" && session.env.find("WRAP_TTL").is_none() {
         session.global.wrap_ttl.get_or_insert_with(|| "5m".into());
     }
-    let answer = session.client()?.put(path, &Value::Object(given.members))?;
-    if answer.body.is_null() {
+    let response = session.client()?.put(path, &Value::Object(given.members))?;
+    if response.body.is_null() {
         return session.output.say(&format!("wrote to {path}"));
     }
-    show(session, &answer.body)
+    show(session, &response.body)
 }
 
 /// `list`.
@@ -117,8 +117,8 @@ pub(crate) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
 /// # Errors
 /// The request fails, or the path does not exist.
 pub(crate) fn keys(session: &mut Session, client: &keyward_sdk::Client, path: &str) -> Result<(), CliError> {
-    let answer = client.send(Method::List, path, &[], None)?;
-    let body = answer.map_or(Value::Null, |answer| answer.body);
+    let response = client.send(Method::List, path, &[], None)?;
+    let body = response.map_or(Value::Null, |response| response.body);
     if session.output.wrapped(&body)? {
         return Ok(());
     }
@@ -141,9 +141,9 @@ pub(crate) fn keys(session: &mut Session, client: &keyward_sdk::Client, path: &s
 pub(crate) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     let parameters = query(&arguments.parameters)?;
-    let answer = session.client()?.send(Method::Delete, path, &borrowed(&parameters), None)?;
-    match answer {
-        Some(answer) if !answer.body.is_null() => show(session, &answer.body),
+    let response = session.client()?.send(Method::Delete, path, &borrowed(&parameters), None)?;
+    match response {
+        Some(response) if !response.body.is_null() => show(session, &response.body),
         _ => session.output.say(&format!("deleted {path} (if it was there)")),
     }
 }
@@ -166,11 +166,11 @@ pub(crate) fn unwrap(session: &mut Session, arguments: &Unwrap) -> Result<(), Cl
         }
         (own, wrapping) => (wrapping.or(own), Value::Object(Map::new())),
     };
-    let answer = session.client_with(caller)?.put("sys/wrapping/unwrap", &body)?;
-    if answer.body.is_null() {
+    let response = session.client_with(caller)?.put("sys/wrapping/unwrap", &body)?;
+    if response.body.is_null() {
         return session.output.say("the wrapped response was empty");
     }
-    show(session, &answer.body)
+    show(session, &response.body)
 }
 
 /// Prints the data, token or wrapping token of a response. A bare response, such as that of `sys/health`, gets the

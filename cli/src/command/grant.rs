@@ -3,13 +3,13 @@
 
 mod create;
 
-mod kept;
+mod store;
 
 mod manage;
 
 mod read;
 
-mod words;
+mod display;
 
 use clap::{Args, Subcommand};
 use keyward_model::SystemClock;
@@ -29,9 +29,9 @@ pub(crate) enum Command {
     /// List your grants
     List(manage::List),
     /// Show the details of a grant
-    Show(manage::Which),
+    Show(manage::GrantRef),
     /// Replace a renewable grant with a new one
-    Renew(manage::Which),
+    Renew(manage::GrantRef),
     /// Revoke grants by ID, secret or subject
     Revoke(manage::Revoke),
 }

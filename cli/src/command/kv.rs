@@ -29,9 +29,9 @@ pub(crate) enum Command {
     /// Delete the current or the given versions; `undelete` restores them
     Delete(versions::Delete),
     /// Restore deleted versions
-    Undelete(versions::Several),
+    Undelete(versions::VersionList),
     /// Permanently remove versions
-    Destroy(versions::Several),
+    Destroy(versions::VersionList),
     /// Write an older version again, as the newest
     Rollback(versions::Rollback),
     /// List the names below a path
@@ -41,7 +41,7 @@ pub(crate) enum Command {
     /// Copy a secret or a folder to another path or mount
     Copy(copy::Copy),
     /// Move a secret or a folder; `undelete` restores the source
-    Move(copy::Way),
+    Move(copy::Transfer),
     /// Manage the metadata of a secret: its versions and settings
     #[command(subcommand)]
     Metadata(metadata::Command),
@@ -93,7 +93,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::List(arguments) => list(session, &arguments),
         Command::Search(arguments) => search::search(session, &arguments),
         Command::Copy(arguments) => copy::copy(session, &arguments),
-        Command::Move(arguments) => copy::shift(session, &arguments),
+        Command::Move(arguments) => copy::move_secrets(session, &arguments),
         Command::Metadata(command) => metadata::run(session, command),
         Command::EnableVersioning(arguments) => enable_versioning(session, &arguments),
     }

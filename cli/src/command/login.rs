@@ -6,7 +6,7 @@ mod issued;
 
 mod browser;
 
-mod refused;
+mod failure;
 
 use keyward_api::token::TokenInfo;
 use keyward_api::{Envelope, decode};
@@ -50,22 +50,22 @@ pub(crate) struct Arguments {
 /// # Errors
 /// The login fails, or the token cannot be stored.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
-    let answer = match method::canonical(&arguments.method) {
+    let response = match method::canonical(&arguments.method) {
         token if token == "token" => by_token(session, &arguments.words)?,
         method => by_method(session, method, arguments)?,
     };
-    let envelope: Envelope<IgnoredAny> = decode(&answer);
+    let envelope: Envelope<IgnoredAny> = decode(&response);
     if let Some(token) = envelope.wrap_info.and_then(|wrap| wrap.token).filter(|_| arguments.token_only) {
         return session.output.text(&format!("{}\n", token.expose()));
     }
-    if session.output.wrapped(&answer)? {
+    if session.output.wrapped(&response)? {
         return Ok(());
     }
     let Some(token) = envelope.auth.and_then(|auth| auth.client_token).map(|token| token.0) else {
         return Err(CliError::Unexpected("the response contains no token".into()));
     };
     if arguments.token_only {
-        session.output.warnings(&answer);
+        session.output.warnings(&response);
         return session.output.text(&format!("{}\n", token.expose()));
     }
     if !arguments.no_store {
@@ -76,15 +76,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         }
     }
     if arguments.no_print {
-        session.output.warnings(&answer);
+        session.output.warnings(&response);
         return Ok(());
     }
-    session.output.envelope(&answer, &Value::Null)
+    session.output.envelope(&response, &Value::Null)
 }
 
 /// Looks up the token and converts the result into a login response.
 fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> {
-    if let Some(meant) = method::meant(words) {
+    if let Some(meant) = method::suggest_method(words) {
         return Err(CliError::Usage(format!("the method is missing: keyward login {meant}")));
     }
     let token = match words {
@@ -97,7 +97,7 @@ fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> 
                 .ok_or_else(|| CliError::Usage("nothing was given for the token".into()))?
         }
         [token] if !token.contains('=') => {
-            session.exposed(&["the token".to_owned()], "omit it to be prompted");
+            session.warn_exposed(&["the token".to_owned()], "omit it to be prompted");
             pasted(token).to_owned()
         }
         _ => return Err(CliError::Usage("give only the token, or omit it to be prompted".into())),
@@ -105,34 +105,34 @@ fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> 
     let client = session.client_with(Some(Secret::new(token.clone())))?.plain();
     let body = client
         .get("auth/token/lookup-self", &[])
-        .map_err(|error| dead(error.into()))?
-        .map_or(Value::Null, |answer| answer.body);
+        .map_err(|error| explain_invalid_token(error.into()))?
+        .map_or(Value::Null, |response| response.body);
     let data = &body["data"];
     if decode::<TokenInfo>(data).policies.is_none() {
         return Err(CliError::Unexpected("the server returned no information about the token".into()));
     }
-    let mut answer = body.clone();
-    answer["data"] = Value::Null;
-    answer["auth"] = json!({
+    let mut response = body.clone();
+    response["data"] = Value::Null;
+    response["auth"] = json!({
         "client_token": token, "accessor": data["accessor"], "policies": data["policies"],
         "token_policies": data["policies"], "metadata": data["meta"], "lease_duration": data["ttl"],
         "renewable": data["renewable"], "entity_id": data["entity_id"], "token_type": data["type"],
     });
-    Ok(answer)
+    Ok(response)
 }
 
 fn by_method(session: &mut Session, method: String, arguments: &Arguments) -> Result<Value, CliError> {
     let attempt = method::attempt(session, method, arguments.path.as_deref(), &arguments.words)?;
     let client = session.client_with(None)?;
-    let answer = match attempt.method.as_str() {
+    let response = match attempt.method.as_str() {
         "oidc" => browser::log_in(session, &client, &attempt),
-        _ => client.put(&attempt.path, &attempt.body).map(|answer| answer.body).map_err(CliError::from),
+        _ => client.put(&attempt.path, &attempt.body).map(|response| response.body).map_err(CliError::from),
     };
-    answer.map_err(|error| refused::explain(&client.plain(), &attempt, error))
+    response.map_err(|error| failure::explain(&client.plain(), &attempt, error))
 }
 
 /// Rewords the error for a token that the server does not recognise.
-fn dead(error: CliError) -> CliError {
+fn explain_invalid_token(error: CliError) -> CliError {
     match error {
         CliError::Refused(refusal) if refusal.is_about_token() => CliError::Absent(
             "the server does not know this token: it is wrong, expired or revoked; nothing was stored".into(),

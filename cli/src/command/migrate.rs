@@ -21,7 +21,7 @@ use crate::input;
 use crate::output::duration;
 
 /// The polling interval for progress.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Exit code for differences or conflicts.
 const DIFFERENT: u8 = 1;
 
@@ -89,7 +89,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Switch(Switch { back: true, mount }) => ("back", mount),
         Command::Cancel(of) => ("cancel", &of.mount),
         Command::Finish(Finish { yes, mount }) => {
-            if !yes && !session.global.only_shows() && input::is_attended() {
+            if !yes && !session.global.is_dry_run() && input::is_interactive() {
                 let mount = trim(mount);
                 let question = format!("{mount}/ cannot go back to its store after this. To continue, type `{mount}`");
                 if !input::agreed(&question, mount)? {
@@ -140,7 +140,7 @@ fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(Migrat
                 format!("{doing} {} secrets, {} versions, in {took}", number(state.secrets), number(state.versions))
             }
         });
-        pause(LOOK_AGAIN_AFTER);
+        pause(POLL_INTERVAL);
     }
 }
 

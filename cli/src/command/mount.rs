@@ -13,16 +13,16 @@ use crate::input;
 use crate::output::{duration, text_cell};
 
 /// The number of status polls for a move, and their interval: 30 seconds in total.
-const LOOKS_MAX: usize = 120;
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(250);
+const POLLS_MAX: usize = 120;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Requests confirmation on the terminal to remove the mount at `path`. `table` is the API path that lists it, and
 /// `loss` describes the consequence. Without a terminal nothing is looked up, since the token may have only one use.
 ///
 /// # Errors
 /// The user does not confirm, or the server does not respond.
-pub(super) fn agree(session: &Session, client: &Client, table: &str, path: &str, loss: &str) -> Result<(), CliError> {
-    if session.global.only_shows() || !input::is_attended() {
+pub(super) fn confirm_removal(session: &Session, client: &Client, table: &str, path: &str, loss: &str) -> Result<(), CliError> {
+    if session.global.is_dry_run() || !input::is_interactive() {
         return Ok(());
     }
     let Some(mount) = found(client, table, path)? else { return Ok(()) };
@@ -56,7 +56,7 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
     let answer = client.post("sys/remount", &json!({"from": from, "to": to}))?;
     let id = answer.data::<Remount>().unwrap_or_default().migration_id;
     let status = format!("sys/remount/status/{id}");
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         let remount: Remount = match client.get(&status, &[]) {
             Ok(Some(response)) => response.data().unwrap_or_default(),
             // A caller may be allowed to move a mount but not to read the status.
@@ -69,7 +69,7 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
                 let hint = "the server's log has the reason".to_owned();
                 return Err(CliError::Absent(format!("the server could not move {from}/ to {to}/"), Some(hint)));
             }
-            _ => pause(LOOK_AGAIN_AFTER),
+            _ => pause(POLL_INTERVAL),
         }
     }
     session.output.say(&format!("the server is moving {from}/ to {to}/; check the status: keyward read {status}"))

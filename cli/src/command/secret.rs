@@ -47,7 +47,7 @@ impl Parts {
         if let (Some(given), Some(there)) = (&key, named.key())
             && given != there
         {
-            return Err(twice("a key", there, "-key", given));
+            return Err(conflict("a key", there, "-key", given));
         }
         let selector = match (self.version.filter(|version| *version > 0), &self.alias) {
             (Some(version), _) => Some(("-version", format!("version={version}"))),
@@ -65,7 +65,7 @@ impl Parts {
         let whole = read(&whole)?;
         match (selector, there) {
             (Some((flag, given)), Some(there)) if whole.selector() != named.selector() => {
-                Err(twice("a version", there, flag, &given))
+                Err(conflict("a version", there, flag, &given))
             }
             _ => Ok(whole),
         }
@@ -77,7 +77,7 @@ impl Parts {
     /// As [`Parts::uri`].
     pub(crate) fn uri_at(&self, client: &Client, name: &str) -> Result<SecretUri, CliError> {
         let uri = self.uri(name)?;
-        Ok(read(&placed(client, name, uri.to_string())).unwrap_or(uri))
+        Ok(read(&with_mount_scheme(client, name, uri.to_string())).unwrap_or(uri))
     }
 
     /// The text of the URI, without the key and version flags.
@@ -112,7 +112,7 @@ impl Parts {
 
 /// Gives a URI built from `name` the scheme of its mount, which differs for external stores. An explicit URI is
 /// unchanged.
-pub(crate) fn placed(client: &Client, name: &str, uri: String) -> String {
+pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> String {
     let Some(rest) = uri.strip_prefix(OWN).filter(|_| !name.contains("://")) else { return uri };
     let mount = rest.split('/').next().unwrap_or_default();
     // Ignore errors: the actual request reports a missing permission.
@@ -128,7 +128,7 @@ fn escaped(text: &str) -> String {
     out
 }
 
-fn twice(what: &str, there: &str, flag: &str, given: &str) -> CliError {
+fn conflict(what: &str, there: &str, flag: &str, given: &str) -> CliError {
     CliError::Usage(format!("the URI names {what}, `{there}`, and {flag} another, `{given}`: give one of them"))
 }
 
@@ -173,7 +173,7 @@ pub(crate) fn folder_or_one(name: &str) -> Result<String, CliError> {
 /// # Errors
 /// As [`folder_or_one`].
 pub(crate) fn folder_or_one_at(client: &Client, name: &str) -> Result<String, CliError> {
-    Ok(placed(client, name, folder_or_one(name)?))
+    Ok(with_mount_scheme(client, name, folder_or_one(name)?))
 }
 
 /// The resource of an action: a folder for `list`, otherwise one secret.

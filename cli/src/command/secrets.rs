@@ -92,7 +92,7 @@ pub(crate) struct Enable {
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
-    elsewhere: store::Elsewhere,
+    elsewhere: store::StoreFlags,
     /// Mount path [default: the engine's name]
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
@@ -169,7 +169,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
 fn disable(session: &mut Session, client: &Client, arguments: &Disable) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     if !arguments.yes {
-        mount::agree(session, client, "sys/mounts", path, "will be permanently deleted with all its data")?;
+        mount::confirm_removal(session, client, "sys/mounts", path, "will be permanently deleted with all its data")?;
     }
     client.send(Method::Delete, &format!("sys/mounts/{path}"), &[], None)?;
     session.output.say(&format!("disabled {path}/ (if it was mounted)"))

@@ -105,12 +105,12 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
     if let Some(Action::CheckConfig { file, print }) = &arguments.action {
         let (file, print) = (file.clone(), *print);
         let arguments = Arguments { config: file.or(arguments.config), ..arguments };
-        return check_config(&settle(arguments)?, print);
+        return check_config(&build_config(arguments)?, print);
     }
     telemetry::start();
     let failed = |error: boot::BootError| CliError::Server(error.to_string());
     if arguments.dev {
-        sweep_left_over();
+        remove_stale_dev_data();
         let memory =
             memory_folder().map_err(|error| CliError::Server(format!("cannot create a data directory: {error}")))?;
         let secrets = arguments.dev_secrets.as_deref().map(DevSecrets::find).transpose()?;
@@ -131,9 +131,9 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
     }
     let token = arguments.join.clone();
     let seal = arguments.seal.clone();
-    let config = settle(arguments)?;
+    let config = build_config(arguments)?;
     if let Some(seal) = seal {
-        point_out_other_seal(&config, &seal)?;
+        warn_of_other_seal(&config, &seal)?;
     }
     if let Some(token) = token {
         join(&config, &token)?;
@@ -142,9 +142,9 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
     // Lets this user's local clients find the server without configuration.
     let here = LocalServer::of(&running.app.config);
     if let Some(address) = &running.app.config.cluster.api_address {
-        environment.leave_local_server(&LocalServer { address: address.clone(), ..here.clone() });
+        environment.record_local_server(&LocalServer { address: address.clone(), ..here.clone() });
     }
-    environment.leave_local_server(&here);
+    environment.record_local_server(&here);
     until_stopped(running, greet)
 }
 
@@ -197,7 +197,7 @@ fn dev_client(running: &Running) -> Result<Client, CliError> {
     let address = LocalServer::of(&running.app.config).address;
     Ok(Client::new(Target {
         address: Setting { value: address, origin: "the server itself".into() },
-        trust: Trust::Anyone,
+        trust: Trust::SkipVerify,
         identity: None,
         token: running.root_token.as_ref().map(|token| Secret::new(token.expose().clone())),
         namespace: None,
@@ -208,11 +208,11 @@ fn dev_client(running: &Running) -> Result<Client, CliError> {
 
 /// Logs an error if `-seal` differs from the seal of an existing installation. The server still starts, because start
 /// scripts always pass the flag.
-fn point_out_other_seal(config: &Config, asked: &str) -> Result<(), CliError> {
-    let found = boot::kind_in_folder(&config.data).map_err(|error| CliError::Server(error.to_string()))?;
+fn warn_of_other_seal(config: &Config, requested: &str) -> Result<(), CliError> {
+    let found = boot::seal_kind_in_directory(&config.data).map_err(|error| CliError::Server(error.to_string()))?;
     if let Some(found) = found.filter(|found| *found != config.seal.kind.name()) {
         tracing::error!(
-            "--seal={asked} changes nothing: it is for a new installation, and the one in {} has another seal: {found}",
+            "--seal={requested} changes nothing: it is for a new installation, and the one in {} has another seal: {found}",
             config.data.display()
         );
     }
@@ -250,7 +250,7 @@ pub(crate) fn configuration(file: Option<&Path>, data: Option<PathBuf>) -> Resul
 }
 
 /// Builds the configuration: flags override the file, which overrides the defaults.
-fn settle(arguments: Arguments) -> Result<Config, CliError> {
+fn build_config(arguments: Arguments) -> Result<Config, CliError> {
     let mut config = configuration(arguments.config.as_deref(), arguments.data)?;
     if let Some(address) = arguments.listen {
         config.listen.address = address;
@@ -288,22 +288,22 @@ fn check_config(config: &Config, print: bool) -> Result<(), CliError> {
         say(&toml::to_string(config).map_err(|error| wrong(&error))?);
         return Ok(());
     }
-    let told = boot::inspect(config, SystemClock.now().seconds()).map_err(|error| wrong(&error))?;
-    if told.is_empty() {
+    let warnings = boot::inspect(config, SystemClock.now().seconds()).map_err(|error| wrong(&error))?;
+    if warnings.is_empty() {
         say("the configuration is fine\n");
     } else {
-        say(&format!("the configuration is valid, with warnings:\n{}\n", told.join("\n")));
+        say(&format!("the configuration is valid, with warnings:\n{}\n", warnings.join("\n")));
     }
     Ok(())
 }
 
 /// How long to wait for a signal that arrived during shutdown.
-const SIGNAL_LOOK: Duration = Duration::from_millis(10);
+const PENDING_SIGNAL_WAIT: Duration = Duration::from_millis(10);
 
 const DEV_FOLDER: &str = "keyward-dev-";
 
 /// Removes the data of killed development servers, recognised by an unlocked state.
-fn sweep_left_over() {
+fn remove_stale_dev_data() {
     for folder in [PathBuf::from("/dev/shm"), std::env::temp_dir()] {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             let name = entry.file_name();
@@ -342,7 +342,7 @@ fn until_stopped(running: Running, greet: impl FnOnce(&Running)) -> Result<(), C
     if !running.stop() {
         return Err(CliError::Server("the node stopped because of a failure; the log above says which".into()));
     }
-    if !joined || runtime.block_on(tokio::time::timeout(SIGNAL_LOOK, any(&mut stops))).is_ok() {
+    if !joined || runtime.block_on(tokio::time::timeout(PENDING_SIGNAL_WAIT, any(&mut stops))).is_ok() {
         return Ok(());
     }
     // Re-exec in the same process, so that a supervisor sees no failure.
@@ -405,7 +405,7 @@ fn greet(running: &Running) {
     }
     text += &match (app.is_initialised(), app.barrier.is_sealed()) {
         (false, _) if app.cluster.trust().is_some() => "Waiting for the state of the cluster.\n".to_owned(),
-        (false, _) if app.cluster.discovery().is_some_and(Discovery::waits) => {
+        (false, _) if app.cluster.discovery().is_some_and(Discovery::is_waiting) => {
             "Empty, and waiting for the nodes of cluster.peers; `keyward status` shows details.\n".to_owned()
         }
         (false, _) => first_steps(&here, app.config.seal.kind),

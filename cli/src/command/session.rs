@@ -12,7 +12,7 @@ use crate::args::Global;
 use crate::dry_run::{DryRun, Form};
 use crate::env::{DEFAULT_ADDRESS, Environment, Token};
 use crate::error::CliError;
-use crate::headers::own_headers;
+use crate::headers::custom_headers;
 use crate::input;
 use crate::output::{Format, Output, Sink};
 use crate::program::Program;
@@ -43,10 +43,10 @@ impl Session {
             })?,
         };
         if global.non_interactive {
-            input::never_ask();
+            input::disable_prompts();
         }
-        if global.only_shows() {
-            input::only_show();
+        if global.is_dry_run() {
+            input::start_dry_run();
         }
         let output = Output::standard(format, global.field.take());
         Ok(Self { env, global, output })
@@ -92,8 +92,8 @@ impl Session {
             env.choose(given.as_deref(), flag, name).map(|found| found.value)
         };
         let address = self.address();
-        let is_told = global.address.is_some() || env.find("ADDR").is_some();
-        let (trust, authority) = self.trust(&address, is_told)?;
+        let is_explicit = global.address.is_some() || env.find("ADDR").is_some();
+        let (trust, authority) = self.trust(&address, is_explicit)?;
         let certificate = value(&global.client_cert, "--client-cert", "CLIENT_CERT");
         let key = value(&global.client_key, "--client-key", "CLIENT_KEY");
         let identity = match (certificate, key) {
@@ -116,7 +116,7 @@ impl Session {
             timeout: self.timeout()?,
         };
         let options = Options {
-            headers: own_headers(&global.header)?,
+            headers: custom_headers(&global.header)?,
             proxy: env.find("PROXY_ADDR").or_else(|| env.find("HTTP_PROXY")),
             server_name: env.choose(global.tls_server_name.as_deref(), "--tls-server-name", "TLS_SERVER_NAME"),
             token_origin,
@@ -130,12 +130,12 @@ impl Session {
     /// Chooses the CAs to trust at `address`, and the hints for a failed verification. A local server is verified with
     /// its own CA under any of its addresses. With an explicit address the system's CAs are also trusted, since another
     /// server may be listening there by now.
-    fn trust(&self, address: &Setting, is_told: bool) -> Result<(Trust, Authority), CliError> {
+    fn trust(&self, address: &Setting, is_explicit: bool) -> Result<(Trust, Authority), CliError> {
         let Self { env, global, .. } = self;
         let local = parse_address(address).ok().and_then(|url| env.local_server_at(&url)).unwrap_or_default();
         let origin = local.origin();
         let own = local.ca.filter(|path| path.exists()).map(|path| path.display().to_string());
-        let looked = |looked_at: String| Authority { looked_at, to_use: own.clone() };
+        let looked = |looked_at: String| Authority { trusted: looked_at, suggested: own.clone() };
         let named = |found: &Setting| -> Result<Authority, CliError> {
             let what = format!("cannot read the authority that {} names,", found.origin);
             let path = Path::new(&found.value);
@@ -143,7 +143,7 @@ impl Session {
             Ok(looked(format!("{} (from {})", found.value, found.origin)))
         };
         if global.tls_skip_verify || env.flag("SKIP_VERIFY")? {
-            return Ok((Trust::Anyone, Authority::default()));
+            return Ok((Trust::SkipVerify, Authority::default()));
         }
         if let Some(found) = env.choose(global.ca_cert.as_deref(), "--ca-cert", "CACERT") {
             let authority = named(&found)?;
@@ -151,23 +151,23 @@ impl Session {
         }
         if let Some(found) = env.choose(global.ca_path.as_deref(), "--ca-path", "CAPATH") {
             let authority = named(&found)?;
-            return Ok((Trust::Folder(found.value), authority));
+            return Ok((Trust::Directory(found.value), authority));
         }
         Ok(match own {
-            Some(path) if is_told => {
+            Some(path) if is_explicit => {
                 let looked_at = format!("{path} (from {origin}), and the authorities that this machine knows");
-                (Trust::FileOrSystem(path), Authority { looked_at, to_use: None })
+                (Trust::FileOrSystem(path), Authority { trusted: looked_at, suggested: None })
             }
             Some(path) => {
                 let looked_at = format!("{path} (from {origin})");
-                (Trust::File(path), Authority { looked_at, to_use: None })
+                (Trust::File(path), Authority { trusted: looked_at, suggested: None })
             }
             None => (Trust::System, looked("the authorities that this machine knows".into())),
         })
     }
 
     /// Warns on a terminal that secrets in the arguments are visible to other users.
-    pub(crate) fn exposed(&mut self, names: &[String], instead: &str) {
+    pub(crate) fn warn_exposed(&mut self, names: &[String], instead: &str) {
         if self.output.err_sink() == Sink::Terminal && !names.is_empty() {
             let names = names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
             self.output.hint(&format!(

@@ -27,7 +27,7 @@ pub(crate) struct Arguments {}
 pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let status = match client.get("sys/seal-status", &[]) {
-        Ok(Some(answer)) => answer.body,
+        Ok(Some(response)) => response.body,
         Ok(None) => return Err(CliError::Local("there is no seal status at this address".into())),
         Err(error) => {
             session.output.hint(CliError::from(error).explain().trim_end());
@@ -44,9 +44,9 @@ pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> 
         if rows.len() > 1 {
             session.output.text("\n")?;
             session.output.rows(&leader, cluster::HEADERS, &rows)?;
-            cluster::remark(session, &members);
+            cluster::warn_of_problems(session, &members);
         }
-        formats::remark(&mut session.output, &members);
+        formats::hint_at_upgrade(&mut session.output, &members);
         if paused == Some(true) {
             session.output.hint(&format!("\n{PAUSED}"));
         }
@@ -112,17 +112,17 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
 
 /// Merges the leader, members and backup status into one document. Best effort: the seal status is useful without them.
 fn leader(client: &Client) -> Value {
-    let mut leader = client.get("sys/leader", &[]).ok().flatten().map_or(Value::Null, |answer| answer.body);
+    let mut leader = client.get("sys/leader", &[]).ok().flatten().map_or(Value::Null, |response| response.body);
     // These need permissions; a denial must not hide the rest.
     if client.target().token.is_some()
-        && let (Some(leader), Ok(Some(answer))) = (leader.as_object_mut(), client.get("sys/cluster/members", &[]))
+        && let (Some(leader), Ok(Some(response))) = (leader.as_object_mut(), client.get("sys/cluster/members", &[]))
     {
-        leader.extend(answer.body["data"].as_object().cloned().unwrap_or_default());
+        leader.extend(response.body["data"].as_object().cloned().unwrap_or_default());
     }
     if client.target().token.is_some()
-        && let (Some(leader), Ok(Some(mut answer))) = (leader.as_object_mut(), client.get("sys/backups/status", &[]))
+        && let (Some(leader), Ok(Some(mut response))) = (leader.as_object_mut(), client.get("sys/backups/status", &[]))
     {
-        leader.extend(answer.body.get_mut("data").map(|data| ("backups".to_owned(), data.take())));
+        leader.extend(response.body.get_mut("data").map(|data| ("backups".to_owned(), data.take())));
     }
     leader
 }

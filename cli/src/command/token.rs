@@ -19,7 +19,7 @@ pub(crate) enum Command {
     /// Create a token
     Create(Box<Create>),
     /// Show the details of a token, by default your own
-    Lookup(Which),
+    Lookup(TokenRef),
     /// Renew a token
     Renew(Renew),
     /// Revoke a token and its children
@@ -75,7 +75,7 @@ pub(crate) struct Create {
 
 /// A token, by itself or by its accessor.
 #[derive(Args, Debug)]
-pub(crate) struct Which {
+pub(crate) struct TokenRef {
     /// The token, or `-` for standard input [default: your token]
     token: Option<String>,
     /// Treat the argument as an accessor
@@ -87,7 +87,7 @@ pub(crate) struct Which {
 #[derive(Args, Debug)]
 pub(crate) struct Renew {
     #[command(flatten)]
-    which: Which,
+    which: TokenRef,
     /// Requested TTL, counted from now
     #[arg(long, short, value_name = "DURATION")]
     increment: Option<String>,
@@ -147,14 +147,14 @@ fn create(session: &mut Session, arguments: &Create) -> Result<(), CliError> {
         (None, true) => "auth/token/create-orphan".to_owned(),
         (None, false) => "auth/token/create".to_owned(),
     };
-    let answer = session.client()?.post(&path, &body)?;
-    session.output.envelope(&answer.body, &Value::Null)
+    let response = session.client()?.post(&path, &body)?;
+    session.output.envelope(&response.body, &Value::Null)
 }
 
-fn lookup(session: &mut Session, which: &Which) -> Result<(), CliError> {
+fn lookup(session: &mut Session, which: &TokenRef) -> Result<(), CliError> {
     let client = session.client()?;
     let body = match which.name()? {
-        None => client.get("auth/token/lookup-self", &[])?.map_or(Value::Null, |answer| answer.body),
+        None => client.get("auth/token/lookup-self", &[])?.map_or(Value::Null, |response| response.body),
         Some(name) => client.post(&format!("auth/token/lookup{}", which.suffix()), &name)?.body,
     };
     session.output.envelope(&body, &body["data"])
@@ -168,8 +168,8 @@ fn renew(session: &mut Session, arguments: &Renew) -> Result<(), CliError> {
     if let Some(increment) = &arguments.increment {
         body["increment"] = increment.as_str().into();
     }
-    let answer = session.client()?.put(&format!("auth/token/renew{suffix}"), &body)?;
-    session.output.envelope(&answer.body, &Value::Null)
+    let response = session.client()?.put(&format!("auth/token/renew{suffix}"), &body)?;
+    session.output.envelope(&response.body, &Value::Null)
 }
 
 /// The header that makes Keyward refuse to revoke the last root token, and the prefix of the resulting error.
@@ -178,7 +178,7 @@ const IS_LAST: &str = "this is the last token with the policy root";
 
 fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
     let client = session.client()?.with_header(SPARE.0, SPARE.1);
-    let which = Which { token: arguments.token.clone(), accessor: arguments.accessor };
+    let which = TokenRef { token: arguments.token.clone(), accessor: arguments.accessor };
     let (path, body) = match (which.name()?, arguments.mode) {
         (None, None) => ("revoke-self", json!({})),
         (Some(name), None) => (if which.accessor { "revoke-accessor" } else { "revoke" }, name),
@@ -186,16 +186,16 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
         _ => return Err(CliError::Usage("-mode=orphan needs a token itself, not -self or -accessor".into())),
     };
     let path = format!("auth/token/{path}");
-    let answer = match client.plain().put(&path, &body) {
+    let response = match client.plain().put(&path, &body) {
         Err(Error::Refused(refusal)) if refusal.errors.iter().any(|text| text.starts_with(IS_LAST)) => {
             accept_loss(session, arguments, &refusal.errors.join("\n"))?;
             session.client()?.plain().put(&path, &body)?
         }
         done => done?,
     };
-    session.output.warnings(&answer.body);
+    session.output.warnings(&response.body);
     // The only warning is that there is no such token.
-    if answer.decode::<Envelope<IgnoredAny>>().warnings.is_some_and(|warnings| !warnings.is_empty()) {
+    if response.decode::<Envelope<IgnoredAny>>().warnings.is_some_and(|warnings| !warnings.is_empty()) {
         return Ok(());
     }
     session.output.say("revoked the token (if it was there)")
@@ -219,18 +219,18 @@ fn capabilities(session: &mut Session, arguments: &Capabilities) -> Result<(), C
     let (endpoint, mut body, path) = match arguments.words.as_slice() {
         [path] => ("sys/capabilities-self", json!({}), path),
         [token, path] => {
-            let which = Which { token: Some(token.clone()), accessor: false };
+            let which = TokenRef { token: Some(token.clone()), accessor: false };
             ("sys/capabilities", which.name()?.unwrap_or_else(|| json!({})), path)
         }
         _ => return Err(CliError::Usage("give a path, or a token and a path".into())),
     };
     let path = trim(path);
     body["paths"] = json!([path]);
-    let answer = client.post(endpoint, &body)?.body;
-    if session.output.wrapped(&answer)? {
+    let response = client.post(endpoint, &body)?.body;
+    if session.output.wrapped(&response)? {
         return Ok(());
     }
-    let found = [&answer["data"][path], &answer["data"]["capabilities"], &answer[path]];
+    let found = [&response["data"][path], &response["data"]["capabilities"], &response[path]];
     let capabilities = found.into_iter().find(|value| value.is_array()).cloned().unwrap_or_else(|| json!([]));
     if session.output.format() != Format::Table {
         return session.output.document(&capabilities);
@@ -275,7 +275,7 @@ impl Create {
     }
 }
 
-impl Which {
+impl TokenRef {
     /// The request body that identifies the token; `None` for the caller's own.
     fn name(&self) -> Result<Option<Value>, CliError> {
         let Some(word) = &self.token else { return Ok(None) };

@@ -16,7 +16,7 @@ use crate::error::CliError;
 use crate::output::Format;
 
 /// The delay between reconnection attempts.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Arguments of `watch`.
 #[derive(Args, Debug)]
@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
 /// The first connection fails, the server rejects the request, or the output cannot be written.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let client = session.client()?;
-    let placed = |name| secret::folder_or_one(name).map(|uri| secret::placed(&client, name, uri));
+    let placed = |name| secret::folder_or_one(name).map(|uri| secret::with_mount_scheme(&client, name, uri));
     let prefix = arguments.name.as_deref().map(placed).transpose()?;
     let client = client.plain();
     let mut query: Vec<(&str, &str)> = prefix.iter().map(|prefix| ("prefix", prefix.as_str())).collect();
@@ -68,7 +68,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
                     session.output.hint("the server is not responding; events resume when it is back");
                 }
             }
-            pause(AGAIN_AFTER);
+            pause(RETRY_DELAY);
         };
     }
 }

@@ -127,7 +127,7 @@ impl Environment {
     }
 
     /// Records a running local server. Best effort: without a home directory, clients need an explicit address.
-    pub(crate) fn leave_local_server(&self, server: &LocalServer) {
+    pub(crate) fn record_local_server(&self, server: &LocalServer) {
         let Some(home) = &self.home else { return };
         let before =
             self.local_servers().into_iter().flat_map(|known| std::iter::once(known.last).chain(known.earlier));

@@ -19,70 +19,70 @@ pub(super) fn explain(refusal: &Refusal) -> (String, Vec<String>) {
 }
 
 fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
-    let said = refusal.errors.iter().map(|error| flatten(error)).collect::<Vec<_>>().join("; ");
+    let server_message = refusal.errors.iter().map(|error| flatten(error)).collect::<Vec<_>>().join("; ");
     let path = &refusal.path;
-    let said_or = |text: &str| if said.is_empty() { text.to_owned() } else { said.clone() };
+    let said_or = |text: &str| if server_message.is_empty() { text.to_owned() } else { server_message.clone() };
     match refusal.status {
-        403 => explain_denied(refusal, &said),
-        500..=599 if is_about_store(refusal) => (said, vec![hint_of_store(refusal)]),
-        503 if said.contains("sealed") => (
+        403 => explain_denied(refusal, &server_message),
+        500..=599 if is_about_store(refusal) => (server_message, vec![hint_of_store(refusal)]),
+        503 if server_message.contains("sealed") => (
             "the server is sealed: it holds its data but not the key".into(),
             vec![
                 "unseal it: `keyward operator unseal`".into(),
                 "a server that was never initialised: `keyward operator init`".into(),
             ],
         ),
-        404 if said.contains("no handler for route") => {
+        404 if server_message.contains("no handler for route") => {
             (format!("nothing is mounted at `{path}`"), vec!["see what is mounted: `keyward secrets list`".into()])
         }
-        404 if said == "unsupported path" => (format!("this server does not offer `{path}`"), Vec::new()),
+        404 if server_message == "unsupported path" => (format!("this server does not offer `{path}`"), Vec::new()),
         404 => (said_or(&format!("there is nothing at `{path}`")), Vec::new()),
-        405 if said.contains("the store cannot") => (said.clone(), Vec::new()),
+        405 if server_message.contains("the store cannot") => (server_message.clone(), Vec::new()),
         405 => (format!("`{path}` does not take {}", refusal.method), Vec::new()),
-        400 if said.contains("check-and-set parameter did not match") => (
+        400 if server_message.contains("check-and-set parameter did not match") => (
             format!("`{path}` is not at the version given by --cas; nothing was written"),
             vec!["see the current version: `keyward kv metadata get`, then decide again".into()],
         ),
-        400 if said.contains("check-and-set parameter required") => (
+        400 if server_message.contains("check-and-set parameter required") => (
             format!("`{path}` demands --cas, the version that the write replaces; nothing was written"),
             vec!["--cas 0 writes only if there is nothing yet".into()],
         ),
-        400 if said.contains("root generation aborted") || said.contains("failed to read root key") => (
+        400 if server_message.contains("root generation aborted") || server_message.contains("failed to read root key") => (
             "the key material does not open this server; the shares given so far were discarded".into(),
             vec!["give all of them again".into(), OTHER_SEAL.into()],
         ),
-        400 if said.contains("failed to decrypt keys from storage") => (
+        400 if server_message.contains("failed to decrypt keys from storage") => (
             "the key material does not open this server; the shares given so far were discarded".into(),
             vec!["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()],
         ),
-        400 if said.contains("already initialized") && !path.starts_with("sys/restore") => (
+        400 if server_message.contains("already initialized") && !path.starts_with("sys/restore") => (
             "the server is initialised already; its keys and its root token were shown then".into(),
             vec![
                 "log in: `keyward login`".into(),
                 "if the root token is lost: `keyward operator generate-root`".into(),
             ],
         ),
-        400 if said.contains("lease is not renewable") && path.starts_with("auth/token/renew") => (
+        400 if server_message.contains("lease is not renewable") && path.starts_with("auth/token/renew") => (
             "the token cannot be renewed".into(),
             vec!["see when it expires: `keyward token lookup`; a root token usually never does".into()],
         ),
-        400 if said.contains("wrapping token is not valid or does not exist") => opened(),
-        400 if said.contains("sudo privileges required") => {
-            (said.clone(), vec![format!("a policy that allows it: {}", rule::line_with_sudo(refusal.method, path))])
+        400 if server_message.contains("wrapping token is not valid or does not exist") => invalid_wrapping_token(),
+        400 if server_message.contains("sudo privileges required") => {
+            (server_message.clone(), vec![format!("a policy that allows it: {}", rule::line_with_sudo(refusal.method, path))])
         }
-        400 if said.contains("plugin not found in the catalog") => not_offered(path, &said),
+        400 if server_message.contains("plugin not found in the catalog") => not_offered(path, &server_message),
         413 => ("the request is larger than the server accepts".into(), Vec::new()),
         429 => ("the server asks to slow down".into(), vec!["wait a little, then try again".into()]),
         300..=399 => (
             format!("the server redirects the request for `{path}`"),
             refusal.location.iter().map(|to| format!("it names {to}: use that with --address")).collect(),
         ),
-        500 if said.contains("does not exist during renewal") => (
+        500 if server_message.contains("does not exist during renewal") => (
             "the token cannot be renewed: the role that it came from was deleted".into(),
             vec!["see when it expires: `keyward token lookup`".into()],
         ),
-        502 | 503 if said.contains("the store") => {
-            (said.clone(), vec!["check the external store: `keyward secrets store MOUNT`".into()])
+        502 | 503 if server_message.contains("the store") => {
+            (server_message.clone(), vec!["check the external store: `keyward secrets store MOUNT`".into()])
         }
         500..=599 => (
             format!("the server failed ({}): {}", refusal.status, said_or("no reason given")),
@@ -104,7 +104,7 @@ fn hint_of_store(refusal: &Refusal) -> String {
     format!("see what is wrong with the store: `keyward secrets store {mount}`")
 }
 
-fn explain_denied(refusal: &Refusal, said: &str) -> (String, Vec<String>) {
+fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<String>) {
     let origin = match &refusal.token {
         TokenSent::Yes(origin) => origin.as_deref(),
         TokenSent::No => {
@@ -117,7 +117,7 @@ fn explain_denied(refusal: &Refusal, said: &str) -> (String, Vec<String>) {
     };
     let token = origin.map_or_else(|| "the token".to_owned(), |origin| format!("the token from {origin}"));
     if let Some(path) = refusal.path.strip_prefix(MOUNT_LOOKUP) {
-        if said.contains("preflight") {
+        if server_message.contains("preflight") {
             return (
                 format!("no mount for `{path}`, or {token} may do nothing there"),
                 vec![
@@ -126,14 +126,14 @@ fn explain_denied(refusal: &Refusal, said: &str) -> (String, Vec<String>) {
                 ],
             );
         }
-        return stale(&token, origin, path);
+        return invalid_token(&token, origin, path);
     }
     if refusal.is_about_token() {
         // Without a client token, `unwrap` authenticates with the wrapping token.
         let is_wrapping = refusal.path == "sys/wrapping/unwrap" && origin.is_none();
-        return if is_wrapping { opened() } else { stale(&token, origin, &refusal.path) };
+        return if is_wrapping { invalid_wrapping_token() } else { invalid_token(&token, origin, &refusal.path) };
     }
-    if said.contains("permission denied") {
+    if server_message.contains("permission denied") {
         let verb = match refusal.method {
             "GET" => "read",
             "LIST" => "list",
@@ -149,11 +149,11 @@ fn explain_denied(refusal: &Refusal, said: &str) -> (String, Vec<String>) {
         hints.extend(origin.map(|origin| format!("the token comes from {origin}")));
         return (format!("the token may not {verb} `{}`", refusal.path), hints);
     }
-    (if said.is_empty() { "permission denied".into() } else { said.to_owned() }, Vec::new())
+    (if server_message.is_empty() { "permission denied".into() } else { server_message.to_owned() }, Vec::new())
 }
 
 /// The message for an expired or used wrapping token.
-fn opened() -> (String, Vec<String>) {
+fn invalid_wrapping_token() -> (String, Vec<String>) {
     (
         "the wrapping token has expired, or was opened before; it opens once".into(),
         vec!["if it was still valid and none of you opened it, somebody else did: replace the secret".into()],
@@ -161,7 +161,7 @@ fn opened() -> (String, Vec<String>) {
 }
 
 /// The message for an invalid token. A variable overrides the stored token, so logging in again would not help then.
-fn stale(token: &str, origin: Option<&str>, path: &str) -> (String, Vec<String>) {
+fn invalid_token(token: &str, origin: Option<&str>, path: &str) -> (String, Vec<String>) {
     let hint = match origin.filter(|origin| !origin.starts_with('~')) {
         Some(variable) => {
             format!("{variable} overrides the token that `keyward login` stores: unset it, or set it to another token")
@@ -172,8 +172,8 @@ fn stale(token: &str, origin: Option<&str>, path: &str) -> (String, Vec<String>)
 }
 
 /// The message for an unsupported mount type. The server's wording suggests that a plugin could be installed.
-fn not_offered(path: &str, said: &str) -> (String, Vec<String>) {
-    let kind = said.split_once("catalog: ").and_then(|(_, kind)| kind.split([':', ',']).next()).unwrap_or_default();
+fn not_offered(path: &str, server_message: &str) -> (String, Vec<String>) {
+    let kind = server_message.split_once("catalog: ").and_then(|(_, kind)| kind.split([':', ',']).next()).unwrap_or_default();
     let is_login = path.starts_with("sys/auth/") || path.starts_with("sys/mounts/auth/");
     if is_login {
         let hint = if matches!(kind, "approle" | "userpass" | "jwt" | "oidc" | "kubernetes" | "cert") {

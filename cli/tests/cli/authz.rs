@@ -9,15 +9,15 @@ use crate::responder::Responder;
 const VALIDATE: &str = "POST /v1/policies/validate";
 const DRAFTS: &str = "POST /v1/policies/drafts";
 
-fn found(loses_own: bool) -> Value {
+fn validation(loses_own: bool) -> Value {
     let effect = |subject: &str| json!({"subject": subject, "action": "read", "resource": "keyward+kv2://secret/a", "why": "rule `x#0`"});
     json!({"valid": true, "errors": [], "warnings": [], "readings": [{"given": "team", "read_as": "group"}], "base_version": "pv_4",
         "effects": {"gains": [effect("policy:ci")], "loses": [effect("entity:web")]}, "loses_own": loses_own})
 }
 
-fn server(found: Value) -> Responder {
+fn server(validation: Value) -> Responder {
     Responder::start()
-        .on(VALIDATE, 200, found)
+        .on(VALIDATE, 200, validation)
         .on(DRAFTS, 201, json!({"id": "pd_1"}))
         .on("POST /v1/policies/drafts/pd_1/activate", 200, json!({"version": "pv_5"}))
         .on("POST /v1/policies/drafts/pd_1/withdraw", 204, Value::Null)
@@ -27,7 +27,7 @@ fn server(found: Value) -> Responder {
 fn policy_change_is_previewed_and_needs_confirmation() {
     let write = ["authz", "policy", "write", "pay", "-"];
     let text = "\u{feff}permit (\r\n  principal, action, resource);\r\n";
-    let server = server(found(false));
+    let server = server(validation(false));
     let run = server.run(&write, text).expect(1);
     assert!(run.out.contains("policy:ci     gains    read     secret/a    rule `x#0`"), "{}", run.out);
     assert!(run.out.contains("entity:web    loses"), "{}", run.out);
@@ -45,7 +45,7 @@ fn policy_change_is_previewed_and_needs_confirmation() {
 
 #[test]
 fn losing_own_permissions_requires_force() {
-    let server = server(found(true));
+    let server = server(validation(true));
     let write = ["authz", "policy", "write", "pay", "-"];
     let run = server.run(&[&write[..], &["-yes"]].concat(), "x").expect(1);
     assert!(run.err.contains("your own token would lose permissions") && run.err.contains("-force"), "{}", run.err);
@@ -73,7 +73,7 @@ fn policy_error_reports_file_line_and_column() {
 fn version_conflict_withdraws_the_draft() {
     let conflict =
         json!({"type": "urn:keyward:error:POLICY_VERSION_CONFLICT", "title": "x", "code": "POLICY_VERSION_CONFLICT"});
-    let server = server(found(false)).on("POST /v1/policies/drafts/pd_1/activate", 409, conflict);
+    let server = server(validation(false)).on("POST /v1/policies/drafts/pd_1/activate", 409, conflict);
     let run = server.run(&["authz", "policy", "delete", "-yes", "pay"], "").expect(2);
     assert!(run.err.contains("the rules were changed concurrently"), "{}", run.err);
     assert_eq!(server.count("POST /v1/policies/drafts/pd_1/withdraw"), 1);

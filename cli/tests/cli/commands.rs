@@ -138,18 +138,18 @@ fn version_is_readable_until_its_deletion_time() {
 
 #[test]
 fn metadata_shows_attribution_when_the_server_reports_it() {
-    const ASKED: &str = "GET /v1/secret/metadata/app/db?destroyed_by=true";
+    const METADATA_REQUEST: &str = "GET /v1/secret/metadata/app/db?destroyed_by=true";
     let by = |actor: &str| json!({"actor": actor, "client_id": "c1", "operation": "update"});
     let version = json!({"created_time": "2026-11-25T12:00:00Z", "deletion_time": "", "destroyed": true});
     let mut plain = envelope(&json!({"current_version": 1, "versions": {"1": version}}));
     plain["warnings"] = json!(["Endpoint ignored these unrecognized parameters: [destroyed_by]"]);
-    let run = kv().on(ASKED, 200, plain).run(&["kv", "metadata", "get", "secret/app/db"], "").expect(0);
+    let run = kv().on(METADATA_REQUEST, 200, plain).run(&["kv", "metadata", "get", "secret/app/db"], "").expect(0);
     assert!(run.out.contains("Version    Created                 Deletion    Destroyed\n"), "{}", run.out);
     assert_eq!(run.err, "", "the user gave no parameter");
 
     let mut named = version;
     (named["created_by"], named["destroyed_by"]) = (by("token-ci"), by("userpass-ann"));
-    let server = kv().on(ASKED, 200, envelope(&json!({"last_updated_by": by("token-ci"), "versions": {"1": named}})));
+    let server = kv().on(METADATA_REQUEST, 200, envelope(&json!({"last_updated_by": by("token-ci"), "versions": {"1": named}})));
     let run = server.run(&["kv", "metadata", "get", "secret/app/db"], "").expect(0);
     assert!(run.out.contains("last_updated_by    token-ci\n"), "{}", run.out);
     let row = run.out.lines().last().unwrap().split_whitespace().collect::<Vec<_>>();
@@ -212,10 +212,10 @@ fn wrap_ttl_applies_only_to_the_main_request() {
         let run = server.run_at(home.path(), &line.split(' ').collect::<Vec<_>>(), "", &ttl).expect(0);
         assert!(!run.out.contains("wrap") && !run.out.is_empty(), "{line}: {}", run.out);
     }
-    let questions = ["GET /v1/secret/aliases/app/db", "GET /v1/sys/seal-status", "GET /v1/sys/audit-heads"];
-    for question in [MOUNTS, &format!("GET {data}")].into_iter().chain(questions) {
-        let headers = server.headers_of(question, "x-vault-wrap-ttl");
-        assert!(!headers.is_empty() && headers.iter().all(Option::is_none), "{question}: {headers:?}");
+    let lookups = ["GET /v1/secret/aliases/app/db", "GET /v1/sys/seal-status", "GET /v1/sys/audit-heads"];
+    for lookup in [MOUNTS, &format!("GET {data}")].into_iter().chain(lookups) {
+        let headers = server.headers_of(lookup, "x-vault-wrap-ttl");
+        assert!(!headers.is_empty() && headers.iter().all(Option::is_none), "{lookup}: {headers:?}");
     }
 }
 
@@ -361,8 +361,8 @@ fn aliases_move_by_compare_and_swap() {
         let body = server.body("POST /v1/secret/aliases/app/db");
         assert_eq!(body, json!({"alias": "current", "version": 3, "expected_previous_version": expected}));
     }
-    let told = json!({"errors": ["alias does not point to the expected version"]});
-    let raced = kv().on("POST /v1/secret/aliases/app/db", 400, told);
+    let error_body = json!({"errors": ["alias does not point to the expected version"]});
+    let raced = kv().on("POST /v1/secret/aliases/app/db", 400, error_body);
     assert!(
         raced.run(&["alias", "set", "-from=1", "secret/app/db", "current", "3"], "").expect(2).err.contains("moved")
     );
@@ -440,8 +440,8 @@ fn status_distinguishes_sealed_from_unreachable() {
     let run = sealed.run(&["status", "-format=json"], "");
     run.expect(2);
     assert_eq!(serde_json::from_str::<Value>(&run.out).unwrap()["sealed"], true);
-    let nobody = Responder::start().on("GET /v1/sys/seal-status", 500, json!({"errors": ["x"]}));
-    nobody.run(&["status"], "").expect(1);
+    let failing = Responder::start().on("GET /v1/sys/seal-status", 500, json!({"errors": ["x"]}));
+    failing.run(&["status"], "").expect(1);
 }
 
 #[test]
@@ -565,12 +565,12 @@ fn policies_and_mounts() {
     assert_eq!(server.body("POST /v1/sys/mounts/team/tune"), json!({"max_lease_ttl": "1h"}));
     server.run(&["secrets", "move", "team/", "crew/"], "").expect(0);
     assert_eq!(server.body("POST /v1/sys/remount"), json!({"from": "team", "to": "crew"}));
-    let asked = server.count("GET");
+    let gets_before = server.count("GET");
     let run = server.run(&["secrets", "disable", "team/"], "").expect(0);
     assert_eq!((run.out.as_str(), run.err.as_str()), ("disabled team/ (if it was mounted)\n", ""));
     let run = server.run(&["secrets", "disable", "-format=json", "kv/"], "").expect(0);
     assert_eq!((run.out.as_str(), run.err.as_str()), ("", "disabled kv/ (if it was mounted)\n"));
-    assert_eq!(server.count("GET"), asked, "no extra request: the token may have a single use");
+    assert_eq!(server.count("GET"), gets_before, "no extra request: the token may have a single use");
     let names = server.run(&["policy", "list", "-format=json"], "").expect(0).out;
     assert_eq!(serde_json::from_str::<Value>(&names).unwrap(), json!(["default", "root"]));
 }
@@ -648,10 +648,10 @@ fn tls_verifies_the_ca_and_host_name() {
     let mut server = Run::command(home.path(), &arguments, &[]).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(server.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let said: Value = serde_json::from_str(&line).unwrap();
+    let startup: Value = serde_json::from_str(&line).unwrap();
     let authority = home.path().join("authority.pem");
-    std::fs::write(&authority, said["certificate"].as_str().unwrap()).unwrap();
-    let address = format!("https://localhost:{}", said["port"]);
+    std::fs::write(&authority, startup["certificate"].as_str().unwrap()).unwrap();
+    let address = format!("https://localhost:{}", startup["port"]);
     let run = |host: &str, variables: &[(&str, &str)]| {
         Run::of(home.path(), &["token", "lookup", "-address", &address.replace("localhost", host)], "", variables)
     };
@@ -784,8 +784,8 @@ fn an_audit_trail_is_verified_without_a_server() {
         durability: keyward_audit::Durability::Kernel,
         key: keyward_audit::AuditKey::from_seed(&Secret::new([7; 32])).unwrap(),
     };
-    let folder = home.path().join("trail");
-    let journal = keyward_audit::Journal::open(&folder, Id([1; 16]), 1, options).unwrap();
+    let directory = home.path().join("trail");
+    let journal = keyward_audit::Journal::open(&directory, Id([1; 16]), 1, options).unwrap();
     let mut batch = journal.batch();
     for number in 0..3 {
         let moment = Timestamp(1_764_000_000_000_000_000 + number);
@@ -803,7 +803,7 @@ fn an_audit_trail_is_verified_without_a_server() {
     assert!(table.contains("whole"), "{table}");
     audit(&["trail", "--keys=heads"]).expect(2);
 
-    let mut segments = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+    let mut segments = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path());
     let segment = segments.find(|path| path.extension().is_some_and(|extension| extension == "jsonl")).unwrap();
     let text = std::fs::read_to_string(&segment).unwrap().replacen("SYS_START", "SYS_STARS", 1);
     std::fs::write(&segment, text).unwrap();
@@ -862,10 +862,10 @@ fn formats_are_shown_and_switched() {
 fn permission_error_shows_the_server_hint() {
     let server = kv()
         .on("GET /v1/secret/data/app/db", 403, denied())
-        .with_field("keyward-code", "ACCESS_DENIED")
-        .with_field("keyward-hint", "needs the purpose `charge`")
-        .with_field("keyward-decision", "ev_1");
+        .with_header("keyward-code", "ACCESS_DENIED")
+        .with_header("keyward-hint", "needs the purpose `charge`")
+        .with_header("keyward-decision", "ev_1");
     let run = server.run(&["kv", "get", "secret/app/db"], "").expect(2);
-    let said = "may not read `secret/data/app/db`\n  needs the purpose `charge`\n  why: `keyward authz explain ev_1`\n";
-    assert!(run.err.contains(said), "{}", run.err);
+    let startup = "may not read `secret/data/app/db`\n  needs the purpose `charge`\n  why: `keyward authz explain ev_1`\n";
+    assert!(run.err.contains(startup), "{}", run.err);
 }

@@ -79,13 +79,13 @@ fn use_is_not_retried_when_the_response_is_lost() {
     let server = Responder::start().on("POST /v1/grants", 201, granted("gr_1", Some(2)));
     at(&server, home, &["grant", "create", "secret/prod/app/db"], "").expect(0);
     let read = ["grant", "read", "secret/prod/app/db"];
-    let kept = home.join(".keyward-grants/grants.json");
+    let grants_file = home.join(".keyward-grants/grants.json");
     let move_to = |address: &str| {
-        let mut content: Value = serde_json::from_str(&fs::read_to_string(&kept).unwrap()).unwrap();
+        let mut content: Value = serde_json::from_str(&fs::read_to_string(&grants_file).unwrap()).unwrap();
         content["grants"][0]["address"] = format!("{address}/").into();
-        fs::write(&kept, content.to_string()).unwrap();
+        fs::write(&grants_file, content.to_string()).unwrap();
     };
-    let is_lost = |run: Run| {
+    let assert_lost = |run: Run| {
         assert!(
             run.err.contains("may have consumed a use of the grant for `secret/prod/app/db`; nothing was read"),
             "{}",
@@ -93,12 +93,12 @@ fn use_is_not_retried_when_the_response_is_lost() {
         );
         assert!(run.out.is_empty() && run.err.contains("keyward grant show gr_1"), "{}{}", run.out, run.err);
     };
-    for (status, answer) in
+    for (status, response) in
         [(503, unknown(problem(503, "UNAVAILABLE"))), (409, problem(409, "USE_ALREADY_CONSUMED")), (200, json!("x"))]
     {
-        let server = Responder::start().on("POST /v1/secrets/read", status, answer);
+        let server = Responder::start().on("POST /v1/secrets/read", status, response);
         move_to(&server.address());
-        is_lost(at(&server, home, &read, "").expect(2));
+        assert_lost(at(&server, home, &read, "").expect(2));
         assert_eq!(server.count("POST"), 1, "{status}");
     }
 
@@ -108,14 +108,14 @@ fn use_is_not_retried_when_the_response_is_lost() {
     move_to(&address);
     let silent = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        let taken = std::io::Read::read(&mut stream, &mut [0; 4096]).unwrap();
+        let bytes_read = std::io::Read::read(&mut stream, &mut [0; 4096]).unwrap();
         drop(stream);
         listener.set_nonblocking(true).unwrap();
-        (taken, listener)
+        (bytes_read, listener)
     });
-    is_lost(Run::of(home, &read, "", &[("KEYWARD_ADDR", &address), ("KEYWARD_TOKEN", "t")]).expect(2));
-    let (taken, listener) = silent.join().unwrap();
-    assert!(taken > 0 && listener.accept().is_err(), "the request was retried");
+    assert_lost(Run::of(home, &read, "", &[("KEYWARD_ADDR", &address), ("KEYWARD_TOKEN", "t")]).expect(2));
+    let (bytes_read, listener) = silent.join().unwrap();
+    assert!(bytes_read > 0 && listener.accept().is_err(), "the request was retried");
 }
 
 #[test]
@@ -181,8 +181,8 @@ fn batch_grants_all_secrets_or_none() {
     let home = home.path();
     let mut second = granted("gr_2", Some(1));
     second["uri"] = "keyward+kv2://secret/mail".into();
-    let answer = json!({"batch_id": "b", "grants": [granted("gr_1", Some(1)), second], "denied": []});
-    let server = Responder::start().on("POST /v1/grants/batch", 201, answer);
+    let response = json!({"batch_id": "b", "grants": [granted("gr_1", Some(1)), second], "denied": []});
+    let server = Responder::start().on("POST /v1/grants/batch", 201, response);
     let create = ["grant", "create", "secret/prod/app/db", "secret/mail", "-purpose=deploy"];
     let run = at(&server, home, &create, "").expect(0);
     assert!(run.out.contains("gr_2     secret/mail           1       2026-12-22T14:10:31Z\n"), "{}", run.out);
@@ -254,7 +254,7 @@ fn bound_grant_is_used_with_a_dpop_proof() {
         (part(0)["jwk"].clone(), part(1))
     };
     let (key, _) = parts(&server.header("dpop").unwrap());
-    let server = server.with_field("dpop-nonce", "n1").on("POST /v1/secrets/read", 401, problem(401, "USE_DPOP_NONCE"));
+    let server = server.with_header("dpop-nonce", "n1").on("POST /v1/secrets/read", 401, problem(401, "USE_DPOP_NONCE"));
     at(&server, home, &["grant", "read", "secret/prod/app/db"], "").expect(2);
     let proofs = server.headers_of("POST /v1/secrets/read", "dpop");
     let [first, second] = proofs.as_slice() else { panic!("expected exactly one retry with the nonce: {proofs:?}") };

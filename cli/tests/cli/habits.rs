@@ -86,8 +86,8 @@ fn token_is_stripped_of_bom_and_line_ending() {
 fn invalid_token_error_names_its_source() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join(".keyward-token"), "s.kept").unwrap();
-    let dead = json!({"errors": ["2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"]});
-    let server = Responder::start().on("GET /v1/a/b", 403, dead).on("GET /v1/a/c", 403, denied());
+    let invalid_token = json!({"errors": ["2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"]});
+    let server = Responder::start().on("GET /v1/a/b", 403, invalid_token).on("GET /v1/a/c", 403, denied());
     let run = server.run_at(home.path(), &["read", "a/b"], "", &[("VAULT_TOKEN", "s.old")]).expect(2);
     assert!(run.err.contains("the token from VAULT_TOKEN is unknown") && run.err.contains("unset it"), "{}", run.err);
     let run = server.run_at(home.path(), &["read", "a/b"], "", &[]).expect(2);
@@ -180,7 +180,7 @@ fn unsupported_features_are_reported() {
     );
     let run = server.run(&["audit", "list"], "").expect(0);
     assert!(run.out.contains("always on") && run.err.contains("data directory"), "{}{}", run.out, run.err);
-    for (arguments, said) in [
+    for (arguments, expected) in [
         (&["lease", "renew", "x"][..], "has no leases"),
         (&["login", "-method=userpass", "username=a", "password=b"], "no login method at `auth/userpass/`"),
         (&["path-help", "sys/x"], "has no help for `sys/x`"),
@@ -188,7 +188,7 @@ fn unsupported_features_are_reported() {
         (&["auth", "enable", "approle"], "does not offer the login method `approle`"),
     ] {
         let run = server.run(arguments, "").expect(2);
-        assert!(run.err.contains(said), "{arguments:?}: {}", run.err);
+        assert!(run.err.contains(expected), "{arguments:?}: {}", run.err);
     }
 }
 
@@ -197,10 +197,10 @@ fn policy_fmt_formats_a_file() {
     let home = tempfile::tempdir().unwrap();
     let (file, text) = (home.path().join("p.hcl"), "\u{feff}path \"a\" {capabilities=[\"read\"]} # why\r\n");
     fs::write(&file, text).unwrap();
-    let tidy = "path \"a\" {\n  capabilities = [\"read\"]\n} # why\n";
-    assert_eq!(Run::of(home.path(), &["policy", "fmt", "-"], text, &[]).expect(0).out, tidy);
+    let formatted = "path \"a\" {\n  capabilities = [\"read\"]\n} # why\n";
+    assert_eq!(Run::of(home.path(), &["policy", "fmt", "-"], text, &[]).expect(0).out, formatted);
     Run::of(home.path(), &["policy", "fmt", "p.hcl"], "", &[]).expect(0);
-    assert_eq!(fs::read_to_string(&file).unwrap(), tidy);
+    assert_eq!(fs::read_to_string(&file).unwrap(), formatted);
     fs::write(&file, "path \"a\" {").unwrap();
     Run::of(home.path(), &["policy", "fmt", "p.hcl"], "", &[]).expect(1);
     assert_eq!(fs::read_to_string(&file).unwrap(), "path \"a\" {");

@@ -14,7 +14,7 @@ fn errors(error: &str) -> Value {
 }
 
 /// A server whose `userpass` and `approle` methods accept any credentials.
-fn open() -> Responder {
+fn accepting_server() -> Responder {
     let token = |token: &str| json!({"request_id": "r", "data": null, "auth": {"client_token": token}});
     Responder::start()
         .on("PUT /v1/auth/userpass/login/ann", 200, token("s.ann"))
@@ -30,7 +30,7 @@ fn login(server: &Responder, arguments: &[&str], stdin: &str) -> Run {
 
 #[test]
 fn password_retains_spaces_but_not_the_line_ending() {
-    let server = open();
+    let server = accepting_server();
     for (arguments, stdin) in [
         (&["-method=userpass", "username=ann"][..], " hunter 2 \n"),
         (&["-method=userpass", "username=ann", "password=-"], " hunter 2 \r\n"),
@@ -50,7 +50,7 @@ fn password_retains_spaces_but_not_the_line_ending() {
 
 #[test]
 fn password_typed_right_after_the_prompt_is_not_echoed() {
-    let server = open();
+    let server = accepting_server();
     let home = tempfile::tempdir().unwrap();
     let line = format!("{} login -method=userpass -no-print username=ann", env!("CARGO_BIN_EXE_keyward"));
     for _ in 0..5 {
@@ -77,7 +77,7 @@ fn password_typed_right_after_the_prompt_is_not_echoed() {
 
 #[test]
 fn secret_id_is_stripped_of_bom_and_whitespace() {
-    let server = open();
+    let server = accepting_server();
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("role"), "\u{feff}r-1\r\n").unwrap();
     fs::write(home.path().join("secret"), "  s-1 \r\n").unwrap();
@@ -98,15 +98,15 @@ fn secret_id_is_stripped_of_bom_and_whitespace() {
 #[test]
 fn flags_control_printing_and_storing_the_token() {
     let home = tempfile::tempdir().unwrap();
-    let server = open();
+    let server = accepting_server();
     let out = |flags: &[&str]| {
         let arguments = [&["login", "-method=approle", "role_id=r", "secret_id=s"], flags].concat();
         server.run_at(home.path(), &arguments, "", &[]).expect(0).out
     };
-    let kept = || fs::read_to_string(home.path().join(".keyward-token")).ok();
-    assert_eq!((out(&["-token-only"]).as_str(), kept()), ("s.app\n", None));
-    assert_eq!((out(&["-no-store", "-field=token"]).as_str(), kept()), ("s.app", None));
-    assert_eq!((out(&["-no-print"]).as_str(), kept()), ("", Some("s.app".into())));
+    let stored = || fs::read_to_string(home.path().join(".keyward-token")).ok();
+    assert_eq!((out(&["-token-only"]).as_str(), stored()), ("s.app\n", None));
+    assert_eq!((out(&["-no-store", "-field=token"]).as_str(), stored()), ("s.app", None));
+    assert_eq!((out(&["-no-print"]).as_str(), stored()), ("", Some("s.app".into())));
     let whole: Value = serde_json::from_str(&out(&["-format=json"])).unwrap();
     assert_eq!(whole["auth"]["client_token"], "s.app");
     let wrapped = json!({"request_id": "", "auth": null, "wrap_info": {"token": "s.wrap", "ttl": 60}});
@@ -117,15 +117,15 @@ fn flags_control_printing_and_storing_the_token() {
 
 #[test]
 fn a_failed_login_says_why_in_one_sentence() {
-    let there = "GET /v1/auth/userpass/login/nobody-at-all";
+    let probe = "GET /v1/auth/userpass/login/nobody-at-all";
     let server = Responder::start()
         .on("PUT /v1/auth/userpass/login/ann", 400, errors("invalid username or password"))
         .on("PUT /v1/auth/userpass/login/bob", 403, errors("permission denied"))
         .on("PUT /v1/auth/userpass/login/bob%40home", 404, errors("unsupported path"))
         .on("PUT /v1/auth/userpass/login/a%20b", 500, errors("failed to determine alias name from login request"))
-        .on(there, 405, errors("unsupported operation"))
+        .on(probe, 405, errors("unsupported operation"))
         .on("PUT /v1/auth/approle/login", 400, errors("invalid role or secret ID"));
-    for (arguments, said) in [
+    for (arguments, expected) in [
         (&["-method=userpass", "username=ann"][..], "error: the user name or the password is wrong\n"),
         (&["-method=userpass", "username=bob"], "error: `bob` cannot log in at the moment, whatever the secret\n"),
         (&["-method=userpass", "username=bob@home"], "error: `bob@home` cannot be a user name\n"),
@@ -133,9 +133,9 @@ fn a_failed_login_says_why_in_one_sentence() {
         (&["-method=approle", "role_id=r"], "error: the role id or the secret id is wrong, expired or used up\n"),
     ] {
         let run = login(&server, arguments, "hunter2").expect(2);
-        assert!(run.err.starts_with(said) && !run.err.contains("hunter2"), "{arguments:?}: {}", run.err);
+        assert!(run.err.starts_with(expected) && !run.err.contains("hunter2"), "{arguments:?}: {}", run.err);
     }
-    assert!(server.raw_body(there).is_empty(), "the probe request contains no secret");
+    assert!(server.raw_body(probe).is_empty(), "the probe request contains no secret");
 }
 
 #[test]
@@ -143,14 +143,14 @@ fn unknown_method_error_lists_available_methods() {
     let shown = envelope(&json!({"auth": {"people/": {"type": "userpass"}}, "secret": {}}));
     let server =
         Responder::start().otherwise(403, errors("permission denied")).on("GET /v1/sys/internal/ui/mounts", 200, shown);
-    for (arguments, said) in [
+    for (arguments, expected) in [
         (&["-method=usrpass", "username=ann"][..], "`usrpass` is not a login method of this server"),
         (&["-method=userpass", "username=ann"], "no login method at `auth/userpass/`"),
         (&["-method=userpass", "username=ann"], "keyward auth enable userpass\n"),
         (&["-method=approle", "-path=apps", "role_id=r"], "keyward auth enable -path=apps approle\n"),
     ] {
         let run = login(&server, arguments, "x").expect(2);
-        assert!(run.err.contains(said), "{arguments:?}: {}", run.err);
+        assert!(run.err.contains(expected), "{arguments:?}: {}", run.err);
         assert!(run.err.contains("methods: token, userpass, approle, jwt, oidc, kubernetes, cert;"), "{}", run.err);
         assert!(run.err.contains("this server shows: people/ (userpass)"), "{}", run.err);
     }
@@ -159,7 +159,7 @@ fn unknown_method_error_lists_available_methods() {
 #[test]
 fn invalid_login_arguments_are_rejected_before_any_request() {
     let server = Responder::start();
-    for (arguments, said) in [
+    for (arguments, expected) in [
         (&["-method=userpass"][..], "`username` is missing"),
         (&["-method=userpass", "username="], "`username` is missing"),
         (&["-method=userpass", "username=ann"], "nothing was given for the password"),
@@ -173,7 +173,7 @@ fn invalid_login_arguments_are_rejected_before_any_request() {
         (&["token="], "nothing was given for the token"),
     ] {
         let run = login(&server, arguments, "").expect(1);
-        assert!(run.err.contains(said) && !run.err.contains("hunter2"), "{arguments:?}: {}", run.err);
+        assert!(run.err.contains(expected) && !run.err.contains("hunter2"), "{arguments:?}: {}", run.err);
     }
     assert_eq!(server.count(""), 0);
 }
@@ -225,13 +225,13 @@ fn auth_commands_accept_any_spelling_of_the_path() {
     }
     assert!(out(&["list", "-detailed"]).contains("1h             system     batch"));
     assert!(out(&["help", "approle"]).contains("keyward login -method=approle role_id=ID"));
-    for (arguments, code, said) in [
+    for (arguments, code, expected) in [
         (&["disable", "auth/"][..], 1, "the path of the login method is empty"),
         (&["help", "dir"], 2, "keyward path-help auth/dir"),
         (&["help", "nothing"], 2, "no login method `nothing`"),
     ] {
         let run = server.run(&[&["auth"], arguments].concat(), "").expect(code);
-        assert!(run.err.contains(said), "{arguments:?}: {}", run.err);
+        assert!(run.err.contains(expected), "{arguments:?}: {}", run.err);
     }
     let server = server.on("GET /v1/sys/remount/status/m", 200, moving("failure"));
     server.run(&["auth", "move", "people", "humans"], "").expect(2);

@@ -10,7 +10,7 @@ use crate::responder::Run;
 /// A server process that is killed on drop.
 struct Server {
     child: Child,
-    greeting: String,
+    banner: String,
 }
 
 impl Server {
@@ -19,16 +19,16 @@ impl Server {
         let mut child =
             Run::command(home, &[&["server"], arguments].concat(), &[]).stderr(Stdio::null()).spawn().unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());
-        let mut greeting = String::new();
-        while !greeting.contains("kv get") {
-            assert!(out.read_line(&mut greeting).unwrap() > 0, "the server exited: {greeting}");
+        let mut banner = String::new();
+        while !banner.contains("kv get") {
+            assert!(out.read_line(&mut banner).unwrap() > 0, "the server exited: {banner}");
         }
-        Self { child, greeting }
+        Self { child, banner }
     }
 
     /// The word that follows `label` in the banner.
-    fn said(&self, label: &str) -> String {
-        self.greeting.split_once(label).expect(label).1.split_whitespace().next().unwrap().to_owned()
+    fn word_after(&self, label: &str) -> String {
+        self.banner.split_once(label).expect(label).1.split_whitespace().next().unwrap().to_owned()
     }
 }
 
@@ -45,7 +45,7 @@ fn suggested_policy_allows_the_request() {
     let home = home.path();
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
     let server = Server::start(home, &arguments);
-    let address = server.said("Address:");
+    let address = server.word_after("Address:");
     let run = |token: &str, arguments: &[&str], stdin: &str| {
         Run::of(home, arguments, stdin, &[("KEYWARD_ADDR", &address), ("KEYWARD_TOKEN", token)])
     };
@@ -92,7 +92,7 @@ fn local_server_is_trusted_at_its_own_address() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0"]);
-    let address = server.said("listens on");
+    let address = server.word_after("listens on");
     let port = address.rsplit_once(':').unwrap().1;
     let status = |home: &Path, variables: &[(&str, &str)]| Run::of(home, &["status"], "", variables);
     for address in [address.clone(), format!("https://localhost:{port}\r\n")] {
@@ -136,7 +136,7 @@ fn local_server_is_found_when_api_address_is_a_host_name() {
     let configuration = "listen.address = \"127.0.0.1:0\"\ncluster.api_address = \"https://keyward.invalid:8200\"\n";
     fs::write(home.join("c.toml"), configuration).unwrap();
     let server = Server::start(home, &["--config=c.toml"]);
-    assert!(server.said("export ").starts_with("KEYWARD_ADDR=https://127.0.0.1:"), "{}", server.greeting);
+    assert!(server.word_after("export ").starts_with("KEYWARD_ADDR=https://127.0.0.1:"), "{}", server.banner);
     Run::of(home, &["operator", "init", "-field=root_token"], "", &[]).expect(0);
     Run::of(home, &["status"], "", &[]).expect(0);
 }
@@ -147,7 +147,7 @@ fn secrets_are_found_copied_and_moved() {
     let home = home.path();
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
     let server = Server::start(home, &arguments);
-    let address = server.said("Address:");
+    let address = server.word_after("Address:");
     let run =
         |arguments: &[&str]| Run::of(home, arguments, "", &[("KEYWARD_ADDR", &address), ("KEYWARD_TOKEN", "root")]);
     run(&["secrets", "enable", "-path=team", "-version=2", "kv"]).expect(0);

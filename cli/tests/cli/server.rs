@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 struct Server {
     child: Child,
     out: BufReader<ChildStdout>,
-    greeting: String,
+    banner: String,
 }
 
 impl Server {
@@ -23,16 +23,16 @@ impl Server {
     fn of(command: &mut Command, last: &str) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());
-        let mut greeting = String::new();
-        while !greeting.contains(last) {
-            assert!(out.read_line(&mut greeting).unwrap() > 0, "the server exited: {greeting}");
+        let mut banner = String::new();
+        while !banner.contains(last) {
+            assert!(out.read_line(&mut banner).unwrap() > 0, "the server exited: {banner}");
         }
-        Self { child, out, greeting }
+        Self { child, out, banner }
     }
 
     /// The word that follows `label` in the banner.
-    fn said(&self, label: &str) -> String {
-        let rest = self.greeting.split_once(label).expect(label).1;
+    fn word_after(&self, label: &str) -> String {
+        let rest = self.banner.split_once(label).expect(label).1;
         rest.split_whitespace().next().unwrap().to_owned()
     }
 
@@ -40,7 +40,7 @@ impl Server {
     fn stop(mut self) {
         let pid = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
-        self.out.read_to_string(&mut self.greeting).unwrap();
+        self.out.read_to_string(&mut self.banner).unwrap();
         assert!(self.child.wait().unwrap().success());
     }
 }
@@ -68,7 +68,7 @@ fn run(home: &Path, arguments: &[&str], stdin: &str) -> Output {
 }
 
 #[track_caller]
-fn good(home: &Path, arguments: &[&str], stdin: &str) -> String {
+fn run_ok(home: &Path, arguments: &[&str], stdin: &str) -> String {
     let output = run(home, arguments, stdin);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
@@ -79,9 +79,9 @@ fn rejects_non_utf8_argument() {
     let home = tempfile::tempdir().unwrap();
     let latin = OsStr::from_bytes(b"secret/caf\xe9");
     let output = keyward(home.path()).args(["kv", "delete"]).arg(latin).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("argument 3 is not UTF-8 text"), "{said}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{message}");
+    assert!(message.contains("argument 3 is not UTF-8 text"), "{message}");
 }
 
 #[test]
@@ -90,8 +90,8 @@ fn dev_server_end_to_end() {
     let home = home.path();
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
     let server = Server::start(home, &arguments, "kv get");
-    let address = format!("--address={}", server.said("Address:"));
-    let good = |arguments: &[&str], stdin: &str| good(home, &[&[address.as_str()], arguments].concat(), stdin);
+    let address = format!("--address={}", server.word_after("Address:"));
+    let good = |arguments: &[&str], stdin: &str| run_ok(home, &[&[address.as_str()], arguments].concat(), stdin);
     let code = |arguments: &[&str]| run(home, &[&[address.as_str()], arguments].concat(), "").status.code();
 
     good(&["login", "-no-print"], "root");
@@ -171,9 +171,9 @@ fn dev_server_serves_the_current_contents_of_a_secrets_file() {
 
     std::fs::write(&file, "app/db:\n  password: one\n").unwrap();
     let server = Server::start(home, &arguments, "kv list dev");
-    let address = format!("--address={}", server.said("Address:"));
-    good(home, &[&address, "login", "-no-print"], "root");
-    let password = || good(home, &[&address, "kv", "get", "-field=password", "dev/app/db"], "");
+    let address = format!("--address={}", server.word_after("Address:"));
+    run_ok(home, &[&address, "login", "-no-print"], "root");
+    let password = || run_ok(home, &[&address, "kv", "get", "-field=password", "dev/app/db"], "");
     assert_eq!(password(), "one");
     std::fs::write(&file, "app:\n  db: {password: two}\n").unwrap();
     assert_eq!(password(), "two");
@@ -188,9 +188,9 @@ fn handles_trailing_spaces_scheduled_deletion_wrapping_and_boms() {
     let home = home.path();
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
     let server = Server::start(home, &arguments, "kv get");
-    let address = format!("--address={}", server.said("Address:"));
-    good(home, &[&address, "login", "-no-print"], "root");
-    let good = |arguments: &[&str]| good(home, &[&[address.as_str()], arguments].concat(), "");
+    let address = format!("--address={}", server.word_after("Address:"));
+    run_ok(home, &[&address, "login", "-no-print"], "root");
+    let good = |arguments: &[&str]| run_ok(home, &[&[address.as_str()], arguments].concat(), "");
 
     good(&["kv", "put", "secret/job", "a=1"]);
     good(&["kv", "put", "secret/job ", "a=2"]);
@@ -224,15 +224,15 @@ fn first_start_is_guided_and_data_survives_a_restart() {
     let arguments = ["--data=kept", "--listen=127.0.0.1:0"];
     let server = Server::start(home, &arguments, "kv get");
     assert_eq!(run(home, &["operator", "init", "-status"], "").status.code(), Some(2));
-    let token = good(home, &["operator", "init", "-field=root_token"], "");
-    good(home, &["login", "-no-print"], &token);
-    good(home, &["secrets", "enable", "-path=secret", "kv-v2"], "");
-    good(home, &["kv", "put", "secret/app/db", "password=-"], "hunter2");
+    let token = run_ok(home, &["operator", "init", "-field=root_token"], "");
+    run_ok(home, &["login", "-no-print"], &token);
+    run_ok(home, &["secrets", "enable", "-path=secret", "kv-v2"], "");
+    run_ok(home, &["kv", "put", "secret/app/db", "password=-"], "hunter2");
     server.stop();
     let server = Server::start(home, &arguments, "ready");
-    assert_eq!(good(home, &["kv", "get", "-field=password", "secret/app/db"], ""), "hunter2");
+    assert_eq!(run_ok(home, &["kv", "get", "-field=password", "secret/app/db"], ""), "hunter2");
     server.stop();
-    let report: Value = serde_json::from_str(&good(home, &["audit", "verify", "kept/audit"], "")).unwrap();
+    let report: Value = serde_json::from_str(&run_ok(home, &["audit", "verify", "kept/audit"], "")).unwrap();
     assert_eq!(report["ok"], true);
 }
 
@@ -241,13 +241,13 @@ fn init_reports_keys_lost_to_a_closed_stdout() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=shamir"], "kv get");
-    let said = |output: Output| String::from_utf8(output.stderr).unwrap();
-    assert!(said(run(home, &["operator", "init", "-field=token"], "")).contains("root_token"));
+    let message = |output: Output| String::from_utf8(output.stderr).unwrap();
+    assert!(message(run(home, &["operator", "init", "-field=token"], "")).contains("root_token"));
     assert_eq!(run(home, &["operator", "init", "-status"], "").status.code(), Some(2));
     let init_unseen = |home: &Path| {
         let (reader, closed) = std::io::pipe().unwrap();
         drop(reader);
-        said(keyward(home).args(["operator", "init", "-format=json"]).stdout(closed).output().unwrap())
+        message(keyward(home).args(["operator", "init", "-format=json"]).stdout(closed).output().unwrap())
     };
     let lost = init_unseen(home);
     assert!(lost.contains("broken pipe") && lost.contains("empty its data directory"), "{lost}");
@@ -257,8 +257,8 @@ fn init_reports_keys_lost_to_a_closed_stdout() {
     let _server = Server::start(other.path(), &["--data=kept", "--listen=127.0.0.1:0"], "kv get");
     let lost = init_unseen(other.path());
     assert!(lost.contains("generate-root") && !lost.contains("empty"), "{lost}");
-    let token = good(other.path(), &["operator", "generate-root", "-key-file=kept/seal/key", "-field=token"], "");
-    good(other.path(), &["login", "-no-print"], &token);
+    let token = run_ok(other.path(), &["operator", "generate-root", "-key-file=kept/seal/key", "-field=token"], "");
+    run_ok(other.path(), &["login", "-no-print"], &token);
 }
 
 #[test]
@@ -266,9 +266,9 @@ fn passphrase_banner_omits_the_unseal_step() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=passphrase"], "kv get");
-    assert!(!server.greeting.contains("operator unseal"), "{}", server.greeting);
-    let token = good(home, &["operator", "init", "-field=root_token"], "correct horse");
-    good(home, &["login", "-no-print"], &token);
+    assert!(!server.banner.contains("operator unseal"), "{}", server.banner);
+    let token = run_ok(home, &["operator", "init", "-field=root_token"], "correct horse");
+    run_ok(home, &["login", "-no-print"], &token);
     server.stop();
 }
 
@@ -276,7 +276,7 @@ fn passphrase_banner_omits_the_unseal_step() {
 fn dev_server_honours_listen_flag() {
     let home = tempfile::tempdir().unwrap();
     let server = Server::start(home.path(), &["--dev", "--listen=127.0.0.1:0"], "kv get");
-    assert!(!server.said("Address:").ends_with(":8200"), "{}", server.greeting);
+    assert!(!server.word_after("Address:").ends_with(":8200"), "{}", server.banner);
     server.stop();
 }
 
@@ -289,7 +289,7 @@ fn remembered_ca_does_not_replace_system_roots() {
         (Server::start(&home, &["--data=data", "--listen=127.0.0.1:0"], "kv get"), home.join("data/tls/ca.pem"))
     });
     let [(one, gone), (other, known)] = &servers;
-    let address = other.said("listens on");
+    let address = other.word_after("listens on");
     std::fs::write(home.path().join(".keyward-server"), json!({"address": address, "ca": gone}).to_string()).unwrap();
     let status = |address: &str, known: &Path| {
         let output =
@@ -298,7 +298,7 @@ fn remembered_ca_does_not_replace_system_roots() {
     };
     assert_eq!(status(&address, known), Some(2), "not initialised");
     assert_eq!(status(&address, gone), Some(1), "no trusted CA signed its certificate");
-    assert_eq!(status(&one.said("listens on"), gone), Some(2));
+    assert_eq!(status(&one.word_after("listens on"), gone), Some(2));
 }
 
 #[test]
@@ -308,30 +308,30 @@ fn key_file_unseals_and_generates_a_root_token() {
     let arguments = ["--data=kept", "--listen=127.0.0.1:0"];
     let server = Server::start(home, &arguments, "kv get");
     let refused = run(home, &["operator", "init", "-key-shares=5", "-key-threshold=3"], "");
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(said.contains("keyward operator init -recovery-shares=5 -recovery-threshold=3"), "{said}");
-    let made: Value = serde_json::from_str(&good(home, &["operator", "init", "-format=json"], "")).unwrap();
-    assert_eq!((&made["unseal_keys_b64"], &made["recovery_keys_threshold"]), (&json!([]), &json!(0)), "{made}");
-    let root = made["root_token"].as_str().unwrap();
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(message.contains("keyward operator init -recovery-shares=5 -recovery-threshold=3"), "{message}");
+    let initialized: Value = serde_json::from_str(&run_ok(home, &["operator", "init", "-format=json"], "")).unwrap();
+    assert_eq!((&initialized["unseal_keys_b64"], &initialized["recovery_keys_threshold"]), (&json!([]), &json!(0)), "{initialized}");
+    let root = initialized["root_token"].as_str().unwrap();
 
     // Create a token that outlives the root token, then check the warning when the root token is revoked.
-    good(home, &["login", "-no-print"], root);
-    good(home, &["policy", "write", "admin", "-"], "path \"*\" { capabilities = [\"read\", \"update\", \"sudo\"] }");
+    run_ok(home, &["login", "-no-print"], root);
+    run_ok(home, &["policy", "write", "admin", "-"], "path \"*\" { capabilities = [\"read\", \"update\", \"sudo\"] }");
     let admin = ["token", "create", "-orphan", "-policy=admin", "-period=768h", "-field=token"];
-    let admin = good(home, &admin, "");
+    let admin = run_ok(home, &admin, "");
     let revoked = run(home, &["token", "revoke", "-self"], "");
-    let said = String::from_utf8_lossy(&revoked.stderr);
-    assert!(revoked.status.success() && said.contains("the last token with the policy root"), "{said}");
-    good(home, &["login", "-no-print"], &admin);
+    let message = String::from_utf8_lossy(&revoked.stderr);
+    assert!(revoked.status.success() && message.contains("the last token with the policy root"), "{message}");
+    run_ok(home, &["login", "-no-print"], &admin);
 
-    good(home, &["operator", "seal"], "");
+    run_ok(home, &["operator", "seal"], "");
     assert_eq!(run(home, &["status"], "").status.code(), Some(2));
-    good(home, &["operator", "unseal"], "");
-    good(home, &["status"], "");
-    let token = good(home, &["operator", "generate-root", "-field=token"], "");
+    run_ok(home, &["operator", "unseal"], "");
+    run_ok(home, &["status"], "");
+    let token = run_ok(home, &["operator", "generate-root", "-field=token"], "");
     assert_ne!(token, root);
-    good(home, &["login", "-no-print"], &token);
-    good(home, &["secrets", "enable", "-path=secret", "kv-v2"], "");
+    run_ok(home, &["login", "-no-print"], &token);
+    run_ok(home, &["secrets", "enable", "-path=secret", "kv-v2"], "");
     server.stop();
 
     for (seal, is_other) in [("shamir", true), ("key_file", false)] {
@@ -339,8 +339,8 @@ fn key_file_unseals_and_generates_a_root_token() {
         let mut again = keyward(home);
         again.arg("server").args(arguments).arg(format!("--seal={seal}"));
         Server::of(again.stderr(std::fs::File::create(&log).unwrap()), "ready").stop();
-        let said = std::fs::read_to_string(&log).unwrap();
-        assert_eq!(said.contains("has another seal: keyfile"), is_other, "{said}");
+        let message = std::fs::read_to_string(&log).unwrap();
+        assert_eq!(message.contains("has another seal: keyfile"), is_other, "{message}");
     }
 }
 
@@ -350,11 +350,11 @@ fn sealed_dev_server_unseals_with_the_printed_key() {
     let home = home.path();
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
     let server = Server::start(home, &arguments, "kv get");
-    let (address, key) = (format!("--address={}", server.said("Address:")), server.said("Unseal key:"));
-    good(home, &[&address, "login", "-no-print"], "root");
-    good(home, &[&address, "operator", "seal"], "");
-    good(home, &[&address, "operator", "unseal"], &key);
-    good(home, &[&address, "status"], "");
+    let (address, key) = (format!("--address={}", server.word_after("Address:")), server.word_after("Unseal key:"));
+    run_ok(home, &[&address, "login", "-no-print"], "root");
+    run_ok(home, &[&address, "operator", "seal"], "");
+    run_ok(home, &[&address, "operator", "unseal"], &key);
+    run_ok(home, &[&address, "status"], "");
     server.stop();
 }
 
@@ -398,28 +398,28 @@ fn generate_root_accepts_shares_together_or_one_by_one() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=shamir"], "kv get");
-    let made: Value = serde_json::from_str(&good(home, &["operator", "init", "-format=json"], "")).unwrap();
-    let shares: Vec<&str> = made["unseal_keys_b64"].as_array().unwrap().iter().map(|s| s.as_str().unwrap()).collect();
-    shares[..3].iter().for_each(|share| drop(good(home, &["operator", "unseal"], share)));
+    let initialized: Value = serde_json::from_str(&run_ok(home, &["operator", "init", "-format=json"], "")).unwrap();
+    let shares: Vec<&str> = initialized["unseal_keys_b64"].as_array().unwrap().iter().map(|s| s.as_str().unwrap()).collect();
+    shares[..3].iter().for_each(|share| drop(run_ok(home, &["operator", "unseal"], share)));
     let generate = |more: &[&str], stdin: &str| run(home, &[&["operator", "generate-root"], more].concat(), stdin);
-    let told = |output: Output| String::from_utf8(output.stdout).unwrap();
+    let text = |output: Output| String::from_utf8(output.stdout).unwrap();
 
     let together = generate(&["-field=token"], &shares[2..].join("\n"));
-    good(home, &["login", "-no-print"], &told(together));
+    run_ok(home, &["login", "-no-print"], &text(together));
 
-    let begun: Value = serde_json::from_str(&told(generate(&["-init", "-format=json"], ""))).unwrap();
+    let attempt: Value = serde_json::from_str(&text(generate(&["-init", "-format=json"], ""))).unwrap();
     let busy = generate(&[], "");
     assert!(String::from_utf8_lossy(&busy.stderr).contains("already in progress"));
-    let nonce = format!("-nonce={}", begun["nonce"].as_str().unwrap());
+    let nonce = format!("-nonce={}", attempt["nonce"].as_str().unwrap());
     let given: Vec<_> =
-        shares.iter().take(3).map(|share| told(generate(&[&nonce, "-", "-format=json"], share))).collect();
+        shares.iter().take(3).map(|share| text(generate(&[&nonce, "-", "-format=json"], share))).collect();
     let last: Value = serde_json::from_str(given.last().unwrap()).unwrap();
     let encoded = format!("-decode={}", last["encoded_token"].as_str().unwrap());
-    let otp = format!("-otp={}", begun["otp"].as_str().unwrap());
-    good(home, &["login", "-no-print"], &told(generate(&[&encoded, &otp, "-field=token"], "")));
+    let otp = format!("-otp={}", attempt["otp"].as_str().unwrap());
+    run_ok(home, &["login", "-no-print"], &text(generate(&[&encoded, &otp, "-field=token"], "")));
 
     let wrong = generate(&[], &[shares[0], shares[1], "qrs="].join("\n"));
     assert!(!wrong.status.success());
-    assert!(told(generate(&["-status"], "")).contains("false"), "a failed attempt is cancelled");
+    assert!(text(generate(&["-status"], "")).contains("false"), "a failed attempt is cancelled");
     server.stop();
 }

@@ -8,20 +8,20 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_model::{Entropy, Secret, Timestamp};
 use serde_json::json;
 
-use crate::hashed;
+use crate::sha256_base64url;
 use crate::jwk::Jwk;
 
 /// Attempts to draw a valid private scalar. Each fails with a probability of 2^-32.
-const DRAWS: usize = 16;
+const ATTEMPTS_MAX: usize = 16;
 
 /// A private key on the curve P-256, for signatures by ES256.
 ///
 /// It has no `Debug`, and is wiped when dropped.
 pub struct Key {
     pair: EcdsaKeyPair,
-    number: Secret<[u8; 32]>,
+    scalar: Secret<[u8; 32]>,
     /// The public key as JSON, for the header of a proof.
-    shown: String,
+    public_jwk: String,
     thumbprint: String,
 }
 
@@ -36,10 +36,10 @@ impl Key {
     /// # Errors
     /// `entropy` yields no valid scalar.
     pub fn generate(entropy: &dyn Entropy) -> Result<Self, KeyError> {
-        for _ in 0..DRAWS {
-            let mut number = Secret::new([0; 32]);
-            entropy.fill(number.expose_mut());
-            if let Ok(key) = Self::from_bytes(number.expose()) {
+        for _ in 0..ATTEMPTS_MAX {
+            let mut scalar = Secret::new([0; 32]);
+            entropy.fill(scalar.expose_mut());
+            if let Ok(key) = Self::from_bytes(scalar.expose()) {
                 return Ok(key);
             }
         }
@@ -51,22 +51,22 @@ impl Key {
     /// # Errors
     /// The bytes are not a valid scalar.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, KeyError> {
-        let number = Secret::new(<[u8; 32]>::try_from(bytes).map_err(|_| KeyError)?);
-        let point = PrivateKey::from_private_key(&ECDH_P256, number.expose()).map_err(|_| KeyError)?;
+        let scalar = Secret::new(<[u8; 32]>::try_from(bytes).map_err(|_| KeyError)?);
+        let point = PrivateKey::from_private_key(&ECDH_P256, scalar.expose()).map_err(|_| KeyError)?;
         let point = point.compute_public_key().map_err(|_| KeyError)?;
         let point = point.as_ref();
         let signing = &ECDSA_P256_SHA256_FIXED_SIGNING;
-        let pair = EcdsaKeyPair::from_private_key_and_public_key(signing, number.expose(), point);
+        let pair = EcdsaKeyPair::from_private_key_and_public_key(signing, scalar.expose(), point);
         let pair = pair.map_err(|_| KeyError)?;
         // An uncompressed point: one prefix byte, then x and y.
         let (x, y) = (point.get(1..33).ok_or(KeyError)?, point.get(33..65).ok_or(KeyError)?);
-        let shown = Jwk::Ec { curve: "P-256".to_owned(), x: x.to_vec(), y: y.to_vec() }.canonical_json();
-        Ok(Self { pair, number, thumbprint: hashed(&shown), shown })
+        let public_jwk = Jwk::Ec { curve: "P-256".to_owned(), x: x.to_vec(), y: y.to_vec() }.canonical_json();
+        Ok(Self { pair, scalar, thumbprint: sha256_base64url(&public_jwk), public_jwk })
     }
 
     /// Returns the private scalar, for [`Key::from_bytes`].
     pub fn to_bytes(&self) -> &Secret<[u8; 32]> {
-        &self.number
+        &self.scalar
     }
 
     /// Returns the thumbprint of the public key (RFC 7638), to which credentials are bound.
@@ -95,12 +95,12 @@ impl Key {
             "htm": method,
             "htu": url.split(['?', '#']).next(),
             "iat": now.seconds(),
-            "ath": hashed(token),
+            "ath": sha256_base64url(token),
         });
         if let Some(nonce) = nonce {
             claims["nonce"] = json!(nonce);
         }
-        let header = format!(r#"{{"typ":"dpop+jwt","alg":"ES256","jwk":{}}}"#, self.shown);
+        let header = format!(r#"{{"typ":"dpop+jwt","alg":"ES256","jwk":{}}}"#, self.public_jwk);
         let mut proof = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(claims.to_string()));
         let signature = self.pair.sign(&SystemRandom::new(), proof.as_bytes()).map_err(|_| KeyError)?;
         proof.push('.');

@@ -31,11 +31,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 pub const ALGORITHMS: &str = "ES256 ES384 Ed25519 EdDSA PS256";
 
 /// BASE64URL(SHA-256(text)): the form of `ath` and of thumbprints.
-fn hashed(text: &str) -> String {
+fn sha256_base64url(text: &str) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
 }
 
 /// Decodes unpadded base64url. Trailing bits must be zero, so each value has one encoding.
-fn decoded(text: &str) -> Option<Vec<u8>> {
+fn decode_base64url(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }

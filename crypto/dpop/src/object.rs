@@ -51,7 +51,7 @@ impl<'de> Visitor<'de> for Members {
         let mut members = BTreeMap::new();
         while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
             match members.entry(name) {
-                Entry::Vacant(place) => place.insert(value),
+                Entry::Vacant(entry) => entry.insert(value),
                 Entry::Occupied(_) => return Err(Error::custom("duplicate member name")),
             };
         }

@@ -6,7 +6,7 @@ use keyward_model::Timestamp;
 use crate::object::Object;
 use crate::public_key::{Algorithm, PublicKey};
 use crate::url::Url;
-use crate::{decoded, hashed};
+use crate::{decode_base64url, sha256_base64url};
 
 /// Maximum length of a proof.
 const BYTES_MAX: usize = 4096;
@@ -69,9 +69,9 @@ pub enum Failure {
     /// `nonce` is missing.
     NoNonce,
     /// `iat` is too far from the server's clock.
-    Moment,
+    IssuedAt,
     /// The access token is bound to another key.
-    OtherKey,
+    KeyMismatch,
 }
 
 impl Failure {
@@ -88,8 +88,8 @@ impl Failure {
         Self::Address,
         Self::Token,
         Self::NoNonce,
-        Self::Moment,
-        Self::OtherKey,
+        Self::IssuedAt,
+        Self::KeyMismatch,
     ];
 
     /// Returns the name of the check, for operators. It is not sent to the client.
@@ -106,8 +106,8 @@ impl Failure {
             Self::Address => "htu",
             Self::Token => "ath",
             Self::NoNonce => "nonce",
-            Self::Moment => "iat",
-            Self::OtherKey => "jkt",
+            Self::IssuedAt => "iat",
+            Self::KeyMismatch => "jkt",
         }
     }
 }
@@ -125,39 +125,39 @@ pub fn verify(proof: &[u8], expected: &Expected<'_>, now: Timestamp) -> Result<P
     let text = std::str::from_utf8(proof).map_err(|_| Failure::Form)?;
     let (signed, signature) = text.rsplit_once('.').ok_or(Failure::Form)?;
     let (header, payload) = signed.split_once('.').ok_or(Failure::Form)?;
-    let part = |text: &str| decoded(text).filter(|part| !part.is_empty()).ok_or(Failure::Form);
+    let part = |text: &str| decode_base64url(text).filter(|part| !part.is_empty()).ok_or(Failure::Form);
     let (header, payload, signature) = (part(header)?, part(payload)?, part(signature)?);
     let header = Object::read(&header).ok_or(Failure::Form)?;
     let claims = Object::read(&payload).ok_or(Failure::Form)?;
     if header.text("typ").as_deref() != Some("dpop+jwt") {
         return Err(Failure::Type);
     }
-    let algorithm = header.text("alg").and_then(|name| Algorithm::named(&name)).ok_or(Failure::Algorithm)?;
+    let algorithm = header.text("alg").and_then(|name| Algorithm::from_name(&name)).ok_or(Failure::Algorithm)?;
     if header.has("crit") || (header.has("b64") && header.get("b64") != Some(true)) {
         return Err(Failure::Algorithm);
     }
     let jwk = header.get::<Object<'_>>("jwk").ok_or(Failure::Key)?;
     let key = PublicKey::read(&jwk, algorithm).ok_or(Failure::Key)?;
-    if !key.signed(signed.as_bytes(), &signature) {
+    if !key.verifies(signed.as_bytes(), &signature) {
         return Err(Failure::Signature);
     }
-    let said = Claims::read(&claims, now).ok_or(Failure::Claims)?;
-    if said.htm != expected.method {
+    let parsed = Claims::read(&claims, now).ok_or(Failure::Claims)?;
+    if parsed.htm != expected.method {
         return Err(Failure::Method);
     }
-    if Url::parse(&said.htu).as_ref() != Some(expected.url) {
+    if Url::parse(&parsed.htu).as_ref() != Some(expected.url) {
         return Err(Failure::Address);
     }
-    verify_slices_are_equal(said.ath.as_bytes(), hashed(expected.token).as_bytes()).map_err(|_| Failure::Token)?;
-    let nonce = said.nonce.ok_or(Failure::NoNonce)?;
+    verify_slices_are_equal(parsed.ath.as_bytes(), sha256_base64url(expected.token).as_bytes()).map_err(|_| Failure::Token)?;
+    let nonce = parsed.nonce.ok_or(Failure::NoNonce)?;
     let second = now.seconds();
-    if said.iat < second.saturating_sub(PAST_S) || said.iat > second.saturating_add(FUTURE_S) {
-        return Err(Failure::Moment);
+    if parsed.iat < second.saturating_sub(PAST_S) || parsed.iat > second.saturating_add(FUTURE_S) {
+        return Err(Failure::IssuedAt);
     }
     if expected.jkt.is_some_and(|jkt| jkt != key.thumbprint) {
-        return Err(Failure::OtherKey);
+        return Err(Failure::KeyMismatch);
     }
-    Ok(Proof { jkt: key.thumbprint, jti: said.jti, nonce, iat: said.iat })
+    Ok(Proof { jkt: key.thumbprint, jti: parsed.jti, nonce, iat: parsed.iat })
 }
 
 /// The typed claims of a proof.

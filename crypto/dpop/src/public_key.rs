@@ -7,7 +7,7 @@ use aws_lc_rs::signature::{
 
 use crate::jwk::Jwk;
 use crate::object::Object;
-use crate::{decoded, hashed};
+use crate::{decode_base64url, sha256_base64url};
 
 /// Members that only a private or symmetric key has.
 const PRIVATE: [&str; 8] = ["d", "p", "q", "dp", "dq", "qi", "oth", "k"];
@@ -27,7 +27,7 @@ pub(crate) enum Algorithm {
 
 impl Algorithm {
     /// Parses the `alg` header parameter. `EdDSA` is the older name of `Ed25519` (RFC 9864).
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "ES256" => Self::Es256,
             "ES384" => Self::Es384,
@@ -51,7 +51,7 @@ impl PublicKey {
         if PRIVATE.iter().any(|name| jwk.has(name)) {
             return None;
         }
-        let jwk = Jwk::parse(|name| jwk.text(name), decoded)?;
+        let jwk = Jwk::parse(|name| jwk.text(name), decode_base64url)?;
         let key = match (algorithm, &jwk) {
             (Algorithm::Es256, Jwk::Ec { x, y, .. }) if x.len() == 32 && y.len() == 32 => {
                 curve_key(&jwk, "P-256", &ECDSA_P256_SHA256_FIXED)
@@ -63,11 +63,11 @@ impl PublicKey {
             (Algorithm::Ps256, Jwk::Rsa { n, e }) => rsa_key(n, e),
             _ => None,
         }?;
-        Some(Self { key, thumbprint: hashed(&jwk.canonical_json()) })
+        Some(Self { key, thumbprint: sha256_base64url(&jwk.canonical_json()) })
     }
 
     /// Whether `signature` is this key's signature of `message`.
-    pub(crate) fn signed(&self, message: &[u8], signature: &[u8]) -> bool {
+    pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         self.key.verify_sig(message, signature).is_ok()
     }
 }

@@ -18,7 +18,7 @@ impl Url {
     /// Parses a URL. Returns `None` if it is not valid as `htu`.
     pub fn parse(text: &str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://")?;
-        let (scheme, usual_port) = match scheme.to_ascii_lowercase().as_str() {
+        let (scheme, default_port) = match scheme.to_ascii_lowercase().as_str() {
             "https" => ("https", 443),
             "http" => ("http", 80),
             _ => return None,
@@ -26,11 +26,11 @@ impl Url {
         let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (host, port) = host_and_port(authority)?;
         let mut text = format!("{scheme}://{host}");
-        if let Some(port) = port.filter(|port| *port != usual_port) {
+        if let Some(port) = port.filter(|port| *port != default_port) {
             text.push_str(&format!(":{port}"));
         }
         let path = text.len();
-        text.push_str(&normal_path(rest.split(['?', '#']).next().unwrap_or_default())?);
+        text.push_str(&normalize_path(rest.split(['?', '#']).next().unwrap_or_default())?);
         Some(Self { text, path })
     }
 
@@ -72,7 +72,7 @@ fn host_and_port(authority: &str) -> Option<(String, Option<u16>)> {
     (is_name && !host.is_empty() && !host.ends_with('.')).then(|| (host.to_ascii_lowercase(), port))
 }
 
-fn normal_path(path: &str) -> Option<String> {
+fn normalize_path(path: &str) -> Option<String> {
     let mut out = String::with_capacity(path.len().max(1));
     let mut bytes = path.bytes();
     while let Some(byte) = bytes.next() {
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn urls_are_compared_after_normalisation() {
         const HOST: &str = "https://keyward.example.com";
-        for (claimed, asked, equal) in [
+        for (claimed, requested, equal) in [
             ("https://Keyward.Example.com:443/v1/secrets/read", "/v1/secrets/read", Some(true)),
             ("https://keyward.example.com/v1/secrets/read?x=1#y", "/v1/secrets/read", Some(true)),
             ("https://keyward.example.com/v1/secrets/read/", "/v1/secrets/read", Some(false)),
@@ -121,8 +121,8 @@ mod tests {
             ("https://keyward.example.com:8443/v1/secrets/read", "/v1/secrets/read", Some(false)),
             ("https://keyward.example.com/V1/secrets/read", "/v1/secrets/read", Some(false)),
         ] {
-            let asked = Url::parse(&format!("{HOST}{asked}")).unwrap();
-            assert_eq!(Url::parse(claimed).map(|claimed| claimed == asked), equal, "{claimed}");
+            let requested = Url::parse(&format!("{HOST}{requested}")).unwrap();
+            assert_eq!(Url::parse(claimed).map(|claimed| claimed == requested), equal, "{claimed}");
         }
     }
 

@@ -7,7 +7,7 @@ use keyward_model::{Entropy, Row, SecretBytes, Table};
 use super::Keyring;
 use crate::CryptoError;
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
-use crate::place::{Kind, Place};
+use crate::aad::{Kind, Aad};
 
 /// The body of a row under a key derived from its epoch's key.
 const ROW: u8 = 0x01;
@@ -39,13 +39,13 @@ impl Keyring {
         entropy: &dyn Entropy,
     ) -> Vec<u8> {
         let (epoch, prf) = self.sealing_epoch();
-        let place = self.row_place(epoch, &Columns { table, key, rev, group, due, head });
-        let salt = self.hedge.hedge(entropy, LABEL, [place.as_bytes(), plaintext]);
+        let aad = self.row_aad(epoch, &Columns { table, key, rev, group, due, head });
+        let salt = self.hedge.hedge(entropy, LABEL, [aad.as_bytes(), plaintext]);
         let mut out = Vec::with_capacity(6 + SALT + plaintext.len() + TAG);
         out.extend_from_slice(&[SUITE, ROW]);
         out.extend_from_slice(&epoch.to_be_bytes());
         out.extend_from_slice(&salt);
-        OnceKey::new(prf.derive(LABEL, &salt)).seal(place.as_bytes(), plaintext, &mut out);
+        OnceKey::new(prf.derive(LABEL, &salt)).seal(aad.as_bytes(), plaintext, &mut out);
         out
     }
 
@@ -61,19 +61,19 @@ impl Keyring {
         let epoch = u32::from_be_bytes(*epoch);
         let prf = self.opening_epoch(epoch)?;
         let columns = Columns { table, key: &row.key, rev: row.rev, group: &row.group, due: row.due, head: row.head };
-        OnceKey::new(prf.derive(LABEL, salt)).open(self.row_place(epoch, &columns).as_bytes(), sealed)
+        OnceKey::new(prf.derive(LABEL, salt)).open(self.row_aad(epoch, &columns).as_bytes(), sealed)
     }
 
-    fn row_place(&self, epoch: u32, columns: &Columns<'_>) -> Place {
-        let mut place = Place::new(self.domain, Kind::Row);
-        place.field(&[columns.table as u8]);
-        place.field(columns.key);
-        place.number(columns.rev);
-        place.field(columns.group);
-        place.optional(columns.due.map(i64::cast_unsigned));
-        place.optional(columns.head);
-        place.number(epoch.into());
-        place
+    fn row_aad(&self, epoch: u32, columns: &Columns<'_>) -> Aad {
+        let mut aad = Aad::new(self.domain, Kind::Row);
+        aad.field(&[columns.table as u8]);
+        aad.field(columns.key);
+        aad.number(columns.rev);
+        aad.field(columns.group);
+        aad.optional(columns.due.map(i64::cast_unsigned));
+        aad.optional(columns.head);
+        aad.number(epoch.into());
+        aad
     }
 }
 

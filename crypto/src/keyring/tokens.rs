@@ -7,7 +7,7 @@ use keyward_model::{Entropy, SecretBytes};
 use super::Keyring;
 use crate::CryptoError;
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
-use crate::place::{Kind, Place};
+use crate::aad::{Kind, Aad};
 
 /// A token's contents, under a key derived from the sealed-token key.
 const TOKEN: u8 = 0x04;
@@ -17,12 +17,12 @@ const LABEL: &str = "sealed token";
 impl Keyring {
     /// Encrypts a token's contents. Only keyrings of this data domain can decrypt it.
     pub fn seal_token(&self, plaintext: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
-        let place = Place::new(self.domain, Kind::Token);
-        let salt = self.hedge.hedge(entropy, LABEL, [place.as_bytes(), plaintext]);
+        let aad = Aad::new(self.domain, Kind::Token);
+        let salt = self.hedge.hedge(entropy, LABEL, [aad.as_bytes(), plaintext]);
         let mut out = Vec::with_capacity(2 + SALT + plaintext.len() + TAG);
         out.extend_from_slice(&[SUITE, TOKEN]);
         out.extend_from_slice(&salt);
-        OnceKey::new(self.sealed_tokens.derive(LABEL, &salt)).seal(place.as_bytes(), plaintext, &mut out);
+        OnceKey::new(self.sealed_tokens.derive(LABEL, &salt)).seal(aad.as_bytes(), plaintext, &mut out);
         out
     }
 
@@ -35,7 +35,7 @@ impl Keyring {
         let rest = strip_header(sealed, TOKEN)?;
         let (salt, sealed) = rest.split_first_chunk::<SALT>().ok_or(CryptoError::Malformed)?;
         let key = OnceKey::new(self.sealed_tokens.derive(LABEL, salt));
-        key.open(Place::new(self.domain, Kind::Token).as_bytes(), sealed)
+        key.open(Aad::new(self.domain, Kind::Token).as_bytes(), sealed)
     }
 }
 

@@ -14,7 +14,7 @@ use super::Keyring;
 use crate::CryptoError;
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
 use crate::kdf::derive_once;
-use crate::place::{Kind, Place};
+use crate::aad::{Kind, Aad};
 
 /// A value under a data key.
 const PAYLOAD: u8 = 0x02;
@@ -29,13 +29,13 @@ const LABEL: &str = "wrap";
 impl Keyring {
     /// Seals the value of `version` of `secret` under a fresh data key, and wraps that key under the active epoch.
     pub fn seal_version(&self, secret: Id, version: u64, plaintext: &[u8], entropy: &dyn Entropy) -> VersionBlob {
-        let place = self.payload_place(secret, version);
-        let data_key = Secret::new(self.hedge.hedge(entropy, "data key", [place.as_bytes(), plaintext]));
+        let aad = self.payload_aad(secret, version);
+        let data_key = Secret::new(self.hedge.hedge(entropy, "data key", [aad.as_bytes(), plaintext]));
         let wrapped = self.wrap(secret, version, &data_key, entropy);
         let mut payload = Vec::with_capacity(2 + COMMITMENT + plaintext.len() + TAG);
         payload.extend_from_slice(&[SUITE, PAYLOAD]);
         payload.extend_from_slice(commitment(&data_key).expose());
-        OnceKey::new(data_key).seal(place.as_bytes(), plaintext, &mut payload);
+        OnceKey::new(data_key).seal(aad.as_bytes(), plaintext, &mut payload);
         VersionBlob { wrapped, payload }
     }
 
@@ -58,7 +58,7 @@ impl Keyring {
         if !bool::from(commitment(&data_key).expose().ct_eq(stored)) {
             return Err(CryptoError::Integrity);
         }
-        OnceKey::new(data_key).open(self.payload_place(secret, version).as_bytes(), sealed)
+        OnceKey::new(data_key).open(self.payload_aad(secret, version).as_bytes(), sealed)
     }
 
     /// Rewraps the data key under the active epoch, or returns `None` if it already uses that epoch. The payload is
@@ -81,13 +81,13 @@ impl Keyring {
 
     fn wrap(&self, secret: Id, version: u64, data_key: &Secret<[u8; 32]>, entropy: &dyn Entropy) -> Vec<u8> {
         let (epoch, prf) = self.sealing_epoch();
-        let place = self.wrap_place(secret, version, epoch);
-        let salt = self.hedge.hedge(entropy, LABEL, [place.as_bytes(), data_key.expose()]);
+        let aad = self.wrap_aad(secret, version, epoch);
+        let salt = self.hedge.hedge(entropy, LABEL, [aad.as_bytes(), data_key.expose()]);
         let mut out = Vec::with_capacity(6 + SALT + 32 + TAG);
         out.extend_from_slice(&[SUITE, BY_EPOCH]);
         out.extend_from_slice(&epoch.to_be_bytes());
         out.extend_from_slice(&salt);
-        OnceKey::new(prf.derive(LABEL, &salt)).seal(place.as_bytes(), data_key.expose(), &mut out);
+        OnceKey::new(prf.derive(LABEL, &salt)).seal(aad.as_bytes(), data_key.expose(), &mut out);
         out
     }
 
@@ -97,25 +97,25 @@ impl Keyring {
         let (salt, sealed) = rest.split_first_chunk::<SALT>().ok_or(CryptoError::Malformed)?;
         let epoch = u32::from_be_bytes(*epoch);
         let prf = self.opening_epoch(epoch)?;
-        OnceKey::new(prf.derive(LABEL, salt)).open_key(self.wrap_place(secret, version, epoch).as_bytes(), sealed)
+        OnceKey::new(prf.derive(LABEL, salt)).open_key(self.wrap_aad(secret, version, epoch).as_bytes(), sealed)
     }
 
-    fn payload_place(&self, secret: Id, version: u64) -> Place {
-        let mut place = Place::new(self.domain, Kind::Payload);
-        place.field(&secret.0);
-        place.number(version);
-        place.field(b"value");
-        place
+    fn payload_aad(&self, secret: Id, version: u64) -> Aad {
+        let mut aad = Aad::new(self.domain, Kind::Payload);
+        aad.field(&secret.0);
+        aad.number(version);
+        aad.field(b"value");
+        aad
     }
 
-    fn wrap_place(&self, secret: Id, version: u64, epoch: u32) -> Place {
-        let mut place = Place::new(self.domain, Kind::Wrap);
-        place.field(&secret.0);
-        place.number(version);
-        place.field(b"value");
-        place.field(&[BY_EPOCH]);
-        place.number(epoch.into());
-        place
+    fn wrap_aad(&self, secret: Id, version: u64, epoch: u32) -> Aad {
+        let mut aad = Aad::new(self.domain, Kind::Wrap);
+        aad.field(&secret.0);
+        aad.number(version);
+        aad.field(b"value");
+        aad.field(&[BY_EPOCH]);
+        aad.number(epoch.into());
+        aad
     }
 }
 

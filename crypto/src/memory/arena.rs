@@ -43,10 +43,10 @@ impl<T> Locked<T> {
     /// of memory, like any allocation.
     pub fn new(value: T) -> Self {
         let () = Self::FITS;
-        let place = arena().take(units::<T>()).cast::<T>();
+        let block = arena().allocate(units::<T>()).cast::<T>();
         // SAFETY: the arena gave this range to us alone; it is large enough and aligned (FITS, UNIT).
-        unsafe { place.write(value) };
-        Self(place)
+        unsafe { block.write(value) };
+        Self(block)
     }
 }
 
@@ -89,7 +89,7 @@ impl<T> Drop for Locked<T> {
             ptr::drop_in_place(self.0.as_ptr());
             wipe(self.0.cast(), units::<T>() * UNIT);
         }
-        arena().give_back(self.0.cast(), units::<T>());
+        arena().free(self.0.cast(), units::<T>());
     }
 }
 
@@ -156,18 +156,18 @@ fn arena() -> std::sync::MutexGuard<'static, Arena> {
 }
 
 impl Arena {
-    fn take(&mut self, count: usize) -> NonNull<u8> {
+    fn allocate(&mut self, count: usize) -> NonNull<u8> {
         loop {
-            if let Some(found) = self.regions.iter_mut().find_map(|region| region.take(count)) {
+            if let Some(found) = self.regions.iter_mut().find_map(|region| region.allocate(count)) {
                 return found;
             }
             self.grow();
         }
     }
 
-    fn give_back(&mut self, place: NonNull<u8>, count: usize) {
+    fn free(&mut self, block: NonNull<u8>, count: usize) {
         for region in &mut self.regions {
-            let offset = place.as_ptr().addr().wrapping_sub(region.start.as_ptr().addr());
+            let offset = block.as_ptr().addr().wrapping_sub(region.start.as_ptr().addr());
             if offset < REGION {
                 let first = offset / UNIT;
                 region.used[first..first + count].fill(false);
@@ -184,7 +184,7 @@ impl Arena {
 }
 
 impl Region {
-    fn take(&mut self, count: usize) -> Option<NonNull<u8>> {
+    fn allocate(&mut self, count: usize) -> Option<NonNull<u8>> {
         let mut run = 0;
         for unit in 0..UNITS {
             run = if self.used[unit] { 0 } else { run + 1 };
@@ -280,15 +280,15 @@ mod tests {
     #[test]
     fn drop_runs_once_and_wipes() {
         let mut arena = Arena { regions: Vec::new() };
-        let place = arena.take(2);
+        let block = arena.allocate(2);
         // SAFETY: we own the two units and wipe them before freeing, as `Locked` does.
         unsafe {
-            place.write_bytes(1, 128);
-            wipe(place, 128);
-            assert_eq!(*place.cast::<[u8; 128]>().as_ref(), [0; 128]);
+            block.write_bytes(1, 128);
+            wipe(block, 128);
+            assert_eq!(*block.cast::<[u8; 128]>().as_ref(), [0; 128]);
         }
-        arena.give_back(place, 2);
-        assert_eq!(arena.take(2), place, "freed units are used again");
+        arena.free(block, 2);
+        assert_eq!(arena.allocate(2), block, "freed units are used again");
 
         let counted = std::sync::Arc::new(());
         let held = Locked::new(counted.clone());

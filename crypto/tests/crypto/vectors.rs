@@ -111,15 +111,15 @@ fn version_opens_only_with_its_own_secret_and_number() {
 #[test]
 fn another_domain_opens_nothing() {
     let (ring, entropy) = ring();
-    let elsewhere = Keyring::generate(Id([0xd1; 16]), Timestamp(0), &SeededEntropy::new(42));
-    assert_eq!(ring.token_hash(b"same keys"), elsewhere.token_hash(b"same keys"));
+    let other_domain = Keyring::generate(Id([0xd1; 16]), Timestamp(0), &SeededEntropy::new(42));
+    assert_eq!(ring.token_hash(b"same keys"), other_domain.token_hash(b"same keys"));
     let row = sealed_row(&ring, &entropy);
     let blob = ring.seal_version(SECRET, 3, b"hunter2", &entropy);
-    assert_eq!(elsewhere.open_row(Table::Secrets, &row).unwrap_err(), CryptoError::Integrity);
-    let opened = elsewhere.open_version(SECRET, 3, &blob.wrapped, &blob.payload);
+    assert_eq!(other_domain.open_row(Table::Secrets, &row).unwrap_err(), CryptoError::Integrity);
+    let opened = other_domain.open_version(SECRET, 3, &blob.wrapped, &blob.payload);
     assert_eq!(opened.unwrap_err(), CryptoError::Integrity);
     let sum = keyward_model::StateSum([1; 4]);
-    assert!(!elsewhere.verify_sum(sum, &ring.sign_sum(sum)));
+    assert!(!other_domain.verify_sum(sum, &ring.sign_sum(sum)));
 }
 
 #[test]
@@ -209,16 +209,16 @@ fn shamir_shares_match_vault_format() {
     let key = std::array::from_fn(|i| (i * 37) as u8);
     let shares = shamir::split(&key, 5, 3, &SeededEntropy::new(9)).unwrap();
     let shares: Vec<&[u8]> = shares.iter().map(|share| share.expose().as_slice()).collect();
-    assert_eq!(schoolbook(&[shares[4], shares[0], shares[2]]), key);
-    assert_ne!(schoolbook(&[shares[4], shares[0]]), key);
+    assert_eq!(schoolbook_combine(&[shares[4], shares[0], shares[2]]), key);
+    assert_ne!(schoolbook_combine(&[shares[4], shares[0]]), key);
     // And the other way: the line through (0, key) with slope 0x53, evaluated by schoolbook, combines here.
-    let share = |x: u8| Secret::new(key.iter().map(|byte| byte ^ times(0x53, x)).chain([x]).collect::<Vec<u8>>());
+    let share = |x: u8| Secret::new(key.iter().map(|byte| byte ^ gf_mul(0x53, x)).chain([x]).collect::<Vec<u8>>());
     let shares: [SecretBytes; 2] = [share(0xca), share(0x02)];
     assert_eq!(shamir::combine(&shares).unwrap().expose(), &key);
-    assert_eq!(times(0x53, 0xca), 1, "FIPS 197 §4.2: {{53}} and {{ca}} are inverse");
+    assert_eq!(gf_mul(0x53, 0xca), 1, "FIPS 197 §4.2: {{53}} and {{ca}} are inverse");
 }
 
-fn times(a: u8, b: u8) -> u8 {
+fn gf_mul(a: u8, b: u8) -> u8 {
     let mut product = 0u16;
     for bit in 0..8 {
         if b >> bit & 1 == 1 {
@@ -233,12 +233,12 @@ fn times(a: u8, b: u8) -> u8 {
     product as u8
 }
 
-fn schoolbook(shares: &[&[u8]]) -> [u8; 32] {
-    let inverse = |a: u8| (1..=255).find(|b| times(a, *b) == 1).unwrap_or(0);
+fn schoolbook_combine(shares: &[&[u8]]) -> [u8; 32] {
+    let inverse = |a: u8| (1..=255).find(|b| gf_mul(a, *b) == 1).unwrap_or(0);
     std::array::from_fn(|i| {
         shares.iter().fold(0, |sum, share| {
             let others = shares.iter().map(|other| other[32]).filter(|x| *x != share[32]);
-            sum ^ others.fold(share[i], |term, x| times(term, times(x, inverse(x ^ share[32]))))
+            sum ^ others.fold(share[i], |term, x| gf_mul(term, gf_mul(x, inverse(x ^ share[32]))))
         })
     })
 }

@@ -22,7 +22,7 @@ impl Reader<'_> {
             let entity = entity?;
             let content = content::Entity {
                 name: entity.name,
-                policies: self.held(&entity.policies),
+                policies: self.assigned_policies(&entity.policies),
                 metadata: entity.metadata,
                 disabled: entity.disabled,
                 created: entity.created.unwrap_or_default(),
@@ -33,7 +33,7 @@ impl Reader<'_> {
                 let name = format!("identity/entity-alias/id/{}", alias.id);
                 sink(match self.alias(&entity.id, alias) {
                     Some(content) => ImportItem::new(name, &content),
-                    None => ImportItem::with(name, State::Stays(NO_METHOD.into())),
+                    None => ImportItem::with_state(name, State::Skipped(NO_METHOD.into())),
                 })?;
             }
             known.insert(entity.id);
@@ -62,12 +62,12 @@ impl Reader<'_> {
         let content = content::Group {
             name: group.name.clone(),
             external: group.external,
-            policies: self.held(&group.policies),
+            policies: self.assigned_policies(&group.policies),
             metadata: group.metadata.clone(),
             alias,
             created: group.created.unwrap_or_default(),
         };
-        ImportItem::new(format!("identity/group/id/{}", group.id), &content).noting(note)
+        ImportItem::new(format!("identity/group/id/{}", group.id), &content).with_note(note)
     }
 
     /// Converts an alias. Returns `None` if its auth method is not imported.

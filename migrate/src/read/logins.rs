@@ -23,7 +23,7 @@ impl Reader<'_> {
         for list in self.snapshot.crls(mount) {
             let list = list?;
             let note = list.url.map(|url| format!("Keyward does not fetch {url}: write each new list to this path"));
-            sink(ImportItem::new(format!("crls/{}", list.name), &list.serials.join(" ")).noting(note))?;
+            sink(ImportItem::new(format!("crls/{}", list.name), &list.serials.join(" ")).with_note(note))?;
         }
         Ok(())
     }
@@ -34,7 +34,7 @@ impl Reader<'_> {
             "userpass" => {
                 for user in self.snapshot.users(mount) {
                     sink(or_unreadable(user, |user| {
-                        self.defined("", &user.definition, &[("password_hash", user.bcrypt.expose())])
+                        self.definition_item("", &user.definition, &[("password_hash", user.bcrypt.expose())])
                     })?)?;
                 }
             }
@@ -51,9 +51,9 @@ impl Reader<'_> {
         self.token_store().map_or(Ok(()), |store| self.definitions(store, "auth/token/", sink))
     }
 
-    fn definitions(&self, mount: &Mount, before: &str, sink: Sink<'_>) -> Result<(), Error> {
+    fn definitions(&self, mount: &Mount, prefix: &str, sink: Sink<'_>) -> Result<(), Error> {
         let mut found = self.snapshot.definitions(mount);
-        found.try_for_each(|definition| sink(or_unreadable(definition, |found| self.defined(before, &found, &[]))?))
+        found.try_for_each(|definition| sink(or_unreadable(definition, |found| self.definition_item(prefix, &found, &[]))?))
     }
 
     fn approles(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), Error> {
@@ -61,7 +61,7 @@ impl Reader<'_> {
             let mut read = None;
             sink(or_unreadable(role, |role| {
                 let role = read.insert(role);
-                self.defined(
+                self.definition_item(
                     "",
                     &role.definition,
                     &[("role_id", role.role_id.expose()), (ROLE_KEY, role.hmac_key.expose())],
@@ -77,15 +77,15 @@ impl Reader<'_> {
 
     fn secret_id(&self, role: &AppRole, secret: keyward_snapshot::SecretId) -> ImportItem {
         let name = format!("secret-id/{}/{}", role.name, secret.accessor);
-        if secret.end.is_some_and(|end| end <= self.now) {
-            return ImportItem::with(name, State::Ended);
+        if secret.expires.is_some_and(|end| end <= self.now) {
+            return ImportItem::with_state(name, State::Expired);
         }
         let content = SecretId {
             role_key: Hidden::new(role.hmac_key.expose()),
             hmac: Hidden::new(hex::encode(secret.hmac.expose())),
             created: secret.created.unwrap_or_default(),
             updated: secret.updated.unwrap_or_default(),
-            expires: secret.end,
+            expires: secret.expires,
             ttl_s: signed(secret.ttl),
             uses: signed(secret.num_uses),
             metadata: secret.metadata,
@@ -96,20 +96,20 @@ impl Reader<'_> {
     }
 
     /// Builds an item from the parameters of a write, adding `extra` and mapping policy names to the target.
-    fn defined(&self, before: &str, definition: &Definition, more: &[(&str, &str)]) -> Result<ImportItem, Error> {
+    fn definition_item(&self, prefix: &str, definition: &Definition, extra: &[(&str, &str)]) -> Result<ImportItem, Error> {
         let unreadable = || Error::Snapshot(format!("{} of the snapshot cannot be read", definition.path));
         let Ok(Value::Object(mut body)) = serde_json::from_slice(definition.body.expose()) else {
             return Err(unreadable());
         };
         for name in ["token_policies", "allowed_policies", "disallowed_policies"] {
             let Some(list) = body.get_mut(name) else { continue };
-            let there: Vec<String> = serde_json::from_value(list.take()).map_err(|_| unreadable())?;
+            let source_names: Vec<String> = serde_json::from_value(list.take()).map_err(|_| unreadable())?;
             *list = match name {
                 "disallowed_policies" => {
-                    let both: BTreeSet<_> = there.iter().flat_map(|name| [name, self.names.policy(name)]).collect();
+                    let both: BTreeSet<_> = source_names.iter().flat_map(|name| [name, self.names.policy(name)]).collect();
                     both.into_iter().collect()
                 }
-                _ => self.held(&there).into(),
+                _ => self.assigned_policies(&source_names).into(),
             };
         }
         // Vault stores OCSP defaults even if OCSP is disabled.
@@ -120,12 +120,12 @@ impl Reader<'_> {
         let is_open = has("allowed_policies_glob")
             || (!has("allowed_policies") && (has("disallowed_policies") || has("disallowed_policies_glob")));
         if is_open {
-            self.seen.borrow_mut().open_roles.insert(format!("{before}{}", definition.path));
+            self.seen.borrow_mut().open_roles.insert(format!("{prefix}{}", definition.path));
         }
         let note = ((has("allowed_policies_glob") || has("disallowed_policies_glob"))
             && self.names.renamed().next().is_some())
         .then(|| "its patterns of policies do not follow -policy: check them".to_owned());
-        body.extend(more.iter().map(|(name, text)| ((*name).to_owned(), (*text).into())));
-        Ok(ImportItem::new(format!("{before}{}", definition.path), &body).noting(note))
+        body.extend(extra.iter().map(|(name, text)| ((*name).to_owned(), (*text).into())));
+        Ok(ImportItem::new(format!("{prefix}{}", definition.path), &body).with_note(note))
     }
 }

@@ -54,7 +54,7 @@ fn versioned(secret: Kv2Secret) -> ImportItem {
         metadata_version: secret.metadata_version,
         custom_metadata: secret.custom_metadata,
     };
-    ImportItem::with(secret.path, State::Comes { content: json!(content), values, note })
+    ImportItem::with_state(secret.path, State::Send { content: json!(content), values, note })
 }
 
 fn author(actor: Actor) -> Author {

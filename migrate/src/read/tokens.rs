@@ -12,7 +12,7 @@ use crate::item::{ImportItem, State};
 
 /// State that a token inherits from its ancestors.
 #[derive(Clone, Copy, Default)]
-struct Above<'a> {
+struct Ancestry<'a> {
     /// The nearest imported ancestor.
     parent: Option<&'a str>,
     /// The earliest expiry among skipped ancestors, whose expiry will no longer revoke their children.
@@ -30,7 +30,7 @@ impl Reader<'_> {
         for token in self.snapshot.tokens() {
             match token {
                 Ok(token) => tokens.push(token),
-                Err(error) => sink(or_unreadable(Err(error), Ok)?.called("a token"))?,
+                Err(error) => sink(or_unreadable(Err(error), Ok)?.with_label("a token"))?,
             }
         }
         let mut children: HashMap<&str, Vec<&Token>> =
@@ -40,31 +40,31 @@ impl Reader<'_> {
             // Vault accepts a token whose parent entry no longer exists.
             match token.parent.as_ref().and_then(|parent| children.get_mut(&**parent.expose())) {
                 Some(family) => family.push(token),
-                None => next.push((token, Above::default())),
+                None => next.push((token, Ancestry::default())),
             }
         }
         self.seen.borrow_mut().cubbyholes = 0;
-        while let Some((token, above)) = next.pop() {
-            let own_end = token.lease.as_ref().and_then(|lease| lease.end);
-            let end = [own_end, above.end].into_iter().flatten().min();
+        while let Some((token, ancestry)) = next.pop() {
+            let own_end = token.lease.as_ref().and_then(|lease| lease.expires);
+            let end = [own_end, ancestry.end].into_iter().flatten().min();
             let name = format!("auth/token/accessors/{}", token.accessor);
-            let (thing, below) = match self.why_it_stays(token) {
-                _ if above.ended || token.revoked || end.is_some_and(|end| end <= self.now) => {
-                    (ImportItem::with(name, State::Ended), Above { ended: true, ..above })
+            let (item, below) = match self.skip_reason(token) {
+                _ if ancestry.ended || token.revoked || end.is_some_and(|end| end <= self.now) => {
+                    (ImportItem::with_state(name, State::Expired), Ancestry { ended: true, ..ancestry })
                 }
-                Some(why) => (ImportItem::with(name, State::Stays(why.into())), Above { end, ..above }),
+                Some(why) => (ImportItem::with_state(name, State::Skipped(why.into())), Ancestry { end, ..ancestry }),
                 None => (
-                    self.token(name, token, above.parent, end),
-                    Above { parent: Some(&token.accessor), ..Above::default() },
+                    self.token(name, token, ancestry.parent, end),
+                    Ancestry { parent: Some(&token.accessor), ..Ancestry::default() },
                 ),
             };
-            sink(thing)?;
+            sink(item)?;
             next.extend(children.remove(&**token.id.expose()).into_iter().flatten().map(|child| (child, below)));
         }
         Ok(())
     }
 
-    fn why_it_stays(&self, token: &Token) -> Option<&'static str> {
+    fn skip_reason(&self, token: &Token) -> Option<&'static str> {
         if token.wrapping {
             Some("wrapped responses are not imported; unwrap it on the old server, or request it again")
         } else if token.inline_policy.is_some() || token.no_identity_policies || token.accessor.is_empty() {
@@ -78,25 +78,25 @@ impl Reader<'_> {
 
     fn token(&self, name: String, token: &Token, parent: Option<&str>, end: Option<Timestamp>) -> ImportItem {
         let lease = token.lease.as_ref();
-        let made_by =
+        let issued_by =
             |mount: &&Mount| match lease.map(|lease| &lease.alias_mount_accessor).filter(|known| !known.is_empty()) {
                 Some(accessor) => *accessor == mount.accessor,
                 None => token.path.strip_prefix("auth/").is_some_and(|path| path.starts_with(&mount.path)),
             };
         let is_login = !token.path.starts_with("auth/token/");
-        let method = self.snapshot.auth_mounts().iter().find(made_by).filter(|_| is_login);
+        let method = self.snapshot.auth_mounts().iter().find(issued_by).filter(|_| is_login);
         let login = method.filter(|mount| Self::engine(mount, true).is_some()).map(|mount| {
             let alias = lease.map(|lease| lease.alias_name.clone()).unwrap_or_default();
             (mount.uuid.clone(), if mount.kind == "userpass" { alias.to_lowercase() } else { alias })
         });
-        let is_stranded = is_login && login.is_none();
+        let lacks_auth_method = is_login && login.is_none();
         let of_lease = |pick: fn(&keyward_snapshot::TokenLease) -> u64| lease.filter(|_| is_login).map_or(0, pick);
         self.seen.borrow_mut().cubbyholes += token.cubbyhole_entries;
         let content = content::Token {
             id: Hidden::new(token.id.expose()),
             parent: parent.map(str::to_owned),
             login,
-            policies: self.held(&token.policies),
+            policies: self.assigned_policies(&token.policies),
             path: self.names.path(&token.path),
             display_name: token.display_name.clone(),
             meta: Some(token.meta.clone()).filter(|meta| !meta.is_empty()),
@@ -111,10 +111,10 @@ impl Reader<'_> {
             bound_cidrs: token.bound_cidrs.clone(),
             role: Some(token.role.clone()).filter(|role| !role.is_empty()),
             entity: Some(token.entity_id.clone()).filter(|id| !id.is_empty()),
-            renewable: lease.is_some_and(|lease| lease.renewable) && !is_stranded,
+            renewable: lease.is_some_and(|lease| lease.renewable) && !lacks_auth_method,
         };
-        let note = is_stranded
+        let note = lacks_auth_method
             .then(|| "it is valid until it expires, but cannot be renewed: its auth method is not imported".into());
-        ImportItem::new(name, &content).noting(note)
+        ImportItem::new(name, &content).with_note(note)
     }
 }

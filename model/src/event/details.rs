@@ -41,7 +41,7 @@ pub struct Details<'a> {
     /// The grant that was issued or used.
     pub grant: Option<GrantUse<'a>>,
     /// The lease of a credential.
-    pub lease: Option<LeaseLife<'a>>,
+    pub lease: Option<LeaseDetails<'a>>,
     /// The request to another system.
     pub egress: Option<Egress<'a>>,
     /// The emergency access.
@@ -117,7 +117,7 @@ pub struct GrantUse<'a> {
 
 /// A lease.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LeaseLife<'a> {
+pub struct LeaseDetails<'a> {
     /// `ls_…`
     pub id: Cow<'a, str>,
     /// TTL in seconds.

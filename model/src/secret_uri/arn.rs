@@ -2,7 +2,7 @@
 
 use super::{Form, SecretUri, UriError};
 
-const LEAD: &str = "auth:v1:resource:secret:";
+const ARN_PREFIX: &str = "auth:v1:resource:secret:";
 /// Maximum tenant name length in bytes.
 const TENANT_BYTES_MAX: usize = 63;
 
@@ -16,7 +16,7 @@ impl SecretUri {
         let parts = text.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.split_once('/')?)));
         match parts {
             Some((scheme, (mount, rest))) if is_tenant(tenant) && Self::parse(&text, Form::Secret).is_ok() => {
-                Ok(format!("{LEAD}{tenant}/{scheme}/{mount}:{rest}"))
+                Ok(format!("{ARN_PREFIX}{tenant}/{scheme}/{mount}:{rest}"))
             }
             _ => Err(UriError::InvalidArn),
         }
@@ -28,7 +28,7 @@ impl SecretUri {
     /// [`UriError::InvalidArn`] if it is malformed or not canonical.
     pub fn from_arn(arn: &str) -> Result<(&str, Self), UriError> {
         let read = || {
-            let (namespace, rest) = arn.strip_prefix(LEAD)?.split_once(':')?;
+            let (namespace, rest) = arn.strip_prefix(ARN_PREFIX)?.split_once(':')?;
             let (tenant, scheme_and_mount) = namespace.split_once('/')?;
             let (scheme, mount) = scheme_and_mount.split_once('/')?;
             let uri = Self::parse(&format!("{scheme}://{mount}/{rest}"), Form::Secret).ok()?;

@@ -26,7 +26,7 @@ impl Provider {
     ///
     /// # Errors
     /// The scheme is malformed or unsupported.
-    pub(super) fn of_scheme(scheme: &str, legacy: bool) -> Result<(&'static Self, Option<&'static str>), UriError> {
+    pub(super) fn from_scheme(scheme: &str, legacy: bool) -> Result<(&'static Self, Option<&'static str>), UriError> {
         if scheme.bytes().any(|b| b.is_ascii_uppercase()) {
             return Err(UriError::SchemeNotLowercase);
         }

@@ -20,7 +20,7 @@ const fn is_literal(byte: u8) -> bool {
 }
 
 /// Returns the error for a byte that is forbidden anywhere in a URI.
-pub(super) fn never(byte: u8) -> Option<UriError> {
+pub(super) fn forbidden_byte(byte: u8) -> Option<UriError> {
     match byte {
         0..0x20 | 0x7f | b' ' | b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'|' => Some(UriError::IllegalCharacter),
         0x80.. => Some(UriError::NonAscii),
@@ -29,19 +29,19 @@ pub(super) fn never(byte: u8) -> Option<UriError> {
 }
 
 /// Checks a segment or key, and adds it to `out` with the digits of its escapes in upper case.
-pub(super) fn canonical(written: &str, part: Part, out: &mut String) -> Result<(), UriError> {
+pub(super) fn canonical(encoded: &str, part: Part, out: &mut String) -> Result<(), UriError> {
     let (illegal, too_long) = match part {
         Part::Segment => (UriError::IllegalSegment, UriError::SegmentTooLong),
         Part::Key => (UriError::IllegalFragment, UriError::IllegalFragment),
     };
-    if written.is_empty() || written.contains('/') {
+    if encoded.is_empty() || encoded.contains('/') {
         return Err(illegal);
     }
-    if written.len() > SEGMENT_BYTES_MAX {
+    if encoded.len() > SEGMENT_BYTES_MAX {
         return Err(too_long);
     }
     let from = out.len();
-    let mut rest = written.bytes();
+    let mut rest = encoded.bytes();
     while let Some(byte) = rest.next() {
         match byte {
             b if is_literal(b) => out.push(char::from(b)),
@@ -58,8 +58,8 @@ pub(super) fn canonical(written: &str, part: Part, out: &mut String) -> Result<(
         }
     }
     let added = out.get(from..).unwrap_or_default();
-    let climbs = added == "." || added.contains("..") || added.starts_with("%20") || added.ends_with("%20");
-    if part == Part::Segment && climbs { Err(illegal) } else { Ok(()) }
+    let is_unsafe_segment = added == "." || added.contains("..") || added.starts_with("%20") || added.ends_with("%20");
+    if part == Part::Segment && is_unsafe_segment { Err(illegal) } else { Ok(()) }
 }
 
 /// Checks that a byte is allowed and requires escaping.
@@ -95,9 +95,9 @@ pub fn escape(stored: &str, out: &mut String) {
 }
 
 /// Decodes the output of [`escape`]. Returns `None` for anything else.
-pub fn unescape(written: &str) -> Option<String> {
-    let mut stored = Vec::with_capacity(written.len());
-    let mut rest = written.bytes();
+pub fn unescape(encoded: &str) -> Option<String> {
+    let mut stored = Vec::with_capacity(encoded.len());
+    let mut rest = encoded.bytes();
     while let Some(byte) = rest.next() {
         match byte {
             b'%' => {

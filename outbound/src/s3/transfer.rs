@@ -104,9 +104,9 @@ impl Write for Upload<'_> {
         if self.part.len() == PART_BYTES && !bytes.is_empty() {
             self.send_part()?;
         }
-        let room = PART_BYTES - self.part.len();
-        self.part.reserve_exact(room);
-        self.part.write(&bytes[..bytes.len().min(room)])
+        let remaining = PART_BYTES - self.part.len();
+        self.part.reserve_exact(remaining);
+        self.part.write(&bytes[..bytes.len().min(remaining)])
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -35,8 +35,8 @@ async fn get_briefly(service: &Service) -> Result<Response, Outage> {
 }
 
 async fn get(service: &Service) -> Result<String, Outage> {
-    let answer = service.send(&request(Method::GET)).await?;
-    Ok(format!("{} {}", answer.status.as_u16(), String::from_utf8_lossy(answer.body.expose())))
+    let response = service.send(&request(Method::GET)).await?;
+    Ok(format!("{} {}", response.status.as_u16(), String::from_utf8_lossy(response.body.expose())))
 }
 
 fn ok(body: &str) -> Action {
@@ -64,7 +64,7 @@ async fn deadline_applies_at_every_stage() {
         let server =
             Server::start(move |_, _| head.map_or(Action::Hang, |head| Action::Trickle(head.to_owned()))).await;
         let outage = get_briefly(&service(&server)).await.unwrap_err();
-        assert_eq!(outage, Outage::Slow, "{head:?}");
+        assert_eq!(outage, Outage::Timeout, "{head:?}");
     }
 }
 
@@ -77,16 +77,16 @@ async fn classifies_invalid_responses() {
     let chunks = endless.clone() + &("64\r\n".to_owned() + &"x".repeat(100) + "\r\n").repeat(10);
     for (text, outage) in [
         ("SSH-2.0-OpenSSH_9.9\r\n\r\n", Outage::NotHttp),
-        ("HTTP/1.1 200 OK\r\ncontent-length: 1001\r\n\r\n", Outage::Large),
-        (&chunks, Outage::Large),
+        ("HTTP/1.1 200 OK\r\ncontent-length: 1001\r\n\r\n", Outage::TooLarge),
+        (&chunks, Outage::TooLarge),
         ("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf", Outage::Closed),
         (&endless, Outage::Closed),
         ("", Outage::Closed),
-        ("HTTP/1.1 302 Found\r\nlocation: https://other.example/\r\ncontent-length: 0\r\n\r\n", Outage::Elsewhere),
-        ("HTTP/1.1 307 Moved\r\ncontent-length: 0\r\n\r\n", Outage::Elsewhere),
+        ("HTTP/1.1 302 Found\r\nlocation: https://other.example/\r\ncontent-length: 0\r\n\r\n", Outage::Redirect),
+        ("HTTP/1.1 307 Moved\r\ncontent-length: 0\r\n\r\n", Outage::Redirect),
     ] {
-        let answer = text.to_owned();
-        let server = Server::start(move |_, _| Action::SendAndClose(answer.clone())).await;
+        let response = text.to_owned();
+        let server = Server::start(move |_, _| Action::SendAndClose(response.clone())).await;
         assert_eq!(get(&service(&server)).await, Err(outage), "{text}");
     }
 }
@@ -95,11 +95,11 @@ async fn classifies_invalid_responses() {
 async fn resends_reads_but_not_writes() {
     // The server closes the connection on the second request.
     let handler = |_: &str, nth| if nth == 1 { Action::SendAndClose(String::new()) } else { ok("") };
-    for (method, came, seen) in [(Method::GET, None, 3), (Method::POST, Some(Outage::Closed), 2)] {
+    for (method, expected, seen) in [(Method::GET, None, 3), (Method::POST, Some(Outage::Closed), 2)] {
         let server = Server::start(handler).await;
         let service = service(&server);
         get(&service).await.unwrap();
-        assert_eq!(service.send(&request(method)).await.err(), came);
+        assert_eq!(service.send(&request(method)).await.err(), expected);
         assert_eq!(server.seen().len(), seen);
     }
 }
@@ -123,7 +123,7 @@ async fn redirects_lead_to_configured_addresses_only() {
     // The path is escaped twice, as some servers do.
     let found = format!("HTTP/1.1 307 Moved\r\nlocation: {}/v1/%2578\r\ncontent-length: 0\r\n\r\n", other.address());
     let first = Server::start(move |_, _| Action::SendAndClose(found.clone())).await;
-    assert_eq!(get(&service(&first)).await, Err(Outage::Elsewhere));
+    assert_eq!(get(&service(&first)).await, Err(Outage::Redirect));
     assert_eq!(other.connections(), 0);
     let both = service_at(&format!("{},{}", first.address(), other.address()), None);
     assert_eq!([get(&both).await, get(&both).await], [Ok("200 other".to_owned()), Ok("200 other".to_owned())]);
@@ -135,7 +135,7 @@ async fn redirects_lead_to_configured_addresses_only() {
         Action::SendAndClose(format!("HTTP/1.1 307 Moved\r\nlocation: http://{host}/\r\ncontent-length: 0\r\n\r\n"))
     })
     .await;
-    assert_eq!(get(&service(&itself)).await, Err(Outage::Elsewhere));
+    assert_eq!(get(&service(&itself)).await, Err(Outage::Redirect));
 }
 
 #[tokio::test]
@@ -154,9 +154,9 @@ async fn circuit_opens_after_repeated_failures() {
     let addresses = Address::parse_all(&server.address(), false).unwrap();
     let service = Service::new(addresses, None, Arc::<ManualClock>::clone(&clock)).unwrap();
     for _ in 0..5 {
-        assert_eq!(get_briefly(&service).await.unwrap_err(), Outage::Slow);
+        assert_eq!(get_briefly(&service).await.unwrap_err(), Outage::Timeout);
     }
-    assert_eq!(get(&service).await, Err(Outage::Slow));
+    assert_eq!(get(&service).await, Err(Outage::Timeout));
     assert_eq!(server.seen().len(), 5);
     clock.advance(2);
     assert_eq!([get(&service).await, get(&service).await], [Ok("200 ".to_owned()), Ok("200 ".to_owned())]);
@@ -207,6 +207,6 @@ async fn resolver_rejects_forbidden_addresses() {
     let found = resolver::resolve("localhost", 1).await.unwrap();
     assert!(found.iter().all(|address| address.ip().is_loopback()));
     for name in ["169.254.169.254", "0.0.0.0", "224.0.0.1", "0xa9fea9fe"] {
-        assert_eq!(resolver::resolve(name, 1).await, Err(Outage::Address), "{name}");
+        assert_eq!(resolver::resolve(name, 1).await, Err(Outage::ForbiddenAddress), "{name}");
     }
 }

@@ -7,31 +7,31 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyward_cedar::{
-    Action, Ask, Attributes, Circumstances, Compiled, Document, Effect, Home, Language, Place, Principal, Resource,
-    RuleSet, Site,
+    Action, RuleRequest, Attributes, RuleContext, Compiled, Document, Effect, TenantState, Language, SecretLocation, Principal, Resource,
+    RuleSet, CompileContext,
 };
 use keyward_model::Timestamp;
 
 const DOCUMENTS: usize = 10_000;
-const QUESTIONS: usize = 20_000;
+const REQUESTS: usize = 20_000;
 
 fn main() {
-    let home = || Home { tenant: "acme".to_owned(), suspended: false, strict: false };
+    let tenant = || TenantState { tenant: "acme".to_owned(), suspended: false, strict: false };
     let documents = timed("read one document", DOCUMENTS, || (0..DOCUMENTS).map(document).collect::<Vec<_>>());
-    let set = timed("make a set of them", 1, || RuleSet::new(home(), documents));
+    let set = timed("make a set of them", 1, || RuleSet::new(tenant(), documents));
     // Every rule applies to all principals, so the principal index does not help.
-    let crowd: Vec<_> = (0..DOCUMENTS).map(crowded).collect();
-    let crowd = RuleSet::new(home(), &crowd);
+    let wildcard_rules: Vec<_> = (0..DOCUMENTS).map(wildcard_document).collect();
+    let wildcard_rules = RuleSet::new(tenant(), &wildcard_rules);
     for (name, set) in
-        [("guards alone", &RuleSet::new(home(), &[])), ("10,000 rules", set), ("10,000 rules for everybody", &crowd)]
+        [("guards alone", &RuleSet::new(tenant(), &[])), ("10,000 rules", set), ("10,000 rules for everybody", &wildcard_rules)]
     {
-        let mut times: Vec<_> = (0..QUESTIONS).map(|n| ask(set, n)).collect();
+        let mut times: Vec<_> = (0..REQUESTS).map(|n| time_decision(set, n)).collect();
         times.sort();
         println!(
             "{name}: p50 {:?}, p99 {:?}, slowest {:?}",
-            times[QUESTIONS / 2],
-            times[QUESTIONS * 99 / 100],
-            times[QUESTIONS - 1]
+            times[REQUESTS / 2],
+            times[REQUESTS * 99 / 100],
+            times[REQUESTS - 1]
         );
     }
 }
@@ -53,7 +53,7 @@ fn document(n: usize) -> Arc<Compiled> {
     ))
 }
 
-fn crowded(n: usize) -> Arc<Compiled> {
+fn wildcard_document(n: usize) -> Arc<Compiled> {
     read(&format!(
         r#"{{"id":"d{n}","effect":"deny","principal":"*","actions":["secrets:read"],"resources":["prod/team-{n}/*"],
         "conditions":{{"sourceCluster":"dev"}}}}"#
@@ -63,21 +63,21 @@ fn crowded(n: usize) -> Arc<Compiled> {
 fn read(text: &str) -> Arc<Compiled> {
     let document = Document { name: "bench".to_owned(), language: Language::Json, text: text.to_owned() };
     let scheme_of = |name: &str| (name == "secret").then(|| "keyward+kv2".to_owned());
-    Arc::new(Compiled::read(&document, &Site { tenant: "acme", revision: 1, scheme_of: &scheme_of }).unwrap())
+    Arc::new(Compiled::read(&document, &CompileContext { tenant: "acme", revision: 1, scheme_of: &scheme_of }).unwrap())
 }
 
-fn ask(set: &RuleSet, n: usize) -> Duration {
+fn time_decision(set: &RuleSet, n: usize) -> Duration {
     let team = n * 7 % (DOCUMENTS / 10);
     let groups = [format!("policy:team-{team}"), "policy:default".to_owned()];
     let principal = Principal { name: "ci".to_owned(), groups: groups.into(), ..Principal::default() };
     let path = format!("prod/team-{team}/app-{}/db", n % 10);
     let resource =
-        Resource::Secret(Place { scheme: "keyward+kv2", mount: "secret", path: &path }, &Attributes::DEFAULT);
-    let circumstances = Circumstances { purpose: Some("charge"), ..Circumstances::at(Timestamp(0)) };
+        Resource::Secret(SecretLocation { scheme: "keyward+kv2", mount: "secret", path: &path }, &Attributes::DEFAULT);
+    let circumstances = RuleContext { purpose: Some("charge"), ..RuleContext::at(Timestamp(0)) };
     let start = Instant::now();
     let decision =
-        set.decide(&Ask { principal: &principal, action: Action::Read, resource, circumstances: &circumstances });
-    let taken = start.elapsed();
+        set.decide(&RuleRequest { principal: &principal, action: Action::Read, resource, context: &circumstances });
+    let elapsed = start.elapsed();
     assert!(!matches!(decision.effect, Effect::Schema | Effect::PolicyError));
-    taken
+    elapsed
 }

@@ -9,17 +9,17 @@ use crate::json::canonical;
 pub(crate) const TTL_S_MAX: u32 = 3600;
 pub(crate) const USES_MAX: u32 = 10_000;
 /// Prefixes of the annotation names that Keyward reserves.
-const OURS: &[&str] = &["ttl", "max", "revalidate", "renewable", "obligation"];
+const RESERVED_PREFIXES: &[&str] = &["ttl", "max", "revalidate", "renewable", "obligation"];
 
 /// Returns the terms and obligations in a policy's annotations, and all errors found in them.
 pub(crate) fn read(policy: &Policy) -> (Terms, Vec<Obligation>, Vec<String>) {
-    let (mut terms, mut obligations, mut faults) = (Terms::default(), Vec::new(), Vec::new());
+    let (mut terms, mut obligations, mut errors) = (Terms::default(), Vec::new(), Vec::new());
     for (name, value) in policy.annotations() {
-        if !OURS.iter().any(|ours| name.starts_with(ours)) {
+        if !RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
             continue;
         }
         if policy.effect() == Effect::Forbid {
-            faults.push(format!("`@{name}` is not allowed on a `forbid`, which grants nothing"));
+            errors.push(format!("`@{name}` is not allowed on a `forbid`, which grants nothing"));
             continue;
         }
         let read = match name {
@@ -37,17 +37,17 @@ pub(crate) fn read(policy: &Policy) -> (Terms, Vec<Obligation>, Vec<String>) {
                 obligation(value).map(|obligation| obligations.push(obligation))
             }
             _ => {
-                faults.push(format!(
+                errors.push(format!(
                     "`@{name}` is unknown: expected `@ttl_seconds`, `@max_uses`, `@revalidate`, `@renewable` or `@obligation_0`, `@obligation_1` …"
                 ));
                 continue;
             }
         };
         if let Err(expected) = read {
-            faults.push(format!("`@{name}(\"{value}\")`: expected {expected}"));
+            errors.push(format!("`@{name}(\"{value}\")`: expected {expected}"));
         }
     }
-    (terms, obligations, faults)
+    (terms, obligations, errors)
 }
 
 fn number(value: &str, max: u32) -> Result<u32, String> {
@@ -69,9 +69,9 @@ pub(crate) fn revalidate(value: &str) -> Result<Revalidate, String> {
 
 /// `{"type":"custom","properties":{…}}`
 fn obligation(value: &str) -> Result<Obligation, String> {
-    let wrong = || "a JSON object with `type` and `properties`".to_owned();
-    let serde_json::Value::Object(mut members) = serde_json::from_str(value).map_err(|_| wrong())? else {
-        return Err(wrong());
+    let invalid = || "a JSON object with `type` and `properties`".to_owned();
+    let serde_json::Value::Object(mut members) = serde_json::from_str(value).map_err(|_| invalid())? else {
+        return Err(invalid());
     };
     let (kind, properties) = (members.remove("type"), members.remove("properties"));
     match (kind, properties) {
@@ -80,6 +80,6 @@ fn obligation(value: &str) -> Result<Obligation, String> {
         {
             Ok(Obligation { kind, properties: canonical(&properties) })
         }
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }

@@ -35,7 +35,7 @@ impl Decision {
 
 impl Effect {
     /// Whether this denies the request, even if an ACL policy allows it.
-    pub fn refuses(self) -> bool {
+    pub fn denies(self) -> bool {
         matches!(self, Self::Forbid | Self::PolicyError | Self::Schema)
     }
 }
@@ -48,7 +48,7 @@ pub enum Effect {
     /// A rule forbids.
     Forbid,
     /// No rule applies.
-    Silent,
+    NotApplicable,
     /// A rule failed to evaluate. Its result is unknown, so the request is denied.
     PolicyError,
     /// The request does not match the schema and is denied.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ground::ground;
+use crate::builtin::builtin_schema;
 use crate::rule::Rule;
 use crate::source::{Source, statements};
 use crate::{cedar_text, json};
@@ -14,7 +14,7 @@ pub const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of rules in a document. Each takes about 10 kB.
 const RULES_MAX: usize = 10_000;
 /// Maximum number of errors reported at once.
-pub(crate) const FAULTS_MAX: usize = 100;
+pub(crate) const ERRORS_MAX: usize = 100;
 
 /// A named source text of rules.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -68,7 +68,7 @@ pub enum Language {
 /// An error or warning about a document.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, thiserror::Error)]
 #[error("line {line}, column {column}: {text}")]
-pub struct Fault {
+pub struct RuleDiagnostic {
     /// The line, starting at 1.
     pub line: u32,
     /// The column in characters, starting at 1.
@@ -79,7 +79,7 @@ pub struct Fault {
 
 /// A resource shorthand and the URI that it resolved to.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct Reading {
+pub struct ResolvedResource {
     /// `prod/payments/*`
     pub given: String,
     /// `keyward+kv2://secret/prod/payments/*`
@@ -88,7 +88,7 @@ pub struct Reading {
 
 /// The information needed to resolve names in a document.
 #[derive(Clone, Copy)]
-pub struct Site<'a> {
+pub struct CompileContext<'a> {
     /// The tenant that owns the rules.
     pub tenant: &'a str,
     /// The revision of the rule set that the document belongs to. Recorded in JSON policies; it does not affect
@@ -101,13 +101,13 @@ pub struct Site<'a> {
 /// A compiled document. It is immutable, so that many rule sets can share it.
 pub struct Compiled {
     pub(crate) name: Arc<str>,
-    pub(crate) rules: Vec<Placed>,
-    warnings: Vec<Fault>,
-    readings: Vec<Reading>,
+    pub(crate) rules: Vec<LocatedRule>,
+    warnings: Vec<RuleDiagnostic>,
+    resolved_resources: Vec<ResolvedResource>,
 }
 
 /// A rule and its position in the document.
-pub(crate) struct Placed {
+pub(crate) struct LocatedRule {
     pub(crate) rule: Arc<Rule>,
     pub(crate) line: u32,
     pub(crate) column: u32,
@@ -116,20 +116,20 @@ pub(crate) struct Placed {
 /// The intermediate result of compiling a document.
 #[derive(Default)]
 pub(crate) struct Draft {
-    pub(crate) rules: Vec<Placed>,
-    pub(crate) faults: Vec<Fault>,
-    pub(crate) warnings: Vec<Fault>,
-    pub(crate) readings: Vec<Reading>,
+    pub(crate) rules: Vec<LocatedRule>,
+    pub(crate) errors: Vec<RuleDiagnostic>,
+    pub(crate) warnings: Vec<RuleDiagnostic>,
+    pub(crate) resolved_resources: Vec<ResolvedResource>,
 }
 
 impl Draft {
     /// Whether to stop compiling because there are too many rules or errors.
     pub(crate) fn is_full(&mut self, source: &Source<'_>, at: usize) -> bool {
         if self.rules.len() >= RULES_MAX {
-            self.faults
-                .push(source.fault(at, format!("more than {RULES_MAX} rules: split them into several documents")));
+            self.errors
+                .push(source.diagnostic(at, format!("more than {RULES_MAX} rules: split them into several documents")));
         }
-        self.faults.len() >= FAULTS_MAX || self.rules.len() >= RULES_MAX
+        self.errors.len() >= ERRORS_MAX || self.rules.len() >= RULES_MAX
     }
 }
 
@@ -138,25 +138,25 @@ impl Compiled {
     ///
     /// # Errors
     /// All errors found, in source order.
-    pub fn read(document: &Document, site: &Site<'_>) -> Result<Self, Vec<Fault>> {
+    pub fn read(document: &Document, compile_context: &CompileContext<'_>) -> Result<Self, Vec<RuleDiagnostic>> {
         let source = Source::new(&document.text);
         if document.text.len() > DOCUMENT_BYTES_MAX {
             let text =
                 format!("the document is too large: {} bytes, the limit is {DOCUMENT_BYTES_MAX}", document.text.len());
-            return Err(vec![source.fault(0, text)]);
+            return Err(vec![source.diagnostic(0, text)]);
         }
-        let Some(ground) = ground() else { return Err(vec![source.fault(0, "cannot parse the built-in schema")]) };
+        let Some(builtin) = builtin_schema() else { return Err(vec![source.diagnostic(0, "cannot parse the built-in schema")]) };
         let mut draft = match document.language {
-            Language::Cedar => cedar_text::read(ground, &source, site),
-            Language::Json => json::read(ground, &source, site),
+            Language::Cedar => cedar_text::read(builtin, &source, compile_context),
+            Language::Json => json::read(builtin, &source, compile_context),
         };
-        if draft.faults.is_empty() {
+        if draft.errors.is_empty() {
             let name = Arc::from(document.name.as_str());
-            Ok(Self { name, rules: draft.rules, warnings: draft.warnings, readings: draft.readings })
+            Ok(Self { name, rules: draft.rules, warnings: draft.warnings, resolved_resources: draft.resolved_resources })
         } else {
-            draft.faults.sort_by_key(|fault| (fault.line, fault.column));
-            draft.faults.dedup();
-            Err(draft.faults)
+            draft.errors.sort_by_key(|fault| (fault.line, fault.column));
+            draft.errors.dedup();
+            Err(draft.errors)
         }
     }
 
@@ -167,17 +167,17 @@ impl Compiled {
 
     /// The IDs of its rules, in order.
     pub fn ids(&self) -> impl Iterator<Item = &str> {
-        self.rules.iter().map(|placed| &*placed.rule.id)
+        self.rules.iter().map(|located| &*located.rule.id)
     }
 
     /// Warnings about rules that are valid but probably unintended.
-    pub fn warnings(&self) -> &[Fault] {
+    pub fn warnings(&self) -> &[RuleDiagnostic] {
         &self.warnings
     }
 
     /// The resource shorthands and the URIs that they resolved to.
-    pub fn readings(&self) -> &[Reading] {
-        &self.readings
+    pub fn resolved_resources(&self) -> &[ResolvedResource] {
+        &self.resolved_resources
     }
 }
 

@@ -9,16 +9,16 @@ use keyward_model::Timestamp;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::case::{Case, context};
+use crate::input::{CedarInput, context};
 use crate::rule::{Rule, Verdict};
-use crate::{Action, Ask, Circumstances, Decision, Effect, Principal, Resource, RuleSet, words};
+use crate::{Action, RuleRequest, RuleContext, Decision, Effect, Principal, Resource, RuleSet, describe};
 
 /// Maximum number of near misses reported.
 const NEAR_MISSES_MAX: usize = 20;
 /// Maximum number of permits examined for near misses.
-const LOOKED_AT_MAX: usize = 1000;
+const EXAMINED_MAX: usize = 1000;
 /// The same limit for callers that are waiting for a response and did not request an explanation.
-const GLANCED_AT_MAX: usize = 8;
+const EXAMINED_BRIEF_MAX: usize = 8;
 
 /// A decision with its reasons.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub struct Explanation {
     /// A coarse summary of `needs`.
     pub hint: Hint,
     /// The schema violation, if the effect is [`Effect::Schema`].
-    pub misfit: Option<String>,
+    pub schema_error: Option<String>,
 }
 
 /// A permit whose scope matches but whose conditions do not hold.
@@ -44,12 +44,12 @@ pub struct NearMiss {
     /// The unmet requirements.
     pub wants: Vec<String>,
     /// The clauses that do not hold.
-    pub failed: Vec<Failed>,
+    pub failed: Vec<FailedClause>,
 }
 
 /// A clause that does not hold.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct Failed {
+pub struct FailedClause {
     /// The clause's index in the rule, starting at 0.
     pub index: usize,
     /// The clause.
@@ -110,62 +110,62 @@ impl Hint {
 impl RuleSet {
     /// Decides a request and explains the decision. `changes` are members of the schema's `Ctx` that override the
     /// request's context; `null` removes one.
-    pub fn explain(&self, ask: &Ask<'_>, changes: &Map<String, Value>) -> Explanation {
-        self.look_at(ask, changes, LOOKED_AT_MAX)
+    pub fn explain(&self, request: &RuleRequest<'_>, changes: &Map<String, Value>) -> Explanation {
+        self.explain_with_limit(request, changes, EXAMINED_MAX)
     }
 
     /// A cheaper [`Self::explain`]: it examines only a few permits, which may not be the nearest misses.
-    pub fn glance(&self, ask: &Ask<'_>) -> Explanation {
-        self.look_at(ask, &Map::new(), GLANCED_AT_MAX)
+    pub fn explain_brief(&self, request: &RuleRequest<'_>) -> Explanation {
+        self.explain_with_limit(request, &Map::new(), EXAMINED_BRIEF_MAX)
     }
 
     /// Returns the permits for an action on a resource, for any principal: the ID of each, and a description of its
     /// principals.
     pub fn permits(&self, action: Action, resource: Resource<'_>) -> Vec<(Arc<str>, String)> {
-        let nobody = Principal::default();
-        let Ok(case) = Case::new(&self.home, &nobody, action, resource, context(&Circumstances::at(Timestamp(0))))
+        let any_principal = Principal::default();
+        let Ok(input) = CedarInput::new(&self.tenant_state, &any_principal, action, resource, context(&RuleContext::at(Timestamp(0))))
         else {
             return Vec::new();
         };
-        let rules = self.index.about(&case).filter(|rule| !rule.forbids);
-        let mut found: Vec<_> = rules.map(|rule| (Arc::clone(&rule.id), rule.scope.whom(&self.home.tenant))).collect();
+        let rules = self.index.for_any_principal(&input).filter(|rule| !rule.forbids);
+        let mut found: Vec<_> = rules.map(|rule| (Arc::clone(&rule.id), rule.scope.describe_principals(&self.tenant_state.tenant))).collect();
         found.sort();
         found
     }
 
-    fn look_at(&self, ask: &Ask<'_>, changes: &Map<String, Value>, looked_at_max: usize) -> Explanation {
-        let case = match Case::of(&self.home, ask, changes) {
-            Ok(case) => case,
+    fn explain_with_limit(&self, request: &RuleRequest<'_>, changes: &Map<String, Value>, examined_max: usize) -> Explanation {
+        let input = match CedarInput::of(&self.tenant_state, request, changes) {
+            Ok(input) => input,
             Err(text) => {
                 let decision = Decision::without_rules(Effect::Schema);
                 let (near_misses, needs, hint) = (Vec::new(), Vec::new(), Hint::NotPermitted);
-                return Explanation { decision, near_misses, needs, hint, misfit: Some(text) };
+                return Explanation { decision, near_misses, needs, hint, schema_error: Some(text) };
             }
         };
-        let decision = self.judge(&case);
-        let mut near = self.near_misses(&case, looked_at_max);
-        let lacking = match decision.effect {
-            Effect::Silent => near.first().map(|(_, lacking)| lacking.clone()).unwrap_or_default(),
-            Effect::Forbid => self.lacking_for_forbids(&case, &decision),
-            Effect::Permit | Effect::PolicyError | Effect::Schema => Lacking::default(),
+        let decision = self.evaluate(&input);
+        let mut near = self.near_misses(&input, examined_max);
+        let unmet = match decision.effect {
+            Effect::NotApplicable => near.first().map(|(_, unmet)| unmet.clone()).unwrap_or_default(),
+            Effect::Forbid => self.unmet_for_forbids(&input, &decision),
+            Effect::Permit | Effect::PolicyError | Effect::Schema => UnmetConditions::default(),
         };
         near.truncate(NEAR_MISSES_MAX);
         Explanation {
             decision,
             near_misses: near.into_iter().map(|(miss, _)| miss).collect(),
-            needs: lacking.words,
-            hint: Hint::of(&lacking.attributes),
-            misfit: None,
+            needs: unmet.descriptions,
+            hint: Hint::of(&unmet.attributes),
+            schema_error: None,
         }
     }
 
-    fn near_misses(&self, case: &Case, looked_at_max: usize) -> Vec<(NearMiss, Lacking)> {
-        let permits = self.index.candidates(case).filter(|rule| !rule.forbids).take(looked_at_max);
-        let missed = permits.filter(|rule| rule.ask(case) != Verdict::Applies);
+    fn near_misses(&self, input: &CedarInput, examined_max: usize) -> Vec<(NearMiss, UnmetConditions)> {
+        let permits = self.index.candidates(input).filter(|rule| !rule.forbids).take(examined_max);
+        let missed = permits.filter(|rule| rule.evaluate(input) != Verdict::Applies);
         let mut near: Vec<_> = missed
             .map(|rule| {
-                let (failed, lacking) = failing(rule, case);
-                (NearMiss { id: Arc::clone(&rule.id), wants: lacking.words.clone(), failed }, lacking)
+                let (failed, unmet) = failing(rule, input);
+                (NearMiss { id: Arc::clone(&rule.id), wants: unmet.descriptions.clone(), failed }, unmet)
             })
             .collect();
         near.sort_by(|(one, _), (other, _)| (one.wants.len(), &one.id).cmp(&(other.wants.len(), &other.id)));
@@ -174,20 +174,20 @@ impl RuleSet {
 
     /// Returns the unmet `unless` conditions of the denying rules. A rule without an `unless` clause cannot be
     /// satisfied.
-    fn lacking_for_forbids(&self, case: &Case, decision: &Decision) -> Lacking {
-        let mut all = Lacking::default();
-        for rule in self.index.candidates(case).filter(|rule| decision.determining.contains(&rule.id)) {
-            let mut lacking = Lacking::default();
+    fn unmet_for_forbids(&self, input: &CedarInput, decision: &Decision) -> UnmetConditions {
+        let mut all = UnmetConditions::default();
+        for rule in self.index.candidates(input).filter(|rule| decision.determining.contains(&rule.id)) {
+            let mut unmet = UnmetConditions::default();
             for clause in clauses(rule) {
                 if let Clause::Unless(expr) = clause {
-                    lacking.add(case, &expr);
+                    unmet.add(input, &expr);
                 }
             }
-            if lacking.words.is_empty() {
-                return Lacking::default();
+            if unmet.descriptions.is_empty() {
+                return UnmetConditions::default();
             }
-            all.words.append(&mut lacking.words);
-            all.attributes.append(&mut lacking.attributes);
+            all.descriptions.append(&mut unmet.descriptions);
+            all.attributes.append(&mut unmet.attributes);
         }
         all
     }
@@ -195,16 +195,16 @@ impl RuleSet {
 
 /// Unmet conditions: their descriptions, and the attributes that they read.
 #[derive(Clone, Default)]
-struct Lacking {
-    words: Vec<String>,
+struct UnmetConditions {
+    descriptions: Vec<String>,
     attributes: Vec<String>,
 }
 
-impl Lacking {
+impl UnmetConditions {
     /// Adds the parts of a condition that do not hold.
-    fn add(&mut self, case: &Case, expr: &Expr) {
-        let parts = words::parts(expr).into_iter().filter(|part| !holds(case, part));
-        let mut parts: Vec<_> = parts.map(|part| (part, words::attributes(part))).collect();
+    fn add(&mut self, input: &CedarInput, expr: &Expr) {
+        let parts = describe::parts(expr).into_iter().filter(|part| !holds(input, part));
+        let mut parts: Vec<_> = parts.map(|part| (part, describe::attributes(part))).collect();
         // Omit a presence test if another part tests the same attribute.
         let about = |path: &String, other: &Vec<String>| other.iter().any(|longer| longer.starts_with(&**path));
         let all = parts.clone();
@@ -220,7 +220,7 @@ impl Lacking {
         };
         parts.retain(|(_, paths)| !matches!(&paths[..], [path] if narrower(path)));
         for (part, mut paths) in parts {
-            self.words.push(words::wants(part));
+            self.descriptions.push(describe::requirement(part));
             self.attributes.append(&mut paths);
         }
     }
@@ -231,44 +231,44 @@ fn clauses(rule: &Rule) -> Vec<Clause> {
     template.map(|policy| policy.body().clauses().clone()).unwrap_or_default()
 }
 
-fn failing(rule: &Rule, case: &Case) -> (Vec<Failed>, Lacking) {
-    let (mut failed, mut lacking) = (Vec::new(), Lacking::default());
+fn failing(rule: &Rule, input: &CedarInput) -> (Vec<FailedClause>, UnmetConditions) {
+    let (mut failed, mut unmet) = (Vec::new(), UnmetConditions::default());
     for (index, clause) in clauses(rule).into_iter().enumerate() {
         let expr = match &clause {
-            Clause::When(expr) if holds(case, expr) => continue,
+            Clause::When(expr) if holds(input, expr) => continue,
             Clause::When(expr) => {
-                lacking.add(case, expr);
+                unmet.add(input, expr);
                 expr
             }
-            Clause::Unless(expr) if !holds(case, expr) => continue,
+            Clause::Unless(expr) if !holds(input, expr) => continue,
             Clause::Unless(expr) => {
-                lacking.words.push(format!("other than {}", words::wants(expr)));
-                lacking.attributes.extend(words::attributes(expr));
+                unmet.descriptions.push(format!("other than {}", describe::requirement(expr)));
+                unmet.attributes.extend(describe::attributes(expr));
                 expr
             }
         };
-        let observed = words::attributes(expr).into_iter().filter_map(|path| Some((path.clone(), known(case, &path)?)));
-        failed.push(Failed { index, text: expr.to_string(), observed: observed.collect() });
+        let observed = describe::attributes(expr).into_iter().filter_map(|path| Some((path.clone(), context_value(input, &path)?)));
+        failed.push(FailedClause { index, text: expr.to_string(), observed: observed.collect() });
     }
-    (failed, lacking)
+    (failed, unmet)
 }
 
 /// Whether an expression is true for the request. An evaluation error counts as false.
-fn holds(case: &Case, expr: &Expr) -> bool {
+fn holds(input: &CedarInput, expr: &Expr) -> bool {
     let (who, what) = (PrincipalConstraint::Any, ResourceConstraint::Any);
     let template = pst::Template::new("clause", pst::Effect::Permit, who, ActionConstraint::Any, what);
-    let alone = template
+    let single_policy = template
         .try_with_clauses([Clause::When(Arc::new(expr.clone()))])
         .ok()
         .and_then(|template| Policy::from_pst(pst::Policy::Static(template.try_into().ok()?)).ok())
         .and_then(|policy| PolicySet::from_policies([policy]).ok());
-    alone.is_some_and(|alone| {
-        Authorizer::new().is_authorized(&case.request, &alone, &case.entities).decision() == Answer::Allow
+    single_policy.is_some_and(|single_policy| {
+        Authorizer::new().is_authorized(&input.request, &single_policy, &input.entities).decision() == Answer::Allow
     })
 }
 
 /// Returns the request's value of `context.<attribute>`.
-fn known(case: &Case, path: &str) -> Option<String> {
+fn context_value(input: &CedarInput, path: &str) -> Option<String> {
     let attribute = path.strip_prefix("context.")?.split('.').next()?;
-    Some(case.request.context()?.get(attribute)?.to_string())
+    Some(input.request.context()?.get(attribute)?.to_string())
 }

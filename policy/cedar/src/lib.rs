@@ -4,7 +4,7 @@
 //! clock: all inputs are in the [`RuleRequest`]. A [`Document`] is compiled once into a [`Compiled`]. A [`RuleSet`]
 //! combines any number of these with the built-in guards and makes decisions.
 
-mod ask;
+mod request;
 
 mod decision;
 
@@ -12,21 +12,21 @@ mod document;
 
 mod set;
 
-mod question;
+mod json_request;
 
 mod explain;
 
-mod words;
+mod describe;
 
 mod time;
 
 mod index;
 
-mod case;
+mod input;
 
 mod rule;
 
-mod ground;
+mod builtin;
 
 mod annotations;
 
@@ -41,12 +41,12 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-pub use ask::{
-    Action, Ask, Attributes, Circumstances, Destination, Emergency, Place, Principal, PrincipalKind, Resource, Sender,
+pub use request::{
+    Action, RuleRequest, Attributes, RuleContext, Destination, Emergency, SecretLocation, Principal, PrincipalKind, Resource, Sender,
     Ticket,
 };
 pub use decision::{Decision, Effect, Obligation, Revalidate, Terms};
-pub use document::{Compiled, DOCUMENT_BYTES_MAX, Document, Expansion, Fault, Language, Reading, Site};
-pub use explain::{Explanation, Failed, Hint, NearMiss};
-pub use question::{Directory, Doing, Named, Question};
-pub use set::{Home, RuleSet, guards_met_by_plain_read};
+pub use document::{Compiled, DOCUMENT_BYTES_MAX, Document, Expansion, RuleDiagnostic, Language, ResolvedResource, CompileContext};
+pub use explain::{Explanation, FailedClause, Hint, NearMiss};
+pub use json_request::{Directory, ActionRef, EntityRef, JsonRequest};
+pub use set::{TenantState, RuleSet, guard_denying_plain_read};

@@ -4,10 +4,10 @@ use cedar_policy::EntityUid;
 
 use crate::Action;
 use crate::decision::Obligation;
-use crate::rule::{Rule, Side};
+use crate::rule::{Rule, EntityConstraint};
 
 /// Obligations that the server can fulfil.
-const KNOWN: &[&str] = &["audit_full", "keys", "egress_only"];
+const SUPPORTED_OBLIGATIONS: &[&str] = &["audit_full", "keys", "egress_only"];
 
 /// Returns the warning messages for a rule.
 pub(crate) fn of(rule: &Rule, tenant: &str) -> Vec<String> {
@@ -16,16 +16,16 @@ pub(crate) fn of(rule: &Rule, tenant: &str) -> Vec<String> {
     let actions = Action::ALL.iter().copied().filter(|action| rule.scope.actions.contains(*action));
     let is_metadata = |action: &Action| matches!(action, Action::ReadMetadata | Action::List);
     if rule.forbids {
-        if everywhere(&rule.scope.resource) && actions.clone().any(Action::is_about_rules) {
+        if matches_all_resources(&rule.scope.resource) && actions.clone().any(Action::is_about_rules) {
             let text = "this does not apply to `policy_read`, `policy_write`, `policy_approve` and `policy_activate`: rules must remain editable";
             found.push(text.to_owned());
         }
     } else {
-        if everywhere(&rule.scope.resource) && !actions.clone().all(|action| is_metadata(&action)) {
+        if matches_all_resources(&rule.scope.resource) && !actions.clone().all(|action| is_metadata(&action)) {
             found.push("this permits more than metadata on every secret: name a folder or mount".to_owned());
         }
-        let grave = actions.clone().find(|action| matches!(action, Action::Destroy | Action::BreakGlass));
-        if let Some(action) = grave
+        let high_risk = actions.clone().find(|action| matches!(action, Action::Destroy | Action::BreakGlass));
+        if let Some(action) = high_risk
             && !policy.to_cedar().is_some_and(|text| text.contains("context.ticket"))
         {
             found.push(format!("this permits `{}` without a ticket", action.name()));
@@ -38,14 +38,14 @@ pub(crate) fn of(rule: &Rule, tenant: &str) -> Vec<String> {
         );
         found.push(text);
     }
-    let foreign = policy.entity_literals().into_iter().filter(|entity| !is_ours(entity, tenant));
+    let foreign = policy.entity_literals().into_iter().filter(|entity| !belongs_to_tenant(entity, tenant));
     found.extend(
         foreign.map(|entity| format!("`{entity}` matches nothing in this tenant: names begin with `{tenant}|`")),
     );
     found
 }
 
-fn everywhere(side: &Side) -> bool {
+fn matches_all_resources(side: &EntityConstraint) -> bool {
     let is_tenant = side.entity.as_ref().is_none_or(|entity| entity.type_name().basename() == "Tenant");
     side.kind.is_none() && is_tenant
 }
@@ -53,11 +53,11 @@ fn everywhere(side: &Side) -> bool {
 fn can_be_met(obligation: &Obligation) -> bool {
     let properties: serde_json::Value = serde_json::from_str(&obligation.properties).unwrap_or_default();
     let name = properties["name"].as_str().unwrap_or_default();
-    obligation.kind == "custom" && properties["vendor"] == "keyward" && KNOWN.contains(&name)
+    obligation.kind == "custom" && properties["vendor"] == "keyward" && SUPPORTED_OBLIGATIONS.contains(&name)
 }
 
 /// Entity IDs begin with their tenant. A rule about another tenant's entity never applies.
-fn is_ours(entity: &EntityUid, tenant: &str) -> bool {
+fn belongs_to_tenant(entity: &EntityUid, tenant: &str) -> bool {
     let id = entity.id().unescaped();
     match entity.type_name().basename() {
         "Action" => true,

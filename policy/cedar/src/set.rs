@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use serde_json::Map;
 
-use crate::case::Case;
-use crate::ground::guards;
+use crate::input::CedarInput;
+use crate::builtin::guards;
 use crate::index::Index;
 use crate::rule::{Rule, Verdict};
-use crate::{Ask, Attributes, Compiled, Decision, Effect, Fault};
+use crate::{RuleRequest, Attributes, Compiled, Decision, Effect, RuleDiagnostic};
 
 /// Guards that deny only in strict mode.
 const STRICT: &[&str] =
@@ -18,13 +18,13 @@ const STRICT: &[&str] =
 /// Returns the guard that denies a plain read, if the rule set [has only default
 /// guards](RuleSet::has_only_default_guards) and the caller is neither disabled nor from another tenant. A test checks
 /// this against the guards' source.
-pub fn guards_met_by_plain_read(attributes: &Attributes) -> Option<&'static str> {
+pub fn guard_denying_plain_read(attributes: &Attributes) -> Option<&'static str> {
     attributes.egress_only.then_some("guard.egress_only")
 }
 
 /// The tenant that owns the rules and secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Home {
+pub struct TenantState {
     /// The tenant's name.
     pub tenant: String,
     /// Whether the tenant is suspended, which denies all requests.
@@ -35,71 +35,71 @@ pub struct Home {
 
 /// All rules of a tenant. Building one only indexes each rule's scope, since the documents are already compiled.
 pub struct RuleSet {
-    pub(crate) home: Home,
+    pub(crate) tenant_state: TenantState,
     pub(crate) index: Index,
-    own: usize,
+    tenant_rules: usize,
 }
 
 impl RuleSet {
     /// Builds a set from these documents and the built-in guards.
-    pub fn new(home: Home, documents: &[Arc<Compiled>]) -> Self {
+    pub fn new(tenant_state: TenantState, documents: &[Arc<Compiled>]) -> Self {
         let mut index = Index::default();
-        let own = documents.iter().flat_map(|document| &document.rules);
-        let own = own.map(|placed| index.add(&placed.rule)).count();
+        let tenant_rules = documents.iter().flat_map(|document| &document.rules);
+        let tenant_rules = tenant_rules.map(|located| index.add(&located.rule)).count();
         guards().into_iter().flatten().for_each(|guard| index.add(guard));
-        Self { home, index, own }
+        Self { tenant_state, index, tenant_rules }
     }
 
     /// Finds rule IDs used in more than one document. Returns the later document's name and the position of each.
-    pub fn clashes(documents: &[Arc<Compiled>]) -> Vec<(String, Fault)> {
+    pub fn duplicate_ids(documents: &[Arc<Compiled>]) -> Vec<(String, RuleDiagnostic)> {
         let mut seen: HashMap<&str, &str> = HashMap::new();
-        let mut clashes = Vec::new();
+        let mut duplicate_ids = Vec::new();
         for document in documents {
-            for placed in &document.rules {
-                if let Some(first) = seen.insert(&placed.rule.id, &document.name) {
-                    let text = format!("`{}` is already the name of a rule in the document `{first}`", placed.rule.id);
-                    let fault = Fault { line: placed.line, column: placed.column, text };
-                    clashes.push((document.name.to_string(), fault));
+            for located in &document.rules {
+                if let Some(first) = seen.insert(&located.rule.id, &document.name) {
+                    let text = format!("`{}` is already the name of a rule in the document `{first}`", located.rule.id);
+                    let fault = RuleDiagnostic { line: located.line, column: located.column, text };
+                    duplicate_ids.push((document.name.to_string(), fault));
                 }
             }
         }
-        clashes
+        duplicate_ids
     }
 
     /// Whether the set contains only the built-in guards.
     pub fn is_empty(&self) -> bool {
-        self.own == 0
+        self.tenant_rules == 0
     }
 
     /// Whether only guards can apply, with strict mode off and the tenant not suspended. [`guard_denying_plain_read`]
     /// then decides a read without evaluating Cedar.
-    pub fn is_silent(&self) -> bool {
-        self.is_empty() && !self.home.strict && !self.home.suspended
+    pub fn has_only_default_guards(&self) -> bool {
+        self.is_empty() && !self.tenant_state.strict && !self.tenant_state.suspended
     }
 
     /// Decides a request.
-    pub fn decide(&self, ask: &Ask<'_>) -> Decision {
-        let case = Case::of(&self.home, ask, &Map::new());
-        case.map_or_else(|_| Decision::without_rules(Effect::Schema), |case| self.judge(&case))
+    pub fn decide(&self, request: &RuleRequest<'_>) -> Decision {
+        let input = CedarInput::of(&self.tenant_state, request, &Map::new());
+        input.map_or_else(|_| Decision::without_rules(Effect::Schema), |input| self.evaluate(&input))
     }
 
-    pub(crate) fn judge(&self, case: &Case) -> Decision {
+    pub(crate) fn evaluate(&self, input: &CedarInput) -> Decision {
         if guards().is_none() {
             return Decision::without_rules(Effect::PolicyError);
         }
         let (mut permits, mut forbids, mut would_deny, mut errors) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        for rule in self.index.candidates(case) {
+        for rule in self.index.candidates(input) {
             // Tenant rules cannot block rule management, so that a bad rule can always be removed.
-            let harmless = case.action.is_about_rules() && !rule.is_guard();
-            if harmless && rule.forbids {
+            let cannot_deny = input.action.is_about_rules() && !rule.is_guard();
+            if cannot_deny && rule.forbids {
                 continue;
             }
-            match rule.ask(case) {
-                Verdict::Silent => {}
-                Verdict::Failed if harmless => {}
+            match rule.evaluate(input) {
+                Verdict::NotApplicable => {}
+                Verdict::Failed if cannot_deny => {}
                 Verdict::Failed => errors.push(rule),
                 Verdict::Applies if !rule.forbids => permits.push(rule),
-                Verdict::Applies if !self.home.strict && STRICT.contains(&&*rule.id) => would_deny.push(rule),
+                Verdict::Applies if !self.tenant_state.strict && STRICT.contains(&&*rule.id) => would_deny.push(rule),
                 Verdict::Applies => forbids.push(rule),
             }
         }
@@ -107,7 +107,7 @@ impl RuleSet {
             (false, _, _) => Effect::PolicyError,
             (_, false, _) => Effect::Forbid,
             (_, _, false) => Effect::Permit,
-            _ => Effect::Silent,
+            _ => Effect::NotApplicable,
         };
         if effect != Effect::Permit {
             permits.clear();
@@ -136,6 +136,6 @@ fn ids(rules: &[&Arc<Rule>]) -> Vec<Arc<str>> {
 
 impl std::fmt::Debug for RuleSet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RuleSet").field("home", &self.home).field("own", &self.own).finish_non_exhaustive()
+        f.debug_struct("RuleSet").field("home", &self.tenant_state).field("own", &self.tenant_rules).finish_non_exhaustive()
     }
 }

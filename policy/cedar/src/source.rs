@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::Fault;
+use crate::RuleDiagnostic;
 
 /// A document's text without a byte order mark.
 pub(crate) struct Source<'a> {
@@ -27,13 +27,13 @@ impl<'a> Source<'a> {
         (line, column)
     }
 
-    pub(crate) fn fault(&self, byte: usize, text: impl Into<String>) -> Fault {
+    pub(crate) fn diagnostic(&self, byte: usize, text: impl Into<String>) -> RuleDiagnostic {
         let (line, column) = self.position(byte);
-        Fault { line, column, text: text.into() }
+        RuleDiagnostic { line, column, text: text.into() }
     }
 
     /// Builds a syntax error. Names the cause if it is a character substituted by a word processor.
-    pub(crate) fn misspelt(&self, byte: usize, text: String) -> Fault {
+    pub(crate) fn syntax_error(&self, byte: usize, text: String) -> RuleDiagnostic {
         let cause = match self.text.get(byte..).and_then(|rest| rest.chars().next()) {
             Some(quote @ ('“' | '”' | '„' | '‟')) => Some(format!("`{quote}` is a curly quote: write `\"`")),
             Some(quote @ ('‘' | '’' | '‚' | '‛')) => {
@@ -43,7 +43,7 @@ impl<'a> Source<'a> {
             Some('\u{200b}'..='\u{200f}' | '\u{feff}') => Some("an invisible character: delete it".to_owned()),
             _ => None,
         };
-        self.fault(byte, cause.unwrap_or(text))
+        self.diagnostic(byte, cause.unwrap_or(text))
     }
 }
 

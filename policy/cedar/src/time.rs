@@ -3,16 +3,16 @@
 use cedar_policy::pst::{Clause, Expr, Var};
 use serde_json::Map;
 
-use crate::case::Case;
+use crate::input::CedarInput;
 use crate::rule::Rule;
-use crate::{Ask, RuleSet};
+use crate::{RuleRequest, RuleSet};
 
 impl RuleSet {
     /// Whether a rule for this principal, action and resource may read `context.now`. True where that cannot be determined.
-    pub fn depends_on_time(&self, ask: &Ask<'_>) -> bool {
-        let Ok(case) = Case::of(&self.home, ask, &Map::new()) else { return true };
+    pub fn depends_on_time(&self, request: &RuleRequest<'_>) -> bool {
+        let Ok(input) = CedarInput::of(&self.tenant_state, request, &Map::new()) else { return true };
         // No guard reads the time, as a test checks.
-        self.index.candidates(&case).any(|rule| !rule.is_guard() && reads_time(rule))
+        self.index.candidates(&input).any(|rule| !rule.is_guard() && reads_time(rule))
     }
 }
 
@@ -36,9 +36,9 @@ mod tests {
     use keyward_model::Timestamp;
 
     use super::*;
-    use crate::ground::guards;
+    use crate::builtin::guards;
     use crate::{
-        Action, Attributes, Circumstances, Compiled, Document, Home, Language, Place, Principal, Resource, Site,
+        Action, Attributes, RuleContext, Compiled, Document, TenantState, Language, SecretLocation, Principal, Resource, CompileContext,
     };
 
     const LATE: &str = r#"context.now > datetime("2030-01-01")"#;
@@ -46,15 +46,15 @@ mod tests {
     /// Whether a read depends on time where this rule is the only one.
     fn depends_on_time(scope: &str, clauses: &str) -> bool {
         let text = format!(r#"@id("test") forbid ({scope}) {clauses};"#);
-        let site = Site { tenant: "acme", revision: 1, scheme_of: &|_| Some("keyward+kv2".to_owned()) };
+        let site = CompileContext { tenant: "acme", revision: 1, scheme_of: &|_| Some("keyward+kv2".to_owned()) };
         let document = Compiled::read(&Document { name: "test".to_owned(), language: Language::Cedar, text }, &site);
-        let home = Home { tenant: "acme".to_owned(), suspended: false, strict: true };
-        let place = Place { scheme: "keyward+kv2", mount: "secret", path: "prod/db" };
-        RuleSet::new(home, &[Arc::new(document.unwrap())]).depends_on_time(&Ask {
+        let home = TenantState { tenant: "acme".to_owned(), suspended: false, strict: true };
+        let location = SecretLocation { scheme: "keyward+kv2", mount: "secret", path: "prod/db" };
+        RuleSet::new(home, &[Arc::new(document.unwrap())]).depends_on_time(&RuleRequest {
             principal: &Principal { name: "ci".to_owned(), ..Principal::default() },
             action: Action::Read,
-            resource: Resource::Secret(place, &Attributes::DEFAULT),
-            circumstances: &Circumstances::at(Timestamp(0)),
+            resource: Resource::Secret(location, &Attributes::DEFAULT),
+            context: &RuleContext::at(Timestamp(0)),
         })
     }
 

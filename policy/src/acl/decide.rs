@@ -11,7 +11,7 @@ use crate::sudo::needs_sudo;
 
 /// The parts of a request that ACL policies evaluate.
 #[derive(Clone, Copy)]
-pub struct Ask<'a> {
+pub struct AclRequest<'a> {
     /// The requested operation.
     pub operation: Operation,
     /// The decoded path without `/v1/`. The path of a list request ends in `/`.
@@ -22,7 +22,7 @@ pub struct Ask<'a> {
     pub wrap_ttl: Option<Duration>,
 }
 
-impl fmt::Debug for Ask<'_> {
+impl fmt::Debug for AclRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Parameters hold secrets: they are never printed.
         f.debug_struct("Ask").field("operation", &self.operation).field("path", &self.path).finish_non_exhaustive()
@@ -46,7 +46,7 @@ pub struct Verdict<'a> {
 }
 
 impl Verdict<'_> {
-    const SILENT: Self = Self { allowed: false, denied: false, sudo: false, pagination_limit: None, keys_filter: None };
+    const NO_MATCH: Self = Self { allowed: false, denied: false, sudo: false, pagination_limit: None, keys_filter: None };
 
     /// Allows only what both verdicts allow.
     fn stricter(self, other: Self) -> Self {
@@ -64,41 +64,41 @@ impl Verdict<'_> {
 
 impl Acl {
     /// Decides a request. Does not allocate unless the rule has parameter constraints.
-    pub fn decide(&self, ask: &Ask<'_>) -> Verdict<'_> {
-        let verdict = self.decide_by_entry(ask);
+    pub fn decide(&self, request: &AclRequest<'_>) -> Verdict<'_> {
+        let verdict = self.decide_by_entry(request);
         match &self.restricted {
             None => verdict,
-            Some(restricted) => verdict.stricter(restricted.decide_by_entry(ask)),
+            Some(restricted) => verdict.stricter(restricted.decide_by_entry(request)),
         }
     }
 
-    fn decide_by_entry(&self, ask: &Ask<'_>) -> Verdict<'_> {
+    fn decide_by_entry(&self, request: &AclRequest<'_>) -> Verdict<'_> {
         if self.root {
-            return Verdict { allowed: true, sudo: true, ..Verdict::SILENT };
+            return Verdict { allowed: true, sudo: true, ..Verdict::NO_MATCH };
         }
         if self.unreadable {
-            return Verdict { denied: true, ..Verdict::SILENT };
+            return Verdict { denied: true, ..Verdict::NO_MATCH };
         }
-        let path = ask.path.trim_start_matches('/');
-        let Some(entry) = self.entry(path, ask.operation) else { return Verdict::SILENT };
+        let path = request.path.trim_start_matches('/');
+        let Some(entry) = self.entry(path, request.operation) else { return Verdict::NO_MATCH };
         let sudo = entry.capabilities.contains(Capabilities::SUDO);
         let denied = entry.capabilities.contains(Capabilities::DENY);
-        let mut verdict = Verdict { sudo, denied, ..Verdict::SILENT };
-        if !entry.capabilities.allows(ask.operation) || (!sudo && ask.operation != Operation::Help && needs_sudo(path))
+        let mut verdict = Verdict { sudo, denied, ..Verdict::NO_MATCH };
+        if !entry.capabilities.allows(request.operation) || (!sudo && request.operation != Operation::Help && needs_sudo(path))
         {
             return verdict;
         }
         // Help returns no data, so parameter and wrapping constraints do not apply to it.
-        if let Some(limits) = entry.limits.as_ref().filter(|_| ask.operation != Operation::Help) {
-            if !limits.permit_wrapping(ask.wrap_ttl) {
+        if let Some(limits) = entry.limits.as_ref().filter(|_| request.operation != Operation::Help) {
+            if !limits.permit_wrapping(request.wrap_ttl) {
                 return verdict;
             }
-            if parameters::apply_to(ask.operation) && !parameters::permitted(limits, ask.parameters) {
+            if parameters::apply_to(request.operation) && !parameters::permitted(limits, request.parameters) {
                 return verdict;
             }
-            if ask.operation.is_listing() {
+            if request.operation.is_listing() {
                 if let Some(limit) = limits.pagination_limit {
-                    let Some(page) = parameters::page(limits, limit, ask.parameters) else { return verdict };
+                    let Some(page) = parameters::page_size(limits, limit, request.parameters) else { return verdict };
                     verdict.pagination_limit = Some(page);
                 }
                 verdict.keys_filter = limits.keys_filter.as_ref();
@@ -110,16 +110,16 @@ impl Acl {
 
     /// Whether the deciding rule lists the parameter `name` and rejects this value. A list that merely omits the name
     /// does not count.
-    pub fn refuses_parameter(&self, operation: Operation, path: &str, name: &str, value: &serde_json::Value) -> bool {
+    pub fn rejects_parameter(&self, operation: Operation, path: &str, name: &str, value: &serde_json::Value) -> bool {
         let limits = self.entry(path.trim_start_matches('/'), operation).and_then(|entry| entry.limits.as_ref());
-        limits.is_some_and(|limits| parameters::refuses(limits, name, value))
+        limits.is_some_and(|limits| parameters::rejects(limits, name, value))
     }
 
     /// Whether `key`, found when listing `path` (with its trailing slash), passes `filter`. It does if the caller may
     /// read the path that the filter renders, or list it if the key is a folder. Wrapping limits and required
     /// parameters apply to that check.
-    pub fn shows(&self, filter: &KeysFilter, path: &str, key: &str) -> bool {
+    pub fn is_key_visible(&self, filter: &KeysFilter, path: &str, key: &str) -> bool {
         let operation = if key.ends_with('/') { Operation::List } else { Operation::Read };
-        self.decide(&Ask { operation, path: &filter.target(path, key), parameters: None, wrap_ttl: None }).allowed
+        self.decide(&AclRequest { operation, path: &filter.target(path, key), parameters: None, wrap_ttl: None }).allowed
     }
 }

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use keyward_model::Timestamp;
 
-pub use decide::{Ask, Verdict};
-pub use report::Deciding;
+pub use decide::{AclRequest, Verdict};
+pub use report::DecidingRule;
 pub use templated::{SkipCause, SkippedRule};
 
 use crate::capability::{Capabilities, Operation};
@@ -40,8 +40,8 @@ pub struct Acl {
     entries: Vec<Entry>,
     /// The same table plus the rules that only restrict (see `templated`), if there are any. Both must allow a request.
     restricted: Option<Box<Acl>>,
-    made: Timestamp,
-    good_until: Option<Timestamp>,
+    built_at: Timestamp,
+    valid_until: Option<Timestamp>,
 }
 
 /// The merged rules for one pattern.
@@ -101,9 +101,9 @@ impl Acl {
     /// with rules: use [`Acl::root`].
     pub fn new(policies: &[Arc<Policy>], now: Timestamp, subject: &Subject) -> Self {
         let policies = || policies.iter().filter(|policy| !policy.is_expired(now));
-        let good_until = policies().filter_map(|policy| policy.next_expiry(now)).min();
+        let valid_until = policies().filter_map(|policy| policy.next_expiry(now)).min();
         if policies().any(|policy| policy.unreadable) {
-            return Self { unreadable: true, ..Self::index(Merged::new(), now, good_until) };
+            return Self { unreadable: true, ..Self::index(Merged::new(), now, valid_until) };
         }
         let any_wildcards = policies().any(|policy| policy.allow_wildcards_in_templates);
         let (mut merged, mut restrictions) = (Merged::new(), Vec::new());
@@ -120,14 +120,14 @@ impl Acl {
         let restricted = (!restrictions.is_empty()).then(|| {
             let mut merged = merged.clone();
             restrictions.into_iter().for_each(|(pattern, rule)| merge(&mut merged, pattern, rule));
-            Box::new(Self::index(merged, now, good_until))
+            Box::new(Self::index(merged, now, valid_until))
         });
-        Self { restricted, ..Self::index(merged, now, good_until) }
+        Self { restricted, ..Self::index(merged, now, valid_until) }
     }
 
-    fn index(merged: Merged, made: Timestamp, good_until: Option<Timestamp>) -> Self {
+    fn index(merged: Merged, built_at: Timestamp, valid_until: Option<Timestamp>) -> Self {
         let (tree, plus, entries) = (Tree::new(), Vec::new(), Vec::new());
-        let mut acl = Self { root: false, unreadable: false, tree, plus, entries, restricted: None, made, good_until };
+        let mut acl = Self { root: false, unreadable: false, tree, plus, entries, restricted: None, built_at, valid_until };
         for (at, (pattern, (capabilities, limits))) in (0u32..).zip(merged) {
             match &pattern {
                 Pattern::Exact(path) => acl.tree.insert_exact(path, at),
@@ -148,8 +148,8 @@ impl Acl {
 
     /// Whether this ACL is valid at `now`: no policy or rule in it has expired since it was built. It is not valid
     /// before its build time, because it omits what had expired by then and the clock can go backwards.
-    pub fn is_good(&self, now: Timestamp) -> bool {
-        self.made <= now && self.good_until.is_none_or(|until| now < until)
+    pub fn is_valid_at(&self, now: Timestamp) -> bool {
+        self.built_at <= now && self.valid_until.is_none_or(|until| now < until)
     }
 
     /// The one rule that decides `operation` on `path`, which has no leading slash.
@@ -196,7 +196,7 @@ fn merge(merged: &mut Merged, pattern: Pattern, rule: &Rule) {
         (*capabilities, *limits) = (Capabilities::DENY, Limits::default());
         return;
     }
-    *capabilities = capabilities.and(rule.capabilities);
+    *capabilities = capabilities.union(rule.capabilities);
     limits.merge(&rule.limits);
 }
 

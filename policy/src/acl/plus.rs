@@ -108,7 +108,7 @@ impl PlusRule {
     }
 
     /// Whether some path below `folder` (which ends in `/`) can match.
-    pub(super) fn reaches_below(&self, folder: &str) -> bool {
+    pub(super) fn can_match_below(&self, folder: &str) -> bool {
         let mut parts = self.parts().peekable();
         for segment in folder.trim_end_matches('/').split('/') {
             let Some((part, is_wildcard)) = parts.next() else { return false };

@@ -89,7 +89,7 @@ proptest! {
             .collect();
         let subject = Subject { entity: Some(Entity { name: value.clone(), ..Entity::default() }), groups: Vec::new() };
         let acl = Acl::new(&[Arc::new(crate::parse(&text).unwrap())], Timestamp(0), &subject);
-        let ask = Ask { operation: Operation::Read, path: &format!("x/{}", path.replace('T', &value)), parameters: None, wrap_ttl: None };
+        let ask = AclRequest { operation: Operation::Read, path: &format!("x/{}", path.replace('T', &value)), parameters: None, wrap_ttl: None };
 
         // The reference spells the value's wildcards as letters.
         let spelled = |text: &str| format!("x/{}", text.replace('T', &value.replace('+', "P").replace('*', "S")));

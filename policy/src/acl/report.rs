@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Acl, Ask, Entry, Pattern};
+use super::{Acl, AclRequest, Entry, Pattern};
 use crate::capability::{Capabilities, Operation};
 use crate::rule::{Limits, Rule};
 use crate::sudo::needs_sudo;
@@ -10,7 +10,7 @@ use crate::text::{parse, quote};
 
 /// The rule that decides an operation on a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Deciding {
+pub struct DecidingRule {
     /// The path pattern, with templates rendered.
     pub path: String,
     /// Whether the rule has the capability. Its constraints may still reject the request.
@@ -19,27 +19,27 @@ pub struct Deciding {
 
 impl Acl {
     /// Returns the rule that decides `operation` on `path`, or `None` if there is none. Root has no rules.
-    pub fn deciding(&self, operation: Operation, path: &str) -> Option<Deciding> {
+    pub fn deciding_rule(&self, operation: Operation, path: &str) -> Option<DecidingRule> {
         let path = path.trim_start_matches('/');
         let mut entry = self.entry(path, operation)?;
         if entry.capabilities.allows(operation) {
             entry = self.restriction(path, operation).unwrap_or(entry);
         }
-        Some(Deciding { path: entry.pattern.text(), grants: entry.capabilities.allows(operation) })
+        Some(DecidingRule { path: entry.pattern.text(), grants: entry.capabilities.allows(operation) })
     }
 
     /// Returns a policy line that would allow the request. Returns `None` if it is already allowed, or if no added line
     /// can allow it because the rule for this exact path denies or has unmet constraints.
-    pub fn missing(&self, ask: &Ask<'_>) -> Option<String> {
-        let path = ask.path.trim_start_matches('/');
-        let entries = self.entry(path, ask.operation).into_iter().chain(self.restriction(path, ask.operation));
+    pub fn missing_rule(&self, request: &AclRequest<'_>) -> Option<String> {
+        let path = request.path.trim_start_matches('/');
+        let entries = self.entry(path, request.operation).into_iter().chain(self.restriction(path, request.operation));
         let mut own = entries.filter(|entry| entry.pattern == Pattern::Exact(path.to_owned()));
-        let stays = |entry: &Entry| entry.capabilities.contains(Capabilities::DENY) || entry.limits.is_some();
-        if self.unreadable || own.any(stays) || self.decide(ask).allowed {
+        let blocks = |entry: &Entry| entry.capabilities.contains(Capabilities::DENY) || entry.limits.is_some();
+        if self.unreadable || own.any(blocks) || self.decide(request).allowed {
             return None;
         }
         let sudo = if needs_sudo(path) { ", \"sudo\"" } else { "" };
-        let capability = ask.operation.capability()?;
+        let capability = request.operation.capability()?;
         let line = format!("path {} {{ capabilities = [\"{capability}\"{sudo}] }}", quote(path));
         // The path may look like a pattern, or may not be valid in a policy.
         let read = parse(&line).ok()?;
@@ -57,7 +57,7 @@ impl Acl {
         let path = path.trim_start_matches('/');
         let Some(entry) = self.entry(path, Operation::List) else { return vec!["deny"] };
         let restriction = self.restriction(path, Operation::List).unwrap_or(entry);
-        entry.capabilities.intersection(restriction.capabilities).words()
+        entry.capabilities.intersection(restriction.capabilities).names()
     }
 
     /// The deciding rule once the rules that only restrict are counted; `None` if there are no such rules.
@@ -79,7 +79,7 @@ impl Acl {
             || self
                 .plus
                 .iter()
-                .any(|rule| rule.reaches_below(mount) && self.entries.get(rule.entry() as usize).is_some_and(grants))
+                .any(|rule| rule.can_match_below(mount) && self.entries.get(rule.entry() as usize).is_some_and(grants))
     }
 
     /// Returns all exact and prefix rules with their constraints, in the format of `sys/internal/ui/resultant-acl`.
@@ -110,7 +110,7 @@ fn grants(entry: &Entry) -> bool {
 
 fn describe(entry: &Entry) -> Value {
     let mut out = Map::new();
-    out.insert("capabilities".to_owned(), json!(entry.capabilities.words_latest_last()));
+    out.insert("capabilities".to_owned(), json!(entry.capabilities.names_newest_last()));
     let Some(limits) = &entry.limits else { return out.into() };
     let Limits { allowed, denied, required, min_wrapping_ttl, max_wrapping_ttl, .. } = &**limits;
     for (name, lists) in [("allowed_parameters", allowed), ("denied_parameters", denied)] {

@@ -16,24 +16,24 @@ fn acl_at(texts: &[&str], now: Timestamp, subject: &Subject) -> Acl {
     Acl::new(&policies, now, subject)
 }
 
-fn ask(operation: Operation, path: &str) -> Ask<'_> {
-    Ask { operation, path, parameters: None, wrap_ttl: None }
+fn request(operation: Operation, path: &str) -> AclRequest<'_> {
+    AclRequest { operation, path, parameters: None, wrap_ttl: None }
 }
 
 fn allowed(acl: &Acl, operation: Operation, path: &str) -> bool {
-    acl.decide(&ask(operation, path)).allowed
+    acl.decide(&request(operation, path)).allowed
 }
 
 fn allowed_with(acl: &Acl, operation: Operation, path: &str, parameters: &Value) -> bool {
     let parameters = parameters.as_object().map(|map| map as &dyn Parameters);
-    acl.decide(&Ask { parameters, ..ask(operation, path) }).allowed
+    acl.decide(&AclRequest { parameters, ..request(operation, path) }).allowed
 }
 
 fn wrapped(acl: &Acl, path: &str, seconds: u64) -> bool {
-    acl.decide(&Ask { wrap_ttl: Some(Duration::from_secs(seconds)), ..ask(Operation::Read, path) }).allowed
+    acl.decide(&AclRequest { wrap_ttl: Some(Duration::from_secs(seconds)), ..request(Operation::Read, path) }).allowed
 }
 
-const WRITES: [Operation; 7] = [
+const OPERATIONS: [Operation; 7] = [
     Operation::Read,
     Operation::List,
     Operation::Scan,
@@ -64,7 +64,7 @@ fn each_operation_requires_its_capability() {
         Operation::List,
         Operation::Scan,
     ]) {
-        for operation in WRITES {
+        for operation in OPERATIONS {
             let path = format!("k/{word}{}", if operation.is_listing() { "/" } else { "" });
             assert_eq!(allowed(&acl, operation, &path), operation == own, "{operation:?} {path}");
             assert!(!allowed(&acl, operation, "k/none") && !allowed(&acl, operation, "k/absent"));
@@ -249,7 +249,7 @@ fn listings_fall_back_to_the_path_without_its_slash() {
 fn root_protected_paths_need_sudo() {
     let plain = acl(&[r#"path "sys/*" { capabilities = ["create", "read", "update", "delete", "list"] }
                          path "auth/token/accessors*" { capabilities = ["list"] }"#]);
-    let mighty = acl(&[r#"path "sys/*" { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }
+    let with_sudo = acl(&[r#"path "sys/*" { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }
                           path "auth/token/accessors*" { capabilities = ["list", "sudo"] }"#]);
     for (operation, path) in [
         (Operation::Update, "sys/auth/up"),
@@ -261,10 +261,10 @@ fn root_protected_paths_need_sudo() {
         (Operation::Read, "sys/config/cors"),
         (Operation::Read, "/sys/config/cors"),
     ] {
-        assert!(!allowed(&plain, operation, path) && allowed(&mighty, operation, path), "{path}");
+        assert!(!allowed(&plain, operation, path) && allowed(&with_sudo, operation, path), "{path}");
     }
     assert!(allowed(&plain, Operation::Read, "sys/mounts") && allowed(&plain, Operation::Read, "sys/auth"));
-    let verdict = mighty.decide(&ask(Operation::Scan, "sys/mounts/"));
+    let verdict = with_sudo.decide(&request(Operation::Scan, "sys/mounts/"));
     assert!(verdict.sudo && !verdict.allowed);
 }
 
@@ -345,16 +345,16 @@ fn listings_apply_pagination_limit_and_key_filter() {
              list_scan_response_keys_filter_path = "x/{{ .key }}" }"#,
     ]);
     for operation in [Operation::List, Operation::Scan] {
-        let verdict = acl.decide(&ask(operation, "m/box/"));
+        let verdict = acl.decide(&request(operation, "m/box/"));
         assert_eq!((verdict.allowed, verdict.pagination_limit), (true, Some(20)));
         let filter = verdict.keys_filter.unwrap();
         for (key, expected) in [("a", true), ("b", false), ("in/", true), ("in", false), ("out/", false)] {
-            assert_eq!(acl.shows(filter, "m/box/", key), expected, "{key}");
+            assert_eq!(acl.is_key_visible(filter, "m/box/", key), expected, "{key}");
         }
         assert!(allowed_with(&acl, operation, "m/box/", &json!({"limit": "20"})));
         assert!(!allowed_with(&acl, operation, "m/box/", &json!({"limit": "21"})));
     }
-    let read = acl.decide(&ask(Operation::Read, "m/box"));
+    let read = acl.decide(&request(Operation::Read, "m/box"));
     assert!(read.allowed && read.pagination_limit.is_none() && read.keys_filter.is_none());
 }
 
@@ -366,26 +366,26 @@ fn expired_rules_count_as_absent() {
     "#;
     let at = |seconds| acl_at(&[text], Timestamp(0).plus_seconds(seconds), &Subject::default());
     assert_eq!(at(100).capabilities("a"), ["list", "read"]);
-    assert_eq!(at(100).good_until, Some(Timestamp(0).plus_seconds(100)));
+    assert_eq!(at(100).valid_until, Some(Timestamp(0).plus_seconds(100)));
     assert_eq!(at(101).capabilities("a"), ["list"]);
-    assert_eq!(at(101).good_until, Some(Timestamp(0).plus_seconds(200)));
+    assert_eq!(at(101).valid_until, Some(Timestamp(0).plus_seconds(200)));
     assert_eq!(at(201).capabilities("a"), ["deny"]);
-    assert_eq!(at(201).good_until, None);
+    assert_eq!(at(201).valid_until, None);
 }
 
 #[test]
 fn an_expired_policy_counts_as_absent() {
     let policy = |text, expires| Arc::new(Policy { expires, ..parse(text).unwrap() });
     let end = Timestamp(0).plus_seconds(100);
-    let held = [
+    let policies = [
         policy("path \"a\" { capabilities = [\"read\", \"deny\"] }", Some(end)),
         policy("path \"a\" { capabilities = [\"list\"] expiration = 200 }", None),
     ];
-    let at = |seconds| Acl::new(&held, Timestamp(0).plus_seconds(seconds), &Subject::default());
+    let at = |seconds| Acl::new(&policies, Timestamp(0).plus_seconds(seconds), &Subject::default());
     assert_eq!(at(100).capabilities("a"), ["deny"]);
-    assert_eq!(at(100).good_until, Some(end));
+    assert_eq!(at(100).valid_until, Some(end));
     assert_eq!(at(101).capabilities("a"), ["list"]);
-    assert_eq!(at(101).good_until, Some(Timestamp(0).plus_seconds(200)));
+    assert_eq!(at(101).valid_until, Some(Timestamp(0).plus_seconds(200)));
 }
 
 #[test]
@@ -405,9 +405,9 @@ fn templates_give_each_caller_own_folder() {
     let ada = acl_at(&[text], Timestamp(0), &subject("ada"));
     assert!(allowed(&ada, Operation::Update, "kv/ada/k") && allowed(&ada, Operation::Read, "kv/id/id-ada"));
     assert!(!allowed(&ada, Operation::Read, "kv/bea/k") && !allowed(&ada, Operation::Read, "kv/id/id-bea"));
-    let nobody = acl(&[text]);
-    assert!(!allowed(&nobody, Operation::Read, "kv/{{identity.entity.aliases.up_1.name}}/k"));
-    assert!(!allowed(&nobody, Operation::Read, "kv//k"));
+    let no_entity = acl(&[text]);
+    assert!(!allowed(&no_entity, Operation::Read, "kv/{{identity.entity.aliases.up_1.name}}/k"));
+    assert!(!allowed(&no_entity, Operation::Read, "kv//k"));
     for name in ["+", "a*", "a/b"] {
         assert!(!acl_at(&[text], Timestamp(0), &subject(name)).has_access_under("kv/"), "{name}");
     }
@@ -448,8 +448,8 @@ fn default_policy_grants_expected_capabilities() {
 #[test]
 fn root_allows_everything() {
     let acl = Acl::root();
-    for operation in WRITES {
-        let verdict = acl.decide(&ask(operation, "sys/raw/x"));
+    for operation in OPERATIONS {
+        let verdict = acl.decide(&request(operation, "sys/raw/x"));
         assert!(verdict.allowed && verdict.sudo && acl.is_root());
     }
     assert_eq!(acl.capabilities("x"), ["root"]);
@@ -511,10 +511,10 @@ fn acl_is_valid_from_build_time_until_next_expiry() {
     let at = |seconds: i64| Timestamp(0).plus_seconds(seconds);
     let policy = |ends: i64| Arc::new(Policy { expires: Some(at(ends)), ..Policy::default() });
     let acl = Acl::new(&[policy(100), policy(200)], at(150), &Subject::default());
-    assert!(acl.is_good(at(150)) && acl.is_good(at(199)));
-    assert!(!acl.is_good(at(200)), "a policy in the ACL has expired");
-    assert!(!acl.is_good(at(149)), "a policy omitted as expired may still apply");
-    assert!(Acl::root().is_good(at(0)));
+    assert!(acl.is_valid_at(at(150)) && acl.is_valid_at(at(199)));
+    assert!(!acl.is_valid_at(at(200)), "a policy in the ACL has expired");
+    assert!(!acl.is_valid_at(at(149)), "a policy omitted as expired may still apply");
+    assert!(Acl::root().is_valid_at(at(0)));
 }
 
 #[test]
@@ -524,7 +524,7 @@ fn unreadable_policy_denies_everything_until_it_expires() {
     let unreadable = Arc::new(Policy { unreadable: true, expires: Some(end), ..Policy::default() });
     let at = |now| Acl::new(&[plain.clone(), unreadable.clone()], now, &Subject::default());
     assert!(!allowed(&at(end), Operation::Read, "a") && !at(end).has_access_under("a"));
-    assert!(allowed(&at(end.plus_seconds(1)), Operation::Read, "a") && !at(end).is_good(end));
+    assert!(allowed(&at(end.plus_seconds(1)), Operation::Read, "a") && !at(end).is_valid_at(end));
 }
 
 #[test]
@@ -558,15 +558,15 @@ fn reports_deciding_rule_and_missing_rule() {
         ),
     ] {
         let table = acl(&[RULES]);
-        let deciding = table.deciding(operation, path);
+        let deciding = table.deciding_rule(operation, path);
         assert_eq!(deciding.as_ref().map(|rule| (&*rule.path, rule.grants)), rule.map(|rule| (rule, grants)), "{path}");
-        let missing = table.missing(&ask(operation, path));
+        let missing = table.missing_rule(&request(operation, path));
         assert_eq!(missing.as_deref(), line, "{path}");
         if let Some(line) = missing {
             assert!(!allowed(&table, operation, path) && allowed(&acl(&[RULES, &line]), operation, path), "{path}");
         }
     }
-    assert_eq!(Acl::root().deciding(Operation::Read, "k/a"), None);
+    assert_eq!(Acl::root().deciding_rule(Operation::Read, "k/a"), None);
 }
 
 fn named(name: &str) -> Subject {
@@ -591,12 +591,12 @@ fn a_templated_deny_wins_over_the_rule_it_was_written_against() {
         let text =
             format!(r#"path "{allow}" {{ capabilities = ["read"] }} path "{deny}" {{ capabilities = ["deny"] }}"#);
         let acl = Acl::new(&[Arc::new(templated(&text))], Timestamp(0), &named(name));
-        assert!(acl.decide(&ask(Operation::Read, denied)).denied, "{deny} {name}");
+        assert!(acl.decide(&request(Operation::Read, denied)).denied, "{deny} {name}");
         assert!(allowed(&acl, Operation::Read, still_allowed), "{deny} {name}");
     }
     let same_text = r#"path "k/+/a+b" { capabilities = ["read"] } path "k/+/NAME" { capabilities = ["deny"] }"#;
     let acl = Acl::new(&[Arc::new(templated(same_text))], Timestamp(0), &named("a+b"));
-    assert!(acl.decide(&ask(Operation::Read, "k/x/a+b")).denied);
+    assert!(acl.decide(&request(Operation::Read, "k/x/a+b")).denied);
 }
 
 #[test]
@@ -620,10 +620,10 @@ fn a_rule_with_a_rejected_value_keeps_its_restrictions() {
     assert_eq!(acl.capabilities("k/a/b/x"), ["list", "update"]);
     assert!(allowed_with(&acl, Operation::Update, "k/a/b/x", &json!({ "user": 1 })));
     assert!(!allowed_with(&acl, Operation::Update, "k/a/b/x", &json!({ "admin": 1 })));
-    let listing = acl.decide(&ask(Operation::List, "k/a/b/"));
+    let listing = acl.decide(&request(Operation::List, "k/a/b/"));
     assert_eq!((listing.allowed, listing.sudo, listing.pagination_limit), (true, false, Some(5)));
-    assert_eq!(acl.deciding(Operation::Read, "k/a/b/x"), Some(Deciding { path: "k/a/b/*".into(), grants: false }));
-    assert!(acl.decide(&ask(Operation::Read, "k/a/b/shut/open")).denied, "it makes no exception to a deny");
+    assert_eq!(acl.deciding_rule(Operation::Read, "k/a/b/x"), Some(DecidingRule { path: "k/a/b/*".into(), grants: false }));
+    assert!(acl.decide(&request(Operation::Read, "k/a/b/shut/open")).denied, "it makes no exception to a deny");
 }
 
 #[test]

@@ -11,7 +11,7 @@ const INDENT: &str = "  ";
 /// # Errors
 /// [`parse_strict`](super::parse_strict) rejects the text.
 pub fn format(text: &str) -> Result<String, PolicyError> {
-    let meaning = super::accept(text)?;
+    let meaning = super::parse_strict(text)?;
     if text.trim_start().starts_with('{') {
         return Ok(text.to_owned());
     }
@@ -21,7 +21,7 @@ pub fn format(text: &str) -> Result<String, PolicyError> {
     let mut out = String::with_capacity(text.len());
     write_entries(&reader.entries(), 0, &mut out);
     // The parser is more lenient than this reader, for example about truncated text.
-    if super::accept(&out).as_ref() != Ok(&meaning) {
+    if super::parse_strict(&out).as_ref() != Ok(&meaning) {
         return Err(PolicyError("it cannot be formatted without changing its meaning".to_owned()));
     }
     Ok(out)
@@ -30,11 +30,11 @@ pub fn format(text: &str) -> Result<String, PolicyError> {
 /// An item or comment, at the top level or between braces.
 struct Entry<'a> {
     /// Whether a blank line precedes it.
-    apart: bool,
-    what: What<'a>,
+    blank_before: bool,
+    kind: EntryKind<'a>,
 }
 
-enum What<'a> {
+enum EntryKind<'a> {
     Comment(&'a str),
     Item(Item<'a>),
 }
@@ -45,7 +45,7 @@ struct Item<'a> {
     is_block: bool,
     value: Value<'a>,
     /// Trailing comments on its last line.
-    behind: Vec<&'a str>,
+    trailing: Vec<&'a str>,
 }
 
 enum Value<'a> {
@@ -53,7 +53,7 @@ enum Value<'a> {
     List(Vec<Element<'a>>, Lines),
     Object {
         /// Comments after the opening brace.
-        behind: Vec<&'a str>,
+        trailing: Vec<&'a str>,
         entries: Vec<Entry<'a>>,
     },
 }
@@ -93,7 +93,7 @@ impl<'a> Reader<'_, 'a> {
         let mut entries: Vec<Entry<'a>> = Vec::new();
         while let Some(&token) = self.peek() {
             let (line, before) = (token.at.line, self.last_line);
-            let apart = line > before.saturating_add(1) && before > 0;
+            let blank_before = line > before.saturating_add(1) && before > 0;
             match token.kind {
                 Kind::CloseBrace => break,
                 Kind::Comma => {
@@ -102,28 +102,28 @@ impl<'a> Reader<'_, 'a> {
                 Kind::Comment => {
                     self.next();
                     match entries.last_mut() {
-                        Some(Entry { what: What::Item(item), .. }) if line == before => {
-                            item.behind.push(comment(token.text));
+                        Some(Entry { kind: EntryKind::Item(item), .. }) if line == before => {
+                            item.trailing.push(comment(token.text));
                         }
-                        _ => entries.push(Entry { apart, what: What::Comment(comment(token.text)) }),
+                        _ => entries.push(Entry { blank_before, kind: EntryKind::Comment(comment(token.text)) }),
                     }
                 }
-                _ => self.item(apart, &mut entries),
+                _ => self.item(blank_before, &mut entries),
             }
         }
         entries
     }
 
     /// Reads one item. Comments between its tokens are moved before it.
-    fn item(&mut self, apart: bool, entries: &mut Vec<Entry<'a>>) {
+    fn item(&mut self, blank_before: bool, entries: &mut Vec<Entry<'a>>) {
         let mut head: Vec<&str> = Vec::new();
-        let mut apart = apart;
+        let mut blank_before = blank_before;
         let mut is_block = true;
         let value = loop {
             let Some(token) = self.next() else { return };
             match token.kind {
                 Kind::Comment => {
-                    entries.push(Entry { apart: std::mem::take(&mut apart), what: What::Comment(comment(token.text)) });
+                    entries.push(Entry { blank_before: std::mem::take(&mut blank_before), kind: EntryKind::Comment(comment(token.text)) });
                 }
                 Kind::Assign => is_block = false,
                 Kind::OpenBrace | Kind::OpenBracket => break self.value(token),
@@ -131,24 +131,24 @@ impl<'a> Reader<'_, 'a> {
                 _ => head.push(token.text),
             }
         };
-        let item = Item { head: head.join(" "), is_block, value, behind: Vec::new() };
-        entries.push(Entry { apart, what: What::Item(item) });
+        let item = Item { head: head.join(" "), is_block, value, trailing: Vec::new() };
+        entries.push(Entry { blank_before, kind: EntryKind::Item(item) });
     }
 
     fn value(&mut self, first: Token<'a>) -> Value<'a> {
         match first.kind {
             Kind::OpenBrace => {
-                let mut behind = Vec::new();
+                let mut trailing = Vec::new();
                 while let Some(token) = self.peek().filter(|token| token.kind == Kind::Comment) {
                     if token.at.line != self.last_line {
                         break;
                     }
-                    behind.push(comment(token.text));
+                    trailing.push(comment(token.text));
                     self.next();
                 }
                 let entries = self.entries();
                 self.next();
-                Value::Object { behind, entries }
+                Value::Object { trailing, entries }
             }
             Kind::OpenBracket => self.list(first.at.line),
             _ => Value::Word(first.text),
@@ -167,7 +167,7 @@ impl<'a> Reader<'_, 'a> {
                 Kind::Comment => {
                     lines = Lines::Many;
                     match elements.last_mut() {
-                        Some(Element::Value(_, behind)) if token.at.line == before => behind.push(comment(token.text)),
+                        Some(Element::Value(_, trailing)) if token.at.line == before => trailing.push(comment(token.text)),
                         _ => elements.push(Element::Comment(comment(token.text))),
                     }
                 }
@@ -186,57 +186,57 @@ fn comment(text: &str) -> &str {
     text.trim_end()
 }
 
-impl What<'_> {
-    fn takes(&self) -> Lines {
+impl EntryKind<'_> {
+    fn line_span(&self) -> Lines {
         match self {
             Self::Comment(_) => Lines::One,
-            Self::Item(item) => item.value.takes(),
+            Self::Item(item) => item.value.line_span(),
         }
     }
 }
 
 impl Value<'_> {
-    fn takes(&self) -> Lines {
+    fn line_span(&self) -> Lines {
         match self {
             Self::Word(word) if word.contains('\n') => Lines::Many,
             Self::Word(_) => Lines::One,
             Self::List(_, lines) => *lines,
-            Self::Object { behind, entries } if behind.is_empty() && entries.is_empty() => Lines::One,
+            Self::Object { trailing, entries } if trailing.is_empty() && entries.is_empty() => Lines::One,
             Self::Object { .. } => Lines::Many,
         }
     }
 }
 
 fn write_entries(entries: &[Entry<'_>], depth: usize, out: &mut String) {
-    let apart = |index: usize| {
+    let blank_before = |index: usize| {
         let (Some(before), Some(entry)) =
             (index.checked_sub(1).and_then(|before| entries.get(before)), entries.get(index))
         else {
             return false;
         };
-        let is_comment = |entry: &Entry<'_>| matches!(entry.what, What::Comment(_));
-        let many = before.what.takes() == Lines::Many || entry.what.takes() == Lines::Many;
-        entry.apart || (!is_comment(before) && (depth == 0 || many || is_comment(entry)))
+        let is_comment = |entry: &Entry<'_>| matches!(entry.kind, EntryKind::Comment(_));
+        let many = before.kind.line_span() == Lines::Many || entry.kind.line_span() == Lines::Many;
+        entry.blank_before || (!is_comment(before) && (depth == 0 || many || is_comment(entry)))
     };
     let mut width = 0;
     for (index, entry) in entries.iter().enumerate() {
-        if apart(index) {
+        if blank_before(index) {
             out.push('\n');
         }
         indent(depth, out);
-        let item = match &entry.what {
-            What::Comment(text) => {
+        let item = match &entry.kind {
+            EntryKind::Comment(text) => {
                 out.push_str(text);
                 out.push('\n');
                 width = 0;
                 continue;
             }
-            What::Item(item) => item,
+            EntryKind::Item(item) => item,
         };
         out.push_str(&item.head);
         if !item.is_block {
-            if width == 0 || apart(index) {
-                width = aligned(entries, index, &apart);
+            if width == 0 || blank_before(index) {
+                width = aligned(entries, index, &blank_before);
             }
             let pad = width.saturating_sub(item.head.chars().count());
             out.extend(std::iter::repeat_n(' ', pad));
@@ -244,17 +244,17 @@ fn write_entries(entries: &[Entry<'_>], depth: usize, out: &mut String) {
         }
         out.push(' ');
         write_value(&item.value, depth, out);
-        write_behind(&item.behind, out);
+        write_trailing(&item.trailing, out);
         end_line(out);
     }
 }
 
 /// Returns the width of the longest name in the run of aligned assignments that starts at `first`.
-fn aligned(entries: &[Entry<'_>], first: usize, apart: &impl Fn(usize) -> bool) -> usize {
-    let run = entries.iter().enumerate().skip(first).take_while(|(index, _)| *index == first || !apart(*index));
-    let heads = run.map_while(|(_, entry)| match &entry.what {
-        What::Item(item) if !item.is_block => Some(item.head.chars().count()),
-        What::Item(_) | What::Comment(_) => None,
+fn aligned(entries: &[Entry<'_>], first: usize, blank_before: &impl Fn(usize) -> bool) -> usize {
+    let run = entries.iter().enumerate().skip(first).take_while(|(index, _)| *index == first || !blank_before(*index));
+    let heads = run.map_while(|(_, entry)| match &entry.kind {
+        EntryKind::Item(item) if !item.is_block => Some(item.head.chars().count()),
+        EntryKind::Item(_) | EntryKind::Comment(_) => None,
     });
     heads.max().unwrap_or_default()
 }
@@ -280,13 +280,13 @@ fn write_value(value: &Value<'_>, depth: usize, out: &mut String) {
                 indent(depth + 1, out);
                 match element {
                     Element::Comment(text) => out.push_str(text),
-                    Element::Value(value, behind) => {
+                    Element::Value(value, trailing) => {
                         write_value(value, depth + 1, out);
                         if out.ends_with('\n') {
                             indent(depth + 1, out); // after a heredoc, whose terminator needs its own line
                         }
                         out.push(',');
-                        write_behind(behind, out);
+                        write_trailing(trailing, out);
                     }
                 }
                 end_line(out);
@@ -294,10 +294,10 @@ fn write_value(value: &Value<'_>, depth: usize, out: &mut String) {
             indent(depth, out);
             out.push(']');
         }
-        Value::Object { behind, entries } if behind.is_empty() && entries.is_empty() => out.push_str("{}"),
-        Value::Object { behind, entries } => {
+        Value::Object { trailing, entries } if trailing.is_empty() && entries.is_empty() => out.push_str("{}"),
+        Value::Object { trailing, entries } => {
             out.push('{');
-            write_behind(behind, out);
+            write_trailing(trailing, out);
             out.push('\n');
             write_entries(entries, depth + 1, out);
             indent(depth, out);
@@ -306,7 +306,7 @@ fn write_value(value: &Value<'_>, depth: usize, out: &mut String) {
     }
 }
 
-fn write_behind(comments: &[&str], out: &mut String) {
+fn write_trailing(comments: &[&str], out: &mut String) {
     for text in comments {
         out.push(' ');
         out.push_str(text);

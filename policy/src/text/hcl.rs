@@ -14,7 +14,7 @@ pub(super) fn parse(text: &str, origin: Origin) -> Result<Vec<Item>, String> {
     let mut parser = Parser { scanner: &mut scanner, token, buffered: false, depth: 0, origin };
     let items = parser.items(Inside::File);
     match (scanner.take_error(), items) {
-        (Some(error), _) | (None, Err(Stop::Wrong(error))) => Err(error),
+        (Some(error), _) | (None, Err(Stop::Error(error))) => Err(error),
         (None, Err(Stop::Ended)) => Ok(Vec::new()),
         (None, Ok(items)) => Ok(items),
     }
@@ -24,7 +24,7 @@ pub(super) fn parse(text: &str, origin: Origin) -> Result<Vec<Item>, String> {
 enum Stop {
     /// The text ended where an item could have begun, or right after a `=`.
     Ended,
-    Wrong(String),
+    Error(String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,21 +53,21 @@ impl<'a> Parser<'_, 'a> {
         self.token
     }
 
-    fn look(&mut self) -> Kind {
+    fn peek(&mut self) -> Kind {
         let kind = self.read().kind;
         self.buffered = true;
         kind
     }
 
-    fn wrong<T>(&self, message: &str) -> Result<T, Stop> {
-        Err(Stop::Wrong(format!("At {}: {message}", self.token.at)))
+    fn error<T>(&self, message: &str) -> Result<T, Stop> {
+        Err(Stop::Error(format!("At {}: {message}", self.token.at)))
     }
 
     fn items(&mut self, inside: Inside) -> Result<Vec<Item>, Stop> {
         let mut items = Vec::new();
         let mut set = BTreeSet::new();
         loop {
-            if self.look() == Kind::CloseBrace && inside == Inside::Braces {
+            if self.peek() == Kind::CloseBrace && inside == Inside::Braces {
                 return Ok(items);
             }
             let at = self.token.at;
@@ -77,14 +77,14 @@ impl<'a> Parser<'_, 'a> {
                     if let (Origin::New, 1.., [name]) = (self.origin, item.line, item.keys.as_slice())
                         && !set.insert(name.clone())
                     {
-                        return Err(Stop::Wrong(set_twice(name, at)));
+                        return Err(Stop::Error(set_twice(name, at)));
                     }
                     items.push(item);
                 }
                 Err(Stop::Ended) => return Ok(items),
-                Err(wrong) => return Err(wrong),
+                Err(error) => return Err(error),
             }
-            if self.look() == Kind::Comma {
+            if self.peek() == Kind::Comma {
                 self.read();
             }
         }
@@ -102,18 +102,18 @@ impl<'a> Parser<'_, 'a> {
                 Kind::Eof if keys.is_empty() => return Err(Stop::Ended),
                 Kind::Eof | Kind::CloseBrace if !keys.is_empty() => {
                     let keys = written.join(" ");
-                    return self.wrong(&format!("key '{keys}' expected start of object ('{{') or assignment ('=')"));
+                    return self.error(&format!("key '{keys}' expected start of object ('{{') or assignment ('=')"));
                 }
-                Kind::Assign if keys.is_empty() => return self.wrong("no object keys found!"),
-                Kind::Assign if keys.len() > 1 => return self.wrong("nested object expected: LBRACE got: ASSIGN"),
+                Kind::Assign if keys.is_empty() => return self.error("no object keys found!"),
+                Kind::Assign if keys.len() > 1 => return self.error("nested object expected: LBRACE got: ASSIGN"),
                 Kind::Assign => {
                     let line = token.at.line;
                     return Ok(Item { keys, line, value: self.value()? });
                 }
-                Kind::OpenBrace if keys.is_empty() => return self.wrong("expected: IDENT | STRING got: LBRACE"),
+                Kind::OpenBrace if keys.is_empty() => return self.error("expected: IDENT | STRING got: LBRACE"),
                 Kind::OpenBrace => return Ok(Item { keys, line: 0, value: self.object()? }),
-                Kind::Illegal => return self.wrong("illegal character"),
-                other => return self.wrong(&format!("expected: IDENT | STRING | ASSIGN | LBRACE got: {other}")),
+                Kind::Illegal => return self.error("illegal character"),
+                other => return self.error(&format!("expected: IDENT | STRING | ASSIGN | LBRACE got: {other}")),
             }
             written.push(token.text);
         }
@@ -127,7 +127,7 @@ impl<'a> Parser<'_, 'a> {
             Kind::Eof => Err(Stop::Ended),
             _ => match self.literal() {
                 Some(node) => Ok(node),
-                None => self.wrong(&format!("Unknown token: {} {} {}", token.at, token.kind, token.text)),
+                None => self.error(&format!("Unknown token: {} {} {}", token.at, token.kind, token.text)),
             },
         }
     }
@@ -148,20 +148,20 @@ impl<'a> Parser<'_, 'a> {
 
     fn object(&mut self) -> Result<Node, Stop> {
         let at = self.token.at;
-        self.deeper()?;
+        self.enter_nested()?;
         let items = self.items(Inside::Braces)?;
         match self.read().kind {
             Kind::CloseBrace => {
                 self.depth -= 1;
                 Ok(Node { at: Some(at), value: Value::Object(items) })
             }
-            other => self.wrong(&format!("object expected closing RBRACE got: {other}")),
+            other => self.error(&format!("object expected closing RBRACE got: {other}")),
         }
     }
 
     fn list(&mut self) -> Result<Node, Stop> {
         let at = self.token.at;
-        self.deeper()?;
+        self.enter_nested()?;
         let mut nodes = Vec::new();
         let mut comma_due = false;
         loop {
@@ -176,13 +176,13 @@ impl<'a> Parser<'_, 'a> {
                     continue;
                 }
                 other if comma_due => {
-                    return self.wrong(&format!("error parsing list, expected comma or list end, got: {other}"));
+                    return self.error(&format!("error parsing list, expected comma or list end, got: {other}"));
                 }
                 Kind::OpenBrace => self.object().map_err(|stop| within("object", token.at, stop))?,
                 Kind::OpenBracket => self.list().map_err(|stop| within("list", token.at, stop))?,
                 other => match self.literal() {
                     Some(node) => node,
-                    None => return self.wrong(&format!("unexpected token while parsing list: {other}")),
+                    None => return self.error(&format!("unexpected token while parsing list: {other}")),
                 },
             };
             nodes.push(node);
@@ -190,10 +190,10 @@ impl<'a> Parser<'_, 'a> {
         }
     }
 
-    fn deeper(&mut self) -> Result<(), Stop> {
+    fn enter_nested(&mut self) -> Result<(), Stop> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return self.wrong(&format!("nested deeper than {DEPTH_MAX}"));
+            return self.error(&format!("nested deeper than {DEPTH_MAX}"));
         }
         Ok(())
     }
@@ -203,8 +203,8 @@ impl<'a> Parser<'_, 'a> {
 fn within(what: &str, at: Position, stop: Stop) -> Stop {
     match stop {
         Stop::Ended => Stop::Ended,
-        Stop::Wrong(message) => {
-            Stop::Wrong(format!("At {at}: error while trying to parse {what} within list: {message}"))
+        Stop::Error(message) => {
+            Stop::Error(format!("At {at}: error while trying to parse {what} within list: {message}"))
         }
     }
 }

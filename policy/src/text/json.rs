@@ -13,35 +13,35 @@ const KEYS_BYTES_MAX: usize = 32 << 20;
 /// Parses JSON with an object at the top level. Errors begin with the line and column.
 pub(super) fn parse(text: &str, origin: Origin) -> Result<Vec<Item>, String> {
     let mut reader = Reader { text, origin, byte: 0, depth: 0, counted: (0, 1) };
-    reader.blanks();
+    reader.skip_whitespace();
     let value = reader.value()?;
-    reader.blanks();
+    reader.skip_whitespace();
     match value {
         Value::Object(items) if reader.byte == text.len() => {
-            let mut room = KEYS_BYTES_MAX;
-            let mut flat = flatten(items, &mut room)?;
+            let mut budget = KEYS_BYTES_MAX;
+            let mut flat = flatten(items, &mut budget)?;
             for item in &mut flat {
                 if let Value::Object(inner) = &mut item.value.value {
-                    *inner = flatten(std::mem::take(inner), &mut room)?;
+                    *inner = flatten(std::mem::take(inner), &mut budget)?;
                 }
             }
             Ok(flat)
         }
-        _ => Err(reader.wrong("expected nothing after the policy's closing brace")),
+        _ => Err(reader.error("expected nothing after the policy's closing brace")),
     }
 }
 
 /// Recursively turns objects that contain only objects into labels: the member `"path":{"a":{…}}` becomes the block
 /// `path "a" {…}`. A list of objects becomes one item per object. Subtracts the memory of the repeated keys from
 /// `budget`.
-fn flatten(items: Vec<Item>, room: &mut usize) -> Result<Vec<Item>, String> {
+fn flatten(items: Vec<Item>, budget: &mut usize) -> Result<Vec<Item>, String> {
     let mut out = Vec::new();
     let mut queue: Vec<Item> = items.into_iter().rev().collect();
     while let Some(item) = queue.pop() {
         let Item { keys, line, value } = item;
         let mut repeat = |times: usize| {
             let bytes: usize = keys.iter().map(|key| key.len() + size_of::<String>()).sum();
-            *room = bytes.checked_mul(times).and_then(|bytes| room.checked_sub(bytes)).ok_or_else(|| {
+            *budget = bytes.checked_mul(times).and_then(|bytes| budget.checked_sub(bytes)).ok_or_else(|| {
                 format!("At {line}: the names of nested blocks take more than {KEYS_BYTES_MAX} bytes")
             })?;
             Ok::<_, String>(())
@@ -88,9 +88,9 @@ impl<'a> Reader<'a> {
                 "true" => Ok(Value::Bool(true)),
                 "false" => Ok(Value::Bool(false)),
                 "null" => Ok(Value::Null),
-                _ => Err(self.wrong("unknown word")),
+                _ => Err(self.error("unknown word")),
             },
-            _ => Err(self.wrong("expected a value")),
+            _ => Err(self.error("expected a value")),
         }
     }
 
@@ -99,22 +99,22 @@ impl<'a> Reader<'a> {
         let mut items = Vec::new();
         let mut set = BTreeSet::new();
         loop {
-            self.blanks();
+            self.skip_whitespace();
             if self.eat(b'}') {
                 self.depth -= 1;
                 return Ok(Value::Object(items));
             }
             if self.peek() != Some(b'"') {
-                return Err(self.wrong("expected a member name or '}'"));
+                return Err(self.error("expected a member name or '}'"));
             }
             let start = self.byte;
             let key = self.string()?;
-            self.blanks();
+            self.skip_whitespace();
             let line = self.line();
             if !self.eat(b':') {
-                return Err(self.wrong("expected ':'"));
+                return Err(self.error("expected ':'"));
             }
-            self.blanks();
+            self.skip_whitespace();
             let value = Node { at: None, value: self.value()? };
             // A value that contains objects is a block, and blocks may be repeated.
             let is_block = match &value.value {
@@ -122,12 +122,12 @@ impl<'a> Reader<'a> {
                 _ => is_object(&value),
             };
             if self.origin == Origin::New && !is_block && !set.insert(key.clone()) {
-                return Err(set_twice(&key, self.place(start)));
+                return Err(set_twice(&key, self.position(start)));
             }
             items.push(Item { keys: vec![key], line, value });
-            self.blanks();
+            self.skip_whitespace();
             if !self.eat(b',') && self.peek() != Some(b'}') {
-                return Err(self.wrong("expected ',' or '}'"));
+                return Err(self.error("expected ',' or '}'"));
             }
         }
     }
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
         self.open()?;
         let mut nodes = Vec::new();
         loop {
-            self.blanks();
+            self.skip_whitespace();
             if self.eat(b']') {
                 self.depth -= 1;
                 return Ok(Value::List(nodes));
@@ -146,9 +146,9 @@ impl<'a> Reader<'a> {
                 return Err("unexpected token while parsing list: NULL".to_owned());
             }
             nodes.push(Node { at: None, value });
-            self.blanks();
+            self.skip_whitespace();
             if !self.eat(b',') && self.peek() != Some(b']') {
-                return Err(self.wrong("expected ',' or ']'"));
+                return Err(self.error("expected ',' or ']'"));
             }
         }
     }
@@ -156,7 +156,7 @@ impl<'a> Reader<'a> {
     fn open(&mut self) -> Result<(), String> {
         self.byte += 1;
         self.depth += 1;
-        if self.depth > DEPTH_MAX { Err(self.wrong(&format!("nested deeper than {DEPTH_MAX}"))) } else { Ok(()) }
+        if self.depth > DEPTH_MAX { Err(self.error(&format!("nested deeper than {DEPTH_MAX}"))) } else { Ok(()) }
     }
 
     fn string(&mut self) -> Result<String, String> {
@@ -164,7 +164,7 @@ impl<'a> Reader<'a> {
         self.byte += 1;
         loop {
             match self.peek() {
-                None => return Err(self.wrong("literal not terminated")),
+                None => return Err(self.error("literal not terminated")),
                 Some(b'"') => break,
                 Some(b'\\') => self.byte += 2,
                 Some(_) => self.byte += 1,
@@ -173,13 +173,13 @@ impl<'a> Reader<'a> {
         self.byte += 1;
         let token = self.text.get(start..self.byte).unwrap_or_default();
         let parsed = serde_json::from_str(token).ok();
-        parsed.ok_or_else(|| self.wrong("illegal character or escape in string"))
+        parsed.ok_or_else(|| self.error("illegal character or escape in string"))
     }
 
     fn number(&mut self) -> Result<Value, String> {
         let token = self.take_while(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'+' | b'.'));
         if serde_json::from_str::<serde_json::Number>(token).is_err() {
-            return Err(self.wrong("illegal number"));
+            return Err(self.error("illegal number"));
         }
         let whole = !token.contains(['.', 'e', 'E']);
         Ok(if whole { Value::Number(token.to_owned()) } else { Value::Float(token.to_owned()) })
@@ -198,12 +198,12 @@ impl<'a> Reader<'a> {
     }
 
     fn eat(&mut self, wanted: u8) -> bool {
-        let there = self.peek() == Some(wanted);
-        self.byte += usize::from(there);
-        there
+        let matched = self.peek() == Some(wanted);
+        self.byte += usize::from(matched);
+        matched
     }
 
-    fn blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         self.take_while(|b| matches!(b, b' ' | b'\t' | b'\n' | b'\r'));
     }
 
@@ -216,13 +216,13 @@ impl<'a> Reader<'a> {
         self.counted.1
     }
 
-    fn wrong(&self, message: &str) -> String {
+    fn error(&self, message: &str) -> String {
         let end = if self.peek().is_none() { ", but the text ends" } else { "" };
-        format!("At {}: {message}{end}", self.place(self.byte))
+        format!("At {}: {message}{end}", self.position(self.byte))
     }
 
     /// Returns the position of a byte offset.
-    fn place(&self, byte: usize) -> Position {
+    fn position(&self, byte: usize) -> Position {
         let read = self.text.as_bytes().get(..byte).unwrap_or(self.text.as_bytes());
         let mut lines = read.rsplit(|b| *b == b'\n');
         let column = String::from_utf8_lossy(lines.next().unwrap_or_default()).chars().count() + 1;

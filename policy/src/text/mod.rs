@@ -60,7 +60,7 @@ pub fn parse(text: &str) -> Result<Policy, PolicyError> {
 /// one block, where only one value is intended but both would count.
 ///
 /// Such policies were stored before these checks existed and must keep working, so [`parse`] still accepts them.
-pub fn accept(text: &str) -> Result<Policy, PolicyError> {
+pub fn parse_strict(text: &str) -> Result<Policy, PolicyError> {
     read(text, Origin::New)
 }
 

@@ -28,7 +28,7 @@ pub struct PasswordPolicy {
 struct Charset {
     /// Never empty.
     characters: Vec<char>,
-    least: usize,
+    min_chars: usize,
 }
 
 impl PasswordPolicy {
@@ -37,7 +37,7 @@ impl PasswordPolicy {
     /// # Errors
     /// The message for the client.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let policy = Self::read(text).map_err(|why| format!("invalid password policy: {why}"))?;
+        let policy = Self::read(text).map_err(|reason| format!("invalid password policy: {reason}"))?;
         if !(LENGTH_MIN..=LENGTH_MAX).contains(&policy.length) {
             return Err(format!("passwords must be between {LENGTH_MIN} and {LENGTH_MAX} characters"));
         }
@@ -46,13 +46,13 @@ impl PasswordPolicy {
 
     /// Draws the required characters from their sets and the rest from all sets, in random order.
     pub fn generate(&self, entropy: &dyn Entropy) -> Secret<String> {
-        let required = self.rules.iter().flat_map(|rule| std::iter::repeat_n(&rule.characters, rule.least));
+        let required = self.rules.iter().flat_map(|rule| std::iter::repeat_n(&rule.characters, rule.min_chars));
         let mut sets: Vec<_> = required.collect();
         sets.resize(self.length, &self.alphabet);
         let mut password = Secret::new(String::with_capacity(self.length * size_of::<char>()));
         while !sets.is_empty() {
-            let set = sets.swap_remove(below(sets.len(), entropy));
-            password.expose_mut().push(set[below(set.len(), entropy)]);
+            let set = sets.swap_remove(random_below(sets.len(), entropy));
+            password.expose_mut().push(set[random_below(set.len(), entropy)]);
         }
         password
     }
@@ -75,11 +75,11 @@ impl PasswordPolicy {
             }
         }
         let alphabet = distinct(rules.iter().flat_map(|rule| rule.characters.iter().copied()));
-        let least: usize = rules.iter().map(|rule| rule.least).sum();
+        let min_chars: usize = rules.iter().map(|rule| rule.min_chars).sum();
         match alphabet.len() {
             0 => Err("no charset specified".into()),
             count if count > CHARACTERS_MAX => Err(format!("the charsets have more than {CHARACTERS_MAX} characters")),
-            _ if least > length => Err(format!("the rules require {least} characters, but the length is {length}")),
+            _ if min_chars > length => Err(format!("the rules require {min_chars} characters, but the length is {length}")),
             _ => Ok(Self { length, rules, alphabet }),
         }
     }
@@ -87,18 +87,18 @@ impl PasswordPolicy {
 
 fn charset(rule: &Item) -> Result<Charset, String> {
     let Value::Object(items) = &rule.value.value else { return Err(rule.value.error("a rule must be a block")) };
-    let (mut characters, mut least) = (Vec::new(), 0);
+    let (mut characters, mut min_chars) = (Vec::new(), 0);
     for item in items {
         match (item.keys.join(" ").as_str(), &item.value.value) {
             ("charset", Value::Text(text)) => characters = distinct(text.chars()),
-            ("min-chars", _) => least = number(&item.value)?,
+            ("min-chars", _) => min_chars = number(&item.value)?,
             (other, _) => return Err(format!("{} is neither the string `charset` nor `min-chars`", quote(other))),
         }
     }
     if characters.is_empty() || characters.iter().any(|character| character.is_control()) {
         return Err(rule.value.error("a rule needs a charset of printable characters"));
     }
-    Ok(Charset { characters, least })
+    Ok(Charset { characters, min_chars })
 }
 
 fn number(node: &Node) -> Result<usize, String> {
@@ -114,7 +114,7 @@ fn distinct(characters: impl Iterator<Item = char>) -> Vec<char> {
 }
 
 /// Returns a uniform random number below `bound`, which must be from 1 to 256.
-fn below(bound: usize, entropy: &dyn Entropy) -> usize {
+fn random_below(bound: usize, entropy: &dyn Entropy) -> usize {
     loop {
         let mut byte = [0];
         entropy.fill(&mut byte);

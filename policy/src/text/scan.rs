@@ -68,21 +68,21 @@ struct Cursor {
     /// Characters read on this line; 0 right after a line feed.
     column: u32,
     /// Length of the previous line, including its line feed.
-    line_before: u32,
+    previous_line_len: u32,
 }
 
 pub(super) struct Scanner<'a> {
     text: &'a str,
-    now: Cursor,
-    before: Cursor,
+    current: Cursor,
+    previous: Cursor,
     /// The most recent error. Scanning continues after an error, and only the last is reported.
     error: Option<String>,
 }
 
 impl<'a> Scanner<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        let start = Cursor { byte: 0, line: 1, column: 0, line_before: 0 };
-        Self { text, now: start, before: start, error: None }
+        let start = Cursor { byte: 0, line: 1, column: 0, previous_line_len: 0 };
+        Self { text, current: start, previous: start, error: None }
     }
 
     /// Takes the recorded error, if any.
@@ -97,7 +97,7 @@ impl<'a> Scanner<'a> {
             first = self.next();
         }
         let at = self.position();
-        let start = self.now.byte - first.map_or(0, char::len_utf8);
+        let start = self.current.byte - first.map_or(0, char::len_utf8);
         let kind = match first {
             None => Kind::Eof,
             Some(c) if is_letter(c) => {
@@ -108,7 +108,7 @@ impl<'a> Scanner<'a> {
             Some('"') => {
                 self.string();
                 if self.error.is_none() && unquote(self.since(start)).is_none() {
-                    self.complain("illegal char escape"); // well formed, but not valid Unicode
+                    self.record_error("illegal char escape"); // well formed, but not valid Unicode
                 }
                 Kind::Text
             }
@@ -139,7 +139,7 @@ impl<'a> Scanner<'a> {
             Some('+') => Kind::Add,
             Some('-') => Kind::Sub,
             Some(_) => {
-                self.complain("illegal char");
+                self.record_error("illegal char");
                 Kind::Illegal
             }
         };
@@ -148,20 +148,20 @@ impl<'a> Scanner<'a> {
 
     fn next(&mut self) -> Option<char> {
         let Some(c) = self.peek() else {
-            self.now.column += 1; // the end counts as a character
+            self.current.column += 1; // the end counts as a character
             return None;
         };
-        self.before = self.now;
-        self.now.byte += c.len_utf8();
-        self.now.column += 1;
+        self.previous = self.current;
+        self.current.byte += c.len_utf8();
+        self.current.column += 1;
         match c {
             '\n' => {
-                self.now.line += 1;
-                self.now.line_before = self.now.column;
-                self.now.column = 0;
+                self.current.line += 1;
+                self.current.previous_line_len = self.current.column;
+                self.current.column = 0;
             }
             '\0' => {
-                self.complain("unexpected null character (0x00)");
+                self.record_error("unexpected null character (0x00)");
                 return None;
             }
             _ => {}
@@ -170,22 +170,22 @@ impl<'a> Scanner<'a> {
     }
 
     fn peek(&self) -> Option<char> {
-        self.text.get(self.now.byte..)?.chars().next()
+        self.text.get(self.current.byte..)?.chars().next()
     }
 
     fn since(&self, start: usize) -> &'a str {
-        self.text.get(start..self.now.byte).unwrap_or_default()
+        self.text.get(start..self.current.byte).unwrap_or_default()
     }
 
     /// Returns the position of the last character read.
     fn position(&self) -> Position {
-        match self.now.column {
-            0 => Position { line: self.now.line.saturating_sub(1).max(1), column: self.now.line_before.max(1) },
-            column => Position { line: self.now.line, column },
+        match self.current.column {
+            0 => Position { line: self.current.line.saturating_sub(1).max(1), column: self.current.previous_line_len.max(1) },
+            column => Position { line: self.current.line, column },
         }
     }
 
-    fn complain(&mut self, message: &str) {
+    fn record_error(&mut self, message: &str) {
         self.error = Some(format!("At {}: {message}", self.position()));
     }
 
@@ -193,7 +193,7 @@ impl<'a> Scanner<'a> {
     fn skip_while(&mut self, wanted: impl Fn(char) -> bool) {
         while let Some(c) = self.next() {
             if !wanted(c) {
-                self.now = self.before;
+                self.current = self.previous;
                 return;
             }
         }
@@ -202,11 +202,11 @@ impl<'a> Scanner<'a> {
     fn number(&mut self, first: char) -> Kind {
         if first == '0' && matches!(self.peek(), Some('x' | 'X')) {
             self.next();
-            let start = self.now.byte;
+            let start = self.current.byte;
             self.skip_while(|c| c.is_ascii_hexdigit());
             if self.since(start).is_empty() {
                 self.next();
-                self.complain("illegal hexadecimal number");
+                self.record_error("illegal hexadecimal number");
             }
             return Kind::Number;
         }
@@ -236,13 +236,13 @@ impl<'a> Scanner<'a> {
             return self.skip_while(|c| c != '\n');
         }
         if self.peek() != Some('*') {
-            return self.complain("expected '/' for comment");
+            return self.record_error("expected '/' for comment");
         }
         self.next();
         let mut star = false;
         loop {
             match self.next() {
-                None => return self.complain("comment not terminated"),
+                None => return self.record_error("comment not terminated"),
                 Some('/') if star => return,
                 Some(c) => star = c == '*',
             }
@@ -254,8 +254,8 @@ impl<'a> Scanner<'a> {
         let mut braces = 0u32;
         loop {
             match self.next() {
-                None => return self.complain("literal not terminated"),
-                Some('\n') if braces == 0 => return self.complain("literal not terminated"),
+                None => return self.record_error("literal not terminated"),
+                Some('\n') if braces == 0 => return self.record_error("literal not terminated"),
                 Some('"') if braces == 0 => return,
                 Some('$') if braces == 0 && self.peek() == Some('{') => {
                     self.next();
@@ -276,12 +276,12 @@ impl<'a> Scanner<'a> {
             Some('x') => (2, 16),
             Some('u') => (4, 16),
             Some('U') => (8, 16),
-            _ => return self.complain("illegal char escape"),
+            _ => return self.record_error("illegal char escape"),
         };
         for _ in 0..digits {
             if !self.peek().is_some_and(|c| c.is_digit(base)) {
                 self.next();
-                return self.complain("illegal char escape");
+                return self.record_error("illegal char escape");
             }
             self.next();
         }
@@ -290,32 +290,32 @@ impl<'a> Scanner<'a> {
     /// The rest of `<<WORD`, lines, and a line of only `WORD`.
     fn heredoc(&mut self) {
         if self.next() != Some('<') {
-            return self.complain("heredoc expected second '<', didn't see it");
+            return self.record_error("heredoc expected second '<', didn't see it");
         }
         if self.peek() == Some('-') {
             self.next();
         }
-        let start = self.now.byte;
+        let start = self.current.byte;
         self.skip_while(|c| is_letter(c) || is_digit(c));
         let anchor = self.since(start);
         if self.peek() == Some('\r') {
             self.next();
         }
         if self.peek().is_none() {
-            return self.complain("heredoc not terminated"); // the end has been counted already
+            return self.record_error("heredoc not terminated"); // the end has been counted already
         }
         match self.next() {
-            None => return self.complain("heredoc not terminated"),
-            Some('\n') if anchor.is_empty() => return self.complain("zero-length heredoc anchor"),
+            None => return self.record_error("heredoc not terminated"),
+            Some('\n') if anchor.is_empty() => return self.record_error("zero-length heredoc anchor"),
             Some('\n') => {}
-            Some(_) => return self.complain("invalid characters in heredoc anchor"),
+            Some(_) => return self.record_error("invalid characters in heredoc anchor"),
         }
-        let mut line = self.now.byte;
+        let mut line = self.current.byte;
         loop {
             match self.next() {
-                None => return self.complain("heredoc not terminated"),
+                None => return self.record_error("heredoc not terminated"),
                 Some('\n') if self.since(line).trim() == anchor => return,
-                Some('\n') => line = self.now.byte,
+                Some('\n') => line = self.current.byte,
                 Some(_) => {}
             }
         }

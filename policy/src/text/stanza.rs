@@ -11,7 +11,7 @@ use super::{RULES_MAX, duration, quote};
 use crate::capability::Capabilities;
 use crate::filter::KeysFilter;
 use crate::parameters::ParameterLists;
-use crate::rule::{Limits, Policy, Required, Rule};
+use crate::rule::{Limits, Policy, RequiredParameter, Rule};
 use crate::template;
 
 const STANZA_KEYS: [&str; 12] = [
@@ -52,48 +52,48 @@ fn rule(item: Item) -> Result<Rule, String> {
         return Err("failed to validate policy templating: unbalanced templating characters".to_owned());
     }
     let prefix = format!("path {}: ", quote(&path));
-    let here = |error: String| format!("{prefix}{error}");
+    let with_path = |error: String| format!("{prefix}{error}");
     let kind = item.value.kind();
     let Value::Object(items) = item.value.value else {
-        return Err(here(format!("cannot check HCL keys of type {kind}")));
+        return Err(with_path(format!("cannot check HCL keys of type {kind}")));
     };
     check_keys(&items, &STANZA_KEYS, &prefix)?;
     let fields = Fields::new(items);
 
-    let mut old_policy = String::new();
+    let mut legacy_policy = String::new();
     for node in fields.of("policy") {
-        old_policy = text(node, "root.Policy").map_err(here)?;
+        legacy_policy = text(node, "root.Policy").map_err(with_path)?;
     }
-    let words = strings(&fields, "capabilities", "root.Capabilities").map_err(here)?;
+    let words = strings(&fields, "capabilities", "root.Capabilities").map_err(with_path)?;
     let mut expiration = String::new();
     for node in fields.of("expiration") {
-        expiration = text(node, "root.expiration").map_err(here)?;
+        expiration = text(node, "root.expiration").map_err(with_path)?;
     }
-    let allowed = lists(&fields, "allowed_parameters").map_err(here)?;
-    let denied = lists(&fields, "denied_parameters").map_err(here)?;
-    let required = strings(&fields, "required_parameters", "root.required_parameters").map_err(here)?;
-    strings(&fields, "mfa_methods", "root.mfa_methods").map_err(here)?;
+    let allowed = lists(&fields, "allowed_parameters").map_err(with_path)?;
+    let denied = lists(&fields, "denied_parameters").map_err(with_path)?;
+    let required = strings(&fields, "required_parameters", "root.required_parameters").map_err(with_path)?;
+    strings(&fields, "mfa_methods", "root.mfa_methods").map_err(with_path)?;
     let mut pagination_limit = 0;
     for node in fields.of("pagination_limit") {
-        pagination_limit = whole_number(node).map_err(here)?;
+        pagination_limit = integer(node).map_err(with_path)?;
     }
     let mut filter = String::new();
     for node in fields.of("list_scan_response_keys_filter_path") {
-        filter = text(node, "root.list_scan_response_keys_filter_path").map_err(here)?;
+        filter = text(node, "root.list_scan_response_keys_filter_path").map_err(with_path)?;
     }
 
     let expires = match expiration.as_str() {
         "" => None,
         text => Some(
-            moment(text)
-                .ok_or_else(|| here("invalid expiration time: could not parse string as date and time".to_owned()))?,
+            timestamp(text)
+                .ok_or_else(|| with_path("invalid expiration time: could not parse string as date and time".to_owned()))?,
         ),
     };
     if path.contains("+*") {
         let path = quote(path.strip_prefix('/').unwrap_or(&path));
         return Err(format!("path {path}: invalid use of wildcards ('+*' is forbidden)"));
     }
-    let capabilities = capabilities(words, &old_policy).map_err(here)?;
+    let capabilities = capabilities(words, &legacy_policy).map_err(with_path)?;
     let mut rule = Rule { path, capabilities, limits: Limits::default(), expires };
     if capabilities.contains(Capabilities::DENY) {
         return Ok(rule); // the other fields have no effect and are not validated
@@ -106,7 +106,7 @@ fn rule(item: Item) -> Result<Rule, String> {
     rule.limits = Limits {
         allowed,
         denied,
-        required: required.into_iter().map(Required::new).collect(),
+        required: required.into_iter().map(RequiredParameter::new).collect(),
         min_wrapping_ttl: positive(min),
         max_wrapping_ttl: positive(max),
         pagination_limit: u64::try_from(pagination_limit).ok().filter(|limit| *limit > 0),
@@ -116,9 +116,9 @@ fn rule(item: Item) -> Result<Rule, String> {
 }
 
 /// Combines the `capabilities` list and the legacy `policy` field. Names are case-sensitive.
-fn capabilities(words: Vec<String>, old_policy: &str) -> Result<Capabilities, String> {
+fn capabilities(words: Vec<String>, legacy_policy: &str) -> Result<Capabilities, String> {
     let mut words = words;
-    let old: &[&str] = match old_policy {
+    let old: &[&str] = match legacy_policy {
         "" => &[],
         "deny" => return Ok(Capabilities::DENY),
         "read" => &["read", "list"],
@@ -129,9 +129,9 @@ fn capabilities(words: Vec<String>, old_policy: &str) -> Result<Capabilities, St
     words.extend(old.iter().map(|word| (*word).to_owned()));
     let mut set = Capabilities::NONE;
     for word in &words {
-        match Capabilities::from_word(word) {
+        match Capabilities::from_name(word) {
             Some(Capabilities::DENY) => return Ok(Capabilities::DENY),
-            Some(bit) => set = set.and(bit),
+            Some(bit) => set = set.union(bit),
             None => return Err(format!("invalid capability {}", quote(word))),
         }
     }
@@ -157,24 +157,24 @@ fn positive(nanos: i64) -> Option<Duration> {
 }
 
 /// Parses RFC 3339, or Unix seconds.
-fn moment(text: &str) -> Option<Timestamp> {
+fn timestamp(text: &str) -> Option<Timestamp> {
     match text.parse::<i64>() {
         Ok(seconds) => Some(Timestamp(0).plus_seconds(seconds)),
-        Err(_) => Timestamp::parse_end(text),
+        Err(_) => Timestamp::parse_expiry(text),
     }
 }
 
 fn check_keys(items: &[Item], known: &[&str], prefix: &str) -> Result<(), String> {
-    let wrong: Vec<String> = items
+    let errors: Vec<String> = items
         .iter()
         .filter(|item| !known.contains(&key(item)))
         .take(ERRORS_MAX)
         .map(|item| format!("\t* {prefix}invalid key {} on line {}\n", quote(key(item)), item.line))
         .collect();
-    match wrong.len() {
+    match errors.len() {
         0 => Ok(()),
-        1 => Err(format!("1 error occurred:\n{}\n", wrong.concat())),
-        count => Err(format!("{count} errors occurred:\n{}\n", wrong.concat())),
+        1 => Err(format!("1 error occurred:\n{}\n", errors.concat())),
+        count => Err(format!("{count} errors occurred:\n{}\n", errors.concat())),
     }
 }
 
@@ -271,7 +271,7 @@ fn labelled(item: &Item) -> Result<serde_json::Value, String> {
 fn json(node: &Node) -> Result<serde_json::Value, String> {
     Ok(match &node.value {
         Value::Text(text) => text.clone().into(),
-        Value::Number(text) => base_any(text)?.into(),
+        Value::Number(text) => parse_int(text)?.into(),
         Value::Float(text) => match text.parse().ok().and_then(serde_json::Number::from_f64) {
             Some(number) => number.into(),
             None => return Err(format!("strconv.ParseFloat: parsing {}: value out of range", quote(text))),
@@ -287,16 +287,16 @@ fn json(node: &Node) -> Result<serde_json::Value, String> {
     })
 }
 
-fn whole_number(node: &Node) -> Result<i64, String> {
+fn integer(node: &Node) -> Result<i64, String> {
     match &node.value {
-        Value::Number(text) | Value::Text(text) => base_any(text),
+        Value::Number(text) | Value::Text(text) => parse_int(text),
         _ => Err(node.error(&format!("root.pagination_limit: unknown type {}", node.kind()))),
     }
 }
 
 /// Parses an integer: decimal, `0x`, `0o`, `0b`, or octal with a leading 0. `_` may separate digits.
-fn base_any(text: &str) -> Result<i64, String> {
-    let error = |why: &str| format!("strconv.ParseInt: parsing {}: {why}", quote(text));
+fn parse_int(text: &str) -> Result<i64, String> {
+    let error = |reason: &str| format!("strconv.ParseInt: parsing {}: {reason}", quote(text));
     let (sign, rest) = match text.strip_prefix(['-', '+']) {
         Some(rest) => (if text.starts_with('-') { "-" } else { "" }, rest),
         None => ("", text),
@@ -323,7 +323,7 @@ fn last_duration(fields: &Fields, name: &str) -> Result<i64, String> {
     };
     let nanos = match &node.value {
         Value::Text(text) => duration::parse(text),
-        Value::Number(text) => base_any(text).and_then(|seconds| duration::parse(&seconds.to_string())),
+        Value::Number(text) => parse_int(text).and_then(|seconds| duration::parse(&seconds.to_string())),
         Value::Float(text) => duration::from_seconds(text.parse().unwrap_or(f64::NAN)),
         _ => Err("could not parse duration from input".to_owned()),
     };

@@ -13,7 +13,7 @@ fn one(text: &str) -> Rule {
     rules.remove(0)
 }
 
-fn refusal(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     parse(text).expect_err(text).to_string()
 }
 
@@ -48,7 +48,7 @@ fn labels_in_every_accepted_form() {
         (r#"{"path":{"a\u0062\"":{"capabilities":["read"]}}}"#, "ab\""),
     ] {
         let rule = one(text);
-        assert_eq!((rule.path.as_str(), rule.capabilities.words()), (path, vec!["read"]), "{text}");
+        assert_eq!((rule.path.as_str(), rule.capabilities.names()), (path, vec!["read"]), "{text}");
     }
 }
 
@@ -68,7 +68,7 @@ fn heredocs() {
 #[test]
 fn no_capability_is_deny() {
     for text in [r#"path "a" {}"#, r#"path "a" { capabilities = [] }"#, r#"{"path":{"a":{"capabilities":[]}}}"#] {
-        assert_eq!(one(text).capabilities.words(), ["deny"], "{text}");
+        assert_eq!(one(text).capabilities.names(), ["deny"], "{text}");
     }
 }
 
@@ -88,8 +88,8 @@ fn repeated_lists_merge_and_last_scalar_wins() {
             min_wrapping_ttl = "1h"
             min_wrapping_ttl = 90
         }"#);
-    assert_eq!(rule.capabilities.words(), ["create", "delete", "list", "read", "sudo", "update"]);
-    let required = rule.limits.required.iter().map(|name| (name.written.as_str(), name.given.as_str()));
+    assert_eq!(rule.capabilities.names(), ["create", "delete", "list", "read", "sudo", "update"]);
+    let required = rule.limits.required.iter().map(|name| (name.written.as_str(), name.lowercase.as_str()));
     assert_eq!(required.collect::<Vec<_>>(), [("a", "a"), ("B", "b")]);
     assert_eq!(rule.limits.allowed.to_json(), json!({"x": [2, "1", "3"]}));
     assert_eq!(rule.limits.pagination_limit, Some(16));
@@ -135,7 +135,7 @@ fn negative_bounds_are_ignored() {
 fn fields_after_deny_are_not_validated() {
     let text =
         r#"path "a" { capabilities = ["read", "deny", "fly"] min_wrapping_ttl = "soon" required_parameters = ["a"] }"#;
-    assert_eq!((one(text).capabilities.words(), one(text).limits), (vec!["deny"], Limits::default()));
+    assert_eq!((one(text).capabilities.names(), one(text).limits), (vec!["deny"], Limits::default()));
 }
 
 #[test]
@@ -145,11 +145,11 @@ fn accepts_repeated_paths_and_members() {
         r#"{"path":{"a":{"capabilities":["read"]},"a":{"capabilities":["list"]}}}"#,
         r#"{"path":{"a":{"capabilities":["read"]}},"path":{"a":{"capabilities":["list"]}}}"#,
     ] {
-        let words: Vec<_> = parse(text).unwrap().rules.iter().flat_map(|rule| rule.capabilities.words()).collect();
+        let words: Vec<_> = parse(text).unwrap().rules.iter().flat_map(|rule| rule.capabilities.names()).collect();
         assert_eq!(words, ["read", "list"], "{text}");
     }
     assert_eq!(
-        one(r#"{"path":{"a":{"capabilities":["read"],"capabilities":["list"]}}}"#).capabilities.words(),
+        one(r#"{"path":{"a":{"capabilities":["read"],"capabilities":["list"]}}}"#).capabilities.names(),
         ["list", "read"]
     );
 }
@@ -244,24 +244,24 @@ fn error_messages_match_openbao() {
         ("{\"path\":{\"p\":{\"capabilities\":\"read\"}}}", "path \"p\": At -: unknown slice type: *ast.LiteralType"),
         ("{\"path\":{\"p\":[{}]}}", "1 error occurred:\n\t* path \"path\": invalid key \"p\" on line 1\n\n"),
     ] {
-        assert_eq!(refusal(text), format!("failed to parse policy: {expected}"), "{text}");
+        assert_eq!(parse_error(text), format!("failed to parse policy: {expected}"), "{text}");
     }
 }
 
 #[test]
 fn null_in_list_is_rejected_only_in_new_policies() {
     let list = r#"{"path":{"p":{"capabilities":["update"],"denied_parameters":{"a":["x",null]}}}}"#;
-    let refused = accept(list).unwrap_err().to_string();
-    assert_eq!(refused, "failed to parse policy: unexpected token while parsing list: NULL");
+    let error = parse_strict(list).unwrap_err().to_string();
+    assert_eq!(error, "failed to parse policy: unexpected token while parsing list: NULL");
     let rule = parse(list).unwrap().rules.remove(0);
     assert_eq!(rule.limits.denied.to_json(), serde_json::json!({"a": ["x", null]}));
     let plain = list.replace(",null", "");
-    assert_eq!(accept(&plain), parse(&plain));
+    assert_eq!(parse_strict(&plain), parse(&plain));
 }
 
 #[test]
 fn duplicate_name_is_rejected_only_in_new_policies() {
-    for (text, name, place) in [
+    for (text, name, position) in [
         ("path \"a\" {\n  capabilities = [\"read\"]\n  capabilities = [\"list\"]\n}", "capabilities", "3:3"),
         ("path \"a\" { capabilities = [\"read\"], \"capabilities\" = [\"list\"] }", "capabilities", "1:37"),
         ("path \"a\" { policy = \"read\"\n policy = \"deny\" }", "policy", "2:2"),
@@ -269,9 +269,9 @@ fn duplicate_name_is_rejected_only_in_new_policies() {
         ("name = \"a\"\nname = \"b\"", "name", "2:1"),
         ("{\"path\":{\"a\":{\"capabilities\":[\"read\"],\n \"capabilities\":[\"list\"]}}}", "capabilities", "2:2"),
     ] {
-        let refused = accept(text).unwrap_err().to_string();
-        let why = format!("The argument \"{name}\" at {place} was already set. Each argument can only be defined once");
-        assert_eq!(refused, format!("failed to parse policy: {why}"), "{text}");
+        let error = parse_strict(text).unwrap_err().to_string();
+        let why = format!("The argument \"{name}\" at {position} was already set. Each argument can only be defined once");
+        assert_eq!(error, format!("failed to parse policy: {why}"), "{text}");
         assert!(parse(text).is_ok(), "{text}");
     }
     for blocks in [
@@ -280,8 +280,8 @@ fn duplicate_name_is_rejected_only_in_new_policies() {
         "{\"path\":{\"a\":{\"capabilities\":[\"read\"]},\"a\":{\"capabilities\":[\"list\"]}}}",
         "{\"path\":[{\"a\":{}}],\"path\":[{\"b\":{}}]}",
     ] {
-        assert_eq!(accept(blocks), parse(blocks), "{blocks}");
-        assert!(accept(blocks).is_ok(), "{blocks}");
+        assert_eq!(parse_strict(blocks), parse(blocks), "{blocks}");
+        assert!(parse_strict(blocks).is_ok(), "{blocks}");
     }
 }
 
@@ -292,10 +292,10 @@ fn rejects_truncated_json() {
     for end in 1..text.len() {
         assert!(parse(&text[..end]).is_err(), "{}", &text[..end]);
     }
-    for behind in ["x", "{}", "}", "\0"] {
-        assert!(parse(&format!("{text}{behind}")).is_err());
+    for trailing in ["x", "{}", "}", "\0"] {
+        assert!(parse(&format!("{text}{trailing}")).is_err());
     }
-    assert_eq!(refusal("{\"path\":"), "failed to parse policy: At 1:9: expected a value, but the text ends");
+    assert_eq!(parse_error("{\"path\":"), "failed to parse policy: At 1:9: expected a value, but the text ends");
     for text in ["{\"a\" 1}", "{1:2}", "{\"path\":tru}", "{\"path\":\"\\q\"}", "{\"path\":-}", "{\"path\":\"a\nb\"}"] {
         assert!(parse(text).is_err(), "{text}");
     }
@@ -303,11 +303,11 @@ fn rejects_truncated_json() {
 
 #[test]
 fn size_depth_and_rule_count_are_bounded() {
-    assert!(refusal(&"#".repeat(TEXT_BYTES_MAX + 1)).contains("longer than"));
+    assert!(parse_error(&"#".repeat(TEXT_BYTES_MAX + 1)).contains("longer than"));
     assert!(parse(&"#".repeat(TEXT_BYTES_MAX)).is_ok());
     let rule = "path a{}\n";
     assert!(parse(&rule.repeat(RULES_MAX)).is_ok());
-    assert!(refusal(&rule.repeat(RULES_MAX + 1)).contains("are more than"));
+    assert!(parse_error(&rule.repeat(RULES_MAX + 1)).contains("are more than"));
     for open in ["a{", "a=[", "a=[[", "a=[{b=", "{\"a\":", "{\"a\":["] {
         let deep = open.repeat(TEXT_BYTES_MAX / open.len());
         assert!(parse(&deep).is_err());
@@ -320,10 +320,10 @@ fn size_depth_and_rule_count_are_bounded() {
 fn memory_for_nested_block_names_is_bounded() {
     let inner = "\"\":{},".repeat(80_000);
     let long = format!("{{\"path\":{{\"{}\":{{{inner}}}}}}}", "a".repeat(400_000));
-    assert!(refusal(&long).contains("the names of nested blocks"), "{}", refusal(&long));
+    assert!(parse_error(&long).contains("the names of nested blocks"), "{}", parse_error(&long));
     // As many blocks as fit in a text, all with short names.
     let many = format!("{{\"path\":[{}]}}", "{\"a\":{}},".repeat(100_000));
-    assert!(refusal(&many).contains("are more than"), "{}", refusal(&many));
+    assert!(parse_error(&many).contains("are more than"), "{}", parse_error(&many));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use crate::json::Json;
 use crate::proto::{self, Message};
 use crate::spool::{ENTRY_BYTES_MAX, Spool, Writer};
-use crate::{Error, Foreign};
+use crate::{Error, UnsupportedInput};
 
 /// Maximum size of `state.bin`, which is the limit of a tar header's size field.
 const STATE_BYTES_MAX: u64 = 8 << 30;
@@ -21,7 +21,7 @@ const MEMBERS_MAX: usize = 16;
 
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";
-const NO_ENTRIES: Error = Error::Changed("state.bin is not a sequence of entries");
+const MALFORMED_STATE: Error = Error::Corrupt("state.bin is not a sequence of entries");
 
 /// The contents of a verified snapshot file.
 pub(crate) struct Archive {
@@ -42,25 +42,25 @@ pub(crate) fn read(mut stream: impl Read, name: &Path) -> Result<Archive, Error>
         // Some browsers decompress downloads.
         members(&mut BufReader::new(whole), name)
     } else if at(16, &0xed0c_daed_u32.to_le_bytes()) {
-        Err(Foreign::Database.into())
+        Err(UnsupportedInput::Database.into())
     } else {
-        Err(if head.is_empty() { Foreign::Empty } else { Foreign::File }.into())
+        Err(if head.is_empty() { UnsupportedInput::Empty } else { UnsupportedInput::File }.into())
     }
 }
 
 fn members(stream: &mut dyn Read, name: &Path) -> Result<Archive, Error> {
-    let fault = |source: io::Error| match source.kind() {
+    let map_io_error = |source: io::Error| match source.kind() {
         _ if source.raw_os_error().is_some() => Error::Read { path: name.to_owned(), source },
-        io::ErrorKind::UnexpectedEof => Error::Cut,
-        _ => Error::Changed("it cannot be unpacked"),
+        io::ErrorKind::UnexpectedEof => Error::Truncated,
+        _ => Error::Corrupt("it cannot be unpacked"),
     };
     let mut tar = tar::Archive::new(stream);
     let (mut meta, mut state, mut sums) = (None, None, None);
     // Raw, because the library would read extended headers of any length into memory.
-    for (number, member) in tar.entries().map_err(fault)?.raw(true).enumerate() {
+    for (number, member) in tar.entries().map_err(map_io_error)?.raw(true).enumerate() {
         let mut member = match member {
-            Err(error) if number == 0 && error.kind() == io::ErrorKind::Other => return Err(Foreign::File.into()),
-            member => member.map_err(fault)?,
+            Err(error) if number == 0 && error.kind() == io::ErrorKind::Other => return Err(UnsupportedInput::File.into()),
+            member => member.map_err(map_io_error)?,
         };
         let (size, path) = (member.size(), member.header().path_bytes().into_owned());
         if path == STATE.as_bytes() && meta.is_some() && state.is_none() && size <= STATE_BYTES_MAX {
@@ -71,7 +71,7 @@ fn members(stream: &mut dyn Read, name: &Path) -> Result<Archive, Error> {
                 .and_then(|seconds| i64::try_from(seconds).ok())
                 .filter(|seconds| *seconds > 0);
             let mut hashed = BufReader::with_capacity(1 << 16, Hashed { inner: member, sum: Sha256::new() });
-            let spool = entries(&mut hashed, size, &fault)?;
+            let spool = entries(&mut hashed, size, &map_io_error)?;
             state = Some((
                 spool,
                 hashed.into_inner().sum.finalize(),
@@ -81,14 +81,14 @@ fn members(stream: &mut dyn Read, name: &Path) -> Result<Archive, Error> {
         }
         let extended = member.header().entry_type().is_pax_local_extensions();
         if meta.is_none() && !extended && path != META.as_bytes() {
-            return Err(Foreign::File.into());
+            return Err(UnsupportedInput::File.into());
         }
         if size > MEMBER_BYTES_MAX || number >= MEMBERS_MAX {
-            return Err(Error::Changed("it has members that Vault does not write"));
+            return Err(Error::Corrupt("it has members that Vault does not write"));
         }
         let mut content = Vec::new();
-        if member.read_to_end(&mut content).map_err(fault)? as u64 != size {
-            return Err(Error::Cut);
+        if member.read_to_end(&mut content).map_err(map_io_error)? as u64 != size {
+            return Err(Error::Truncated);
         }
         if extended && content.windows(6).any(|part| part == b" size=") {
             return Err(Error::TooLarge { what: "bytes", limit: STATE_BYTES_MAX });
@@ -99,58 +99,58 @@ fn members(stream: &mut dyn Read, name: &Path) -> Result<Archive, Error> {
         }
     }
     // The gzip checksum is at the very end of the stream.
-    if io::copy(&mut tar.into_inner().take(MEMBER_BYTES_MAX), &mut io::sink()).map_err(fault)? == MEMBER_BYTES_MAX {
-        return Err(Error::Changed("it has trailing data"));
+    if io::copy(&mut tar.into_inner().take(MEMBER_BYTES_MAX), &mut io::sink()).map_err(map_io_error)? == MEMBER_BYTES_MAX {
+        return Err(Error::Corrupt("it has trailing data"));
     }
-    let (index, meta_sum) = meta.ok_or(Foreign::File)?;
-    let ((spool, state_sum, taken), sums) = state.zip(sums).ok_or(Error::Cut)?;
+    let (index, meta_sum) = meta.ok_or(UnsupportedInput::File)?;
+    let ((spool, state_sum, taken), sums) = state.zip(sums).ok_or(Error::Truncated)?;
     for (name, sum, problem) in [
         (META, meta_sum, "meta.json does not match SHA256SUMS"),
         (STATE, state_sum, "state.bin does not match SHA256SUMS"),
     ] {
         let line = format!("{}  {name}", hex::encode(sum));
         if !sums.lines().any(|listed| listed == line) {
-            return Err(Error::Changed(problem));
+            return Err(Error::Corrupt(problem));
         }
     }
     Ok(Archive { spool, index, taken })
 }
 
 fn index(meta: &[u8]) -> Result<u64, Error> {
-    let meta = Json::parse(meta).map_err(|_| Error::Changed("meta.json is not a JSON object"))?;
+    let meta = Json::parse(meta).map_err(|_| Error::Corrupt("meta.json is not a JSON object"))?;
     if meta.has("keyward_backup") {
-        return Err(Foreign::KeywardBackup.into());
+        return Err(UnsupportedInput::KeywardBackup.into());
     }
-    meta.count("Index").ok().filter(|_| meta.has("Index")).ok_or(Foreign::File.into())
+    meta.count("Index").ok().filter(|_| meta.has("Index")).ok_or(UnsupportedInput::File.into())
 }
 
 /// Reads the `size` bytes of `state.bin`: a sequence of length-prefixed messages, each with a path and a value.
-fn entries(state: &mut impl BufRead, size: u64, fault: &dyn Fn(io::Error) -> Error) -> Result<Spool, Error> {
+fn entries(state: &mut impl BufRead, size: u64, map_io_error: &dyn Fn(io::Error) -> Error) -> Result<Spool, Error> {
     // Consul uses the same archive format with MessagePack content, which starts with a map holding this one key.
-    if state.fill_buf().map_err(fault)?.starts_with(b"\x81\xa9LastIndex") {
-        return Err(Foreign::Consul.into());
+    if state.fill_buf().map_err(map_io_error)?.starts_with(b"\x81\xa9LastIndex") {
+        return Err(UnsupportedInput::Consul.into());
     }
     let (mut spool, mut bytes, mut left) = (Writer::new()?, Vec::new(), size);
     while left > 0 {
         bytes.clear();
         while bytes.last().is_none_or(|byte| byte & 0x80 != 0) && bytes.len() < 10 && left > 0 {
             let mut byte = [0];
-            state.read_exact(&mut byte).map_err(fault)?;
+            state.read_exact(&mut byte).map_err(map_io_error)?;
             bytes.extend(byte);
             left -= 1;
         }
-        let length = proto::varint(&mut bytes.as_slice()).filter(|length| *length <= left).ok_or(NO_ENTRIES)?;
+        let length = proto::varint(&mut bytes.as_slice()).filter(|length| *length <= left).ok_or(MALFORMED_STATE)?;
         if length > ENTRY_BYTES_MAX {
             return Err(Error::TooLarge { what: "bytes in one entry", limit: ENTRY_BYTES_MAX });
         }
         bytes.clear();
         // Grow the buffer with the data actually read, not the declared length.
-        if state.by_ref().take(length).read_to_end(&mut bytes).map_err(fault)? as u64 != length {
-            return Err(Error::Cut);
+        if state.by_ref().take(length).read_to_end(&mut bytes).map_err(map_io_error)? as u64 != length {
+            return Err(Error::Truncated);
         }
         left -= length;
         let parsed = Message::parse(&bytes).and_then(|entry| Ok((entry.bytes(1)?, entry.bytes(2)?)));
-        let (path, value) = parsed.map_err(|_| NO_ENTRIES)?;
+        let (path, value) = parsed.map_err(|_| MALFORMED_STATE)?;
         spool.push(path, value)?;
     }
     spool.finish()

@@ -22,8 +22,8 @@ pub(crate) struct Keyring(BTreeMap<u64, Aes256Gcm>);
 impl Keyring {
     /// Decrypts the keyring. Returns `None` if `root` is the wrong key.
     pub(crate) fn unseal(root: &Secret<[u8; 32]>, sealed: &[u8]) -> Result<Option<Self>, Error> {
-        let (_, body, bound_to) = parts(KEYRING, sealed)?;
-        let Some(plaintext) = decrypt(root, body, bound_to) else { return Ok(None) };
+        let (_, body, aad) = parts(KEYRING, sealed)?;
+        let Some(plaintext) = decrypt(root, body, aad) else { return Ok(None) };
         let mut keys = BTreeMap::new();
         for stored in Json::parse(plaintext.expose())?.take_objects("Keys")? {
             let key =
@@ -35,16 +35,16 @@ impl Keyring {
 
     /// The plaintext of the entry at `path`.
     pub(crate) fn open(&self, path: &str, sealed: &[u8]) -> Result<SecretBytes, Error> {
-        let (term, body, bound_to) = parts(path, sealed)?;
+        let (term, body, aad) = parts(path, sealed)?;
         let cipher =
             self.0.get(&term.into()).ok_or_else(|| Error::entry("is encrypted with a key that the keyring lacks"))?;
-        let value = decrypt_with(cipher, body, bound_to)
+        let value = decrypt_with(cipher, body, aad)
             .ok_or_else(|| Error::entry("does not decrypt: it was changed or moved"))?;
         // Check the magic bytes too, since uncompressed text could start with the same letter.
         match value.expose().as_slice() {
-            [b'G', packed @ ..] if packed.starts_with(b"\x1f\x8b") => unpack(flate2::bufread::GzDecoder::new(packed)),
-            [b'S', packed @ ..] if packed.starts_with(b"\xff\x06\0\0sNaPpY") => {
-                unpack(snap::read::FrameDecoder::new(packed))
+            [b'G', compressed @ ..] if compressed.starts_with(b"\x1f\x8b") => decompress(flate2::bufread::GzDecoder::new(compressed)),
+            [b'S', compressed @ ..] if compressed.starts_with(b"\xff\x06\0\0sNaPpY") => {
+                decompress(snap::read::FrameDecoder::new(compressed))
             }
             _ => Ok(value),
         }
@@ -58,18 +58,18 @@ pub(crate) fn key(text: &str) -> Option<Secret<[u8; 32]>> {
 }
 
 /// Decrypts `body`, which is nonce, ciphertext and tag.
-pub(crate) fn decrypt(key: &Secret<[u8; 32]>, body: &[u8], bound_to: &[u8]) -> Option<SecretBytes> {
-    decrypt_with(&Aes256Gcm::new(key.expose().into()), body, bound_to)
+pub(crate) fn decrypt(key: &Secret<[u8; 32]>, body: &[u8], aad: &[u8]) -> Option<SecretBytes> {
+    decrypt_with(&Aes256Gcm::new(key.expose().into()), body, aad)
 }
 
-fn decrypt_with(cipher: &Aes256Gcm, body: &[u8], bound_to: &[u8]) -> Option<SecretBytes> {
+fn decrypt_with(cipher: &Aes256Gcm, body: &[u8], aad: &[u8]) -> Option<SecretBytes> {
     let (nonce, rest) = body.split_first_chunk::<12>()?;
     let (text, tag) = rest.split_last_chunk::<16>()?;
     let mut value = Secret::new(text.to_vec());
     cipher
         .decrypt_inout_detached(
             &Nonce::from(*nonce),
-            bound_to,
+            aad,
             value.expose_mut().as_mut_slice().into(),
             &Tag::from(*tag),
         )
@@ -86,9 +86,9 @@ fn parts<'a>(path: &'a str, sealed: &'a [u8]) -> Result<(u32, &'a [u8], &'a [u8]
     }
 }
 
-fn unpack(packed: impl Read) -> Result<SecretBytes, Error> {
+fn decompress(compressed: impl Read) -> Result<SecretBytes, Error> {
     let mut value = Secret::new(Vec::new());
-    match packed.take(ENTRY_BYTES_MAX + 1).read_to_end(value.expose_mut()) {
+    match compressed.take(ENTRY_BYTES_MAX + 1).read_to_end(value.expose_mut()) {
         Ok(length) if length as u64 <= ENTRY_BYTES_MAX => Ok(value),
         Ok(_) => Err(Error::entry(format!("decompresses to more than {ENTRY_BYTES_MAX} bytes"))),
         Err(_) => Err(Error::entry("cannot be decompressed")),

@@ -31,22 +31,22 @@ impl Snapshot {
     /// credentials, and a `cert` mount also has [`Snapshot::crls`].
     pub fn definitions(&self, mount: &Mount) -> Items<'_, Definition> {
         let folder = &mount.folder;
-        let (config, roles, shape) = match mount.kind.as_str() {
+        let (config, roles, schema) = match mount.kind.as_str() {
             "jwt" | "oidc" => (Some(&JWT_CONFIG), format!("{folder}role/"), &JWT_ROLE),
             "kubernetes" => (Some(&KUBERNETES_CONFIG), format!("{folder}role/"), &KUBERNETES_ROLE),
             "cert" => (Some(&CERT_CONFIG), format!("{folder}cert/"), &CERT),
             "token" => (None, "sys/token/roles/".to_owned(), &TOKEN_ROLE),
             _ => return Box::new(std::iter::empty()),
         };
-        let config = config.and_then(|shape| {
-            self.store.json(&format!("{folder}config"), |stored| shape.definition("", stored)).transpose()
+        let config = config.and_then(|schema| {
+            self.store.json(&format!("{folder}config"), |stored| schema.definition("", stored)).transpose()
         });
-        Box::new(config.into_iter().chain(self.store.objects(&roles, |name, stored| shape.definition(name, stored))))
+        Box::new(config.into_iter().chain(self.store.objects(&roles, |name, stored| schema.definition(name, stored))))
     }
 }
 
 /// The stored fields of one kind of entry. All names are in snake case; stored names are converted first.
-pub(crate) struct Shape {
+pub(crate) struct Schema {
     /// API path prefix, to which the name is appended.
     path: &'static str,
     /// The fields that every release has, or whose default is not zero.
@@ -100,7 +100,7 @@ const LOGIN: &[(&str, Kind)] = &[
     ("token_type", Kind::TokenType("default")),
 ];
 
-const TOKEN_ROLE: Shape = Shape {
+const TOKEN_ROLE: Schema = Schema {
     path: "roles/",
     fields: &[
         TOKEN,
@@ -117,7 +117,7 @@ const TOKEN_ROLE: Shape = Shape {
     private: &["name"],
 };
 
-pub(crate) const APPROLE: Shape = Shape {
+pub(crate) const APPROLE: Schema = Schema {
     path: "role/",
     fields: &[
         TOKEN,
@@ -133,10 +133,10 @@ pub(crate) const APPROLE: Shape = Shape {
     private: &["role_id", "hmac_key", "lower_case_role_name", "secret_id_prefix"],
 };
 
-pub(crate) const USER: Shape =
-    Shape { path: "users/", fields: &[TOKEN, LOGIN], renamed: &[], private: &["password", "password_hash"] };
+pub(crate) const USER: Schema =
+    Schema { path: "users/", fields: &[TOKEN, LOGIN], renamed: &[], private: &["password", "password_hash"] };
 
-const JWT_CONFIG: Shape = Shape {
+const JWT_CONFIG: Schema = Schema {
     path: "config",
     fields: &[
         &[("bound_issuer", Text), ("default_role", Text), ("namespace_in_state", Flag)],
@@ -153,7 +153,7 @@ const JWT_CONFIG: Shape = Shape {
     private: &[],
 };
 
-const JWT_ROLE: Shape = Shape {
+const JWT_ROLE: Schema = Schema {
     path: "role/",
     fields: &[
         TOKEN,
@@ -187,7 +187,7 @@ const JWT_ROLE: Shape = Shape {
     private: &[],
 };
 
-const KUBERNETES_CONFIG: Shape = Shape {
+const KUBERNETES_CONFIG: Schema = Schema {
     path: "config",
     fields: &[
         &[("kubernetes_host", Text), ("kubernetes_ca_cert", Text), ("token_reviewer_jwt", Text), ("pem_keys", Texts)],
@@ -197,7 +197,7 @@ const KUBERNETES_CONFIG: Shape = Shape {
     private: &[],
 };
 
-const KUBERNETES_ROLE: Shape = Shape {
+const KUBERNETES_ROLE: Schema = Schema {
     path: "role/",
     fields: &[
         TOKEN,
@@ -213,14 +213,14 @@ const KUBERNETES_ROLE: Shape = Shape {
     private: &[],
 };
 
-const CERT_CONFIG: Shape = Shape {
+const CERT_CONFIG: Schema = Schema {
     path: "config",
     fields: &[&[("disable_binding", Flag), ("enable_identity_alias_metadata", Flag)]],
     renamed: &[],
     private: &[],
 };
 
-const CERT: Shape = Shape {
+const CERT: Schema = Schema {
     path: "certs/",
     fields: &[
         TOKEN,
@@ -248,7 +248,7 @@ const CERT: Shape = Shape {
     private: &["name"],
 };
 
-impl Shape {
+impl Schema {
     pub(crate) fn definition(&self, name: &str, stored: Json) -> Result<Definition, Error> {
         let mut stored = in_snake_case(stored);
         for name in self.private {
@@ -310,7 +310,7 @@ impl Kind {
 
 /// Converts keys to snake case. Fields without a JSON tag are stored under their Go names: `AllowedDNSSANs`, `MaxTTL`.
 fn in_snake_case(mut stored: Json) -> Json {
-    let mut turned = Json::default();
+    let mut converted = Json::default();
     for name in stored.names() {
         let mut snake = String::new();
         let words = name.replace("SANs", "Sans").replace("CIDRs", "Cidrs");
@@ -325,9 +325,9 @@ fn in_snake_case(mut stored: Json) -> Json {
             snake.push(letter.to_ascii_lowercase());
             before = letter;
         }
-        if stored.is_set(&name) || !turned.has(&snake) {
-            turned.set(&snake, stored.take(&name));
+        if stored.is_set(&name) || !converted.has(&snake) {
+            converted.set(&snake, stored.take(&name));
         }
     }
-    turned
+    converted
 }

@@ -18,13 +18,13 @@ pub enum Error {
     Spool(std::io::Error),
     /// The input is not a supported snapshot.
     #[error(transparent)]
-    Foreign(#[from] Foreign),
+    UnsupportedInput(#[from] UnsupportedInput),
     /// The file is truncated.
     #[error("the snapshot is truncated; copy it again, or take a new one")]
-    Cut,
+    Truncated,
     /// The file was modified or is corrupt. The string describes the failed check.
     #[error("the snapshot was changed or damaged: {0}; copy it again, or take a new one")]
-    Changed(&'static str),
+    Corrupt(&'static str),
     /// A reader limit was exceeded.
     #[error("the snapshot has more than {limit} {what}, which is the supported maximum")]
     TooLarge {
@@ -54,7 +54,7 @@ pub enum Error {
     MalformedKey(usize),
     /// The keys at these positions (starting at 1) are the same share.
     #[error("unseal keys {0} and {1} are the same share; give each share once")]
-    DoubledKey(usize, usize),
+    DuplicateKey(usize, usize),
     /// Fewer keys than the threshold.
     #[error("too few unseal keys: {given} given, {needed} are needed")]
     TooFewKeys {
@@ -96,7 +96,7 @@ pub enum Error {
 
 /// The kind of input that was given instead of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Foreign {
+pub enum UnsupportedInput {
     /// An empty file.
     #[error("the file is empty; take a snapshot with `vault operator raft snapshot save FILE`")]
     Empty,
@@ -117,10 +117,10 @@ pub enum Foreign {
     #[error(
         "this is the data directory of Vault's Raft storage; start Vault on it, and use `vault operator raft snapshot save FILE`"
     )]
-    RaftFolder,
+    RaftDirectory,
     /// Any other directory.
     #[error("this directory has no core/_keyring; pass the `path` of the `storage \"file\"` of an initialised Vault")]
-    Folder,
+    Directory,
     /// Any other file.
     #[error("this is not a Vault or OpenBao snapshot; take one with `vault operator raft snapshot save FILE`")]
     File,
@@ -138,11 +138,11 @@ impl Error {
     }
 
     /// Sets the entry's path, unless the error already has one.
-    pub(crate) fn at(mut self, place: &str) -> Self {
+    pub(crate) fn at(mut self, entry_path: &str) -> Self {
         if let Self::Entry { path, .. } = &mut self
             && path.is_empty()
         {
-            place.clone_into(path);
+            entry_path.clone_into(path);
         }
         self
     }

@@ -12,35 +12,35 @@ use keyward_model::Timestamp;
 
 use crate::json::Json;
 use crate::spool::{ENTRY_BYTES_MAX, Spool, Writer};
-use crate::{Error, Foreign};
+use crate::{Error, UnsupportedInput};
 
 /// Returns all entries and the modification time of the newest.
 pub(crate) fn read(root: &Path) -> Result<(Spool, Option<Timestamp>), Error> {
     let keyring = root.join("core/_keyring");
     if !keyring.try_exists().map_err(unreadable(&keyring))? {
-        return Err(if root.join("vault.db").exists() { Foreign::RaftFolder } else { Foreign::Folder }.into());
+        return Err(if root.join("vault.db").exists() { UnsupportedInput::RaftDirectory } else { UnsupportedInput::Directory }.into());
     }
     let (mut spool, mut newest) = (Writer::new()?, None);
     // Stack of pending paths. Directory paths end with a slash, so entries are visited in sorted order.
-    let mut waiting = children(root, b"")?;
-    while let Some((path, place)) = waiting.pop() {
+    let mut pending = children(root, b"")?;
+    while let Some((path, file_path)) = pending.pop() {
         if path.ends_with(b"/") {
-            waiting.extend(children(&place, &path)?);
+            pending.extend(children(&file_path, &path)?);
             continue;
         }
-        let file = File::open(&place).map_err(unreadable(&place))?;
-        let about = file.metadata().map_err(unreadable(&place))?;
+        let file = File::open(&file_path).map_err(unreadable(&file_path))?;
+        let metadata = file.metadata().map_err(unreadable(&file_path))?;
         let mut content = Vec::new();
-        if file.take(ENTRY_BYTES_MAX + 1).read_to_end(&mut content).map_err(unreadable(&place))? as u64
+        if file.take(ENTRY_BYTES_MAX + 1).read_to_end(&mut content).map_err(unreadable(&file_path))? as u64
             > ENTRY_BYTES_MAX
         {
             return Err(Error::TooLarge { what: "bytes in one entry", limit: ENTRY_BYTES_MAX });
         }
         // A crash can leave empty files, which Vault treats as absent.
         if !content.is_empty() {
-            let cut = || Error::entry("has a truncated or damaged file").at(&String::from_utf8_lossy(&path));
-            spool.push(&path, &value(&content).ok_or_else(cut)?)?;
-            newest = newest.max(Some(Timestamp(about.mtime_nsec()).plus_seconds(about.mtime())));
+            let damaged = || Error::entry("has a truncated or damaged file").at(&String::from_utf8_lossy(&path));
+            spool.push(&path, &value(&content).ok_or_else(damaged)?)?;
+            newest = newest.max(Some(Timestamp(metadata.mtime_nsec()).plus_seconds(metadata.mtime())));
         }
     }
     Ok((spool.finish()?, newest))
@@ -51,22 +51,22 @@ fn children(folder: &Path, prefix: &[u8]) -> Result<Vec<(Vec<u8>, PathBuf)>, Err
     let mut found = Vec::new();
     for child in fs::read_dir(folder).map_err(unreadable(folder))? {
         let child = child.map_err(unreadable(folder))?;
-        let (name, place) = (child.file_name(), child.path());
+        let (name, file_path) = (child.file_name(), child.path());
         // The directory is often the root of a volume.
         if prefix.is_empty() && name == "lost+found" {
             continue;
         }
-        let kind = child.file_type().map_err(unreadable(&place))?;
+        let kind = child.file_type().map_err(unreadable(&file_path))?;
         if kind.is_dir() {
-            found.push(([prefix, name.as_bytes(), b"/"].concat(), place));
+            found.push(([prefix, name.as_bytes(), b"/"].concat(), file_path));
         } else if kind.is_symlink() {
             // Following a link could loop, and skipping it could lose entries.
-            return Err(unreadable(&place)(std::io::Error::other(
+            return Err(unreadable(&file_path)(std::io::Error::other(
                 "it is a symbolic link; copy the directory with `cp -rL`",
             )));
         } else if let Some(name) = name.as_bytes().strip_prefix(b"_").filter(|name| kind.is_file() && !name.is_empty())
         {
-            found.push(([prefix, name].concat(), place));
+            found.push(([prefix, name].concat(), file_path));
         }
     }
     found.sort_unstable_by(|a, b| b.0.cmp(&a.0));

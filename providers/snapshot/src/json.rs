@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use crate::Error;
 
 /// Prefix of Go's zero time.
-const NO_TIME: &str = "0001-01-01T";
+const GO_ZERO_TIME: &str = "0001-01-01T";
 const SECOND: u64 = 1_000_000_000;
 
 /// An object whose strings are wiped on drop.
@@ -122,8 +122,8 @@ impl Json {
     /// Parses a time field. Times beyond the representable range are clamped to the maximum.
     pub(crate) fn time(&self, name: &str) -> Result<Option<Timestamp>, Error> {
         self.get(name, |value| match value.as_str()? {
-            text if text.starts_with(NO_TIME) => Some(None),
-            text => Timestamp::parse_end(text).map(Some),
+            text if text.starts_with(GO_ZERO_TIME) => Some(None),
+            text => Timestamp::parse_expiry(text).map(Some),
         })
     }
 

@@ -109,7 +109,7 @@ impl Snapshot {
         let config = self.store.get(&format!("{}config", folder(mount)), |value| {
             let config = Message::parse(value.expose())?;
             Ok(Kv2Config {
-                max_versions: config.small(1)?,
+                max_versions: config.number_u32(1)?,
                 cas_required: config.flag(2)?,
                 delete_version_after: config.seconds(3)?,
                 metadata_cas_required: config.flag(400)?,
@@ -167,14 +167,14 @@ fn folder(mount: &Mount) -> String {
 fn secret(stored: &Message<'_>) -> Result<Kv2Secret, Error> {
     let mut versions = BTreeMap::new();
     for pair in stored.messages(2)? {
-        let (number, about) = (pair.number(1)?, pair.message(2)?.unwrap_or_default());
+        let (number, metadata) = (pair.number(1)?, pair.message(2)?.unwrap_or_default());
         let version = Kv2Version {
             number,
-            created: about.time(1)?,
-            deletion: about.time(2)?,
-            destroyed: about.flag(3)?,
-            created_by: actor(&about, 4)?,
-            deleted_by: actor(&about, 5)?,
+            created: metadata.time(1)?,
+            deletion: metadata.time(2)?,
+            destroyed: metadata.flag(3)?,
+            created_by: actor(&metadata, 4)?,
+            deleted_by: actor(&metadata, 5)?,
             value: None,
         };
         versions.insert(number, version);
@@ -185,7 +185,7 @@ fn secret(stored: &Message<'_>) -> Result<Kv2Secret, Error> {
         oldest_version: stored.number(4)?,
         created: stored.time(5)?,
         updated: stored.time(6)?,
-        max_versions: stored.small(7)?,
+        max_versions: stored.number_u32(7)?,
         cas_required: stored.flag(8)?,
         delete_version_after: stored.seconds(9)?,
         custom_metadata: stored.pairs(10)?,
@@ -197,6 +197,6 @@ fn secret(stored: &Message<'_>) -> Result<Kv2Secret, Error> {
 }
 
 fn actor(of: &Message<'_>, field: u64) -> Result<Option<Actor>, Error> {
-    let Some(who) = of.message(field)? else { return Ok(None) };
-    Ok(Some(Actor { actor: who.text(1)?, operation: who.text(2)?, entity_id: who.text(3)?, client_id: who.text(4)? }))
+    let Some(attribution) = of.message(field)? else { return Ok(None) };
+    Ok(Some(Actor { actor: attribution.text(1)?, operation: attribution.text(2)?, entity_id: attribution.text(3)?, client_id: attribution.text(4)? }))
 }

@@ -60,13 +60,13 @@ mod logins;
 mod identity;
 
 pub use definitions::Definition;
-pub use error::{Error, Foreign};
+pub use error::{Error, UnsupportedInput};
 pub use identity::{Alias, Entity, Group};
 pub use kv::{Actor, Kv1Secret, Kv2Config, Kv2Secret, Kv2Version};
 pub use logins::{AppRole, Crl, SecretId, User};
 pub use mounts::{Lockout, Mount, MountConfig};
 pub use sealed::{Seal, Sealed};
 pub use shares::check_key;
-pub use snapshot::{About, Items, Product, Snapshot};
+pub use snapshot::{SnapshotInfo, Items, Product, Snapshot};
 pub use system::{AuditDevice, MfaEnforcement, PasswordPolicy, Policy, PolicyKind, Quota};
 pub use tokens::{Lease, Token, TokenLease};

@@ -46,7 +46,7 @@ pub struct SecretId {
     /// Last update time.
     pub updated: Option<Timestamp>,
     /// Expiry time, or `None` if it never expires.
-    pub end: Option<Timestamp>,
+    pub expires: Option<Timestamp>,
     /// Metadata copied to the tokens it issues.
     pub metadata: BTreeMap<String, String>,
     /// CIDRs allowed to log in; empty allows all.
@@ -152,7 +152,7 @@ fn secret_id(name: &str, stored: &Json) -> Result<SecretId, Error> {
         ttl: stored.seconds("secret_id_ttl")?,
         created: stored.time("creation_time")?,
         updated: stored.time("last_updated_time")?,
-        end: stored.time("expiration_time")?,
+        expires: stored.time("expiration_time")?,
         metadata: stored.pairs("metadata")?,
         cidr_list: stored.texts("cidr_list")?,
         token_bound_cidrs: stored.texts("token_cidr_list")?,

@@ -91,15 +91,15 @@ impl Mount {
 
 /// Reads the `mounts` or `auth` table, including its local mounts.
 pub(crate) fn table(store: &Store, name: &str) -> Result<Vec<Mount>, Error> {
-    let room = if name == "auth" { "auth" } else { "logical" };
+    let prefix = if name == "auth" { "auth" } else { "logical" };
     let mut mounts = Vec::new();
     for path in [format!("core/{name}"), format!("core/local-{name}")] {
         let whole = store.json(&path, |mut table| {
-            table.take_objects("entries")?.into_iter().map(|entry| mount(room, entry)).collect()
+            table.take_objects("entries")?.into_iter().map(|entry| mount(prefix, entry)).collect()
         })?;
         // OpenBao stores each mount as a separate entry.
         let single =
-            || store.objects(&format!("{path}/"), |_, entry| mount(room, entry)).collect::<Result<Vec<_>, _>>();
+            || store.objects(&format!("{path}/"), |_, entry| mount(prefix, entry)).collect::<Result<Vec<_>, _>>();
         mounts.extend(whole.map_or_else(single, Ok)?);
     }
     if mounts.is_empty() {
@@ -110,7 +110,7 @@ pub(crate) fn table(store: &Store, name: &str) -> Result<Vec<Mount>, Error> {
     Ok(mounts)
 }
 
-fn mount(room: &str, mut entry: Json) -> Result<Mount, Error> {
+fn mount(prefix: &str, mut entry: Json) -> Result<Mount, Error> {
     if !matches!(entry.text("namespace_id")?.as_str(), "" | "root") {
         return Err(Error::Namespaces);
     }
@@ -139,7 +139,7 @@ fn mount(room: &str, mut entry: Json) -> Result<Mount, Error> {
             allowed_response_headers: config.texts("allowed_response_headers")?,
             user_lockout,
         },
-        folder: format!("{room}/{uuid}/"),
+        folder: format!("{prefix}/{uuid}/"),
         backend_uuid: entry.text("backend_aware_uuid")?,
         uuid,
     })

@@ -38,7 +38,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    pub(crate) fn small(&self, number: u64) -> Result<u32, Error> {
+    pub(crate) fn number_u32(&self, number: u64) -> Result<u32, Error> {
         self.number(number)?.try_into().map_err(|_| Error::field(number))
     }
 
@@ -74,7 +74,7 @@ impl<'a> Message<'a> {
     /// Reads a `Timestamp`, clamped to the representable range.
     pub(crate) fn time(&self, number: u64) -> Result<Option<Timestamp>, Error> {
         let Some(time) = self.message(number)? else { return Ok(None) };
-        Ok(Some(Timestamp(time.small(2)?.into()).plus_seconds(time.number(1)?.cast_signed())))
+        Ok(Some(Timestamp(time.number_u32(2)?.into()).plus_seconds(time.number(1)?.cast_signed())))
     }
 
     /// The whole seconds of a `Duration`.

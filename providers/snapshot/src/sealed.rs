@@ -15,7 +15,7 @@ use crate::json::Json;
 use crate::proto::Message;
 use crate::snapshot::Store;
 use crate::spool::Spool;
-use crate::{Error, Foreign, Snapshot, archive, folder, shares};
+use crate::{Error, UnsupportedInput, Snapshot, archive, folder, shares};
 
 /// The root key, as the seal has wrapped it.
 const WRAPPED_ROOT_KEY: &str = "core/hsm/barrier-unseal-keys";
@@ -128,10 +128,10 @@ impl Sealed {
     }
 
     fn new(spool: Spool, raft_index: Option<u64>, taken: Option<Timestamp>) -> Result<Self, Error> {
-        let config = spool.get(SEAL_CONFIG)?.ok_or(Foreign::File)?;
+        let config = spool.get(SEAL_CONFIG)?.ok_or(UnsupportedInput::File)?;
         let seal =
             Json::parse(&config).and_then(|config| seal(&config, &spool)).map_err(|error| error.at(SEAL_CONFIG))?;
-        if !spool.below("namespaces/")?.is_empty() || !spool.below("core/namespaces/")?.is_empty() {
+        if !spool.with_prefix("namespaces/")?.is_empty() || !spool.with_prefix("core/namespaces/")?.is_empty() {
             return Err(Error::Namespaces);
         }
         if spool.has_seal_wrapped() {

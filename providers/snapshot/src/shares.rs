@@ -21,7 +21,7 @@ pub(crate) fn combine(keys: &[Secret<String>], needed: usize) -> Result<Secret<[
     for (key, number) in keys.iter().zip(1..) {
         let share = share(key.expose()).ok_or(Error::MalformedKey(number))?;
         if let Some(earlier) = shares.iter().position(|other| other.expose() == share.expose()) {
-            return Err(Error::DoubledKey(earlier + 1, number));
+            return Err(Error::DuplicateKey(earlier + 1, number));
         }
         shares.push(share);
     }

@@ -33,7 +33,7 @@ impl fmt::Display for Product {
 
 /// Information about a snapshot's origin.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct About {
+pub struct SnapshotInfo {
     /// The product that wrote it.
     pub product: Product,
     /// The most recently installed version. Early releases did not record it.
@@ -51,7 +51,7 @@ pub struct About {
 /// An unsealed snapshot. Further methods are defined in the module for each kind of data.
 pub struct Snapshot {
     pub(crate) store: Store,
-    about: About,
+    info: SnapshotInfo,
     mounts: Vec<Mount>,
     auth_mounts: Vec<Mount>,
 }
@@ -70,15 +70,15 @@ impl Snapshot {
         let product = if openbao { Product::OpenBao } else { Product::Vault };
         Ok(Self {
             store,
-            about: About { product, version, cluster_name, cluster_id, raft_index, taken },
+            info: SnapshotInfo { product, version, cluster_name, cluster_id, raft_index, taken },
             mounts,
             auth_mounts,
         })
     }
 
     /// Returns information about the snapshot's origin.
-    pub fn about(&self) -> &About {
-        &self.about
+    pub fn info(&self) -> &SnapshotInfo {
+        &self.info
     }
 
     /// The secrets engines sorted by path, including built-in ones (see [`Mount::is_builtin`]).
@@ -107,7 +107,7 @@ impl Snapshot {
 
 impl fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Snapshot").field("about", &self.about).finish_non_exhaustive()
+        f.debug_struct("Snapshot").field("about", &self.info).finish_non_exhaustive()
     }
 }
 
@@ -147,7 +147,7 @@ impl Store {
     }
 
     pub(crate) fn count(&self, prefix: &str) -> Result<u64, Error> {
-        Ok(self.spool.below(prefix)?.len() as u64)
+        Ok(self.spool.with_prefix(prefix)?.len() as u64)
     }
 
     /// Decrypts and decodes each entry under `prefix`. `decode` receives the rest of the path.
@@ -157,7 +157,7 @@ impl Store {
         decode: impl Fn(&str, SecretBytes) -> Result<T, Error> + Send + 'a,
     ) -> Items<'a, T> {
         let skipped = prefix.len();
-        or_error(self.spool.below(prefix).map(|numbers| -> Items<'a, T> {
+        or_error(self.spool.with_prefix(prefix).map(|numbers| -> Items<'a, T> {
             Box::new(numbers.map(move |number| {
                 let (path, sealed) = self.spool.entry(number)?;
                 let name = path.get(skipped..).unwrap_or_default();

@@ -52,7 +52,7 @@ impl Writer {
     /// Adds an entry. Paths must be strictly increasing.
     pub(crate) fn push(&mut self, path: &[u8], value: &[u8]) -> Result<(), Error> {
         if path <= self.last.as_slice() {
-            return Err(Error::Changed("its entries are not in order"));
+            return Err(Error::Corrupt("its entries are not in order"));
         }
         let length = u16::try_from(path.len())
             .map_err(|_| Error::TooLarge { what: "bytes in one path", limit: u16::MAX.into() })?;
@@ -99,9 +99,9 @@ impl Spool {
     }
 
     /// The numbers of the entries whose paths begin with `prefix`.
-    pub(crate) fn below(&self, prefix: &str) -> Result<Range<usize>, Error> {
+    pub(crate) fn with_prefix(&self, prefix: &str) -> Result<Range<usize>, Error> {
         let prefix = prefix.as_bytes();
-        Ok(self.first_not(|path| path < prefix)?..self.first_not(|path| path < prefix || path.starts_with(prefix))?)
+        Ok(self.partition_point(|path| path < prefix)?..self.partition_point(|path| path < prefix || path.starts_with(prefix))?)
     }
 
     /// Path and value of an entry.
@@ -113,7 +113,7 @@ impl Spool {
         Ok((path, value))
     }
 
-    fn first_not(&self, before: impl Fn(&[u8]) -> bool) -> Result<usize, Error> {
+    fn partition_point(&self, before: impl Fn(&[u8]) -> bool) -> Result<usize, Error> {
         let (mut low, mut high) = (0, self.index.ends.len());
         while low < high {
             let middle = low.midpoint(high);

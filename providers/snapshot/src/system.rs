@@ -4,7 +4,7 @@ use keyward_model::Timestamp;
 
 use crate::json::Json;
 use crate::proto::Message;
-use crate::{About, Error, Items, Product, Snapshot};
+use crate::{SnapshotInfo, Error, Items, Product, Snapshot};
 
 /// A policy.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,7 +16,7 @@ pub struct Policy {
     /// The policy source.
     pub text: String,
     /// OpenBao only: expiry time.
-    pub end: Option<Timestamp>,
+    pub expires: Option<Timestamp>,
     /// OpenBao only: whether every write requires check-and-set.
     pub cas_required: bool,
     /// Whether a value in a path template could contain `/`. Vault can forbid that in its configuration file, which is not
@@ -97,16 +97,16 @@ impl Snapshot {
             ("sys/policy-rgp/", PolicyKind::SentinelRole),
             ("sys/policy-egp/", PolicyKind::SentinelEndpoint),
         ];
-        let (slashes, wildcards) = template_defaults(self.about());
+        let (slashes, wildcards) = template_defaults(self.info());
         Box::new(folders.into_iter().flat_map(move |(folder, kind)| {
             self.store.objects(folder, move |name, stored| {
-                let (text, end, cas_required) =
+                let (text, expires, cas_required) =
                     (stored.text("Raw")?, stored.time("Expiration")?, stored.flag("CASRequired")?);
                 Ok(Policy {
                     name: name.to_owned(),
                     kind,
                     text,
-                    end,
+                    expires,
                     cas_required,
                     allow_slashes_in_templates: slashes || stored.flag("AllowSlashesInIdentityTemplates")?,
                     allow_wildcards_in_templates: wildcards || stored.flag("AllowWildcardsInIdentityTemplates")?,
@@ -172,7 +172,7 @@ impl Snapshot {
 
 /// Whether the release allowed slashes, and wildcards, in the template values of every policy.
 /// Vault rejects wildcards since 2.0.1. OpenBao rejects both since 2.6.0, unless the policy allows them.
-fn template_defaults(about: &About) -> (bool, bool) {
+fn template_defaults(about: &SnapshotInfo) -> (bool, bool) {
     match about.product {
         // Only early releases of Vault do not record their version.
         Product::Vault => (true, about.version.as_deref().is_none_or(|version| is_before(version, [2, 0, 1]))),

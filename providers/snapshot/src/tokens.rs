@@ -59,7 +59,7 @@ pub struct Token {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TokenLease {
     /// Expiry time, or `None` if it never expires.
-    pub end: Option<Timestamp>,
+    pub expires: Option<Timestamp>,
     /// Issue time.
     pub issued: Option<Timestamp>,
     /// Last renewal time.
@@ -88,7 +88,7 @@ pub struct Lease {
     /// Begins with the path that was read, such as `database/creds/app/`.
     pub id: String,
     /// When Vault would have revoked it.
-    pub end: Option<Timestamp>,
+    pub expires: Option<Timestamp>,
     /// The account created for it, if the lease records one.
     pub account: Option<String>,
 }
@@ -111,10 +111,10 @@ impl Snapshot {
     pub fn leases(&self) -> Items<'_, Lease> {
         present(self.store.objects("sys/expire/id/", |id, mut stored| {
             let Some(mut secret) = stored.take_object("secret")? else { return Ok(None) };
-            let places = [secret.take_object("internal_data")?, stored.take_object("data")?];
+            let sources = [secret.take_object("internal_data")?, stored.take_object("data")?];
             let account =
-                places.iter().flatten().find_map(|place| first_text(place, &["username", "service_account_name"]));
-            Ok(Some(Lease { id: id.to_owned(), end: stored.time("expire_time")?, account }))
+                sources.iter().flatten().find_map(|source| first_text(source, &["username", "service_account_name"]));
+            Ok(Some(Lease { id: id.to_owned(), expires: stored.time("expire_time")?, account }))
         }))
     }
 
@@ -122,7 +122,7 @@ impl Snapshot {
         let (path, policies, ttl) = (stored.text("path")?, stored.texts("policies")?, stored.seconds("ttl")?);
         let lease_id: Vec<_> = path.split('/').filter(|part| !part.is_empty()).chain([hash]).collect();
         let lease = self.store.json(&format!("sys/expire/id/{}", lease_id.join("/")), lease)?;
-        let endless = policies == ["root"] && ttl == 0;
+        let non_expiring = policies == ["root"] && ttl == 0;
         // Early releases stored four fields under other names.
         let either = |new, old| {
             Ok::<_, Error>([stored.number(new)?, stored.number(old)?].into_iter().find(|n| *n != 0).unwrap_or(0))
@@ -155,7 +155,7 @@ impl Snapshot {
             bound_cidrs: stored.texts("bound_cidrs")?,
             inline_policy: Some(stored.text("inline_policy")?).filter(|text| !text.is_empty()),
             wrapping: policies == ["response-wrapping"] || policies == ["control-group"],
-            revoked: uses < 0 || !(endless || lease.as_ref().is_some_and(|lease| lease.end.is_some())),
+            revoked: uses < 0 || !(non_expiring || lease.as_ref().is_some_and(|lease| lease.expires.is_some())),
             cubbyhole_entries,
             lease,
             path,
@@ -177,7 +177,7 @@ fn lease(mut stored: Json) -> Result<TokenLease, Error> {
         .or_else(|| first_text(&metadata, &["cert_name", "username"]))
         .filter(|_| !from_token_store);
     Ok(TokenLease {
-        end: stored.time("expire_time")?,
+        expires: stored.time("expire_time")?,
         issued: stored.time("issue_time")?,
         last_renewal: stored.time("last_renewal_time")?,
         renewable: auth.flag("renewable")?,

@@ -11,18 +11,18 @@ use keyward_outbound::Outage;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::answer::{self, Auth, Envelope};
-use super::wire::Wire;
+use super::response::{self, Auth, Envelope};
+use super::transport::Transport;
 use crate::Fault;
 
 /// Seconds before rejected credentials are retried. Stores lock a role after several failed logins.
-const REFUSED_PAUSE: i64 = 60;
+const REJECTED_RETRY_DELAY: i64 = 60;
 /// Seconds before a failed renewal is retried.
-const RENEWAL_PAUSE: i64 = 10;
+const RENEWAL_RETRY_DELAY: i64 = 10;
 /// Minimum TTL in seconds that a renewal must yield. Renewals get shorter as the token nears its max TTL.
-const RENEWED_MIN: i64 = 3;
+const RENEWED_TTL_MIN: i64 = 3;
 /// Timeout of a login or renewal.
-const LOGIN_MAX: Duration = Duration::from_secs(4);
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// How Keyward authenticates to a store.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub enum Login {
 /// A token for the store, with its renewal schedule.
 pub(super) struct Session {
     pub(super) token: HeaderValue,
-    ends: Option<Timestamp>,
+    expires_at: Option<Timestamp>,
     renewable: bool,
     /// Earliest renewal time, in seconds. The caller that starts a renewal postpones it.
     renewal: AtomicI64,
@@ -52,10 +52,10 @@ pub(super) struct Session {
 /// Manages the single session at a store.
 pub(super) struct Sessions {
     login: Login,
-    wire: Arc<Wire>,
+    wire: Arc<Transport>,
     current: Mutex<Option<Arc<Session>>>,
     /// Locked during a login. Holds the last failure.
-    turn: tokio::sync::Mutex<Option<Failure>>,
+    login_lock: tokio::sync::Mutex<Option<Failure>>,
 }
 
 struct Failure {
@@ -66,8 +66,8 @@ struct Failure {
 }
 
 impl Sessions {
-    pub(super) fn new(login: Login, wire: Arc<Wire>) -> Self {
-        Self { login, wire, current: Mutex::new(None), turn: tokio::sync::Mutex::new(None) }
+    pub(super) fn new(login: Login, wire: Arc<Transport>) -> Self {
+        Self { login, wire, current: Mutex::new(None), login_lock: tokio::sync::Mutex::new(None) }
     }
 
     /// Returns the session, logging in if there is none. A session that expires soon is renewed in the background.
@@ -76,9 +76,9 @@ impl Sessions {
     /// The login fails.
     pub(super) async fn get(self: &Arc<Self>, until: Instant) -> Result<Arc<Session>, Fault> {
         let now = self.wire.now();
-        let Some(session) = self.current() else { return self.begin(None, until).await };
-        if session.ends.is_some_and(|end| end <= now) {
-            return self.instead_of(&session, until).await;
+        let Some(session) = self.current() else { return self.establish(None, until).await };
+        if session.expires_at.is_some_and(|end| end <= now) {
+            return self.replace_expired(&session, until).await;
         }
         if session.must_renew(now) {
             let (sessions, old) = (Arc::clone(self), Arc::clone(&session));
@@ -91,13 +91,13 @@ impl Sessions {
     ///
     /// # Errors
     /// The login fails.
-    pub(super) async fn instead_of(
+    pub(super) async fn replace_expired(
         self: &Arc<Self>,
         dead: &Arc<Session>,
         until: Instant,
     ) -> Result<Arc<Session>, Fault> {
         self.forget(dead);
-        self.begin(None, until).await
+        self.establish(None, until).await
     }
 
     /// Keeps an idle session alive: a supplied token would expire permanently, and an AppRole secret ID may be
@@ -105,27 +105,27 @@ impl Sessions {
     ///
     /// # Errors
     /// The login fails.
-    pub(super) async fn keep(self: &Arc<Self>) -> Result<(), Fault> {
+    pub(super) async fn keep_alive(self: &Arc<Self>) -> Result<(), Fault> {
         let now = self.wire.now();
         match self.current() {
-            Some(session) if session.ends.is_none_or(|end| now < end) => {
+            Some(session) if session.expires_at.is_none_or(|end| now < end) => {
                 if session.must_renew(now) {
                     Arc::clone(self).renew(session).await;
                 }
                 Ok(())
             }
             None if matches!(self.login, Login::AppRole { .. }) => Ok(()),
-            _ => self.get(Instant::now() + LOGIN_MAX).await.map(drop),
+            _ => self.get(Instant::now() + LOGIN_TIME_MAX).await.map(drop),
         }
     }
 
     /// Records that the store rejected a newly created session, so another login would not help.
-    pub(super) fn refuse(&self, session: &Arc<Session>) -> Fault {
+    pub(super) fn mark_rejected(&self, session: &Arc<Session>) -> Fault {
         let fault = Fault::Forbidden("it rejects the token that it issued, perhaps because of the client address");
         self.forget(session);
         // A concurrent login will hit the same rejection.
-        if let Ok(mut turn) = self.turn.try_lock() {
-            *turn = Some(self.failure(&fault));
+        if let Ok(mut login_lock) = self.login_lock.try_lock() {
+            *login_lock = Some(self.failure(&fault));
         }
         fault
     }
@@ -135,14 +135,14 @@ impl Sessions {
         let Some(session) = self.current() else { return };
         self.forget(&session);
         if matches!(self.login, Login::AppRole { .. }) {
-            let request = self.wire.request(Method::POST, "/v1/auth/token/revoke-self".to_owned(), LOGIN_MAX);
+            let request = self.wire.request(Method::POST, "/v1/auth/token/revoke-self".to_owned(), LOGIN_TIME_MAX);
             drop(self.wire.send(request, Some(&session.token)).await); // best effort: the token also expires
         }
     }
 
     /// Returns when the session expires unless it is renewed.
-    pub(super) fn ends(&self) -> Option<Timestamp> {
-        self.current()?.ends
+    pub(super) fn expires_at(&self) -> Option<Timestamp> {
+        self.current()?.expires_at
     }
 
     fn current(&self) -> Option<Arc<Session>> {
@@ -162,35 +162,35 @@ impl Sessions {
 
     /// Logs in, unless a session other than `old` already exists. The login completes even if the caller is cancelled,
     /// because it may have consumed a single-use secret ID.
-    async fn begin(self: &Arc<Self>, old: Option<Arc<Session>>, until: Instant) -> Result<Arc<Session>, Fault> {
-        let (sessions, asked) = (Arc::clone(self), Instant::now());
-        let begun = tokio::spawn(async move {
-            let mut turn = sessions.turn.lock().await;
+    async fn establish(self: &Arc<Self>, old: Option<Arc<Session>>, until: Instant) -> Result<Arc<Session>, Fault> {
+        let (sessions, requested_at) = (Arc::clone(self), Instant::now());
+        let attempt = tokio::spawn(async move {
+            let mut login_lock = sessions.login_lock.lock().await;
             if let Some(current) = sessions.current()
                 && old.is_none_or(|old| old.token != current.token)
             {
                 return Ok(current);
             }
-            if let Some(failure) = &*turn
-                && (asked < failure.at || sessions.wire.now() < failure.until)
+            if let Some(failure) = &*login_lock
+                && (requested_at < failure.at || sessions.wire.now() < failure.until)
             {
                 return Err(failure.fault.clone());
             }
-            let begun = sessions.log_in().await.map(Arc::new);
-            match &begun {
+            let attempt = sessions.log_in().await.map(Arc::new);
+            match &attempt {
                 Ok(session) => sessions.replace(session),
-                Err(fault) => *turn = Some(sessions.failure(fault)),
+                Err(fault) => *login_lock = Some(sessions.failure(fault)),
             }
-            begun
+            attempt
         });
-        match timeout_at(until, begun).await {
-            Ok(begun) => begun.unwrap_or(Err(Fault::Unavailable("the login was aborted"))),
-            Err(_) => Err(Fault::Unavailable(Outage::Slow.text())),
+        match timeout_at(until, attempt).await {
+            Ok(attempt) => attempt.unwrap_or(Err(Fault::Unavailable("the login was aborted"))),
+            Err(_) => Err(Fault::Unavailable(Outage::Timeout.text())),
         }
     }
 
     fn failure(&self, fault: &Fault) -> Failure {
-        let pause = if matches!(fault, Fault::Forbidden(_)) { REFUSED_PAUSE } else { 0 };
+        let pause = if matches!(fault, Fault::Forbidden(_)) { REJECTED_RETRY_DELAY } else { 0 };
         Failure { at: Instant::now(), until: self.wire.now().plus_seconds(pause), fault: fault.clone() }
     }
 
@@ -202,7 +202,7 @@ impl Sessions {
                 super::path::push(&mut url, mount)?;
                 url.push_str("/login");
                 let body = login_body(role_id, secret_id)?;
-                let request = self.wire.request(Method::POST, url, LOGIN_MAX).with_body(body);
+                let request = self.wire.request(Method::POST, url, LOGIN_TIME_MAX).with_body(body);
                 let answer = self.wire.send(request, None).await?;
                 match answer.status {
                     StatusCode::OK => self.session(&answer.body),
@@ -214,7 +214,7 @@ impl Sessions {
                             "the role_id or the secret_id is wrong or has expired, or AppRole is mounted elsewhere",
                         ))
                     }
-                    _ => Err(answer::refusal(&answer)),
+                    _ => Err(response::to_fault(&answer)),
                 }
             }
         }
@@ -223,26 +223,26 @@ impl Sessions {
     /// Uses a supplied token as is, and looks up its TTL if its policies allow that.
     async fn look_up(&self, token: &Secret<String>) -> Result<Session, Fault> {
         #[derive(Deserialize)]
-        struct Lasts {
+        struct TokenTtl {
             ttl: i64,
             #[serde(default)]
             renewable: Option<bool>,
         }
         let header = header(SecretBytes::new(token.expose().as_bytes().to_vec()))?;
-        let request = self.wire.request(Method::GET, "/v1/auth/token/lookup-self".to_owned(), LOGIN_MAX);
+        let request = self.wire.request(Method::GET, "/v1/auth/token/lookup-self".to_owned(), LOGIN_TIME_MAX);
         let answer = self.wire.send(request, Some(&header)).await?;
-        if answer::is_dead_token(&answer) {
+        if response::is_invalid_token(&answer) {
             return Err(Fault::Forbidden("the token has expired or is unknown to the store"));
         }
         let (ttl, renewable) = match answer.status {
             StatusCode::OK => {
-                let data = answer::parse::<Envelope<Lasts>>(&answer.body)?.data;
-                data.map_or((0, false), |lasts| (lasts.ttl, lasts.renewable.unwrap_or(false)))
+                let data = response::parse::<Envelope<TokenTtl>>(&answer.body)?.data;
+                data.map_or((0, false), |info| (info.ttl, info.renewable.unwrap_or(false)))
             }
             StatusCode::FORBIDDEN => (0, false),
-            _ => return Err(answer::refusal(&answer)),
+            _ => return Err(response::to_fault(&answer)),
         };
-        Ok(self.lasting(header, ttl, renewable))
+        Ok(self.with_ttl(header, ttl, renewable))
     }
 
     /// Renews the session, or logs in again.
@@ -251,42 +251,42 @@ impl Sessions {
         match renewed {
             Some(renewed) => {
                 // Take the login lock, so that a session created in the meantime is not overwritten.
-                let _turn = self.turn.lock().await;
+                let _login_lock = self.login_lock.lock().await;
                 if self.current().is_some_and(|current| current.token == old.token) {
                     self.replace(&Arc::new(renewed));
                 }
             }
             // The old session stays in use until it expires.
             None if matches!(self.login, Login::AppRole { .. }) => {
-                drop(self.begin(Some(old), Instant::now() + LOGIN_MAX).await)
+                drop(self.establish(Some(old), Instant::now() + LOGIN_TIME_MAX).await)
             }
             None => {}
         }
     }
 
     async fn renewed(&self, old: &Session) -> Option<Session> {
-        let request = self.wire.request(Method::POST, "/v1/auth/token/renew-self".to_owned(), LOGIN_MAX);
+        let request = self.wire.request(Method::POST, "/v1/auth/token/renew-self".to_owned(), LOGIN_TIME_MAX);
         let answer = self.wire.send(request, Some(&old.token)).await.ok()?;
-        let auth = answer::parse::<Envelope<serde::de::IgnoredAny>>(answer::succeeded(&answer).ok()?).ok()?.auth?;
-        let renewed = self.lasting(old.token.clone(), auth.lease_duration, auth.renewable);
-        (renewed.ends? > self.wire.now().plus_seconds(RENEWED_MIN)).then_some(renewed)
+        let auth = response::parse::<Envelope<serde::de::IgnoredAny>>(response::succeeded(&answer).ok()?).ok()?.auth?;
+        let renewed = self.with_ttl(old.token.clone(), auth.lease_duration, auth.renewable);
+        (renewed.expires_at? > self.wire.now().plus_seconds(RENEWED_TTL_MIN)).then_some(renewed)
     }
 
     fn session(&self, body: &SecretBytes) -> Result<Session, Fault> {
-        let auth = answer::parse::<Envelope<serde::de::IgnoredAny>>(body)?.auth;
+        let auth = response::parse::<Envelope<serde::de::IgnoredAny>>(body)?.auth;
         let Auth { client_token, lease_duration, renewable } =
             auth.ok_or_else(|| Fault::Protocol("a login response without a token".into()))?;
-        Ok(self.lasting(header(SecretBytes::new(client_token.into_bytes()))?, lease_duration, renewable))
+        Ok(self.with_ttl(header(SecretBytes::new(client_token.into_bytes()))?, lease_duration, renewable))
     }
 
     /// Builds a session with a TTL of `seconds`; 0 means no expiry.
-    fn lasting(&self, token: HeaderValue, seconds: i64, renewable: bool) -> Session {
+    fn with_ttl(&self, token: HeaderValue, seconds: i64, renewable: bool) -> Session {
         let now = self.wire.now();
         let ttl_s = u64::try_from(seconds).unwrap_or(0);
         let lease = Lease::new(Duration::ZERO, ttl_s, renewable, RenewAfter::TwoThirds);
         let after = |delay: Duration| i64::try_from(delay.as_secs()).ok().map(|seconds| now.plus_seconds(seconds));
-        let (ends, renewal) = (after(lease.expires_at), after(lease.renew_at).unwrap_or(Timestamp::MAX));
-        Session { token, ends, renewable, renewal: AtomicI64::new(renewal.seconds()) }
+        let (expires_at, renewal) = (after(lease.expires_at), after(lease.renew_at).unwrap_or(Timestamp::MAX));
+        Session { token, expires_at, renewable, renewal: AtomicI64::new(renewal.seconds()) }
     }
 }
 
@@ -294,14 +294,14 @@ impl Session {
     /// Returns whether a renewal is due. Only one concurrent caller gets `true`.
     fn must_renew(&self, now: Timestamp) -> bool {
         let at = self.renewal.load(Ordering::Relaxed);
-        let next = now.plus_seconds(RENEWAL_PAUSE).seconds();
+        let next = now.plus_seconds(RENEWAL_RETRY_DELAY).seconds();
         at <= now.seconds() && self.renewal.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 }
 
 /// Builds a sensitive header value that is zeroed when its last clone is dropped.
 fn header(token: SecretBytes) -> Result<HeaderValue, Fault> {
-    let mut header = HeaderValue::from_maybe_shared(keyward_outbound::shared(token))
+    let mut header = HeaderValue::from_maybe_shared(keyward_outbound::into_shared_bytes(token))
         .map_err(|_| Fault::Forbidden("the token is not a valid header value"))?;
     header.set_sensitive(true);
     Ok(header)

@@ -26,7 +26,7 @@ fn store_at(address: String, login: Login) -> (Vault, Arc<ManualClock>) {
 }
 
 /// Returns the paths of the requests received so far.
-fn asked(server: &Server) -> Vec<String> {
+fn requested_paths(server: &Server) -> Vec<String> {
     let path = |request: &String| request.split(' ').nth(1).unwrap().trim_start_matches("/v1/").to_owned();
     server.seen().iter().map(path).collect()
 }
@@ -41,22 +41,22 @@ fn value() -> Action {
 }
 
 async fn read(store: &Vault) -> Result<(), Fault> {
-    store.read("x", Which::Current).await.map(drop)
+    store.read("x", WhichVersion::Current).await.map(drop)
 }
 
 /// Waits until the requested paths equal `wanted`, in any order.
-async fn becomes(server: &Server, wanted: &[&str]) {
+async fn wait_for_paths(server: &Server, wanted: &[&str]) {
     let sorted = |mut paths: Vec<String>| {
         paths.sort();
         paths
     };
     let wanted = sorted(wanted.iter().map(|path| (*path).to_owned()).collect());
     let waited = async {
-        while sorted(asked(server)) != wanted {
+        while sorted(requested_paths(server)) != wanted {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    assert!(tokio::time::timeout(Duration::from_secs(10), waited).await.is_ok(), "{:?}", asked(server));
+    assert!(tokio::time::timeout(Duration::from_secs(10), waited).await.is_ok(), "{:?}", requested_paths(server));
 }
 
 #[tokio::test]
@@ -78,21 +78,21 @@ async fn renews_sessions_without_blocking_requests() {
 
     clock.advance(39);
     store.keep_session().await.unwrap();
-    assert_eq!(asked(&server), wanted, "too early to renew");
+    assert_eq!(requested_paths(&server), wanted, "too early to renew");
     clock.advance(2);
     store.keep_session().await.unwrap();
     store.keep_session().await.unwrap();
     wanted.push("auth/token/renew-self");
-    assert_eq!(asked(&server), wanted, "once");
+    assert_eq!(requested_paths(&server), wanted, "once");
     clock.advance(41);
     store.keep_session().await.unwrap();
     wanted.extend(["auth/token/renew-self", "auth/approle/login"]);
-    assert_eq!(asked(&server), wanted);
+    assert_eq!(requested_paths(&server), wanted);
 
     clock.advance(41);
     read(&store).await.unwrap();
     wanted.extend(["team/kv/x", "auth/token/renew-self", "auth/approle/login"]);
-    becomes(&server, &wanted).await;
+    wait_for_paths(&server, &wanted).await;
 }
 
 #[tokio::test]
@@ -106,7 +106,7 @@ async fn logs_in_again_after_session_expires() {
     read(&store).await.unwrap();
     clock.advance(61);
     read(&store).await.unwrap();
-    assert_eq!(asked(&server), ["auth/approle/login", "team/kv/x", "auth/approle/login", "team/kv/x"]);
+    assert_eq!(requested_paths(&server), ["auth/approle/login", "team/kv/x", "auth/approle/login", "team/kv/x"]);
 }
 
 #[tokio::test]
@@ -117,10 +117,10 @@ async fn rejected_credentials_are_not_retried_per_request() {
     for _ in 0..3 {
         assert!(matches!(read(&store).await, Err(Fault::Forbidden(_))));
     }
-    assert_eq!(asked(&server), ["auth/approle/login"]);
+    assert_eq!(requested_paths(&server), ["auth/approle/login"]);
     clock.advance(61);
     assert!(matches!(read(&store).await, Err(Fault::Forbidden(_))));
-    assert_eq!(asked(&server).len(), 2);
+    assert_eq!(requested_paths(&server).len(), 2);
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn stops_logging_in_when_new_tokens_are_rejected() {
     for _ in 0..3 {
         assert!(matches!(read(&store).await, Err(Fault::Forbidden(_))));
     }
-    assert_eq!(asked(&server), ["auth/approle/login", "team/kv/x", "auth/approle/login", "team/kv/x"]);
+    assert_eq!(requested_paths(&server), ["auth/approle/login", "team/kv/x", "auth/approle/login", "team/kv/x"]);
 }
 
 #[tokio::test]
@@ -144,7 +144,7 @@ async fn reports_expired_configured_token() {
     for _ in 0..2 {
         assert_eq!(read(&store).await, Err(Fault::Forbidden("the token has expired or is unknown to the store")));
     }
-    assert_eq!(asked(&server), ["auth/token/lookup-self"]);
+    assert_eq!(requested_paths(&server), ["auth/token/lookup-self"]);
 }
 
 #[tokio::test]
@@ -164,13 +164,13 @@ async fn sends_requests_to_active_node() {
     let (one, two) = (node(1).await, node(2).await);
     let (store, clock) = store_at(format!("{},{}", one.address(), two.address()), approle());
     read(&store).await.unwrap();
-    assert_eq!(asked(&one), ["sys/health"]);
+    assert_eq!(requested_paths(&one), ["sys/health"]);
     assert!(!one.seen()[0].contains("x-vault-"), "the health check has no namespace and no token");
-    assert_eq!(asked(&two), ["sys/health", "auth/approle/login", "team/kv/x"]);
+    assert_eq!(requested_paths(&two), ["sys/health", "auth/approle/login", "team/kv/x"]);
     *active.lock().unwrap() = 1;
     clock.advance(1);
     read(&store).await.unwrap();
-    assert_eq!(asked(&one), ["sys/health", "sys/health", "team/kv/x"]);
+    assert_eq!(requested_paths(&one), ["sys/health", "sys/health", "team/kv/x"]);
 }
 
 /// Retrying a change that was applied would apply it twice.

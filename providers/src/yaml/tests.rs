@@ -18,7 +18,7 @@ fn read(text: impl AsRef<[u8]>) -> Result<Value, String> {
             }
         }
     }
-    let tree = Tree::parse(text.as_ref()).map_err(|wrong| wrong.to_string())?;
+    let tree = Tree::parse(text.as_ref()).map_err(|error| error.to_string())?;
     let mut out = serde_json::Map::new();
     below(&tree, "", &mut out);
     Ok(Value::Object(out))
@@ -97,8 +97,8 @@ fn values_are_strings_without_type_conversion() {
             assert_eq!(found, json!({ "app/db": { "password": value, "user": "x" } }), "{text:?}");
         }
     }
-    let kept = "a:\n  x: |+\n    one\n\n  y: two\n";
-    assert_eq!(read(kept).unwrap(), json!({ "a": { "x": "one\n\n", "y": "two" } }));
+    let keep_chomping = "a:\n  x: |+\n    one\n\n  y: two\n";
+    assert_eq!(read(keep_chomping).unwrap(), json!({ "a": { "x": "one\n\n", "y": "two" } }));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn reads_utf16_with_crlf() {
 
 #[test]
 fn errors_give_position_and_omit_values() {
-    for (text, place, why) in [
+    for (text, position, reason) in [
         ("app:\n\tpassword: hunter2", "line 2, column 1", "spaces"),
         ("app:\n  user: x\n\tpassword: hunter2", "line 3, column 1", "spaces"),
         ("app:\n  password: &hunter2 x", "line 2", "anchor"),
@@ -168,13 +168,13 @@ fn errors_give_position_and_omit_values() {
         ("app:\n  password: hunter\u{7}2", "line 2, column 19", "control character"),
     ] {
         for text in [text.to_owned(), text.replace('\n', "\r\n"), format!("\u{feff}{text}")] {
-            let wrong = read(&text).expect_err(&text);
-            assert!(wrong.contains(place) && wrong.contains(why), "{text:?}: {wrong}");
-            assert!(!wrong.contains("hunter"), "{wrong}");
+            let error = read(&text).expect_err(&text);
+            assert!(error.contains(position) && error.contains(reason), "{text:?}: {error}");
+            assert!(!error.contains("hunter"), "{error}");
         }
     }
-    let wrong = read(b"\xef\xbb\xbfapp:\n  x: p\xc3\xa4\xe4").unwrap_err();
-    assert_eq!(wrong, "line 2, column 8: this is not UTF-8: save the file as UTF-8");
+    let error = read(b"\xef\xbb\xbfapp:\n  x: p\xc3\xa4\xe4").unwrap_err();
+    assert_eq!(error, "line 2, column 8: this is not UTF-8: save the file as UTF-8");
 }
 
 #[test]

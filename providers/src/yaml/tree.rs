@@ -6,27 +6,27 @@ use std::collections::BTreeMap;
 use keyward_model::{Secret, SecretBytes};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span};
 
-use crate::text::{self, NotText, push_text, room_for};
+use crate::text::{self, EncodingError, push_json_string, json_len_max};
 
 /// Maximum depth of paths and nested maps; more than a URI can address.
 const DEPTH_MAX: usize = 32;
 
 /// A parse error with its position and advice. It never quotes the input, which may be secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Wrong {
+pub struct YamlError {
     /// The line, starting at 1.
     pub line: usize,
     /// The column in characters, starting at 1.
     pub column: usize,
     /// The problem and how to fix it.
-    pub why: &'static str,
+    pub reason: &'static str,
     /// The conflicting line, if any.
     pub other: Option<usize>,
 }
 
-impl std::fmt::Display for Wrong {
+impl std::fmt::Display for YamlError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "line {}, column {}: {}", self.line, self.column, self.why)?;
+        write!(f, "line {}, column {}: {}", self.line, self.column, self.reason)?;
         self.other.map_or(Ok(()), |line| write!(f, " (see line {line})"))
     }
 }
@@ -56,18 +56,18 @@ impl Tree {
     ///
     /// # Errors
     /// The content is not YAML of the supported form.
-    pub fn parse(bytes: &[u8]) -> Result<Self, Wrong> {
-        let text = text::decode(bytes).map_err(|why| not_text(bytes, why))?;
-        let held; // wipes the decoded copy
+    pub fn parse(bytes: &[u8]) -> Result<Self, YamlError> {
+        let text = text::decode(bytes).map_err(|reason| encoding_error(bytes, reason))?;
+        let decoded; // wipes the decoded copy
         let text = match text {
             Cow::Borrowed(text) => text,
             Cow::Owned(text) => {
-                held = Secret::new(text);
-                held.expose().as_str()
+                decoded = Secret::new(text);
+                decoded.expose().as_str()
             }
         };
         check_characters(text)?;
-        Reading::default().read(text)
+        TreeBuilder::default().read(text)
     }
 
     /// Returns a secret's key-value pairs as a JSON object.
@@ -111,41 +111,41 @@ impl Tree {
     }
 
     /// Returns the node with this name in a folder, creating it if necessary.
-    fn place(&mut self, folder: u32, name: &str) -> &mut Node {
+    fn get_or_insert(&mut self, folder: u32, name: &str) -> &mut Node {
         let next = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX - 1).saturating_add(1); // the input has fewer bytes than this
         self.nodes.entry((folder, name.into())).or_insert(Node { id: next, entries: None })
     }
 }
 
 /// Returns the line and column of a byte offset.
-fn place_of(text: &[u8], at: usize) -> (usize, usize) {
+fn position_of(text: &[u8], at: usize) -> (usize, usize) {
     let before = &text[..at];
     let line = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let column = String::from_utf8_lossy(&before[line..]).trim_start_matches('\u{feff}').chars().count();
     (before.iter().filter(|byte| **byte == b'\n').count() + 1, column + 1)
 }
 
-fn not_text(bytes: &[u8], why: NotText) -> Wrong {
-    let (at, why) = match why {
-        NotText::Utf8(at) => (at, "this is not UTF-8: save the file as UTF-8"),
-        NotText::Utf16 => (0, "the file has a UTF-16 byte order mark but is not valid UTF-16: save it as UTF-8"),
-        NotText::Utf32 => (0, "this is UTF-32: save the file as UTF-8"),
+fn encoding_error(bytes: &[u8], reason: EncodingError) -> YamlError {
+    let (at, reason) = match reason {
+        EncodingError::Utf8(at) => (at, "this is not UTF-8: save the file as UTF-8"),
+        EncodingError::Utf16 => (0, "the file has a UTF-16 byte order mark but is not valid UTF-16: save it as UTF-8"),
+        EncodingError::Utf32 => (0, "this is UTF-32: save the file as UTF-8"),
     };
-    let (line, column) = place_of(bytes, at);
-    Wrong { line, column, why, other: None }
+    let (line, column) = position_of(bytes, at);
+    YamlError { line, column, reason, other: None }
 }
 
 /// Rejects control characters other than tabs and line breaks, as YAML requires. The parser would stop at a NUL.
-fn check_characters(text: &str) -> Result<(), Wrong> {
+fn check_characters(text: &str) -> Result<(), YamlError> {
     let refused = |c: char| match c {
         '\t' | '\n' | '\r' | '\u{85}' => false,
         '\u{feff}' | '\u{fffe}' | '\u{ffff}' => true,
         c => c.is_control(),
     };
     let Some(at) = text.find(refused) else { return Ok(()) };
-    let (line, column) = place_of(text.as_bytes(), at);
-    let why = "an invisible control character: remove it, or write it in double quotes with an escape like \\x07";
-    Err(Wrong { line, column, why, other: None })
+    let (line, column) = position_of(text.as_bytes(), at);
+    let reason = "an invisible control character: remove it, or write it in double quotes with an escape like \\x07";
+    Err(YamlError { line, column, reason, other: None })
 }
 
 /// A map that is being read.
@@ -168,7 +168,7 @@ struct Map<'t> {
 }
 
 #[derive(Default)]
-struct Reading<'t> {
+struct TreeBuilder<'t> {
     tree: Tree,
     open: Vec<Map<'t>>,
     done: bool,
@@ -199,21 +199,21 @@ impl<'t> Lines<'t> {
     }
 }
 
-impl<'t> Reading<'t> {
-    fn read(mut self, text: &'t str) -> Result<Tree, Wrong> {
+impl<'t> TreeBuilder<'t> {
+    fn read(mut self, text: &'t str) -> Result<Tree, YamlError> {
         self.lines.rest = text;
         for event in Parser::new_from_str(text) {
-            let (event, span) = event.map_err(|error| self.not_yaml(&error))?;
+            let (event, span) = event.map_err(|error| self.syntax_error(&error))?;
             self.take(event, span)?;
         }
         Ok(self.tree)
     }
 
     /// Translates a parser error into advice. The parser's own messages may quote the file.
-    fn not_yaml(&mut self, error: &ScanError) -> Wrong {
+    fn syntax_error(&mut self, error: &ScanError) -> YamlError {
         let (info, at) = (error.info(), error.marker());
         let has = |words: &[&str]| words.iter().any(|word| info.contains(word));
-        let why = match () {
+        let reason = match () {
             () if has(&["tab"]) && !has(&["alphabetic"]) => TAB,
             () if has(&["unknown anchor"]) => ALIAS,
             () if has(&["mapping values are not allowed", "illegal placement of ':'"]) => {
@@ -237,22 +237,22 @@ impl<'t> Reading<'t> {
             }
             () => "this is not YAML: look for a quote, bracket or colon too many, or put the value in quotes",
         };
-        let reported = Wrong { line: at.line().max(1), column: at.col() + 1, why, other: None };
+        let reported = YamlError { line: at.line().max(1), column: at.col() + 1, reason, other: None };
         // The parser may report the position of the value before or after the mistake.
         let mut number = self.lines.number + 1;
         while !self.lines.rest.is_empty() {
             let line = self.lines.get(number);
             let indentation = &line[..line.len() - line.trim_start_matches([' ', '\t']).len()];
             let found = match () {
-                () if why == TAB && number >= reported.line => indentation.find('\t').map(|column| (column, TAB)),
-                () if why == TAB || number > reported.line => None,
+                () if reason == TAB && number >= reported.line => indentation.find('\t').map(|column| (column, TAB)),
+                () if reason == TAB || number > reported.line => None,
                 () if line.starts_with("```") => Some((0, "this line belongs to Markdown: remove it")),
                 () => line.find(":\u{a0}").map(|at| (line[..=at].chars().count(), NO_BREAK)),
             };
-            if let Some((column, why)) = found {
-                return Wrong { line: number, column: column + 1, why, other: None };
+            if let Some((column, reason)) = found {
+                return YamlError { line: number, column: column + 1, reason, other: None };
             }
-            if why != TAB && number > reported.line {
+            if reason != TAB && number > reported.line {
                 break;
             }
             number += 1;
@@ -260,24 +260,24 @@ impl<'t> Reading<'t> {
         reported
     }
 
-    fn take(&mut self, event: Event<'t>, span: Span) -> Result<(), Wrong> {
+    fn take(&mut self, event: Event<'t>, span: Span) -> Result<(), YamlError> {
         match event {
             Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => Ok(()),
             Event::DocumentStart(_) if self.done => {
-                Err(wrong(span, "a second document begins here: put all secrets into one, without `---` between them"))
+                Err(error_at(span, "a second document begins here: put all secrets into one, without `---` between them"))
             }
             Event::DocumentStart(_) => {
                 self.done = true;
                 Ok(())
             }
-            Event::Alias(_) => Err(wrong(span, ALIAS)),
-            Event::Scalar(_, _, anchor, tag) if anchor != 0 || tag.is_some() => Err(marked(span, anchor)),
+            Event::Alias(_) => Err(error_at(span, ALIAS)),
+            Event::Scalar(_, _, anchor, tag) if anchor != 0 || tag.is_some() => Err(anchor_or_tag_error(span, anchor)),
             Event::MappingStart(anchor, tag) | Event::SequenceStart(anchor, tag) if anchor != 0 || tag.is_some() => {
-                Err(marked(span, anchor))
+                Err(anchor_or_tag_error(span, anchor))
             }
             Event::Scalar(text, style, ..) => self.scalar(text, style, span),
             Event::SequenceStart(..) => {
-                Err(wrong(span, "a list: values must be strings, so write it as one string, or give each item a name"))
+                Err(error_at(span, "a list: values must be strings, so write it as one string, or give each item a name"))
             }
             Event::SequenceEnd => Ok(()),
             Event::MappingStart(..) => self.begin(span),
@@ -285,38 +285,38 @@ impl<'t> Reading<'t> {
         }
     }
 
-    fn scalar(&mut self, text: Cow<'t, str>, style: ScalarStyle, span: Span) -> Result<(), Wrong> {
-        let left_out = style == ScalarStyle::Plain && text.is_empty();
+    fn scalar(&mut self, text: Cow<'t, str>, style: ScalarStyle, span: Span) -> Result<(), YamlError> {
+        let omitted = style == ScalarStyle::Plain && text.is_empty();
         if style == ScalarStyle::Plain && text.trim() != &*text {
-            return Err(wrong(span, NO_BREAK)); // the parser has already trimmed ordinary spaces
+            return Err(error_at(span, NO_BREAK)); // the parser has already trimmed ordinary spaces
         }
         let Some(map) = self.open.last_mut() else {
-            return if left_out {
+            return if omitted {
                 Ok(())
             } else {
-                Err(wrong(span, "a value on its own: secrets must be in maps, like `app:` with `password: …` below"))
+                Err(error_at(span, "a value on its own: secrets must be in maps, like `app:` with `password: …` below"))
             };
         };
         let Some((name, at)) = map.name.take() else {
             if text.is_empty() {
-                return Err(wrong(span, "an empty name"));
+                return Err(error_at(span, "an empty name"));
             }
             if let Some((line, _)) = map.members.get(&text) {
-                return Err(Wrong {
+                return Err(YamlError {
                     other: Some(*line),
-                    ..wrong(span, "this name appears twice in the same map: keep one")
+                    ..error_at(span, "this name appears twice in the same map: keep one")
                 });
             }
             map.name = Some((text, span));
             return Ok(());
         };
-        if !left_out {
+        if !omitted {
             if let Some(line) = map.map {
-                return Err(Wrong { other: Some(line), ..wrong(at, MIXED) });
+                return Err(YamlError { other: Some(line), ..error_at(at, MIXED) });
             }
             map.value.get_or_insert(at.start.line());
         } else if looks_like_a_value(self.lines.get(at.end.line()), at.end.col()) {
-            return Err(wrong(
+            return Err(error_at(
                 at,
                 "no value, since a comment begins after the colon: if `#` is part of the value, put that in quotes; else put a space after it",
             ));
@@ -325,58 +325,58 @@ impl<'t> Reading<'t> {
         Ok(())
     }
 
-    fn begin(&mut self, span: Span) -> Result<(), Wrong> {
+    fn begin(&mut self, span: Span) -> Result<(), YamlError> {
         let mut path = Cow::Borrowed("");
-        if let Some(around) = self.open.last_mut() {
-            let Some((name, at)) = around.name.take() else { return Err(wrong(span, "a name must be a text")) };
-            if let Some(line) = around.value {
-                return Err(Wrong { other: Some(line), ..wrong(at, MIXED) });
+        if let Some(parent) = self.open.last_mut() {
+            let Some((name, at)) = parent.name.take() else { return Err(error_at(span, "a name must be a text")) };
+            if let Some(line) = parent.value {
+                return Err(YamlError { other: Some(line), ..error_at(at, MIXED) });
             }
-            around.map.get_or_insert(at.start.line());
-            around.members.insert(name.clone(), (at.start.line(), None));
+            parent.map.get_or_insert(at.start.line());
+            parent.members.insert(name.clone(), (at.start.line(), None));
             if name.split('/').any(|name| matches!(name, "" | "." | "..")) {
-                return Err(wrong(at, "a path has no empty names, `.` or `..` in it: write it like `app/db`"));
+                return Err(error_at(at, "a path has no empty names, `.` or `..` in it: write it like `app/db`"));
             }
             path = name;
         }
         let depth: usize =
             self.open.iter().map(|map| &map.path).chain([&path]).map(|path| path.split('/').count()).sum();
         if depth > DEPTH_MAX {
-            return Err(wrong(span, "too deep: a path has at most 31 names"));
+            return Err(error_at(span, "too deep: a path has at most 31 names"));
         }
         self.open.push(Map { path, line: span.start.line(), ..Map::default() });
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), Wrong> {
+    fn end(&mut self) -> Result<(), YamlError> {
         let Some(map) = self.open.pop() else { return Ok(()) };
         if map.map.is_some() || map.members.is_empty() {
             return Ok(());
         }
         if self.open.is_empty() {
-            let why = "a value without a path: put a name above it, like `app:`, and indent the value";
-            return map.value.map_or(Ok(()), |line| Err(Wrong { line, column: 1, why, other: None }));
+            let reason = "a value without a path: put a name above it, like `app:`, and indent the value";
+            return map.value.map_or(Ok(()), |line| Err(YamlError { line, column: 1, reason, other: None }));
         }
         if let Some((_, (line, _))) = map.members.iter().find(|(name, _)| name.contains('/')) {
-            let why =
+            let reason =
                 "the name of a value has no `/`: after a path comes a map, like `app/db:` with `password: …` below";
-            return Err(Wrong { line: *line, column: 1, why, other: None });
+            return Err(YamlError { line: *line, column: 1, reason, other: None });
         }
         let mut folder = ROOT;
-        for around in self.open.iter_mut().skip(1) {
-            let id = around
+        for parent in self.open.iter_mut().skip(1) {
+            let id = parent
                 .folder
-                .unwrap_or_else(|| around.path.split('/').fold(folder, |id, name| self.tree.place(id, name).id));
-            around.folder = Some(id);
+                .unwrap_or_else(|| parent.path.split('/').fold(folder, |id, name| self.tree.get_or_insert(id, name).id));
+            parent.folder = Some(id);
             folder = id;
         }
         let (above, name) = map.path.rsplit_once('/').unwrap_or(("", &map.path));
         let above = above.split('/').filter(|name| !name.is_empty());
-        let folder = above.fold(folder, |id, name| self.tree.place(id, name).id);
-        let node = self.tree.place(folder, name);
+        let folder = above.fold(folder, |id, name| self.tree.get_or_insert(id, name).id);
+        let node = self.tree.get_or_insert(folder, name);
         if let Some((_, line)) = &node.entries {
-            let why = "this secret appears twice: keep one";
-            return Err(Wrong { line: map.line, column: 1, why, other: Some(*line) });
+            let reason = "this secret appears twice: keep one";
+            return Err(YamlError { line: map.line, column: 1, reason, other: Some(*line) });
         }
         node.entries = Some((object(&map.members), map.line));
         Ok(())
@@ -395,32 +395,32 @@ const TAB: &str = "a tab where YAML wants spaces: indent with spaces";
 const ALIAS: &str = "an alias: write the value itself; if it is one that begins with `*`, put it in quotes";
 const MIXED: &str = "a map has either values or maps: give the values a name of their own, like `app/db:`";
 
-fn wrong(span: Span, why: &'static str) -> Wrong {
-    Wrong { line: span.start.line(), column: span.start.col() + 1, why, other: None }
+fn error_at(span: Span, reason: &'static str) -> YamlError {
+    YamlError { line: span.start.line(), column: span.start.col() + 1, reason, other: None }
 }
 
-fn marked(span: Span, anchor: usize) -> Wrong {
-    let why = if anchor == 0 {
+fn anchor_or_tag_error(span: Span, anchor: usize) -> YamlError {
+    let reason = if anchor == 0 {
         "a tag: every value is a string already; if it is a value that begins with `!`, put it in quotes"
     } else {
         "an anchor: write the value wherever it is used; if it is a value that begins with `&`, put it in quotes"
     };
-    wrong(span, why)
+    error_at(span, reason)
 }
 
 /// Serialises the members as a JSON object.
 fn object(members: &BTreeMap<Cow<'_, str>, (usize, Option<Cow<'_, str>>)>) -> SecretBytes {
-    let room = 1 + members
+    let capacity = 1 + members
         .iter()
-        .map(|(name, (_, value))| 2 + room_for(name) + value.as_deref().map_or(2, room_for))
+        .map(|(name, (_, value))| 2 + json_len_max(name) + value.as_deref().map_or(2, json_len_max))
         .sum::<usize>();
-    let mut out = SecretBytes::new(Vec::with_capacity(room));
+    let mut out = SecretBytes::new(Vec::with_capacity(capacity));
     let text = out.expose_mut();
     for (name, (_, value)) in members {
         text.push(if text.is_empty() { b'{' } else { b',' });
-        push_text(text, name);
+        push_json_string(text, name);
         text.push(b':');
-        push_text(text, value.as_deref().unwrap_or_default());
+        push_json_string(text, value.as_deref().unwrap_or_default());
     }
     text.push(b'}');
     out

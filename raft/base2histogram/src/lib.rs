@@ -7,19 +7,19 @@ use std::fmt;
 use std::marker::PhantomData;
 
 /// Number of buckets. Bucket 0 holds the value 0, bucket `n` the values with `n` bits.
-const CLASSES: usize = u64::BITS as usize + 1;
+const BUCKETS: usize = u64::BITS as usize + 1;
 
 /// A histogram of values by bit length. `T` exists only because openraft names it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
-    counts: [u64; CLASSES],
+    counts: [u64; BUCKETS],
     of: PhantomData<T>,
 }
 
 impl<T> Histogram<T> {
     /// Creates an empty histogram.
     pub fn new() -> Self {
-        Self { counts: [0; CLASSES], of: PhantomData }
+        Self { counts: [0; BUCKETS], of: PhantomData }
     }
 
     /// Counts a value.
@@ -29,8 +29,8 @@ impl<T> Histogram<T> {
 
     /// Counts a value `times` times.
     pub fn record_n(&mut self, value: u64, times: u64) {
-        let class = &mut self.counts[(u64::BITS - value.leading_zeros()) as usize];
-        *class = class.saturating_add(times);
+        let bucket = &mut self.counts[(u64::BITS - value.leading_zeros()) as usize];
+        *bucket = bucket.saturating_add(times);
     }
 
     /// Returns the number of recorded values.
@@ -60,13 +60,13 @@ impl<T> Histogram<T> {
     /// Returns the upper bound of the bucket that holds the value at `rank` in sorted order.
     fn at_rank(&self, rank: u64) -> u64 {
         let mut below = 0u64;
-        let class = self.counts.iter().position(|count| {
+        let bucket = self.counts.iter().position(|count| {
             below = below.saturating_add(*count);
             below > rank || (below == rank && below > 0 && below == self.total())
         });
-        match class {
+        match bucket {
             None | Some(0) => 0,
-            Some(class) => u64::MAX >> (CLASSES - 1 - class),
+            Some(bucket) => u64::MAX >> (BUCKETS - 1 - bucket),
         }
     }
 }

@@ -63,7 +63,7 @@ struct Direct {
     end: u64,
     tail: Vec<u8>,
     /// Buffer for an aligned copy.
-    room: Vec<u8>,
+    buffer: Vec<u8>,
     /// The cached file length. The file never shrinks.
     length: u64,
 }
@@ -72,7 +72,7 @@ struct Direct {
 fn direct(path: &Path) -> Option<Direct> {
     let flag = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).ok()?;
     let file = fs::OpenOptions::new().write(true).custom_flags(flag).open(path).ok()?;
-    Some(Direct { file, end: u64::MAX, tail: Vec::new(), room: Vec::new(), length: 0 })
+    Some(Direct { file, end: u64::MAX, tail: Vec::new(), buffer: Vec::new(), length: 0 })
 }
 
 impl File for OsFile {
@@ -141,22 +141,22 @@ impl Direct {
         }
         // Invalidate the cached tail in case the write fails.
         self.end = u64::MAX;
-        self.room.clear();
-        self.room.reserve(size + BLOCK);
-        let skip = self.room.as_ptr().align_offset(BLOCK);
-        self.room.resize(skip, 0);
-        self.room.extend_from_slice(&self.tail);
-        self.room.extend_from_slice(bytes);
-        self.room.resize(skip + size, 0);
-        let blocks = self.room.get(skip..).unwrap_or_default();
+        self.buffer.clear();
+        self.buffer.reserve(size + BLOCK);
+        let skip = self.buffer.as_ptr().align_offset(BLOCK);
+        self.buffer.resize(skip, 0);
+        self.buffer.extend_from_slice(&self.tail);
+        self.buffer.extend_from_slice(bytes);
+        self.buffer.resize(skip + size, 0);
+        let blocks = self.buffer.get(skip..).unwrap_or_default();
         self.file.write_all_at(blocks, start)?;
         let end = lead + bytes.len();
         let last = end - end % BLOCK;
         self.tail.clear();
         self.tail.extend_from_slice(blocks.get(last..end).unwrap_or_default());
         self.end = offset + bytes.len() as u64;
-        if self.room.capacity() > 4 << 20 {
-            self.room = Vec::new();
+        if self.buffer.capacity() > 4 << 20 {
+            self.buffer = Vec::new();
         }
         Ok(true)
     }

@@ -38,7 +38,7 @@ pub struct SimFs(Arc<Mutex<State>>);
 struct State {
     names: BTreeMap<PathBuf, usize>,
     durable_names: BTreeMap<PathBuf, usize>,
-    pending_names: Vec<Naming>,
+    pending_names: Vec<DirChange>,
     nodes: Vec<Node>,
     steps: u64,
     fault: Option<(u64, Fault)>,
@@ -48,15 +48,15 @@ struct State {
 
 /// A directory change that is not yet durable.
 #[derive(Clone, Debug)]
-enum Naming {
-    New(PathBuf, usize),
-    Gone(PathBuf),
-    Moved(PathBuf, PathBuf),
+enum DirChange {
+    Created(PathBuf, usize),
+    Removed(PathBuf),
+    Renamed(PathBuf, PathBuf),
 }
 
 #[derive(Clone, Default, Debug)]
 struct Node {
-    now: Vec<u8>,
+    current: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<(usize, Vec<u8>)>,
 }
@@ -84,19 +84,19 @@ impl SimFs {
 
     /// Returns the file system as it would be after a power cut now. `loss` selects which unsynced data survives.
     pub fn after_crash(&self, loss: Loss, seed: u64) -> Self {
-        let chance = SeededEntropy::new(seed);
+        let entropy = SeededEntropy::new(seed);
         let state = self.state();
-        let nodes = state.nodes.iter().map(|node| node.after_crash(loss, &chance)).collect();
+        let nodes = state.nodes.iter().map(|node| node.after_crash(loss, &entropy)).collect();
         let mut names = state.durable_names.clone();
-        let kept = match loss {
+        let surviving = match loss {
             Loss::All => 0,
-            Loss::Suffix | Loss::Sectors => below(&chance, state.pending_names.len() + 1),
+            Loss::Suffix | Loss::Sectors => random_below(&entropy, state.pending_names.len() + 1),
         };
-        for naming in state.pending_names.iter().take(kept) {
-            match naming {
-                Naming::New(path, node) => names.insert(path.clone(), *node),
-                Naming::Gone(path) => names.remove(path),
-                Naming::Moved(from, to) => names.remove(from).and_then(|node| names.insert(to.clone(), node)),
+        for change in state.pending_names.iter().take(surviving) {
+            match change {
+                DirChange::Created(path, node) => names.insert(path.clone(), *node),
+                DirChange::Removed(path) => names.remove(path),
+                DirChange::Renamed(from, to) => names.remove(from).and_then(|node| names.insert(to.clone(), node)),
             };
         }
         Self(Arc::new(Mutex::new(State {
@@ -125,7 +125,7 @@ impl SimFs {
     pub fn damage(&self, path: &Path, offset: usize, bytes: &[u8]) {
         let mut state = self.state();
         if let Some(node) = state.names.get(path).copied().and_then(|id| state.nodes.get_mut(id)) {
-            put(&mut node.now, offset, bytes);
+            put(&mut node.current, offset, bytes);
             put(&mut node.durable, offset, bytes);
         }
     }
@@ -133,7 +133,7 @@ impl SimFs {
     /// A file's bytes as a reader sees them now.
     pub fn bytes(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.state();
-        state.names.get(path).and_then(|id| state.nodes.get(*id)).map(|node| node.now.clone())
+        state.names.get(path).and_then(|id| state.nodes.get(*id)).map(|node| node.current.clone())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -159,18 +159,18 @@ impl State {
     }
 
     fn used(&self) -> u64 {
-        self.names.values().filter_map(|id| self.nodes.get(*id)).map(|node| node.now.len() as u64).sum()
+        self.names.values().filter_map(|id| self.nodes.get(*id)).map(|node| node.current.len() as u64).sum()
     }
 }
 
 impl Node {
-    fn after_crash(&self, loss: Loss, chance: &SeededEntropy) -> Self {
+    fn after_crash(&self, loss: Loss, entropy: &SeededEntropy) -> Self {
         let mut durable = self.durable.clone();
         match loss {
             Loss::All => {}
             Loss::Suffix => {
                 let total: usize = self.pending.iter().map(|(_, bytes)| bytes.len()).sum();
-                let mut left = below(chance, total + 1);
+                let mut left = random_below(entropy, total + 1);
                 for (offset, bytes) in &self.pending {
                     let part = left.min(bytes.len());
                     put(&mut durable, *offset, &bytes[..part]);
@@ -182,7 +182,7 @@ impl Node {
                     let mut at = 0;
                     while at < bytes.len() {
                         let part = (512 - (offset + at) % 512).min(bytes.len() - at);
-                        if below(chance, 2) == 0 {
+                        if random_below(entropy, 2) == 0 {
                             put(&mut durable, offset + at, &bytes[at..at + part]);
                         }
                         at += part;
@@ -190,7 +190,7 @@ impl Node {
                 }
             }
         }
-        Self { now: durable.clone(), durable, pending: Vec::new() }
+        Self { current: durable.clone(), durable, pending: Vec::new() }
     }
 }
 
@@ -205,9 +205,9 @@ fn put(into: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     into[offset..end].copy_from_slice(bytes);
 }
 
-fn below(chance: &SeededEntropy, bound: usize) -> usize {
+fn random_below(entropy: &SeededEntropy, bound: usize) -> usize {
     let mut bytes = [0; 8];
-    chance.fill(&mut bytes);
+    entropy.fill(&mut bytes);
     usize::try_from(u64::from_le_bytes(bytes) % bound.max(1) as u64).unwrap_or_default()
 }
 
@@ -232,7 +232,7 @@ impl Fs for SimFs {
                 let node = state.nodes.len();
                 state.nodes.push(Node::default());
                 state.names.insert(path.to_path_buf(), node);
-                state.pending_names.push(Naming::New(path.to_path_buf(), node));
+                state.pending_names.push(DirChange::Created(path.to_path_buf(), node));
                 node
             }
             (Some(_), Open::New) => return Err(io::ErrorKind::AlreadyExists.into()),
@@ -252,7 +252,7 @@ impl Fs for SimFs {
         state.step().map_err(error)?;
         let node = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to.to_path_buf(), node);
-        state.pending_names.push(Naming::Moved(from.to_path_buf(), to.to_path_buf()));
+        state.pending_names.push(DirChange::Renamed(from.to_path_buf(), to.to_path_buf()));
         Ok(())
     }
 
@@ -260,7 +260,7 @@ impl Fs for SimFs {
         let mut state = self.state();
         state.step().map_err(error)?;
         state.names.remove(path).ok_or(io::ErrorKind::NotFound)?;
-        state.pending_names.push(Naming::Gone(path.to_path_buf()));
+        state.pending_names.push(DirChange::Removed(path.to_path_buf()));
         Ok(())
     }
 
@@ -288,48 +288,48 @@ impl File for SimFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.fs.state();
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let grows = state.nodes.get(self.node).map_or(0, |node| (offset + bytes.len()).saturating_sub(node.now.len()));
+        let grows = state.nodes.get(self.node).map_or(0, |node| (offset + bytes.len()).saturating_sub(node.current.len()));
         if state.capacity.is_some_and(|capacity| state.used() + grows as u64 > capacity) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let powered = !state.dead;
-        let fate = state.step();
+        let result = state.step();
         if powered
-            && fate != Err(Fault::Io)
+            && result != Err(Fault::Io)
             && let Some(node) = state.nodes.get_mut(self.node)
         {
             // A write that the power cut interrupts may leave any part of itself behind: `after_crash` decides.
-            put(&mut node.now, offset, bytes);
+            put(&mut node.current, offset, bytes);
             node.pending.push((offset, bytes.to_vec()));
         }
-        fate.map_err(error)
+        result.map_err(error)
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let state = self.fs.state();
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let rest = state.nodes.get(self.node).and_then(|node| node.now.get(offset..)).unwrap_or_default();
+        let rest = state.nodes.get(self.node).and_then(|node| node.current.get(offset..)).unwrap_or_default();
         let size = rest.len().min(buffer.len());
         buffer[..size].copy_from_slice(&rest[..size]);
         Ok(size)
     }
 
     fn length(&self) -> io::Result<u64> {
-        Ok(self.fs.state().nodes.get(self.node).map_or(0, |node| node.now.len() as u64))
+        Ok(self.fs.state().nodes.get(self.node).map_or(0, |node| node.current.len() as u64))
     }
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.fs.state();
-        let fate = state.step();
+        let result = state.step();
         if let Some(node) = state.nodes.get_mut(self.node) {
-            match fate {
-                Ok(()) => node.durable = node.now.clone(),
+            match result {
+                Ok(()) => node.durable = node.current.clone(),
                 // Like the kernel, mark the pages clean, so a second sync would report success.
                 Err(Fault::Io) => {}
                 Err(Fault::PowerCut) => return Err(error(Fault::PowerCut)),
             }
             node.pending.clear();
         }
-        fate.map_err(error)
+        result.map_err(error)
     }
 }

@@ -19,14 +19,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::Dialer;
 use super::frame::{Kind, Wire};
-use super::message::{Hello, VERSION, VERSION_MIN, Welcome};
+use super::message::{Hello, VERSION, VERSION_MIN, HelloResponse};
 
 /// Timeout for dialling and the handshake together.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Backoff after the first failure. It doubles with each further failure.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Maximum backoff.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// Maximum number of requests queued for sending.
 const WAITING_MAX: usize = 256;
 /// Maximum number of requests awaiting a response.
@@ -52,7 +52,7 @@ pub(crate) enum CallError {
 impl fmt::Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreachable(why) | Self::Broken(why) => f.write_str(why),
+            Self::Unreachable(reason) | Self::Broken(reason) => f.write_str(reason),
         }
     }
 }
@@ -63,7 +63,7 @@ impl std::error::Error for CallError {}
 #[derive(Clone)]
 pub(crate) struct Link {
     calls: mpsc::Sender<Call>,
-    again: Arc<Mutex<Instant>>,
+    retry_at: Arc<Mutex<Instant>>,
     task: AbortHandle,
 }
 
@@ -76,7 +76,7 @@ pub(crate) struct Target {
     /// Called when the peer reports that this node was removed.
     pub(crate) removed: Box<dyn Fn() + Send + Sync>,
     /// Interval between heartbeats.
-    pub(crate) beat: Duration,
+    pub(crate) heartbeat_interval: Duration,
 }
 
 /// The peer reports that this node was removed.
@@ -88,19 +88,19 @@ struct Call {
     kind: Kind,
     body: Vec<u8>,
     until: Instant,
-    answer: oneshot::Sender<Result<Bytes, CallError>>,
+    response: oneshot::Sender<Result<Bytes, CallError>>,
 }
 
 /// A pending response.
-pub(crate) struct Answer(oneshot::Receiver<Result<Bytes, CallError>>);
+pub(crate) struct ResponseFuture(oneshot::Receiver<Result<Bytes, CallError>>);
 
-impl Future for Answer {
+impl Future for ResponseFuture {
     type Output = Result<Bytes, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.0)
             .poll(context)
-            .map(|answer| answer.unwrap_or_else(|_| Err(CallError::Broken("the link was closed".to_owned()))))
+            .map(|response| response.unwrap_or_else(|_| Err(CallError::Broken("the link was closed".to_owned()))))
     }
 }
 
@@ -108,25 +108,25 @@ impl Link {
     /// Creates a link that connects on first use. Its task is spawned on the current runtime.
     pub(crate) fn new(target: Target) -> Self {
         let (calls, queue) = mpsc::channel(WAITING_MAX);
-        let again = Arc::new(Mutex::new(Instant::now()));
-        let caller = Caller { target, queue, again: Arc::clone(&again), pause: PAUSE_MIN };
-        Self { calls, again, task: tokio::spawn(caller.run()).abort_handle() }
+        let retry_at = Arc::new(Mutex::new(Instant::now()));
+        let caller = Caller { target, queue, retry_at: Arc::clone(&retry_at), backoff: BACKOFF_MIN };
+        Self { calls, retry_at, task: tokio::spawn(caller.run()).abort_handle() }
     }
 
     /// Sends a request. Requests arrive in call order. The future fails if there is no response within
     /// `response_timeout`.
-    pub(crate) fn call(&self, kind: Kind, body: Vec<u8>, patience: Duration) -> Answer {
-        let (answer, receiver) = oneshot::channel();
-        let call = Call { kind, body, until: Instant::now() + patience, answer };
+    pub(crate) fn call(&self, kind: Kind, body: Vec<u8>, response_timeout: Duration) -> ResponseFuture {
+        let (response, receiver) = oneshot::channel();
+        let call = Call { kind, body, until: Instant::now() + response_timeout, response };
         if let Err(error) = self.calls.try_send(call) {
             error.into_inner().fail(&CallError::Unreachable("too many requests are queued for the link".to_owned()));
         }
-        Answer(receiver)
+        ResponseFuture(receiver)
     }
 
     /// Ends the backoff early, because the peer is known to be up.
-    pub(crate) fn wake(&self) {
-        *self.again.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    pub(crate) fn reset_backoff(&self) {
+        *self.retry_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
     /// Closes the link immediately.
@@ -137,7 +137,7 @@ impl Link {
 
 impl Call {
     fn fail(self, error: &CallError) {
-        drop(self.answer.send(Err(error.clone())));
+        drop(self.response.send(Err(error.clone())));
     }
 }
 
@@ -146,38 +146,38 @@ impl Call {
 /// # Errors
 /// The peer is unreachable or rejects this node.
 pub(crate) async fn connect(dialer: &dyn Dialer, address: &str, hello: Hello) -> io::Result<Wire> {
-    let greet = async {
+    let handshake = async {
         let mut wire = Wire::new(dialer.dial(hello.to, address).await?);
-        wire.ask(Kind::Hello, 0, &hello.encode());
+        wire.queue_request(Kind::Hello, 0, &hello.encode());
         let frame = wire.next().await?;
-        let welcome = (frame.kind == Kind::Hello && frame.is_answer).then(|| Welcome::decode(&frame.body)).flatten();
-        let refused = |why: &str| Err(io::Error::new(io::ErrorKind::ConnectionRefused, why.to_owned()));
-        match welcome {
-            Some(Welcome::Yes(version)) if (VERSION_MIN..=VERSION).contains(&version) => Ok(wire),
-            Some(Welcome::Yes(_) | Welcome::OtherVersion) => {
+        let hello_response = (frame.kind == Kind::Hello && frame.is_response).then(|| HelloResponse::decode(&frame.body)).flatten();
+        let refused = |reason: &str| Err(io::Error::new(io::ErrorKind::ConnectionRefused, reason.to_owned()));
+        match hello_response {
+            Some(HelloResponse::Accepted(version)) if (VERSION_MIN..=VERSION).contains(&version) => Ok(wire),
+            Some(HelloResponse::Accepted(_) | HelloResponse::VersionMismatch) => {
                 refused("the peer runs an incompatible version of keyward")
             }
-            Some(Welcome::OtherNode) => refused("a different node is listening at this address"),
-            Some(Welcome::NotMember) => refused("the peer does not recognise this node as a member"),
-            Some(Welcome::Removed) => Err(io::Error::new(io::ErrorKind::PermissionDenied, Removed)),
+            Some(HelloResponse::NodeMismatch) => refused("a different node is listening at this address"),
+            Some(HelloResponse::NotMember) => refused("the peer does not recognise this node as a member"),
+            Some(HelloResponse::Removed) => Err(io::Error::new(io::ErrorKind::PermissionDenied, Removed)),
             None => refused("the peer sent an invalid handshake response"),
         }
     };
-    timeout(CONNECT_MAX, greet).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    timeout(CONNECT_MAX, handshake).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 /// The task behind a link.
 struct Caller {
     target: Target,
     queue: mpsc::Receiver<Call>,
-    again: Arc<Mutex<Instant>>,
-    pause: Duration,
+    retry_at: Arc<Mutex<Instant>>,
+    backoff: Duration,
 }
 
 impl Caller {
     async fn run(mut self) {
         while let Some(call) = self.queue.recv().await {
-            if Instant::now() < *self.again.lock().unwrap_or_else(PoisonError::into_inner) {
+            if Instant::now() < *self.retry_at.lock().unwrap_or_else(PoisonError::into_inner) {
                 call.fail(&CallError::Unreachable("the peer was unreachable on the last attempt".to_owned()));
                 continue;
             }
@@ -190,15 +190,15 @@ impl Caller {
                     }
                     let error = CallError::Unreachable(error.to_string());
                     waiting.into_iter().for_each(|call| call.fail(&error));
-                    self.rest();
+                    self.back_off();
                 }
             }
         }
     }
 
-    fn rest(&mut self) {
-        *self.again.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + self.pause;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+    fn back_off(&mut self) {
+        *self.retry_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + self.backoff;
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }
 
     /// Connects, collecting the requests that arrive meanwhile.
@@ -215,18 +215,18 @@ impl Caller {
 
     /// Sends requests and delivers responses until the link breaks.
     async fn exchange(&mut self, wire: Wire, waiting: VecDeque<Call>) {
-        let mut talk =
-            Talk { wire, open: BTreeMap::new(), next_id: 0, heard: Instant::now(), pinged: false, taken: 0, due: 0 };
-        waiting.into_iter().for_each(|call| talk.ask(call));
-        let mut tick = interval(self.target.beat / 2);
+        let mut session =
+            Session { wire, outstanding: BTreeMap::new(), next_id: 0, last_activity: Instant::now(), pinged: false, bytes_written: 0, outstanding_bytes: 0 };
+        waiting.into_iter().for_each(|call| session.send_request(call));
+        let mut tick = interval(self.target.heartbeat_interval / 2);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let error = loop {
-            let has_room = talk.open.len() < OPEN_MAX && talk.wire.backlog() < BACKLOG_BYTES_MAX;
-            let went = tokio::select! {
-                frame = talk.wire.next() => match frame {
-                    Ok(frame) if frame.is_answer => {
-                        talk.hear(frame.id, frame.body);
-                        self.pause = PAUSE_MIN;
+            let has_room = session.outstanding.len() < OPEN_MAX && session.wire.backlog() < BACKLOG_BYTES_MAX;
+            let step_result = tokio::select! {
+                frame = session.wire.next() => match frame {
+                    Ok(frame) if frame.is_response => {
+                        session.on_response(frame.id, frame.body);
+                        self.backoff = BACKOFF_MIN;
                         Ok(())
                     }
                     Ok(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected request on an outbound link")),
@@ -234,63 +234,63 @@ impl Caller {
                 },
                 call = self.queue.recv(), if has_room => match call {
                     Some(call) => {
-                        talk.ask(call);
+                        session.send_request(call);
                         Ok(())
                     }
                     None => return,
                 },
-                _ = tick.tick(), if !talk.open.is_empty() => talk.check(self.target.beat),
+                _ = tick.tick(), if !session.outstanding.is_empty() => session.check(self.target.heartbeat_interval),
             };
-            if let Err(error) = went {
+            if let Err(error) = step_result {
                 break error;
             }
         };
         let error = CallError::Broken(error.to_string());
-        talk.open.into_values().for_each(|call| drop(call.answer.send(Err(error.clone()))));
-        self.rest();
+        session.outstanding.into_values().for_each(|call| drop(call.response.send(Err(error.clone()))));
+        self.back_off();
     }
 }
 
 /// An established connection and its outstanding requests.
-struct Talk {
+struct Session {
     wire: Wire,
-    open: BTreeMap<u64, Open>,
+    outstanding: BTreeMap<u64, Outstanding>,
     next_id: u64,
     /// The time of the last response, or the last time no request was outstanding.
-    heard: Instant,
+    last_activity: Instant,
     pinged: bool,
     /// Bytes written to the connection as of the last check.
-    taken: u64,
+    bytes_written: u64,
     /// Total size of the outstanding requests.
-    due: u64,
+    outstanding_bytes: u64,
 }
 
-struct Open {
+struct Outstanding {
     bytes: u64,
     until: Instant,
-    answer: oneshot::Sender<Result<Bytes, CallError>>,
+    response: oneshot::Sender<Result<Bytes, CallError>>,
 }
 
-impl Talk {
-    fn ask(&mut self, call: Call) {
-        if call.answer.is_closed() {
+impl Session {
+    fn send_request(&mut self, call: Call) {
+        if call.response.is_closed() {
             return; // the caller stopped waiting before the request was sent
         }
-        if self.open.is_empty() {
-            self.heard = Instant::now();
+        if self.outstanding.is_empty() {
+            self.last_activity = Instant::now();
         }
         self.next_id += 1;
-        self.wire.ask(call.kind, self.next_id, &call.body);
+        self.wire.queue_request(call.kind, self.next_id, &call.body);
         let bytes = call.body.len() as u64;
-        self.due += bytes;
-        self.open.insert(self.next_id, Open { bytes, until: call.until, answer: call.answer });
+        self.outstanding_bytes += bytes;
+        self.outstanding.insert(self.next_id, Outstanding { bytes, until: call.until, response: call.response });
     }
 
-    fn hear(&mut self, id: u64, body: Bytes) {
-        (self.heard, self.pinged) = (Instant::now(), false);
-        if let Some(open) = self.open.remove(&id) {
-            self.due -= open.bytes;
-            drop(open.answer.send(Ok(body)));
+    fn on_response(&mut self, id: u64, body: Bytes) {
+        (self.last_activity, self.pinged) = (Instant::now(), false);
+        if let Some(outstanding) = self.outstanding.remove(&id) {
+            self.outstanding_bytes -= outstanding.bytes;
+            drop(outstanding.response.send(Ok(body)));
         }
     }
 
@@ -298,23 +298,23 @@ impl Talk {
     ///
     /// A slow disk may delay a response, but not the response to a ping. That is delayed only by a dead node or link,
     /// or by a slow link, which still accepts bytes.
-    fn check(&mut self, beat: Duration) -> io::Result<()> {
+    fn check(&mut self, heartbeat_interval: Duration) -> io::Result<()> {
         let now = Instant::now();
         // Count progress only while there is a backlog: writing to a buffer with free space says nothing about the
         // peer.
-        if self.wire.taken() > self.taken && self.wire.backlog() > 0 {
-            self.heard = now;
+        if self.wire.bytes_written() > self.bytes_written && self.wire.backlog() > 0 {
+            self.last_activity = now;
         }
-        self.taken = self.wire.taken();
-        let silence = now - self.heard;
-        if silence >= beat * SILENT_BEATS + Duration::from_millis(self.due / BYTES_PER_MS) {
+        self.bytes_written = self.wire.bytes_written();
+        let silence = now - self.last_activity;
+        if silence >= heartbeat_interval * SILENT_BEATS + Duration::from_millis(self.outstanding_bytes / BYTES_PER_MS) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer stopped responding"));
         }
-        if silence >= beat && !self.pinged {
+        if silence >= heartbeat_interval && !self.pinged {
             self.pinged = true;
-            self.wire.ask(Kind::Ping, 0, &[]);
+            self.wire.queue_request(Kind::Ping, 0, &[]);
         }
-        if self.open.values().any(|open| open.until < now) {
+        if self.outstanding.values().any(|outstanding| outstanding.until < now) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the request to the peer timed out"));
         }
         Ok(())
@@ -327,14 +327,14 @@ mod tests {
 
     use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 
-    use super::super::{Connection, Dialing};
+    use super::super::{Connection, DialFuture};
     use super::*;
 
     /// A dialer that provides a single connection.
     struct Once(Mutex<Option<DuplexStream>>);
 
     impl Dialer for Once {
-        fn dial<'a>(&'a self, _node: u64, _address: &'a str) -> Dialing<'a> {
+        fn dial<'a>(&'a self, _node: u64, _address: &'a str) -> DialFuture<'a> {
             let near = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
             Box::pin(async move {
                 let near: Box<dyn Connection> = Box::new(near.ok_or(io::ErrorKind::ConnectionRefused)?);
@@ -349,25 +349,25 @@ mod tests {
         let (near, far) = duplex(16 << 10);
         let dialer = Arc::new(Once(Mutex::new(Some(near))));
         let hello = || Hello { versions: (VERSION_MIN, VERSION), lane: Lane::Log, from: 1, to: 2, member_since: 0 };
-        let beat = Duration::from_millis(20);
+        let heartbeat_interval = Duration::from_millis(20);
         let link = Link::new(Target {
             dialer,
             address: String::new(),
             hello: Box::new(hello),
             removed: Box::new(|| {}),
-            beat,
+            heartbeat_interval,
         });
         (link, far)
     }
 
     /// Responds to the handshake with raw bytes, so the stream can be used afterwards without a `Wire`.
-    async fn greet(far: &mut DuplexStream) {
+    async fn handshake(far: &mut DuplexStream) {
         use tokio::io::AsyncWriteExt;
         let mut head = [0; 13];
         far.read_exact(&mut head).await.unwrap();
         let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize;
         far.read_exact(&mut vec![0; length - 9]).await.unwrap();
-        let body = Welcome::Yes(VERSION).encode();
+        let body = HelloResponse::Accepted(VERSION).encode();
         far.write_all(&u32::try_from(9 + body.len()).unwrap().to_le_bytes()).await.unwrap();
         far.write_all(&[0x81, 0, 0, 0, 0, 0, 0, 0, 0]).await.unwrap();
         far.write_all(&body).await.unwrap();
@@ -377,8 +377,8 @@ mod tests {
     async fn slow_link_is_not_considered_dead() {
         let (link, mut far) = link().await;
         let body = vec![7; 600 << 10];
-        let answer = link.call(Kind::Append, body.clone(), Duration::from_secs(30));
-        greet(&mut far).await;
+        let response = link.call(Kind::Append, body.clone(), Duration::from_secs(30));
+        handshake(&mut far).await;
         let slow = async {
             // At 200 ms per 100 KiB, the transfer takes twenty times the silence timeout.
             let mut part = vec![0; 100 << 10];
@@ -388,29 +388,29 @@ mod tests {
             }
             far.read_exact(&mut part[..13]).await.unwrap();
             let mut wire = Wire::new(Box::new(far));
-            wire.answer(Kind::Append, 1, &[1]);
+            wire.queue_response(Kind::Append, 1, &[1]);
             wire.flush().await.unwrap();
         };
-        let (answer, ()) = tokio::join!(answer, slow);
-        assert_eq!(answer, Ok(Bytes::from_static(&[1])));
+        let (response, ()) = tokio::join!(response, slow);
+        assert_eq!(response, Ok(Bytes::from_static(&[1])));
     }
 
     #[tokio::test]
     async fn link_that_accepts_bytes_but_never_responds_is_dead() {
         let (link, mut far) = link().await;
-        let answer = link.call(Kind::Append, vec![7; 100], Duration::from_secs(30));
-        greet(&mut far).await;
+        let response = link.call(Kind::Append, vec![7; 100], Duration::from_secs(30));
+        handshake(&mut far).await;
         let began = Instant::now();
         // New requests are still accepted by a buffer with free space.
-        let asking = async {
+        let sending = async {
             loop {
                 tokio::time::sleep(Duration::from_millis(10)).await;
                 drop(link.call(Kind::Append, vec![7; 100], Duration::from_secs(30)));
             }
         };
         let error = tokio::select! {
-            answer = answer => answer.unwrap_err(),
-            () = asking => return,
+            response = response => response.unwrap_err(),
+            () = sending => return,
         };
         assert!(matches!(error, CallError::Broken(_)), "{error:?}");
         assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());

@@ -13,12 +13,12 @@ const STEPS_MAX: usize = 1024;
 /// The core queues each advance for the applier, which may lack disk space for days. The entries wait on disk, but the
 /// advances wait in memory and must be bounded.
 #[derive(Default)]
-pub(crate) struct Commits(Mutex<VecDeque<LogId>>);
+pub(crate) struct CommitThrottle(Mutex<VecDeque<LogId>>);
 
-impl Commits {
+impl CommitThrottle {
     /// Returns the commit index to pass to the core: the leader's `commit`, or an earlier one if the backlog is full.
     /// Entries below `applied_next` are applied. The core learns of the rest later, as if a message had been lost.
-    pub(crate) fn pass(&self, commit: Option<LogId>, applied_next: u64) -> Option<LogId> {
+    pub(crate) fn limit(&self, commit: Option<LogId>, applied_next: u64) -> Option<LogId> {
         let commit = commit?;
         let mut steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         while steps.front().is_some_and(|step| step.index < applied_next) {
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn backlog_is_bounded_and_drains_as_entries_are_applied() {
-        let commits = Commits::default();
+        let commits = CommitThrottle::default();
         let at = |index| Some(log_id(1, 1, index));
         assert_eq!(commits.pass(None, 0), None);
         let max = STEPS_MAX as u64;

@@ -62,7 +62,7 @@ pub(crate) enum Kind {
     /// The end of the snapshot.
     Finish = 11,
     /// Queries the node's eligibility for leadership.
-    Stands = 12,
+    Candidacy = 12,
 }
 
 impl Kind {
@@ -78,10 +78,10 @@ impl Kind {
         Self::Offer,
         Self::Chunk,
         Self::Finish,
-        Self::Stands,
+        Self::Candidacy,
     ];
 
-    fn of(byte: u8) -> Option<Self> {
+    fn from_byte(byte: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u8 == byte)
     }
 
@@ -98,7 +98,7 @@ impl Kind {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Frame {
     pub(crate) kind: Kind,
-    pub(crate) is_answer: bool,
+    pub(crate) is_response: bool,
     pub(crate) id: u64,
     pub(crate) body: Bytes,
 }
@@ -111,24 +111,24 @@ pub(crate) struct Wire {
     /// Bytes of `outbox` that have been sent.
     sent: usize,
     /// Total bytes written to the connection.
-    taken: u64,
+    bytes_written: u64,
     unflushed: bool,
 }
 
 impl Wire {
     /// Wraps `connection` with empty buffers.
     pub(crate) fn new(connection: Box<dyn Connection>) -> Self {
-        Self { connection, inbox: BytesMut::new(), outbox: Vec::new(), sent: 0, taken: 0, unflushed: false }
+        Self { connection, inbox: BytesMut::new(), outbox: Vec::new(), sent: 0, bytes_written: 0, unflushed: false }
     }
 
     /// Queues a request. [`Wire::next`] sends it.
-    pub(crate) fn ask(&mut self, kind: Kind, id: u64, body: &[u8]) {
+    pub(crate) fn queue_request(&mut self, kind: Kind, id: u64, body: &[u8]) {
         self.put(kind as u8, id, body);
     }
 
     /// Queues a response. [`Wire::next`] sends it.
-    pub(crate) fn answer(&mut self, kind: Kind, id: u64, body: &[u8]) {
-        self.put(kind as u8 | ANSWER, id, body);
+    pub(crate) fn queue_response(&mut self, kind: Kind, id: u64, body: &[u8]) {
+        self.put(kind as u8 | RESPONSE_BIT, id, body);
     }
 
     fn put(&mut self, kind: u8, id: u64, body: &[u8]) {
@@ -146,8 +146,8 @@ impl Wire {
     }
 
     /// Returns the total bytes written to the connection. While this grows, the peer is reading.
-    pub(crate) fn taken(&self) -> u64 {
-        self.taken
+    pub(crate) fn bytes_written(&self) -> u64 {
+        self.bytes_written
     }
 
     /// Receives the next frame, sending queued frames meanwhile. Cancel-safe.
@@ -171,7 +171,7 @@ impl Wire {
             return Poll::Ready(Err(error));
         }
         loop {
-            if let Some(frame) = self.take()? {
+            if let Some(frame) = self.take_frame()? {
                 return Poll::Ready(Ok(frame));
             }
             // Grow the buffer with the data received, not with the untrusted length field.
@@ -186,7 +186,7 @@ impl Wire {
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(rest) = self.outbox.get(self.sent..).filter(|rest| !rest.is_empty()) {
             let Poll::Ready(sent) = Pin::new(&mut self.connection).poll_write(context, rest) else {
-                self.forget_sent();
+                self.discard_sent();
                 return Poll::Pending;
             };
             let sent = sent?;
@@ -194,7 +194,7 @@ impl Wire {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.sent += sent;
-            self.taken += sent as u64;
+            self.bytes_written += sent as u64;
             self.unflushed = true;
         }
         self.outbox.clear();
@@ -209,7 +209,7 @@ impl Wire {
 
     /// Discards sent bytes once it is worth moving the rest, so that an outbox that never empties does not grow without
     /// bound.
-    fn forget_sent(&mut self) {
+    fn discard_sent(&mut self) {
         if self.sent >= KEEP_BYTES {
             self.outbox.drain(..self.sent);
             self.sent = 0;
@@ -217,16 +217,16 @@ impl Wire {
     }
 
     /// Removes the first frame from the receive buffer, if it is complete.
-    fn take(&mut self) -> io::Result<Option<Frame>> {
+    fn take_frame(&mut self) -> io::Result<Option<Frame>> {
         let mut fields = Fields(&self.inbox);
         let (Some(length), Some(kind)) = (fields.u32(), fields.u8()) else { return Ok(None) };
         let length = length as usize;
-        let broken = |what: String| Err(io::Error::new(io::ErrorKind::InvalidData, what));
-        let Some(known) = Kind::of(kind & !ANSWER) else {
-            return broken(format!("unknown frame kind {kind}"));
+        let invalid = |what: String| Err(io::Error::new(io::ErrorKind::InvalidData, what));
+        let Some(known) = Kind::from_byte(kind & !RESPONSE_BIT) else {
+            return invalid(format!("unknown frame kind {kind}"));
         };
         if !(HEAD_BYTES..=HEAD_BYTES + known.body_bytes_max()).contains(&length) {
-            return broken(format!("invalid length {length} for a frame of kind {kind}"));
+            return invalid(format!("invalid length {length} for a frame of kind {kind}"));
         }
         let Some(id) = fields.u64() else { return Ok(None) };
         if self.inbox.len() < 4 + length {
@@ -236,12 +236,12 @@ impl Wire {
         let body = self.inbox.split_to(length - HEAD_BYTES);
         // Copy small bodies so that a cached entry does not pin the whole read buffer.
         let body = if body.len() < SHARE_BYTES_MIN { Bytes::copy_from_slice(&body) } else { body.freeze() };
-        Ok(Some(Frame { kind: known, is_answer: kind & ANSWER != 0, id, body }))
+        Ok(Some(Frame { kind: known, is_response: kind & RESPONSE_BIT != 0, id, body }))
     }
 }
 
 /// The bit of the kind byte that marks a response.
-const ANSWER: u8 = 0x80;
+const RESPONSE_BIT: u8 = 0x80;
 
 #[cfg(test)]
 mod tests {
@@ -255,15 +255,15 @@ mod tests {
         let (mut near, mut far) = (Wire::new(Box::new(near)), Wire::new(Box::new(far)));
         let bodies: Vec<Vec<u8>> = [0, 1, 100, 200_000].map(|size| vec![5; size]).to_vec();
         for (id, body) in (0..).zip(&bodies) {
-            near.ask(Kind::Append, id, body);
-            near.answer(Kind::Chunk, id, body);
+            near.queue_request(Kind::Append, id, body);
+            near.queue_response(Kind::Chunk, id, body);
         }
         let send = tokio::spawn(async move { near.flush().await.map(|()| near) });
         for (id, body) in (0..).zip(&bodies) {
-            let asked = Frame { kind: Kind::Append, is_answer: false, id, body: body.clone().into() };
-            assert_eq!(far.next().await.unwrap(), asked);
-            let answered = Frame { kind: Kind::Chunk, is_answer: true, ..asked };
-            assert_eq!(far.next().await.unwrap(), answered);
+            let request = Frame { kind: Kind::Append, is_response: false, id, body: body.clone().into() };
+            assert_eq!(far.next().await.unwrap(), request);
+            let response = Frame { kind: Kind::Chunk, is_response: true, ..request };
+            assert_eq!(far.next().await.unwrap(), response);
         }
         drop(send.await.unwrap().unwrap());
         assert_eq!(far.next().await.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
@@ -274,9 +274,9 @@ mod tests {
         let (near, mut far) = duplex(64 << 10);
         let mut near = Wire::new(Box::new(near));
         let (body, mut part) = (vec![5; 1 << 20], vec![0; 1 << 20]);
-        near.ask(Kind::Append, 0, &body);
+        near.queue_request(Kind::Append, 0, &body);
         for id in 1..20 {
-            near.ask(Kind::Append, id, &body);
+            near.queue_request(Kind::Append, id, &body);
             let read = async { far.read_exact(&mut part).await.map(drop) };
             tokio::select! {
                 biased;

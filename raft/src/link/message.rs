@@ -16,7 +16,7 @@ pub(crate) const VERSION: u16 = 1;
 /// The oldest supported protocol version.
 pub(crate) const VERSION_MIN: u16 = 1;
 /// The prefix of a handshake, which distinguishes it from other data.
-const MARK: &[u8; 8] = b"keyward\0";
+const MAGIC: &[u8; 8] = b"keyward\0";
 
 /// The purpose of a link. Each lane has its own connection, so lanes do not block each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -24,7 +24,7 @@ pub(crate) enum Lane {
     /// Log entries, votes and queries, in order.
     Log,
     /// Heartbeats.
-    Beat,
+    Heartbeat,
     /// A snapshot.
     Snapshot,
 }
@@ -46,13 +46,13 @@ pub(crate) struct Hello {
 
 /// The response to a [`Hello`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Welcome {
+pub(crate) enum HelloResponse {
     /// Accepted, with the negotiated protocol version.
-    Yes(u16),
+    Accepted(u16),
     /// There is no common protocol version.
-    OtherVersion,
+    VersionMismatch,
     /// The node IDs do not match the connection.
-    OtherNode,
+    NodeMismatch,
     /// The caller is not a member.
     NotMember,
     /// The caller has been permanently removed.
@@ -61,7 +61,7 @@ pub(crate) enum Welcome {
 
 /// The result of an append request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Appended {
+pub(crate) enum AppendResult {
     /// All entries are durable.
     All,
     /// The entries up to this one are durable.
@@ -74,7 +74,7 @@ pub(crate) enum Appended {
 
 /// The response to a snapshot offer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Bid {
+pub(crate) enum OfferResponse {
     /// Send the snapshot from this byte offset.
     From(u64),
     /// There is a newer leader or candidate.
@@ -94,16 +94,16 @@ pub(crate) struct Offer {
 
 /// The result of a completed snapshot transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Installed {
+pub(crate) enum InstallResult {
     /// The snapshot was installed or was not needed. Carries the receiver's vote.
-    Yes(Vote),
+    Done(Vote),
     /// The received file does not match the offer and must be sent again.
-    Broken,
+    Corrupt,
 }
 
 impl Hello {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = MARK.to_vec();
+        let mut out = MAGIC.to_vec();
         out.extend(self.versions.0.to_le_bytes());
         out.extend(self.versions.1.to_le_bytes());
         out.push(self.lane as u8);
@@ -113,13 +113,13 @@ impl Hello {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = Fields(bytes);
-        if fields.array::<8>()? != *MARK {
+        if fields.array::<8>()? != *MAGIC {
             return None;
         }
         let versions = (fields.u16()?, fields.u16()?);
         let lane = match fields.u8()? {
             0 => Lane::Log,
-            1 => Lane::Beat,
+            1 => Lane::Heartbeat,
             2 => Lane::Snapshot,
             _ => return None,
         };
@@ -128,26 +128,26 @@ impl Hello {
     }
 }
 
-impl Welcome {
+impl HelloResponse {
     pub(crate) fn encode(self) -> Vec<u8> {
-        let (word, version) = match self {
-            Self::Yes(version) => (0, version),
-            Self::OtherVersion => (1, VERSION),
-            Self::OtherNode => (2, VERSION),
+        let (tag, version) = match self {
+            Self::Accepted(version) => (0, version),
+            Self::VersionMismatch => (1, VERSION),
+            Self::NodeMismatch => (2, VERSION),
             Self::NotMember => (3, VERSION),
             Self::Removed => (4, VERSION),
         };
         let [low, high] = version.to_le_bytes();
-        vec![word, low, high]
+        vec![tag, low, high]
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = Fields(bytes);
-        let (word, version) = (fields.u8()?, fields.u16()?);
-        match word {
-            0 => Some(Self::Yes(version)),
-            1 => Some(Self::OtherVersion),
-            2 => Some(Self::OtherNode),
+        let (tag, version) = (fields.u8()?, fields.u16()?);
+        match tag {
+            0 => Some(Self::Accepted(version)),
+            1 => Some(Self::VersionMismatch),
+            2 => Some(Self::NodeMismatch),
             3 => Some(Self::NotMember),
             4 => Some(Self::Removed),
             _ => None,
@@ -156,9 +156,9 @@ impl Welcome {
 }
 
 /// Encodes an append request. `is_leader` is whether the sender's leadership is currently confirmed by a quorum.
-pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>, leads: bool) -> Vec<u8> {
+pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>, is_leader: bool) -> Vec<u8> {
     let mut out = Vec::new();
-    out.push(u8::from(leads));
+    out.push(u8::from(is_leader));
     put_vote(&mut out, &request.vote);
     put_log_id_option(&mut out, request.prev_log_id.as_ref());
     put_log_id_option(&mut out, request.leader_commit.as_ref());
@@ -176,7 +176,7 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>, leads: bool) 
 /// Reads what [`encode_append`] wrote. The batches share the bytes of `body`.
 pub(crate) fn decode_append(body: &Bytes) -> Option<(AppendEntriesRequest<Types>, bool)> {
     let mut fields = Fields(body);
-    let leads = fields.flag()?;
+    let is_leader = fields.flag()?;
     let vote = fields.vote()?;
     let prev_log_id = log_id_option(&mut fields)?;
     let leader_commit = log_id_option(&mut fields)?;
@@ -192,10 +192,10 @@ pub(crate) fn decode_append(body: &Bytes) -> Option<(AppendEntriesRequest<Types>
         }
         entries.push(entry);
     }
-    all(&fields, (AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }, leads))
+    finish(&fields, (AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }, is_leader))
 }
 
-pub(crate) fn encode_appended(response: &AppendEntriesResponse<Types>) -> Vec<u8> {
+pub(crate) fn encode_append_response(response: &AppendEntriesResponse<Types>) -> Vec<u8> {
     let mut out = Vec::new();
     match response {
         AppendEntriesResponse::Success => out.push(0),
@@ -212,16 +212,16 @@ pub(crate) fn encode_appended(response: &AppendEntriesResponse<Types>) -> Vec<u8
     out
 }
 
-pub(crate) fn decode_appended(body: &[u8]) -> Option<Appended> {
+pub(crate) fn decode_append_response(body: &[u8]) -> Option<AppendResult> {
     let mut fields = Fields(body);
     let appended = match fields.u8()? {
-        0 => Appended::All,
-        1 => Appended::UpTo(log_id_option(&mut fields)?),
-        2 => Appended::Conflict,
-        3 => Appended::HigherVote(fields.vote()?),
+        0 => AppendResult::All,
+        1 => AppendResult::UpTo(log_id_option(&mut fields)?),
+        2 => AppendResult::Conflict,
+        3 => AppendResult::HigherVote(fields.vote()?),
         _ => return None,
     };
-    all(&fields, appended)
+    finish(&fields, appended)
 }
 
 pub(crate) fn encode_vote(request: &VoteRequest<Types>) -> Vec<u8> {
@@ -236,10 +236,10 @@ pub(crate) fn decode_vote(body: &[u8]) -> Option<VoteRequest<Types>> {
     let mut fields = Fields(body);
     let mut request = VoteRequest::new(fields.vote()?, log_id_option(&mut fields)?);
     request.leadership_transfer = fields.flag()?;
-    all(&fields, request)
+    finish(&fields, request)
 }
 
-pub(crate) fn encode_voted(response: &VoteResponse<Types>) -> Vec<u8> {
+pub(crate) fn encode_vote_response(response: &VoteResponse<Types>) -> Vec<u8> {
     let mut out = Vec::new();
     put_vote(&mut out, &response.vote);
     out.push(u8::from(response.vote_granted));
@@ -247,11 +247,11 @@ pub(crate) fn encode_voted(response: &VoteResponse<Types>) -> Vec<u8> {
     out
 }
 
-pub(crate) fn decode_voted(body: &[u8]) -> Option<VoteResponse<Types>> {
+pub(crate) fn decode_vote_response(body: &[u8]) -> Option<VoteResponse<Types>> {
     let mut fields = Fields(body);
     let (vote, granted) = (fields.vote()?, fields.flag()?);
     let last_log_id = log_id_option(&mut fields)?;
-    all(&fields, VoteResponse::new(vote, last_log_id, granted))
+    finish(&fields, VoteResponse::new(vote, last_log_id, granted))
 }
 
 pub(crate) fn encode_transfer(request: &TransferLeaderRequest<Types>) -> Vec<u8> {
@@ -266,11 +266,11 @@ pub(crate) fn decode_transfer(body: &[u8]) -> Option<TransferLeaderRequest<Types
     let mut fields = Fields(body);
     let (vote, to) = (fields.vote()?, fields.u64()?);
     let last = log_id_option(&mut fields)?;
-    all(&fields, TransferLeaderRequest::new(vote, to, last))
+    finish(&fields, TransferLeaderRequest::new(vote, to, last))
 }
 
 /// Encodes a leadership transfer response. `None` means the node declines to campaign.
-pub(crate) fn encode_transferred(response: Option<&TransferLeaderResponse<Types>>) -> Vec<u8> {
+pub(crate) fn encode_transfer_response(response: Option<&TransferLeaderResponse<Types>>) -> Vec<u8> {
     let mut out = Vec::new();
     match response {
         Some(Ok(())) => out.push(0),
@@ -290,7 +290,7 @@ pub(crate) fn encode_transferred(response: Option<&TransferLeaderResponse<Types>
 }
 
 /// Decodes the output of [`encode_transfer_response`]. The inner `None` means the node declines to campaign.
-pub(crate) fn decode_transferred(body: &[u8]) -> Option<Option<TransferLeaderResponse<Types>>> {
+pub(crate) fn decode_transfer_response(body: &[u8]) -> Option<Option<TransferLeaderResponse<Types>>> {
     let mut fields = Fields(body);
     let response = match fields.u8()? {
         0 => Some(Ok(())),
@@ -302,12 +302,12 @@ pub(crate) fn decode_transferred(body: &[u8]) -> Option<Option<TransferLeaderRes
         3 => None,
         _ => return None,
     };
-    all(&fields, response)
+    finish(&fields, response)
 }
 
-pub(crate) fn encode_read_point(answer: Result<u64, ReadError>) -> Vec<u8> {
+pub(crate) fn encode_read_point(result: Result<u64, ReadError>) -> Vec<u8> {
     let mut out = Vec::new();
-    match answer {
+    match result {
         Ok(index) => {
             out.push(0);
             put_u64s(&mut out, &[index]);
@@ -321,7 +321,7 @@ pub(crate) fn encode_read_point(answer: Result<u64, ReadError>) -> Vec<u8> {
 
 pub(crate) fn decode_read_point(body: &[u8]) -> Option<Result<u64, ReadError>> {
     let mut fields = Fields(body);
-    let answer = match fields.u8()? {
+    let result = match fields.u8()? {
         0 => Ok(fields.u64()?),
         1 => Err(ReadError::NoLeader),
         2 => Err(ReadError::Timeout),
@@ -329,7 +329,7 @@ pub(crate) fn decode_read_point(body: &[u8]) -> Option<Result<u64, ReadError>> {
         3 => Err(ReadError::NoLeader),
         _ => return None,
     };
-    all(&fields, answer)
+    finish(&fields, result)
 }
 
 /// Encodes entry indexes with the state sum after each.
@@ -351,20 +351,20 @@ pub(crate) fn decode_sums(body: &[u8]) -> Option<Vec<(u64, StateSum)>> {
         let index = fields.u64()?;
         sums.push((index, StateSum([fields.u64()?, fields.u64()?, fields.u64()?, fields.u64()?])));
     }
-    all(&fields, sums)
+    finish(&fields, sums)
 }
 
 /// Encodes the index of the entry after which the sums differ, if any.
-pub(crate) fn encode_differs(index: Option<u64>) -> Vec<u8> {
+pub(crate) fn encode_mismatch(index: Option<u64>) -> Vec<u8> {
     let mut out = vec![u8::from(index.is_some())];
     put_u64s(&mut out, &[index.unwrap_or_default()]);
     out
 }
 
-pub(crate) fn decode_differs(body: &[u8]) -> Option<Option<u64>> {
+pub(crate) fn decode_mismatch(body: &[u8]) -> Option<Option<u64>> {
     let mut fields = Fields(body);
     let (differs, index) = (fields.flag()?, fields.u64()?);
-    all(&fields, differs.then_some(index))
+    finish(&fields, differs.then_some(index))
 }
 
 impl Offer {
@@ -379,11 +379,11 @@ impl Offer {
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let mut fields = Fields(body);
         let offer = Self { vote: fields.vote()?, bytes: fields.u64()?, hash: fields.array()? };
-        all(&fields, offer)
+        finish(&fields, offer)
     }
 }
 
-impl Bid {
+impl OfferResponse {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         match self {
@@ -401,12 +401,12 @@ impl Bid {
 
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let mut fields = Fields(body);
-        let bid = match fields.u8()? {
+        let response = match fields.u8()? {
             0 => Self::From(fields.u64()?),
             1 => Self::HigherVote(fields.vote()?),
             _ => return None,
         };
-        all(&fields, bid)
+        finish(&fields, response)
     }
 }
 
@@ -426,15 +426,15 @@ pub(crate) fn decode_chunk(body: &Bytes) -> Option<(u64, Bytes)> {
     (crc32c::crc32c(fields.0) == crc).then(|| (offset, body.slice_ref(fields.0)))
 }
 
-impl Installed {
+impl InstallResult {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         match self {
-            Self::Yes(vote) => {
+            Self::Done(vote) => {
                 out.push(0);
                 put_vote(&mut out, vote);
             }
-            Self::Broken => out.push(1),
+            Self::Corrupt => out.push(1),
         }
         out
     }
@@ -442,16 +442,16 @@ impl Installed {
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let mut fields = Fields(body);
         let installed = match fields.u8()? {
-            0 => Self::Yes(fields.vote()?),
-            1 => Self::Broken,
+            0 => Self::Done(fields.vote()?),
+            1 => Self::Corrupt,
             _ => return None,
         };
-        all(&fields, installed)
+        finish(&fields, installed)
     }
 }
 
 /// Returns `value` if there are no trailing bytes.
-fn all<T>(fields: &Fields<'_>, value: T) -> Option<T> {
+fn finish<T>(fields: &Fields<'_>, value: T) -> Option<T> {
     fields.0.is_empty().then_some(value)
 }
 

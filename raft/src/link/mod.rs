@@ -12,7 +12,7 @@ pub(crate) mod message;
 
 pub(crate) mod call;
 
-mod board;
+mod connection_table;
 
 mod commits;
 
@@ -24,9 +24,9 @@ use std::pin::Pin;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub(crate) use board::Board;
-pub(crate) use commits::Commits;
-pub(crate) use serve::Host;
+pub(crate) use connection_table::ConnectionTable;
+pub(crate) use commits::CommitThrottle;
+pub(crate) use serve::LinkServer;
 
 /// An authenticated, encrypted byte stream to one other node.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -34,21 +34,21 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// A connection attempt in progress.
-pub type Dialing<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send + 'a>>;
+pub type DialFuture<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send + 'a>>;
 
 /// Opens connections to other nodes.
 pub trait Dialer: Send + Sync + 'static {
     /// Connects to `node` at `address` and verifies its identity. The future runs on the raft thread's runtime and must
     /// not block. It is dropped on timeout.
-    fn dial<'a>(&'a self, node: u64, address: &'a str) -> Dialing<'a>;
+    fn dial<'a>(&'a self, node: u64, address: &'a str) -> DialFuture<'a>;
 }
 
 /// A dialer that always fails, for a standalone node.
 #[derive(Clone, Copy, Debug)]
-pub struct Nobody;
+pub struct NoopDialer;
 
-impl Dialer for Nobody {
-    fn dial<'a>(&'a self, _node: u64, _address: &'a str) -> Dialing<'a> {
+impl Dialer for NoopDialer {
+    fn dial<'a>(&'a self, _node: u64, _address: &'a str) -> DialFuture<'a> {
         Box::pin(async { Err(io::Error::new(io::ErrorKind::NotConnected, "this node was started in standalone mode")) })
     }
 }

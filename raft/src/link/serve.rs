@@ -14,17 +14,17 @@ use openraft::raft::AppendEntriesResponse;
 use tokio::time::timeout;
 
 use super::Connection;
-use super::board::Board;
-use super::commits::Commits;
+use super::connection_table::ConnectionTable;
+use super::commits::CommitThrottle;
 use super::frame::{Frame, Kind, Wire};
 use super::message::{
-    Hello, Lane, VERSION, VERSION_MIN, Welcome, decode_append, decode_sums, decode_transfer, decode_vote,
-    encode_appended, encode_differs, encode_read_point, encode_transferred, encode_voted,
+    Hello, Lane, VERSION, VERSION_MIN, HelloResponse, decode_append, decode_sums, decode_transfer, decode_vote,
+    encode_append_response, encode_mismatch, encode_read_point, encode_transfer_response, encode_vote_response,
 };
-use crate::applier::Standing;
+use crate::applier::AppliedState;
 use crate::candidacy::Candidacy;
 use crate::log::Log;
-use crate::loss::Loss;
+use crate::leader_loss::LeaderLossDetector;
 use crate::machine::Machine;
 use crate::reads::{ReadError, Reads};
 use crate::roster::Roster;
@@ -32,134 +32,134 @@ use crate::transfer::Receiver;
 use crate::types::{LogId, Types, Vote};
 
 /// Timeout for the handshake.
-const GREETING_MAX: Duration = Duration::from_secs(1);
+const HANDSHAKE_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of requests in progress per link.
 const WORKING_MAX: usize = 1024;
 /// Maximum bytes of responses waiting for the peer to read them.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
 /// The server for inbound links.
-pub(crate) struct Host {
+pub(crate) struct LinkServer {
     pub(crate) log: Log,
     pub(crate) raft: Raft<Types, Machine>,
-    pub(crate) board: Arc<Board>,
+    pub(crate) connections: Arc<ConnectionTable>,
     pub(crate) roster: Arc<Roster>,
     pub(crate) reads: Arc<Reads>,
-    pub(crate) standing: Arc<Standing>,
+    pub(crate) applied_state: Arc<AppliedState>,
     pub(crate) receiver: Receiver,
-    pub(crate) loss: Arc<Loss>,
-    pub(crate) commits: Commits,
+    pub(crate) leader_loss: Arc<LeaderLossDetector>,
+    pub(crate) commits: CommitThrottle,
     /// Interval between a leader's heartbeats.
-    pub(crate) beat: Duration,
+    pub(crate) heartbeat_interval: Duration,
 }
 
-type Work = Pin<Box<dyn Future<Output = io::Result<(Kind, u64, Vec<u8>)>> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = io::Result<(Kind, u64, Vec<u8>)>> + Send>>;
 
-impl Host {
+impl LinkServer {
     /// Serves a connection from `peer` until it closes.
     pub(crate) fn accept(self: &Arc<Self>, peer: u64, connection: Box<dyn Connection>) {
-        let host = Arc::clone(self);
+        let server = Arc::clone(self);
         // Errors are ignored, because the peer reconnects.
-        drop(tokio::spawn(async move { host.serve(peer, Wire::new(connection)).await }));
+        drop(tokio::spawn(async move { server.serve(peer, Wire::new(connection)).await }));
     }
 
     /// Serves `peer`, which the state machine records as removed, to notify it of its removal. While a membership still
     /// needs it, it is served normally, because leaving that membership may require its acknowledgement.
-    pub(crate) fn turn_away(self: &Arc<Self>, peer: u64, connection: Box<dyn Connection>) {
-        self.board.mark_removed(peer);
+    pub(crate) fn accept_removed(self: &Arc<Self>, peer: u64, connection: Box<dyn Connection>) {
+        self.connections.mark_removed(peer);
         self.accept(peer, connection);
     }
 
     async fn serve(self: Arc<Self>, peer: u64, mut wire: Wire) -> io::Result<()> {
-        let late = || io::Error::from(io::ErrorKind::TimedOut);
-        let greeting = timeout(GREETING_MAX, wire.next()).await.map_err(|_| late())??;
+        let timed_out = || io::Error::from(io::ErrorKind::TimedOut);
+        let hello_frame = timeout(HANDSHAKE_MAX, wire.next()).await.map_err(|_| timed_out())??;
         let hello =
-            (greeting.kind == Kind::Hello && !greeting.is_answer).then(|| Hello::decode(&greeting.body)).flatten();
-        let Some(hello) = hello else { return Err(broken()) };
-        let welcome = self.welcome(peer, &hello);
-        wire.answer(Kind::Hello, greeting.id, &welcome.encode());
-        timeout(GREETING_MAX, wire.flush()).await.map_err(|_| late())??;
-        if !matches!(welcome, Welcome::Yes(_)) {
+            (hello_frame.kind == Kind::Hello && !hello_frame.is_response).then(|| Hello::decode(&hello_frame.body)).flatten();
+        let Some(hello) = hello else { return Err(protocol_error()) };
+        let welcome = self.check_hello(peer, &hello);
+        wire.queue_response(Kind::Hello, hello_frame.id, &welcome.encode());
+        timeout(HANDSHAKE_MAX, wire.flush()).await.map_err(|_| timed_out())??;
+        if !matches!(welcome, HelloResponse::Accepted(_)) {
             return Ok(());
         }
-        let (board, loss) = (Arc::clone(&self.board), Arc::clone(&self.loss));
-        let talking = tokio::spawn(async move {
+        let (connections, leader_loss) = (Arc::clone(&self.connections), Arc::clone(&self.leader_loss));
+        let serving = tokio::spawn(async move {
             match hello.lane {
-                Lane::Log | Lane::Beat => self.talk(wire, hello.lane).await,
+                Lane::Log | Lane::Heartbeat => self.serve_requests(wire, hello.lane).await,
                 Lane::Snapshot => self.receiver.receive(&self.raft, wire).await,
             }
         });
-        board.take(peer, hello.lane, talking.abort_handle());
-        loss.link_began(peer);
+        connections.register_inbound(peer, hello.lane, serving.abort_handle());
+        leader_loss.on_link_opened(peer);
         // A link that was replaced or closed locally does not count as broken.
-        let ended = talking.await.unwrap_or(Ok(()));
+        let ended = serving.await.unwrap_or(Ok(()));
         if ended.is_err() && hello.lane != Lane::Snapshot {
-            loss.link_broke(peer);
+            leader_loss.on_link_broken(peer);
         }
         ended
     }
 
-    fn welcome(&self, peer: u64, hello: &Hello) -> Welcome {
+    fn check_hello(&self, peer: u64, hello: &Hello) -> HelloResponse {
         let version = hello.versions.1.min(VERSION);
         if version < hello.versions.0 || version < VERSION_MIN {
-            Welcome::OtherVersion
+            HelloResponse::VersionMismatch
         } else if hello.to != self.roster.node_id() || hello.from != peer {
-            Welcome::OtherNode
-        } else if self.board.was_removed(peer) {
-            Welcome::Removed
-        } else if !self.board.admits(peer, hello.member_since) {
-            Welcome::NotMember
+            HelloResponse::NodeMismatch
+        } else if self.connections.was_removed(peer) {
+            HelloResponse::Removed
+        } else if !self.connections.admits(peer, hello.member_since) {
+            HelloResponse::NotMember
         } else {
-            Welcome::Yes(version)
+            HelloResponse::Accepted(version)
         }
     }
 
-    async fn talk(&self, mut wire: Wire, lane: Lane) -> io::Result<()> {
-        let mut working = FuturesUnordered::new();
+    async fn serve_requests(&self, mut wire: Wire, lane: Lane) -> io::Result<()> {
+        let mut in_progress = FuturesUnordered::new();
         loop {
             tokio::select! {
                 // Poll pending requests first, so that appends reach the core in arrival order.
                 biased;
-                Some(done) = working.next(), if !working.is_empty() => answer(&mut wire, done?)?,
+                Some(done) = in_progress.next(), if !in_progress.is_empty() => respond(&mut wire, done?)?,
                 frame = wire.next() => {
-                    let mut work = self.work(frame?, lane)?;
+                    let mut work = self.handle_request(frame?, lane)?;
                     // Poll once immediately, ignoring the task's cooperative budget, so that requests reach the core in
                     // arrival order.
                     match poll!(tokio::task::unconstrained(&mut work)) {
-                        Poll::Ready(done) => answer(&mut wire, done?)?,
-                        Poll::Pending if working.len() >= WORKING_MAX => return Err(broken()),
-                        Poll::Pending => working.push(work),
+                        Poll::Ready(done) => respond(&mut wire, done?)?,
+                        Poll::Pending if in_progress.len() >= WORKING_MAX => return Err(protocol_error()),
+                        Poll::Pending => in_progress.push(work),
                     }
                 }
             }
         }
     }
 
-    fn work(&self, frame: Frame, lane: Lane) -> io::Result<Work> {
-        let Frame { kind, is_answer, id, body } = frame;
-        if is_answer {
-            return Err(broken());
+    fn handle_request(&self, frame: Frame, lane: Lane) -> io::Result<ResponseFuture> {
+        let Frame { kind, is_response, id, body } = frame;
+        if is_response {
+            return Err(protocol_error());
         }
         let raft = self.raft.clone();
         let stopped = |error: &dyn std::fmt::Display| io::Error::other(error.to_string());
         Ok(match kind {
             Kind::Ping => Box::pin(async move { Ok((kind, id, Vec::new())) }),
             Kind::Append => {
-                let (mut request, leads) = decode_append(&body).ok_or_else(broken)?;
-                let commit_next = leads.then(|| request.leader_commit.map_or(0, |last| last.index + 1));
-                let applied_next = self.standing.applied_next();
-                self.roster.hear(commit_next, applied_next);
-                request.leader_commit = self.commits.pass(request.leader_commit, applied_next);
+                let (mut request, is_leader) = decode_append(&body).ok_or_else(protocol_error)?;
+                let commit_next = is_leader.then(|| request.leader_commit.map_or(0, |last| last.index + 1));
+                let applied_next = self.applied_state.applied_next();
+                self.roster.record_leader_contact(commit_next, applied_next);
+                request.leader_commit = self.commits.limit(request.leader_commit, applied_next);
                 let (log, vote) = (self.log.clone(), request.vote);
                 let upto = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
                 // Only on this lane: on the log lane, the leader uses the response to advance this node's match index.
-                let is_beat = lane == Lane::Beat && request.entries.is_empty();
-                let patience = self.beat / 4;
+                let is_heartbeat = lane == Lane::Heartbeat && request.entries.is_empty();
+                let delay = self.heartbeat_interval / 4;
                 Box::pin(async move {
                     let mut response = tokio::select! {
                         biased;
                         response = raft.append_entries(request) => response.map_err(|error| stopped(&error))?,
-                        () = followed(&log, vote, upto, patience), if is_beat => AppendEntriesResponse::Success,
+                        () = heartbeat_fallback(&log, vote, upto, delay), if is_heartbeat => AppendEntriesResponse::Success,
                     };
                     // openraft assumes that a durable vote implies all earlier entries are durable. In this log, a vote
                     // can overtake entries that are waiting for the disk.
@@ -170,34 +170,34 @@ impl Host {
                             response = AppendEntriesResponse::HigherVote(newer);
                         }
                     }
-                    Ok((kind, id, encode_appended(&response)))
+                    Ok((kind, id, encode_append_response(&response)))
                 })
             }
             Kind::Vote | Kind::PreVote => {
-                let request = decode_vote(&body).ok_or_else(broken)?;
-                let judged = if kind == Kind::PreVote { self.loss.judge(&request) } else { None };
+                let request = decode_vote(&body).ok_or_else(protocol_error)?;
+                let early_response = if kind == Kind::PreVote { self.leader_loss.handle_pre_vote(&request) } else { None };
                 Box::pin(async move {
-                    let response = match judged {
+                    let response = match early_response {
                         Some(response) => Ok(response),
                         None if kind == Kind::Vote => raft.vote(request).await,
                         None => raft.pre_vote(request).await,
                     };
-                    Ok((kind, id, encode_voted(&response.map_err(|error| stopped(&error))?)))
+                    Ok((kind, id, encode_vote_response(&response.map_err(|error| stopped(&error))?)))
                 })
             }
             Kind::Transfer => {
-                let request = decode_transfer(&body).ok_or_else(broken)?;
-                let is_for_it = *request.to_node_id() == self.roster.node_id();
+                let request = decode_transfer(&body).ok_or_else(protocol_error)?;
+                let is_target = *request.to_node_id() == self.roster.node_id();
                 let is_barred = self.roster.candidacy() == Candidacy::Barred;
                 Box::pin(async move {
-                    if is_for_it && is_barred {
-                        return Ok((kind, id, encode_transferred(None)));
+                    if is_target && is_barred {
+                        return Ok((kind, id, encode_transfer_response(None)));
                     }
                     let response = raft.handle_transfer_leader(request).await.map_err(|error| stopped(&error))?;
-                    Ok((kind, id, encode_transferred(Some(&response))))
+                    Ok((kind, id, encode_transfer_response(Some(&response))))
                 })
             }
-            Kind::Stands => {
+            Kind::Candidacy => {
                 let candidacy = self.roster.candidacy();
                 Box::pin(async move { Ok((kind, id, vec![candidacy.encode()])) })
             }
@@ -209,11 +209,11 @@ impl Host {
                 })
             }
             Kind::Sums => {
-                let sums = decode_sums(&body).ok_or_else(broken)?;
-                let differs = self.standing.differs(&sums);
-                Box::pin(async move { Ok((kind, id, encode_differs(differs))) })
+                let sums = decode_sums(&body).ok_or_else(protocol_error)?;
+                let differs = self.applied_state.first_mismatch(&sums);
+                Box::pin(async move { Ok((kind, id, encode_mismatch(differs))) })
             }
-            Kind::Hello | Kind::Offer | Kind::Chunk | Kind::Finish => return Err(broken()),
+            Kind::Hello | Kind::Offer | Kind::Chunk | Kind::Finish => return Err(protocol_error()),
         })
     }
 }
@@ -223,19 +223,19 @@ impl Host {
 ///
 /// openraft waits for all earlier writes to be durable, and a disk may hang. Everything that the response asserts is
 /// already durable: this node follows that leader and has the log up to `upto`. Any later leader needs a higher vote.
-async fn followed(log: &Log, vote: Vote, upto: Option<LogId>, patience: Duration) {
-    tokio::time::sleep(patience).await;
+async fn heartbeat_fallback(log: &Log, vote: Vote, upto: Option<LogId>, delay: Duration) {
+    tokio::time::sleep(delay).await;
     if !log.has_saved(vote) || upto.is_some_and(|upto| !log.is_durable(upto.index)) {
         std::future::pending().await
     }
 }
 
-fn answer(wire: &mut Wire, (kind, id, body): (Kind, u64, Vec<u8>)) -> io::Result<()> {
-    wire.answer(kind, id, &body);
+fn respond(wire: &mut Wire, (kind, id, body): (Kind, u64, Vec<u8>)) -> io::Result<()> {
+    wire.queue_response(kind, id, &body);
     // The peer is sending requests without reading the responses.
-    if wire.backlog() > BACKLOG_BYTES_MAX { Err(broken()) } else { Ok(()) }
+    if wire.backlog() > BACKLOG_BYTES_MAX { Err(protocol_error()) } else { Ok(()) }
 }
 
-fn broken() -> io::Error {
+fn protocol_error() -> io::Error {
     io::ErrorKind::InvalidData.into()
 }

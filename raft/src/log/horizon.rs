@@ -22,7 +22,7 @@ const SLOTS_AT: [u64; 2] = [0, 4096];
 
 /// The durable end of the log, and the node's vote at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Point {
+pub(super) struct DurablePoint {
     /// The segment in which the durable records end; 0 before the first.
     pub(super) seq: u64,
     /// The end offset in that segment.
@@ -43,10 +43,10 @@ pub(super) struct Horizon {
 }
 
 /// The result of opening the horizon file.
-pub(super) struct Found {
+pub(super) struct OpenedHorizon {
     pub(super) horizon: Horizon,
     /// The last point written, or `None` if the file was missing or has no valid slot.
-    pub(super) point: Option<Point>,
+    pub(super) point: Option<DurablePoint>,
 }
 
 /// Returns the path of the horizon file of the log in `dir`.
@@ -56,16 +56,16 @@ pub(super) fn path(dir: &Path) -> PathBuf {
 
 impl Horizon {
     /// Opens the file, creating it if necessary.
-    pub(super) fn open(fs: &dyn Fs, dir: &Path, exists: bool) -> io::Result<Found> {
+    pub(super) fn open(fs: &dyn Fs, dir: &Path, exists: bool) -> io::Result<OpenedHorizon> {
         if !exists {
             let file = fs.open(&path(dir), Open::New)?;
             file.write_at(0, &[0; 8192])?;
             file.sync()?;
             fs.sync_dir(dir)?;
-            return Ok(Found { horizon: Self { file, generation: 0, incarnation: 0 }, point: None });
+            return Ok(OpenedHorizon { horizon: Self { file, generation: 0, incarnation: 0 }, point: None });
         }
         let file = fs.open(&path(dir), Open::Existing)?;
-        let mut best: Option<(u64, u64, Point)> = None;
+        let mut best: Option<(u64, u64, DurablePoint)> = None;
         for at in SLOTS_AT {
             let mut slot = [0; SLOT_BYTES];
             if file.read_at(at, &mut slot)? == SLOT_BYTES
@@ -79,17 +79,17 @@ impl Horizon {
             Some((generation, incarnation, point)) => (generation, incarnation, Some(point)),
             None => (0, 0, None),
         };
-        Ok(Found { horizon: Self { file, generation, incarnation }, point })
+        Ok(OpenedHorizon { horizon: Self { file, generation, incarnation }, point })
     }
 
     /// Increments and returns the node's start count. Durable with the next [`Horizon::write`].
-    pub(super) fn count_start(&mut self) -> u64 {
+    pub(super) fn next_incarnation(&mut self) -> u64 {
         self.incarnation += 1;
         self.incarnation
     }
 
     /// Makes `point` durable.
-    pub(super) fn write(&mut self, point: &Point) -> io::Result<()> {
+    pub(super) fn write(&mut self, point: &DurablePoint) -> io::Result<()> {
         self.generation += 1;
         let [even, odd] = SLOTS_AT;
         let at = if self.generation.is_multiple_of(2) { even } else { odd };
@@ -98,7 +98,7 @@ impl Horizon {
     }
 }
 
-fn encode(generation: u64, incarnation: u64, point: &Point) -> Vec<u8> {
+fn encode(generation: u64, incarnation: u64, point: &DurablePoint) -> Vec<u8> {
     let mut slot = MAGIC.to_vec();
     for number in [generation, incarnation, point.seq, point.end.into()] {
         slot.extend(number.to_le_bytes());
@@ -114,7 +114,7 @@ fn encode(generation: u64, incarnation: u64, point: &Point) -> Vec<u8> {
     slot
 }
 
-fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(u64, u64, Point)> {
+fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(u64, u64, DurablePoint)> {
     let sum = crc32c::crc32c(slot.get(..SLOT_BYTES - 4)?);
     let mut fields = Fields(slot);
     if fields.array::<8>()? != *MAGIC {
@@ -127,7 +127,7 @@ fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(u64, u64, Point)> {
         (term, node, 0) => Some(Vote::new(term, node)),
         (term, node, _) => Some(Vote::new_committed(term, node)),
     };
-    let point = Point { seq, end, chain, next_index, vote };
+    let point = DurablePoint { seq, end, chain, next_index, vote };
     fields.take(12)?;
     (fields.u32()? == sum).then_some((generation, incarnation, point))
 }
@@ -142,8 +142,8 @@ mod tests {
         let fs = SimFs::new();
         let dir = Path::new("log");
         let mut horizon = Horizon::open(&fs, dir, false).unwrap().horizon;
-        horizon.count_start();
-        let point = |end| Point { seq: 1, end, chain: [3; 16], next_index: 4, vote: Some(Vote::new_committed(5, 6)) };
+        horizon.next_incarnation();
+        let point = |end| DurablePoint { seq: 1, end, chain: [3; 16], next_index: 4, vote: Some(Vote::new_committed(5, 6)) };
         horizon.write(&point(1)).unwrap();
         horizon.write(&point(2)).unwrap();
         let found = Horizon::open(&fs, dir, true).unwrap();

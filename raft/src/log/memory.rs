@@ -10,7 +10,7 @@ use keyward_model::Timestamp;
 use openraft::EntryPayload;
 
 use super::Options;
-use super::horizon::Point;
+use super::horizon::DurablePoint;
 use super::record::{Chain, FrameError, Record, frame};
 use super::segment::Segment;
 use crate::fs::File;
@@ -32,7 +32,7 @@ pub(super) struct Memory {
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
     /// The durable end of the segments.
-    pub(super) durable: Point,
+    pub(super) durable: DurablePoint,
     /// Segments with records, without gaps; the last one is being written.
     pub(super) segments: VecDeque<Segment>,
     /// Entries below this index have been applied and may be evicted from the tail.
@@ -53,9 +53,9 @@ pub(super) struct Slot {
 }
 
 /// A cached entry, or its location on disk.
-pub(super) enum Place {
-    Here(Entry),
-    There { index: u64, file: Arc<dyn File>, epoch: u64, offset: u32, size: u32 },
+pub(super) enum EntryLocation {
+    Cached(Entry),
+    OnDisk { index: u64, file: Arc<dyn File>, epoch: u64, offset: u32, size: u32 },
 }
 
 impl Memory {
@@ -65,23 +65,23 @@ impl Memory {
 
     /// Appends the next entry to the tail. The first entry may have any index.
     pub(super) fn append(&mut self, entry: Entry) -> io::Result<()> {
-        self.take_index(entry.log_id.index)?;
+        self.check_next_index(entry.log_id.index)?;
         self.last = Some(entry.log_id);
-        self.tail_bytes += weight(&entry);
+        self.tail_bytes += memory_size(&entry);
         self.tail.push_back(entry);
         Ok(())
     }
 
     /// Registers an entry found in a segment during recovery.
     pub(super) fn recover(&mut self, log_id: LogId, slot: Slot) -> io::Result<()> {
-        self.take_index(log_id.index)?;
+        self.check_next_index(log_id.index)?;
         self.last = Some(log_id);
         self.slots.push_back(slot);
         self.tail_first = log_id.index + 1;
         Ok(())
     }
 
-    fn take_index(&mut self, index: u64) -> io::Result<()> {
+    fn check_next_index(&mut self, index: u64) -> io::Result<()> {
         if self.first == self.next() {
             self.slots.clear();
             (self.first, self.tail_first) = (index, index);
@@ -101,7 +101,7 @@ impl Memory {
         }
         let keep = usize::try_from(from.saturating_sub(self.tail_first)).unwrap_or(usize::MAX);
         while self.tail.len() > keep {
-            self.tail.pop_back().iter().for_each(|entry| self.tail_bytes -= weight(entry));
+            self.tail.pop_back().iter().for_each(|entry| self.tail_bytes -= memory_size(entry));
         }
         self.slots.truncate(usize::try_from(from.saturating_sub(self.first)).unwrap_or(usize::MAX));
         self.tail_first = self.tail_first.min(from);
@@ -118,7 +118,7 @@ impl Memory {
         while self.tail_first < first
             && let Some(entry) = self.tail.pop_front()
         {
-            self.tail_bytes -= weight(&entry);
+            self.tail_bytes -= memory_size(&entry);
             self.tail_first += 1;
         }
         self.tail_first = self.tail_first.max(first);
@@ -133,7 +133,7 @@ impl Memory {
     }
 
     /// Records where an entry was written, if it is still part of the log.
-    pub(super) fn written(&mut self, log_id: LogId, slot: Slot) {
+    pub(super) fn mark_written(&mut self, log_id: LogId, slot: Slot) {
         if let Some(segment) = self.segments.back_mut().filter(|segment| segment.seq == slot.seq) {
             segment.highest = segment.highest.max(Some(log_id.index));
         }
@@ -156,7 +156,7 @@ impl Memory {
             && self.tail_bytes > self.tail_bytes_max(options)
             && let Some(entry) = self.tail.pop_front()
         {
-            self.tail_bytes -= weight(&entry);
+            self.tail_bytes -= memory_size(&entry);
             self.tail_first += 1;
         }
     }
@@ -168,7 +168,7 @@ impl Memory {
         // An entry carries its waiters, so it must not be evicted while it has any. The leader has only a few in
         // flight.
         let is_awaited = self.tail.front().is_some_and(|entry| match &entry.payload {
-            EntryPayload::Normal(batch) => batch.flight().has_passengers(),
+            EntryPayload::Normal(batch) => batch.handle().has_pending(),
             EntryPayload::Blank | EntryPayload::Membership(_) => false,
         });
         if is_awaited { usize::MAX } else { options.unapplied_bytes }
@@ -181,39 +181,39 @@ impl Memory {
     }
 
     /// Locates the existing entries in `range`, up to `bytes_max` of payload but at least one.
-    pub(super) fn places(&self, range: Range<u64>, bytes_max: u64) -> Vec<Place> {
+    pub(super) fn locations(&self, range: Range<u64>, bytes_max: u64) -> Vec<EntryLocation> {
         let range = range.start.max(self.first)..range.end.min(self.next());
-        let mut places =
+        let mut locations =
             Vec::with_capacity(usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(0).min(1024));
         let mut bytes = 0;
         for index in range {
-            let place = match index.checked_sub(self.tail_first) {
-                Some(at) => usize::try_from(at).ok().and_then(|at| self.tail.get(at)).cloned().map(Place::Here),
-                None => self.there(index),
+            let location = match index.checked_sub(self.tail_first) {
+                Some(at) => usize::try_from(at).ok().and_then(|at| self.tail.get(at)).cloned().map(EntryLocation::Cached),
+                None => self.disk_location(index),
             };
-            let Some(place) = place else { break };
-            bytes += match &place {
-                Place::Here(entry) => weight(entry) as u64,
-                Place::There { size, .. } => u64::from(*size),
+            let Some(location) = location else { break };
+            bytes += match &location {
+                EntryLocation::Cached(entry) => memory_size(entry) as u64,
+                EntryLocation::OnDisk { size, .. } => u64::from(*size),
             };
-            if bytes > bytes_max && !places.is_empty() {
+            if bytes > bytes_max && !locations.is_empty() {
                 break;
             }
-            places.push(place);
+            locations.push(location);
         }
-        places
+        locations
     }
 
     /// Whether the entries from `index` on are in the tail.
-    pub(super) fn is_at_hand(&self, index: u64) -> bool {
+    pub(super) fn is_cached(&self, index: u64) -> bool {
         index >= self.tail_first
     }
 
-    fn there(&self, index: u64) -> Option<Place> {
+    fn disk_location(&self, index: u64) -> Option<EntryLocation> {
         let slot = self.slots.get(usize::try_from(index.checked_sub(self.first)?).ok()?)?;
         let segment = self.segments.get(usize::try_from(slot.seq.checked_sub(self.segments.front()?.seq)?).ok()?)?;
         let (file, epoch) = (Arc::clone(&segment.file), segment.epoch);
-        Some(Place::There { index, file, epoch, offset: slot.offset, size: slot.size })
+        Some(EntryLocation::OnDisk { index, file, epoch, offset: slot.offset, size: slot.size })
     }
 
     /// Returns the slot of the entry before index `from`.
@@ -228,8 +228,8 @@ impl Memory {
     }
 
     /// Builds the point at offset `end` of segment `seq` from the current state.
-    pub(super) fn point(&self, seq: u64, end: u32, chain: Chain) -> Point {
-        Point { seq, end, chain, next_index: self.last.map_or(0, |last| last.index + 1), vote: self.vote }
+    pub(super) fn point(&self, seq: u64, end: u32, chain: Chain) -> DurablePoint {
+        DurablePoint { seq, end, chain, next_index: self.last.map_or(0, |last| last.index + 1), vote: self.vote }
     }
 
     /// Bytes of all segments with records.
@@ -252,7 +252,7 @@ impl Memory {
     /// Returns the last entry before the newest segment started at or before `limit`. All entries up to it are older
     /// than `limit`.
     pub(super) fn before(&self, limit: Timestamp) -> Option<u64> {
-        let old = self.segments.iter().rposition(|segment| segment.began <= limit).unwrap_or(0);
+        let old = self.segments.iter().rposition(|segment| segment.started_at <= limit).unwrap_or(0);
         self.segments.iter().take(old).filter_map(|segment| segment.highest).max()
     }
 
@@ -270,12 +270,12 @@ impl Memory {
     }
 }
 
-impl Place {
+impl EntryLocation {
     /// Returns the entry, reading and verifying it if it is not cached.
     pub(super) fn entry(self) -> io::Result<Entry> {
         match self {
-            Self::Here(entry) => Ok(entry),
-            Self::There { index, file, epoch, offset, size } => {
+            Self::Cached(entry) => Ok(entry),
+            Self::OnDisk { index, file, epoch, offset, size } => {
                 let mut bytes = vec![0; size as usize];
                 let read = file.read_at(offset.into(), &mut bytes)?;
                 let found = match frame(bytes.get(..read).unwrap_or_default()) {
@@ -294,7 +294,7 @@ impl Place {
     }
 }
 
-fn weight(entry: &Entry) -> usize {
+fn memory_size(entry: &Entry) -> usize {
     ENTRY_BYTES
         + match &entry.payload {
             EntryPayload::Normal(batch) => batch.bytes().len(),

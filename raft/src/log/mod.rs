@@ -12,9 +12,9 @@ mod memory;
 
 mod writer;
 
-mod pace;
+mod flush_timer;
 
-mod shelf;
+mod segment_pool;
 
 mod recover;
 
@@ -39,9 +39,9 @@ pub use writer::Done;
 
 use crate::fs::Fs;
 use crate::types::{Entry, LogId, Vote};
-use memory::{Memory, Place};
-use pace::Pace;
-use shelf::Shelf;
+use memory::{Memory, EntryLocation};
+use flush_timer::FlushTimer;
+use segment_pool::SegmentPool;
 use writer::{Op, Writer};
 
 /// The allowed range of segment sizes, in bytes.
@@ -78,13 +78,13 @@ impl Default for Options {
 }
 
 /// The dependencies of a log.
-pub struct Ground {
+pub struct LogEnv {
     /// The file system.
     pub fs: Arc<dyn Fs>,
     /// The directory, used only by this log.
     pub dir: PathBuf,
     /// The source of segment epochs.
-    pub chance: Arc<dyn Entropy>,
+    pub entropy: Arc<dyn Entropy>,
     /// The clock that determines the age of segments.
     pub clock: Arc<dyn Clock>,
     /// Called once with the reason when the log can no longer guarantee durability; the process must then stop. It is
@@ -109,19 +109,19 @@ struct Shared {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     options: Options,
-    chance: Arc<dyn Entropy>,
+    entropy: Arc<dyn Entropy>,
     clock: Arc<dyn Clock>,
     inline: bool,
     memory: Mutex<Memory>,
-    shelf: Shelf,
+    segment_pool: SegmentPool,
     failure: OnceLock<String>,
     failed: Box<dyn Fn(&str) + Send + Sync>,
     full: AtomicBool,
     /// Notified when the disk becomes full.
     filled: Notify,
-    starving: watch::Sender<bool>,
+    stalled: watch::Sender<bool>,
     flushes: AtomicU64,
-    pace: Pace,
+    flush_timer: FlushTimer,
     incarnation: u64,
 }
 
@@ -136,12 +136,12 @@ impl Log {
     ///
     /// # Errors
     /// [`OpenError`] if the existing log is damaged or incomplete. Nothing is changed.
-    pub fn open(ground: Ground, options: Options) -> Result<Self, OpenError> {
+    pub fn open(env: LogEnv, options: Options) -> Result<Self, OpenError> {
         if !SEGMENT_BYTES.contains(&options.segment_bytes) {
             let (min, max) = (u64::from(*SEGMENT_BYTES.start()), u64::from(*SEGMENT_BYTES.end()));
             return Err(OpenError::SegmentBytes { given: options.segment_bytes.into(), min, max });
         }
-        let Ground { fs, dir, chance, clock, failed, inline } = ground;
+        let LogEnv { fs, dir, entropy, clock, failed, inline } = env;
         let io = |doing, path: &PathBuf| {
             let path = path.clone();
             move |error| OpenError::Io { doing, path, error }
@@ -159,28 +159,28 @@ impl Log {
         let mut memory = recovered.memory;
         memory.saved_vote = memory.vote;
         let mut horizon = found.horizon;
-        let incarnation = horizon.count_start();
+        let incarnation = horizon.next_incarnation();
         let writer = Writer::new(recovered.chain, &memory);
         let (writer, threaded) = if inline { (Some(writer), None) } else { (None, Some(writer)) };
         let shared = Arc::new(Shared {
-            shelf: Shelf::new(recovered.spare, recovered.next_seq, blanks, horizon),
+            segment_pool: SegmentPool::new(recovered.spare, recovered.next_seq, blanks, horizon),
             memory: Mutex::new(memory),
             fs,
             dir,
             options,
-            chance,
+            entropy,
             clock,
             inline,
             failure: OnceLock::new(),
             failed,
             full: AtomicBool::new(false),
             filled: Notify::new(),
-            starving: watch::Sender::new(false),
+            stalled: watch::Sender::new(false),
             flushes: AtomicU64::new(0),
-            pace: Pace::default(),
+            flush_timer: FlushTimer::default(),
             incarnation,
         });
-        shared.shelf.write_horizon(&shared).map_err(io("write", &horizon_path))?;
+        shared.segment_pool.write_horizon(&shared).map_err(io("write", &horizon_path))?;
         let log = Self(Arc::new(Inner {
             shared: Arc::clone(&shared),
             queue: Arc::default(),
@@ -201,10 +201,10 @@ impl Log {
             }
         };
         let shared = Arc::clone(&self.0.shared);
-        let keep = move || shared.shelf.run(&shared);
+        let maintain = move || shared.segment_pool.run(&shared);
         let mut threads = self.0.threads.lock().unwrap_or_else(PoisonError::into_inner);
         threads.push(thread::Builder::new().name("raft-log".to_owned()).spawn(write)?);
-        threads.push(thread::Builder::new().name("raft-shelf".to_owned()).spawn(keep)?);
+        threads.push(thread::Builder::new().name("raft-shelf".to_owned()).spawn(maintain)?);
         Ok(())
     }
 
@@ -234,7 +234,7 @@ impl Log {
         self.check()?;
         self.0.shared.memory().vote = Some(vote);
         self.submit(vec![Op::Vote(vote)]);
-        let saved = self.0.shared.shelf.write_horizon(&self.0.shared);
+        let saved = self.0.shared.segment_pool.write_horizon(&self.0.shared);
         saved.inspect_err(|error| self.0.shared.fail(&format!("the vote cannot be written: {error}")))?;
         self.0.shared.memory().saved_vote = Some(vote);
         Ok(())
@@ -250,7 +250,7 @@ impl Log {
     ///
     /// A vote without entries looks like a joining node that a cluster has contacted, so this node would wait for a
     /// leader. The vote can only have been for itself.
-    pub(crate) fn found_anew(&self) {
+    pub(crate) fn reset_bootstrap_vote(&self) {
         let mut memory = self.0.shared.memory();
         if memory.last.is_none() {
             memory.vote = None;
@@ -271,13 +271,13 @@ impl Log {
     }
 
     /// Starts a new segment if the current one has reached `age_max`.
-    pub fn renew(&self) {
-        self.submit(vec![Op::Renew(self.0.shared.old())]);
+    pub fn rotate_if_old(&self) {
+        self.submit(vec![Op::RotateIfOld(self.0.shared.age_cutoff())]);
     }
 
     /// Returns the index of the last expired entry, if any.
-    pub fn outdated(&self) -> Option<u64> {
-        let old = self.0.shared.old();
+    pub fn last_expired(&self) -> Option<u64> {
+        let old = self.0.shared.age_cutoff();
         let memory = self.0.shared.memory();
         memory.before(old).filter(|index| Some(*index) > memory.purged.map(|purged| purged.index))
     }
@@ -299,7 +299,7 @@ impl Log {
 
     /// Returns a receiver that is notified once all earlier operations are durable. It disconnects if the log is closed
     /// first.
-    pub(crate) fn flushing(&self) -> mpsc::Receiver<io::Result<()>> {
+    pub(crate) fn flush_receiver(&self) -> mpsc::Receiver<io::Result<()>> {
         let (sender, receiver) = mpsc::channel();
         self.flush(Box::new(move |result| drop(sender.send(result))));
         receiver
@@ -310,7 +310,7 @@ impl Log {
     /// # Errors
     /// The log has failed or is closed.
     pub(crate) fn flush_now(&self) -> io::Result<()> {
-        self.flushing().recv().unwrap_or_else(|_| Err(closed()))
+        self.flush_receiver().recv().unwrap_or_else(|_| Err(closed()))
     }
 
     /// Waits until the entries up to `index` are durable or have been overwritten.
@@ -339,13 +339,13 @@ impl Log {
     /// # Errors
     /// A segment cannot be read, or an entry in it is damaged.
     pub fn read(&self, range: Range<u64>, bytes_max: u64) -> io::Result<Vec<Entry>> {
-        let places = self.0.shared.memory().places(range.clone(), bytes_max);
-        let read: io::Result<Vec<Entry>> = places.into_iter().map(Place::entry).collect();
+        let locations = self.0.shared.memory().locations(range.clone(), bytes_max);
+        let read: io::Result<Vec<Entry>> = locations.into_iter().map(EntryLocation::entry).collect();
         let read = match read {
             // A purge may have erased a segment between the look-up and the read.
             Err(_) if self.purged().is_some_and(|purged| purged.index >= range.start) => {
-                let rest = self.0.shared.memory().places(range, bytes_max);
-                rest.into_iter().map(Place::entry).collect()
+                let rest = self.0.shared.memory().locations(range, bytes_max);
+                rest.into_iter().map(EntryLocation::entry).collect()
             }
             read => read,
         };
@@ -354,8 +354,8 @@ impl Log {
     }
 
     /// Whether the entries from `index` on are in memory.
-    pub fn is_at_hand(&self, index: u64) -> bool {
-        self.0.shared.memory().is_at_hand(index)
+    pub fn is_cached(&self, index: u64) -> bool {
+        self.0.shared.memory().is_cached(index)
     }
 
     /// Returns whether entry `index` is durable rather than only queued.
@@ -408,41 +408,41 @@ impl Log {
     }
 
     /// Waits until the disk becomes full.
-    pub async fn filled(&self) {
+    pub async fn wait_full(&self) {
         self.0.shared.filled.notified().await;
     }
 
     /// Reports that entries cannot be applied for lack of space. The disk counts as full until [`Log::unmark_full`],
     /// regardless of its reported free space.
     pub fn mark_full(&self) {
-        self.0.shared.shelf.mark_unapplied(&self.0.shared, true);
+        self.0.shared.segment_pool.mark_unapplied(&self.0.shared, true);
     }
 
     /// Reverts [`Log::mark_full`], so free space again determines whether the disk is full.
     pub fn unmark_full(&self) {
-        self.0.shared.shelf.mark_unapplied(&self.0.shared, false);
+        self.0.shared.segment_pool.mark_unapplied(&self.0.shared, false);
     }
 
     /// Sets whether applied changes are waiting for space in the state database. The disk counts as full meanwhile, but
     /// no accepted write is blocked.
-    pub fn mark_unsettled(&self, unsettled: bool) {
-        self.0.shared.shelf.mark_unsettled(&self.0.shared, unsettled);
+    pub fn mark_database_full(&self, database_full: bool) {
+        self.0.shared.segment_pool.mark_database_full(&self.0.shared, database_full);
     }
 
     /// Sets whether applying entries is blocked by something other than space on this disk. Writes are not rejected
     /// because of it, and shutdown does not wait for it.
-    pub fn mark_held(&self, held: bool) {
-        self.0.shared.shelf.mark_held(&self.0.shared, held);
+    pub fn mark_apply_blocked(&self, blocked: bool) {
+        self.0.shared.segment_pool.mark_apply_blocked(&self.0.shared, blocked);
     }
 
     /// Returns the free bytes required for the disk to stop counting as full.
     pub fn needed_bytes(&self) -> u64 {
-        self.0.shared.shelf.needed_bytes(&self.0.shared)
+        self.0.shared.segment_pool.needed_bytes(&self.0.shared)
     }
 
     /// Returns a receiver that is `true` while an accepted write is waiting for space, to be appended or to be applied.
-    pub fn starving(&self) -> watch::Receiver<bool> {
-        self.0.shared.starving.subscribe()
+    pub fn stalled(&self) -> watch::Receiver<bool> {
+        self.0.shared.stalled.subscribe()
     }
 
     /// Returns the number of flushes so far.
@@ -452,7 +452,7 @@ impl Log {
 
     /// Returns the duration of the last flush, or of the current one if that is already longer.
     pub fn flush_time(&self) -> Duration {
-        self.0.shared.pace.time()
+        self.0.shared.flush_timer.time()
     }
 
     /// How many times this log was opened.
@@ -466,11 +466,11 @@ impl Log {
     /// # Errors
     /// A write failed.
     pub fn close(&self) -> io::Result<()> {
-        self.0.shared.shelf.close();
+        self.0.shared.segment_pool.close();
         let flushed = self.flush_now();
         self.0.stop_threads();
         flushed?;
-        self.0.shared.shelf.write_horizon(&self.0.shared)
+        self.0.shared.segment_pool.write_horizon(&self.0.shared)
     }
 
     fn check(&self) -> io::Result<()> {
@@ -484,7 +484,7 @@ impl Log {
                 writer.process(&self.0.shared, ops);
             }
             drop(writer);
-            self.0.shared.shelf.work(&self.0.shared);
+            self.0.shared.segment_pool.work(&self.0.shared);
         } else {
             self.0.queue.put(ops);
         }
@@ -500,7 +500,7 @@ impl Inner {
     /// Stops and joins the threads, so nothing accesses the directory afterwards.
     fn stop_threads(&self) {
         self.queue.close();
-        self.shared.shelf.stop();
+        self.shared.segment_pool.stop();
         let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
         // The last handle may be dropped on one of these threads, since a completion callback may own one.
         for thread in threads.into_iter().filter(|thread| thread.thread().id() != thread::current().id()) {
@@ -531,12 +531,12 @@ impl Shared {
     }
 
     /// Like [`Shared::fail`], but for a clean shutdown: rejects further operations without calling the failure hook.
-    fn end(&self, message: &str) {
+    fn shut_down(&self, message: &str) {
         drop(self.failure.set(message.to_owned()));
     }
 
     /// Returns the time at or before which a segment must have started to count as old.
-    fn old(&self) -> Timestamp {
+    fn age_cutoff(&self) -> Timestamp {
         let age_ns = i64::try_from(self.options.age_max.as_nanos()).unwrap_or(i64::MAX);
         Timestamp(self.clock.now().0.saturating_sub(age_ns))
     }
@@ -565,8 +565,8 @@ impl Shared {
         }
     }
 
-    fn set_starving(&self, starving: bool) {
-        self.starving.send_if_modified(|now| std::mem::replace(now, starving) != starving);
+    fn set_stalled(&self, stalled: bool) {
+        self.stalled.send_if_modified(|now| std::mem::replace(now, stalled) != stalled);
     }
 
     /// Returns the size of the next segment. A new log starts with a small one.
@@ -576,11 +576,11 @@ impl Shared {
     }
 
     /// Checks the free space, to detect a full disk before a write fails.
-    fn watch_space(&self) {
+    fn check_free_space(&self) {
         let short = || self.fs.available(&self.dir).ok().filter(|free| *free < self.options.reserve_bytes);
         // Check again, because the pool may have freed its erased segments in the meantime.
-        if !self.is_full() && short().is_some_and(|free| self.shelf.is_short(self, free)) && short().is_some() {
-            self.shelf.mark_full(self);
+        if !self.is_full() && short().is_some_and(|free| self.segment_pool.is_short(self, free)) && short().is_some() {
+            self.segment_pool.mark_full(self);
         }
     }
 }

@@ -71,7 +71,7 @@ pub enum FrameError {
 /// A record whose body cannot be decoded. Its frame is intact, so a different version of the program wrote it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a record of kind {kind} is not supported by this version of keyward")]
-pub struct Unknown {
+pub struct UnknownRecord {
     /// The record's kind.
     pub kind: u8,
 }
@@ -116,13 +116,13 @@ impl Frame<'_> {
     ///
     /// # Errors
     /// [`UnknownRecord`] if the body is not in a format that this version writes.
-    pub fn record(&self) -> Result<Record, Unknown> {
-        decode(self.kind, self.body).ok_or(Unknown { kind: self.kind })
+    pub fn record(&self) -> Result<Record, UnknownRecord> {
+        decode(self.kind, self.body).ok_or(UnknownRecord { kind: self.kind })
     }
 }
 
 /// Fuzzing entry point: runs the decoders on arbitrary `bytes`.
-pub fn decode_rubbish(bytes: &[u8]) {
+pub fn fuzz_decode(bytes: &[u8]) {
     if let Ok(frame) = frame(bytes) {
         drop(frame.record());
     }
@@ -214,12 +214,12 @@ fn decode(kind: u8, body: &[u8]) -> Option<Record> {
 }
 
 /// Decodes the output of [`put_entry`]. `to_owned` converts a batch's slice into owned bytes.
-pub(crate) fn decode_entry(bytes: &[u8], keep: impl FnOnce(&[u8]) -> Bytes) -> Option<Entry> {
+pub(crate) fn decode_entry(bytes: &[u8], to_owned: impl FnOnce(&[u8]) -> Bytes) -> Option<Entry> {
     let mut fields = Fields(bytes);
     let log_id = fields.log_id()?;
     let payload = match (fields.u8()?, fields.0) {
         (0, []) => EntryPayload::Blank,
-        (1, batch) => EntryPayload::Normal(Batch::new(keep(batch))),
+        (1, batch) => EntryPayload::Normal(Batch::new(to_owned(batch))),
         (2, membership) => EntryPayload::Membership(decode_membership(membership)?),
         _ => return None,
     };
@@ -412,7 +412,7 @@ mod tests {
     proptest! {
         #[test]
         fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
-            decode_rubbish(&bytes);
+            fuzz_decode(&bytes);
         }
     }
 }

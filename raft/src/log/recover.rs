@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::error::OpenError;
-use super::horizon::Point;
+use super::horizon::DurablePoint;
 use super::memory::{Memory, Slot};
 use super::record::{Chain, FrameError, HEAD_BYTES, Record, chain, frame};
 use super::segment::{self, Header, HeaderState, RECORDS_AT, Segment, Spare};
@@ -33,7 +33,7 @@ pub(super) fn recover(
     dir: &Path,
     names: &[String],
     sizes: &[u32],
-    horizon: Option<Point>,
+    horizon: Option<DurablePoint>,
 ) -> Result<Recovered, OpenError> {
     let mut files = open_all(fs, dir, names)?;
     let mut memory = Memory::default();
@@ -48,7 +48,7 @@ pub(super) fn recover(
         let header = match file.header()? {
             HeaderState::Good(header) if header.seq == file.seq => header,
             HeaderState::Blank | HeaderState::Broken if files.is_empty() => {
-                spare = file.never_flushed(fs, dir, sizes)?;
+                spare = file.recover_headerless(fs, dir, sizes)?;
                 if spare.is_none() {
                     next_seq -= 1;
                 }
@@ -70,7 +70,7 @@ pub(super) fn recover(
         memory.segments.push_back(Segment {
             seq: file.seq,
             epoch: header.epoch,
-            began: header.began,
+            started_at: header.started_at,
             capacity: length,
             end,
             highest: file.highest,
@@ -78,24 +78,24 @@ pub(super) fn recover(
         });
         let unused = files.front_mut().map(SegmentFile::header).transpose()?;
         if files.len() <= 1 && !matches!(unused, Some(HeaderState::Good(_))) {
-            file.cut(end, header.epoch)?;
+            file.erase_torn_end(end, header.epoch)?;
         }
     }
-    let voted = |vote: Vote| (vote.leader_id.term, vote.leader_id.node_id, vote.committed);
+    let vote_order = |vote: Vote| (vote.leader_id.term, vote.leader_id.node_id, vote.committed);
     // The latest vote may be only in the horizon, not yet in the log.
-    memory.vote = memory.vote.into_iter().chain(horizon.and_then(|point| point.vote)).max_by_key(|vote| voted(*vote));
-    check_hole(dir, &memory)?;
+    memory.vote = memory.vote.into_iter().chain(horizon.and_then(|point| point.vote)).max_by_key(|vote| vote_order(*vote));
+    check_gap(dir, &memory)?;
     check_horizon(dir, &memory, horizon)?;
-    memory.durable = Point { chain, ..durable(&memory) };
+    memory.durable = DurablePoint { chain, ..durable(&memory) };
     Ok(Recovered { memory, chain, spare, next_seq })
 }
 
-fn durable(memory: &Memory) -> Point {
+fn durable(memory: &Memory) -> DurablePoint {
     let (seq, end) = memory.segments.back().map_or((0, 0), |segment| (segment.seq, segment.end));
     memory.point(seq, end, Chain::default())
 }
 
-fn check_hole(dir: &Path, memory: &Memory) -> Result<(), OpenError> {
+fn check_gap(dir: &Path, memory: &Memory) -> Result<(), OpenError> {
     match (memory.purged, memory.first_index()) {
         (Some(purged), Some(first)) if first > purged.index + 1 => Err(OpenError::Lost {
             dir: dir.to_path_buf(),
@@ -105,7 +105,7 @@ fn check_hole(dir: &Path, memory: &Memory) -> Result<(), OpenError> {
     }
 }
 
-fn check_horizon(dir: &Path, memory: &Memory, horizon: Option<Point>) -> Result<(), OpenError> {
+fn check_horizon(dir: &Path, memory: &Memory, horizon: Option<DurablePoint>) -> Result<(), OpenError> {
     let found = durable(memory);
     let lost = |what| Err(OpenError::Lost { dir: dir.to_path_buf(), what });
     match horizon {
@@ -196,7 +196,7 @@ impl SegmentFile {
         header: &Header,
         running: &mut Chain,
         memory: &mut Memory,
-        horizon: Option<Point>,
+        horizon: Option<DurablePoint>,
     ) -> Result<u32, OpenError> {
         let mut at = RECORDS_AT;
         loop {
@@ -218,7 +218,7 @@ impl SegmentFile {
             }
             *running = after;
             let slot = Slot { seq, offset: at, size };
-            let taken = match record {
+            let replayed = match record {
                 Ok(Record::Entry(entry)) => {
                     self.highest = self.highest.max(Some(entry.log_id.index));
                     memory.recover(entry.log_id, slot).map_err(|error| error.to_string())
@@ -241,7 +241,7 @@ impl SegmentFile {
                 }
                 Err(unknown) => Err(unknown.to_string()),
             };
-            taken.map_err(|what| self.damaged(at.into(), what))?;
+            replayed.map_err(|what| self.damaged(at.into(), what))?;
             at = at.saturating_add(size);
         }
         Ok(at)
@@ -249,12 +249,12 @@ impl SegmentFile {
 
     fn truncate(&self, memory: &mut Memory, from: u64) -> Result<(), String> {
         let before = match from.checked_sub(1) {
-            Some(index) => memory.places(index..from, 0).pop(),
+            Some(index) => memory.locations(index..from, 0).pop(),
             None => None,
         };
         // The preceding entry may be in the segment being read, which `memory` does not hold yet.
         let last = match before {
-            Some(place) => Some(place.entry().map_err(|error| error.to_string())?.log_id),
+            Some(location) => Some(location.entry().map_err(|error| error.to_string())?.log_id),
             None => memory.slot_of(from).map(|slot| self.log_id_at(slot)).transpose()?,
         };
         memory.truncate(from, last);
@@ -272,12 +272,12 @@ impl SegmentFile {
 
     /// Zeroes the remains of a torn write from `at` on, and fails if they were once durable. Also makes the data before
     /// `at` durable.
-    fn cut(&mut self, at: u32, epoch: u64) -> Result<(), OpenError> {
+    fn erase_torn_end(&mut self, at: u32, epoch: u64) -> Result<(), OpenError> {
         let Some(rest) = self.rest(at)? else {
             // A killed process may have written the records without flushing them.
             return self.file.sync().map_err(self.io("flush the log segment"));
         };
-        if let Some(proof) = later_proof(&rest, at, Some(epoch)) {
+        if let Some(proof) = find_later_record(&rest, at, Some(epoch)) {
             let what = format!("a corrupt record is followed by an intact, later one at offset {proof}");
             return Err(self.damaged(at.into(), what));
         }
@@ -288,9 +288,9 @@ impl SegmentFile {
     }
 
     /// Handles a last segment without a valid header: it is a spare, or the first write to it was torn.
-    fn never_flushed(&mut self, fs: &dyn Fs, dir: &Path, sizes: &[u32]) -> Result<Option<Spare>, OpenError> {
+    fn recover_headerless(&mut self, fs: &dyn Fs, dir: &Path, sizes: &[u32]) -> Result<Option<Spare>, OpenError> {
         if let Some(rest) = self.rest(0)? {
-            if let Some(proof) = later_proof(&rest, 0, None) {
+            if let Some(proof) = find_later_record(&rest, 0, None) {
                 let what =
                     format!("its header is corrupt and is followed by an intact, later record at offset {proof}");
                 return Err(self.damaged(0, what));
@@ -342,7 +342,7 @@ fn last_used(bytes: &[u8]) -> Option<usize> {
 
 /// Returns the offset of an intact record in `rest` (which starts at offset `at`) that was written after `at` was
 /// durable.
-fn later_proof(rest: &[u8], at: u32, epoch: Option<u64>) -> Option<u64> {
+fn find_later_record(rest: &[u8], at: u32, epoch: Option<u64>) -> Option<u64> {
     let number = |bytes: Option<&[u8]>| bytes?.try_into().ok().map(u32::from_le_bytes);
     (0..rest.len()).find_map(|start| {
         let candidate = rest.get(start..)?;

@@ -29,7 +29,7 @@ pub(super) struct Segment {
     /// A random number chosen when the segment is activated. Only records with this epoch belong to it.
     pub(super) epoch: u64,
     /// The time the segment was activated.
-    pub(super) began: Timestamp,
+    pub(super) started_at: Timestamp,
     /// Capacity in bytes, including the header.
     pub(super) capacity: u32,
     /// The end offset of the durable records.
@@ -55,7 +55,7 @@ pub(super) struct Header {
     /// The chain before the first record.
     pub(super) chain: Chain,
     /// The time the segment was activated, or the Unix epoch if it was not recorded.
-    pub(super) began: Timestamp,
+    pub(super) started_at: Timestamp,
 }
 
 /// The result of reading a segment header.
@@ -73,7 +73,7 @@ impl Header {
         block.extend(self.seq.to_le_bytes());
         block.extend(self.epoch.to_le_bytes());
         block.extend(self.chain);
-        block.extend(self.began.0.to_le_bytes());
+        block.extend(self.started_at.0.to_le_bytes());
         block.extend(crc32c::crc32c(&block).to_le_bytes());
         block.resize(RECORDS_AT as usize, 0);
         block
@@ -90,10 +90,10 @@ impl Header {
         let crc = crc32c::crc32c(bytes.get(..HEADER_BYTES - 4).unwrap_or_default());
         let mut fields = Fields(bytes);
         match (fields.array::<8>(), fields.u64(), fields.u64(), fields.array(), fields.array(), fields.u32()) {
-            (Some(magic), Some(seq), Some(epoch), Some(chain), Some(began), Some(sum))
+            (Some(magic), Some(seq), Some(epoch), Some(chain), Some(started_at), Some(sum))
                 if magic == *MAGIC && sum == crc =>
             {
-                HeaderState::Good(Self { seq, epoch, chain, began: Timestamp(i64::from_le_bytes(began)) })
+                HeaderState::Good(Self { seq, epoch, chain, started_at: Timestamp(i64::from_le_bytes(started_at)) })
             }
             _ => HeaderState::Broken,
         }
@@ -120,8 +120,8 @@ fn number(name: &str, prefix: &str) -> Option<u64> {
 pub(super) fn prepare(fs: &dyn Fs, dir: &Path, seq: u64, capacity: u32, pause: impl FnMut(u32)) -> io::Result<Spare> {
     let path = path(dir, seq);
     let file = fs.open(&path, Open::New)?;
-    let made = fill_slowly(&*file, 0, capacity, pause).and_then(|()| file.sync()).and_then(|()| fs.sync_dir(dir));
-    match made {
+    let created = fill_slowly(&*file, 0, capacity, pause).and_then(|()| file.sync()).and_then(|()| fs.sync_dir(dir));
+    match created {
         Ok(()) => Ok(Spare { seq, capacity, file }),
         Err(error) => {
             drop(file);
@@ -163,18 +163,18 @@ pub(super) fn erase(
     pause: impl FnMut(u32),
     keep: impl FnOnce() -> io::Result<bool>,
 ) -> io::Result<bool> {
-    let dead = dir.join(format!("erase-{seq:016x}"));
-    fs.rename(&path(dir, seq), &dead)?;
+    let erasing = dir.join(format!("erase-{seq:016x}"));
+    fs.rename(&path(dir, seq), &erasing)?;
     fs.sync_dir(dir)?;
-    overwrite(fs, &dead, pause)?;
-    let stays = keep()?;
-    if stays {
-        fs.rename(&dead, &blank_path(dir, seq))?;
+    overwrite(fs, &erasing, pause)?;
+    let retained = keep()?;
+    if retained {
+        fs.rename(&erasing, &blank_path(dir, seq))?;
     } else {
-        fs.remove(&dead)?;
+        fs.remove(&erasing)?;
     }
     fs.sync_dir(dir)?;
-    Ok(stays)
+    Ok(retained)
 }
 
 /// Renames the erased segment `blank`, of `capacity` bytes, to become segment `seq`. This avoids zero-filling a new
@@ -218,9 +218,9 @@ fn blank_path(dir: &Path, seq: u64) -> PathBuf {
 /// Completes erasures that a crash interrupted.
 pub(super) fn finish_erasing(fs: &dyn Fs, dir: &Path, names: &[String]) -> io::Result<()> {
     names.iter().filter(|name| name.starts_with("erase-")).try_for_each(|name| {
-        let dead = dir.join(name);
-        overwrite(fs, &dead, |_| {})?;
-        fs.remove(&dead)?;
+        let erasing = dir.join(name);
+        overwrite(fs, &erasing, |_| {})?;
+        fs.remove(&erasing)?;
         fs.sync_dir(dir)
     })
 }
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn header_round_trips_and_rejects_bit_flips() {
-        let header = Header { seq: 3, epoch: 0x0102_0304_0506_0708, chain: [9; 16], began: Timestamp(5) };
+        let header = Header { seq: 3, epoch: 0x0102_0304_0506_0708, chain: [9; 16], started_at: Timestamp(5) };
         let block = header.block();
         assert_eq!(block.len(), RECORDS_AT as usize);
         assert_eq!(Header::read(&block), HeaderState::Good(header));

@@ -19,11 +19,11 @@ const OPTIONS: Options = Options {
 };
 const DIR: &str = "log";
 
-fn ground(fs: &SimFs, inline: bool) -> Ground {
-    Ground {
+fn env(fs: &SimFs, inline: bool) -> LogEnv {
+    LogEnv {
         fs: Arc::new(fs.clone()),
         dir: DIR.into(),
-        chance: Arc::new(SeededEntropy::new(fs.steps() + 1)),
+        entropy: Arc::new(SeededEntropy::new(fs.steps() + 1)),
         clock: Arc::new(ManualClock::new(Timestamp(0))),
         failed: Box::new(|_| {}),
         inline,
@@ -31,7 +31,7 @@ fn ground(fs: &SimFs, inline: bool) -> Ground {
 }
 
 fn open(fs: &SimFs) -> Result<Log, OpenError> {
-    Log::open(ground(fs, true), OPTIONS)
+    Log::open(env(fs, true), OPTIONS)
 }
 
 /// Builds an entry whose payload is derived from its term and index.
@@ -42,7 +42,7 @@ fn entry(term: u64, index: u64, size: usize) -> Entry {
 
 /// One operation of the workload.
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     Entry(Entry),
     Vote(Vote),
     Truncate(Option<LogId>),
@@ -65,22 +65,22 @@ impl Content {
         Self { vote: log.vote(), purged: log.purged(), last: log.last(), entries }
     }
 
-    fn after(acts: &[Act]) -> Self {
+    fn after(actions: &[Action]) -> Self {
         let mut content = Self::default();
-        for act in acts {
-            match act {
-                Act::Entry(entry) => {
+        for action in actions {
+            match action {
+                Action::Entry(entry) => {
                     content.last = Some(entry.log_id);
                     content.entries.push(entry.clone());
                 }
-                Act::Vote(vote) => content.vote = Some(*vote),
-                Act::Renew => {}
-                Act::Truncate(last) => {
+                Action::Vote(vote) => content.vote = Some(*vote),
+                Action::Renew => {}
+                Action::Truncate(last) => {
                     let from = last.map_or(0, |last| last.index + 1);
                     content.entries.retain(|entry| entry.log_id.index < from);
                     content.last = *last;
                 }
-                Act::Purge(upto) => {
+                Action::Purge(upto) => {
                     content.purged = Some(*upto);
                     content.entries.retain(|entry| entry.log_id.index > upto.index);
                 }
@@ -91,30 +91,30 @@ impl Content {
 }
 
 /// Returns the workload as groups of actions. Each group is one flush.
-fn workload() -> Vec<Vec<Act>> {
-    let mut groups = vec![vec![Act::Vote(Vote::new(1, 1))], vec![Act::Vote(Vote::new_committed(1, 1))]];
+fn workload() -> Vec<Vec<Action>> {
+    let mut groups = vec![vec![Action::Vote(Vote::new(1, 1))], vec![Action::Vote(Vote::new_committed(1, 1))]];
     for index in 0..12 {
-        groups.push(vec![Act::Entry(entry(1, index, 700 + 300 * usize::try_from(index % 5).unwrap()))]);
+        groups.push(vec![Action::Entry(entry(1, index, 700 + 300 * usize::try_from(index % 5).unwrap()))]);
     }
-    groups.push((12..20).map(|index| Act::Entry(entry(1, index, 2000))).collect());
-    groups.push(vec![Act::Truncate(Some(log_id(1, 1, 16))), Act::Vote(Vote::new(2, 1)), Act::Entry(entry(2, 17, 900))]);
-    groups.push(vec![Act::Renew, Act::Purge(log_id(1, 1, 13)), Act::Entry(entry(2, 18, 5000))]);
+    groups.push((12..20).map(|index| Action::Entry(entry(1, index, 2000))).collect());
+    groups.push(vec![Action::Truncate(Some(log_id(1, 1, 16))), Action::Vote(Vote::new(2, 1)), Action::Entry(entry(2, 17, 900))]);
+    groups.push(vec![Action::Renew, Action::Purge(log_id(1, 1, 13)), Action::Entry(entry(2, 18, 5000))]);
     for index in 19..26 {
-        groups.push(vec![Act::Entry(entry(2, index, 1500)), Act::Vote(Vote::new(index, 1))]);
+        groups.push(vec![Action::Entry(entry(2, index, 1500)), Action::Vote(Vote::new(index, 1))]);
     }
-    groups.push(vec![Act::Purge(log_id(2, 1, 23)), Act::Entry(entry(2, 26, 10))]);
-    groups.push(vec![Act::Renew, Act::Vote(Vote::new(27, 1))]);
-    groups.push(vec![Act::Truncate(Some(log_id(2, 1, 24))), Act::Entry(entry(3, 25, 100))]);
+    groups.push(vec![Action::Purge(log_id(2, 1, 23)), Action::Entry(entry(2, 26, 10))]);
+    groups.push(vec![Action::Renew, Action::Vote(Vote::new(27, 1))]);
+    groups.push(vec![Action::Truncate(Some(log_id(2, 1, 24))), Action::Entry(entry(3, 25, 100))]);
     groups
 }
 
 /// Runs the workload until it fails. Returns the numbers of acknowledged and submitted actions.
-fn run(log: &Log, groups: &[Vec<Act>]) -> (usize, usize) {
+fn run(log: &Log, groups: &[Vec<Action>]) -> (usize, usize) {
     let (sender, receiver) = mpsc::channel();
     let (mut asked, mut known) = (0, 0);
     for group in groups {
         let mut ops = Vec::new();
-        for act in group {
+        for action in group {
             asked += 1;
             let (sender, at) = (sender.clone(), asked);
             let done: Done = Box::new(move |result| {
@@ -122,14 +122,14 @@ fn run(log: &Log, groups: &[Vec<Act>]) -> (usize, usize) {
                     sender.send(at).unwrap_or(())
                 }
             });
-            if let Act::Vote(vote) = act {
+            if let Action::Vote(vote) = action {
                 log.submit(std::mem::take(&mut ops));
                 done(log.save_vote(*vote));
                 continue;
             }
             let mut memory = log.0.shared.memory();
-            match act.clone() {
-                Act::Entry(entry) => {
+            match action.clone() {
+                Action::Entry(entry) => {
                     memory.append(entry.clone()).unwrap();
                     memory.released = entry.log_id.index;
                     // Entries that the workload later truncates are never committed.
@@ -138,17 +138,17 @@ fn run(log: &Log, groups: &[Vec<Act>]) -> (usize, usize) {
                     }
                     ops.push(Op::Append(vec![entry], done));
                 }
-                Act::Vote(_) => {}
-                Act::Truncate(last) => {
+                Action::Vote(_) => {}
+                Action::Truncate(last) => {
                     let from = last.map_or(0, |last| last.index + 1);
                     memory.truncate(from, last);
                     ops.push(Op::Truncate(from));
                 }
-                Act::Purge(upto) => {
+                Action::Purge(upto) => {
                     memory.purge(upto);
                     ops.push(Op::Purge(upto));
                 }
-                Act::Renew => ops.push(Op::Renew(Timestamp(0))),
+                Action::Renew => ops.push(Op::RotateIfOld(Timestamp(0))),
             }
         }
         log.submit(ops);
@@ -163,7 +163,7 @@ fn run(log: &Log, groups: &[Vec<Act>]) -> (usize, usize) {
 #[test]
 fn acknowledged_writes_survive_power_cut_at_any_step() {
     let groups = workload();
-    let acts: Vec<Act> = groups.concat();
+    let actions: Vec<Action> = groups.concat();
     let mut step = 0;
     loop {
         let fs = SimFs::new();
@@ -186,22 +186,22 @@ fn acknowledged_writes_survive_power_cut_at_any_step() {
                 let log = open(&fs).unwrap_or_else(|error| panic!("{what}: {error}"));
                 let found = Content::of(&log);
                 assert!(log.committed() <= log.last(), "{what}: the commit index is beyond the end of the log");
-                let agrees = (known..=asked).find(|count| Content::after(&acts[..*count]) == found);
+                let agrees = (known..=asked).find(|count| Content::after(&actions[..*count]) == found);
                 let Some(count) = agrees else {
                     panic!("{what}: acknowledged {known} of {asked}, found {found:#?}");
                 };
                 // The recovered log accepts new writes and retains the earlier ones.
                 let next = found.last.map_or(0, |last| last.index + 1);
-                let more = vec![Act::Entry(entry(9, next, 333)), Act::Vote(Vote::new(99, 1))];
+                let more = vec![Action::Entry(entry(9, next, 333)), Action::Vote(Vote::new(99, 1))];
                 assert_eq!(run(&log, std::slice::from_ref(&more)), (2, 2), "{what}");
                 drop(log);
-                let expected = Content::after(&[&acts[..count], &more].concat());
+                let expected = Content::after(&[&actions[..count], &more].concat());
                 let log = open(&fs.after_crash(Loss::All, 0)).unwrap_or_else(|error| panic!("{what}, again: {error}"));
                 assert_eq!(Content::of(&log), expected, "{what}, again");
             }
         }
         if finished {
-            assert_eq!(known, acts.len());
+            assert_eq!(known, actions.len());
             break;
         }
         step += 1;
@@ -222,19 +222,19 @@ fn disk_error_is_fatal_and_never_acknowledged() {
         let failed = Box::new(move |_: &str| {
             counted.fetch_add(1, Ordering::SeqCst);
         });
-        let Ok(log) = Log::open(Ground { failed, ..ground(&fs, true) }, OPTIONS) else { continue };
+        let Ok(log) = Log::open(LogEnv { failed, ..env(&fs, true) }, OPTIONS) else { continue };
         let (known, asked) = run(&log, &groups);
         assert_eq!(calls.load(Ordering::SeqCst), 1, "step {step}");
         assert!(log.append(vec![entry(9, 99, 1)], Box::new(|_| {})).is_err());
         // An operation that reaches the writer after the failure gets an error.
-        let (sender, told) = mpsc::channel();
+        let (sender, reported) = mpsc::channel();
         log.flush(Box::new(move |result| drop(sender.send(result))));
-        assert!(told.recv().is_ok_and(|result| result.is_err()), "step {step}");
+        assert!(reported.recv().is_ok_and(|result| result.is_err()), "step {step}");
         assert!(log.close().is_err());
         let log = open(&fs.after_crash(Loss::All, 0)).unwrap();
         let found = Content::of(&log);
-        let acts = groups.concat();
-        assert!((known..=asked).any(|count| Content::after(&acts[..count]) == found), "step {step}");
+        let actions = groups.concat();
+        assert!((known..=asked).any(|count| Content::after(&actions[..count]) == found), "step {step}");
     }
 }
 
@@ -299,10 +299,10 @@ fn purge_frees_segments_and_removes_entries() {
     let fs = SimFs::new();
     let log = open(&fs).unwrap();
     for index in 0..40 {
-        run(&log, &[vec![Act::Entry(entry(1, index, 1000))]]);
+        run(&log, &[vec![Action::Entry(entry(1, index, 1000))]]);
     }
     let before = log.bytes();
-    run(&log, &[vec![Act::Purge(log_id(1, 1, 30))]]);
+    run(&log, &[vec![Action::Purge(log_id(1, 1, 30))]]);
     assert!(log.bytes() < before / 2);
     assert_eq!(Content::of(&log).entries.len(), 9);
     assert!(log.read(0..5, u64::MAX).unwrap().is_empty());
@@ -315,7 +315,7 @@ fn purge_erases_nothing_until_its_record_is_written() {
     let fs = SimFs::new();
     let log = open(&fs).unwrap();
     for index in 0..40 {
-        run(&log, &[vec![Act::Entry(entry(1, index, 1000))]]);
+        run(&log, &[vec![Action::Entry(entry(1, index, 1000))]]);
     }
     // The second purge is requested while the first is still queued.
     log.0.shared.memory().purge(log_id(1, 1, 10));
@@ -327,23 +327,23 @@ fn purge_erases_nothing_until_its_record_is_written() {
 #[test]
 fn entries_expire_without_further_writes() {
     let (fs, clock) = (SimFs::new(), Arc::new(ManualClock::new(Timestamp(7))));
-    let open = || Log::open(Ground { clock: clock.clone(), ..ground(&fs, true) }, OPTIONS).unwrap();
+    let open = || Log::open(LogEnv { clock: clock.clone(), ..env(&fs, true) }, OPTIONS).unwrap();
     let log = open();
-    run(&log, &[vec![Act::Vote(Vote::new(3, 1)), Act::Entry(entry(1, 0, 1000))]]);
-    let look = |log: &Log, seconds| {
+    run(&log, &[vec![Action::Vote(Vote::new(3, 1)), Action::Entry(entry(1, 0, 1000))]]);
+    let expired_after = |log: &Log, seconds| {
         clock.advance(seconds);
-        log.renew();
-        log.outdated()
+        log.rotate_if_old();
+        log.last_expired()
     };
-    assert_eq!((look(&log, 99), segments(&fs).len()), (None, 2), "the segment is not old yet");
-    assert_eq!((look(&log, 1), segments(&fs).len()), (None, 3), "the segment was rotated");
-    run(&log, &[vec![Act::Entry(entry(1, 1, 1000))]]);
-    assert_eq!(look(&log, 99), None);
+    assert_eq!((expired_after(&log, 99), segments(&fs).len()), (None, 2), "the segment is not old yet");
+    assert_eq!((expired_after(&log, 1), segments(&fs).len()), (None, 3), "the segment was rotated");
+    run(&log, &[vec![Action::Entry(entry(1, 1, 1000))]]);
+    assert_eq!(expired_after(&log, 99), None);
     // Segment age survives a restart.
     log.close().unwrap();
     let log = open();
-    assert_eq!(look(&log, 1), Some(0));
-    run(&log, &[vec![Act::Purge(log_id(1, 1, 0))]]);
+    assert_eq!(expired_after(&log, 1), Some(0));
+    run(&log, &[vec![Action::Purge(log_id(1, 1, 0))]]);
     let holds = |index| {
         let EntryPayload::Normal(batch) = entry(1, index, 1000).payload else { unreachable!() };
         let names = fs.list(Path::new(DIR)).unwrap();
@@ -353,12 +353,12 @@ fn entries_expire_without_further_writes() {
         })
     };
     assert!(!holds(0) && holds(1));
-    assert_eq!((look(&log, 100), log.vote()), (Some(1), Some(Vote::new(3, 1))));
+    assert_eq!((expired_after(&log, 100), log.vote()), (Some(1), Some(Vote::new(3, 1))));
 
     // If all its entries are already purged, rotating the segment is enough to erase it.
-    run(&log, &[vec![Act::Entry(entry(1, 2, 1000)), Act::Purge(log_id(1, 1, 2))]]);
+    run(&log, &[vec![Action::Entry(entry(1, 2, 1000)), Action::Purge(log_id(1, 1, 2))]]);
     assert!(holds(2), "the entry is in the active segment");
-    assert_eq!(look(&log, 100), None);
+    assert_eq!(expired_after(&log, 100), None);
     assert!(!holds(2));
 }
 
@@ -375,9 +375,9 @@ fn erased_segments_are_reused_while_space_is_plentiful() {
     };
     let mut most = 0;
     for index in 0..400 {
-        run(&log, &[vec![Act::Entry(entry(1, index, 1000))]]);
+        run(&log, &[vec![Action::Entry(entry(1, index, 1000))]]);
         if index % 70 == 69 {
-            run(&log, &[vec![Act::Purge(log_id(1, 1, index - 3))]]);
+            run(&log, &[vec![Action::Purge(log_id(1, 1, index - 3))]]);
             assert_eq!(blanks(), 4);
             most = most.max(fs.list(Path::new(DIR)).unwrap().len());
         }
@@ -390,10 +390,10 @@ fn erased_segments_are_reused_while_space_is_plentiful() {
     let first = log.purged().unwrap().index + 1;
     assert_eq!(Content::of(&log).entries, (first..400).map(|index| entry(1, index, 1000)).collect::<Vec<_>>());
 
-    run(&log, &[vec![Act::Purge(log_id(1, 1, 398))]]);
+    run(&log, &[vec![Action::Purge(log_id(1, 1, 398))]]);
     assert!(blanks() > 0);
     log.mark_full();
-    log.0.shared.shelf.work(&log.0.shared);
+    log.0.shared.segment_pool.work(&log.0.shared);
     assert_eq!(blanks(), 0, "erased segments are removed on a full disk");
 }
 
@@ -401,7 +401,7 @@ fn erased_segments_are_reused_while_space_is_plentiful() {
 fn segments_are_reused_under_concurrent_writes() {
     const LAST: u64 = 30_000;
     let fs = SimFs::new();
-    let log = Log::open(ground(&fs, false), OPTIONS).unwrap();
+    let log = Log::open(env(&fs, false), OPTIONS).unwrap();
     for index in 0..=LAST {
         log.append(vec![entry(1, index, 1000)], Box::new(|result| assert!(result.is_ok()))).unwrap();
         log.release(index);
@@ -424,7 +424,7 @@ fn unapplied_entries_use_bounded_memory() {
         assert!(log.0.shared.memory().tail_bytes() <= OPTIONS.unapplied_bytes, "after entry {index}");
     }
     assert_eq!(Content::of(&log).entries, (0..60).map(|index| entry(1, index, 1000)).collect::<Vec<_>>());
-    assert!(!log.is_at_hand(40) && log.is_at_hand(59));
+    assert!(!log.is_cached(40) && log.is_cached(59));
     log.release(60);
     assert!(log.0.shared.memory().tail_bytes() <= OPTIONS.tail_bytes);
 }
@@ -432,7 +432,7 @@ fn unapplied_entries_use_bounded_memory() {
 #[test]
 fn detects_full_disk_before_data_loss_and_recovers() {
     let fs = SimFs::new();
-    let log = Log::open(ground(&fs, false), Options { reserve_bytes: 8 << 10, ..OPTIONS }).unwrap();
+    let log = Log::open(env(&fs, false), Options { reserve_bytes: 8 << 10, ..OPTIONS }).unwrap();
     let write = |index| {
         let (sender, receiver) = mpsc::channel();
         log.append(vec![entry(1, index, 1000)], Box::new(move |result| drop(sender.send(result)))).unwrap();
@@ -449,9 +449,9 @@ fn detects_full_disk_before_data_loss_and_recovers() {
     // An accepted write still fits, although new writes would be rejected.
     write(index);
     fs.limit(None);
-    let woken = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     while log.is_full() {
-        assert!(woken.elapsed() < Duration::from_secs(10));
+        assert!(started_at.elapsed() < Duration::from_secs(10));
         thread::yield_now();
     }
     write(index + 1);
@@ -463,9 +463,9 @@ fn detects_full_disk_before_data_loss_and_recovers() {
 fn close_does_not_wait_for_space_or_lose_acknowledged_entries() {
     let fs = SimFs::new();
     let failures = Arc::new(Mutex::new(Vec::new()));
-    let told = Arc::clone(&failures);
+    let reported = Arc::clone(&failures);
     let ground =
-        Ground { failed: Box::new(move |why: &str| told.lock().unwrap().push(why.to_owned())), ..ground(&fs, false) };
+        LogEnv { failed: Box::new(move |why: &str| reported.lock().unwrap().push(why.to_owned())), ..env(&fs, false) };
     let log = Log::open(ground, OPTIONS).unwrap();
     let (sender, receiver) = mpsc::channel();
     let append = |index| {
@@ -481,9 +481,9 @@ fn close_does_not_wait_for_space_or_lose_acknowledged_entries() {
     fs.limit(Some(60 << 10));
     // Append more than the existing segments hold, so the last entries wait for space.
     (1..80).for_each(append);
-    let woken = std::time::Instant::now();
-    while !*log.starving().borrow() {
-        assert!(woken.elapsed() < Duration::from_secs(10));
+    let started_at = std::time::Instant::now();
+    while !*log.stalled().borrow() {
+        assert!(started_at.elapsed() < Duration::from_secs(10));
         thread::yield_now();
     }
     assert!(log.is_full());
@@ -500,12 +500,12 @@ fn close_does_not_wait_for_space_or_lose_acknowledged_entries() {
 #[test]
 fn vote_is_not_blocked_by_entries_waiting_for_space() {
     let fs = SimFs::new();
-    let log = Log::open(ground(&fs, false), OPTIONS).unwrap();
+    let log = Log::open(env(&fs, false), OPTIONS).unwrap();
     fs.limit(Some(60 << 10));
     (0..80).for_each(|index| log.append(vec![entry(1, index, 1000)], Box::new(|_| {})).unwrap());
-    let woken = std::time::Instant::now();
-    while !*log.starving().borrow() {
-        assert!(woken.elapsed() < Duration::from_secs(10));
+    let started_at = std::time::Instant::now();
+    while !*log.stalled().borrow() {
+        assert!(started_at.elapsed() < Duration::from_secs(10));
         thread::yield_now();
     }
     let vote = Vote::new(7, 2);
@@ -518,17 +518,17 @@ fn vote_is_not_blocked_by_entries_waiting_for_space() {
 fn large_record_skips_the_small_first_segment() {
     let fs = SimFs::new();
     let options = Options { segment_bytes: 12 << 20, ..OPTIONS };
-    let log = Log::open(ground(&fs, true), options).unwrap();
-    assert_eq!(run(&log, &[vec![Act::Entry(entry(1, 0, 6 << 20))], vec![Act::Entry(entry(1, 1, 10))]]), (2, 2));
+    let log = Log::open(env(&fs, true), options).unwrap();
+    assert_eq!(run(&log, &[vec![Action::Entry(entry(1, 0, 6 << 20))], vec![Action::Entry(entry(1, 1, 10))]]), (2, 2));
     let expected = Content::of(&log);
     log.close().unwrap();
-    assert_eq!(Content::of(&Log::open(ground(&fs, true), options).unwrap()), expected);
+    assert_eq!(Content::of(&Log::open(env(&fs, true), options).unwrap()), expected);
 }
 
 #[test]
 fn many_writers_share_a_flush() {
     let dir = tempfile::tempdir().unwrap();
-    let ground = Ground { fs: Arc::new(crate::fs::OsFs), dir: dir.path().into(), ..ground(&SimFs::new(), false) };
+    let ground = LogEnv { fs: Arc::new(crate::fs::OsFs), dir: dir.path().into(), ..env(&SimFs::new(), false) };
     let log = Log::open(ground, Options { segment_bytes: 1 << 20, ..OPTIONS }).unwrap();
     let (sender, receiver) = mpsc::channel();
     for index in 0..2000 {
@@ -540,8 +540,8 @@ fn many_writers_share_a_flush() {
         .unwrap();
     }
     drop(sender);
-    let told: Vec<(u64, bool)> = receiver.iter().collect();
-    assert_eq!(told, (0..2000).map(|index| (index, true)).collect::<Vec<_>>(), "in order, each once");
+    let reported: Vec<(u64, bool)> = receiver.iter().collect();
+    assert_eq!(reported, (0..2000).map(|index| (index, true)).collect::<Vec<_>>(), "in order, each once");
     assert!(log.flushes() < 1000, "{} flushes", log.flushes());
     log.close().unwrap();
 }

@@ -24,7 +24,7 @@ pub(super) enum Op {
     Truncate(u64),
     Purge(LogId),
     /// Starts a new segment if the current one has entries and was started at or before this time.
-    Renew(Timestamp),
+    RotateIfOld(Timestamp),
     /// Writes the commit index, and calls back once all earlier operations are durable.
     Flush(Done),
 }
@@ -34,7 +34,7 @@ pub(super) struct Writer {
     chain: Chain,
     /// Unflushed records for the active segment, starting at its `end`. For a new segment this includes the header.
     buffer: Vec<u8>,
-    placed: Vec<(LogId, Slot)>,
+    pending_slots: Vec<(LogId, Slot)>,
     /// The values written so far. Those in `Memory` are ahead by whatever is still queued.
     vote: Option<Vote>,
     purged: Option<LogId>,
@@ -45,20 +45,20 @@ impl Writer {
     /// Creates a writer that continues from the recovered `memory`.
     pub(super) fn new(chain: Chain, memory: &Memory) -> Self {
         let (vote, purged, committed) = (memory.vote, memory.purged, memory.committed);
-        Self { chain, buffer: Vec::new(), placed: Vec::new(), vote, purged, committed }
+        Self { chain, buffer: Vec::new(), pending_slots: Vec::new(), vote, purged, committed }
     }
 
     /// Performs `ops` and calls their callbacks.
     pub(super) fn process(&mut self, shared: &Shared, ops: Vec<Op>) {
         let mut waiting = Vec::new();
-        let steps = ops_and_waiting(ops, &mut waiting);
+        let steps = split_ops(ops, &mut waiting);
         let flushes = shared.flushes.load(Ordering::Relaxed);
-        shared.pace.begin();
+        shared.flush_timer.begin();
         let result = match shared.failed() {
             Some(message) => Err(io::Error::other(message)),
             None => self.write_all(shared, steps),
         };
-        shared.pace.end(shared.flushes.load(Ordering::Relaxed) > flushes);
+        shared.flush_timer.end(shared.flushes.load(Ordering::Relaxed) > flushes);
         if let Err(error) = &result {
             // Call the failure hook before any callback, since it may end the process.
             shared.fail(&error.to_string());
@@ -81,16 +81,16 @@ impl Writer {
                 }
                 Step::Committed => self.put_committed(shared)?,
                 // The previous segment can now be erased if its entries are purged.
-                Step::Renew(limit) => purged |= self.renew(shared, limit)?,
+                Step::RotateIfOld(limit) => purged |= self.rotate_if_old(shared, limit)?,
             }
         }
         self.flush(shared)?;
         if purged {
-            shared.shelf.want_horizon();
+            shared.segment_pool.request_horizon();
             // Do not use the purge position in `Memory`, which may include a later purge that is not written yet.
             let segments = shared.memory().take_purged(self.purged);
             if !segments.is_empty() {
-                shared.shelf.erase(segments);
+                shared.segment_pool.erase(segments);
             }
         }
         Ok(())
@@ -136,7 +136,7 @@ impl Writer {
         if let Record::Entry(entry) = record {
             let offset = flushed.saturating_add(u32::try_from(start).unwrap_or(u32::MAX));
             let size = u32::try_from(self.buffer.len() - start).unwrap_or(u32::MAX);
-            self.placed.push((entry.log_id, Slot { seq: segment.seq, offset, size }));
+            self.pending_slots.push((entry.log_id, Slot { seq: segment.seq, offset, size }));
         }
     }
 
@@ -160,8 +160,8 @@ impl Writer {
             segment.end = end;
         }
         memory.durable = memory.point(seq, end, self.chain);
-        for (log_id, slot) in self.placed.drain(..) {
-            memory.written(log_id, slot);
+        for (log_id, slot) in self.pending_slots.drain(..) {
+            memory.mark_written(log_id, slot);
         }
         memory.trim(&shared.options);
         drop(memory);
@@ -171,19 +171,19 @@ impl Writer {
         }
         if start == 0 {
             // The segment is part of the log only now. A second blank segment after a torn one would look like a gap.
-            shared.shelf.want_next();
-            shared.shelf.want_horizon();
+            shared.segment_pool.request_next();
+            shared.segment_pool.request_horizon();
         }
-        shared.watch_space();
+        shared.check_free_space();
         Ok(())
     }
 
     /// Switches to the next segment early if the current one is old. Does so only if the next one is ready, so that
     /// rotation never waits for disk space.
-    fn renew(&mut self, shared: &Shared, limit: Timestamp) -> io::Result<bool> {
+    fn rotate_if_old(&mut self, shared: &Shared, limit: Timestamp) -> io::Result<bool> {
         self.flush(shared)?;
-        let is_old = |segment: &Segment| segment.highest.is_some() && segment.began <= limit;
-        if !shared.memory().segments.back().is_some_and(is_old) || !shared.shelf.has_next() {
+        let is_old = |segment: &Segment| segment.highest.is_some() && segment.started_at <= limit;
+        if !shared.memory().segments.back().is_some_and(is_old) || !shared.segment_pool.has_next() {
             return Ok(false);
         }
         self.roll(shared, 0)?;
@@ -193,19 +193,19 @@ impl Writer {
     /// Switches to the next segment. It starts with the vote, purge and commit records, which must survive the erasure
     /// of earlier segments.
     fn roll(&mut self, shared: &Shared, needed: usize) -> io::Result<()> {
-        let spare = shared.shelf.take_next(shared).ok_or_else(|| io::Error::other("the raft log is closing"))?;
+        let spare = shared.segment_pool.take_next(shared).ok_or_else(|| io::Error::other("the raft log is closing"))?;
         let mut epoch = [0; 8];
-        shared.chance.fill(&mut epoch);
+        shared.entropy.fill(&mut epoch);
         let epoch = u64::from_le_bytes(epoch);
-        let began = shared.clock.now();
-        self.buffer = Header { seq: spare.seq, epoch, chain: self.chain, began }.block();
+        let started_at = shared.clock.now();
+        self.buffer = Header { seq: spare.seq, epoch, chain: self.chain, started_at }.block();
         let mut memory = shared.memory();
         let capacity = spare.capacity;
         let (seq, file) = (spare.seq, spare.file);
-        memory.segments.push_back(Segment { seq, epoch, began, capacity, end: 0, highest: None, file });
+        memory.segments.push_back(Segment { seq, epoch, started_at, capacity, end: 0, highest: None, file });
         drop(memory);
-        let kept = [self.vote.map(Record::Vote), self.purged.map(Record::Purge), self.committed.map(Record::Committed)];
-        for record in kept.iter().flatten() {
+        let carried_over = [self.vote.map(Record::Vote), self.purged.map(Record::Purge), self.committed.map(Record::Committed)];
+        for record in carried_over.iter().flatten() {
             self.encode(shared, record);
         }
         if (capacity as usize).saturating_sub(self.buffer.len()) >= needed {
@@ -224,10 +224,10 @@ impl Writer {
 enum Step {
     Write(Record),
     Committed,
-    Renew(Timestamp),
+    RotateIfOld(Timestamp),
 }
 
-fn ops_and_waiting(ops: Vec<Op>, waiting: &mut Vec<Done>) -> Vec<Step> {
+fn split_ops(ops: Vec<Op>, waiting: &mut Vec<Done>) -> Vec<Step> {
     let mut steps = Vec::with_capacity(ops.len() + 1);
     for op in ops {
         match op {
@@ -239,7 +239,7 @@ fn ops_and_waiting(ops: Vec<Op>, waiting: &mut Vec<Done>) -> Vec<Step> {
             Op::Vote(vote) => steps.push(Step::Write(Record::Vote(vote))),
             Op::Truncate(from) => steps.push(Step::Write(Record::Truncate(from))),
             Op::Purge(upto) => steps.push(Step::Write(Record::Purge(upto))),
-            Op::Renew(limit) => steps.push(Step::Renew(limit)),
+            Op::RotateIfOld(limit) => steps.push(Step::RotateIfOld(limit)),
             Op::Flush(done) => {
                 steps.push(Step::Committed);
                 waiting.push(done);

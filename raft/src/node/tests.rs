@@ -12,39 +12,39 @@ use tempfile::TempDir;
 use super::*;
 use crate::fs::Fs as _;
 use crate::fs::sim::{Fault, Loss, SimFs};
-use crate::link::Nobody;
-use crate::link::message::{Installed, Offer};
+use crate::link::NoopDialer;
+use crate::link::message::{InstallResult, Offer};
 use crate::log;
-use crate::options::{Fresh, Timing};
+use crate::options::{InitMode, Timing};
 use crate::transfer::examine_and_install;
 use crate::types::{Batch, Entry, LogId, Membership, Vote, log_id};
 
 /// An observer that counts its calls.
 #[derive(Default)]
-struct Told {
+struct CountingObserver {
     applied: Mutex<u64>,
     failures: Mutex<Vec<String>>,
     /// The number of `before_purge` calls, and whether they fail.
-    asked: AtomicU64,
-    keeps: AtomicBool,
+    purge_calls: AtomicU64,
+    blocks_purge: AtomicBool,
     /// The number of `has_room` calls, and whether they return `false`.
-    asked_for_room: AtomicU64,
+    has_room_calls: AtomicU64,
     is_full: AtomicBool,
 }
 
-impl Observer for Told {
+impl Observer for CountingObserver {
     fn applied(&self, _position: Position, commands: &[(Command, Outcome)]) {
         *self.applied.lock().unwrap() += commands.len() as u64;
     }
 
     fn has_room(&self) -> bool {
-        self.asked_for_room.fetch_add(1, Ordering::SeqCst);
+        self.has_room_calls.fetch_add(1, Ordering::SeqCst);
         !self.is_full.load(Ordering::SeqCst)
     }
 
     fn before_purge(&self) -> io::Result<()> {
-        self.asked.fetch_add(1, Ordering::SeqCst);
-        if self.keeps.load(Ordering::SeqCst) { Err(io::Error::other("not durable yet")) } else { Ok(()) }
+        self.purge_calls.fetch_add(1, Ordering::SeqCst);
+        if self.blocks_purge.load(Ordering::SeqCst) { Err(io::Error::other("not durable yet")) } else { Ok(()) }
     }
 
     fn replaced(&self, _store: &Store) {}
@@ -60,53 +60,53 @@ fn command(size: usize) -> Command {
     Command { request, at: Timestamp(0), before, signature, changes: Vec::new(), intent: vec![0; size] }
 }
 
-fn start(fs: &SimFs, dir: &Path, told: &Arc<Told>) -> Result<Node, StartError> {
-    start_with(fs, dir, told, u64::MAX)
+fn start(fs: &SimFs, dir: &Path, observer: &Arc<CountingObserver>) -> Result<Node, StartError> {
+    start_with(fs, dir, observer, u64::MAX)
 }
 
-fn start_with(fs: &SimFs, dir: &Path, told: &Arc<Told>, log_bytes_max: u64) -> Result<Node, StartError> {
-    start_as(Fresh::Found, fs, dir, told, log_bytes_max)
+fn start_with(fs: &SimFs, dir: &Path, observer: &Arc<CountingObserver>, log_bytes_max: u64) -> Result<Node, StartError> {
+    start_as(InitMode::Bootstrap, fs, dir, observer, log_bytes_max)
 }
 
-fn start_as(fresh: Fresh, fs: &SimFs, dir: &Path, told: &Arc<Told>, log_bytes_max: u64) -> Result<Node, StartError> {
+fn start_as(init_mode: InitMode, fs: &SimFs, dir: &Path, observer: &Arc<CountingObserver>, log_bytes_max: u64) -> Result<Node, StartError> {
     let options = Options {
         dir: "log".into(),
         node_id: 3,
-        fresh,
+        init_mode,
         fs: Arc::new(fs.clone()),
         entropy: Arc::new(SeededEntropy::new(fs.steps())),
         clock: Arc::new(ManualClock::new(Timestamp(0))),
         log: log::Options { segment_bytes: 64 << 10, reserve_bytes: 16 << 10, ..log::Options::default() },
         log_bytes_max,
         timing: Timing::default(),
-        dialer: Arc::new(Nobody),
+        dialer: Arc::new(NoopDialer),
         address: String::new(),
     };
     let store = Store::open(dir, &keyward_storage::Options::default())?;
-    Node::start(options, store, Arc::clone(told) as Arc<dyn Observer>)
+    Node::start(options, store, Arc::clone(observer) as Arc<dyn Observer>)
 }
 
 #[tokio::test]
 async fn starts_while_observer_blocks_purging() {
-    let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-    let node = start_with(&fs, dir.path(), &told, 64 << 10).unwrap();
+    let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+    let node = start_with(&fs, dir.path(), &observer, 64 << 10).unwrap();
     while node.status().purged.is_none() {
         assert_eq!(node.submit(command(5000)).await, Ok(Outcome::Done));
     }
     node.shutdown().await.unwrap();
     drop(node);
-    told.keeps.store(true, Ordering::SeqCst);
-    let node = start_with(&fs, dir.path(), &told, 64 << 10).unwrap();
+    observer.blocks_purge.store(true, Ordering::SeqCst);
+    let node = start_with(&fs, dir.path(), &observer, 64 << 10).unwrap();
     let purged = node.status().purged;
     for _ in 0..30 {
         assert_eq!(node.submit(command(5000)).await, Ok(Outcome::Done));
     }
     assert_eq!(node.status().purged, purged, "nothing is purged while the observer blocks it");
-    told.keeps.store(false, Ordering::SeqCst);
+    observer.blocks_purge.store(false, Ordering::SeqCst);
     while node.status().purged == purged {
         assert_eq!(node.submit(command(5000)).await, Ok(Outcome::Done));
     }
-    assert_eq!(*told.failures.lock().unwrap(), Vec::<String>::new());
+    assert_eq!(*observer.failures.lock().unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -123,20 +123,20 @@ async fn interrupted_bootstrap_is_retried() {
         fs
     };
     let voted = || {
-        let ground = Ground {
+        let env = LogEnv {
             fs: Arc::new(cut_off()),
             dir: "log".into(),
-            chance: Arc::new(SeededEntropy::new(1)),
+            entropy: Arc::new(SeededEntropy::new(1)),
             clock: Arc::new(ManualClock::new(Timestamp(0))),
             failed: Box::new(|_| {}),
             inline: true,
         };
-        Log::open(ground, log::Options::default()).is_ok_and(|log| log.vote().is_some() && log.last().is_none())
+        Log::open(env, log::Options::default()).is_ok_and(|log| log.vote().is_some() && log.last().is_none())
     };
-    let began = Instant::now();
+    let started_at = Instant::now();
     while !voted() {
         assert!(
-            began.elapsed() < Duration::from_secs(10),
+            started_at.elapsed() < Duration::from_secs(10),
             "the vote should be durable while the first entry waits for space"
         );
         tokio::task::yield_now().await;
@@ -151,8 +151,8 @@ async fn interrupted_bootstrap_is_retried() {
 #[tokio::test]
 async fn failed_flush_is_reported_and_not_acknowledged() {
     for steps in [0, 1, 2, 3, 5, 8] {
-        let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-        let node = start(&fs, dir.path(), &told).unwrap();
+        let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+        let node = start(&fs, dir.path(), &observer).unwrap();
         assert_eq!(node.submit(command(10)).await, Ok(Outcome::Done));
         fs.fail_at(fs.steps() + steps, Fault::Io);
         let mut acknowledged = 1;
@@ -166,14 +166,14 @@ async fn failed_flush_is_reported_and_not_acknowledged() {
             }
             acknowledged += 1;
         }
-        assert_eq!(told.failures.lock().unwrap().len().min(1), 1);
+        assert_eq!(observer.failures.lock().unwrap().len().min(1), 1);
         assert!(node.submit(command(1)).await.is_err());
         drop(node.shutdown().await);
         drop(node);
-        assert_eq!(*told.applied.lock().unwrap(), acknowledged);
+        assert_eq!(*observer.applied.lock().unwrap(), acknowledged);
         // The state never ran ahead of the log: the surviving log holds every acknowledged command.
-        let told = Arc::new(Told::default());
-        let node = start(&fs.after_crash(Loss::All, 0), dir.path(), &told).unwrap();
+        let observer = Arc::new(CountingObserver::default());
+        let node = start(&fs.after_crash(Loss::All, 0), dir.path(), &observer).unwrap();
         let read = node.read_commands(0..=u64::MAX - 1).unwrap();
         assert!(read.iter().map(|(_, commands)| commands.len() as u64).sum::<u64>() >= acknowledged);
     }
@@ -181,8 +181,8 @@ async fn failed_flush_is_reported_and_not_acknowledged() {
 
 #[tokio::test]
 async fn full_disk_rejects_writes_and_recovers() {
-    let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-    let node = start(&fs, dir.path(), &told).unwrap();
+    let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+    let node = start(&fs, dir.path(), &observer).unwrap();
     fs.limit(Some(220 << 10));
     let mut acknowledged: u64 = 0;
     let refused = loop {
@@ -195,22 +195,22 @@ async fn full_disk_rejects_writes_and_recovers() {
     assert!(matches!(refused, SubmitError::DiskFull { reserve_bytes } if reserve_bytes >= 16 << 10), "{refused}");
     assert!(node.status().disk_full);
     fs.limit(None);
-    let began = Instant::now();
+    let started_at = Instant::now();
     while matches!(node.submit(command(5000)).await, Err(SubmitError::DiskFull { .. })) {
-        assert!(began.elapsed() < Duration::from_secs(10), "the freed space was not detected");
+        assert!(started_at.elapsed() < Duration::from_secs(10), "the freed space was not detected");
         tokio::task::yield_now().await;
     }
     assert_eq!(node.submit(command(1)).await, Ok(Outcome::Done));
-    assert_eq!(*told.failures.lock().unwrap(), Vec::<String>::new());
+    assert_eq!(*observer.failures.lock().unwrap(), Vec::<String>::new());
     node.shutdown().await.unwrap();
-    assert_eq!(*told.applied.lock().unwrap(), acknowledged + 2);
+    assert_eq!(*observer.applied.lock().unwrap(), acknowledged + 2);
 }
 
 #[tokio::test]
 async fn full_disk_purges_log_retained_for_snapshot_receiver() {
-    let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-    let node = start_with(&fs, dir.path(), &told, 64 << 10).unwrap();
-    node.host.board.transit().keep(2, 0);
+    let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+    let node = start_with(&fs, dir.path(), &observer, 64 << 10).unwrap();
+    node.link_server.connections.retention().retain_for(2, 0);
     fs.limit(Some(220 << 10));
     loop {
         // Read the status once: between two reads, the disk could fill up and be purged.
@@ -221,18 +221,18 @@ async fn full_disk_purges_log_retained_for_snapshot_receiver() {
         assert_eq!(status.purged, None, "the log is retained while there is space");
         drop(node.submit(command(5000)).await);
     }
-    let began = Instant::now();
+    let started_at = Instant::now();
     while node.status().purged.is_none() || node.submit(command(1)).await.is_err() {
-        assert!(began.elapsed() < Duration::from_secs(10), "no space was freed: {:?}", node.status());
+        assert!(started_at.elapsed() < Duration::from_secs(10), "no space was freed: {:?}", node.status());
         tokio::task::yield_now().await;
     }
-    assert_eq!(*told.failures.lock().unwrap(), Vec::<String>::new());
+    assert_eq!(*observer.failures.lock().unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
 async fn dropping_node_completes_all_waiters() {
-    let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-    let node = start(&fs, dir.path(), &told).unwrap();
+    let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+    let node = start(&fs, dir.path(), &observer).unwrap();
     let waiting: Vec<_> = (0..2000).map(|_| node.enqueue(command(100)).unwrap()).collect();
     drop(node);
     let mut done = 0;
@@ -243,65 +243,65 @@ async fn dropping_node_completes_all_waiters() {
             Err(error) => assert!(matches!(error, SubmitError::Unknown | SubmitError::Stopped), "{error}"),
         }
     }
-    assert!(*told.applied.lock().unwrap() >= done);
+    assert!(*observer.applied.lock().unwrap() >= done);
 }
 
 #[tokio::test]
 async fn purge_waits_for_observer() {
-    let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-    told.keeps.store(true, Ordering::SeqCst);
-    let node = start_with(&fs, dir.path(), &told, 1).unwrap();
-    while told.asked.load(Ordering::SeqCst) < 3 {
+    let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+    observer.blocks_purge.store(true, Ordering::SeqCst);
+    let node = start_with(&fs, dir.path(), &observer, 1).unwrap();
+    while observer.purge_calls.load(Ordering::SeqCst) < 3 {
         assert_eq!(node.submit(command(100)).await, Ok(Outcome::Done));
     }
     assert_eq!(node.status().purged, None);
-    told.keeps.store(false, Ordering::SeqCst);
-    let began = Instant::now();
+    observer.blocks_purge.store(false, Ordering::SeqCst);
+    let started_at = Instant::now();
     while node.status().purged.is_none() {
-        assert!(began.elapsed() < Duration::from_secs(10), "the purge was not retried");
+        assert!(started_at.elapsed() < Duration::from_secs(10), "the purge was not retried");
         assert_eq!(node.submit(command(100)).await, Ok(Outcome::Done));
     }
-    assert_eq!(*told.failures.lock().unwrap(), Vec::<String>::new());
+    assert_eq!(*observer.failures.lock().unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
 async fn apply_waits_for_observer_capacity() {
-    let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-    let node = start(&fs, dir.path(), &told).unwrap();
+    let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+    let node = start(&fs, dir.path(), &observer).unwrap();
     assert_eq!(node.submit(command(100)).await, Ok(Outcome::Done));
-    told.is_full.store(true, Ordering::SeqCst);
-    let asked = told.asked_for_room.load(Ordering::SeqCst);
+    observer.is_full.store(true, Ordering::SeqCst);
+    let asked = observer.has_room_calls.load(Ordering::SeqCst);
     let mut waiting = tokio::spawn(node.enqueue(command(100)).unwrap());
-    while told.asked_for_room.load(Ordering::SeqCst) < asked + 2 {
+    while observer.has_room_calls.load(Ordering::SeqCst) < asked + 2 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(*told.applied.lock().unwrap(), 1);
+    assert_eq!(*observer.applied.lock().unwrap(), 1);
     assert!(!waiting.is_finished());
     assert!(!node.status().disk_full, "the observer may use a different disk");
-    told.is_full.store(false, Ordering::SeqCst);
+    observer.is_full.store(false, Ordering::SeqCst);
     assert_eq!((&mut waiting).await.unwrap(), Ok(Outcome::Done), "applying resumes on retry");
 
-    told.is_full.store(true, Ordering::SeqCst);
+    observer.is_full.store(true, Ordering::SeqCst);
     let waiting = tokio::spawn(node.enqueue(command(100)).unwrap());
-    let asked = told.asked_for_room.load(Ordering::SeqCst);
-    while told.asked_for_room.load(Ordering::SeqCst) == asked {
+    let asked = observer.has_room_calls.load(Ordering::SeqCst);
+    while observer.has_room_calls.load(Ordering::SeqCst) == asked {
         tokio::task::yield_now().await;
     }
     node.shutdown().await.unwrap();
     assert!(waiting.await.unwrap().is_err(), "shutdown does not wait for the observer");
-    told.is_full.store(false, Ordering::SeqCst);
+    observer.is_full.store(false, Ordering::SeqCst);
     drop(node);
-    let node = start(&fs, dir.path(), &told).unwrap();
+    let node = start(&fs, dir.path(), &observer).unwrap();
     assert_eq!(node.submit(command(100)).await, Ok(Outcome::Done));
-    assert_eq!(*told.applied.lock().unwrap(), 4, "the pending entry is applied at the next start");
-    assert_eq!(*told.failures.lock().unwrap(), Vec::<String>::new());
+    assert_eq!(*observer.applied.lock().unwrap(), 4, "the pending entry is applied at the next start");
+    assert_eq!(*observer.failures.lock().unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
 async fn erased_value_is_removed_from_database_files() {
     const VALUE: &[u8] = b"a value that is destroyed";
-    let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-    let node = start(&fs, dir.path(), &told).unwrap();
+    let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+    let node = start(&fs, dir.path(), &observer).unwrap();
     let files =
         || std::fs::read_dir(dir.path()).unwrap().map(|file| std::fs::read(file.unwrap().path()).unwrap_or_default());
     let is_there = || files().any(|bytes| bytes.windows(VALUE.len()).any(|window| window == VALUE));
@@ -309,10 +309,10 @@ async fn erased_value_is_removed_from_database_files() {
     for (change, stays) in [(Change::AddVersion { id: 1, blob }, true), (Change::EraseVersion { id: 1 }, false)] {
         let done = node.submit(Command { changes: vec![change], ..command(0) }).await;
         assert_eq!(done, Ok(Outcome::Done));
-        let began = Instant::now();
+        let started_at = Instant::now();
         while is_there() != stays {
             assert!(
-                began.elapsed() < Duration::from_secs(20),
+                started_at.elapsed() < Duration::from_secs(20),
                 "timed out waiting for the value's presence to be {stays}"
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -324,8 +324,8 @@ async fn erased_value_is_removed_from_database_files() {
 #[tokio::test]
 async fn unneeded_snapshot_is_acknowledged_once_entries_are_durable() {
     const LAST: u64 = 60;
-    let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-    let node = start_as(Fresh::Join, &fs, dir.path(), &told, u64::MAX).unwrap();
+    let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+    let node = start_as(InitMode::Join, &fs, dir.path(), &observer, u64::MAX).unwrap();
     let vote = Vote::new_committed(1, 9);
     let members = Membership::new_with_defaults(vec![BTreeSet::from([9])], [3]);
     let first = Entry { log_id: log_id(1, 9, 0), payload: EntryPayload::Membership(members) };
@@ -346,13 +346,13 @@ async fn unneeded_snapshot_is_acknowledged_once_entries_are_durable() {
     }
     assert!(!node.log.is_durable(LAST));
 
-    let theirs = TempDir::new().unwrap();
-    let store = Store::open(theirs.path(), &keyward_storage::Options::default()).unwrap();
+    let leader_dir = TempDir::new().unwrap();
+    let store = Store::open(leader_dir.path(), &keyward_storage::Options::default()).unwrap();
     let commands = [command(0)];
     let content = keyward_storage::Content::Commands(&commands);
     let entry = |index| keyward_storage::Entry { position: Position { term: 1, leader: 9, index }, content };
     store.writer().unwrap().apply(&(0..=LAST).map(entry).collect::<Vec<_>>()).unwrap();
-    let file = theirs.path().join("snapshot");
+    let file = leader_dir.path().join("snapshot");
     store.snapshot_into(&file).unwrap();
     let bytes = std::fs::read(&file).unwrap();
     let offer = Offer { vote, bytes: bytes.len() as u64, hash: Sha256::digest(&bytes).into() };
@@ -361,27 +361,27 @@ async fn unneeded_snapshot_is_acknowledged_once_entries_are_durable() {
     let early = tokio::time::timeout(Duration::from_millis(300), &mut installing).await;
     assert!(early.is_err(), "the leader would rely on entries that a power cut can lose: {early:?}");
     fs.limit(None);
-    assert_eq!(installing.await.unwrap(), Installed::Yes(vote));
+    assert_eq!(installing.await.unwrap(), InstallResult::Done(vote));
     assert!(node.log.is_durable(LAST));
     appended.await.unwrap();
-    assert_eq!(*told.failures.lock().unwrap(), Vec::<String>::new());
+    assert_eq!(*observer.failures.lock().unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
 async fn state_sum_mismatch_stops_the_node() {
-    let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
-    let node = start(&fs, dir.path(), &told).unwrap();
-    let (arrivals, dealer) = Arrivals::new();
-    drop(dealer); // outcomes are then delivered directly
-    assert_eq!(node.enqueue_for(&arrivals, command(10), StateSum::default()).unwrap().await, Ok(Outcome::Done));
+    let (fs, dir, observer) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(CountingObserver::default()));
+    let node = start(&fs, dir.path(), &observer).unwrap();
+    let (completions, dispatcher) = CompletionQueue::new();
+    drop(dispatcher); // outcomes are then delivered directly
+    assert_eq!(node.enqueue_for(&completions, command(10), StateSum::default()).unwrap().await, Ok(Outcome::Done));
     let other = StateSum::default().plus([1; 32]);
-    assert_eq!(node.enqueue_for(&arrivals, command(10), other).unwrap().await, Err(SubmitError::Unknown));
-    let said = async {
-        while told.failures.lock().unwrap().is_empty() {
+    assert_eq!(node.enqueue_for(&completions, command(10), other).unwrap().await, Err(SubmitError::Unknown));
+    let reported = async {
+        while observer.failures.lock().unwrap().is_empty() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), said).await.expect("the failure is reported");
-    let failures = told.failures.lock().unwrap();
+    tokio::time::timeout(Duration::from_secs(20), reported).await.expect("the failure is reported");
+    let failures = observer.failures.lock().unwrap();
     assert!(failures.iter().any(|failure| failure.contains("does not match the expected checksum")), "{failures:?}");
 }

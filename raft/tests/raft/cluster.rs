@@ -8,7 +8,7 @@ use keyward_model::{Outcome, Table};
 use keyward_raft::{ChangeError, ReadError, Role, SubmitError};
 use keyward_storage::Store;
 
-use crate::common::net::{Cluster, TIMING, Told, eventually};
+use crate::common::net::{Cluster, TIMING, TestObserver, eventually};
 use crate::common::{Leader, rows};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,7 +36,7 @@ async fn acknowledged_writes_are_readable_on_every_node() {
     let follower = (1..=3).find(|id| *id != leader).unwrap();
     let refused = cluster.node(follower).enqueue(Leader::default().peek()).err();
     assert_eq!(refused, Some(SubmitError::NotLeader { leader: Some(leader) }));
-    cluster.agree(29).await;
+    cluster.assert_converged(29).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,7 +50,7 @@ async fn failed_leader_is_replaced_and_rejoins_as_follower() {
         assert_ne!(cluster.leader().await, leader);
         cluster.start(leader);
         let last = cluster.write().await;
-        cluster.agree(last).await;
+        cluster.assert_converged(last).await;
     }
 }
 
@@ -59,10 +59,10 @@ async fn killed_leader_is_replaced_before_election_timeout() {
     for nodes in [3, 5] {
         let mut cluster = Cluster::of(nodes).await;
         // Time needed to detect the failure from missed heartbeats alone, without the closed connections.
-        let silence = Duration::from_millis(TIMING.election_max_ms + TIMING.election_min_ms - TIMING.heartbeat_ms);
+        let detection_timeout = Duration::from_millis(TIMING.election_max_ms + TIMING.election_min_ms - TIMING.heartbeat_ms);
         let mut gaps = Vec::new();
         // Timing is noisy on a busy machine; one short gap proves that the election did not wait for a timeout.
-        while gaps.len() < 10 && gaps.iter().all(|gap| *gap > silence / 3) {
+        while gaps.len() < 10 && gaps.iter().all(|gap| *gap > detection_timeout / 3) {
             cluster.write().await;
             let leader = cluster.leader().await;
             let began = Instant::now();
@@ -71,7 +71,7 @@ async fn killed_leader_is_replaced_before_election_timeout() {
             gaps.push(began.elapsed());
             cluster.start(leader);
             let last = cluster.write().await;
-            cluster.agree(last).await;
+            cluster.assert_converged(last).await;
         }
         assert!(gaps.len() < 10, "{nodes} nodes: {gaps:?}");
     }
@@ -94,18 +94,18 @@ async fn one_follower_losing_the_leader_causes_no_election() {
         cluster.write().await;
         cluster.net.heal(leader, wrong);
         let last = cluster.write().await;
-        cluster.agree(last).await;
+        cluster.assert_converged(last).await;
         assert_eq!(cluster.leader().await, leader);
         assert_eq!(cluster.node(leader).leadership().borrow().term, term, "no election was held");
     }
     // If no follower can reach the leader, a new one is elected.
     cluster.net.refuse(leader, wrong);
     cluster.net.refuse(leader, other);
-    eventually("another node is leader", || cluster.leads().filter(|id| *id != leader)).await;
+    eventually("another node is leader", || cluster.current_leader().filter(|id| *id != leader)).await;
     cluster.write().await;
     cluster.rejoin(leader);
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,7 +127,7 @@ async fn rejoining_follower_causes_no_election() {
     }
     cluster.rejoin(follower);
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     cluster.node(follower).read_point().await.unwrap();
     assert_eq!(cluster.leader().await, leader);
     assert_eq!(cluster.node(leader).leadership().borrow().term, term, "no election was held");
@@ -142,29 +142,29 @@ async fn isolated_leader_acknowledges_nothing_and_loses_nothing() {
     let reader = cluster.store(old).reader().unwrap();
     let mut decider = Leader::default();
     decider.resume(rows(&reader), reader.meta().unwrap().sum);
-    let lonely = cluster.node(old).enqueue(decider.add());
+    let isolated_write = cluster.node(old).enqueue(decider.add());
     let read = cluster.node(old).read_point();
     // The old leader detects the loss of quorum long before it learns of a new leader.
-    let told = tokio::time::timeout(Duration::from_secs(10), lonely.unwrap()).await;
+    let told = tokio::time::timeout(Duration::from_secs(10), isolated_write.unwrap()).await;
     assert!(matches!(told, Ok(Err(SubmitError::Unknown | SubmitError::NotLeader { .. }))), "{told:?}");
-    assert!(!cluster.node(old).leads());
-    eventually("the others have a leader", || cluster.leads().filter(|id| *id != old)).await;
+    assert!(!cluster.node(old).is_leader());
+    eventually("the others have a leader", || cluster.current_leader().filter(|id| *id != old)).await;
     let last = cluster.write().await;
     assert_eq!(last, written + 1, "the isolated leader's write had no effect");
     assert!(read.await.is_err());
     cluster.rejoin(old);
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_of_leader_without_quorum_becomes_stale() {
     let cluster = Cluster::of(5).await;
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     let old = cluster.leader().await;
     let follower = (1..=5).find(|id| *id != old).unwrap();
-    let age = || cluster.node(follower).age().unwrap();
+    let age = || cluster.node(follower).staleness().unwrap();
     eventually("the follower is up to date", || (age() < Duration::from_millis(200)).then_some(())).await;
     for other in (1..=5).filter(|id| ![old, follower].contains(id)) {
         cluster.net.cut(old, other);
@@ -188,17 +188,17 @@ async fn paused_leader_serves_no_stale_reads() {
     cluster.node(old).spawn(async move { assert!(resumed.recv().is_err()) });
     eventually("the others have a leader", || {
         let others = cluster.running.iter().filter(|(id, _)| **id != old);
-        others.map(|(_, running)| &running.node).any(|node| node.leads()).then_some(())
+        others.map(|(_, running)| &running.node).any(|node| node.is_leader()).then_some(())
     })
     .await;
-    let new = *cluster.running.iter().find(|(id, running)| **id != old && running.node.leads()).unwrap().0;
+    let new = *cluster.running.iter().find(|(id, running)| **id != old && running.node.is_leader()).unwrap().0;
     let reader = cluster.store(new).reader().unwrap();
     cluster.node(new).read_point().await.unwrap();
     let mut decider = Leader::default();
     decider.resume(rows(&reader), reader.meta().unwrap().sum);
     let written = decider.made();
     assert_eq!(cluster.node(new).submit(decider.add()).await, Ok(Outcome::Done));
-    assert!(cluster.node(old).leads(), "the paused node still considers itself leader");
+    assert!(cluster.node(old).is_leader(), "the paused node still considers itself leader");
     // Reads requested before and after it resumes must both include the write acknowledged meanwhile.
     let before = cluster.node(old).read_point();
     drop(resume);
@@ -208,7 +208,7 @@ async fn paused_leader_serves_no_stale_reads() {
             assert!(cluster.store(old).reader().unwrap().count(Table::Secrets).unwrap() > written);
         }
     }
-    cluster.agree(written).await;
+    cluster.assert_converged(written).await;
     cluster.node(old).read_point().await.unwrap();
 }
 
@@ -244,7 +244,7 @@ async fn reads_succeed_during_leadership_transfers() {
 async fn a_state_is_never_ahead_of_its_own_log() {
     let cluster = Cluster::of(3).await;
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     let leader = cluster.leader().await;
     let slow = (1..=3).find(|id| *id != leader).unwrap();
     let reader = cluster.store(slow).reader().unwrap();
@@ -260,14 +260,14 @@ async fn a_state_is_never_ahead_of_its_own_log() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(reader.meta().unwrap().applied, before);
     cluster.running[&slow].disk.release();
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsynced_entries_are_not_acknowledged_to_new_leader() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     let leader = cluster.leader().await;
     let (slow, next) = ((1..=3).find(|id| *id != leader).unwrap(), (1..=3).rfind(|id| *id != leader).unwrap());
     let durable = cluster.node(slow).status().last_log_index;
@@ -293,10 +293,10 @@ async fn unsynced_entries_are_not_acknowledged_to_new_leader() {
     assert_eq!(cluster.leader().await, next);
     disk.release();
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     cluster.kill(slow);
     cluster.start(slow);
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -304,7 +304,7 @@ async fn read_point_waits_for_the_observer() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let follower = (1..=3).find(|id| *id != leader).unwrap();
-    let told = &cluster.running[&follower].told;
+    let told = &cluster.running[&follower].observer;
     told.slow_ms.store(50, Ordering::SeqCst);
     for _ in 0..3 {
         cluster.write().await;
@@ -326,13 +326,13 @@ async fn learner_installs_snapshot_while_readers_are_open() {
     reader.pin().unwrap();
     assert_eq!(reader.count(Table::Secrets).unwrap(), 0);
     cluster.node(1).add_learner(2, "node-2").await.unwrap();
-    let replaced = || (cluster.running[&2].told.replaced.load(Ordering::SeqCst) > 0).then_some(());
+    let replaced = || (cluster.running[&2].observer.replaced.load(Ordering::SeqCst) > 0).then_some(());
     eventually("the snapshot is installed", replaced).await;
     assert_eq!(reader.count(Table::Secrets).unwrap(), 0, "a pinned reader stays in its state");
     reader.unpin().unwrap();
     assert!(rows(&reader) > 0, "and then sees the new one");
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     cluster.node(2).read_point().await.unwrap();
     cluster.node(1).promote(2).await.unwrap();
     drop(reader);
@@ -340,7 +340,7 @@ async fn learner_installs_snapshot_while_readers_are_open() {
     cluster.kill(2);
     cluster.start(2);
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -352,8 +352,8 @@ async fn interrupted_snapshot_transfer_completes() {
     cluster.net.fuse(1, 2, 1_500_000);
     cluster.node(1).add_learner(2, "node-2").await.unwrap();
     let last = cluster.write().await;
-    cluster.agree(last).await;
-    assert!(cluster.running[&2].told.replaced.load(Ordering::SeqCst) > 0);
+    cluster.assert_converged(last).await;
+    assert!(cluster.running[&2].observer.replaced.load(Ordering::SeqCst) > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -381,8 +381,8 @@ async fn log_is_retained_during_snapshot_transfer() {
     );
     cluster.net.heal(1, 2);
     let last = cluster.write().await;
-    cluster.agree(last).await;
-    assert_eq!(cluster.running[&2].told.replaced.load(Ordering::SeqCst), 1);
+    cluster.assert_converged(last).await;
+    assert_eq!(cluster.running[&2].observer.replaced.load(Ordering::SeqCst), 1);
     let files = |cluster: &mut Cluster, id| {
         let files = std::fs::read_dir(cluster.folder(id).join("state")).unwrap();
         files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect::<Vec<_>>()
@@ -397,7 +397,7 @@ async fn log_is_retained_during_snapshot_transfer() {
     }
     cluster.kill(2);
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -409,11 +409,11 @@ async fn restarted_leader_provides_snapshot_to_new_learner() {
     }
     cluster.kill(1);
     // Block purging, as the audit log does at startup until it has caught up.
-    cluster.start_told(1, Told { keeps: true.into(), ..Told::default() });
-    cluster.running[&1].told.keeps.store(false, Ordering::SeqCst);
+    cluster.start_with_observer(1, TestObserver { blocks_purge: true.into(), ..TestObserver::default() });
+    cluster.running[&1].observer.blocks_purge.store(false, Ordering::SeqCst);
     cluster.join(2).await;
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -422,11 +422,11 @@ async fn replacing_only_voter_promotes_successor_first() {
     cluster.start(2);
     cluster.node(1).add_learner(2, "node-2").await.unwrap();
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     cluster.node(1).replace(1, 2).await.unwrap();
     assert!(cluster.node(1).members().iter().all(|member| member.role == Role::Voter));
     let mut leadership = cluster.node(2).leadership();
-    while !leadership.borrow_and_update().leads {
+    while !leadership.borrow_and_update().is_leader {
         let again = cluster.node(1).replace(1, 2).await;
         assert!(matches!(again, Err(ChangeError::NotLeader { .. } | ChangeError::Timeout)), "{again:?}");
     }
@@ -474,12 +474,12 @@ async fn membership_changes_survive_leader_failures() {
     let last = cluster.write().await;
     let term = cluster.node(cluster.leader().await).leadership().borrow().term;
     assert!(removed.read_point().await.is_err(), "a removed node gets no response");
-    let failures = || cluster.running[&4].told.failures.lock().unwrap().first().cloned();
-    let said = eventually("the node detects its removal", failures).await;
-    assert!(said.contains("was removed from the cluster"), "{said}");
+    let failures = || cluster.running[&4].observer.failures.lock().unwrap().first().cloned();
+    let message = eventually("the node detects its removal", failures).await;
+    assert!(message.contains("was removed from the cluster"), "{message}");
     drop(removed);
     cluster.kill(4);
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     let leader = cluster.leader().await;
     assert_eq!(cluster.node(leader).leadership().borrow().term, term);
     let voters: Vec<u64> = cluster.node(leader).status().voters;
@@ -498,7 +498,7 @@ async fn membership_changes_survive_leader_failures() {
     assert_eq!(cluster.node(next).remove(next).await, Err(ChangeError::LastVoter { node: next }));
     cluster.kill(other);
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -522,7 +522,7 @@ async fn diverged_node_stops_and_reports_it() {
     let mut cluster = Cluster::of(3).await;
     cluster.fill(10).await;
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     let leader = cluster.leader().await;
     let bad = (1..=3).find(|id| *id != leader).unwrap();
     cluster.kill(bad);
@@ -531,11 +531,11 @@ async fn diverged_node_stops_and_reports_it() {
     crate::common::forge(&folder);
     cluster.start(bad);
     cluster.write().await;
-    let failures = || cluster.running[&bad].told.failures.lock().unwrap().first().cloned();
-    let said = eventually("the node reports the divergence", failures).await;
-    assert!(said.contains("differs from that of the leader"), "{said}");
+    let failures = || cluster.running[&bad].observer.failures.lock().unwrap().first().cloned();
+    let message = eventually("the node reports the divergence", failures).await;
+    assert!(message.contains("differs from that of the leader"), "{message}");
     for (id, running) in cluster.running.iter().filter(|(id, _)| **id != bad) {
-        assert_eq!(*running.told.failures.lock().unwrap(), Vec::<String>::new(), "node {id}");
+        assert_eq!(*running.observer.failures.lock().unwrap(), Vec::<String>::new(), "node {id}");
     }
 }
 
@@ -548,11 +548,11 @@ async fn a_node_moves_to_another_address() {
     cluster.net.rename(moved, "elsewhere");
     cluster.start(moved);
     let last = cluster.write().await;
-    cluster.node(leader).readdress(moved, "elsewhere").await.unwrap();
-    cluster.agree(last).await;
+    cluster.node(leader).set_address(moved, "elsewhere").await.unwrap();
+    cluster.assert_converged(last).await;
     let members = cluster.node(moved).members();
     assert_eq!(members.iter().find(|member| member.node == moved).unwrap().address, "elsewhere");
-    assert_eq!(cluster.node(leader).readdress(9, "x").await, Err(ChangeError::NotMember { node: 9 }));
+    assert_eq!(cluster.node(leader).set_address(9, "x").await, Err(ChangeError::NotMember { node: 9 }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -560,11 +560,11 @@ async fn rejects_unknown_and_misidentified_peers() {
     let cluster = Cluster::of(2).await;
     cluster.write().await;
     for (peer, from, to, since, welcome) in [(2, 2, 1, 0, 0), (9, 9, 1, 0, 3), (9, 2, 1, 0, 2), (2, 2, 7, 0, 2)] {
-        let answer = cluster.greet(1, peer, (from, to, since)).await;
+        let answer = cluster.handshake(1, peer, (from, to, since)).await;
         assert_eq!(answer, Some(welcome), "{peer} as {from}");
     }
     // A peer with a newer membership is accepted: this node may have been offline when the peer was added.
-    assert_eq!(cluster.greet(1, 9, (9, 1, u64::MAX)).await, Some(0));
+    assert_eq!(cluster.handshake(1, 9, (9, 1, u64::MAX)).await, Some(0));
 }
 
 /// Injects a seeded sequence of faults while one client writes and reads. No acknowledged write is lost and no read is
@@ -572,12 +572,12 @@ async fn rejects_unknown_and_misidentified_peers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_faults_lose_no_acknowledged_write() {
     for seed in [1, 2] {
-        let mut chance = 0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(seed);
+        let mut rng = 0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(seed);
         let mut draw = |below: u64| {
-            chance ^= chance << 13;
-            chance ^= chance >> 7;
-            chance ^= chance << 17;
-            chance % below
+            rng ^= rng << 13;
+            rng ^= rng >> 7;
+            rng ^= rng << 17;
+            rng % below
         };
         let mut cluster = Cluster::of(3).await;
         let mut last = cluster.write().await;
@@ -607,7 +607,7 @@ async fn random_faults_lose_no_acknowledged_write() {
             }
         }
         let last = cluster.write().await;
-        cluster.agree(last).await;
+        cluster.assert_converged(last).await;
     }
 }
 
@@ -616,25 +616,25 @@ async fn slow_follower_rereads_uncached_entries() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let slow = (1..=3).find(|id| *id != leader).unwrap();
-    cluster.running[&slow].told.slow_ms.store(100, Ordering::SeqCst);
+    cluster.running[&slow].observer.slow_ms.store(100, Ordering::SeqCst);
     for _ in 0..10 {
         cluster.fill(200).await;
     }
     let last = cluster.write().await;
     let (has, applied) = (cluster.node(slow).status().last_log_index, cluster.node(slow).status().applied);
     assert!(has > applied, "the follower lags: {has:?}, {applied:?}");
-    cluster.running[&slow].told.slow_ms.store(0, Ordering::SeqCst);
-    cluster.agree(last).await;
+    cluster.running[&slow].observer.slow_ms.store(0, Ordering::SeqCst);
+    cluster.assert_converged(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_with_full_disk_stays_a_member_and_catches_up() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     let leader = cluster.leader().await;
     let (full, third) = ((1..=3).find(|id| *id != leader).unwrap(), (1..=3).rfind(|id| *id != leader).unwrap());
-    let has_room = |cluster: &Cluster, room: bool| cluster.running[&full].told.full.store(!room, Ordering::SeqCst);
+    let has_room = |cluster: &Cluster, room: bool| cluster.running[&full].observer.full.store(!room, Ordering::SeqCst);
     has_room(&cluster, false);
     cluster.write_one_by_one(1100).await;
     // The full node still counts towards the quorum: nothing commits without it now.
@@ -642,9 +642,9 @@ async fn follower_with_full_disk_stays_a_member_and_catches_up() {
     let last = cluster.write().await;
     assert!(cluster.node(full).status().applied < cluster.node(leader).status().applied);
     has_room(&cluster, true);
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     cluster.start(third);
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 
     has_room(&cluster, false);
     cluster.write_one_by_one(1100).await;
@@ -653,7 +653,7 @@ async fn follower_with_full_disk_stays_a_member_and_catches_up() {
     cluster.kill(full);
     cluster.start(full);
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 /// In a healthy cluster, followers replicate from the log even though it is purged continuously.
@@ -668,10 +668,10 @@ async fn a_follower_that_keeps_up_needs_no_snapshot() {
         cluster.fill(100).await;
     }
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     for (id, running) in &cluster.running {
         eventually(&format!("node {id} purges"), || running.node.status().purged).await;
-        assert_eq!(running.told.replaced.load(Ordering::SeqCst), 0, "node {id}");
+        assert_eq!(running.observer.replaced.load(Ordering::SeqCst), 0, "node {id}");
     }
 }
 
@@ -686,21 +686,21 @@ async fn dead_follower_does_not_block_purge_and_recovers_by_snapshot() {
     let dead = if leader == 3 { 2 } else { 3 };
     let before = cluster.node(dead).status().last_log_index;
     cluster.kill(dead);
-    eventually("the rest agrees on a leader", || cluster.leads()).await;
+    eventually("the rest agrees on a leader", || cluster.current_leader()).await;
     while cluster.node(cluster.leader().await).status().purged <= before {
         cluster.fill(100).await;
     }
     cluster.start(dead);
     let last = cluster.write().await;
-    cluster.agree(last).await;
-    assert!(cluster.running[&dead].told.replaced.load(Ordering::SeqCst) > 0);
+    cluster.assert_converged(last).await;
+    assert!(cluster.running[&dead].observer.replaced.load(Ordering::SeqCst) > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_entries_are_purged_in_idle_cluster() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     let logs = [1, 2, 3].map(|id| cluster.folder(id).join("log"));
     let holds_a_row = |log: &std::path::PathBuf| {
         let files = std::fs::read_dir(log).unwrap().map(|file| std::fs::read(file.unwrap().path()));
@@ -714,7 +714,7 @@ async fn old_entries_are_purged_in_idle_cluster() {
     })
     .await;
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }
 
 /// Simulates a power failure after a snapshot is installed but before the log records it.
@@ -723,7 +723,7 @@ async fn a_state_that_was_installed_may_be_ahead_of_the_log() {
     let mut cluster = Cluster::alone(u64::MAX);
     cluster.join(2).await;
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
     cluster.kill(2);
     cluster.fill(50).await;
     let folder = cluster.folder(2).join("state");
@@ -733,5 +733,5 @@ async fn a_state_that_was_installed_may_be_ahead_of_the_log() {
     drop(store);
     cluster.start(2);
     let last = cluster.write().await;
-    cluster.agree(last).await;
+    cluster.assert_converged(last).await;
 }

@@ -1,10 +1,10 @@
 //! Crash recovery: a node is repeatedly dropped mid-work, and acknowledged commands must survive, once and in order.
 
 use keyward_model::Outcome;
-use keyward_raft::{Fresh, Node, StartError, SubmitError};
+use keyward_raft::{InitMode, Node, StartError, SubmitError};
 use keyward_storage::Store;
 
-use crate::common::{Leader, Seen, options};
+use crate::common::{Leader, RecordingObserver, options};
 
 fn store(dir: &std::path::Path) -> Store {
     Store::open(&dir.join("state"), &keyward_storage::Options::default()).unwrap()
@@ -17,7 +17,7 @@ async fn acknowledged_commands_survive_every_drop() {
     let mut acknowledged = 0_u64;
     for round in 0..25 {
         let store = store(dir.path());
-        let seen = Seen::new();
+        let seen = RecordingObserver::new();
         let node = Node::start(options(dir.path()), store.clone(), seen.clone()).unwrap();
         // The state includes every acknowledged command, and possibly some that were enqueued but not awaited.
         let reader = store.reader().unwrap();
@@ -49,7 +49,7 @@ async fn acknowledged_commands_survive_every_drop() {
 #[tokio::test]
 async fn outcomes_match_their_commands_in_order() {
     let dir = tempfile::tempdir().unwrap();
-    let seen = Seen::new();
+    let seen = RecordingObserver::new();
     let unpurged = keyward_raft::Options { log_bytes_max: u64::MAX, ..options(dir.path()) };
     let node = Node::start(unpurged, store(dir.path()), seen.clone()).unwrap();
     let mut leader = Leader::default();
@@ -85,7 +85,7 @@ async fn log_stays_bounded_and_node_restarts_after_purge() {
     let dir = tempfile::tempdir().unwrap();
     let mut leader = Leader::default();
     for _ in 0..3 {
-        let node = Node::start(options(dir.path()), store(dir.path()), Seen::new()).unwrap();
+        let node = Node::start(options(dir.path()), store(dir.path()), RecordingObserver::new()).unwrap();
         for _ in 0..40 {
             let waiting: Vec<_> = (0..40).map(|_| node.enqueue(leader.add()).unwrap()).collect();
             for submission in waiting {
@@ -97,26 +97,26 @@ async fn log_stays_bounded_and_node_restarts_after_purge() {
         assert!(status.purged.is_some() && status.purged <= status.durable, "{status:?}");
     }
     let store = store(dir.path());
-    drop(Node::start(options(dir.path()), store.clone(), Seen::new()).unwrap());
+    drop(Node::start(options(dir.path()), store.clone(), RecordingObserver::new()).unwrap());
     assert_eq!(crate::common::rows(&store.reader().unwrap()), leader.made());
 }
 
 #[tokio::test]
 async fn start_rejects_mismatched_log_state_or_node_id() {
     let dir = tempfile::tempdir().unwrap();
-    let refuse = keyward_raft::Options { fresh: Fresh::Refuse, ..options(dir.path()) };
-    assert!(matches!(Node::start(refuse, store(dir.path()), Seen::new()), Err(StartError::Empty)));
+    let refuse = keyward_raft::Options { init_mode: InitMode::RequireExisting, ..options(dir.path()) };
+    assert!(matches!(Node::start(refuse, store(dir.path()), RecordingObserver::new()), Err(StartError::Empty)));
 
     let mut leader = Leader::default();
-    let node = Node::start(options(dir.path()), store(dir.path()), Seen::new()).unwrap();
+    let node = Node::start(options(dir.path()), store(dir.path()), RecordingObserver::new()).unwrap();
     assert_eq!(node.submit(leader.add()).await, Ok(Outcome::Done));
     node.shutdown().await.unwrap();
     drop(node);
     let other = keyward_raft::Options { node_id: 8, ..options(dir.path()) };
-    let message = Node::start(other, store(dir.path()), Seen::new()).err().unwrap().to_string();
+    let message = Node::start(other, store(dir.path()), RecordingObserver::new()).err().unwrap().to_string();
     assert!(message.contains("this node is 8"), "{message}");
 
     std::fs::remove_dir_all(dir.path().join("log")).unwrap();
-    let message = Node::start(options(dir.path()), store(dir.path()), Seen::new()).err().unwrap().to_string();
+    let message = Node::start(options(dir.path()), store(dir.path()), RecordingObserver::new()).err().unwrap().to_string();
     assert!(message.contains("the log ends with nothing"), "{message}");
 }

@@ -23,7 +23,7 @@ impl DpopSigner {
     ///
     /// # Errors
     /// The system's randomness does not yield a valid key.
-    pub fn fresh() -> Result<Self, Error> {
+    pub fn generate() -> Result<Self, Error> {
         Key::generate(&OsEntropy).map(Self::with).map_err(|error| unusable(&error))
     }
 
@@ -45,7 +45,7 @@ impl DpopSigner {
     }
 
     /// Stores a nonce from the server.
-    pub(super) fn learn(&self, nonce: String) {
+    pub(super) fn set_nonce(&self, nonce: String) {
         *self.nonce.lock().unwrap_or_else(PoisonError::into_inner) = Some(nonce);
     }
 
@@ -59,14 +59,14 @@ impl DpopSigner {
         let nonce = self.nonce.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let proof = self.key.prove(method, url, token, nonce.as_deref(), SystemClock.now(), &OsEntropy);
         let mut headers = HeaderMap::new();
-        let mut carry = |name, value: &str, what| -> Result<(), Error> {
+        let mut insert = |name, value: &str, what| -> Result<(), Error> {
             let mut value: HeaderValue = header_value(value, what)?;
             value.set_sensitive(true);
             headers.insert(name, value);
             Ok(())
         };
-        carry("authorization", &format!("DPoP {token}"), "the token")?;
-        carry("dpop", &proof.map_err(|error| unusable(&error))?, "the DPoP proof")?;
+        insert("authorization", &format!("DPoP {token}"), "the token")?;
+        insert("dpop", &proof.map_err(|error| unusable(&error))?, "the DPoP proof")?;
         Ok(headers)
     }
 }

@@ -6,7 +6,7 @@ use std::io;
 use crate::error::Fault;
 
 /// Returns whether `body` is Go's response to plain HTTP on a TLS port.
-pub(super) fn said_https(body: &[u8]) -> bool {
+pub(super) fn is_https_required(body: &[u8]) -> bool {
     body.starts_with(b"Client sent an HTTP request to an HTTPS server")
 }
 
@@ -18,7 +18,7 @@ pub(super) fn diagnose(error: &reqwest::Error, scheme: &str) -> Fault {
     let mut innermost = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {
-        if let Some(fault) = of_cause(cause) {
+        if let Some(fault) = from_cause(cause) {
             return fault;
         }
         innermost = cause.to_string();
@@ -33,13 +33,13 @@ pub(super) fn diagnose(error: &reqwest::Error, scheme: &str) -> Fault {
     Fault::Other(innermost)
 }
 
-fn of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Fault> {
-    if let Some(fault) = cause.downcast_ref::<rustls::Error>().and_then(of_tls) {
+fn from_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Fault> {
+    if let Some(fault) = cause.downcast_ref::<rustls::Error>().and_then(from_tls) {
         return Some(fault);
     }
     let error = cause.downcast_ref::<io::Error>()?;
     // `io::Error::source` skips the error that it wraps.
-    if let Some(fault) = error.get_ref().and_then(|inner| of_cause(inner)) {
+    if let Some(fault) = error.get_ref().and_then(|inner| from_cause(inner)) {
         return Some(fault);
     }
     match error.kind() {
@@ -50,7 +50,7 @@ fn of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Fault> {
     }
 }
 
-fn of_tls(error: &rustls::Error) -> Option<Fault> {
+fn from_tls(error: &rustls::Error) -> Option<Fault> {
     use rustls::CertificateError as Bad;
     match error {
         rustls::Error::InvalidCertificate(bad) => Some(match bad {

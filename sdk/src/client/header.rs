@@ -9,13 +9,13 @@ use crate::error::Error;
 /// # Errors
 /// The value has a character that is not allowed in a header.
 pub fn header_value(value: &str, name: &str) -> Result<HeaderValue, Error> {
-    let carried = |c: char| c == '\t' || c == ' ' || c.is_ascii_graphic();
-    let place = value.chars().position(|c| !carried(c));
-    HeaderValue::from_str(value).ok().filter(|_| place.is_none()).ok_or_else(|| {
-        let place = place.map_or(0, |place| place + 1);
+    let is_allowed = |c: char| c == '\t' || c == ' ' || c.is_ascii_graphic();
+    let position = value.chars().position(|c| !is_allowed(c));
+    HeaderValue::from_str(value).ok().filter(|_| position.is_none()).ok_or_else(|| {
+        let position = position.map_or(0, |position| position + 1);
         let length = value.chars().count();
         Error::Invalid(format!(
-            "{name} cannot be sent: its character {place} of {length} is a line break, a control character or not ASCII; \
+            "{name} cannot be sent: its character {position} of {length} is a line break, a control character or not ASCII; \
              copy it again"
         ))
     })
@@ -27,9 +27,9 @@ mod tests {
 
     #[test]
     fn error_omits_the_invalid_value() {
-        for (bad, place) in [("s.hunter\n2", "9 of 10"), ("s.hünter2", "4 of 9"), ("s.\u{1b}hunter2", "3 of 10")] {
+        for (bad, position) in [("s.hunter\n2", "9 of 10"), ("s.hünter2", "4 of 9"), ("s.\u{1b}hunter2", "3 of 10")] {
             let error = header_value(bad, "the token from VAULT_TOKEN").unwrap_err().to_string();
-            assert!(error.contains("the token from VAULT_TOKEN") && error.contains(place), "{error}");
+            assert!(error.contains("the token from VAULT_TOKEN") && error.contains(position), "{error}");
             assert!(!error.contains("nter"), "{error}");
         }
     }

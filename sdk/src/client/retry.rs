@@ -23,8 +23,8 @@ pub(super) fn write<T>(retries: usize, send: impl Fn(Option<&str>) -> Result<T, 
         .call();
     match (result, unknown) {
         // A rejected retry does not prove that the first attempt failed: its success may be the cause.
-        (Err(Error::Refused(refusal)), Some(unknown)) if !settles(&refusal) => Err(unknown),
-        (Err(Error::Refused(refusal)), None) if retries > 0 && is_full_of_ids(&refusal) => send(None),
+        (Err(Error::Refused(refusal)), Some(unknown)) if !is_conclusive(&refusal) => Err(unknown),
+        (Err(Error::Refused(refusal)), None) if retries > 0 && is_key_store_full(&refusal) => send(None),
         (result, _) => result,
     }
 }
@@ -35,14 +35,14 @@ fn is_outcome_unknown(refusal: &Refusal) -> bool {
 }
 
 /// Returns whether Keyward rejected the write because it stores too many idempotency keys.
-fn is_full_of_ids(refusal: &Refusal) -> bool {
+fn is_key_store_full(refusal: &Refusal) -> bool {
     let text = "too many writes with an Idempotency-Key are remembered";
     refusal.status == 503 && refusal.errors.iter().any(|error| error.starts_with(text))
 }
 
 /// Returns whether the error is about the idempotency key: its write was already applied, or the key belongs to another
 /// request.
-fn settles(refusal: &Refusal) -> bool {
+fn is_conclusive(refusal: &Refusal) -> bool {
     let done = || refusal.errors.iter().any(|text| text.contains("taken before"));
     refusal.status == 422 || (refusal.status == 409 && done())
 }

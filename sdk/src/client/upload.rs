@@ -7,7 +7,7 @@ use keyward_api::backup::{KEY_HEADER, MEDIA_TYPE};
 use keyward_model::SecretBytes;
 use zeroize::Zeroizing;
 
-use super::STREAM_MAX;
+use super::STREAM_TIME_MAX;
 use super::header::header_value;
 use crate::{Client, Error, Method, Request, Response};
 
@@ -33,7 +33,7 @@ impl Client {
             headers.insert(KEY_HEADER, value);
         }
         let body = File::open(file).map_err(|error| Error::file(file, "cannot read", &error))?;
-        let request = self.http.post(url).headers(headers).header("content-type", MEDIA_TYPE).timeout(STREAM_MAX);
+        let request = self.http.post(url).headers(headers).header("content-type", MEDIA_TYPE).timeout(STREAM_TIME_MAX);
         let response = request.body(body).send().map_err(|error| self.unreachable(&error))?;
         self.read(response, Method::Post, path)?
             .ok_or_else(|| Error::Refused(self.refusal(404, Method::Post, path, Vec::new(), None)))

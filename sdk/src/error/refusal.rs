@@ -57,9 +57,9 @@ impl Refusal {
     /// Returns whether the server rejected the token itself, regardless of policy. Only policy denials are wrapped in a
     /// one-element error list ("1 error occurred").
     pub fn is_about_token(&self) -> bool {
-        let says = |text: &str| self.errors.iter().any(|error| error.contains(text));
-        let bare = says("permission denied") && !says("error occurred");
-        self.status == 403 && (bare || says("bad token") || says("invalid token"))
+        let mentions = |text: &str| self.errors.iter().any(|error| error.contains(text));
+        let bare = mentions("permission denied") && !mentions("error occurred");
+        self.status == 403 && (bare || mentions("bad token") || mentions("invalid token"))
     }
 }
 
@@ -71,13 +71,13 @@ impl fmt::Display for Refusal {
 
 impl ErrorDetails {
     /// Reads the headers that Keyward adds to errors on Vault's paths.
-    pub(crate) fn of_headers(field: impl Fn(&str) -> Option<String>) -> Self {
+    pub(crate) fn from_headers(field: impl Fn(&str) -> Option<String>) -> Self {
         let (code, hint, decision) = (field("keyward-code"), field("keyward-hint"), field("keyward-decision"));
         Self { code, hint, decision, ..Self::default() }
     }
 
     /// Reads a problem document; `None` if the body is not one of Keyward's.
-    pub fn of_problem(body: &Value) -> Option<Self> {
+    pub fn from_problem(body: &Value) -> Option<Self> {
         let Problem { code, hint, decision_id, errors, .. } = Problem::from_body(body)?;
         let items = errors.into_iter().filter_map(|item| item.index.zip(item.code)).collect();
         Some(Self { code, hint, decision: decision_id, items, is_problem: true })

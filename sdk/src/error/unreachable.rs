@@ -23,9 +23,9 @@ pub struct Unreachable {
 #[derive(Clone, Debug, Default)]
 pub struct Authority {
     /// The CA file or directory that was used, with the origin of that setting; empty if unknown.
-    pub looked_at: String,
+    pub trusted: String,
     /// The file with this server's CA certificate, if known.
-    pub to_use: Option<String>,
+    pub suggested: Option<String>,
 }
 
 /// The kind of transport failure.

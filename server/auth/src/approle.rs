@@ -19,8 +19,8 @@ mod login;
 
 mod import;
 
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
-use keyward_core::pipeline::login::{Holders, is_name};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::login::{Accounts, is_valid_name};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
@@ -28,10 +28,10 @@ use keyward_policy::Operation;
 pub static ENGINE: Engine = Engine {
     kind: "approle",
     endpoints: &[ENDPOINTS, settings::ENDPOINTS],
-    refuses: Some(|path, _| role_in(path).is_some_and(|name| !is_name(name))),
-    imports: import::IMPORTERS,
+    excludes_path: Some(|path, _| role_in(path).is_some_and(|name| !is_valid_name(name))),
+    importers: import::IMPORTERS,
     renew: Some(login::renew),
-    holders: Some(Holders {
+    accounts: Some(Accounts {
         noun: "role",
         names: |worker, mount| rows::role_names(worker, mount.id),
         find: roles::holder,
@@ -42,105 +42,105 @@ pub static ENGINE: Engine = Engine {
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "approle.login",
-        at: "login",
+        pattern: "login",
         guard: Guard::Login,
-        told: Told::new(EventKind::AuthSuccess, "login", "approle"),
-        act: Act::Login(|context, _| Box::pin(login::login(context))),
+        audit: AuditSpec::new(EventKind::AuthSuccess, "login", "approle"),
+        handler: Handler::Login(|context, _| Box::pin(login::login(context))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "approle.roles.list",
-        at: "role/",
+        pattern: "role/",
         verbs: &[Operation::List],
-        act: Act::Now(|context, _| roles::list(context)),
+        handler: Handler::Sync(|context, _| roles::list(context)),
         ..READS
     },
-    Endpoint { name: "approle.roles", at: "role", verbs: &[], ..READS },
-    Endpoint { name: "approle.role.read", at: "role/*", act: Act::Now(roles::read), ..READS },
+    Endpoint { name: "approle.roles", pattern: "role", verbs: &[], ..READS },
+    Endpoint { name: "approle.role.read", pattern: "role/*", handler: Handler::Sync(roles::read), ..READS },
     Endpoint {
         name: "approle.role.write",
-        at: "role/*",
-        exists: Some(roles::exists),
-        act: Act::Later(|context, role| Box::pin(roles::write(context, role))),
+        pattern: "role/*",
+        existence_check: Some(roles::exists),
+        handler: Handler::Async(|context, role| Box::pin(roles::write(context, role))),
         ..WRITES
     },
     Endpoint {
         name: "approle.role.delete",
-        at: "role/*",
+        pattern: "role/*",
         verbs: &[Operation::Delete],
-        act: Act::Later(|context, role| Box::pin(roles::delete(context, role))),
+        handler: Handler::Async(|context, role| Box::pin(roles::delete(context, role))),
         ..WRITES
     },
-    Endpoint { name: "approle.role.role-id.read", at: "role/*/role-id", act: Act::Now(roles::read_role_id), ..READS },
+    Endpoint { name: "approle.role.role-id.read", pattern: "role/*/role-id", handler: Handler::Sync(roles::read_role_id), ..READS },
     Endpoint {
         name: "approle.role.role-id.write",
-        at: "role/*/role-id",
-        act: Act::Later(|context, role| Box::pin(roles::write_role_id(context, role))),
+        pattern: "role/*/role-id",
+        handler: Handler::Async(|context, role| Box::pin(roles::write_role_id(context, role))),
         ..WRITES
     },
     settings::LOCAL_SECRET_IDS,
     Endpoint {
         name: "approle.secret-id.create",
-        at: "role/*/secret-id",
-        act: Act::Later(|context, role| Box::pin(secret_ids::create(context, role))),
+        pattern: "role/*/secret-id",
+        handler: Handler::Async(|context, role| Box::pin(secret_ids::create(context, role))),
         ..WRITES
     },
     Endpoint {
         name: "approle.secret-id.list",
-        at: "role/*/secret-id/",
+        pattern: "role/*/secret-id/",
         verbs: &[Operation::List],
-        act: Act::Now(secret_ids::list),
+        handler: Handler::Sync(secret_ids::list),
         ..READS
     },
     Endpoint {
         name: "approle.secret-id.create-custom",
-        at: "role/*/custom-secret-id",
-        act: Act::Later(|context, role| Box::pin(secret_ids::create_custom(context, role))),
+        pattern: "role/*/custom-secret-id",
+        handler: Handler::Async(|context, role| Box::pin(secret_ids::create_custom(context, role))),
         ..WRITES
     },
     Endpoint {
         name: "approle.secret-id.lookup",
-        at: "role/*/secret-id/lookup",
+        pattern: "role/*/secret-id/lookup",
         verbs: &[Operation::Update],
-        act: Act::Now(secret_ids::look_up),
+        handler: Handler::Sync(secret_ids::look_up),
         ..READS
     },
     Endpoint {
         name: "approle.secret-id.destroy",
-        at: "role/*/secret-id/destroy",
-        verbs: ENDS,
-        act: Act::Later(|context, role| Box::pin(secret_ids::destroy(context, role))),
+        pattern: "role/*/secret-id/destroy",
+        verbs: DESTROY_VERBS,
+        handler: Handler::Async(|context, role| Box::pin(secret_ids::destroy(context, role))),
         ..WRITES
     },
     Endpoint {
         name: "approle.secret-id-accessor.lookup",
-        at: "role/*/secret-id-accessor/lookup",
+        pattern: "role/*/secret-id-accessor/lookup",
         verbs: &[Operation::Update],
-        act: Act::Now(secret_ids::look_up_accessor),
+        handler: Handler::Sync(secret_ids::look_up_accessor),
         ..READS
     },
     Endpoint {
         name: "approle.secret-id-accessor.destroy",
-        at: "role/*/secret-id-accessor/destroy",
-        verbs: ENDS,
-        act: Act::Later(|context, role| Box::pin(secret_ids::destroy_by_accessor(context, role))),
+        pattern: "role/*/secret-id-accessor/destroy",
+        verbs: DESTROY_VERBS,
+        handler: Handler::Async(|context, role| Box::pin(secret_ids::destroy_by_accessor(context, role))),
         ..WRITES
     },
     Endpoint {
         name: "approle.tidy",
-        at: "tidy/secret-id",
-        act: Act::Later(|context, _| Box::pin(secret_ids::tidy(context))),
+        pattern: "tidy/secret-id",
+        handler: Handler::Async(|context, _| Box::pin(secret_ids::tidy(context))),
         ..WRITES
     },
 ];
 
-const ENDS: &[Operation] = &[Operation::Update, Operation::Delete];
+const DESTROY_VERBS: &[Operation] = &[Operation::Update, Operation::Delete];
 const READS: Endpoint = Endpoint {
-    told: Told { object: Some("approle role"), ..Told::new(EventKind::SysRead, "administer", "approle") },
+    audit: AuditSpec { object: Some("approle role"), ..AuditSpec::new(EventKind::SysRead, "administer", "approle") },
     ..Endpoint::READ
 };
 const WRITES: Endpoint = Endpoint {
-    told: Told { object: Some("approle role"), ..Told::new(EventKind::SysConfig, "administer", "approle") },
+    audit: AuditSpec { object: Some("approle role"), ..AuditSpec::new(EventKind::SysConfig, "administer", "approle") },
     ..Endpoint::WRITE
 };
 

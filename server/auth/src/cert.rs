@@ -15,9 +15,9 @@ mod chain;
 
 mod login;
 
-use super::entries::{self, logs_in, reads, writes};
+use super::entries::{self, login_endpoint, reads, writes};
 use super::import;
-use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Handler;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Engine;
 
@@ -27,7 +27,7 @@ const KIND: &str = "cert";
 pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[ENDPOINTS, &ROLES, &CRLS],
-    imports: &[
+    importers: &[
         import::rows(entries::CONFIG, config::import),
         import::rows("certs/", import::entry::<role::Role>),
         import::rows("crls/", crl::import),
@@ -37,17 +37,17 @@ pub static ENGINE: Engine = Engine {
 };
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "cert.login", act: Act::Login(|context, _| Box::pin(login::login(context))), ..logs_in(KIND) },
+    Endpoint { name: "cert.login", handler: Handler::Login(|context, _| Box::pin(login::login(context))), ..login_endpoint(KIND) },
     Endpoint {
         name: "cert.config.read",
-        at: "config",
-        act: Act::Now(|context, _| config::read(context)),
+        pattern: "config",
+        handler: Handler::Sync(|context, _| config::read(context)),
         ..reads(KIND, "cert config")
     },
     Endpoint {
         name: "cert.config.write",
-        at: "config",
-        act: Act::Later(|context, _| Box::pin(config::write(context))),
+        pattern: "config",
+        handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes(KIND, "cert config")
     },
 ];

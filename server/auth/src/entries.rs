@@ -5,10 +5,10 @@ use std::sync::Arc;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::parsed::Parsed;
-use keyward_core::pipeline::login::{Holder, Holders, Settings, causes, is_name, one_name, parsed, settings};
+use keyward_core::pipeline::login::{Account, Accounts, Settings, causes, is_valid_name, canonical_name, parsed, settings};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::event::EventKind;
@@ -16,7 +16,7 @@ use keyward_model::{Id, SecretBytes, Table};
 use keyward_policy::Operation;
 use keyward_state::tree::Tree;
 use keyward_state::{Columns, Draft};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::duration::format_seconds;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
@@ -24,7 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::text::refuse_misspelt;
+use super::text::reject_misspelt;
 
 /// Path of a mount's configuration row.
 pub(super) const CONFIG: &str = "config";
@@ -32,8 +32,8 @@ pub(super) const CONFIG: &str = "config";
 pub(super) const DENIED: Refusal = Refusal::Forbidden(std::borrow::Cow::Borrowed("permission denied"));
 
 /// Legacy aliases of the token settings that all auth methods now share.
-const OLD_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "period", "num_uses", "bound_cidrs"];
-const OLD_FIELDS: [Field; 6] = [
+const LEGACY_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "period", "num_uses", "bound_cidrs"];
+const LEGACY_FIELDS: [Field; 6] = [
     Field::texts("policies"),
     Field::duration("ttl"),
     Field::duration("max_ttl"),
@@ -51,7 +51,7 @@ pub(super) trait Entry: Default + Serialize + DeserializeOwned + Send + Sync + '
     /// Applies the given parameters and returns warnings.
     fn update(&mut self, params: &Params<'_>, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal>;
     /// Returns the data of a read response.
-    fn shown(&self) -> Value;
+    fn to_response(&self) -> Value;
     /// Returns the error for reading or deleting a missing entry, or `None` for the default behaviour.
     fn missing(_name: &str) -> Option<Refusal> {
         None
@@ -68,31 +68,31 @@ pub(super) trait TokenRole: Entry {
 /// cannot be guessed.
 pub(super) const fn method<T: TokenRole>() -> Engine {
     Engine {
-        refuses: Some(|path, _| path.split_once('/').is_some_and(|(_, name)| !name.is_empty() && !is_name(name))),
+        excludes_path: Some(|path, _| path.split_once('/').is_some_and(|(_, name)| !name.is_empty() && !is_valid_name(name))),
         renew: Some(renew::<T>),
-        holders: Some(Holders { noun: "role", names: names::<T>, find: holder::<T> }),
-        locks: false,
-        format: 4,
+        accounts: Some(Accounts { noun: "role", names: names::<T>, find: holder::<T> }),
+        supports_lockout: false,
+        min_format: 4,
         ..Engine::AUTH
     }
 }
 
 /// An endpoint that reads an `object` of a method.
 pub(super) const fn reads(method: &'static str, object: &'static str) -> Endpoint {
-    Endpoint { told: Told { engine: method, ..Told::system(object) }, ..Endpoint::READ }
+    Endpoint { audit: AuditSpec { engine: method, ..AuditSpec::system(object) }, ..Endpoint::READ }
 }
 
 /// An endpoint that changes an `object` of a method.
 pub(super) const fn writes(method: &'static str, object: &'static str) -> Endpoint {
-    Endpoint { told: Told { engine: method, ..Told::config(object) }, ..Endpoint::WRITE }
+    Endpoint { audit: AuditSpec { engine: method, ..AuditSpec::config(object) }, ..Endpoint::WRITE }
 }
 
 /// The login endpoint of an auth method.
-pub(super) const fn logs_in(method: &'static str) -> Endpoint {
+pub(super) const fn login_endpoint(method: &'static str) -> Endpoint {
     Endpoint {
-        at: "login",
+        pattern: "login",
         guard: Guard::Login,
-        told: Told::new(EventKind::AuthSuccess, "login", method),
+        audit: AuditSpec::new(EventKind::AuthSuccess, "login", method),
         ..Endpoint::WRITE
     }
 }
@@ -106,21 +106,21 @@ pub(super) const fn endpoints<T: Entry>(
 ) -> [Endpoint; 5] {
     let (reads, writes, folder) = (reads(method, object), writes(method, object), at.split_at(at.len() - 1).0);
     [
-        Endpoint { name: names[0], at: T::FOLDER, verbs: &[], ..reads },
-        Endpoint { name: names[1], at: folder, verbs: &[Operation::List], act: Act::Now(list::<T>), ..reads },
-        Endpoint { name: names[2], at, act: Act::Now(read::<T>), ..reads },
+        Endpoint { name: names[0], pattern: T::FOLDER, verbs: &[], ..reads },
+        Endpoint { name: names[1], pattern: folder, verbs: &[Operation::List], handler: Handler::Sync(list::<T>), ..reads },
+        Endpoint { name: names[2], pattern: at, handler: Handler::Sync(read::<T>), ..reads },
         Endpoint {
             name: names[3],
-            at,
-            exists: Some(|worker, _, mount, name| Ok(find::<T>(worker, mount, name)?.is_some())),
-            act: Act::Later(|context, name| Box::pin(write::<T>(context, name))),
+            pattern: at,
+            existence_check: Some(|worker, _, mount, name| Ok(find::<T>(worker, mount, name)?.is_some())),
+            handler: Handler::Async(|context, name| Box::pin(write::<T>(context, name))),
             ..writes
         },
         Endpoint {
             name: names[4],
-            at,
+            pattern: at,
             verbs: &[Operation::Delete],
-            act: Act::Later(|context, name| Box::pin(delete::<T>(context, name))),
+            handler: Handler::Async(|context, name| Box::pin(delete::<T>(context, name))),
             ..writes
         },
     ]
@@ -135,7 +135,7 @@ pub(super) fn config<T: DeserializeOwned + Send + Sync + 'static>(
 
 /// An entry by its name, in any letter case.
 pub(super) fn find<T: Entry>(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
-    if is_name(name) { parsed::load(worker, mount.id, &path::<T>(name)) } else { Ok(None) }
+    if is_valid_name(name) { parsed::load(worker, mount.id, &path::<T>(name)) } else { Ok(None) }
 }
 
 /// The names in a folder, sorted.
@@ -159,12 +159,12 @@ pub(super) fn put(draft: &mut Draft<'_>, mount: Id, path: &str, value: &impl Ser
 
 /// Returns a role's own parameters plus the token parameters.
 pub(super) fn role_fields(own: &[Field]) -> Vec<Field> {
-    [&[Field::captured("name")], own, &settings::FIELDS, &OLD_FIELDS].concat()
+    [&[Field::captured("name")], own, &settings::FIELDS, &LEGACY_FIELDS].concat()
 }
 
 /// Applies the token parameters of a role and returns warnings.
 pub(super) fn update_token(params: &Params<'_>, mount: &Mount, token: &mut Settings) -> Result<Vec<String>, Refusal> {
-    let (mut warnings, max_s) = (token.update(params, OLD_NAMES)?, mount.max_lease());
+    let (mut warnings, max_s) = (token.update(params, LEGACY_NAMES)?, mount.max_lease());
     if token.period_s > max_s {
         let [period, max] = [token.period_s, max_s].map(|seconds| quote(&format_seconds(seconds)));
         return Err(Refusal::malformed(format!(
@@ -179,8 +179,8 @@ pub(super) fn update_token(params: &Params<'_>, mount: &Mount, token: &mut Setti
 
 /// Builds a role's read response from its stored fields, which are named after their parameters, and the members of
 /// `constant`.
-pub(super) fn role_shown(role: &impl TokenRole, constant: Value) -> Value {
-    let mut shown = role.token().shown();
+pub(super) fn role_response(role: &impl TokenRole, constant: Value) -> Value {
+    let mut shown = role.token().to_json();
     for part in [json!(role), constant] {
         if let Value::Object(members) = part {
             shown.extend(members.into_iter().filter(|(name, _)| name != "token"));
@@ -191,16 +191,16 @@ pub(super) fn role_shown(role: &impl TokenRole, constant: Value) -> Value {
 
 /// Rejects a login from an address outside `token_bound_cidrs`.
 pub(super) fn check_source(context: &Context<'_>, name: &str, token: &Settings) -> Result<(), Refusal> {
-    if token.permit(context.request.source) {
+    if token.allows_source(context.request.source) {
         return Ok(());
     }
-    Err(causes::refuse(context, DENIED, &format!("role {}: the address is not in token_bound_cidrs", quote(name))))
+    Err(causes::reject(context, DENIED, &format!("role {}: the address is not in token_bound_cidrs", quote(name))))
 }
 
 /// The role that the metadata of a token names under `key`.
 pub(super) fn role_of<T: Entry>(draft: &mut Draft<'_>, mount: &Mount, token: &Token, key: &str) -> Result<T, Refusal> {
     let name = token.meta.as_ref().and_then(|meta| meta.get(key)).map_or("", String::as_str);
-    let gone = || Refusal::Unnamed(format!("failed to renew entry: role {name} does not exist during renewal").into());
+    let gone = || Refusal::MalformedAs500(format!("failed to renew entry: role {name} does not exist during renewal").into());
     get(draft, mount.id, &path::<T>(name))?.ok_or_else(gone)
 }
 
@@ -214,32 +214,32 @@ fn renew<T: TokenRole>(
 }
 
 /// Looks up a role for queries about its tokens. The alias is empty, since each client has its own.
-fn holder<T: TokenRole>(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
-    Ok(find::<T>(worker, mount, name)?.map(|role| Holder {
+fn holder<T: TokenRole>(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Account>, Refusal> {
+    Ok(find::<T>(worker, mount, name)?.map(|role| Account {
         alias: String::new(),
         metadata: [].into(),
         settings: role.token().clone(),
     }))
 }
 
-fn list<T: Entry>(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn list<T: Entry>(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&listing::FIELDS)?;
     let names = listing::page(context, names::<T>(context.worker, context.mount()?)?)?;
     if names.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &listing::FIELDS))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": names })), &listing::FIELDS))
 }
 
-fn read<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let entry = find::<T>(context.worker, context.mount()?, &one_name(context, name)?)?;
-    Ok(Answer::data(&entry.ok_or_else(|| T::missing(name).unwrap_or(Refusal::Absent))?.shown()))
+fn read<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let entry = find::<T>(context.worker, context.mount()?, &canonical_name(context, name)?)?;
+    Ok(ApiResponse::data(&entry.ok_or_else(|| T::missing(name).unwrap_or(Refusal::Absent))?.to_response()))
 }
 
-async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let (fields, mount, name) = (T::fields(), context.mount()?.id, one_name(context, name)?);
+async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (fields, mount, name) = (T::fields(), context.mount()?.id, canonical_name(context, name)?);
     context.params.check(&fields)?;
-    refuse_misspelt(context.params, &fields)?;
+    reject_misspelt(context.params, &fields)?;
     let path = path::<T>(&name);
     let decide = |draft: &mut Draft<'_>| {
         let mut entry: T = get(draft, mount, &path)?.unwrap_or_default();
@@ -247,13 +247,13 @@ async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Re
         put(draft, mount, &path, &entry).map(|()| warnings)
     };
     context
-        .write_answer(decide, |warnings| Ok(context.with_parameter_warnings(Answer::warned(warnings), &fields)))
+        .write_with_response(decide, |warnings| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &fields)))
         .await
 }
 
 /// Deletes an entry. Tokens of a deleted role remain valid but cannot be renewed.
-async fn delete<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let (tree, path) = (tree(context.mount()?.id), path::<T>(&one_name(context, name)?));
+async fn delete<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (tree, path) = (tree(context.mount()?.id), path::<T>(&canonical_name(context, name)?));
     let decide = |draft: &mut Draft<'_>| {
         let key = tree.key(draft.keyring(), &path);
         if !draft.exists(Table::Entries, &key)? {
@@ -261,7 +261,7 @@ async fn delete<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, R
         }
         Ok(draft.remove(Table::Entries, &key)?)
     };
-    context.write_answer(decide, |()| Ok(Answer::no_content())).await
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }
 
 /// Returns the path index of a mount's rows.

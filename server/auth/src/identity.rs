@@ -17,15 +17,15 @@ mod lookup;
 
 mod list;
 
-mod shown;
+mod response;
 
 mod import;
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::records::Place;
+use keyward_core::identity::subjects::records::AliasName;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Endpoint, Engine, Told};
-use keyward_core::tables::engine::Stands;
+use keyward_core::pipeline::endpoint::{Endpoint, Engine, AuditSpec};
+use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::IDENTITY;
 use keyward_model::Id;
 use keyward_policy::Operation;
@@ -33,7 +33,7 @@ use keyward_policy::Operation;
 /// The identity engine, always mounted at `identity/`.
 pub static ENGINE: Engine = Engine {
     kind: IDENTITY,
-    stands: Stands::Fixed("identity/"),
+    mount_point: MountPoint::Fixed("identity/"),
     endpoints: &[
         entity::ENDPOINTS,
         merge::ENDPOINTS,
@@ -42,7 +42,7 @@ pub static ENGINE: Engine = Engine {
         group_alias::ENDPOINTS,
         lookup::ENDPOINTS,
     ],
-    imports: import::IMPORTERS,
+    importers: import::IMPORTERS,
     ..Engine::SECRETS
 };
 
@@ -51,12 +51,12 @@ const DELETE: &[Operation] = &[Operation::Delete];
 
 /// Template for an endpoint that reads an `object`.
 const fn reads(object: &'static str) -> Endpoint {
-    Endpoint { told: Told::system(object), ..Endpoint::READ }
+    Endpoint { audit: AuditSpec::system(object), ..Endpoint::READ }
 }
 
 /// Template for an endpoint that modifies an `object`.
 const fn changes(object: &'static str) -> Endpoint {
-    Endpoint { told: Told::config(object), ..Endpoint::WRITE }
+    Endpoint { audit: AuditSpec::config(object), ..Endpoint::WRITE }
 }
 
 /// Returns a string parameter, or `None` if it is absent or empty.
@@ -66,20 +66,20 @@ fn text(context: &Context<'_>, field: &str) -> Result<Option<String>, Refusal> {
 }
 
 /// Parses a list of IDs. `kind` names the object type in the error message.
-fn ids(context: &Context<'_>, field: &str, what: &str) -> Result<Option<Vec<Id>>, Refusal> {
+fn ids(context: &Context<'_>, field: &str, kind: &str) -> Result<Option<Vec<Id>>, Refusal> {
     let Some(given) = context.params.strings(field)? else { return Ok(None) };
     let read =
-        |text: &String| Id::from_uuid(text).ok_or_else(|| Refusal::malformed(format!("invalid {what} ID \"{text}\"")));
+        |text: &String| Id::from_uuid(text).ok_or_else(|| Refusal::malformed(format!("invalid {kind} ID \"{text}\"")));
     given.iter().map(read).collect::<Result<_, _>>().map(Some)
 }
 
 /// Resolves the `name` and `mount_accessor` parameters, if both are given.
-fn place(context: &Context<'_>) -> Result<Option<Place>, Refusal> {
+fn alias_location(context: &Context<'_>) -> Result<Option<AliasName>, Refusal> {
     let (Some(name), Some(accessor)) = (text(context, "name")?, text(context, "mount_accessor")?) else {
         return Ok(None);
     };
     let tables = context.worker.tables()?;
     let mount = tables.mounts.iter().find(|mount| mount.is_auth() && mount.accessor == accessor);
     let mount = mount.ok_or_else(|| Refusal::malformed(format!("invalid mount accessor \"{accessor}\"")))?;
-    Ok(Some(Place::at(mount, &name)))
+    Ok(Some(AliasName::at(mount, &name)))
 }

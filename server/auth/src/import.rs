@@ -1,7 +1,7 @@
 //! Imports configurations and named entries of auth methods from Vault, without contacting any issuer or cluster.
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{At, Given, Importer, Prepared, state_of, unknown_form};
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, state_of, unknown_format};
 use keyward_model::Table;
 use keyward_state::Draft;
 use serde::Serialize;
@@ -12,24 +12,24 @@ use super::text::check_name;
 /// Importer for rows stored at their item's path. `below` is the folder with a trailing slash, or `config`.
 pub(super) const fn rows(
     below: &'static str,
-    prepare: for<'a> fn(At<'a>, Given<'a>) -> Result<Prepared<'a>, Refusal>,
+    prepare: for<'a> fn(ImportTarget<'a>, ImportInput<'a>) -> Result<Prepared<'a>, Refusal>,
 ) -> Importer {
     Importer {
-        below,
+        prefix: below,
         object: "imported settings of a log-in method",
-        look: |draft, at| {
+        read_state: |draft, at| {
             let key = entries::tree(at.mount.id).key(draft.keyring(), at.path);
             Ok(draft.get(Table::Entries, &key)?.map(|row| row.body))
         },
         prepare,
         remove,
         keeps_removals: false,
-        tell: None,
+        audit: None,
     }
 }
 
 /// Prepares an entry from the parameters of a write.
-pub(super) fn entry<'a, T: Entry>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+pub(super) fn entry<'a, T: Entry>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     let ((params, note), mut entry) = (given.params(&T::fields())?, T::default());
     entry.update(&params, at.mount, at.name)?;
     prepared(at, entry, note)
@@ -37,20 +37,20 @@ pub(super) fn entry<'a, T: Entry>(at: At<'a>, given: Given<'a>) -> Result<Prepar
 
 /// Prepares `value` to be stored at its item's path.
 pub(super) fn prepared<'a>(
-    at: At<'a>,
+    at: ImportTarget<'a>,
     value: impl Serialize + 'a,
     note: Option<String>,
 ) -> Result<Prepared<'a>, Refusal> {
     match at.path.split_once('/') {
         Some((_, name)) => check_name(name)?,
         None if at.path == CONFIG => {}
-        None => return Err(unknown_form()),
+        None => return Err(unknown_format()),
     }
     let state = Some(state_of(&value)?);
     Ok(Prepared { state, note, ..Prepared::new(move |draft| entries::put(draft, at.mount.id, at.path, &value)) })
 }
 
-fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
+fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
     let tree = entries::tree(at.mount.id);
     let key = tree.key(draft.keyring(), at.path);
     draft.remove(Table::Entries, &key)?;

@@ -18,13 +18,13 @@ mod browser;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
-use super::entries::{self, logs_in, reads, writes};
+use super::entries::{self, login_endpoint, reads, writes};
 use super::import;
-use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Handler;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::endpoint::Guard;
-use keyward_core::pipeline::endpoint::Told;
+use keyward_core::pipeline::endpoint::AuditSpec;
 
 /// The auth method as type `jwt`, for machines.
 pub static JWT: Engine = Engine { kind: "jwt", ..METHOD };
@@ -33,38 +33,38 @@ pub static OIDC: Engine = Engine { kind: "oidc", ..METHOD };
 
 const METHOD: Engine = Engine {
     endpoints: &[ENDPOINTS, &ROLES],
-    imports: &[import::rows(entries::CONFIG, config::import), import::rows("role/", import::entry::<role::Role>)],
+    importers: &[import::rows(entries::CONFIG, config::import), import::rows("role/", import::entry::<role::Role>)],
     ..entries::method::<role::Role>()
 };
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "jwt.login", act: Act::Login(|context, _| Box::pin(login::login(context))), ..logs_in("jwt") },
+    Endpoint { name: "jwt.login", handler: Handler::Login(|context, _| Box::pin(login::login(context))), ..login_endpoint("jwt") },
     Endpoint {
         name: "jwt.oidc.auth_url",
-        at: "oidc/auth_url",
+        pattern: "oidc/auth_url",
         verbs: &[Operation::Update],
         guard: Guard::Login,
-        told: Told::new(EventKind::SysRead, "begin_login", "jwt"),
-        act: Act::Later(|context, _| Box::pin(browser::auth_url(context))),
+        audit: AuditSpec::new(EventKind::SysRead, "begin_login", "jwt"),
+        handler: Handler::Async(|context, _| Box::pin(browser::auth_url(context))),
         ..Endpoint::READ
     },
     Endpoint {
         name: "jwt.oidc.callback",
-        at: "oidc/callback",
+        pattern: "oidc/callback",
         verbs: &[Operation::Read],
-        act: Act::Login(|context, _| Box::pin(browser::callback(context))),
-        ..logs_in("jwt")
+        handler: Handler::Login(|context, _| Box::pin(browser::callback(context))),
+        ..login_endpoint("jwt")
     },
     Endpoint {
         name: "jwt.config.read",
-        at: "config",
-        act: Act::Later(|context, _| Box::pin(config::read(context))),
+        pattern: "config",
+        handler: Handler::Async(|context, _| Box::pin(config::read(context))),
         ..reads("jwt", "jwt config")
     },
     Endpoint {
         name: "jwt.config.write",
-        at: "config",
-        act: Act::Later(|context, _| Box::pin(config::write(context))),
+        pattern: "config",
+        handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes("jwt", "jwt config")
     },
 ];

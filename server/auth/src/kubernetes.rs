@@ -13,9 +13,9 @@ mod role;
 
 mod login;
 
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine};
 
-use super::entries::{self, logs_in, reads, writes};
+use super::entries::{self, login_endpoint, reads, writes};
 use super::import;
 
 const KIND: &str = "kubernetes";
@@ -24,26 +24,26 @@ const KIND: &str = "kubernetes";
 pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[ENDPOINTS, &ROLES],
-    imports: &[import::rows(entries::CONFIG, config::import), import::rows("role/", import::entry::<role::Role>)],
+    importers: &[import::rows(entries::CONFIG, config::import), import::rows("role/", import::entry::<role::Role>)],
     ..entries::method::<role::Role>()
 };
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "kubernetes.login",
-        act: Act::Login(|context, _| Box::pin(login::login(context))),
-        ..logs_in(KIND)
+        handler: Handler::Login(|context, _| Box::pin(login::login(context))),
+        ..login_endpoint(KIND)
     },
     Endpoint {
         name: "kubernetes.config.read",
-        at: "config",
-        act: Act::Now(|context, _| config::read(context)),
+        pattern: "config",
+        handler: Handler::Sync(|context, _| config::read(context)),
         ..reads(KIND, "kubernetes config")
     },
     Endpoint {
         name: "kubernetes.config.write",
-        at: "config",
-        act: Act::Later(|context, _| Box::pin(config::write(context))),
+        pattern: "config",
+        handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes(KIND, "kubernetes config")
     },
 ];

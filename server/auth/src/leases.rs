@@ -10,7 +10,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::{Session, Token};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
 use keyward_core::pipeline::listing;
 use keyward_core::tables::mounts::MountTable;
 use keyward_model::event::EventKind;
@@ -19,7 +19,7 @@ use keyward_policy::Operation;
 use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use crate::token::tidy;
@@ -29,50 +29,50 @@ const PAGE_ROWS: usize = 128;
 
 /// The lease endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.leases.lookup", at: "leases/lookup", act: Act::Now(lookup), ..ASK },
+    Endpoint { name: "sys.leases.lookup", pattern: "leases/lookup", handler: Handler::Sync(lookup), ..QUERY },
     Endpoint {
         name: "sys.leases.list",
-        at: "leases/lookup/**",
+        pattern: "leases/lookup/**",
         verbs: &[Operation::List],
-        act: Act::Later(|context, prefix| Box::pin(list(context, prefix))),
-        ..ASK
+        handler: Handler::Async(|context, prefix| Box::pin(list(context, prefix))),
+        ..QUERY
     },
-    Endpoint { name: "sys.leases.renew", at: "leases/renew", act: Act::Now(renew), ..ASK },
-    Endpoint { name: "sys.leases.renew.id", at: "leases/renew/**", act: Act::Now(renew), ..ASK },
-    Endpoint { name: "sys.leases.revoke", at: "leases/revoke", ..REVOKE },
-    Endpoint { name: "sys.leases.revoke.id", at: "leases/revoke/**", ..REVOKE },
-    Endpoint { name: "sys.leases.revoke-prefix", at: "leases/revoke-prefix/**", ..REVOKE_PREFIX },
-    Endpoint { name: "sys.leases.revoke-force", at: "leases/revoke-force/**", ..REVOKE_PREFIX },
+    Endpoint { name: "sys.leases.renew", pattern: "leases/renew", handler: Handler::Sync(renew), ..QUERY },
+    Endpoint { name: "sys.leases.renew.id", pattern: "leases/renew/**", handler: Handler::Sync(renew), ..QUERY },
+    Endpoint { name: "sys.leases.revoke", pattern: "leases/revoke", ..REVOKE },
+    Endpoint { name: "sys.leases.revoke.id", pattern: "leases/revoke/**", ..REVOKE },
+    Endpoint { name: "sys.leases.revoke-prefix", pattern: "leases/revoke-prefix/**", ..REVOKE_PREFIX },
+    Endpoint { name: "sys.leases.revoke-force", pattern: "leases/revoke-force/**", ..REVOKE_PREFIX },
     // Vault's older path, which node-vault uses.
-    Endpoint { name: "sys.revoke-prefix", at: "revoke-prefix/**", ..REVOKE_PREFIX },
+    Endpoint { name: "sys.revoke-prefix", pattern: "revoke-prefix/**", ..REVOKE_PREFIX },
     Endpoint {
         name: "sys.leases.tidy",
-        at: "leases/tidy",
-        act: Act::Later(|context, _| Box::pin(tidy(context))),
+        pattern: "leases/tidy",
+        handler: Handler::Async(|context, _| Box::pin(tidy(context))),
         ..keyward_core::pipeline::endpoint::SYS_WRITE
     },
     Endpoint {
         name: "sys.leases.count",
-        at: "leases/count",
-        act: Act::Now(|context, _| irrevocable(context, &json!({ "counts": {}, "lease_count": 0 }))),
+        pattern: "leases/count",
+        handler: Handler::Sync(|context, _| irrevocable(context, &json!({ "counts": {}, "lease_count": 0 }))),
         ..keyward_core::pipeline::endpoint::SYS_READ
     },
     Endpoint {
         name: "sys.leases",
-        at: "leases",
-        act: Act::Now(|context, _| irrevocable(context, &json!({ "lease_count": 0, "leases": [] }))),
+        pattern: "leases",
+        handler: Handler::Sync(|context, _| irrevocable(context, &json!({ "lease_count": 0, "leases": [] }))),
         ..keyward_core::pipeline::endpoint::SYS_READ
     },
 ];
 
-const ASK: Endpoint = Endpoint { told: Told::system("lease"), ..keyward_core::pipeline::endpoint::SYS_QUERY };
+const QUERY: Endpoint = Endpoint { audit: AuditSpec::system("lease"), ..keyward_core::pipeline::endpoint::SYS_QUERY };
 const REVOKE: Endpoint = Endpoint {
-    told: Told { object: Some("lease"), ..Told::new(EventKind::TokenRevoked, "revoke", "token") },
-    act: Act::Later(|context, id| Box::pin(revoke(context, id))),
+    audit: AuditSpec { object: Some("lease"), ..AuditSpec::new(EventKind::TokenRevoked, "revoke", "token") },
+    handler: Handler::Async(|context, id| Box::pin(revoke(context, id))),
     ..Endpoint::WRITE
 };
 const REVOKE_PREFIX: Endpoint =
-    Endpoint { act: Act::Later(|context, prefix| Box::pin(revoke_prefix(context, prefix))), ..REVOKE };
+    Endpoint { handler: Handler::Async(|context, prefix| Box::pin(revoke_prefix(context, prefix))), ..REVOKE };
 
 struct Lease {
     id: String,
@@ -113,22 +113,22 @@ fn find(context: &Context<'_>, in_path: &str) -> Result<Option<(String, Arc<Sess
     Ok(actual.filter(|actual| *actual == id).map(|id| (id, session)))
 }
 
-fn lookup(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let (id, session) = find(context, "")?.ok_or(Refusal::malformed("invalid lease"))?;
     let token = &session.token;
-    Ok(Answer::data(&json!({
+    Ok(ApiResponse::data(&json!({
         "expire_time": token.expires.map(Timestamp::rfc3339),
         "id": id,
         "issue_time": token.issued.map(Timestamp::rfc3339),
         "last_renewal": token.renewed.map(Timestamp::rfc3339),
         "path": token.path,
         "renewable": token.renewable,
-        "ttl": token.ttl_left_s(context.worker.app.barrier.judged_at()),
+        "ttl": token.ttl_left_s(context.worker.app.barrier.effective_now()),
     })))
 }
 
 /// Always fails. Any token may call this endpoint, so, as in Vault, it does not renew tokens.
-fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     Err(Refusal::malformed(match find(context, id)? {
         None => "lease not found",
         Some((_, session)) if !session.token.renewable => "lease is not renewable",
@@ -136,23 +136,23 @@ fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     }))
 }
 
-async fn revoke(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let status = revoked_status(context)?;
-    let Some((_, session)) = find(context, id)? else { return Ok(Answer::empty(status)) };
-    context.write_answer(|draft| token::revoke_tree(draft, &session.key), |()| Ok(Answer::empty(status))).await
+    let Some((_, session)) = find(context, id)? else { return Ok(ApiResponse::empty(status)) };
+    context.write_with_response(|draft| token::revoke_tree(draft, &session.key), |()| Ok(ApiResponse::empty(status))).await
 }
 
-async fn revoke_prefix(context: &Context<'_>, prefix: &str) -> Result<Answer, Refusal> {
+async fn revoke_prefix(context: &Context<'_>, prefix: &str) -> Result<ApiResponse, Refusal> {
     let (status, folder, mut after) = (revoked_status(context)?, format!("{prefix}/"), None);
     while let Some(mut leases) = next_page(context, &mut after).await? {
         leases.retain(|lease| lease.id == prefix || lease.id.starts_with(&folder));
         if !leases.is_empty() {
             let end =
                 |draft: &mut Draft<'_>| leases.iter().try_for_each(|lease| token::revoke_tree(draft, &lease.token));
-            context.write_piece(end).await?;
+            context.write_step(end).await?;
         }
     }
-    Ok(Answer::empty(status))
+    Ok(ApiResponse::empty(status))
 }
 
 /// Revocation always completes before the response; `sync` only selects the status that the client expects.
@@ -160,13 +160,13 @@ fn revoked_status(context: &Context<'_>) -> Result<u16, Refusal> {
     Ok(if context.params.bool("sync")? == Some(false) { 202 } else { 204 })
 }
 
-async fn list(context: &Context<'_>, folder: &str) -> Result<Answer, Refusal> {
+async fn list(context: &Context<'_>, folder: &str) -> Result<ApiResponse, Refusal> {
     let (mut names, mut after) = (BTreeSet::new(), None);
     while let Some(leases) = next_page(context, &mut after).await? {
         let below = leases.iter().filter_map(|lease| lease.id.strip_prefix(folder)?.split_inclusive('/').next());
         names.extend(below.map(str::to_owned));
     }
-    listing::answer(context, names.into_iter().collect())
+    listing::response(context, names.into_iter().collect())
 }
 
 /// Returns the leases in the next page of token rows, or `None` after the last row.
@@ -175,7 +175,7 @@ async fn next_page(context: &Context<'_>, after: &mut Option<Vec<u8>>) -> Result
     let rows = context.reader().scan(Table::Tokens, after.as_deref(), PAGE_ROWS).map_err(storage)?;
     let Some(last) = rows.last() else { return Ok(None) };
     *after = Some(last.key.clone());
-    let (keys, tables, now) = (context.keys()?, context.worker.tables()?, context.worker.app.barrier.judged_at());
+    let (keys, tables, now) = (context.keys()?, context.worker.tables()?, context.worker.app.barrier.effective_now());
     let mut leases = Vec::new();
     for row in &rows {
         let key =
@@ -189,7 +189,7 @@ async fn next_page(context: &Context<'_>, after: &mut Option<Vec<u8>>) -> Result
 }
 
 /// The revocation of a token depends on no other system, so no lease is irrevocable.
-fn irrevocable(context: &Context<'_>, none: &Value) -> Result<Answer, Refusal> {
-    let is_asked = context.params.string("type")?.is_some_and(|kind| kind.eq_ignore_ascii_case("irrevocable"));
-    if is_asked { Ok(Answer::data(none)) } else { Err(Refusal::Absent) }
+fn irrevocable(context: &Context<'_>, none: &Value) -> Result<ApiResponse, Refusal> {
+    let is_requested = context.params.string("type")?.is_some_and(|kind| kind.eq_ignore_ascii_case("irrevocable"));
+    if is_requested { Ok(ApiResponse::data(none)) } else { Err(Refusal::Absent) }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Runs, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, RunsOn, AuditSpec};
 use keyward_core::pipeline::login::Logins;
 use keyward_policy::Operation;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use serde_json::json;
 
@@ -19,24 +19,24 @@ const ACCESSOR: Field = Field::text("mount_accessor");
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.locked-users",
-        at: "locked-users",
-        runs: Runs::Leader,
-        act: Act::Now(|context, _| list(context)),
-        told: Told::system(OBJECT),
+        pattern: "locked-users",
+        runs_on: RunsOn::Leader,
+        handler: Handler::Sync(|context, _| list(context)),
+        audit: AuditSpec::system(OBJECT),
         ..Endpoint::READ
     },
     Endpoint {
         name: "sys.locked-users.unlock",
-        at: "locked-users/**",
+        pattern: "locked-users/**",
         verbs: &[Operation::Update],
-        act: Act::Later(|context, path| Box::pin(unlock(context, path))),
-        told: Told::config(OBJECT),
+        handler: Handler::Async(|context, path| Box::pin(unlock(context, path))),
+        audit: AuditSpec::config(OBJECT),
         ..Endpoint::WRITE
     },
 ];
 
 /// Lists the names that are locked for at least one source address, by mount.
-fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let wanted = context.params.string("mount_accessor")?.unwrap_or_default();
     let tables = context.worker.tables()?;
     let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -54,21 +54,21 @@ fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
     let root = json!({ "namespace_id": "root", "namespace_path": "", "counts": total, "mount_accessors": mounts });
     let by_namespace = if total == 0 { json!([]) } else { json!([root]) };
     Ok(context
-        .with_parameter_warnings(Answer::data(&json!({ "by_namespace": by_namespace, "total": total })), &[ACCESSOR]))
+        .with_parameter_warnings(ApiResponse::data(&json!({ "by_namespace": by_namespace, "total": total })), &[ACCESSOR]))
 }
 
 /// Handles `<accessor>/unlock/<name>`. A name that is not locked is not an error.
-async fn unlock(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn unlock(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     let (accessor, name) =
         path.split_once("/unlock/").filter(|(_, name)| !name.is_empty()).ok_or(Refusal::UnsupportedPath)?;
     let tables = context.worker.tables()?;
     if let Some(mount) = tables.mounts.iter().find(|mount| mount.accessor == accessor) {
         // Lockouts are not replicated state, so there is no command to carry the audit record.
-        context.record_first().await?;
+        context.audit_before_effect().await?;
         // Usernames are stored in lower case, role IDs unchanged.
         for name in [name, &name.to_lowercase()] {
             context.worker.app.state::<Logins>().failures.unlock(&*context.keys()?, mount.id, name);
         }
     }
-    Ok(Answer::no_content())
+    Ok(ApiResponse::no_content())
 }

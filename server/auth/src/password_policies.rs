@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_core::error::{Refusal, multierror};
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
 use keyward_core::pipeline::import::{Importer, Prepared};
 use keyward_core::pipeline::listing;
 use keyward_core::runtime::worker::Worker;
@@ -14,7 +14,7 @@ use keyward_policy::Operation;
 use keyward_policy::text::PasswordPolicy;
 use keyward_state::error::{integrity, storage};
 use keyward_state::{Columns, Draft};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 /// Maximum number of password policies.
@@ -30,55 +30,55 @@ const FORMAT: u32 = 4;
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.policies.password.list",
-        at: "policies/password/",
+        pattern: "policies/password/",
         verbs: &[Operation::List],
-        act: Act::Now(list),
+        handler: Handler::Sync(list),
         ..READ
     },
-    Endpoint { name: "sys.policies.password", at: "policies/password", verbs: &[], ..READ },
+    Endpoint { name: "sys.policies.password", pattern: "policies/password", verbs: &[], ..READ },
     Endpoint {
         name: "sys.policies.password.generate",
-        at: "policies/password/*/generate",
-        act: Act::Now(generate),
+        pattern: "policies/password/*/generate",
+        handler: Handler::Sync(generate),
         ..READ
     },
     Endpoint {
         name: "sys.policies.password.read",
-        at: "policies/password/*",
-        act: Act::Now(|context, name| Ok(Answer::data(&json!({ "policy": text(context, name)? })))),
+        pattern: "policies/password/*",
+        handler: Handler::Sync(|context, name| Ok(ApiResponse::data(&json!({ "policy": text(context, name)? })))),
         ..READ
     },
     Endpoint {
         name: "sys.policies.password.write",
-        act: Act::Later(|context, name| Box::pin(write(context, name))),
+        handler: Handler::Async(|context, name| Box::pin(write(context, name))),
         ..WRITE
     },
     Endpoint {
         name: "sys.policies.password.delete",
         verbs: &[Operation::Delete],
-        act: Act::Later(|context, name| Box::pin(delete(context, name))),
+        handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
         ..WRITE
     },
 ];
 
-const READ: Endpoint = Endpoint { told: Told::system("password policy"), ..Endpoint::READ };
+const READ: Endpoint = Endpoint { audit: AuditSpec::system("password policy"), ..Endpoint::READ };
 const WRITE: Endpoint =
-    Endpoint { at: "policies/password/*", told: Told::config("password policy"), ..Endpoint::WRITE };
+    Endpoint { pattern: "policies/password/*", audit: AuditSpec::config("password policy"), ..Endpoint::WRITE };
 
 /// Imports password policies from Vault as text.
 pub const IMPORTER: Importer = Importer {
-    below: "policies/password/",
+    prefix: "policies/password/",
     object: "imported password policies",
-    look: |draft, at| Ok(draft.get(Table::Tenants, &key(at.worker, at.name)?)?.map(|row| row.body)),
+    read_state: |draft, at| Ok(draft.get(Table::Tenants, &key(at.worker, at.name)?)?.map(|row| row.body)),
     prepare: |at, given| {
-        let (key, text): (_, String) = (key(at.worker, at.name)?, given.read()?);
+        let (key, text): (_, String) = (key(at.worker, at.name)?, given.parse()?);
         PasswordPolicy::parse(&text).map_err(Refusal::malformed)?;
         let state = Some(SecretBytes::new(text.clone().into_bytes()));
         Ok(Prepared { state, ..Prepared::new(move |draft| put(draft, &key, &text)) })
     },
     remove: |draft, at| Ok(draft.remove(Table::Tenants, &key(at.worker, at.name)?)?),
     keeps_removals: false,
-    tell: None,
+    audit: None,
 };
 
 fn key(worker: &Worker, name: &str) -> Result<Vec<u8>, Refusal> {
@@ -94,32 +94,32 @@ fn text(context: &Context<'_>, name: &str) -> Result<String, Refusal> {
     Ok(String::from_utf8_lossy(row.body.expose()).into_owned())
 }
 
-fn generate(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+fn generate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let policy = PasswordPolicy::parse(&text(context, name)?).map_err(Refusal::malformed)?;
-    Ok(Answer::data(&json!({ "password": policy.generate(context.worker.app.barrier.entropy()).expose() })))
+    Ok(ApiResponse::data(&json!({ "password": policy.generate(context.worker.app.barrier.entropy()).expose() })))
 }
 
-fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let (keys, mut names) = (context.keys()?, Vec::new());
     for row in context.reader().children(Table::Tenants, &FOLDER.0, None, POLICIES_MAX).map_err(storage)? {
         let name = keys.names().open(FOLDER, &row.key[FOLDER.0.len()..]).map_err(integrity)?;
         names.push(String::from_utf8_lossy(&name).into_owned());
     }
     names.sort_unstable();
-    listing::answer(context, names)
+    listing::response(context, names)
 }
 
-async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let given = context.params.string("policy")?.filter(|text| !text.is_empty());
     let given = given.ok_or(Refusal::MalformedList("missing policy".into()))?;
     let decoded = STANDARD.decode(given.replace(['\r', '\n'], "")).ok().and_then(|text| String::from_utf8(text).ok());
     let (key, text) = (key(context.worker, name)?, decoded.as_deref().unwrap_or(&given));
     PasswordPolicy::parse(text).map_err(|why| Refusal::MalformedList(why.into()))?;
-    context.write_answer(|draft| put(draft, &key, text), |()| Ok(Answer::no_content())).await
+    context.write_with_response(|draft| put(draft, &key, text), |()| Ok(ApiResponse::no_content())).await
 }
 
 fn put(draft: &mut Draft<'_>, key: &[u8], text: &str) -> Result<(), Refusal> {
-    formats::demand(draft, FORMAT)?;
+    formats::require(draft, FORMAT)?;
     let keys = draft.keys_below(Table::Tenants, &FOLDER.0, None, POLICIES_MAX)?;
     if keys.len() == POLICIES_MAX && keys.iter().all(|known| known != key) {
         return Err(Refusal::malformed(format!("there are {POLICIES_MAX} password policies: delete one first")));
@@ -127,7 +127,7 @@ fn put(draft: &mut Draft<'_>, key: &[u8], text: &str) -> Result<(), Refusal> {
     Ok(draft.put(Table::Tenants, key, Columns::default(), text.as_bytes())?)
 }
 
-async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let key = key(context.worker, name)?;
-    context.write_answer(|draft| Ok(draft.remove(Table::Tenants, &key)?), |()| Ok(Answer::no_content())).await
+    context.write_with_response(|draft| Ok(draft.remove(Table::Tenants, &key)?), |()| Ok(ApiResponse::no_content())).await
 }

@@ -17,9 +17,9 @@ use keyward_core::runtime::app::App;
 /// Timeout of one request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size in bytes.
-const ANSWER_BYTES_MAX: usize = 512 << 10;
+const RESPONSE_BYTES_MAX: usize = 512 << 10;
 /// Maximum concurrent requests to one endpoint. Bounded because unauthenticated clients trigger them.
-const AT_ONCE_MAX: usize = 64;
+const CONCURRENT_REQUESTS_MAX: usize = 64;
 
 /// A mount's settings for outbound connections.
 pub(super) struct Trust {
@@ -73,14 +73,14 @@ impl Trust {
             Service::pinned(address, &self.authorities, clock)
         };
         let service = service.map_err(|why| format!("{url}: {why}"))?;
-        Ok(Remote { url, service, running: tokio::sync::Semaphore::new(AT_ONCE_MAX) })
+        Ok(Remote { url, service, running: tokio::sync::Semaphore::new(CONCURRENT_REQUESTS_MAX) })
     }
 }
 
 impl Remote {
     /// Fetches the JSON object at the URL with `suffix` appended.
-    pub(super) async fn get(&self, below: &str, authorization: Option<&Secret<String>>) -> Result<Value, String> {
-        self.object(self.send(below, authorization, None).await?)
+    pub(super) async fn get(&self, suffix: &str, authorization: Option<&Secret<String>>) -> Result<Value, String> {
+        self.object(self.send(suffix, authorization, None).await?)
     }
 
     /// Returns the JSON object of a successful response.
@@ -95,7 +95,7 @@ impl Remote {
     /// Sends a POST if there is a body (given with its content type), otherwise a GET. Redirects are not followed.
     pub(super) async fn send(
         &self,
-        below: &str,
+        suffix: &str,
         authorization: Option<&Secret<String>>,
         body: Option<(&'static str, SecretBytes)>,
     ) -> Result<Reply, String> {
@@ -107,18 +107,18 @@ impl Remote {
             value.set_sensitive(true);
             headers.insert(header::AUTHORIZATION, value);
         }
-        let (path, until) =
-            ([&self.url[Position::BeforePath..Position::AfterQuery], below].concat(), Instant::now() + TIMEOUT);
+        let (path, deadline) =
+            ([&self.url[Position::BeforePath..Position::AfterQuery], suffix].concat(), Instant::now() + TIMEOUT);
         let request = match body {
-            None => Request::new(Method::GET, path, headers, until, ANSWER_BYTES_MAX),
+            None => Request::new(Method::GET, path, headers, deadline, RESPONSE_BYTES_MAX),
             Some((kind, body)) => {
                 headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-                Request::new(Method::POST, path, headers, until, ANSWER_BYTES_MAX).with_body(body)
+                Request::new(Method::POST, path, headers, deadline, RESPONSE_BYTES_MAX).with_body(body)
             }
         };
         let failed = |outage: Outage| format!("{}: {}", self.url, outage.text());
         let _running =
-            tokio::time::timeout_at(until, self.running.acquire()).await.map_err(|_| failed(Outage::Slow))?;
+            tokio::time::timeout_at(deadline, self.running.acquire()).await.map_err(|_| failed(Outage::Timeout))?;
         let response = self.service.send(&request).await.map_err(failed)?;
         Ok(Reply { status: response.status, body: serde_json::from_slice(response.body.expose()).unwrap_or_default() })
     }

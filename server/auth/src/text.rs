@@ -1,7 +1,7 @@
 //! Helpers for text input: parameters, PEM files and glob patterns.
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::login::is_name;
+use keyward_core::pipeline::login::is_valid_name;
 use keyward_model::Secret;
 use keyward_wire::fields::{Field, Params};
 
@@ -20,7 +20,7 @@ pub(super) fn credential(params: &Params<'_>, name: &str) -> Result<Secret<Strin
 
 /// Checks that an imported user or role has a name that requests can address.
 pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
-    if is_name(name) && !name.contains(|c: char| c.is_ascii_uppercase()) {
+    if is_valid_name(name) && !name.contains(|c: char| c.is_ascii_uppercase()) {
         return Ok(());
     }
     Err(Refusal::malformed(
@@ -36,20 +36,20 @@ pub(super) fn set<T>(setting: &mut T, given: Option<impl Into<T>>) {
 }
 
 /// Returns the error for an unsupported OpenBao setting. Storing it without effect would mislead.
-pub(super) fn unsupported(setting: &str, instead: &str) -> Refusal {
-    Refusal::malformed(format!("Keyward does not support {setting}; {instead}"))
+pub(super) fn unsupported(setting: &str, hint: &str) -> Refusal {
+    Refusal::malformed(format!("Keyward does not support {setting}; {hint}"))
 }
 
 /// Rejects an unknown parameter whose name is close to that of a restriction, since ignoring it would make the role
 /// more permissive than intended. Other unknown parameters are ignored, as in OpenBao.
-pub(super) fn refuse_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(), Refusal> {
+pub(super) fn reject_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(), Refusal> {
     let known = || fields.iter().map(Field::name);
     let restricts =
         |name: &&str| ["bound_", "allowed_", "required_", "audience"].iter().any(|part| name.contains(part));
     for given in params.names().iter().filter(|given| known().all(|name| name != *given)) {
         let is_near = |name: &&str| name.len().abs_diff(given.len()) <= 2 && strsim::osa_distance(name, given) <= 2;
-        if let Some(meant) = known().filter(restricts).find(is_near) {
-            return Err(Refusal::malformed(format!("unknown parameter {}: did you mean \"{meant}\"?", quoted(given))));
+        if let Some(suggestion) = known().filter(restricts).find(is_near) {
+            return Err(Refusal::malformed(format!("unknown parameter {}: did you mean \"{suggestion}\"?", quoted(given))));
         }
     }
     Ok(())
@@ -87,29 +87,29 @@ mod tests {
 
     use super::*;
 
-    fn by_definition(pattern: &[u8], text: &[u8]) -> bool {
+    fn reference_glob(pattern: &[u8], text: &[u8]) -> bool {
         match pattern {
             [] => text.is_empty(),
-            [b'*', rest @ ..] => (0..=text.len()).any(|at| by_definition(rest, &text[at..])),
-            [first, rest @ ..] => text.first() == Some(first) && by_definition(rest, &text[1..]),
+            [b'*', rest @ ..] => (0..=text.len()).any(|at| reference_glob(rest, &text[at..])),
+            [first, rest @ ..] => text.first() == Some(first) && reference_glob(rest, &text[1..]),
         }
     }
 
     #[test]
     fn rejects_misspelt_restriction() {
         let fields = [Field::texts("bound_claims"), Field::texts("bound_claims_type"), Field::texts("token_ttl")];
-        for (query, fine) in
+        for (query, accepted) in
             [("bound_claim=a", false), ("buond_claims=a", false), ("bound_claims=a", true), ("token_tl=1&name=a", true)]
         {
             let params = Params::from_query(query, keyward_wire::fields::Check::Handler);
-            assert_eq!(refuse_misspelt(&params, &fields).is_ok(), fine, "{query}");
+            assert_eq!(reject_misspelt(&params, &fields).is_ok(), accepted, "{query}");
         }
     }
 
     proptest! {
         #[test]
         fn star_matches_any_characters(pattern in "[aä*]{0,6}", text in "[aä]{0,6}") {
-            prop_assert_eq!(glob(&pattern, &text), by_definition(pattern.as_bytes(), text.as_bytes()));
+            prop_assert_eq!(glob(&pattern, &text), reference_glob(pattern.as_bytes(), text.as_bytes()));
         }
     }
 }

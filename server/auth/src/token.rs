@@ -20,20 +20,20 @@ mod import;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use create::Line;
+use create::Parentage;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::{Session, TokenKind, batch};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, AuditSpec};
 use keyward_core::request::Request;
 use keyward_core::runtime::worker::Worker;
-use keyward_core::tables::engine::Stands;
+use keyward_core::tables::engine::MountPoint;
 use keyward_model::Secret;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_wire::fields::{Field, Input, Params};
 use keyward_wire::json::Kind;
-use revoke::Reach;
+use revoke::RevokeScope;
 pub(crate) use revoke::tidy;
 
 /// The parameter that names the target token.
@@ -44,119 +44,119 @@ pub const ACCESSOR: Field = Field::text("accessor");
 /// The token store, which cannot be moved or disabled.
 pub static ENGINE: Engine = Engine {
     kind: "token",
-    stands: Stands::Fixed("auth/token/"),
+    mount_point: MountPoint::Fixed("auth/token/"),
     endpoints: &[ENDPOINTS, roles::ENDPOINTS],
-    imports: &[import::TOKEN, roles::IMPORTER],
-    locks: false,
+    importers: &[import::TOKEN, roles::IMPORTER],
+    supports_lockout: false,
     ..Engine::AUTH
 };
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "token.lookup-self",
-        at: "lookup-self",
-        verbs: BOTH,
-        act: Act::Now(|context, _| lookup::lookup_self(context)),
-        ..ASKS
+        pattern: "lookup-self",
+        verbs: READ_OR_UPDATE,
+        handler: Handler::Sync(|context, _| lookup::lookup_self(context)),
+        ..READS
     },
     Endpoint {
         name: "token.lookup",
-        at: "lookup",
-        verbs: BOTH,
-        before_token: Some(check),
-        act: Act::Now(|context, _| lookup::lookup(context)),
-        ..ASKS
+        pattern: "lookup",
+        verbs: READ_OR_UPDATE,
+        pre_auth_check: Some(check_token_type),
+        handler: Handler::Sync(|context, _| lookup::lookup(context)),
+        ..READS
     },
     Endpoint {
         name: "token.lookup-accessor",
-        at: "lookup-accessor",
-        act: Act::Now(|context, _| lookup::lookup_accessor(context)),
-        ..ASKS
+        pattern: "lookup-accessor",
+        handler: Handler::Sync(|context, _| lookup::lookup_accessor(context)),
+        ..READS
     },
     Endpoint {
         name: "token.accessors",
-        at: "accessors/",
+        pattern: "accessors/",
         verbs: &[Operation::List],
-        act: Act::Now(|context, _| lookup::accessors(context)),
-        ..ASKS
+        handler: Handler::Sync(|context, _| lookup::accessors(context)),
+        ..READS
     },
-    Endpoint { name: "token.accessors.read", at: "accessors", verbs: &[], ..ASKS },
+    Endpoint { name: "token.accessors.read", pattern: "accessors", verbs: &[], ..READS },
     Endpoint {
         name: "token.create",
-        at: "create",
-        act: Act::Later(|context, _| Box::pin(create::create(context, Line::Child))),
-        ..CHANGES
+        pattern: "create",
+        handler: Handler::Async(|context, _| Box::pin(create::create(context, Parentage::Child))),
+        ..WRITES
     },
     Endpoint {
         name: "token.create-orphan",
-        at: "create-orphan",
-        act: Act::Later(|context, _| Box::pin(create::create(context, Line::Orphan))),
-        ..CHANGES
+        pattern: "create-orphan",
+        handler: Handler::Async(|context, _| Box::pin(create::create(context, Parentage::Orphan))),
+        ..WRITES
     },
     Endpoint {
         name: "token.create.role",
-        at: "create/*",
-        act: Act::Later(|context, role| Box::pin(create::create(context, Line::Role(role)))),
-        ..CHANGES
+        pattern: "create/*",
+        handler: Handler::Async(|context, role| Box::pin(create::create(context, Parentage::Role(role)))),
+        ..WRITES
     },
     Endpoint {
         name: "token.renew",
-        at: "renew",
-        before_token: Some(check),
-        act: Act::Later(|context, _| Box::pin(renew::renew(context))),
-        ..CHANGES
+        pattern: "renew",
+        pre_auth_check: Some(check_token_type),
+        handler: Handler::Async(|context, _| Box::pin(renew::renew(context))),
+        ..WRITES
     },
     Endpoint {
         name: "token.renew-self",
-        at: "renew-self",
-        act: Act::Later(|context, _| Box::pin(renew::renew_self(context))),
-        ..CHANGES
+        pattern: "renew-self",
+        handler: Handler::Async(|context, _| Box::pin(renew::renew_self(context))),
+        ..WRITES
     },
     Endpoint {
         name: "token.renew-accessor",
-        at: "renew-accessor",
-        act: Act::Later(|context, _| Box::pin(renew::renew_accessor(context))),
-        ..CHANGES
+        pattern: "renew-accessor",
+        handler: Handler::Async(|context, _| Box::pin(renew::renew_accessor(context))),
+        ..WRITES
     },
     Endpoint {
         name: "token.revoke",
-        at: "revoke",
-        before_token: Some(check),
-        act: Act::Later(|context, _| Box::pin(revoke::revoke(context, Reach::Family))),
-        ..CHANGES
+        pattern: "revoke",
+        pre_auth_check: Some(check_token_type),
+        handler: Handler::Async(|context, _| Box::pin(revoke::revoke(context, RevokeScope::Tree))),
+        ..WRITES
     },
     Endpoint {
         name: "token.revoke-self",
-        at: "revoke-self",
-        act: Act::Later(|context, _| Box::pin(revoke::revoke_self(context))),
-        ..CHANGES
+        pattern: "revoke-self",
+        handler: Handler::Async(|context, _| Box::pin(revoke::revoke_self(context))),
+        ..WRITES
     },
     Endpoint {
         name: "token.revoke-accessor",
-        at: "revoke-accessor",
-        act: Act::Later(|context, _| Box::pin(revoke::revoke_accessor(context))),
-        ..CHANGES
+        pattern: "revoke-accessor",
+        handler: Handler::Async(|context, _| Box::pin(revoke::revoke_accessor(context))),
+        ..WRITES
     },
     Endpoint {
         name: "token.revoke-orphan",
-        at: "revoke-orphan",
-        before_token: Some(check),
-        act: Act::Later(|context, _| Box::pin(revoke::revoke(context, Reach::Alone))),
-        ..CHANGES
+        pattern: "revoke-orphan",
+        pre_auth_check: Some(check_token_type),
+        handler: Handler::Async(|context, _| Box::pin(revoke::revoke(context, RevokeScope::TokenOnly))),
+        ..WRITES
     },
-    Endpoint { name: "token.tidy", at: "tidy", act: Act::Later(|context, _| Box::pin(tidy(context))), ..CHANGES },
+    Endpoint { name: "token.tidy", pattern: "tidy", handler: Handler::Async(|context, _| Box::pin(tidy(context))), ..WRITES },
 ];
 
-const BOTH: &[Operation] = &[Operation::Read, Operation::Update];
-const TOLD: Told = Told::new(EventKind::TokenRead, "", "token");
-const ASKS: Endpoint = Endpoint { verbs: &[Operation::Update], told: TOLD, ..Endpoint::READ };
-const CHANGES: Endpoint = Endpoint { told: TOLD, ..Endpoint::WRITE };
+const READ_OR_UPDATE: &[Operation] = &[Operation::Read, Operation::Update];
+const AUDIT: AuditSpec = AuditSpec::new(EventKind::TokenRead, "", "token");
+const READS: Endpoint = Endpoint { verbs: &[Operation::Update], audit: AUDIT, ..Endpoint::READ };
+const WRITES: Endpoint = Endpoint { audit: AUDIT, ..Endpoint::WRITE };
 
 /// Checks that the `token` parameter, if present, is a string.
 ///
 /// # Errors
 /// [`Refusal::Forbidden`] if it has another type.
-fn check(_: &Worker, _: &Request, params: &Params<'_>) -> Result<(), Refusal> {
+fn check_token_type(_: &Worker, _: &Request, params: &Params<'_>) -> Result<(), Refusal> {
     match params.get("token") {
         None | Some(Input::Query([_])) => Ok(()),
         Some(Input::Json(raw)) if raw.kind() == Kind::String => Ok(()),
@@ -175,7 +175,7 @@ pub fn token_parameter(context: &Context<'_>) -> Result<Option<Secret<String>>, 
 /// # Errors
 /// `text` is a batch token; `why` is the message.
 fn refuse_batch(context: &Context<'_>, text: &str, why: &'static str) -> Result<(), Refusal> {
-    let session = if batch::is_like(text) { context.worker.session(text)? } else { None };
+    let session = if batch::has_prefix(text) { context.worker.session(text)? } else { None };
     match session.map(|session| session.token.kind) {
         Some(TokenKind::Batch) => Err(Refusal::malformed(why)),
         _ => Ok(()),

@@ -10,8 +10,8 @@ mod login;
 
 mod import;
 
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
-use keyward_core::pipeline::login::{Holders, is_name};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::login::{Accounts, is_valid_name};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
@@ -19,65 +19,65 @@ use keyward_policy::Operation;
 pub static ENGINE: Engine = Engine {
     kind: "userpass",
     endpoints: &[ENDPOINTS],
-    refuses: Some(|path, _| user_in(path).is_some_and(|name| !is_name(name))),
-    imports: &[import::USER],
+    excludes_path: Some(|path, _| user_in(path).is_some_and(|name| !is_valid_name(name))),
+    importers: &[import::USER],
     renew: Some(login::renew),
-    holders: Some(Holders { noun: "user", names: users::names, find: users::holder }),
+    accounts: Some(Accounts { noun: "user", names: users::names, find: users::holder }),
     ..Engine::AUTH
 };
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "userpass.login",
-        at: "login/**",
+        pattern: "login/**",
         guard: Guard::Login,
-        told: Told::new(EventKind::AuthSuccess, "login", "userpass"),
-        act: Act::Login(|context, name| Box::pin(login::login(context, name))),
+        audit: AuditSpec::new(EventKind::AuthSuccess, "login", "userpass"),
+        handler: Handler::Login(|context, name| Box::pin(login::login(context, name))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "userpass.users.list",
-        at: "users/",
+        pattern: "users/",
         verbs: &[Operation::List],
-        act: Act::Now(|context, _| users::list(context)),
+        handler: Handler::Sync(|context, _| users::list(context)),
         ..READS
     },
-    Endpoint { name: "userpass.users", at: "users", verbs: &[], ..READS },
-    Endpoint { name: "userpass.user.read", at: "users/*", act: Act::Now(users::read), ..READS },
+    Endpoint { name: "userpass.users", pattern: "users", verbs: &[], ..READS },
+    Endpoint { name: "userpass.user.read", pattern: "users/*", handler: Handler::Sync(users::read), ..READS },
     Endpoint {
         name: "userpass.user.write",
-        at: "users/*",
-        exists: Some(users::exists),
-        act: Act::Later(|context, name| Box::pin(users::write(context, name))),
+        pattern: "users/*",
+        existence_check: Some(users::exists),
+        handler: Handler::Async(|context, name| Box::pin(users::write(context, name))),
         ..WRITES
     },
     Endpoint {
         name: "userpass.user.delete",
-        at: "users/*",
+        pattern: "users/*",
         verbs: &[Operation::Delete],
-        act: Act::Later(|context, name| Box::pin(users::delete(context, name))),
+        handler: Handler::Async(|context, name| Box::pin(users::delete(context, name))),
         ..WRITES
     },
     Endpoint {
         name: "userpass.user.password",
-        at: "users/*/password",
-        act: Act::Later(|context, name| Box::pin(users::write_password(context, name))),
+        pattern: "users/*/password",
+        handler: Handler::Async(|context, name| Box::pin(users::write_password(context, name))),
         ..WRITES
     },
     Endpoint {
         name: "userpass.user.policies",
-        at: "users/*/policies",
-        act: Act::Later(|context, name| Box::pin(users::write_policies(context, name))),
+        pattern: "users/*/policies",
+        handler: Handler::Async(|context, name| Box::pin(users::write_policies(context, name))),
         ..WRITES
     },
 ];
 
 const READS: Endpoint = Endpoint {
-    told: Told { object: Some("userpass user"), ..Told::new(EventKind::SysRead, "administer", "userpass") },
+    audit: AuditSpec { object: Some("userpass user"), ..AuditSpec::new(EventKind::SysRead, "administer", "userpass") },
     ..Endpoint::READ
 };
 const WRITES: Endpoint = Endpoint {
-    told: Told { object: Some("userpass user"), ..Told::new(EventKind::SysConfig, "administer", "userpass") },
+    audit: AuditSpec { object: Some("userpass user"), ..AuditSpec::new(EventKind::SysConfig, "administer", "userpass") },
     ..Endpoint::WRITE
 };
 

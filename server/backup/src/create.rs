@@ -21,16 +21,16 @@ use crate::format;
 use crate::format::{BackupError, Summary};
 
 /// Maximum number of concurrent backups per node.
-pub const AT_ONCE_MAX: usize = 3;
+pub const CONCURRENT_BACKUPS_MAX: usize = 3;
 /// Timeout for the receiver to accept one part.
 const STALL_MAX: Duration = Duration::from_secs(60);
 /// Interval between limit checks while the receiver stalls.
-const CHECK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// While clients are writing, the thread sleeps this multiple of the time it worked, up to [`SLEEP_MAX`] per part.
-const REST_FACTOR: u32 = 2;
-const REST_MAX: Duration = Duration::from_millis(20);
+const SLEEP_FACTOR: u32 = 2;
+const SLEEP_MAX: Duration = Duration::from_millis(20);
 /// Write-ahead log growth at which throttling stops, and at which the backup is cancelled.
-const WAL_HURRY_BYTES: u64 = 2 << 30;
+const WAL_UNTHROTTLED_BYTES: u64 = 2 << 30;
 const WAL_BYTES_MAX: u64 = 8 << 30;
 /// Once the write-ahead log has grown by this much, as much must stay free above the reserve.
 const MARGIN_BYTES: u64 = 64 << 20;
@@ -49,15 +49,15 @@ pub struct Download {
 /// # Errors
 /// The node is sealed, or [`CONCURRENT_BACKUPS_MAX`] backups are already running.
 pub fn stream(app: &Arc<App>) -> Result<Download, Refusal> {
-    let turn = Arc::clone(&app.state::<BackupPermits>().0).try_acquire_owned().map_err(|_| {
-        Refusal::Unavailable(format!("this node is making {AT_ONCE_MAX} backups already; try again later").into())
+    let permit = Arc::clone(&app.state::<BackupPermits>().0).try_acquire_owned().map_err(|_| {
+        Refusal::Unavailable(format!("this node is making {CONCURRENT_BACKUPS_MAX} backups already; try again later").into())
     })?;
     let reader = app.store.reader().map_err(storage)?;
     reader.pin().map_err(storage)?;
     let (keys, now) = (app.barrier.keyring()?, app.barrier.now());
     let format = formats::load(&keys, &reader)?;
-    let ((sender, parts), (tell, outcome)) = (mpsc::channel(1), oneshot::channel());
-    let out = Paced {
+    let ((sender, parts), (outcome_sender, outcome)) = (mpsc::channel(1), oneshot::channel());
+    let out = ThrottledWriter {
         app: Arc::clone(app),
         sender,
         buffer: Vec::new(),
@@ -67,12 +67,12 @@ pub fn stream(app: &Arc<App>) -> Result<Download, Refusal> {
     };
     let work = move || {
         let written = format::write(&reader, &keys, format, now, out);
-        drop((reader, turn));
+        drop((reader, permit));
         match &written {
             Ok(done) => tracing::info!(bytes = done.bytes, index = done.manifest.index, "a backup was made"),
             Err(error) => tracing::warn!(error = %error, "a backup failed"),
         }
-        drop(tell.send(written));
+        drop(outcome_sender.send(written));
     };
     let spawned = thread::Builder::new().name("backup".into()).spawn(work);
     let thread = spawned.map_err(|error| Refusal::internal(format!("backup thread: {error}")))?.thread().clone();
@@ -102,7 +102,7 @@ impl Download {
 }
 
 /// Writer that sends its buffer on each flush and sleeps in between to leave CPU and disk to clients.
-struct Paced {
+struct ThrottledWriter {
     app: Arc<App>,
     sender: mpsc::Sender<Bytes>,
     buffer: Vec<u8>,
@@ -113,7 +113,7 @@ struct Paced {
     wal_before: u64,
 }
 
-impl Paced {
+impl ThrottledWriter {
     /// Returns the growth of the write-ahead log, or an error if the backup must be cancelled.
     fn check(&self) -> io::Result<u64> {
         let grown = self.app.store.wal_bytes().saturating_sub(self.wal_before);
@@ -130,7 +130,7 @@ impl Paced {
     }
 }
 
-impl Write for Paced {
+impl Write for ThrottledWriter {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         self.buffer.write(data)
     }
@@ -148,11 +148,11 @@ impl Write for Paced {
                 Err(_) if waiting.elapsed() > STALL_MAX => return Err(cancelled("its receiver stalled")),
                 Err(TrySendError::Full(back)) => part = back,
             }
-            thread::park_timeout(CHECK_EVERY);
+            thread::park_timeout(CHECK_INTERVAL);
         };
         let applied = self.app.barrier.node().status().applied;
-        if std::mem::replace(&mut self.applied, applied) != applied && grown < WAL_HURRY_BYTES {
-            thread::sleep((worked * REST_FACTOR).min(REST_MAX));
+        if std::mem::replace(&mut self.applied, applied) != applied && grown < WAL_UNTHROTTLED_BYTES {
+            thread::sleep((worked * SLEEP_FACTOR).min(SLEEP_MAX));
         }
         self.since = Instant::now();
         Ok(())
@@ -168,6 +168,6 @@ struct BackupPermits(Arc<Semaphore>);
 
 impl NodeState for BackupPermits {
     fn new(_: &App) -> Self {
-        Self(Arc::new(Semaphore::new(AT_ONCE_MAX)))
+        Self(Arc::new(Semaphore::new(CONCURRENT_BACKUPS_MAX)))
     }
 }

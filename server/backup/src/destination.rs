@@ -26,7 +26,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// A destination that is ready for use.
 pub enum Destination {
     /// A local directory.
-    Folder(PathBuf),
+    Directory(PathBuf),
     /// A bucket and a key prefix.
     S3(Box<Bucket>, String),
 }
@@ -39,8 +39,8 @@ impl Destination {
     /// The directory or a setting is missing; the message says how to fix it.
     pub fn open(location: &Location, settings: &Backup, clock: Arc<dyn Clock>) -> io::Result<Self> {
         match location {
-            Location::Folder(folder) if folder.try_exists()? => Ok(Self::Folder(folder.clone())),
-            Location::Folder(_) => Err(io::Error::other("the folder does not exist: create it, or mount its volume")),
+            Location::Directory(folder) if folder.try_exists()? => Ok(Self::Directory(folder.clone())),
+            Location::Directory(_) => Err(io::Error::other("the folder does not exist: create it, or mount its volume")),
             Location::S3 { bucket, prefix } => {
                 Ok(Self::S3(Box::new(Bucket::new(bucket, access::read(settings)?, clock)?), prefix.clone()))
             }
@@ -61,7 +61,7 @@ impl Destination {
     /// `write` or the destination failed. No incomplete file is left under this name.
     pub fn put<T>(&self, file: &str, write: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
         match self {
-            Self::Folder(folder) => put_file(folder, file, write),
+            Self::Directory(folder) => put_file(folder, file, write),
             Self::S3(bucket, prefix) => {
                 let mut upload = bucket.upload(&format!("{prefix}{file}"))?;
                 let written = write(&mut upload)?;
@@ -77,7 +77,7 @@ impl Destination {
     /// It cannot be removed.
     pub fn remove(&self, file: &str) -> io::Result<()> {
         match self {
-            Self::Folder(folder) => match fs::remove_file(folder.join(file)) {
+            Self::Directory(folder) => match fs::remove_file(folder.join(file)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 removed => removed,
             },
@@ -90,7 +90,7 @@ impl Destination {
     /// # Errors
     /// The directory cannot be listed or modified.
     pub fn remove_partial(&self, cluster: Id) -> io::Result<()> {
-        if let Self::Folder(_) = self {
+        if let Self::Directory(_) = self {
             for (file, _) in self.files()? {
                 if file.strip_suffix(PARTIAL).and_then(Name::parse).is_some_and(|name| name.is_scheduled_by(cluster)) {
                     self.remove(&file)?;
@@ -103,7 +103,7 @@ impl Destination {
     /// Lists the name and size of each file with the backup name prefix.
     fn files(&self) -> io::Result<Vec<(String, u64)>> {
         match self {
-            Self::Folder(folder) => {
+            Self::Directory(folder) => {
                 let file = |entry: fs::DirEntry| {
                     let name = entry.file_name().into_string().ok().filter(|name| name.starts_with(name::PREFIX))?;
                     Some((name, entry.metadata().ok().filter(fs::Metadata::is_file)?.len()))
@@ -121,7 +121,7 @@ impl Destination {
 fn put_file<T>(folder: &Path, name: &str, write: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
     let partial = folder.join(format!("{name}{PARTIAL}"));
     let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
-    let mut out = BufWriter::with_capacity(BUFFER_BYTES, Synced(file));
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, SyncingFile(file));
     let written = write(&mut out).and_then(|written| {
         out.flush()?;
         fs::rename(&partial, folder.join(name))?;
@@ -135,9 +135,9 @@ fn put_file<T>(folder: &Path, name: &str, write: impl FnOnce(&mut dyn Write) -> 
 }
 
 /// A file that is synced after each write. One large sync at the end would stall the Raft log if it is on the same disk.
-struct Synced(File);
+struct SyncingFile(File);
 
-impl Write for Synced {
+impl Write for SyncingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.0.write(bytes)?;
         self.0.sync_data()?;

@@ -39,10 +39,10 @@ const SIGNATURE: &str = "SHA256SUMS.sealed";
 pub enum BackupError {
     /// The file is not a Keyward backup.
     #[error("this is not a backup of Keyward: {0}")]
-    Foreign(&'static str),
+    NotABackup(&'static str),
     /// The file is truncated.
     #[error("the backup is cut off after {0} bytes; copy it again, or use another one")]
-    Cut(u64),
+    Truncated(u64),
     /// The file is corrupt.
     #[error("the backup is damaged: {0}; copy it again, or use another one")]
     Damaged(String),
@@ -59,7 +59,7 @@ pub enum BackupError {
     Tampered,
     /// The state of the node being backed up does not match its signed sum.
     #[error("the state of this node is damaged: its rows do not add up to the signed sum; back up another node")]
-    Unsound,
+    StateCorrupt,
     /// The source or the destination failed.
     #[error(transparent)]
     Io(#[from] io::Error),

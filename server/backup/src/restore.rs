@@ -9,12 +9,12 @@ mod secrets;
 use keyward_api::backup::KEY_HEADER;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, AuditSpec};
 use keyward_core::runtime::pause::Restored;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
 use keyward_storage::StoreError;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use self::state::Target;
@@ -24,61 +24,61 @@ use crate::format::BackupError;
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.restore",
-        at: "restore",
-        guard: Guard::Nothing,
-        act: Act::Later(|context, _| Box::pin(state::restore(context, Target::Uninitialised))),
+        pattern: "restore",
+        guard: Guard::Public,
+        handler: Handler::Async(|context, _| Box::pin(state::restore(context, Target::Uninitialised))),
         ..STATE
     },
     Endpoint {
         name: "sys.restore.check",
-        at: "restore/check",
-        guard: Guard::Nothing,
-        changes: false,
-        told: Told::system("restore"),
-        act: Act::Later(|context, _| Box::pin(state::check(context))),
+        pattern: "restore/check",
+        guard: Guard::Public,
+        writes: false,
+        audit: AuditSpec::system("restore"),
+        handler: Handler::Async(|context, _| Box::pin(state::check(context))),
         ..STATE
     },
     Endpoint {
         name: "sys.snapshot.restore",
-        at: "storage/raft/snapshot",
-        act: Act::Later(|context, _| Box::pin(state::restore(context, Target::SameKeys))),
+        pattern: "storage/raft/snapshot",
+        handler: Handler::Async(|context, _| Box::pin(state::restore(context, Target::SameKeys))),
         ..STATE
     },
     Endpoint {
         name: "sys.snapshot.force",
-        at: "storage/raft/snapshot-force",
-        act: Act::Later(|context, _| Box::pin(state::restore(context, Target::AnyKeys))),
+        pattern: "storage/raft/snapshot-force",
+        handler: Handler::Async(|context, _| Box::pin(state::restore(context, Target::AnyKeys))),
         ..STATE
     },
     Endpoint {
         name: "sys.restore.secrets",
-        at: "restore/secrets",
-        told: Told { object: Some("secrets"), ..STATE.told },
-        act: Act::Later(|context, _| Box::pin(secrets::restore(context))),
+        pattern: "restore/secrets",
+        audit: AuditSpec { object: Some("secrets"), ..STATE.audit },
+        handler: Handler::Async(|context, _| Box::pin(secrets::restore(context))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "sys.resume",
-        at: "resume",
-        told: Told::config("resume"),
-        act: Act::Later(|context, _| Box::pin(resume(context))),
+        pattern: "resume",
+        audit: AuditSpec::config("resume"),
+        handler: Handler::Async(|context, _| Box::pin(resume(context))),
         ..Endpoint::WRITE
     },
 ];
 
 /// Base definition for endpoints that restore this node's whole state.
 const STATE: Endpoint = Endpoint {
-    runs: Runs::ThisNode,
-    told: Told { object: Some("installation"), ..Told::new(EventKind::SysConfig, "restore", "system") },
+    runs_on: RunsOn::ThisNode,
+    audit: AuditSpec { object: Some("installation"), ..AuditSpec::new(EventKind::SysConfig, "restore", "system") },
     ..Endpoint::WRITE
 };
 
-async fn resume(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn resume(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let Some(restored) = Restored::load(context.reader())?.filter(|restored| restored.paused) else {
-        return Ok(Answer::data(&json!({ "was_paused": false })));
+        return Ok(ApiResponse::data(&json!({ "was_paused": false })));
     };
     let resumed = Restored { paused: false, ..restored };
-    context.write_answer(|draft| resumed.put(draft), |()| Ok(Answer::data(&json!({ "was_paused": true })))).await
+    context.write_with_response(|draft| resumed.put(draft), |()| Ok(ApiResponse::data(&json!({ "was_paused": true })))).await
 }
 
 /// Parses the backup keys from the request headers.
@@ -92,7 +92,7 @@ fn keys(context: &Context<'_>) -> Result<Vec<SecretBytes>, Refusal> {
 /// Rejects a request without a backup or with unknown parameters, so that a misspelt `dry_run` or `revoke_tokens` is
 /// not ignored.
 fn check_request(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
-    context.request.upload.as_ref().ok_or(BackupError::Foreign("the request has no body"))?;
+    context.request.upload.as_ref().ok_or(BackupError::NotABackup("the request has no body"))?;
     if context.params.names().iter().all(|name| known.contains(&&**name)) {
         return Ok(());
     }

@@ -10,10 +10,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
-use keyward_core::runtime::job::{On, Stop, repeat};
+use keyward_core::runtime::job::{RunsOn, Stop, repeat};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_node::config::Location;
@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::create;
 use crate::destination::{Destination, Name};
-use crate::status::{BackupStatus, Failure, Taken, period_end};
+use crate::status::{BackupStatus, Failure, CompletedBackup, period_end};
 
 /// Bounds of the retry backoff, which doubles after each failure and never exceeds the interval.
 const RETRY_FIRST: Duration = Duration::from_secs(2);
@@ -38,26 +38,26 @@ pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
         if Instant::now() < not_before {
             return Ok(());
         }
-        let done = turn(worker, &location).await;
+        let done = run_if_due(worker, &location).await;
         pause = if matches!(done, Ok(true)) { Duration::ZERO } else { (pause * 2).max(RETRY_FIRST).min(longest) };
         not_before = Instant::now() + pause;
         done.map(drop)
     };
-    repeat(worker, stop, "backup", (On::ResumedLeader, keyward_core::runtime::job::EVERY), paced).await;
+    repeat(worker, stop, "backup", (RunsOn::ResumedLeader, keyward_core::runtime::job::JOB_INTERVAL), paced).await;
 }
 
 /// Makes a backup if one is due. Returns false if that failed.
-async fn turn(worker: &Worker, location: &Location) -> Result<bool, Refusal> {
+async fn run_if_due(worker: &Worker, location: &Location) -> Result<bool, Refusal> {
     let app = &worker.app;
     let Some(term) = app.barrier.node().settled_term() else { return Ok(true) };
     let (status, now) = (BackupStatus::load(worker.reader())?, app.barrier.now());
     if status.next(&app.config.backup, now) != Some(now) {
         return Ok(true);
     }
-    let mut facts = Facts::of_server(&app.barrier);
-    facts.set(EventKind::SysRead, "administer", "system");
-    facts.object = Some("scheduled backup");
-    worker.record(&facts, EventOutcome::Success, None).await?;
+    let mut audit = AuditContext::for_server(&app.barrier);
+    audit.set(EventKind::SysRead, "administer", "system");
+    audit.object = Some("scheduled backup");
+    worker.record(&audit, EventOutcome::Success, None).await?;
 
     let attempt = Attempt { app: Arc::clone(app), location: location.clone(), term };
     let (name, (sender, receiver)) = (Name::new(now, status.cluster, true), oneshot::channel());
@@ -93,7 +93,7 @@ struct Attempt {
 
 impl Attempt {
     /// Returns the backup of this period, and the result of retention.
-    fn run(&self, new: Name) -> io::Result<(Taken, io::Result<()>)> {
+    fn run(&self, new: Name) -> io::Result<(CompletedBackup, io::Result<()>)> {
         let (settings, began) = (&self.app.config.backup, Instant::now());
         let destination = Destination::open(&self.location, settings, Arc::clone(self.app.barrier.clock()))?;
         self.check_leader()?;
@@ -108,7 +108,7 @@ impl Attempt {
         };
         let location = format!("{}{name}", self.location);
         tracing::info!(%location, bytes, "a scheduled backup is stored");
-        let taken = Taken::new(name.time, bytes, began.elapsed(), Some(location));
+        let taken = CompletedBackup::new(name.time, bytes, began.elapsed(), Some(location));
         // Only a backup written by this attempt is known to be complete.
         Ok((taken, if existing.is_some() { Ok(()) } else { self.prune(&destination, name, bytes) }))
     }
@@ -117,7 +117,7 @@ impl Attempt {
     fn write(&self, out: &mut dyn Write) -> io::Result<u64> {
         let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
         let shares_disk =
-            matches!(&self.location, Location::Folder(folder) if device(folder) == device(&self.app.config.data));
+            matches!(&self.location, Location::Directory(folder) if device(folder) == device(&self.app.config.data));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let mut download = create::stream(&self.app).map_err(|refusal| match refusal {
             Refusal::Unavailable(why) => io::Error::other(why.to_string()),

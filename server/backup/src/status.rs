@@ -6,11 +6,11 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call;
-use keyward_core::runtime::node_call::{NodeCall, Told};
+use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Table, Timestamp};
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 /// Row key in [`Table::Config`].
 const ROW: &[u8] = b"backups";
 /// Maximum tolerated clock lead of a previous leader, in seconds.
-const AHEAD_MAX_S: i64 = 300;
+const CLOCK_SKEW_MAX_S: i64 = 300;
 
 /// Backup status of a cluster.
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,9 +31,9 @@ pub struct BackupStatus {
     /// Cluster ID. A restored cluster has a new ID and starts with an empty status.
     pub cluster: Id,
     /// The last scheduled backup.
-    pub scheduled: Option<Taken>,
+    pub scheduled: Option<CompletedBackup>,
     /// The last backup that was sent to a client.
-    pub manual: Option<Taken>,
+    pub manual: Option<CompletedBackup>,
     /// Set if the last scheduled attempt failed.
     pub failure: Option<Failure>,
     /// The last rehearsal.
@@ -42,7 +42,7 @@ pub struct BackupStatus {
 
 /// A finished backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Taken {
+pub struct CompletedBackup {
     /// Start time.
     pub time: Timestamp,
     /// File size.
@@ -80,32 +80,32 @@ pub struct Rehearsal {
 }
 
 /// Node call by which a follower reports to the leader a backup it sent to a client.
-pub const NOTE: NodeCall = NodeCall {
+pub const REPORT_BACKUP: NodeCall = NodeCall {
     path: "/node/backup-taken",
-    answer: |worker, _, body| {
+    handler: |worker, _, body| {
         Box::pin(async move {
-            let Ok(taken) = serde_json::from_slice::<Taken>(&body) else { return Told::status(400) };
-            Told::status(if taken.write(worker).await { 204 } else { 503 })
+            let Ok(taken) = serde_json::from_slice::<CompletedBackup>(&body) else { return NodeResponse::status(400) };
+            NodeResponse::status(if taken.write(worker).await { 204 } else { 503 })
         })
     },
 };
 
-impl Taken {
+impl CompletedBackup {
     /// A backup that began at `time`.
     pub fn new(time: Timestamp, bytes: u64, took: Duration, location: Option<String>) -> Self {
         Self { time, bytes, seconds: took.as_millis() as f64 / 1000.0, location }
     }
 
     /// Records this as the last manual backup. A failure is only logged, because backups must work when writes do not.
-    pub async fn note_manual(self, worker: &Worker) {
+    pub async fn record_manual(self, worker: &Worker) {
         let leadership = *worker.app.barrier.node().leadership().borrow();
-        let noted = match (leadership.leader, serde_json::to_vec(&self)) {
-            (Some(leader), Ok(body)) if !leadership.leads => {
-                node_call::ask(worker, leader, &NOTE, body.into()).await.is_some_and(|told| told.status == 204)
+        let recorded = match (leadership.leader, serde_json::to_vec(&self)) {
+            (Some(leader), Ok(body)) if !leadership.is_leader => {
+                node_call::call_leader(worker, leader, &REPORT_BACKUP, body.into()).await.is_some_and(|response| response.status == 204)
             }
             _ => self.write(worker).await,
         };
-        if !noted {
+        if !recorded {
             tracing::warn!("a backup was sent, but could not be recorded for status and metrics");
         }
     }
@@ -144,24 +144,24 @@ impl BackupStatus {
     /// Those of [`Worker::write`].
     pub async fn update(worker: &Worker, change: impl Fn(&mut Self)) -> Result<(), Refusal> {
         let cluster = Self::load(worker.reader())?.cluster;
-        let mut facts = Facts::of_server(&worker.app.barrier);
-        facts.set(EventKind::SysConfig, "administer", "system");
-        facts.object = Some("backup status");
-        worker.write(&RefCell::new(facts), |draft| Self::change(draft, cluster, &change)).await.map(drop)
+        let mut audit = AuditContext::for_server(&worker.app.barrier);
+        audit.set(EventKind::SysConfig, "administer", "system");
+        audit.object = Some("backup status");
+        worker.write(&RefCell::new(audit), |draft| Self::change(draft, cluster, &change)).await.map(drop)
     }
 
     /// The newest backup of either kind.
-    pub fn last(&self) -> Option<&Taken> {
+    pub fn last(&self) -> Option<&CompletedBackup> {
         self.scheduled.iter().chain(&self.manual).max_by_key(|taken| taken.time)
     }
 
     /// When the next scheduled backup is due, at the earliest `now`; `None` without a schedule.
     pub fn next(&self, settings: &config::Backup, now: Timestamp) -> Option<Timestamp> {
         let destination = settings.destination.as_ref()?.to_string();
-        let counts = |last: &&Taken| {
+        let counts = |last: &&CompletedBackup| {
             let file = last.location.as_ref().and_then(|location| location.strip_prefix(&destination));
             // A backup from a clock that was far ahead would suspend the schedule for as long.
-            file.is_some_and(|file| !file.contains('/')) && last.time <= now.plus_seconds(AHEAD_MAX_S)
+            file.is_some_and(|file| !file.contains('/')) && last.time <= now.plus_seconds(CLOCK_SKEW_MAX_S)
         };
         Some(self.scheduled.as_ref().filter(counts).map_or(now, |last| period_end(last.time, settings).max(now)))
     }
@@ -201,9 +201,9 @@ mod tests {
     fn a_backup_is_due_once_in_each_period() {
         let at = |seconds| Timestamp(0).plus_seconds(seconds);
         let mut status = BackupStatus::decode(None, Id::ZERO);
-        status.scheduled = Some(Taken { time: at(7210), bytes: 1, seconds: 1.0, location: Some("/a/b/x.snap".into()) });
+        status.scheduled = Some(CompletedBackup { time: at(7210), bytes: 1, seconds: 1.0, location: Some("/a/b/x.snap".into()) });
         let next = |folder: &str, now| {
-            let destination = Some(Location::Folder(folder.into()));
+            let destination = Some(Location::Directory(folder.into()));
             status.next(&config::Backup { destination, ..Default::default() }, at(now)).unwrap().seconds()
         };
         assert_eq!(next("/a/b", 9000), 10_800);

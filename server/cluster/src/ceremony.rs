@@ -17,11 +17,11 @@ use subtle::ConstantTimeEq as _;
 /// Maximum passphrase attempts per source address per minute.
 const TRIES_PER_MINUTE: NonZeroU32 = NonZeroU32::MIN.saturating_add(9);
 /// Seconds after which an unfinished root generation and its shares are discarded.
-const GENERATION_S: i64 = 3600;
+const GENERATION_TTL_S: i64 = 3600;
 
 /// The unseal ceremony in progress.
 #[derive(Debug, Default)]
-pub struct Unsealing(Mutex<Unseal>);
+pub struct UnsealCeremony(Mutex<Unseal>);
 
 #[derive(Debug, Default)]
 struct Unseal {
@@ -30,7 +30,7 @@ struct Unseal {
     shares: Vec<SecretBytes>,
 }
 
-impl Unsealing {
+impl UnsealCeremony {
     /// Progress and nonce of the ceremony.
     pub fn progress(&self) -> (usize, String) {
         let ceremony = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -61,7 +61,7 @@ impl Unsealing {
         if ceremony.seal != Some(seal) {
             *ceremony = Unseal { seal: Some(seal), ..Unseal::default() };
         }
-        if !holds(&ceremony.shares, &share) {
+        if !contains_share(&ceremony.shares, &share) {
             ceremony.shares.push(share);
         }
         if ceremony.nonce.is_empty() {
@@ -75,17 +75,17 @@ impl Unsealing {
 }
 
 /// Whether `share` is among `shares`.
-pub fn holds(shares: &[SecretBytes], share: &SecretBytes) -> bool {
+pub fn contains_share(shares: &[SecretBytes], share: &SecretBytes) -> bool {
     shares.iter().any(|known| known.expose().ct_eq(share.expose()).into())
 }
 
 /// The root token generation in progress, if any. The new token can only be decoded with the initiator's one-time
 /// password.
 #[derive(Debug)]
-pub struct Generating {
+pub struct RootCeremony {
     current: Mutex<Option<Generation>>,
     /// Allows one verification at a time, because checking a passphrase costs memory and time.
-    pub proving: tokio::sync::Mutex<()>,
+    pub verification_lock: tokio::sync::Mutex<()>,
     tries: DefaultKeyedRateLimiter<IpAddr>,
 }
 
@@ -94,26 +94,26 @@ struct Generation {
     seal: SealName,
     nonce: String,
     otp: Secret<String>,
-    begun: Timestamp,
+    started_at: Timestamp,
     shares: Vec<SecretBytes>,
 }
 
-impl Default for Generating {
+impl Default for RootCeremony {
     fn default() -> Self {
         Self {
             current: Mutex::default(),
-            proving: tokio::sync::Mutex::default(),
+            verification_lock: tokio::sync::Mutex::default(),
             tries: RateLimiter::keyed(Quota::per_minute(TRIES_PER_MINUTE)),
         }
     }
 }
 
-impl Generating {
+impl RootCeremony {
     /// Counts one passphrase attempt against the rate limit of `source`.
     ///
     /// # Errors
     /// [`Refusal::TooMany`].
-    pub fn pass(&self, source: IpAddr) -> Result<(), Refusal> {
+    pub fn check_rate_limit(&self, source: IpAddr) -> Result<(), Refusal> {
         self.tries.retain_recent(); // there are never many
         let wait = |until: governor::NotUntil<_>| until.wait_time_from(DefaultClock::default().now()).as_secs() + 1;
         self.tries.check_key(&source).map_err(|until| Refusal::TooMany(wait(until)))
@@ -121,7 +121,7 @@ impl Generating {
 
     fn current(&self, now: Timestamp) -> MutexGuard<'_, Option<Generation>> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        if current.as_ref().is_some_and(|generation| generation.begun.plus_seconds(GENERATION_S) <= now) {
+        if current.as_ref().is_some_and(|generation| generation.started_at.plus_seconds(GENERATION_TTL_S) <= now) {
             *current = None;
         }
         current
@@ -153,7 +153,7 @@ impl Generating {
             return Err(Refusal::malformed("root generation already in progress"));
         }
         let nonce = Id::random(entropy).to_uuid();
-        *current = Some(Generation { seal, nonce, otp, begun: now, shares: Vec::new() });
+        *current = Some(Generation { seal, nonce, otp, started_at: now, shares: Vec::new() });
         Ok(())
     }
 
@@ -175,13 +175,13 @@ impl Generating {
         now: Timestamp,
     ) -> Result<Option<Vec<SecretBytes>>, Refusal> {
         let mut current = self.current(now);
-        let generation = current.as_mut().ok_or_else(none_under_way)?;
+        let generation = current.as_mut().ok_or_else(not_in_progress)?;
         if generation.nonce != nonce {
             return Err(Refusal::malformed(
                 "incorrect nonce supplied; the nonce is shown by the status of the root generation",
             ));
         }
-        if holds(&generation.shares, &share) {
+        if contains_share(&generation.shares, &share) {
             return Err(Refusal::malformed("given key has already been provided during this generation operation"));
         }
         generation.shares.push(share);
@@ -195,15 +195,15 @@ impl Generating {
     /// The generation has already ended.
     pub fn finish(&self, nonce: &str, now: Timestamp) -> Result<Secret<String>, Refusal> {
         let finished = self.current(now).take_if(|generation| generation.nonce == nonce);
-        finished.map(|generation| generation.otp).ok_or_else(none_under_way)
+        finished.map(|generation| generation.otp).ok_or_else(not_in_progress)
     }
 }
 
-fn none_under_way() -> Refusal {
+fn not_in_progress() -> Refusal {
     Refusal::malformed("no root generation in progress")
 }
 
-impl NodeState for Unsealing {
+impl NodeState for UnsealCeremony {
     fn new(_: &App) -> Self {
         Self::default()
     }
@@ -213,7 +213,7 @@ impl NodeState for Unsealing {
     }
 }
 
-impl NodeState for Generating {
+impl NodeState for RootCeremony {
     fn new(_: &App) -> Self {
         Self::default()
     }
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn generation_rejects_duplicate_shares_and_survives_invalid_ones() {
-        let (generating, entropy, now) = (Generating::default(), SeededEntropy::new(1), Timestamp(0));
+        let (generating, entropy, now) = (RootCeremony::default(), SeededEntropy::new(1), Timestamp(0));
         assert!(generating.add("", share(1), 2, now).is_err(), "no generation is in progress");
         generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
         assert!(generating.begin(SealName::Shamir, Secret::new("mine".into()), now, &entropy).is_err());
@@ -255,17 +255,17 @@ mod tests {
 
     #[test]
     fn unfinished_generation_expires() {
-        let (generating, entropy, now) = (Generating::default(), SeededEntropy::new(1), Timestamp(0));
+        let (generating, entropy, now) = (RootCeremony::default(), SeededEntropy::new(1), Timestamp(0));
         generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
-        assert!(generating.progress(now.plus_seconds(GENERATION_S - 1)).is_some());
-        assert!(generating.progress(now.plus_seconds(GENERATION_S)).is_none());
+        assert!(generating.progress(now.plus_seconds(GENERATION_TTL_S - 1)).is_some());
+        assert!(generating.progress(now.plus_seconds(GENERATION_TTL_S)).is_none());
     }
 
     #[test]
     fn passphrase_rate_limit_is_per_source() {
-        let generating = Generating::default();
+        let generating = RootCeremony::default();
         let (a, b) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2]));
-        assert_eq!((0..20).filter(|_| generating.pass(a).is_ok()).count(), 10);
-        assert!(generating.pass(b).is_ok());
+        assert_eq!((0..20).filter(|_| generating.check_rate_limit(a).is_ok()).count(), 10);
+        assert!(generating.check_rate_limit(b).is_ok());
     }
 }

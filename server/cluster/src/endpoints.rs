@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, SYS_WRITE, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, SYS_WRITE, AuditSpec};
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
@@ -22,7 +22,7 @@ use keyward_peers::token::TTL_S_MAX;
 use keyward_policy::Operation;
 use keyward_raft::{Candidacy, ChangeError, Member, Role};
 use keyward_state::{Draft, seal};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use crate::members::keeps_up;
@@ -30,7 +30,7 @@ use crate::rotation::Phase;
 use crate::{invitation, renewal, rotation};
 
 /// A member with no contact for this long does not count towards the quorum.
-const SILENT_MS: u64 = 2000;
+const CONTACT_TIMEOUT_MS: u64 = 2000;
 /// Error message for a leadership transfer that no node accepted.
 const NO_SUCCESSOR: &str = "no other node took over as leader: each is sealed, out of disk space, far behind, or does not \
     respond; `keyward operator members` shows which";
@@ -39,58 +39,58 @@ const NO_SUCCESSOR: &str = "no other node took over as leader: each is sealed, o
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.cluster.join-token",
-        at: "cluster/join-token",
-        told: Told::config("join token"),
-        act: Act::Later(|context, _| Box::pin(join_token(context))),
+        pattern: "cluster/join-token",
+        audit: AuditSpec::config("join token"),
+        handler: Handler::Async(|context, _| Box::pin(join_token(context))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "sys.cluster.rotate-ca",
-        at: "cluster/rotate-ca",
-        told: Told::config("node authority"),
-        act: Act::Later(|context, _| Box::pin(rotate_authority(context))),
+        pattern: "cluster/rotate-ca",
+        audit: AuditSpec::config("node authority"),
+        handler: Handler::Async(|context, _| Box::pin(rotate_authority(context))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "sys.cluster.formats",
-        at: "cluster/formats",
-        told: Told::config("format"),
-        act: Act::Later(|context, _| Box::pin(formats::upgrade(context))),
+        pattern: "cluster/formats",
+        audit: AuditSpec::config("format"),
+        handler: Handler::Async(|context, _| Box::pin(formats::upgrade(context))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "sys.cluster.members",
-        at: "cluster/members",
-        runs: Runs::LeaderKnowsMost,
-        told: Told::system("cluster member"),
-        act: Act::Later(|context, _| Box::pin(members(context))),
+        pattern: "cluster/members",
+        runs_on: RunsOn::PreferLeader,
+        audit: AuditSpec::system("cluster member"),
+        handler: Handler::Async(|context, _| Box::pin(members(context))),
         ..Endpoint::READ
     },
     Endpoint {
         name: "sys.cluster.members.remove",
-        at: "cluster/members/*",
+        pattern: "cluster/members/*",
         verbs: &[Operation::Delete],
-        act: Act::Later(|context, node| Box::pin(async move { remove(context, number(context, node)?).await })),
+        handler: Handler::Async(|context, node| Box::pin(async move { remove(context, number(context, node)?).await })),
         ..MEMBER
     },
     Endpoint {
         name: "sys.cluster.members.promote",
-        at: "cluster/members/*/promote",
-        act: Act::Later(|context, node| Box::pin(async move { promote(context, number(context, node)?).await })),
+        pattern: "cluster/members/*/promote",
+        handler: Handler::Async(|context, node| Box::pin(async move { promote(context, number(context, node)?).await })),
         ..MEMBER
     },
     // A sealed node has nothing to protect. Otherwise the handler requires an operator.
     Endpoint {
         name: "sys.step-down",
-        at: "step-down",
-        guard: Guard::Nothing,
-        runs: Runs::AnyLeader,
-        act: Act::Later(|context, _| Box::pin(step_down(context))),
+        pattern: "step-down",
+        guard: Guard::Public,
+        runs_on: RunsOn::LeaderEvenIfBehind,
+        handler: Handler::Async(|context, _| Box::pin(step_down(context))),
         ..SYS_WRITE
     },
 ];
 
-const MEMBER: Endpoint = Endpoint { told: Told::config("cluster member"), ..Endpoint::WRITE };
+const MEMBER: Endpoint = Endpoint { audit: AuditSpec::config("cluster member"), ..Endpoint::WRITE };
 
 /// Resolves a node id, a Raft id or a unique node name to the member's Raft id.
 fn number(context: &Context<'_>, text: &str) -> Result<u64, Refusal> {
@@ -115,7 +115,7 @@ fn id_or_number(text: &str) -> Option<u64> {
     Id::from_uuid(text).map(raft_id).or_else(short)
 }
 
-async fn join_token(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let ttl_s = context.params.duration("ttl")?.filter(|ttl_s| *ttl_s != 0).unwrap_or(TTL_S_MAX);
     if !(1..=TTL_S_MAX).contains(&ttl_s) {
         return Err(Refusal::malformed(format!("`ttl` must be from 1 s to {TTL_S_MAX} s")));
@@ -126,16 +126,16 @@ async fn join_token(context: &Context<'_>) -> Result<Answer, Refusal> {
     }
     let worker = context.worker;
     // This creates the row of a standalone node, which may itself be the node to replace.
-    renewal::found(worker).await?;
+    renewal::form_cluster(worker).await?;
     let replaces = match context.params.string("replace")?.filter(|node| !node.is_empty()) {
         None => None,
         Some(node) => Some(to_replace(context, &node)?),
     };
-    let (token, row) = invitation::draw(worker, ttl_s, name, replaces)?;
+    let (token, row) = invitation::generate(worker, ttl_s, name, replaces)?;
     context.write(|draft| invitation::put(draft, &token, &row)).await?;
     let (addresses, expires) = (&token.addresses, token.expires);
     let text = token.text().map_err(|error| Refusal::internal(error.to_string()))?;
-    let mut answer = Answer::data(&json!({
+    let mut answer = ApiResponse::data(&json!({
         "join_token": text.expose(),
         "expires": expires.rfc3339(),
         "ttl": ttl_s,
@@ -174,7 +174,7 @@ fn to_replace(context: &Context<'_>, node: &str) -> Result<u64, Refusal> {
 }
 
 /// Starts a rotation of the node CA. A job on the leader completes it.
-async fn rotate_authority(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn rotate_authority(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (keys, barrier) = (context.keys()?, &context.worker.app.barrier);
     let installation = seal::installation(context.reader())?.ok_or(Refusal::Sealed)?;
     let next = Authority::generate(installation.cluster, barrier.now().seconds())
@@ -182,22 +182,22 @@ async fn rotate_authority(context: &Context<'_>) -> Result<Answer, Refusal> {
     let next = next.to_row(keys.domain(), &keys.root, barrier.entropy());
     context.write(|draft| rotation::announce(draft, next.clone())).await?;
     context.worker.app.cluster.nudge();
-    Ok(Answer::no_content())
+    Ok(ApiResponse::no_content())
 }
 
 /// Lists the members as seen by the leader, or by this node if there is no leader.
-async fn members(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn members(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let node = context.worker.app.barrier.node();
-    let said = node.candidacies().await;
-    let members = list(context.worker, &said)?;
+    let candidacies = node.candidacies().await;
+    let members = list(context.worker, &candidacies)?;
     let leadership = *node.leadership().borrow();
-    Ok(Answer::data(&json!({
+    Ok(ApiResponse::data(&json!({
         "members": members,
         "leader": leadership.leader.map(hex_number),
         "term": leadership.term,
-        "can_be_lost": leadership.leader.map(|_| can_be_lost(&node.members(), &said)),
+        "can_be_lost": leadership.leader.map(|_| failure_tolerance(&node.members(), &candidacies)),
         "authority_rotation": rows::authority(context.reader())?.map(|row| Phase::of(&row).name()),
-        "formats": formats::told(context.worker)?,
+        "formats": formats::status(context.worker)?,
     })))
 }
 
@@ -207,15 +207,15 @@ fn hex_number(number: u64) -> String {
 
 /// Returns how many arbitrary voters can fail before writes stop. A quorum must remain reachable, and one of its
 /// members must be able to lead.
-fn can_be_lost(members: &[Member], said: &BTreeMap<u64, Candidacy>) -> usize {
+fn failure_tolerance(members: &[Member], candidacies: &BTreeMap<u64, Candidacy>) -> usize {
     let voters = members.iter().filter(|member| member.role == Role::Voter);
-    let answers: Vec<_> = voters.clone().filter_map(|voter| said.get(&voter.node)).collect();
+    let answers: Vec<_> = voters.clone().filter_map(|voter| candidacies.get(&voter.node)).collect();
     let leaders = answers.iter().filter(|candidacy| ***candidacy == Candidacy::Willing).count();
     answers.len().saturating_sub(voters.count() / 2 + 1).min(leaders.saturating_sub(1))
 }
 
 /// Lists the current Raft members and those about to be added. `candidacies` gives each node's readiness to lead.
-fn list(worker: &Worker, said: &BTreeMap<u64, Candidacy>) -> Result<Vec<Value>, Refusal> {
+fn list(worker: &Worker, candidacies: &BTreeMap<u64, Candidacy>) -> Result<Vec<Value>, Refusal> {
     let app = &worker.app;
     let node = app.barrier.node();
     let (rows, members) = (rows::nodes(worker.reader())?, node.members());
@@ -227,9 +227,9 @@ fn list(worker: &Worker, said: &BTreeMap<u64, Candidacy>) -> Result<Vec<Value>, 
     let describe = |number: u64| {
         let row = rows.iter().find(|(known, _)| *known == number).map(|(_, row)| row);
         let member = members.iter().find(|member| member.node == number);
-        let mut told = describe(worker, number, row, member, (leader, status.committed));
-        told["candidacy"] = said.get(&number).map(|candidacy| candidacy_name(*candidacy)).into();
-        told
+        let mut entry = describe(worker, number, row, member, (leader, status.committed));
+        entry["candidacy"] = candidacies.get(&number).map(|candidacy| candidacy_name(*candidacy)).into();
+        entry
     };
     Ok(numbers.into_iter().map(describe).collect())
 }
@@ -263,7 +263,7 @@ fn describe(
         "id": row.map(|row| row.node.to_uuid()).or_else(|| is_self.then(|| cluster.node().to_uuid())),
         "raft_id": hex_number(number),
         "awaited_until": row
-            .and_then(|row| row.awaited_until(worker.app.config.cluster.arrive_s))
+            .and_then(|row| row.contact_deadline(worker.app.config.cluster.arrive_s))
             .map(|until| until.rfc3339()),
         "replaces": row.and_then(|row| row.replaces).map(hex_number),
         "name": row.map(|row| row.name.as_str()).or(is_self.then_some(cluster.name())),
@@ -277,11 +277,11 @@ fn describe(
         "joined": row.map(|row| row.joined.rfc3339()),
         "certificate_until": row.map(|row| row.certificate_until.rfc3339()),
         "version": if is_self { Some(build::VERSION) } else { row.and_then(|row| row.version.as_deref()) },
-        "format": if is_self { Some(build::FORMAT) } else { row.map(NodeRow::knows) },
+        "format": if is_self { Some(build::FORMAT) } else { row.map(NodeRow::supported_format) },
     })
 }
 
-async fn remove(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> {
+async fn remove(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refusal> {
     let app = &context.worker.app;
     if number == app.cluster.number() {
         return Err(Refusal::malformed(
@@ -293,7 +293,7 @@ async fn remove(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> {
         let Some(row) = rows::draft_node(draft, number)? else { return Ok(false) };
         // Checked in the transaction, where removals are ordered: Raft still counts a member that was just removed.
         let rows: Vec<u64> = rows::draft_nodes(draft)?.into_iter().map(|(number, _)| number).collect();
-        if !force && breaks_majority(number, app.cluster.number(), &rows, &app.barrier.node().members()) {
+        if !force && breaks_quorum(number, app.cluster.number(), &rows, &app.barrier.node().members()) {
             return Err(Refusal::malformed(
                 "too few of the remaining voters are reachable: the cluster would stop\n\
                  bring another one back first, or remove this one with `force`",
@@ -303,31 +303,31 @@ async fn remove(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> {
         Ok(rows::remove_node(draft, number)?)
     };
     let render = |removed| match removed {
-        true => Ok(Answer::no_content()),
+        true => Ok(ApiResponse::no_content()),
         false => Err(Refusal::AbsentBecause("there is no such member".into())),
     };
-    let answer = context.write_answer(remove, render).await?;
+    let answer = context.write_with_response(remove, render).await?;
     app.cluster.nudge();
     Ok(answer)
 }
 
 /// Whether removing `removed` leaves too few reachable voters for a quorum. A voter missing from `rows` was removed
 /// earlier and does not count.
-fn breaks_majority(gone: u64, me: u64, rows: &[u64], members: &[Member]) -> bool {
+fn breaks_quorum(removed: u64, me: u64, rows: &[u64], members: &[Member]) -> bool {
     let voters: Vec<&Member> = members.iter().filter(|member| member.role == Role::Voter).collect();
-    if !voters.iter().any(|member| member.node == gone) {
+    if !voters.iter().any(|member| member.node == removed) {
         return false;
     }
-    let left: Vec<_> = voters.iter().filter(|member| member.node != gone && rows.contains(&member.node)).collect();
-    let answers = |member: &&&&Member| member.node == me || member.heard_ms.is_some_and(|heard| heard <= SILENT_MS);
+    let left: Vec<_> = voters.iter().filter(|member| member.node != removed && rows.contains(&member.node)).collect();
+    let answers = |member: &&&&Member| member.node == me || member.heard_ms.is_some_and(|heard| heard <= CONTACT_TIMEOUT_MS);
     left.iter().filter(answers).count() <= left.len() / 2
 }
 
-async fn promote(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> {
+async fn promote(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refusal> {
     let node = context.worker.app.barrier.node();
     let (members, committed) = (node.members(), node.status().committed.unwrap_or(0));
     let Some(member) = members.iter().find(|member| member.node == number) else {
-        return Err(change(ChangeError::NotMember { node: number }));
+        return Err(change_error(ChangeError::NotMember { node: number }));
     };
     let force = context.params.bool("force")?.unwrap_or(false);
     if member.role == Role::Learner && !force && !keeps_up(member, committed) {
@@ -337,12 +337,12 @@ async fn promote(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> 
         ));
     }
     let row = rows::node(context.reader(), number)?;
-    context.record_first().await?;
+    context.audit_before_effect().await?;
     match row.and_then(|row| row.replaces) {
-        Some(old) => node.replace(old, number).await.map_err(change)?,
-        None => node.promote(number).await.map_err(change)?,
+        Some(old) => node.replace(old, number).await.map_err(change_error)?,
+        None => node.promote(number).await.map_err(change_error)?,
     }
-    Ok(Answer::no_content())
+    Ok(ApiResponse::no_content())
 }
 
 /// Transfers leadership to another node. Does nothing on a standalone node. Requires an operator unless the node is
@@ -350,28 +350,28 @@ async fn promote(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> 
 ///
 /// # Errors
 /// The caller is not an operator, or no node can take over.
-async fn step_down(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn step_down(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let barrier = &context.worker.app.barrier;
     if !barrier.is_sealed() {
-        pep::demand_operator(context)?;
+        pep::require_operator(context)?;
     }
     if !barrier.node().is_alone() {
-        context.record_first().await?;
+        context.audit_before_effect().await?;
         barrier.node().hand_over(None).await.map_err(|error| match error {
             ChangeError::Timeout => Refusal::Unavailable(NO_SUCCESSOR.into()),
-            error => change(error),
+            error => change_error(error),
         })?;
     }
-    Ok(Answer::no_content())
+    Ok(ApiResponse::no_content())
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "used as a function in map_err")]
-fn change(error: ChangeError) -> Refusal {
+fn change_error(error: ChangeError) -> Refusal {
     match error {
         ChangeError::NotMember { .. } => Refusal::AbsentBecause("there is no such member".into()),
         ChangeError::NotLeader { .. } => Refusal::Unavailable("this node is not the leader; try again".into()),
         ChangeError::Timeout | ChangeError::Stopped => Refusal::Unavailable(error.to_string().into()),
-        ChangeError::LastVoter { .. } | ChangeError::Refused(_) => Refusal::malformed(error.to_string()),
+        ChangeError::LastVoter { .. } | ChangeError::Rejected(_) => Refusal::malformed(error.to_string()),
     }
 }
 
@@ -389,27 +389,27 @@ mod tests {
         let (up, down) = (Some(10), Some(60_000));
         let three = [voter(1, None), voter(2, up), voter(3, down)];
         let rows = [1, 2, 3];
-        assert!(!breaks_majority(3, 1, &rows, &three), "an unreachable voter can be removed");
-        assert!(breaks_majority(2, 1, &rows, &three), "one of two remaining voters is reachable");
-        assert!(!breaks_majority(9, 1, &rows, &three), "a non-voter does not affect the quorum");
-        assert!(!breaks_majority(2, 1, &rows, &[voter(1, None), voter(2, down)]));
+        assert!(!breaks_quorum(3, 1, &rows, &three), "an unreachable voter can be removed");
+        assert!(breaks_quorum(2, 1, &rows, &three), "one of two remaining voters is reachable");
+        assert!(!breaks_quorum(9, 1, &rows, &three), "a non-voter does not affect the quorum");
+        assert!(!breaks_quorum(2, 1, &rows, &[voter(1, None), voter(2, down)]));
     }
 
     #[test]
     fn just_removed_member_does_not_count_towards_quorum() {
         let (up, down) = (Some(10), Some(60_000));
         let four = [voter(1, None), voter(2, up), voter(3, up), voter(4, down)];
-        assert!(!breaks_majority(2, 1, &[1, 2, 3, 4], &four), "two of three remaining voters are reachable");
-        assert!(breaks_majority(3, 1, &[1, 3, 4], &four), "2 was removed, though Raft still has it");
-        assert!(!breaks_majority(4, 1, &[1, 3, 4], &four), "both remaining voters are reachable");
+        assert!(!breaks_quorum(2, 1, &[1, 2, 3, 4], &four), "two of three remaining voters are reachable");
+        assert!(breaks_quorum(3, 1, &[1, 3, 4], &four), "2 was removed, though Raft still has it");
+        assert!(!breaks_quorum(4, 1, &[1, 3, 4], &four), "both remaining voters are reachable");
     }
 
     #[test]
     fn failure_tolerance_preserves_quorum_and_a_leader() {
         let (yes, full, no) = (Candidacy::Willing, Candidacy::Reluctant, Candidacy::Barred);
-        let of = |said: &[(u64, Candidacy)], voters: u64| {
+        let of = |candidacies: &[(u64, Candidacy)], voters: u64| {
             let members: Vec<_> = (1..=voters).map(|node| voter(node, None)).collect();
-            can_be_lost(&members, &said.iter().copied().collect())
+            failure_tolerance(&members, &candidacies.iter().copied().collect())
         };
         assert_eq!(of(&[(1, yes)], 1), 0);
         assert_eq!(of(&[(1, yes), (2, yes)], 2), 0);

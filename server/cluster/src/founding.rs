@@ -14,17 +14,17 @@ use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::Stop;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Secret, SecretBytes};
-use keyward_peers::discovery::{Discovery, Stage, Standing};
+use keyward_peers::discovery::{Discovery, Stage, PeerStatus};
 use keyward_peers::token::JoinToken;
 use keyward_peers::{join_client, pending, waiting};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// Interval at which a waiting node polls its peers for its status report.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a claimant waits for others to yield, and how often it polls them.
 const CLAIM_MAX: Duration = Duration::from_secs(10);
-const CLAIM_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const CLAIM_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The meaning of the peers' responses for an uninitialised node, in increasing order of severity.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,23 +47,23 @@ enum Verdict {
 /// A peer is not empty, or does not confirm that it is.
 pub async fn claim(app: &App) -> Result<(), Refusal> {
     let Some(discovery) = app.cluster.discovery() else { return Ok(()) };
-    let Ok(_turn) = discovery.turn.try_lock() else { return Err(under_way()) };
+    let Ok(_guard) = discovery.bootstrap_lock.try_lock() else { return Err(in_progress()) };
     if discovery.stage() == Stage::Joining || app.cluster.trust().is_some() {
-        return Err(initialised("this node is joining the cluster of its peers"));
+        return Err(already_initialised("this node is joining the cluster of its peers"));
     }
     let _claim = Claim::of(discovery);
     let began = Instant::now();
     loop {
-        match survey(discovery).await {
+        match query_peers(discovery).await {
             Verdict::Free => break,
-            Verdict::Contested if began.elapsed() < CLAIM_MAX => tokio::time::sleep(CLAIM_AGAIN_AFTER).await,
-            Verdict::Contested => return Err(under_way()),
-            Verdict::Unknown(why) | Verdict::Taken(why) => {
+            Verdict::Contested if began.elapsed() < CLAIM_MAX => tokio::time::sleep(CLAIM_RETRY_DELAY).await,
+            Verdict::Contested => return Err(in_progress()),
+            Verdict::Unknown(reason) | Verdict::Taken(reason) => {
                 let text =
-                    format!("nothing was changed: every node of cluster.peers must report that it is empty\n{why}");
+                    format!("nothing was changed: every node of cluster.peers must report that it is empty\n{reason}");
                 return Err(Refusal::Unavailable(text.into()));
             }
-            Verdict::Member(_, why) => return Err(initialised(&why)),
+            Verdict::Member(_, reason) => return Err(already_initialised(&reason)),
         }
     }
     // Never reverted: it may only become clear later whether a failed initialisation wrote anything.
@@ -77,17 +77,17 @@ pub async fn claim(app: &App) -> Result<(), Refusal> {
 pub async fn run(worker: Rc<Worker>, mut stop: Stop) {
     let Some(discovery) = worker.app.cluster.discovery() else { return };
     let reporting = async {
-        while discovery.waits() {
-            discovery.note(survey(discovery).await.words());
-            tokio::time::sleep(LOOK_EVERY).await;
+        while discovery.is_waiting() {
+            discovery.set_report(query_peers(discovery).await.into_message());
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let joining = async {
-        while let Err(why) = join(&worker.app, discovery, discovery.invitation().await).await {
-            tracing::error!(reason = %why, "this node was invited and could not join; retrying");
+        while let Err(reason) = join(&worker.app, discovery, discovery.invitation().await).await {
+            tracing::error!(reason = %reason, "this node was invited and could not join; retrying");
         }
         tracing::info!("this node joined the cluster of its peers and is restarting as a member");
-        discovery.note_joined();
+        discovery.set_joined();
     };
     tokio::select! {
         () = reporting => {}
@@ -97,11 +97,11 @@ pub async fn run(worker: Rc<Worker>, mut stop: Stop) {
 }
 
 async fn join(app: &Arc<App>, discovery: &Discovery, token: SecretBytes) -> Result<(), String> {
-    let _turn = discovery.turn.lock().await;
-    if !discovery.waits() {
+    let _guard = discovery.bootstrap_lock.lock().await;
+    if !discovery.is_waiting() {
         return Err("it was initialised meanwhile".into());
     }
-    let token = only_to_peers(&token, &discovery.others().collect::<Vec<_>>())?;
+    let token = restrict_to_peers(&token, &discovery.others().collect::<Vec<_>>())?;
     discovery.set_stage(Stage::Joining);
     let (own, (sender, outcome)) = (Arc::clone(app), oneshot::channel());
     // Not a blocking task: shutdown would wait for it, and a join is safe to interrupt at any point.
@@ -113,7 +113,7 @@ async fn join(app: &Arc<App>, discovery: &Discovery, token: SecretBytes) -> Resu
         Ok(_) => outcome.await.unwrap_or_else(|error| Err(error.to_string())),
         Err(error) => Err(error.to_string()),
     };
-    if joined.is_err() && !pending::is_kept(&app.config.data) && !app.config.data.join("cluster").exists() {
+    if joined.is_err() && !pending::exists(&app.config.data) && !app.config.data.join("cluster").exists() {
         discovery.set_stage(Stage::Empty);
     }
     joined
@@ -121,7 +121,7 @@ async fn join(app: &Arc<App>, discovery: &Discovery, token: SecretBytes) -> Resu
 
 /// Removes all addresses except listed peers from the token. Any holder of the cluster secret can deliver a token, and
 /// a joining node sends its seal key to the addresses in it.
-fn only_to_peers(token: &SecretBytes, peers: &[&str]) -> Result<Secret<String>, String> {
+fn restrict_to_peers(token: &SecretBytes, peers: &[&str]) -> Result<Secret<String>, String> {
     let text = std::str::from_utf8(token.expose()).unwrap_or_default();
     let mut token = JoinToken::parse(text).map_err(|error| error.to_string())?;
     token.addresses.retain(|address| peers.contains(&address.as_str()));
@@ -132,17 +132,17 @@ fn only_to_peers(token: &SecretBytes, peers: &[&str]) -> Result<Secret<String>, 
 }
 
 /// Queries all other peers concurrently.
-async fn survey(discovery: &Discovery) -> Verdict {
-    let verdicts = discovery.others().map(async |address| match discovery.ask(address).await {
-        Ok(peer) => Verdict::of(&peer.standing, discovery.agrees_with(&peer.standing), discovery.address()),
-        Err(why) => Verdict::Unknown(why),
+async fn query_peers(discovery: &Discovery) -> Verdict {
+    let verdicts = discovery.others().map(async |address| match discovery.query(address).await {
+        Ok(peer) => Verdict::of(&peer.status, discovery.agrees_with(&peer.status), discovery.address()),
+        Err(reason) => Verdict::Unknown(reason),
     });
     join_all(verdicts).await.into_iter().max().unwrap_or(Verdict::Free)
 }
 
 impl Verdict {
     /// Evaluates one peer's status for the node at `own`. `agrees` is whether both have the same peer list.
-    fn of(standing: &Standing, agrees: bool, own: &str) -> Self {
+    fn of(standing: &PeerStatus, agrees: bool, own: &str) -> Self {
         let peer = &standing.address;
         match standing.stage {
             Stage::Member if standing.is_led => Self::Member(
@@ -169,11 +169,11 @@ impl Verdict {
         }
     }
 
-    fn words(self) -> String {
+    fn into_message(self) -> String {
         match self {
             Self::Free => "all peers are empty: run `keyward operator init` on one of them".into(),
             Self::Contested => "a peer is being initialised".into(),
-            Self::Unknown(why) | Self::Taken(why) | Self::Member(_, why) => why,
+            Self::Unknown(reason) | Self::Taken(reason) | Self::Member(_, reason) => reason,
         }
     }
 }
@@ -198,15 +198,15 @@ impl Drop for Claim<'_> {
     }
 }
 
-fn under_way() -> Refusal {
+fn in_progress() -> Refusal {
     Refusal::Unavailable(
         "another request is initialising the cluster, or this node is joining it; nothing was changed".into(),
     )
 }
 
 /// Uses Vault's wording, which tools match on.
-fn initialised(why: &str) -> Refusal {
-    Refusal::malformed(format!("Vault is already initialized: {why}"))
+fn already_initialised(reason: &str) -> Refusal {
+    Refusal::malformed(format!("Vault is already initialized: {reason}"))
 }
 
 #[cfg(test)]
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     fn verdict(peer: &str, stage: Stage, agrees: bool) -> Verdict {
-        let standing = Standing { address: peer.into(), peers: [].into(), number: 1, stage, is_led: false };
+        let standing = PeerStatus { address: peer.into(), peers: [].into(), number: 1, stage, is_led: false };
         Verdict::of(&standing, agrees, "b:1")
     }
 
@@ -231,14 +231,14 @@ mod tests {
 
     #[test]
     fn invitation_is_restricted_to_listed_peers() {
-        let kept = |addresses: &[&str]| {
+        let restricted = |addresses: &[&str]| {
             let addresses = addresses.iter().map(|address| (*address).to_owned()).collect();
-            let token = JoinToken::draw(Id::ZERO, [0; 32], addresses, Timestamp::MAX, None, &SeededEntropy::new(1));
+            let token = JoinToken::generate(Id::ZERO, [0; 32], addresses, Timestamp::MAX, None, &SeededEntropy::new(1));
             let text = SecretBytes::new(token.text().unwrap().expose().clone().into_bytes());
-            only_to_peers(&text, &["a:1", "c:1"]).map(|text| JoinToken::parse(text.expose()).unwrap().addresses)
+            restrict_to_peers(&text, &["a:1", "c:1"]).map(|text| JoinToken::parse(text.expose()).unwrap().addresses)
         };
-        assert_eq!(kept(&["x:1", "c:1"]).unwrap(), ["c:1"]);
-        assert!(kept(&["x:1"]).is_err());
+        assert_eq!(restricted(&["x:1", "c:1"]).unwrap(), ["c:1"]);
+        assert!(restricted(&["x:1"]).is_err());
     }
 
     #[test]

@@ -9,15 +9,15 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, AuditSpec};
 use keyward_model::Secret;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_state::seal::{SealName, Seals};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-use crate::ceremony::Generating;
+use crate::ceremony::RootCeremony;
 use crate::seal_keys;
 
 /// Token prefixes, selected by the length of the one-time password: Keyward's own, and the one that Vault tools
@@ -26,27 +26,27 @@ const PREFIXES: [&str; 2] = ["s.", "hvs."];
 
 /// The root generation endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.generate-root.read", at: "generate-root/attempt", changes: false, verbs: READ, ..OPEN },
-    Endpoint { name: "sys.generate-root", at: "generate-root/attempt", verbs: BEGIN_OR_CANCEL, ..OPEN },
-    Endpoint { name: "sys.generate-root.update", at: "generate-root/update", ..OPEN },
+    Endpoint { name: "sys.generate-root.read", pattern: "generate-root/attempt", writes: false, verbs: READ, ..UNAUTHENTICATED },
+    Endpoint { name: "sys.generate-root", pattern: "generate-root/attempt", verbs: BEGIN_OR_CANCEL, ..UNAUTHENTICATED },
+    Endpoint { name: "sys.generate-root.update", pattern: "generate-root/update", ..UNAUTHENTICATED },
     Endpoint {
         name: "sys.generate-root-token.read",
-        at: "generate-root-token/attempt",
-        changes: false,
+        pattern: "generate-root-token/attempt",
+        writes: false,
         verbs: READ,
-        ..OPEN
+        ..UNAUTHENTICATED
     },
-    Endpoint { name: "sys.generate-root-token", at: "generate-root-token/attempt", verbs: BEGIN_OR_CANCEL, ..OPEN },
-    Endpoint { name: "sys.generate-root-token.update", at: "generate-root-token/update", ..OPEN },
+    Endpoint { name: "sys.generate-root-token", pattern: "generate-root-token/attempt", verbs: BEGIN_OR_CANCEL, ..UNAUTHENTICATED },
+    Endpoint { name: "sys.generate-root-token.update", pattern: "generate-root-token/update", ..UNAUTHENTICATED },
 ];
 
 const READ: &[Operation] = &[Operation::Read];
 const BEGIN_OR_CANCEL: &[Operation] = &[Operation::Update, Operation::Delete];
 /// The seal's keys are the proof, so no token is required.
-const OPEN: Endpoint = Endpoint {
-    guard: Guard::Nothing,
-    told: Told::config("root token"),
-    act: Act::Later(|context, _| Box::pin(act(context))),
+const UNAUTHENTICATED: Endpoint = Endpoint {
+    guard: Guard::Public,
+    audit: AuditSpec::config("root token"),
+    handler: Handler::Async(|context, _| Box::pin(handle(context))),
     ..Endpoint::WRITE
 };
 
@@ -54,30 +54,30 @@ const OPEN: Endpoint = Endpoint {
 ///
 /// # Errors
 /// The node is sealed, the operation is unsupported, or the ceremony rejects the request.
-async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn handle(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let app = &context.worker.app;
     if app.barrier.is_sealed() {
         return Err(Refusal::Sealed);
     }
     let path = context.request.path.as_str();
-    let told = match (path.ends_with("/attempt"), context.request.operation) {
+    let body = match (path.ends_with("/attempt"), context.request.operation) {
         (true, Operation::Read) => status(context)?,
         (true, Operation::Update) => begin(context)?,
         (true, Operation::Delete) => {
-            app.state::<Generating>().cancel();
-            return Ok(Answer::no_content());
+            app.state::<RootCeremony>().cancel();
+            return Ok(ApiResponse::no_content());
         }
         (false, Operation::Update) => update(context).await?,
         _ => return Err(Refusal::UnknownVerb),
     };
     let enveloped = path.starts_with("sys/generate-root-token/");
-    Ok(if enveloped { Answer::data(&told) } else { Answer::bare(200, &told) })
+    Ok(if enveloped { ApiResponse::data(&body) } else { ApiResponse::bare(200, &body) })
 }
 
 /// Returns all seals and the name of the one whose keys must be presented.
-fn witness(context: &Context<'_>) -> Result<(Seals, SealName), Refusal> {
+fn authorising_seal(context: &Context<'_>) -> Result<(Seals, SealName), Refusal> {
     let (seals, app) = (Seals::load(context.reader())?, &context.worker.app);
-    let chosen = app.state::<Generating>().seal(app.barrier.now()).filter(|name| suffices(&seals, *name));
+    let chosen = app.state::<RootCeremony>().seal(app.barrier.now()).filter(|name| suffices(&seals, *name));
     let name = chosen.or_else(|| seals.authority()).ok_or(Refusal::Sealed)?;
     Ok((seals, name))
 }
@@ -87,15 +87,15 @@ fn suffices(seals: &Seals, name: SealName) -> bool {
 }
 
 fn status(context: &Context<'_>) -> Result<Value, Refusal> {
-    let ((seals, witness), app) = (witness(context)?, &context.worker.app);
-    let progress = app.state::<Generating>().progress(app.barrier.now());
+    let ((seals, witness), app) = (authorising_seal(context)?, &context.worker.app);
+    let progress = app.state::<RootCeremony>().progress(app.barrier.now());
     let started = progress.is_some();
     let (nonce, progress) = progress.unwrap_or_default();
     Ok(json!({
         "nonce": nonce,
         "started": started,
         "progress": progress,
-        "required": seals.demand(witness)?.threshold,
+        "required": seals.require(witness)?.threshold,
         "complete": false,
         "encoded_token": "",
         "encoded_root_token": "",
@@ -134,60 +134,60 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
             (otp, shown)
         }
     };
-    let (seals, usual) = witness(context)?;
-    let with = seal_keys::named(context, "with")?.unwrap_or(usual);
-    seals.demand(with)?;
+    let (seals, default_seal) = authorising_seal(context)?;
+    let with = seal_keys::seal_param(context, "with")?.unwrap_or(default_seal);
+    seals.require(with)?;
     if !suffices(&seals, with) {
-        return Err(Refusal::malformed(format!("the seal `{with}` is not enough for a root token: use `{usual}`")));
+        return Err(Refusal::malformed(format!("the seal `{with}` is not enough for a root token: use `{default_seal}`")));
     }
-    app.state::<Generating>().begin(with, otp, app.barrier.now(), entropy)?;
-    let mut told = status(context)?;
-    told["otp"] = shown.into();
-    Ok(told)
+    app.state::<RootCeremony>().begin(with, otp, app.barrier.now(), entropy)?;
+    let mut body = status(context)?;
+    body["otp"] = shown.into();
+    Ok(body)
 }
 
 /// Accepts a share, passphrase or key. Returns the token once the threshold is reached.
 async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
-    let ((seals, witness), app) = (witness(context)?, &context.worker.app);
-    let key = seal_keys::given(context, witness)?;
+    let ((seals, witness), app) = (authorising_seal(context)?, &context.worker.app);
+    let key = seal_keys::key_param(context, witness)?;
     let nonce = context.params.string("nonce")?.unwrap_or_default();
-    let Ok(_turn) = app.state::<Generating>().proving.try_lock() else {
+    let Ok(_guard) = app.state::<RootCeremony>().verification_lock.try_lock() else {
         return Err(Refusal::Unavailable("another key is being verified; try again".into()));
     };
     // Keys and shares cannot be guessed. Rate limiting them would only let an attacker use up the key holders'
     // attempts.
     if witness == SealName::Passphrase {
-        app.state::<Generating>().pass(context.request.source)?;
+        app.state::<RootCeremony>().check_rate_limit(context.request.source)?;
     }
-    let Some(keys) = app.state::<Generating>().add(&nonce, key, seals.demand(witness)?.threshold, app.barrier.now())?
+    let Some(keys) = app.state::<RootCeremony>().add(&nonce, key, seals.require(witness)?.threshold, app.barrier.now())?
     else {
         return status(context);
     };
     if seal_keys::unlock(&seals, witness, keys).await?.is_none() {
         return Err(Refusal::malformed(format!(
             "root generation aborted: unable to authenticate: unable to retrieve stored keys: {}",
-            seal_keys::WRONG
+            seal_keys::INVALID_KEY
         )));
     }
-    let otp = app.state::<Generating>().finish(&nonce, app.barrier.now())?;
+    let otp = app.state::<RootCeremony>().finish(&nonce, app.barrier.now())?;
     let encoded = issue(context, &otp).await?;
-    let mut told = status(context)?;
-    told["nonce"] = nonce.into();
-    told["started"] = true.into();
-    told["required"] = seals.demand(witness)?.threshold.into();
-    told["progress"] = told["required"].clone();
-    told["complete"] = true.into();
-    told["encoded_token"] = encoded.as_str().into();
-    told["encoded_root_token"] = encoded.into();
-    told["otp_length"] = 0.into();
-    Ok(told)
+    let mut body = status(context)?;
+    body["nonce"] = nonce.into();
+    body["started"] = true.into();
+    body["required"] = seals.require(witness)?.threshold.into();
+    body["progress"] = body["required"].clone();
+    body["complete"] = true.into();
+    body["encoded_token"] = encoded.as_str().into();
+    body["encoded_root_token"] = encoded.into();
+    body["otp_length"] = 0.into();
+    Ok(body)
 }
 
 /// Issues a root token and returns it XORed with the one-time password, in base64.
 async fn issue(context: &Context<'_>, otp: &Secret<String>) -> Result<String, Refusal> {
     let prefix = PREFIXES.into_iter().find(|prefix| otp_length(prefix) == otp.expose().len()).unwrap_or(PREFIXES[0]);
-    let token = token::fresh_as(prefix, context.worker.app.barrier.entropy());
-    context.note(|facts| {
+    let token = token::generate_with_prefix(prefix, context.worker.app.barrier.entropy());
+    context.update_audit(|facts| {
         facts.set(EventKind::TokenIssued, "create", "token");
         facts.object = Some("root token");
     });

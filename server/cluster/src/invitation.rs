@@ -24,13 +24,13 @@ use tokio::time::Instant;
 use super::renewal;
 
 /// Interval between checks of a peer.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A member with contact this recent is not probed.
-const SILENT_MS: u64 = 2000;
+const CONTACT_TIMEOUT_MS: u64 = 2000;
 /// TTL of an invitation's token, and the delay before the next invitation. Together they keep the tokens of eight peers
 /// that cannot join below [`TOKENS_MAX`].
-const INVITATION_S: i64 = 60;
-const INVITE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+const INVITATION_TTL_S: i64 = 60;
+const INVITE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The leader's next action for an empty node.
 #[derive(Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ enum Step {
 ///
 /// # Errors
 /// The node is sealed, or the state cannot be read.
-pub fn draw(
+pub fn generate(
     worker: &Worker,
     ttl_s: i64,
     name: Option<String>,
@@ -64,8 +64,8 @@ pub fn draw(
             addresses.push(row.node_address);
         }
     }
-    let (entropy, expires) = (app.barrier.entropy(), app.barrier.judged_at().plus_seconds(ttl_s));
-    let token = JoinToken::draw(installation.cluster, fingerprint(&trust.issuer()), addresses, expires, name, entropy);
+    let (entropy, expires) = (app.barrier.entropy(), app.barrier.effective_now().plus_seconds(ttl_s));
+    let token = JoinToken::generate(installation.cluster, fingerprint(&trust.issuer()), addresses, expires, name, entropy);
     let row = TokenRow { replaces, ..token.to_row(keys.domain(), &keys.root, entropy) };
     Ok((token, row))
 }
@@ -87,28 +87,28 @@ pub fn put(draft: &mut Draft<'_>, token: &JoinToken, row: &TokenRow) -> Result<(
 pub async fn run(worker: Rc<Worker>, mut stop: Stop) {
     let Some(discovery) = worker.app.cluster.discovery() else { return };
     tokio::select! {
-        _ = join_all(discovery.others().map(|address| look_after(&worker, discovery, address))) => {}
+        _ = join_all(discovery.others().map(|address| monitor_peer(&worker, discovery, address))) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 
-async fn look_after(worker: &Worker, discovery: &Discovery, address: &str) {
-    let (barrier, mut not_before, mut said) = (&worker.app.barrier, Instant::now(), None);
+async fn monitor_peer(worker: &Worker, discovery: &Discovery, address: &str) {
+    let (barrier, mut not_before, mut last_error) = (&worker.app.barrier, Instant::now(), None);
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now = Instant::now();
-        if barrier.is_sealed() || !barrier.node().leads() || worker.app.cluster.is_recovering() {
+        if barrier.is_sealed() || !barrier.node().is_leader() || worker.app.cluster.is_recovering() {
             continue;
         }
-        let is_heard = |member: &Member| member.heard_ms.is_some_and(|heard| heard <= SILENT_MS);
+        let is_heard = |member: &Member| member.heard_ms.is_some_and(|heard| heard <= CONTACT_TIMEOUT_MS);
         if barrier.node().members().iter().any(|member| member.address == address && is_heard(member)) {
-            (not_before, said) = (now, None);
+            (not_before, last_error) = (now, None);
         } else if now >= not_before {
             match Box::pin(invite(worker, discovery, address)).await {
-                Ok(true) => not_before = now + INVITE_AGAIN_AFTER,
-                Err(why) if said.as_ref() != Some(&why) => {
-                    tracing::warn!(peer = address, reason = %why, "a node of cluster.peers is missing");
-                    said = Some(why);
+                Ok(true) => not_before = now + INVITE_RETRY_DELAY,
+                Err(reason) if last_error.as_ref() != Some(&reason) => {
+                    tracing::warn!(peer = address, reason = %reason, "a node of cluster.peers is missing");
+                    last_error = Some(reason);
                 }
                 Ok(false) | Err(_) => {}
             }
@@ -118,15 +118,15 @@ async fn look_after(worker: &Worker, discovery: &Discovery, address: &str) {
 
 /// Invites the node at `address` if it is empty. Returns whether it was invited.
 async fn invite(worker: &Worker, discovery: &Discovery, address: &str) -> Result<bool, String> {
-    let peer = discovery.ask(address).await?;
-    let (number, words) = (peer.standing.number, |refusal: Refusal| format!("{refusal:?}"));
-    if !peer.standing.stage.waits() {
-        return match rows::node(worker.reader(), number).map_err(|error| words(error.into()))? {
+    let peer = discovery.query(address).await?;
+    let (number, describe) = (peer.status.number, |refusal: Refusal| format!("{refusal:?}"));
+    if !peer.status.stage.is_waiting() {
+        return match rows::node(worker.reader(), number).map_err(|error| describe(error.into()))? {
             Some(_) => Ok(false),
             None => Err("it is neither a member nor empty: empty its data directory if the data is not needed".into()),
         };
     }
-    let Some(token) = token_for(worker, address, number).await.map_err(words)? else { return Ok(false) };
+    let Some(token) = token_for(worker, address, number).await.map_err(describe)? else { return Ok(false) };
     peer.invite(&token).await.map_err(|error| error.to_string())?;
     tracing::info!(peer = address, "an empty node of cluster.peers was invited");
     Ok(true)
@@ -136,7 +136,7 @@ async fn invite(worker: &Worker, discovery: &Discovery, address: &str) -> Result
 async fn token_for(worker: &Worker, address: &str, number: u64) -> Result<Option<SecretBytes>, Refusal> {
     let barrier = &worker.app.barrier;
     barrier.node().read_point().await.map_err(|_| Refusal::NotLeader)?;
-    renewal::found(worker).await?;
+    renewal::form_cluster(worker).await?;
     let (request, intent) = renewal::intent(worker);
     match next(address, number, &rows::nodes(worker.reader())?, &barrier.node().members()) {
         Step::Wait => Ok(None),
@@ -148,12 +148,12 @@ async fn token_for(worker: &Worker, address: &str, number: u64) -> Result<Option
                 }
                 Ok::<_, Refusal>(())
             };
-            barrier.write(&worker.desk, request, &|| intent.clone(), remove).await?;
+            barrier.write(&worker.reader, request, &|| intent.clone(), remove).await?;
             Ok(None)
         }
         Step::Invite(replaces) => {
-            let (token, row) = draw(worker, INVITATION_S, None, replaces)?;
-            barrier.write(&worker.desk, request, &|| intent.clone(), |draft| put(draft, &token, &row)).await?;
+            let (token, row) = generate(worker, INVITATION_TTL_S, None, replaces)?;
+            barrier.write(&worker.reader, request, &|| intent.clone(), |draft| put(draft, &token, &row)).await?;
             let text = token.text().map_err(|error| Refusal::internal(error.to_string()))?;
             Ok(Some(SecretBytes::new(text.expose().as_bytes().to_vec())))
         }
@@ -165,11 +165,11 @@ fn next(address: &str, number: u64, rows: &[(u64, NodeRow)], members: &[Member])
         return Step::Invite(None); // it missed the join response; its row records which member it replaces
     }
     let votes = |number: u64| members.iter().any(|member| member.node == number && member.role == Role::Voter);
-    let mut here = rows.iter().filter(|(_, row)| row.node_address == address);
-    match here.clone().find(|(_, row)| row.replaces.is_some()) {
+    let mut at_address = rows.iter().filter(|(_, row)| row.node_address == address);
+    match at_address.clone().find(|(_, row)| row.replaces.is_some()) {
         Some((successor, _)) if votes(*successor) => Step::Wait,
         Some((successor, _)) => Step::Remove(*successor),
-        None => Step::Invite(here.next().map(|(old, _)| *old)),
+        None => Step::Invite(at_address.next().map(|(old, _)| *old)),
     }
 }
 

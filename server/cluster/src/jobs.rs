@@ -5,9 +5,9 @@ pub mod certificate;
 pub mod key_rotation;
 pub mod seals;
 
-use keyward_core::runtime::job::{EVERY, Job, On, repeat};
+use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
 
-use crate::unseal::asker;
+use crate::unseal::peer_client;
 use crate::{founding, invitation, members};
 
 /// The jobs of this crate.
@@ -15,7 +15,7 @@ pub const JOBS: &[Job] = &[
     Job { name: "members", run: |worker, stop| Box::pin(members::run(worker, stop)) },
     Job { name: "founding", run: |worker, stop| Box::pin(founding::run(worker, stop)) },
     Job { name: "invitations", run: |worker, stop| Box::pin(invitation::run(worker, stop)) },
-    Job { name: "unseal", run: |worker, stop| Box::pin(asker::run(worker, stop)) },
+    Job { name: "unseal", run: |worker, stop| Box::pin(peer_client::run(worker, stop)) },
     Job { name: "seals", run: |worker, stop| Box::pin(seals::run(worker, stop)) },
     Job { name: "audit", run: |worker, stop| Box::pin(audit::run(worker, stop)) },
     Job { name: "certificate", run: |worker, stop| Box::pin(certificate::run(worker, stop)) },
@@ -23,7 +23,7 @@ pub const JOBS: &[Job] = &[
         name: "rotation",
         run: |worker, stop| {
             let turn = async |worker: &_| key_rotation::turn(worker).await.map(drop);
-            Box::pin(repeat(worker, stop, "rotation", (On::ResumedLeader, EVERY), turn))
+            Box::pin(repeat(worker, stop, "rotation", (RunsOn::ResumedLeader, JOB_INTERVAL), turn))
         },
     },
 ];

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::runtime::worker::Worker;
@@ -19,19 +19,19 @@ use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::{Id, Secret, SecretBytes, Timestamp};
 use keyward_node::config::{Tls, is_host_and_port, is_loopback, is_node_name};
 use keyward_node::identity::{FIRST_INCARNATION, raft_id};
-use keyward_peers::authority::{Authority, AuthorityError, Subject, names_of};
+use keyward_peers::authority::{Authority, AuthorityError, Subject, fingerprints_of};
 use keyward_peers::join_client::wrong_name;
-use keyward_peers::listener::{Applicant, JoiningConnection, Stranger};
+use keyward_peers::listener::{CertificateRequester, JoiningConnection, PendingConnection};
 use keyward_peers::rows::{MEMBERS_MAX, NodeRow, TokenRow};
 use keyward_peers::token::{EXPORTER, ProofKey};
-use keyward_peers::wire::{Answer, ApiAuthority, Join, Place, Renew, Request, Welcome, Why, is_version};
+use keyward_peers::wire::{JoinResponse, ApiAuthority, Join, NodeInfo, Renew, Request, Welcome, RejectReason, is_version};
 use keyward_peers::{rows, wire};
 use keyward_state::seal;
 use sha2::{Digest as _, Sha256};
 
 use super::rotation;
 use crate::renewal;
-use crate::renewal::Issuing;
+use crate::renewal::IssueOutcome;
 
 /// Time for the request to arrive.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,15 +50,15 @@ pub async fn serve(worker: &Worker, connection: JoiningConnection) {
         _ => None,
     };
     let Some((request, exporter)) = request else {
-        worker.app.cluster.note_closed();
+        worker.app.cluster.count_closed();
         return tracing::debug!(source = %source, "closed a join connection: no valid request");
     };
     let answer = match (request, &applicant) {
-        (Request::Join { token, proof, body }, Applicant::New(stranger)) => {
-            Box::pin(join(worker, source, &Presented { stranger, exporter, token, proof, body })).await
+        (Request::Join { token, proof, body }, CertificateRequester::New(pending)) => {
+            Box::pin(join(worker, source, &PresentedToken { pending, exporter, token, proof, body })).await
         }
-        (Request::Renew(body), Applicant::Member(peer, _)) => Box::pin(renew(worker, *peer, &body)).await,
-        _ => Answer::refused(Why::Request, "a node joins on one lane and renews on another"),
+        (Request::Renew(body), CertificateRequester::Member(peer, _)) => Box::pin(renew(worker, *peer, &body)).await,
+        _ => JoinResponse::refused(RejectReason::Request, "a node joins on one lane and renews on another"),
     };
     if let Ok(message) = answer.encode()
         && let Err(error) = wire::send(&mut stream, &message).await
@@ -70,34 +70,34 @@ pub async fn serve(worker: &Worker, connection: JoiningConnection) {
 }
 
 /// A token as presented in this TLS session, for this request.
-struct Presented<'a> {
-    stranger: &'a Stranger,
+struct PresentedToken<'a> {
+    pending: &'a PendingConnection,
     exporter: [u8; 32],
     token: Id,
     proof: [u8; 32],
     body: SecretBytes,
 }
 
-async fn join(worker: &Worker, source: IpAddr, presented: &Presented<'_>) -> Answer {
-    if let Some(answer) = not_here(worker) {
+async fn join(worker: &Worker, source: IpAddr, presented: &PresentedToken<'_>) -> JoinResponse {
+    if let Some(answer) = redirect_or_busy(worker) {
         return answer;
     }
     let app = &worker.app;
     let now = app.barrier.now();
     if !app.cluster.may_try(source, now.seconds()) {
-        return Answer::refused(Why::Busy, "too many wrong join tokens from this address; wait a minute");
+        return JoinResponse::refused(RejectReason::Busy, "too many wrong join tokens from this address; wait a minute");
     }
     let request = Id::random(app.barrier.entropy());
-    let mut facts = Facts::new(request, now, Some(source), "system");
+    let mut facts = AuditContext::new(request, now, Some(source), "system");
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some("cluster member");
     let answer = match admit(worker, source, presented, &facts).await {
         Ok(answer) => answer,
-        Err(refusal) => busy(worker, &refusal),
+        Err(refusal) => error_response(worker, &refusal),
     };
-    if let Answer::Refused { why, text } = &answer {
-        if *why == Why::Token {
-            app.cluster.note_wrong(source, now.seconds());
+    if let JoinResponse::Refused { why, text } = &answer {
+        if *why == RejectReason::Token {
+            app.cluster.record_invalid_token(source, now.seconds());
         }
         tracing::warn!(source = %source, ?why, reason = %text, "rejected a join request");
         drop(worker.record(&facts, EventOutcome::Deny, Some("ACCESS_DENIED")).await);
@@ -106,36 +106,36 @@ async fn join(worker: &Worker, source: IpAddr, presented: &Presented<'_>) -> Ans
 }
 
 /// Returns a redirect to the leader or a busy response if this node cannot handle the request.
-fn not_here(worker: &Worker) -> Option<Answer> {
+fn redirect_or_busy(worker: &Worker) -> Option<JoinResponse> {
     let barrier = &worker.app.barrier;
     let leadership = *barrier.node().leadership().borrow();
-    if leadership.leads {
+    if leadership.is_leader {
         let sealed = barrier.is_sealed();
-        return sealed.then(|| Answer::refused(Why::Busy, "the leader is sealed: unseal it first"));
+        return sealed.then(|| JoinResponse::refused(RejectReason::Busy, "the leader is sealed: unseal it first"));
     }
     let members = barrier.node().members();
     let leader = leadership.leader.and_then(|leader| members.into_iter().find(|member| member.node == leader));
     Some(match leader {
-        Some(leader) => Answer::Elsewhere { node_address: leader.address },
-        None => Answer::refused(Why::Busy, "there is currently no leader"),
+        Some(leader) => JoinResponse::Elsewhere { node_address: leader.address },
+        None => JoinResponse::refused(RejectReason::Busy, "there is currently no leader"),
     })
 }
 
-fn busy(worker: &Worker, refusal: &Refusal) -> Answer {
+fn error_response(worker: &Worker, refusal: &Refusal) -> JoinResponse {
     worker.app.note_damage(refusal);
     match refusal {
-        Refusal::Malformed(text) => Answer::refused(Why::Request, text.clone()),
+        Refusal::Malformed(text) => JoinResponse::refused(RejectReason::Request, text.clone()),
         Refusal::Internal(detail) | Refusal::Integrity(detail) => {
             tracing::error!(detail = %detail, "failed to admit a node");
-            Answer::refused(Why::Busy, "internal server error; see the server log")
+            JoinResponse::refused(RejectReason::Busy, "internal server error; see the server log")
         }
-        Refusal::Unavailable(text) => Answer::refused(Why::Busy, text.clone()),
-        Refusal::NotLeader => Answer::refused(Why::Busy, "there is no leader with up-to-date state; try again"),
-        _ => Answer::refused(Why::Busy, "the leader cannot write now; try again"),
+        Refusal::Unavailable(text) => JoinResponse::refused(RejectReason::Busy, text.clone()),
+        Refusal::NotLeader => JoinResponse::refused(RejectReason::Busy, "there is no leader with up-to-date state; try again"),
+        _ => JoinResponse::refused(RejectReason::Busy, "the leader cannot write now; try again"),
     }
 }
 
-async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts: &Facts) -> Result<Answer, Refusal> {
+async fn admit(worker: &Worker, source: IpAddr, presented: &PresentedToken<'_>, facts: &AuditContext) -> Result<JoinResponse, Refusal> {
     let app = &worker.app;
     let keys = app.barrier.keyring()?;
     // The client may treat a rejection as final, and a newly elected leader may not have applied all committed entries.
@@ -148,92 +148,92 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts
         return Ok(unknown_token());
     }
     // From here on the client has proved that it holds an operator's token.
-    presented.stranger.recognise();
-    if row.expires <= app.barrier.judged_at() {
+    presented.pending.mark_authenticated();
+    if row.expires <= app.barrier.effective_now() {
         let text =
             format!("the join token ended at {}: make a new one with `keyward operator join-token`", row.expires);
-        return Ok(Answer::refused(Why::Expired, text));
+        return Ok(JoinResponse::refused(RejectReason::Expired, text));
     }
-    let Ok(said) = serde_json::from_slice::<Join>(presented.body.expose()) else {
-        return Ok(Answer::refused(Why::Request, "the request is not one that this version understands"));
+    let Ok(params) = serde_json::from_slice::<Join>(presented.body.expose()) else {
+        return Ok(JoinResponse::refused(RejectReason::Request, "the request is not one that this version understands"));
     };
-    if let Some(answer) = unfit(&said, row.name.as_deref(), now, source) {
+    if let Some(answer) = validate_join(&params, row.name.as_deref(), now, source) {
         return Ok(answer);
     }
     let installation = seal::installation(worker.reader())?
         .ok_or_else(|| Refusal::internal("a join token without an installation"))?;
-    let (Some(node), Ok(csr)) = (Id::from_uuid(&said.node), STANDARD.decode(&said.csr)) else {
-        return Ok(Answer::refused(Why::Request, "the request is not well formed"));
+    let (Some(node), Ok(csr)) = (Id::from_uuid(&params.node), STANDARD.decode(&params.csr)) else {
+        return Ok(JoinResponse::refused(RejectReason::Request, "the request is not well formed"));
     };
     let number = raft_id(node);
-    let subject = Subject { cluster: installation.cluster, node, number, incarnation: said.incarnation };
+    let subject = Subject { cluster: installation.cluster, node, number, incarnation: params.incarnation };
     let authority = authority(worker)?;
     let trusted = rotation::trusted(worker)?.unwrap_or_default();
     let leaf = match authority.issue(&csr, subject, now.seconds()) {
         Ok(leaf) => leaf,
-        Err(error @ AuthorityError::Request(_)) => return Ok(Answer::refused(Why::Request, error.to_string())),
+        Err(error @ AuthorityError::Request(_)) => return Ok(JoinResponse::refused(RejectReason::Request, error.to_string())),
         Err(error) => return Err(Refusal::internal(error.to_string())),
     };
-    let seal_key = said.seal_key.as_ref().map(seal_key).transpose()?;
+    let seal_key = params.seal_key.as_ref().map(seal_key).transpose()?;
     // A retry with the same CSR comes from the same node, since only that node has the key.
-    let asked_with = hex::encode(Sha256::digest(&csr));
+    let csr_digest = hex::encode(Sha256::digest(&csr));
     app.audit_ready()?;
     let intent = facts.intent(app.barrier.entropy(), now);
     let (outcome, _) = app
         .barrier
-        .write(&worker.desk, facts.request, &|| intent.clone(), |draft| {
+        .write(&worker.reader, facts.request, &|| intent.clone(), |draft| {
             // Of two nodes with the same token only the first finds its row.
             let Some(ticket) = rows::draft_token(draft, token)?.filter(|row| row.expires > draft.now()) else {
                 return Ok(Err(unknown_token()));
             };
             let members = rows::draft_nodes(draft)?;
             let known = members.iter().find(|(known, _)| *known == number).map(|(_, row)| row);
-            let again = known.is_some_and(|row| row.request.as_ref() == Some(&asked_with));
-            if ticket.used.is_some_and(|used| used != number || !again) {
+            let is_retry = known.is_some_and(|row| row.request.as_ref() == Some(&csr_digest));
+            if ticket.used.is_some_and(|used| used != number || !is_retry) {
                 return Ok(Err(unknown_token()));
             }
             let in_use = formats::in_use(draft)?;
-            if in_use > said.place.knows() {
-                return Ok(Err(Answer::refused(Why::Request, formats::too_old(in_use))));
+            if in_use > params.place.supported_format() {
+                return Ok(Err(JoinResponse::refused(RejectReason::Request, formats::too_old(in_use))));
             }
             // A member removed since the token was created needs no replacement.
-            let replaces = ticket.replaces.or_else(|| known.filter(|_| again)?.replaces).filter(|old| members.iter().any(|(number, _)| number == old));
+            let replaces = ticket.replaces.or_else(|| known.filter(|_| is_retry)?.replaces).filter(|old| members.iter().any(|(number, _)| number == old));
             let is_other = |other: &u64| *other != number;
             if replaces.is_some() && members.iter().any(|(other, row)| is_other(other) && row.replaces == replaces) {
-                return Ok(Err(Answer::refused(Why::Request, "another node is already replacing this member")));
+                return Ok(Err(JoinResponse::refused(RejectReason::Request, "another node is already replacing this member")));
             }
-            if replaces.is_none() && !again && members.len() >= MEMBERS_MAX {
-                return Ok(Err(Answer::refused(Why::Full, format!("the cluster has {MEMBERS_MAX} members already"))));
+            if replaces.is_none() && !is_retry && members.len() >= MEMBERS_MAX {
+                return Ok(Err(JoinResponse::refused(RejectReason::Full, format!("the cluster has {MEMBERS_MAX} members already"))));
             }
-            if !again && (known.is_some() || rows::draft_is_gone(draft, number)?) {
-                return Ok(Err(Answer::refused(
-                    Why::Request,
+            if !is_retry && (known.is_some() || rows::draft_is_removed(draft, number)?) {
+                return Ok(Err(JoinResponse::refused(
+                    RejectReason::Request,
                     "the cluster has, or had, a member of this identity: was the data directory copied? begin with an empty one",
                 )));
             }
-            let at = rows::draft_at(draft, &said.place.node_address)?;
+            let at = rows::draft_at(draft, &params.place.node_address)?;
             if let Some((_, other)) = at.iter().find(|(other, _)| is_other(other) && Some(*other) != replaces) {
                 let text = format!(
                     "the cluster has a member at {} already: `{}`; remove it first if it is gone",
-                    said.place.node_address, other.name
+                    params.place.node_address, other.name
                 );
-                return Ok(Err(Answer::refused(Why::Request, text)));
+                return Ok(Err(JoinResponse::refused(RejectReason::Request, text)));
             }
             let unseals = seal::add_key_file(draft, (&keys.root, keys.domain()), node, seal_key.as_ref())?;
             rows::put_token(draft, token, &TokenRow { used: Some(number), ..ticket })?;
-            let Place { name, node_address, api_address, version, format } = said.place.clone();
+            let NodeInfo { name, node_address, api_address, version, format } = params.place.clone();
             let row = NodeRow {
                 node,
                 name,
-                incarnation: said.incarnation,
+                incarnation: params.incarnation,
                 start: None,
                 node_address,
                 api_address,
                 joined: draft.now(),
                 certificate_until: draft.now().plus_seconds(app.config.cluster.certificate_s),
                 replaces,
-                request: Some(asked_with.clone()),
-                trusts: names_of(authority.certificate(), &trusted),
+                request: Some(csr_digest.clone()),
+                trusts: fingerprints_of(authority.certificate(), &trusted),
                 version,
                 format,
             };
@@ -246,54 +246,54 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts
         Err(answer) => return Ok(answer),
     };
     app.cluster.nudge();
-    tracing::info!(node = %node, name = %said.place.name, address = %said.place.node_address, "admitted a node");
-    Ok(Answer::Welcome(Box::new(Welcome {
+    tracing::info!(node = %node, name = %params.place.name, address = %params.place.node_address, "admitted a node");
+    Ok(JoinResponse::Welcome(Box::new(Welcome {
         certificate: STANDARD.encode(&leaf),
         authority: STANDARD.encode(authority.certificate()),
         trusted: trusted.iter().map(|ca| STANDARD.encode(ca)).collect(),
-        incarnation: said.incarnation,
+        incarnation: params.incarnation,
         unseals,
         api_authority: api_authority(worker),
     })))
 }
 
 /// The one response for an unknown, expired or unproven token, so that the cases cannot be distinguished.
-fn unknown_token() -> Answer {
-    Answer::refused(
-        Why::Token,
+fn unknown_token() -> JoinResponse {
+    JoinResponse::refused(
+        RejectReason::Token,
         "the join token is not known here: it admits one node, and was used, revoked, or is not from this cluster\n\
          make a new one with `keyward operator join-token`",
     )
 }
 
-fn unfit(said: &Join, expected: Option<&str>, now: Timestamp, source: IpAddr) -> Option<Answer> {
-    let Place { name, node_address, .. } = &said.place;
+fn validate_join(params: &Join, expected: Option<&str>, now: Timestamp, source: IpAddr) -> Option<JoinResponse> {
+    let NodeInfo { name, node_address, .. } = &params.place;
     if let Some(expected) = expected.filter(|expected| expected != name) {
-        return Some(Answer::refused(Why::Name, wrong_name(expected, name)));
+        return Some(JoinResponse::refused(RejectReason::Name, wrong_name(expected, name)));
     }
-    let skew_s = Timestamp(said.now).seconds().saturating_sub(now.seconds());
+    let skew_s = Timestamp(params.now).seconds().saturating_sub(now.seconds());
     if skew_s.abs() > SKEW_MAX_S {
         let text = format!(
             "the clock of the node is {} s {} that of the cluster: set the clocks, then try again",
             skew_s.abs(),
             if skew_s > 0 { "ahead of" } else { "behind" }
         );
-        return Some(Answer::refused(Why::Clock, text));
+        return Some(JoinResponse::refused(RejectReason::Clock, text));
     }
     if is_loopback(node_address) && !source.is_loopback() {
         let text = format!(
             "the node advertises the loopback address {node_address}, but connects from {source}\n\
              set cluster.listen or cluster.advertise to an address that the others can reach"
         );
-        return Some(Answer::refused(Why::Request, text));
+        return Some(JoinResponse::refused(RejectReason::Request, text));
     }
-    let fits = fits(&said.place) && said.incarnation >= FIRST_INCARNATION;
-    (!fits).then(|| Answer::refused(Why::Request, "name or address of the node are not well formed"))
+    let fits = fits(&params.place) && params.incarnation >= FIRST_INCARNATION;
+    (!fits).then(|| JoinResponse::refused(RejectReason::Request, "name or address of the node are not well formed"))
 }
 
 /// Whether the name and addresses are well formed and free of terminal control characters.
-fn fits(place: &Place) -> bool {
-    let Place { name, node_address, api_address, version, format: _ } = place;
+fn fits(place: &NodeInfo) -> bool {
+    let NodeInfo { name, node_address, api_address, version, format: _ } = place;
     is_node_name(name)
         && is_host_and_port(node_address)
         && api_address.len() <= URL_BYTES_MAX
@@ -327,24 +327,24 @@ pub fn authority(worker: &Worker) -> Result<Authority, Refusal> {
         .ok_or_else(|| Refusal::Unavailable("the cluster has no node authority yet; try again".into()))?;
     let authority = Authority::from_row(&row, keys.domain(), &keys.root);
     let authority = authority.map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(authority.lasting(worker.app.config.cluster.certificate_s))
+    Ok(authority.with_validity(worker.app.config.cluster.certificate_s))
 }
 
-async fn renew(worker: &Worker, peer: u64, body: &SecretBytes) -> Answer {
-    if let Some(answer) = not_here(worker) {
+async fn renew(worker: &Worker, peer: u64, body: &SecretBytes) -> JoinResponse {
+    if let Some(answer) = redirect_or_busy(worker) {
         return answer;
     }
-    let Ok(said) = serde_json::from_slice::<Renew>(body.expose()) else {
-        return Answer::refused(Why::Request, "the request is not one that this version understands");
+    let Ok(params) = serde_json::from_slice::<Renew>(body.expose()) else {
+        return JoinResponse::refused(RejectReason::Request, "the request is not one that this version understands");
     };
-    let Ok(csr) = STANDARD.decode(&said.csr) else {
-        return Answer::refused(Why::Request, "the request is not well formed");
+    let Ok(csr) = STANDARD.decode(&params.csr) else {
+        return JoinResponse::refused(RejectReason::Request, "the request is not well formed");
     };
-    if !fits(&said.place) {
-        return Answer::refused(Why::Request, "name or address of the node are not well formed");
+    if !fits(&params.place) {
+        return JoinResponse::refused(RejectReason::Request, "name or address of the node are not well formed");
     }
-    match renewal::issue(worker, peer, &csr, &said).await {
-        Ok(Issuing::Issued((leaf, authority, incarnation))) => Answer::Welcome(Box::new(Welcome {
+    match renewal::issue(worker, peer, &csr, &params).await {
+        Ok(IssueOutcome::Issued((leaf, authority, incarnation))) => JoinResponse::Welcome(Box::new(Welcome {
             certificate: STANDARD.encode(&leaf),
             authority: STANDARD.encode(&authority),
             trusted: Vec::new(),
@@ -352,14 +352,14 @@ async fn renew(worker: &Worker, peer: u64, body: &SecretBytes) -> Answer {
             unseals: false,
             api_authority: None,
         })),
-        Ok(Issuing::Stranger) => Answer::refused(Why::Stranger, "this node is not a member (any more)"),
-        Ok(Issuing::Copied) => {
+        Ok(IssueOutcome::NotMember) => JoinResponse::refused(RejectReason::Stranger, "this node is not a member (any more)"),
+        Ok(IssueOutcome::Copied) => {
             tracing::error!(
                 node = format!("{peer:016x}"),
                 "a copy of a member's data directory was started, or the directory was rolled back: rejecting the node"
             );
-            Answer::refused(Why::Copied, "a later start of this node is known")
+            JoinResponse::refused(RejectReason::Copied, "a later start of this node is known")
         }
-        Err(refusal) => busy(worker, &refusal),
+        Err(refusal) => error_response(worker, &refusal),
     }
 }

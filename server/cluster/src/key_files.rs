@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call;
-use keyward_core::runtime::node_call::{NOT_LEADER, NodeCall, Told};
+use keyward_core::runtime::node_call::{NOT_LEADER, NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_model::event::EventKind;
@@ -22,8 +22,8 @@ use keyward_state::seal::{NewSeal, SealName, SealRecord, Seals};
 /// Node call that submits the record of a member's new key file to the leader.
 pub const ENROL: NodeCall = NodeCall {
     path: "/node/key-file",
-    answer: |worker, peer, body| {
-        Box::pin(async move { Told::status(accept(worker, peer, &body).await.map_or(NOT_LEADER, |()| 204)) })
+    handler: |worker, peer, body| {
+        Box::pin(async move { NodeResponse::status(accept(worker, peer, &body).await.map_or(NOT_LEADER, |()| 204)) })
     },
 };
 
@@ -42,12 +42,12 @@ pub async fn enrol(worker: &Worker) -> Result<(), Refusal> {
     let record = tokio::task::spawn_blocking(move || new_record(&app, &seals)).await;
     let record = record.map_err(|error| Refusal::internal(error.to_string()))??;
     let leadership = *node.leadership().borrow();
-    match leadership.leader.filter(|_| !leadership.leads) {
+    match leadership.leader.filter(|_| !leadership.is_leader) {
         None => store(worker, me, &record).await?,
         Some(leader) => {
             let body = serde_json::to_vec(&record).map_err(|error| Refusal::internal(error.to_string()))?;
-            let told = node_call::ask(worker, leader, &ENROL, Bytes::from(body)).await;
-            told.filter(|told| told.status == 204).ok_or(Refusal::NotLeader)?;
+            let response = node_call::call_leader(worker, leader, &ENROL, Bytes::from(body)).await;
+            response.filter(|response| response.status == 204).ok_or(Refusal::NotLeader)?;
         }
     }
     let path = worker.app.config.key_file();
@@ -65,8 +65,8 @@ pub fn members(worker: &Worker, draft: &mut Draft<'_>) -> Result<Vec<Id>, Refusa
 }
 
 /// Returns the audit context for a seal change that the server makes on its own.
-pub fn facts(worker: &Worker, object: &'static str) -> Facts {
-    let mut facts = Facts::of_server(&worker.app.barrier);
+pub fn facts(worker: &Worker, object: &'static str) -> AuditContext {
+    let mut facts = AuditContext::for_server(&worker.app.barrier);
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some(object);
     facts
@@ -91,7 +91,7 @@ async fn accept(worker: &Worker, peer: u64, body: &[u8]) -> Result<(), Refusal> 
 }
 
 async fn store(worker: &Worker, node: Id, record: &SealRecord) -> Result<(), Refusal> {
-    let facts = Facts { member: Some(node), ..facts(worker, "key file") }.into();
+    let facts = AuditContext { member: Some(node), ..facts(worker, "key file") }.into();
     let decide = |draft: &mut Draft<'_>| {
         let members = members(worker, draft)?;
         if !members.contains(&node) {

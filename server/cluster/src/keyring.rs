@@ -2,10 +2,10 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
-use keyward_core::runtime::keyring::{INTERVAL_MIN_S, OPERATIONS_MAX, OPERATIONS_MIN, Rotated, Settings};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::runtime::keyring::{INTERVAL_MIN_S, OPERATIONS_MAX, OPERATIONS_MIN, RotatedKeyring, Settings};
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::duration;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
@@ -15,26 +15,26 @@ const SETTINGS: [Field; 3] = [Field::bool("enabled"), Field::duration("interval"
 
 /// The keyring endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.key-status", at: "key-status", act: Act::Now(status), ..READ },
-    Endpoint { name: "sys.rotate", at: "rotate", ..ROTATE },
-    Endpoint { name: "sys.rotate.keyring", at: "rotate/keyring", ..ROTATE },
-    Endpoint { name: "sys.rotate.config.read", at: "rotate/config", act: Act::Now(settings), ..READ },
-    Endpoint { name: "sys.rotate.config.write", at: "rotate/config", ..SET },
-    Endpoint { name: "sys.rotate.keyring.config.read", at: "rotate/keyring/config", act: Act::Now(settings), ..READ },
-    Endpoint { name: "sys.rotate.keyring.config.write", at: "rotate/keyring/config", ..SET },
+    Endpoint { name: "sys.key-status", pattern: "key-status", handler: Handler::Sync(status), ..READ },
+    Endpoint { name: "sys.rotate", pattern: "rotate", ..ROTATE },
+    Endpoint { name: "sys.rotate.keyring", pattern: "rotate/keyring", ..ROTATE },
+    Endpoint { name: "sys.rotate.config.read", pattern: "rotate/config", handler: Handler::Sync(settings), ..READ },
+    Endpoint { name: "sys.rotate.config.write", pattern: "rotate/config", ..SET },
+    Endpoint { name: "sys.rotate.keyring.config.read", pattern: "rotate/keyring/config", handler: Handler::Sync(settings), ..READ },
+    Endpoint { name: "sys.rotate.keyring.config.write", pattern: "rotate/keyring/config", ..SET },
 ];
 
-const READ: Endpoint = Endpoint { told: Told::system("keyring"), ..Endpoint::READ };
-const WRITE: Endpoint = Endpoint { told: Told::config("keyring"), ..Endpoint::WRITE };
-const ROTATE: Endpoint = Endpoint { act: Act::Later(|context, _| Box::pin(rotate(context))), ..WRITE };
-const SET: Endpoint = Endpoint { act: Act::Later(|context, _| Box::pin(set(context))), ..WRITE };
+const READ: Endpoint = Endpoint { audit: AuditSpec::system("keyring"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { audit: AuditSpec::config("keyring"), ..Endpoint::WRITE };
+const ROTATE: Endpoint = Endpoint { handler: Handler::Async(|context, _| Box::pin(rotate(context))), ..WRITE };
+const SET: Endpoint = Endpoint { handler: Handler::Async(|context, _| Box::pin(set(context))), ..WRITE };
 
-fn status(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
     let active = keys.active_epoch();
     let epoch = keys.epochs().into_iter().find(|epoch| epoch.number == active);
     let (installed, uses) = epoch.map_or((context.worker.app.started, 0), |epoch| (epoch.created, epoch.uses));
-    let answer = Answer::injected(&json!({
+    let answer = ApiResponse::injected(&json!({
         "term": active,
         "install_time": installed.rfc3339(),
         "encryptions": uses,
@@ -43,26 +43,26 @@ fn status(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
 }
 
 /// Starts a new epoch for all new data. Existing data is rewrapped in the background.
-async fn rotate(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let app = &context.worker.app;
-    let _turn = app.rotating.lock().await;
-    let rotated = Rotated::of(app)?;
-    context.write_answer(|draft| rotated.put(app, draft), |()| Ok(Answer::no_content())).await
+    let _guard = app.rotating.lock().await;
+    let rotated = RotatedKeyring::of(app)?;
+    context.write_with_response(|draft| rotated.put(app, draft), |()| Ok(ApiResponse::no_content())).await
 }
 
-fn settings(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn settings(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&SETTINGS)?;
     let Settings { enabled, interval_s, max_operations } = Settings::load(context.reader())?;
     let interval = match interval_s {
         0 => Value::from(0),
         seconds => duration::format_seconds(seconds).into(),
     };
-    let answer = Answer::data(&json!({ "enabled": enabled, "interval": interval, "max_operations": max_operations }));
+    let answer = ApiResponse::data(&json!({ "enabled": enabled, "interval": interval, "max_operations": max_operations }));
     Ok(context.with_parameter_warnings(answer, &SETTINGS))
 }
 
 /// Updates the given settings and leaves the others unchanged.
-async fn set(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn set(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let params = context.params;
     params.check(&SETTINGS)?;
     let (enabled, interval_s) = (params.bool("enabled")?, params.duration("interval")?);
@@ -84,5 +84,5 @@ async fn set(context: &Context<'_>) -> Result<Answer, Refusal> {
         }
         settings.put(draft)
     };
-    context.write_answer(decide, |()| Ok(Answer::no_content())).await
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }

@@ -5,7 +5,7 @@ pub mod ceremony;
 pub mod endpoints;
 pub mod founding;
 pub mod generate_root;
-pub mod heads;
+pub mod audit_heads;
 pub mod invitation;
 pub mod jobs;
 pub mod join_server;

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::worker::Worker;
@@ -28,20 +28,20 @@ use crate::unseal::automatic;
 use crate::{renewal, rotation};
 
 /// Reconciliation interval. An event can trigger a run sooner.
-const EVERY: Duration = Duration::from_millis(250);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 /// Retry delay after a failure.
-const AGAIN_AFTER: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Retry delay when there was no leader, and after a certificate renewal.
-const LEADER_AFTER: Duration = Duration::from_secs(1);
+const SHORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of entries a node may lag and still count as keeping up.
 pub const LAG_MAX: u64 = 1024;
 /// Time without contact after which a node no longer counts as keeping up.
-pub const SILENT_MS: u64 = 1000;
+pub const CONTACT_TIMEOUT_MS: u64 = 1000;
 /// Time without a leader before a node that cannot write stands for election, so that the others get the first chance.
-const LEADERLESS: Duration = Duration::from_secs(3);
+const LEADERLESS_GRACE: Duration = Duration::from_secs(3);
 /// How long a node must have been leader before concluding that another never started, since the previous leader may
 /// have had contact with it.
-const LED_MIN: Duration = Duration::from_secs(10);
+const LEADER_TIME_MIN: Duration = Duration::from_secs(10);
 
 /// The next membership change.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,17 +52,17 @@ enum Step<'a> {
     /// Transfers the first node's vote to the second.
     Replace(u64, u64),
     /// Records the first contact with a newly admitted node.
-    Heard(u64),
+    MarkStarted(u64),
     /// Removes a node that was admitted but never started.
-    Forget(u64),
+    RemoveUnstarted(u64),
     /// Completes a replacement: the replaced node is no longer a member.
-    Arrived(u64),
+    FinishReplacement(u64),
     Remove(u64),
 }
 
 impl Step<'_> {
     /// Describes the step, using node names.
-    fn words(&self, rows: &[(u64, NodeRow)]) -> String {
+    fn describe(&self, rows: &[(u64, NodeRow)]) -> String {
         let name = |number: &u64| match rows.iter().find(|(known, _)| known == number) {
             Some((_, row)) => format!("`{}`", row.name),
             None => format!("{number:016x}"),
@@ -72,9 +72,9 @@ impl Step<'_> {
             Self::Readdress(number, address) => format!("reach {} at {address}", name(number)),
             Self::Promote(number) => format!("let {} vote", name(number)),
             Self::Replace(old, new) => format!("give the vote of {} to {}", name(old), name(new)),
-            Self::Heard(number) => format!("note that {} came up", name(number)),
-            Self::Forget(number) => format!("remove {}, which never came up", name(number)),
-            Self::Arrived(number) => format!("note that {} took its place", name(number)),
+            Self::MarkStarted(number) => format!("note that {} came up", name(number)),
+            Self::RemoveUnstarted(number) => format!("remove {}, which never came up", name(number)),
+            Self::FinishReplacement(number) => format!("note that {} took its place", name(number)),
             Self::Remove(number) => format!("remove {}", name(number)),
         }
     }
@@ -82,7 +82,7 @@ impl Step<'_> {
 
 /// In-memory state carried between runs. None of it needs to survive a restart.
 #[derive(Default)]
-struct Memory {
+struct JobState {
     /// Since when each learner has kept up.
     keeping_up: HashMap<u64, Instant>,
     /// The term in which this node is leader, and since when it has applied all earlier commits.
@@ -94,7 +94,7 @@ struct Memory {
     greet_after: Option<Instant>,
     recover_after: Option<Instant>,
     /// When a leader was last known.
-    led: Option<Instant>,
+    leader_seen_at: Option<Instant>,
     /// Whether this node joined without a seal and is waiting for it to be replicated.
     waits_for_seal: bool,
     /// Whether this node was a voter at the last check.
@@ -105,10 +105,10 @@ struct Memory {
 
 /// Manages the membership until the server stops.
 pub async fn run(worker: Rc<Worker>, mut stop: watch::Receiver<bool>) {
-    let mut tick = tokio::time::interval(EVERY);
+    let mut tick = tokio::time::interval(RECONCILE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut memory =
-        Memory { waits_for_seal: worker.app.barrier.is_sealed() && !has_seal(&worker), ..Memory::default() };
+    let mut state =
+        JobState { waits_for_seal: worker.app.barrier.is_sealed() && !has_seal(&worker), ..JobState::default() };
     loop {
         tokio::select! {
             _ = tick.tick() => {}
@@ -116,79 +116,79 @@ pub async fn run(worker: Rc<Worker>, mut stop: watch::Receiver<bool>) {
             _ = stop.wait_for(|stop| *stop) => return,
         }
         let leadership = *worker.app.barrier.node().leadership().borrow();
-        worker.app.cluster.tenure.since(leadership, worker.app.barrier.now());
+        worker.app.cluster.leader_since.since(leadership, worker.app.barrier.now());
         if let Some(recovery) = worker.app.cluster.recovery() {
-            recover(&worker, &recovery, &mut memory).await;
+            recover(&worker, &recovery, &mut state).await;
         } else if worker.app.cluster.trust().is_some() {
-            turn(&worker, &mut memory).await;
+            turn(&worker, &mut state).await;
         }
     }
 }
 
 /// Finishes the recovery of a node that was made the sole member.
-async fn recover(worker: &Worker, recovery: &Recovery, memory: &mut Memory) {
+async fn recover(worker: &Worker, recovery: &Recovery, state: &mut JobState) {
     let now = Instant::now();
-    if memory.recover_after.is_some_and(|after| now < after) {
+    if state.recover_after.is_some_and(|after| now < after) {
         return;
     }
     if let Err(refusal) = finish(worker, recovery).await {
         tracing::error!(?refusal, "this node cannot continue as the sole member yet; retrying");
-        memory.recover_after = Some(now + AGAIN_AFTER);
+        state.recover_after = Some(now + RETRY_DELAY);
     }
 }
 
-async fn turn(worker: &Worker, memory: &mut Memory) {
+async fn turn(worker: &Worker, state: &mut JobState) {
     let now = Instant::now();
     let passed = |after: Option<Instant>| after.is_none_or(|after| now >= after);
     // A key file that the node enrols later must not undo an operator's seal.
-    memory.waits_for_seal &= worker.app.barrier.is_sealed();
-    if memory.waits_for_seal && passed(memory.unseal_after) && was_given_seal(worker) {
+    state.waits_for_seal &= worker.app.barrier.is_sealed();
+    if state.waits_for_seal && passed(state.unseal_after) && was_given_seal(worker) {
         match unseal(worker).await {
-            Ok(()) => memory.waits_for_seal = false,
+            Ok(()) => state.waits_for_seal = false,
             Err(error) => {
                 tracing::error!(error = %error, "this node could not unseal itself with its own seal; retrying");
-                memory.unseal_after = Some(now + AGAIN_AFTER);
+                state.unseal_after = Some(now + RETRY_DELAY);
             }
         }
     }
-    note_vote(worker, memory);
-    campaign(worker, memory, now).await;
-    renewal::give_way(worker);
-    if let Err(refusal) = rotation::follow(worker) {
+    log_promotion(worker, state);
+    campaign(worker, state, now).await;
+    renewal::stop_if_superseded(worker);
+    if let Err(refusal) = rotation::sync_trusted_cas(worker) {
         tracing::warn!(?refusal, "failed to update the trusted node CAs; retrying");
     }
-    if passed(memory.renew_after) && renewal::is_due(worker) {
-        memory.renew_after = Some(now + AGAIN_AFTER);
+    if passed(state.renew_after) && renewal::is_due(worker) {
+        state.renew_after = Some(now + RETRY_DELAY);
         match renewal::renew(worker).await {
             // The result may require another renewal right away.
-            Ok(()) => memory.renew_after = Some(now + LEADER_AFTER),
+            Ok(()) => state.renew_after = Some(now + SHORT_RETRY_DELAY),
             Err(_) if worker.app.barrier.node().leadership().borrow().leader.is_none() => {
-                memory.renew_after = Some(now + LEADER_AFTER);
+                state.renew_after = Some(now + SHORT_RETRY_DELAY);
             }
             Err(refusal) => tracing::warn!(?refusal, "failed to renew this node's certificate; retrying"),
         }
     }
-    if !worker.app.barrier.node().leadership().borrow().leads {
-        memory.keeping_up.clear();
-    } else if passed(memory.change_after) {
-        if let Err(why) = reconcile(worker, memory).await {
-            tracing::warn!(reason = %why, "failed to reconcile the members; retrying");
-            memory.change_after = Some(now + AGAIN_AFTER);
+    if !worker.app.barrier.node().leadership().borrow().is_leader {
+        state.keeping_up.clear();
+    } else if passed(state.change_after) {
+        if let Err(reason) = reconcile(worker, state).await {
+            tracing::warn!(reason = %reason, "failed to reconcile the members; retrying");
+            state.change_after = Some(now + RETRY_DELAY);
         }
         if let Err(refusal) = rotation::advance(worker).await {
             tracing::warn!(?refusal, "failed to advance the node CA rotation; retrying");
         }
-        if let Err(refusal) = forget_expired(worker).await {
+        if let Err(refusal) = remove_expired_tokens(worker).await {
             tracing::warn!(?refusal, "failed to remove expired join tokens; retrying");
         }
     }
 }
 
 /// Logs when this node becomes a voter.
-fn note_vote(worker: &Worker, memory: &mut Memory) {
+fn log_promotion(worker: &Worker, state: &mut JobState) {
     let (members, me) = (worker.app.barrier.node().members(), worker.app.cluster.number());
     let votes = members.iter().any(|member| member.node == me && member.role == Role::Voter);
-    if memory.votes.replace(votes) == Some(false) && votes {
+    if state.votes.replace(votes) == Some(false) && votes {
         tracing::info!("this node votes now");
     }
 }
@@ -199,14 +199,14 @@ fn note_vote(worker: &Worker, memory: &mut Memory) {
 /// complete the removal, and if it sees no leader it asks the others whether that has happened. A node with a full
 /// disk, a lagging audit log or damaged data defers to others, and hands over if it is the leader. It still stands if
 /// no leader emerges, because reads need a leader even when all disks are full.
-async fn campaign(worker: &Worker, memory: &mut Memory, now: Instant) {
+async fn campaign(worker: &Worker, state: &mut JobState, now: Instant) {
     let node = worker.app.barrier.node();
     let leader = node.leadership().borrow().leader;
-    if leader.is_some() || memory.led.is_none() {
-        memory.led = Some(now);
+    if leader.is_some() || state.leader_seen_at.is_none() {
+        state.leader_seen_at = Some(now);
     }
-    let is_led = memory.led.is_some_and(|led| now - led < LEADERLESS);
-    let is_gone = rows::is_gone(worker.reader(), worker.app.cluster.number()).unwrap_or(false);
+    let is_led = state.leader_seen_at.is_some_and(|leader_seen_at| now - leader_seen_at < LEADERLESS_GRACE);
+    let is_gone = rows::is_removed(worker.reader(), worker.app.cluster.number()).unwrap_or(false);
     let is_sealed = worker.app.barrier.is_sealed();
     let candidacy = if node.is_alone() {
         Candidacy::Willing
@@ -217,71 +217,71 @@ async fn campaign(worker: &Worker, memory: &mut Memory, now: Instant) {
     } else {
         Candidacy::Willing
     };
-    if memory.candidacy != Some(candidacy) {
+    if state.candidacy != Some(candidacy) {
         node.campaign(candidacy);
-        memory.candidacy = Some(candidacy);
+        state.candidacy = Some(candidacy);
     }
-    if is_gone && leader.is_none() && memory.greet_after.is_none_or(|after| now >= after) {
-        memory.greet_after = Some(now + LEADER_AFTER);
-        node.greet();
+    if is_gone && leader.is_none() && state.greet_after.is_none_or(|after| now >= after) {
+        state.greet_after = Some(now + SHORT_RETRY_DELAY);
+        node.ping_members();
     }
 }
 
 /// Whether this node would reject writes for lack of disk space for its state or audit log.
 fn has_no_space(app: &App) -> bool {
-    app.audit_is_late() || app.barrier.node().status().disk_full
+    app.has_audit_backlog() || app.barrier.node().status().disk_full
 }
 
 /// Applies the next membership change that the rows require, if any.
-async fn reconcile(worker: &Worker, memory: &mut Memory) -> Result<(), String> {
+async fn reconcile(worker: &Worker, state: &mut JobState) -> Result<(), String> {
     let app = &worker.app;
     let node = app.barrier.node();
     let term = node.leadership().borrow().term;
-    let leads_since = match memory.leads_since {
+    let leads_since = match state.leads_since {
         Some((of, since)) if of == term => since,
         _ => {
             // Raft sees members as soon as they are in its log. The rows must reflect all earlier commits, or a new
             // leader would remove members whose rows it has not applied yet.
             node.read_point().await.map_err(|error| format!("the membership is not known yet: {error}"))?;
             let now = Instant::now();
-            memory.leads_since = Some((term, now));
+            state.leads_since = Some((term, now));
             now
         }
     };
     let rows = rows::nodes(worker.reader()).map_err(|_| "the rows of the members cannot be read".to_owned())?;
     let members = node.members();
     let committed = node.status().committed.unwrap_or(0);
-    note_keeping_up(&members, committed, &mut memory.keeping_up);
+    track_keeping_up(&members, committed, &mut state.keeping_up);
     let settle = Duration::from_secs(app.config.cluster.settle_s);
-    let settled = |number| memory.keeping_up.get(&number).is_some_and(|since| since.elapsed() >= settle);
-    let (now, arrive_s) = (app.barrier.judged_at(), app.config.cluster.arrive_s);
-    let overdue = |row: &NodeRow| leads_since.elapsed() >= LED_MIN && row.is_overdue(now, arrive_s);
+    let settled = |number| state.keeping_up.get(&number).is_some_and(|since| since.elapsed() >= settle);
+    let (now, arrive_s) = (app.barrier.effective_now(), app.config.cluster.arrive_s);
+    let overdue = |row: &NodeRow| leads_since.elapsed() >= LEADER_TIME_MIN && row.is_overdue(now, arrive_s);
     let Some(step) = next(app.cluster.number(), &rows, &members, &settled, &overdue) else { return Ok(()) };
     let changed = match step {
         Step::Add(number, address) => node.add_learner(number, address).await,
-        Step::Readdress(number, address) => node.readdress(number, address).await,
+        Step::Readdress(number, address) => node.set_address(number, address).await,
         Step::Promote(number) => node.promote(number).await,
         Step::Remove(number) => node.remove(number).await,
         Step::Replace(old, new) => node.replace(old, new).await,
-        Step::Arrived(number) | Step::Heard(number) | Step::Forget(number) => {
-            return note(worker, number, &step).await.map_err(|refusal| format!("{}: {refusal:?}", step.words(&rows)));
+        Step::FinishReplacement(number) | Step::MarkStarted(number) | Step::RemoveUnstarted(number) => {
+            return update_rows(worker, number, &step).await.map_err(|refusal| format!("{}: {refusal:?}", step.describe(&rows)));
         }
     };
     match changed {
-        Ok(()) => tracing::info!(change = step.words(&rows), "the members changed"),
+        Ok(()) => tracing::info!(change = step.describe(&rows), "the members changed"),
         Err(ChangeError::NotLeader { .. }) => {} // the next leader resumes it
-        Err(error) => return Err(format!("{}: {error}", step.words(&rows))),
+        Err(error) => return Err(format!("{}: {error}", step.describe(&rows))),
     }
     Ok(())
 }
 
 /// Whether a member is reachable and has nearly all of the log.
 pub fn keeps_up(member: &Member, committed: u64) -> bool {
-    member.heard_ms.is_some_and(|heard| heard <= SILENT_MS)
+    member.heard_ms.is_some_and(|heard| heard <= CONTACT_TIMEOUT_MS)
         && member.matched.is_some_and(|matched| matched.saturating_add(LAG_MAX) >= committed)
 }
 
-fn note_keeping_up(members: &[Member], committed: u64, since: &mut HashMap<u64, Instant>) {
+fn track_keeping_up(members: &[Member], committed: u64, since: &mut HashMap<u64, Instant>) {
     let keeping_up = members.iter().filter(|member| member.role == Role::Learner && keeps_up(member, committed));
     let now: Vec<u64> = keeping_up.map(|member| member.node).collect();
     since.retain(|number, _| now.contains(number));
@@ -308,19 +308,19 @@ fn next<'a>(
         return Some(Step::Remove(gone.node));
     }
     let is_voter = |number: u64| member_of(number).is_some_and(|member| member.role == Role::Voter);
-    let is_there = |number: u64| member_of(number).is_some_and(|member| member.heard_ms.is_some());
+    let has_contact = |number: u64| member_of(number).is_some_and(|member| member.heard_ms.is_some());
     for (number, row) in rows.iter().filter(|(_, row)| row.request.is_some()) {
-        if is_there(*number) {
-            return Some(Step::Heard(*number));
+        if has_contact(*number) {
+            return Some(Step::MarkStarted(*number));
         }
         if overdue(row) && !is_voter(*number) {
-            return Some(Step::Forget(*number));
+            return Some(Step::RemoveUnstarted(*number));
         }
     }
     if let Some((new, row)) = rows.iter().find(|(number, row)| row.replaces.is_some() && is_voter(*number)) {
         // Both are voters if the old node was the only voter and had no other node to hand over to.
         return Some(
-            row.replaces.filter(|old| is_voter(*old)).map_or(Step::Arrived(*new), |old| Step::Replace(old, *new)),
+            row.replaces.filter(|old| is_voter(*old)).map_or(Step::FinishReplacement(*new), |old| Step::Replace(old, *new)),
         );
     }
     let is_replaced = |number: u64| rows.iter().any(|(_, row)| row.replaces == Some(number));
@@ -343,31 +343,31 @@ fn next<'a>(
 }
 
 /// Applies a step that changes only the rows, not the Raft configuration.
-async fn note(worker: &Worker, number: u64, step: &Step<'_>) -> Result<(), Refusal> {
+async fn update_rows(worker: &Worker, number: u64, step: &Step<'_>) -> Result<(), Refusal> {
     let (request, intent) = renewal::intent(worker);
     let barrier = &worker.app.barrier;
-    let take_away = |draft: &mut Draft<'_>, number: u64| {
+    let remove_member = |draft: &mut Draft<'_>, number: u64| {
         if let Some(gone) = rows::draft_node(draft, number)? {
             seal::remove_node(draft, gone.node)?;
         }
         rows::remove_node(draft, number)
     };
     barrier
-        .write(&worker.desk, request, &|| intent.clone(), |draft| {
+        .write(&worker.reader, request, &|| intent.clone(), |draft| {
             let Some(row) = rows::draft_node(draft, number)? else { return Ok(()) };
             match step {
-                Step::Forget(_) => take_away(draft, number).map(drop),
-                Step::Heard(_) => rows::put_node(draft, number, &NodeRow { request: None, ..row }),
+                Step::RemoveUnstarted(_) => remove_member(draft, number).map(drop),
+                Step::MarkStarted(_) => rows::put_node(draft, number, &NodeRow { request: None, ..row }),
                 _ => {
                     if let Some(old) = row.replaces {
-                        take_away(draft, old)?;
+                        remove_member(draft, old)?;
                     }
                     rows::put_node(draft, number, &NodeRow { replaces: None, ..row })
                 }
             }
         })
         .await?;
-    if matches!(step, Step::Forget(_)) {
+    if matches!(step, Step::RemoveUnstarted(_)) {
         tracing::warn!(node = format!("{number:016x}"), "an admitted node never came up and was removed");
     }
     Ok(())
@@ -375,7 +375,7 @@ async fn note(worker: &Worker, number: u64, step: &Step<'_>) -> Result<(), Refus
 
 /// Whether the state holds a seal that only this node's key file opens.
 fn has_seal(worker: &Worker) -> bool {
-    seal::opens_itself(worker.reader(), worker.app.cluster.node()).unwrap_or(false)
+    seal::auto_unseals(worker.reader(), worker.app.cluster.node()).unwrap_or(false)
 }
 
 /// Whether the seal that this node received on joining has been applied. Before that, the state holds the founder's
@@ -398,22 +398,22 @@ async fn unseal(worker: &Worker) -> Result<(), String> {
 }
 
 /// Removes the rows of expired join tokens.
-async fn forget_expired(worker: &Worker) -> Result<(), Refusal> {
+async fn remove_expired_tokens(worker: &Worker) -> Result<(), Refusal> {
     let barrier = &worker.app.barrier;
     if barrier.is_sealed() {
         return Ok(());
     }
-    let expired = rows::expired_tokens(worker.reader(), barrier.judged_at())?;
+    let expired = rows::expired_tokens(worker.reader(), barrier.effective_now())?;
     if expired.is_empty() {
         return Ok(());
     }
     let request = Id::random(barrier.entropy());
-    let mut facts = Facts::new(request, barrier.now(), None, "system");
+    let mut facts = AuditContext::new(request, barrier.now(), None, "system");
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some("join token");
     let intent = facts.intent(barrier.entropy(), barrier.now());
     barrier
-        .write(&worker.desk, request, &|| intent.clone(), |draft| {
+        .write(&worker.reader, request, &|| intent.clone(), |draft| {
             Ok(expired.iter().try_for_each(|key| draft.remove(Table::Config, key))?)
         })
         .await
@@ -462,9 +462,9 @@ mod tests {
     fn step_description_uses_node_names() {
         let mut rows = [row(1, "a"), row(0xab, "b")];
         (rows[0].1.name, rows[1].1.name) = ("one".into(), "two".into());
-        assert_eq!(Step::Promote(0xab).words(&rows), "let `two` vote");
-        assert_eq!(Step::Replace(1, 0xab).words(&rows), "give the vote of `one` to `two`");
-        assert_eq!(Step::Remove(0xcd).words(&rows), "remove 00000000000000cd", "it has no row any more");
+        assert_eq!(Step::Promote(0xab).describe(&rows), "let `two` vote");
+        assert_eq!(Step::Replace(1, 0xab).describe(&rows), "give the vote of `one` to `two`");
+        assert_eq!(Step::Remove(0xcd).describe(&rows), "remove 00000000000000cd", "it has no row any more");
     }
 
     #[test]
@@ -499,7 +499,7 @@ mod tests {
         );
         assert_eq!(next(1, &rows, &with_new, &settled, &|_| false), Some(Step::Replace(3, 4)));
         let done = [voter(1), voter(2), voter(4)];
-        assert_eq!(next(1, &rows, &done, &settled, &|_| false), Some(Step::Arrived(4)), "a new leader resumes here");
+        assert_eq!(next(1, &rows, &done, &settled, &|_| false), Some(Step::FinishReplacement(4)), "a new leader resumes here");
         let half = [voter(1), voter(2), member(4, "a", Role::Learner)];
         assert_eq!(next(1, &rows, &half, &none, &|_| false), None, "a replaced node is not added again");
         assert_eq!(next(1, &rows, &half, &settled, &|_| false), Some(Step::Promote(4)), "it lost its vote otherwise");
@@ -516,7 +516,7 @@ mod tests {
         let both = [voter(1), voter(2)];
         assert_eq!(next(1, &rows, &both, &settled, &never), Some(Step::Replace(1, 2)), "it hands over");
         assert_eq!(next(2, &rows, &both, &settled, &never), Some(Step::Replace(1, 2)), "and is removed");
-        assert_eq!(next(2, &rows, &[voter(2)], &settled, &never), Some(Step::Arrived(2)));
+        assert_eq!(next(2, &rows, &[voter(2)], &settled, &never), Some(Step::FinishReplacement(2)));
     }
 
     #[test]
@@ -527,9 +527,9 @@ mod tests {
         let (none, late, early) = (|_| false, |_: &NodeRow| true, |_: &NodeRow| false);
         let leader = member(1, "a", Role::Voter);
         assert_eq!(next(1, &rows, &[leader.clone(), silent.clone()], &none, &early), None);
-        assert_eq!(next(1, &rows, &[leader.clone(), silent], &none, &late), Some(Step::Forget(2)));
+        assert_eq!(next(1, &rows, &[leader.clone(), silent], &none, &late), Some(Step::RemoveUnstarted(2)));
         let there = member(2, "a", Role::Learner);
-        assert_eq!(next(1, &rows, &[leader.clone(), there], &none, &late), Some(Step::Heard(2)));
+        assert_eq!(next(1, &rows, &[leader.clone(), there], &none, &late), Some(Step::MarkStarted(2)));
         let voter = Member { heard_ms: None, ..member(2, "a", Role::Voter) };
         assert_eq!(next(1, &rows, &[leader, voter], &none, &late), None, "a voter stays regardless of its row");
     }
@@ -538,14 +538,14 @@ mod tests {
     fn unreachable_or_lagging_learner_restarts_settle_time() {
         let mut since = HashMap::new();
         let at = |heard_ms, matched| Member { heard_ms, matched, ..member(2, "a", Role::Learner) };
-        note_keeping_up(&[at(Some(10), Some(5000))], 5000, &mut since);
+        track_keeping_up(&[at(Some(10), Some(5000))], 5000, &mut since);
         assert!(since.contains_key(&2));
-        for fallen in [at(Some(SILENT_MS + 1), Some(5000)), at(Some(10), Some(10)), at(None, Some(5000))] {
+        for fallen in [at(Some(CONTACT_TIMEOUT_MS + 1), Some(5000)), at(Some(10), Some(10)), at(None, Some(5000))] {
             let mut since = since.clone();
-            note_keeping_up(&[fallen], 5000, &mut since);
+            track_keeping_up(&[fallen], 5000, &mut since);
             assert!(since.is_empty());
         }
-        note_keeping_up(&[Member { role: Role::Voter, ..at(Some(10), Some(5000)) }], 5000, &mut since);
+        track_keeping_up(&[Member { role: Role::Voter, ..at(Some(10), Some(5000)) }], 5000, &mut since);
         assert!(since.is_empty());
     }
 }

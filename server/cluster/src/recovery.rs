@@ -1,6 +1,6 @@
 //! Second phase of a recovery, run at the next start: forms a new cluster with this node as its only member.
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
@@ -18,7 +18,7 @@ use super::renewal;
 pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusal> {
     let app = &worker.app;
     let barrier = &app.barrier;
-    if barrier.is_sealed() || !barrier.node().leads() {
+    if barrier.is_sealed() || !barrier.node().is_leader() {
         return Ok(false);
     }
     if let Some(restore) = recovery.restore {
@@ -26,12 +26,12 @@ pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusa
     }
     let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
     if installation.cluster != recovery.cluster {
-        let mut facts = Facts::of_server(barrier);
+        let mut facts = AuditContext::for_server(barrier);
         facts.set(EventKind::SysConfig, "recover", "system");
         facts.object = Some("cluster");
         let intent = facts.intent(barrier.entropy(), barrier.now());
         barrier
-            .write(&worker.desk, facts.request, &|| intent.clone(), |draft| {
+            .write(&worker.reader, facts.request, &|| intent.clone(), |draft| {
                 for (number, row) in rows::draft_nodes(draft)? {
                     if number != app.cluster.number() {
                         seal::remove_node(draft, row.node)?;
@@ -45,7 +45,7 @@ pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusa
             })
             .await?;
     }
-    renewal::found(worker).await?;
+    renewal::form_cluster(worker).await?;
     app.cluster.recovered().map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
     tracing::warn!(
         cluster = %recovery.cluster, index = recovery.index, term = recovery.term,

@@ -11,20 +11,20 @@ mod steps;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
 use keyward_model::{Id, SecretBytes};
 use keyward_node::key_file;
 use keyward_peers::rows;
 use keyward_policy::Operation::{self, Delete, Read, Update};
 use keyward_state::seal::{self, SealName, Seals};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-use crate::rekey::state::{Rekey, Rekeying};
+use crate::rekey::state::{Rekey, RekeyCeremony};
 
 /// The rekey and seal endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.seals", at: "seals", told: Told::system("seal"), act: Act::Now(list), ..Endpoint::READ },
+    Endpoint { name: "sys.seals", pattern: "seals", audit: AuditSpec::system("seal"), handler: Handler::Sync(list), ..Endpoint::READ },
     step("sys.rekey.init", "rekey/init", ALL),
     step("sys.rekey.update", "rekey/update", &[Update]),
     step("sys.rekey.verify", "rekey/verify", ALL),
@@ -44,18 +44,18 @@ pub const ENDPOINTS: &[Endpoint] = &[
 const ALL: &[Operation] = &[Read, Update, Delete];
 
 const fn step(name: &'static str, at: &'static str, verbs: &'static [Operation]) -> Endpoint {
-    let act = Act::Later(|context, _| Box::pin(act(context)));
-    Endpoint { name, at, verbs, told: Told::config("rekey"), act, ..Endpoint::WRITE }
+    let handle = Handler::Async(|context, _| Box::pin(act(context)));
+    Endpoint { name, pattern: at, verbs, audit: AuditSpec::config("rekey"), handler: handle, ..Endpoint::WRITE }
 }
 
-async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn act(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (app, operation) = (&context.worker.app, context.request.operation);
-    let (route, step) = context.rest().rsplit_once('/').unwrap_or_default();
+    let (route, step) = context.relative_path().rsplit_once('/').unwrap_or_default();
     let recovery = route.contains("recovery");
     if operation == Read {
-        context.note(|facts| facts.kind = keyward_model::event::EventKind::SysRead);
+        context.update_audit(|facts| facts.kind = keyward_model::event::EventKind::SysRead);
     }
-    let mut locked = app.state::<Rekeying>().lock(&app.barrier).await;
+    let mut locked = app.state::<RekeyCeremony>().lock(&app.barrier).await;
     if locked.is_some() && (step, operation) == ("init", Update) {
         return Err(Refusal::malformed("rekey already in progress"));
     }
@@ -64,7 +64,7 @@ async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
     let mut none = None;
     let current = if hidden { &mut none } else { &mut *locked };
     let seals = Seals::load(context.reader())?;
-    let told = match (step, operation) {
+    let body = match (step, operation) {
         ("init", Read) => status(&seals, current.as_ref(), recovery),
         ("init", Update) => {
             *current = Some(begin::begin(context, &seals, recovery).await?);
@@ -72,7 +72,7 @@ async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
         }
         ("init", _) => {
             *current = None;
-            return Ok(Answer::no_content());
+            return Ok(ApiResponse::no_content());
         }
         ("update", _) => match steps::authorise(context, &seals, current).await? {
             Some(done) => done,
@@ -81,16 +81,16 @@ async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
         ("verify", _) => steps::verify(context, current).await?,
         // Vault backs up only PGP-encrypted shares, which are not supported.
         (_, Read) => return Err(Refusal::malformed("no backed-up keys found")),
-        _ => return Ok(Answer::no_content()),
+        _ => return Ok(ApiResponse::no_content()),
     };
-    Ok(if route.starts_with("rotate/") { Answer::data(&told) } else { Answer::bare(200, &told) })
+    Ok(if route.starts_with("rotate/") { ApiResponse::data(&body) } else { ApiResponse::bare(200, &body) })
 }
 
 fn status(seals: &Seals, rekey: Option<&Rekey>, recovery: bool) -> Value {
     let set = if recovery { SealName::Recovery } else { SealName::Shamir };
     let with = rekey.map(|rekey| rekey.change.with).or_else(|| begin::authority(seals, Some(set), None));
     let (shares, threshold) = rekey.and_then(|rekey| rekey.shape).unwrap_or_default();
-    let mut told = json!({
+    let mut body = json!({
         "nonce": rekey.map_or("", |rekey| &rekey.nonce),
         "started": rekey.is_some(),
         "t": threshold,
@@ -102,24 +102,24 @@ fn status(seals: &Seals, rekey: Option<&Rekey>, recovery: bool) -> Value {
         "verification_required": rekey.is_some_and(|rekey| rekey.change.verified),
     });
     if let Some(rekey) = rekey {
-        told["keyward_change"] = rekey.change.to_string().into();
-        told["keyward_key"] = rekey.change.with.key().into();
-        told["keyward_seal"] = json!(rekey.change.set);
+        body["keyward_change"] = rekey.change.to_string().into();
+        body["keyward_key"] = rekey.change.with.key().into();
+        body["keyward_seal"] = json!(rekey.change.set);
         if let Some(nonce) = &rekey.verification {
-            told["verification_nonce"] = nonce.as_str().into();
+            body["verification_nonce"] = nonce.as_str().into();
         }
     }
-    told
+    body
 }
 
-fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let seals = Seals::load(context.reader())?;
     let shown = |name: SealName| {
         let (record, retiring) = (seals.get(name)?, seals.is_retiring(name));
         Some(json!({ "name": name, "shares": record.shares, "threshold": record.threshold, "retiring": retiring }))
     };
     let pending = members(context)?.into_iter().filter(|(id, _)| seals.awaits(*id)).map(|(_, name)| name);
-    Ok(Answer::data(&json!({
+    Ok(ApiResponse::data(&json!({
         "seals": seals.names().into_iter().filter_map(shown).collect::<Value>(),
         "pending_key_files": pending.collect::<Value>(),
         "wrong_key_file": has_wrong_key_file(context, &seals)?.then(|| context.worker.app.cluster.name()),

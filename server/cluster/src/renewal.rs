@@ -9,19 +9,19 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, SecretBytes};
-use keyward_peers::authority::{Authority, AuthorityError, Subject, names_of};
-use keyward_peers::certificate::Applicant;
+use keyward_peers::authority::{Authority, AuthorityError, Subject, fingerprints_of};
+use keyward_peers::certificate::CertificateRequest;
 use keyward_peers::dialer::{DIAL_TIMEOUT, dial};
 use keyward_peers::node::ClusterError;
 use keyward_peers::rows::NodeRow;
-use keyward_peers::tls::{Lane, Trust};
-use keyward_peers::wire::{Answer, Place, Renew, Request, Why};
+use keyward_peers::tls::{PeerProtocol, Trust};
+use keyward_peers::wire::{JoinResponse, NodeInfo, Renew, Request, RejectReason};
 use keyward_peers::{authority, rows, wire};
 use keyward_raft::Member;
 use keyward_state::seal;
@@ -40,11 +40,11 @@ pub type Issued = (CertificateDer<'static>, CertificateDer<'static>, u64);
 
 /// The outcome of a member's certificate request.
 #[derive(Debug)]
-pub enum Issuing {
+pub enum IssueOutcome {
     /// A certificate was issued.
     Issued(Issued),
     /// The node is not a member.
-    Stranger,
+    NotMember,
     /// Another process has taken over this member's identity.
     Copied,
 }
@@ -58,15 +58,15 @@ const COPIED: &str = "another process was started with a copy of this node's dat
 ///
 /// # Errors
 /// The node is not the leader or is sealed, the port cannot be opened, or the write fails.
-pub async fn found(worker: &Worker) -> Result<(), Refusal> {
+pub async fn form_cluster(worker: &Worker) -> Result<(), Refusal> {
     let app = &worker.app;
     let cluster = &app.cluster;
-    let _turn = cluster.changing.lock().await;
+    let _guard = cluster.changing.lock().await;
     let keys = app.barrier.keyring()?;
     cluster.open(&app.barrier, &app.store).map_err(|error| {
         Refusal::Unavailable(format!("the node port cannot be opened: {error}\nchoose another cluster.listen").into())
     })?;
-    let place = cluster.place(app.address())?;
+    let place = cluster.node_info(app.address())?;
     let number = cluster.number();
     if cluster.trust().is_some() && rows::node(worker.reader(), number)?.is_some() {
         return Ok(());
@@ -80,19 +80,19 @@ pub async fn found(worker: &Worker) -> Result<(), Refusal> {
         Some(row) => (Authority::from_row(&row, keys.domain(), &keys.root).map_err(internal)?, false),
         None => (Authority::generate(installation.cluster, now.seconds()).map_err(internal)?, true),
     };
-    let authority = authority.lasting(app.config.cluster.certificate_s);
+    let authority = authority.with_validity(app.config.cluster.certificate_s);
     let trusted = trusted.unwrap_or_else(|| vec![authority.certificate().clone()]);
-    let applicant = Applicant::new().map_err(|error| Refusal::internal(error.to_string()))?;
+    let applicant = CertificateRequest::new().map_err(|error| Refusal::internal(error.to_string()))?;
     let subject = cluster.subject(installation.cluster);
     let leaf = authority.issue(applicant.csr(), subject, now.seconds()).map_err(internal)?;
     let (request, intent) = intent(worker);
     app.barrier
-        .write(&worker.desk, request, &|| intent.clone(), |draft| {
+        .write(&worker.reader, request, &|| intent.clone(), |draft| {
             if is_new && rows::draft_authority(draft)?.is_none() {
                 rows::put_authority(draft, &authority.to_row(keys.domain(), &keys.root, draft.entropy()))?;
             }
             seal::bind_key_file(draft, cluster.node())?;
-            let Place { name, node_address, api_address, version, format } = place.clone();
+            let NodeInfo { name, node_address, api_address, version, format } = place.clone();
             let before = rows::draft_node(draft, number)?;
             let (joined, replaces) = before.as_ref().map_or((draft.now(), None), |row| (row.joined, row.replaces));
             let row = NodeRow {
@@ -106,7 +106,7 @@ pub async fn found(worker: &Worker) -> Result<(), Refusal> {
                 certificate_until: draft.now().plus_seconds(app.config.cluster.certificate_s),
                 replaces,
                 request: None,
-                trusts: names_of(authority.certificate(), &trusted),
+                trusts: fingerprints_of(authority.certificate(), &trusted),
                 version,
                 format,
             };
@@ -120,20 +120,20 @@ pub async fn found(worker: &Worker) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The request is invalid, the node is sealed, its state is not current, or the write fails.
-pub async fn issue(worker: &Worker, number: u64, csr: &[u8], said: &Renew) -> Result<Issuing, Refusal> {
+pub async fn issue(worker: &Worker, number: u64, csr: &[u8], params: &Renew) -> Result<IssueOutcome, Refusal> {
     let app = &worker.app;
     // A newly elected leader may not have applied all committed entries. It would mistake a member for a copy, which
     // would then stop.
     app.barrier.node().read_point().await.map_err(|_| Refusal::NotLeader)?;
-    let Some(row) = rows::node(worker.reader(), number)? else { return Ok(Issuing::Stranger) };
-    let Some(incarnation) = row.incarnation_for(said.incarnation, said.start.as_deref(), &said.before) else {
-        return Ok(Issuing::Copied);
+    let Some(row) = rows::node(worker.reader(), number)? else { return Ok(IssueOutcome::NotMember) };
+    let Some(incarnation) = row.incarnation_for(params.incarnation, params.start.as_deref(), &params.before) else {
+        return Ok(IssueOutcome::Copied);
     };
     let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
     let authority = signing(worker)?;
     // Record the CAs that the member reports, not the one issued now: the response may be lost. The member reports
     // again later.
-    let trusts: Vec<String> = said.trusts.iter().take(TRUSTED_MAX).cloned().collect();
+    let trusts: Vec<String> = params.trusts.iter().take(TRUSTED_MAX).cloned().collect();
     let subject = Subject { cluster: installation.cluster, node: row.node, number, incarnation };
     let leaf = authority.issue(csr, subject, app.barrier.now().seconds()).map_err(|error| match error {
         AuthorityError::Request(_) => Refusal::malformed(error.to_string()),
@@ -142,23 +142,23 @@ pub async fn issue(worker: &Worker, number: u64, csr: &[u8], said: &Renew) -> Re
     let (request, intent) = intent(worker);
     let (is_written, _) = app
         .barrier
-        .write(&worker.desk, request, &|| intent.clone(), |draft| {
+        .write(&worker.reader, request, &|| intent.clone(), |draft| {
             // Two processes may request as the same member. The second sees the first one's write.
             let row = rows::draft_node(draft, number)?;
-            let next = |row: &NodeRow| row.incarnation_for(said.incarnation, said.start.as_deref(), &said.before);
+            let next = |row: &NodeRow| row.incarnation_for(params.incarnation, params.start.as_deref(), &params.before);
             let Some(row) = row.filter(|row| next(row) == Some(incarnation)) else { return Ok(false) };
             let in_use = formats::in_use(draft)?;
-            if in_use > said.place.knows() {
+            if in_use > params.place.supported_format() {
                 return Err(Refusal::malformed(formats::too_old(in_use)));
             }
             let stays = |other: &u64| *other != number && row.replaces != Some(*other);
-            if rows::draft_at(draft, &said.place.node_address)?.iter().any(|(other, _)| stays(other)) {
+            if rows::draft_at(draft, &params.place.node_address)?.iter().any(|(other, _)| stays(other)) {
                 return Err(Refusal::malformed("another member is reached at this address"));
             }
-            let Place { name, node_address, api_address, version, format } = said.place.clone();
+            let NodeInfo { name, node_address, api_address, version, format } = params.place.clone();
             let version = version.filter(|version| wire::is_version(version));
             let certificate_until = draft.now().plus_seconds(app.config.cluster.certificate_s);
-            let (start, trusts) = (said.start.clone().or(row.start), trusts.clone());
+            let (start, trusts) = (params.start.clone().or(row.start), trusts.clone());
             let row = NodeRow {
                 name,
                 node_address,
@@ -175,8 +175,8 @@ pub async fn issue(worker: &Worker, number: u64, csr: &[u8], said: &Renew) -> Re
             Ok(true)
         })
         .await?;
-    let issued = Issuing::Issued((leaf, authority.certificate().clone(), incarnation));
-    Ok(if is_written { issued } else { Issuing::Copied })
+    let issued = IssueOutcome::Issued((leaf, authority.certificate().clone(), incarnation));
+    Ok(if is_written { issued } else { IssueOutcome::Copied })
 }
 
 /// Whether this node needs a new certificate, or must report a changed address or version.
@@ -185,27 +185,27 @@ pub fn is_due(worker: &Worker) -> bool {
     let Some(trust) = app.cluster.trust() else { return false };
     let moved = || {
         let row = rows::node(worker.reader(), app.cluster.number()).ok().flatten();
-        let place = app.cluster.place(app.address()).ok();
+        let place = app.cluster.node_info(app.address()).ok();
         row.zip(place).is_some_and(|(row, place)| {
             let NodeRow { name, node_address, api_address, version, format, .. } = row;
             // An older leader does not store these fields, so they would be reported forever.
-            let (keeps_version, keeps_format) = keeps(worker);
-            let version = if keeps_version { version } else { place.version.clone() };
-            let format = if keeps_format { format } else { place.format };
-            Place { name, node_address, api_address, version, format } != place
+            let (stores_version, stores_format) = leader_stores_versions(worker);
+            let version = if stores_version { version } else { place.version.clone() };
+            let format = if stores_format { format } else { place.format };
+            NodeInfo { name, node_address, api_address, version, format } != place
         })
     };
-    trust.held().is_due(app.barrier.now().seconds())
+    trust.certificate().is_due(app.barrier.now().seconds())
         || moved()
         || rotation::is_behind(worker)
         || !app.cluster.has_incarnation()
 }
 
 /// Whether the leader stores a member's version and supported format. It does if it has stored its own.
-fn keeps(worker: &Worker) -> (bool, bool) {
+fn leader_stores_versions(worker: &Worker) -> (bool, bool) {
     let leadership = *worker.app.barrier.node().leadership().borrow();
     let row = || leadership.leader.and_then(|leader| rows::node(worker.reader(), leader).ok().flatten());
-    match leadership.leads {
+    match leadership.is_leader {
         true => (true, true),
         false => row().map_or((false, false), |row| (row.version.is_some(), row.format.is_some())),
     }
@@ -217,33 +217,33 @@ fn keeps(worker: &Worker) -> (bool, bool) {
 /// No leader issues a certificate, and renewal is not urgent or this node is sealed.
 pub async fn renew(worker: &Worker) -> Result<(), Refusal> {
     let app = &worker.app;
-    let _turn = app.cluster.changing.lock().await;
+    let _guard = app.cluster.changing.lock().await;
     let Some(trust) = app.cluster.trust() else { return Ok(()) };
-    let applicant = Applicant::new().map_err(|error| Refusal::internal(error.to_string()))?;
-    let place = app.cluster.place(app.address())?;
-    let keep = |error: ClusterError| Refusal::Unavailable(error.to_string().into());
-    let (incarnation, start, before) = app.cluster.asks_with().map_err(keep)?;
-    let trusts = names_of(&trust.issuer(), trust.trusted());
-    let said = Renew { csr: STANDARD.encode(applicant.csr()), trusts, incarnation, start, before, place };
+    let applicant = CertificateRequest::new().map_err(|error| Refusal::internal(error.to_string()))?;
+    let place = app.cluster.node_info(app.address())?;
+    let unavailable = |error: ClusterError| Refusal::Unavailable(error.to_string().into());
+    let (incarnation, start, before) = app.cluster.incarnation_request().map_err(unavailable)?;
+    let trusts = fingerprints_of(&trust.issuer(), trust.trusted());
+    let params = Renew { csr: STANDARD.encode(applicant.csr()), trusts, incarnation, start, before, place };
     let leadership = *app.barrier.node().leadership().borrow();
-    let issuing = if leadership.leads {
-        issue(worker, app.cluster.number(), applicant.csr(), &said).await?
+    let outcome = if leadership.is_leader {
+        issue(worker, app.cluster.number(), applicant.csr(), &params).await?
     } else {
-        match ask_leader(worker, leadership.leader, &said).await {
-            Ok(issuing) => issuing,
-            Err(error) if presses(worker, &trust) && !app.barrier.is_sealed() => {
+        match request_from_leader(worker, leadership.leader, &params).await {
+            Ok(outcome) => outcome,
+            Err(error) if is_urgent(worker, &trust) && !app.barrier.is_sealed() => {
                 tracing::info!(error = %error, "no leader issued a certificate in time: this node signs for itself");
-                alone(worker, &applicant)?
+                issue_locally(worker, &applicant)?
             }
             Err(error) => {
                 return Err(Refusal::Unavailable(format!("the certificate could not be renewed: {error}").into()));
             }
         }
     };
-    let (leaf, ca, given) = match issuing {
-        Issuing::Issued(issued) => issued,
-        Issuing::Stranger => return Err(Refusal::Unavailable("this node is not a member (any more)".into())),
-        Issuing::Copied => {
+    let (leaf, ca, given) = match outcome {
+        IssueOutcome::Issued(issued) => issued,
+        IssueOutcome::NotMember => return Err(Refusal::Unavailable("this node is not a member (any more)".into())),
+        IssueOutcome::Copied => {
             app.fail(COPIED);
             return Ok(());
         }
@@ -251,31 +251,31 @@ pub async fn renew(worker: &Worker) -> Result<(), Refusal> {
     let trusted = rotation::trusted(worker)?.unwrap_or_else(|| trust.trusted().to_vec());
     establish(worker, applicant, (leaf, ca), &trusted)?;
     // A node that signed its own certificate has not had its incarnation confirmed.
-    if given > incarnation || said.start.is_none() {
-        app.cluster.incarnate(given).map_err(keep)?;
+    if given > incarnation || params.start.is_none() {
+        app.cluster.set_incarnation(given).map_err(unavailable)?;
     }
     if given > incarnation {
-        show(worker);
+        announce_certificate(worker);
     }
     Ok(())
 }
 
 /// Presents this start's certificate to the other members, so that they reject any copy with an earlier one.
-fn show(worker: &Worker) {
+fn announce_certificate(worker: &Worker) {
     let (node, own) = (worker.app.barrier.node(), worker.app.cluster.number());
     let Some(trust) = worker.app.cluster.trust() else { return };
     for member in node.members().into_iter().filter(|member| member.node != own) {
         let trust = Arc::clone(&trust);
         node.spawn(async move {
             // Only the handshake matters. An unreachable member sees the certificate on the next connection.
-            drop(dial(&trust, Lane::Raft, member.node, &member.address).await);
+            drop(dial(&trust, PeerProtocol::Raft, member.node, &member.address).await);
         });
     }
 }
 
 /// Stops this node if another process has taken over its identity. Its row shows this as soon as that process has its
 /// incarnation.
-pub fn give_way(worker: &Worker) {
+pub fn stop_if_superseded(worker: &Worker) {
     let cluster = &worker.app.cluster;
     let row = rows::node(worker.reader(), cluster.number()).ok().flatten();
     if cluster.has_incarnation() && row.is_some_and(|row| row.incarnation > cluster.incarnation()) {
@@ -284,44 +284,44 @@ pub fn give_way(worker: &Worker) {
 }
 
 /// Whether this node cannot wait for a leader to sign: its certificate is about to expire or is no longer trusted.
-fn presses(worker: &Worker, trust: &Trust) -> bool {
-    trust.held().is_pressing(worker.app.barrier.now().seconds()) || rotation::is_left_behind(worker)
+fn is_urgent(worker: &Worker, trust: &Trust) -> bool {
+    trust.certificate().is_urgent(worker.app.barrier.now().seconds()) || rotation::has_untrusted_issuer(worker)
 }
 
 /// Issues this node a certificate locally, if its own state lists it as a member.
-fn alone(worker: &Worker, applicant: &Applicant) -> Result<Issuing, Refusal> {
+fn issue_locally(worker: &Worker, applicant: &CertificateRequest) -> Result<IssueOutcome, Refusal> {
     let app = &worker.app;
-    let Some(row) = rows::node(worker.reader(), app.cluster.number())? else { return Ok(Issuing::Stranger) };
+    let Some(row) = rows::node(worker.reader(), app.cluster.number())? else { return Ok(IssueOutcome::NotMember) };
     let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
     // The state may lag behind the certificate that this node has already presented.
-    let shown = app.cluster.trust().map_or(0, |trust| trust.held().facts.incarnation);
+    let shown = app.cluster.trust().map_or(0, |trust| trust.certificate().info.incarnation);
     let incarnation = row.incarnation.max(shown);
     let subject = Subject { incarnation, ..app.cluster.subject(installation.cluster) };
     let authority = signing(worker)?;
     let leaf = authority.issue(applicant.csr(), subject, app.barrier.now().seconds());
     let leaf = leaf.map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(Issuing::Issued((leaf, authority.certificate().clone(), app.cluster.incarnation())))
+    Ok(IssueOutcome::Issued((leaf, authority.certificate().clone(), app.cluster.incarnation())))
 }
 
 /// Requests a certificate from the leader. If no leader is known, tries every member, because a copy of a node that
 /// runs elsewhere receives no heartbeats. The original may be the leader, in which case the others redirect to this
 /// node's id at the original's address.
-async fn ask_leader(worker: &Worker, leader: Option<u64>, said: &Renew) -> io::Result<Issuing> {
+async fn request_from_leader(worker: &Worker, leader: Option<u64>, params: &Renew) -> io::Result<IssueOutcome> {
     let app = &worker.app;
     let members = app.barrier.node().members();
     let mut others = members.clone();
-    others.retain(|member| member.node != app.cluster.number() || member.address != said.place.node_address);
+    others.retain(|member| member.node != app.cluster.number() || member.address != params.place.node_address);
     let mut last = io::Error::new(io::ErrorKind::NotConnected, "no other member responds");
     let is_first =
         |member: &&Member| leader.map_or(member.node != app.cluster.number(), |leader| leader == member.node);
     for first in others.iter().filter(is_first) {
-        let mut asked = first;
+        let mut target = first;
         for _ in 0..HOPS_MAX {
-            match ask(worker, asked, said).await {
-                Ok(Reply::Issuing(issuing)) => return Ok(issuing),
+            match request_certificate(worker, target, params).await {
+                Ok(Reply::IssueOutcome(outcome)) => return Ok(outcome),
                 // This includes this node's own address: if it leads to another process, this one is the copy.
-                Ok(Reply::Elsewhere(address)) => match members.iter().find(|member| member.address == address) {
-                    Some(leads) => asked = leads,
+                Ok(Reply::Redirect(address)) => match members.iter().find(|member| member.address == address) {
+                    Some(leads) => target = leads,
                     None => break,
                 },
                 Err(error) => {
@@ -336,39 +336,39 @@ async fn ask_leader(worker: &Worker, leader: Option<u64>, said: &Renew) -> io::R
 
 /// One member's response.
 enum Reply {
-    Issuing(Issuing),
-    Elsewhere(String),
+    IssueOutcome(IssueOutcome),
+    Redirect(String),
 }
 
-async fn ask(worker: &Worker, member: &Member, said: &Renew) -> io::Result<Reply> {
+async fn request_certificate(worker: &Worker, member: &Member, params: &Renew) -> io::Result<Reply> {
     let trust = worker.app.cluster.trust().ok_or_else(|| io::Error::other("this node is alone"))?;
-    let mut stream = dial(&trust, Lane::Renew, member.node, &member.address).await?;
+    let mut stream = dial(&trust, PeerProtocol::Renew, member.node, &member.address).await?;
     let exchange = async {
-        let message = Request::renew(said)?;
+        let message = Request::renew(params)?;
         wire::send(&mut stream, &message).await?;
         let answer: SecretBytes = wire::receive(&mut stream).await?;
-        Answer::decode(&answer)
+        JoinResponse::decode(&answer)
     };
     match tokio::time::timeout(DIAL_TIMEOUT, exchange).await.map_err(|_| io::ErrorKind::TimedOut)?? {
-        Answer::Welcome(welcome) => {
+        JoinResponse::Welcome(welcome) => {
             let der = |text: &str| STANDARD.decode(text).map(CertificateDer::from).map_err(io::Error::other);
             let issued = (der(&welcome.certificate)?, der(&welcome.authority)?, welcome.incarnation);
             if trust.trusted().contains(&issued.1) {
-                Ok(Reply::Issuing(Issuing::Issued(issued)))
+                Ok(Reply::IssueOutcome(IssueOutcome::Issued(issued)))
             } else {
                 Err(io::Error::other("the certificate was signed by a CA that this node does not trust"))
             }
         }
-        Answer::Elsewhere { node_address } => Ok(Reply::Elsewhere(node_address)),
-        Answer::Refused { why: Why::Stranger, .. } => Ok(Reply::Issuing(Issuing::Stranger)),
-        Answer::Refused { why: Why::Copied, .. } => Ok(Reply::Issuing(Issuing::Copied)),
-        Answer::Refused { text, .. } => Err(io::Error::other(text)),
+        JoinResponse::Elsewhere { node_address } => Ok(Reply::Redirect(node_address)),
+        JoinResponse::Refused { why: RejectReason::Stranger, .. } => Ok(Reply::IssueOutcome(IssueOutcome::NotMember)),
+        JoinResponse::Refused { why: RejectReason::Copied, .. } => Ok(Reply::IssueOutcome(IssueOutcome::Copied)),
+        JoinResponse::Refused { text, .. } => Err(io::Error::other(text)),
     }
 }
 
 fn establish(
     worker: &Worker,
-    applicant: Applicant,
+    applicant: CertificateRequest,
     (leaf, ca): (CertificateDer<'static>, CertificateDer<'static>),
     trusted: &[CertificateDer<'static>],
 ) -> Result<(), Refusal> {
@@ -385,7 +385,7 @@ fn establish(
 pub fn intent(worker: &Worker) -> (Id, Vec<u8>) {
     let barrier = &worker.app.barrier;
     let request = Id::random(barrier.entropy());
-    let mut facts = Facts::new(request, barrier.now(), None, "system");
+    let mut facts = AuditContext::new(request, barrier.now(), None, "system");
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some("cluster member");
     (request, facts.intent(barrier.entropy(), barrier.now()))

@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::identity::token;
@@ -51,10 +51,10 @@ pub async fn finish(worker: &Worker, recovery: &Recovery, restore: Restore) -> R
 async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) -> Result<(), Refusal> {
     let (app, keys) = (&worker.app, worker.app.barrier.keyring()?);
     let mut seals = seal::records(worker.reader())?;
-    if restore.sealed && seals.iter().any(seal::restore::is_of_a_node) {
+    if restore.sealed && seals.iter().any(seal::restore::is_key_file) {
         let entropy = app.barrier.entropy();
         let own = key_file::ensure(&app.config, entropy).map_err(|error| Refusal::malformed(error.to_string()))?;
-        seals = seal::restore::adopted(&seals, (&keys.root, keys.domain()), app.cluster.node(), [own], entropy)?;
+        seals = seal::restore::with_key_files(&seals, (&keys.root, keys.domain()), app.cluster.node(), [own], entropy)?;
     }
     let earlier = Restored::load(worker.reader())?.and_then(|earlier| earlier.revoked_until_s);
     let revoked_until_s = earlier.max(restore.revoke_tokens.then(|| recovery.at.seconds()));
@@ -68,7 +68,7 @@ async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) 
         seal::restore::put(draft, &seals)?;
         seal::rename_cluster(draft, recovery.cluster)?;
         if restore.revoke_tokens {
-            formats::demand(draft, REVOKED_FORMAT)?;
+            formats::require(draft, REVOKED_FORMAT)?;
         }
         restored.put(draft)
     };
@@ -84,8 +84,8 @@ fn revoke_some(draft: &mut Draft<'_>) -> Result<bool, Refusal> {
     Ok(!keys.is_empty())
 }
 
-fn facts(worker: &Worker, kind: EventKind, object: &'static str) -> RefCell<Facts> {
-    let mut facts = Facts::of_server(&worker.app.barrier);
+fn facts(worker: &Worker, kind: EventKind, object: &'static str) -> RefCell<AuditContext> {
+    let mut facts = AuditContext::for_server(&worker.app.barrier);
     facts.set(kind, "restore", "system");
     facts.object = Some(object);
     RefCell::new(facts)

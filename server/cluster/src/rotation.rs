@@ -4,11 +4,11 @@
 //! and all members trust both. It then starts signing and all members get a certificate from it. Finally the old CA is
 //! no longer trusted. Progress is stored in the members' rows, so any leader can resume the rotation.
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
-use keyward_peers::authority::{fingerprint, names_of};
+use keyward_peers::authority::{fingerprint, fingerprints_of};
 use keyward_peers::rows::{AuthorityRow, NodeRow};
 use keyward_peers::{authority, rows};
 use keyward_state::Draft;
@@ -71,7 +71,7 @@ pub async fn advance(worker: &Worker) -> Result<(), Refusal> {
     if step(row, &rows::nodes(worker.reader())?)?.is_none() {
         return Ok(());
     }
-    let mut facts = Facts::of_server(barrier);
+    let mut facts = AuditContext::for_server(barrier);
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some("node authority");
     let intent = facts.intent(barrier.entropy(), barrier.now());
@@ -81,7 +81,7 @@ pub async fn advance(worker: &Worker) -> Result<(), Refusal> {
         rows::put_authority(draft, &next)?;
         Ok::<_, Refusal>(Some(Phase::of(&next)))
     };
-    let (phase, _) = barrier.write(&worker.desk, facts.request, &|| intent.clone(), done).await?;
+    let (phase, _) = barrier.write(&worker.reader, facts.request, &|| intent.clone(), done).await?;
     if let Some(phase) = phase {
         tracing::info!(phase = phase.name(), "the node CA rotation advanced");
     }
@@ -120,7 +120,7 @@ pub fn trusted(worker: &Worker) -> Result<Option<Vec<CertificateDer<'static>>>, 
 ///
 /// # Errors
 /// A row cannot be read, or the files cannot be written.
-pub fn follow(worker: &Worker) -> Result<(), Refusal> {
+pub fn sync_trusted_cas(worker: &Worker) -> Result<(), Refusal> {
     let cluster = &worker.app.cluster;
     let (Some(trust), Some(trusted)) = (cluster.trust(), trusted(worker)?) else { return Ok(()) };
     let is_same = trusted.len() == trust.trusted().len() && trusted.iter().all(|ca| trust.trusted().contains(ca));
@@ -128,7 +128,7 @@ pub fn follow(worker: &Worker) -> Result<(), Refusal> {
     if is_same || !trusted.contains(&trust.issuer()) {
         return Ok(());
     }
-    cluster.trust_in(&trusted).map_err(|error| Refusal::Unavailable(error.to_string().into()))
+    cluster.set_trusted(&trusted).map_err(|error| Refusal::Unavailable(error.to_string().into()))
 }
 
 /// Whether this node's row does not yet list the CAs it trusts, or its certificate is not from the signing CA.
@@ -137,16 +137,16 @@ pub fn is_behind(worker: &Worker) -> bool {
     let Some(trust) = cluster.trust() else { return false };
     let row = rows::node(worker.reader(), cluster.number()).ok().flatten();
     let Some((row, trusted)) = row.zip(trusted(worker).ok().flatten()) else { return false };
-    !is_told(&row.trusts, &names_of(&trust.issuer(), trust.trusted())) || trusted.first() != Some(&trust.issuer())
+    !is_recorded(&row.trusts, &fingerprints_of(&trust.issuer(), trust.trusted())) || trusted.first() != Some(&trust.issuer())
 }
 
 /// Whether the row's `known` list matches the node's own: the issuer first, then the other trusted CAs in any order.
-fn is_told(known: &[String], own: &[String]) -> bool {
+fn is_recorded(known: &[String], own: &[String]) -> bool {
     known.first() == own.first() && known.len() == own.len() && own.iter().all(|name| known.contains(name))
 }
 
 /// Whether this node's certificate is from a CA that is no longer trusted, so that no member accepts it.
-pub fn is_left_behind(worker: &Worker) -> bool {
+pub fn has_untrusted_issuer(worker: &Worker) -> bool {
     let trust = worker.app.cluster.trust();
     let trusted = trusted(worker).ok().flatten();
     trust.zip(trusted).is_some_and(|(trust, trusted)| !trusted.contains(&trust.issuer()))
@@ -169,10 +169,10 @@ mod tests {
     fn new_certificate_counts_only_once_the_node_reports_it() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let has = names(&["new", "old"]);
-        assert!(!is_told(&names(&["old", "new"]), &has), "it was issued, but may not have arrived");
-        assert!(is_told(&names(&["new", "old"]), &has));
-        assert!(!is_told(&names(&["new"]), &has) && !is_told(&names(&["new", "old", "older"]), &has));
-        assert!(is_told(&names(&["new", "b", "a"]), &names(&["new", "a", "b"])));
+        assert!(!is_recorded(&names(&["old", "new"]), &has), "it was issued, but may not have arrived");
+        assert!(is_recorded(&names(&["new", "old"]), &has));
+        assert!(!is_recorded(&names(&["new"]), &has) && !is_recorded(&names(&["new", "old", "older"]), &has));
+        assert!(is_recorded(&names(&["new", "b", "a"]), &names(&["new", "a", "b"])));
     }
 
     #[test]

@@ -10,16 +10,16 @@ use keyward_state::seal::{OpenError, SealName, Seals};
 use serde_json::Value;
 
 /// Vault's error message for keys that do not open a seal.
-pub const WRONG: &str = "invalid key: failed to decrypt keys from storage: cipher: message authentication failed";
+pub const INVALID_KEY: &str = "invalid key: failed to decrypt keys from storage: cipher: message authentication failed";
 
 /// The seal that a parameter names.
-pub fn named(context: &Context<'_>, field: &str) -> Result<Option<SealName>, Refusal> {
+pub fn seal_param(context: &Context<'_>, field: &str) -> Result<Option<SealName>, Refusal> {
     let text = context.params.string(field)?.filter(|text| !text.is_empty());
     Ok(text.map(|text| SealName::parse(&text)).transpose()?)
 }
 
 /// The parameter `key`, as a key of `seal`.
-pub(super) fn given(context: &Context<'_>, seal: SealName) -> Result<SecretBytes, Refusal> {
+pub(super) fn key_param(context: &Context<'_>, seal: SealName) -> Result<SecretBytes, Refusal> {
     let text = context.params.string("key")?.filter(|key| !key.is_empty());
     parse(&text.ok_or_else(|| Refusal::malformed("'key' must be specified in request body as JSON"))?, seal)
 }
@@ -70,31 +70,31 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 const SHARES_MAX: i64 = 255;
 
 /// Returns the error for an invalid number of shares or threshold.
-pub fn bad_shape(why: &str) -> Refusal {
+pub fn invalid_config(why: &str) -> Refusal {
     Refusal::malformed(format!("invalid seal configuration: {why}"))
 }
 
 /// Parses the requested number of shares and the threshold. Returns `None` if neither was given.
-pub fn shape(context: &Context<'_>, shares: &str, threshold: &str) -> Result<Option<(u8, u8)>, Refusal> {
+pub fn share_config(context: &Context<'_>, shares: &str, threshold: &str) -> Result<Option<(u8, u8)>, Refusal> {
     let pgp = context.params.strings(if shares == "secret_shares" { "pgp_keys" } else { "recovery_pgp_keys" })?;
-    let (asked, needed) = (context.params.int(shares)?, context.params.int(threshold)?);
-    if asked.is_none() && needed.is_none() {
+    let (count, needed) = (context.params.int(shares)?, context.params.int(threshold)?);
+    if count.is_none() && needed.is_none() {
         return Ok(None);
     }
-    let (asked, needed) = (asked.unwrap_or(0), needed.unwrap_or(0));
+    let (count, needed) = (count.unwrap_or(0), needed.unwrap_or(0));
     let wrong = [
-        (asked < 1, "shares must be at least one"),
+        (count < 1, "shares must be at least one"),
         (needed < 1, "threshold must be at least one"),
-        (asked > 1 && needed == 1, "threshold must be greater than one for multiple shares"),
-        (asked > SHARES_MAX, "shares must be less than 256"),
+        (count > 1 && needed == 1, "threshold must be greater than one for multiple shares"),
+        (count > SHARES_MAX, "shares must be less than 256"),
         (needed > SHARES_MAX, "threshold must be less than 256"),
-        (needed > asked, "threshold cannot be larger than shares"),
+        (needed > count, "threshold cannot be larger than shares"),
     ];
     if let Some((_, why)) = wrong.iter().find(|(wrong, _)| *wrong) {
-        return Err(bad_shape(why));
+        return Err(invalid_config(why));
     }
     if pgp.is_some_and(|keys| !keys.is_empty()) {
-        return Err(bad_shape("keys encrypted to PGP keys are not offered; leave pgp_keys out"));
+        return Err(invalid_config("keys encrypted to PGP keys are not offered; leave pgp_keys out"));
     }
-    Ok(u8::try_from(asked).ok().zip(u8::try_from(needed).ok()))
+    Ok(u8::try_from(count).ok().zip(u8::try_from(needed).ok()))
 }

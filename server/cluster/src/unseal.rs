@@ -3,7 +3,7 @@
 //! A node that would otherwise need a manual unseal is unsealed by another member if both are configured for it.
 //! [`peer_client`] is the starting node's side, [`peer_server`] the unsealed member's.
 
-pub mod asker;
+pub mod peer_client;
 
 pub mod automatic;
-pub mod giver;
+pub mod peer_server;

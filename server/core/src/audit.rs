@@ -1,7 +1,7 @@
 //! Audit records: their fields, how they become durable, and the plain audit stream.
 
 pub mod denial;
-pub mod outcomes;
+pub mod write_recorder;
 pub mod record;
 pub mod recorder;
 pub mod references;

@@ -17,7 +17,7 @@ use keyward_wire::fields::FieldError;
 pub use problem::Problem;
 use serde_json::{Value, json};
 
-use crate::error::replay::Done;
+use crate::error::replay::CompletedWrite;
 
 /// The reason a request failed.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,7 +27,7 @@ pub enum Refusal {
     /// Invalid input, wrapped like a handler error in Vault: 400 with `1 error occurred: …`.
     MalformedList(Cow<'static, str>),
     /// Invalid input that Vault reports as 500 with this text, although it is the caller's mistake.
-    Unnamed(Cow<'static, str>),
+    MalformedAs500(Cow<'static, str>),
     /// 400 without a text.
     MalformedSilent,
     /// A missing or invalid token: 403, whether or not the resource exists.
@@ -51,7 +51,7 @@ pub enum Refusal {
     /// The path does not support the method: 405.
     UnsupportedOperation,
     /// The same for an unauthenticated path, where Vault returns 405 with the bare text.
-    UnsupportedOperationOpen,
+    UnsupportedOperationPublic,
     /// A method that this API does not have: 405, before the token is checked.
     UnknownVerb,
     /// PATCH with a content type other than merge-patch: 415.
@@ -76,7 +76,7 @@ pub enum Refusal {
     /// The write was started and its outcome is unknown: 503.
     OutcomeUnknown,
     /// The idempotency key belongs to a completed write: 409, if its response was not stored.
-    Repeated(Box<Done>),
+    Repeated(Box<CompletedWrite>),
     /// An audit record could not be written, so nothing was done: 503.
     AuditUnavailable,
     /// A bug or damaged data: 500 with a constant text and, on the native API, the request id. The detail is logged
@@ -92,12 +92,12 @@ pub enum Refusal {
     /// A typed problem with details for the caller.
     Explained(Problem, Detail),
     /// A typed problem caused by these items of the request.
-    Items(Problem, Vec<ItemFault>),
+    Items(Problem, Vec<ItemError>),
 }
 
 /// The error of one item of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ItemFault {
+pub struct ItemError {
     /// The item's index.
     pub index: usize,
     /// The problem.
@@ -117,7 +117,7 @@ pub enum Detail {
 
 /// An error as it appears in the response and in the audit record.
 #[derive(Debug, PartialEq)]
-pub struct Parts {
+pub struct ErrorParts {
     /// HTTP status.
     pub status: u16,
     /// JSON body; `None` for an empty one.
@@ -135,7 +135,7 @@ pub struct Parts {
 const INVALID_TOKEN: &str = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n";
 
 /// The message for a request whose outcome is unknown.
-pub(crate) const UNKNOWN: &str = "it is not known whether this was done: read before you try again, or send it again with the \
+pub(crate) const OUTCOME_UNKNOWN: &str = "it is not known whether this was done: read before you try again, or send it again with the \
                        Idempotency-Key that it came with";
 
 /// Renders one error as Vault renders an error of a handler.
@@ -187,17 +187,17 @@ impl Refusal {
     }
 
     /// Like [`Refusal::parts`], for a request that presented a token.
-    pub fn parts_with_token(&self) -> Parts {
+    pub fn parts_with_token(&self) -> ErrorParts {
         let parts = self.parts();
         match self {
-            Self::Unauthenticated => Parts { body: Some(json!({ "errors": [INVALID_TOKEN] })), ..parts },
+            Self::Unauthenticated => ErrorParts { body: Some(json!({ "errors": [INVALID_TOKEN] })), ..parts },
             _ => parts,
         }
     }
 
     /// Returns the status, body and code for the Vault API.
-    pub fn parts(&self) -> Parts {
-        let errors = |status, code, texts: Vec<String>| Parts {
+    pub fn parts(&self) -> ErrorParts {
+        let errors = |status, code, texts: Vec<String>| ErrorParts {
             status,
             body: Some(json!({ "errors": texts })),
             code,
@@ -206,7 +206,7 @@ impl Refusal {
         match self {
             Self::Malformed(text) => errors(400, "INVALID_FIELD", vec![text.to_string()]),
             Self::MalformedList(text) => errors(400, "INVALID_FIELD", vec![multierror(text)]),
-            Self::Unnamed(text) => errors(500, "INVALID_FIELD", vec![multierror(text)]),
+            Self::MalformedAs500(text) => errors(500, "INVALID_FIELD", vec![multierror(text)]),
             Self::MalformedSilent => errors(400, "INVALID_FIELD", vec![]),
             Self::Unauthenticated => errors(403, "INVALID_TOKEN", vec!["permission denied".into()]),
             Self::Denied => errors(403, "ACCESS_DENIED", vec![multierror("permission denied")]),
@@ -214,13 +214,13 @@ impl Refusal {
             Self::LoginFailed(text) => errors(400, Problem::AUTH_FAILED.code, vec![(*text).to_owned()]),
             Self::Absent => errors(404, "SECRET_NOT_FOUND", vec![]),
             Self::AbsentBecause(text) => errors(404, "SECRET_NOT_FOUND", vec![text.to_string()]),
-            Self::AbsentSilent => Parts { status: 404, body: None, code: "SECRET_NOT_FOUND", retry_after: None },
+            Self::AbsentSilent => ErrorParts { status: 404, body: None, code: "SECRET_NOT_FOUND", retry_after: None },
             Self::NoRoute(path) => {
                 errors(404, "NO_ROUTE", vec![format!("no handler for route \"{path}\". route entry not found.")])
             }
             Self::UnsupportedPath => errors(404, "NO_ROUTE", vec![multierror("unsupported path")]),
             Self::UnsupportedOperation => errors(405, "METHOD_NOT_ALLOWED", vec![multierror("unsupported operation")]),
-            Self::UnsupportedOperationOpen => errors(405, "METHOD_NOT_ALLOWED", vec!["unsupported operation".into()]),
+            Self::UnsupportedOperationPublic => errors(405, "METHOD_NOT_ALLOWED", vec!["unsupported operation".into()]),
             Self::UnknownVerb => errors(405, "METHOD_NOT_ALLOWED", vec![]),
             Self::MediaType(given) => errors(
                 415,
@@ -235,20 +235,20 @@ impl Refusal {
                     "put failed due to value being too large; got {bytes} bytes, max {bytes_max} bytes"
                 ))],
             ),
-            Self::TooMany(seconds) => Parts {
+            Self::TooMany(seconds) => ErrorParts {
                 retry_after: Some(*seconds),
                 ..errors(429, "RATE_LIMITED", vec!["rate limit quota exceeded".into()])
             },
             Self::Sealed => errors(503, "SEALED", vec!["Vault is sealed".into()]),
             Self::Unavailable(text) => {
-                Parts { retry_after: Some(1), ..errors(503, "UNAVAILABLE", vec![text.to_string()]) }
+                ErrorParts { retry_after: Some(1), ..errors(503, "UNAVAILABLE", vec![text.to_string()]) }
             }
             Self::NotLeader => {
                 Self::Unavailable("there is no leader at the moment: nothing was changed; try again".into()).parts()
             }
-            Self::OutcomeUnknown => Self::Unavailable(UNKNOWN.into()).parts(),
-            Self::Repeated(done) => errors(409, Problem::ALREADY_DONE.code, vec![done.told()]),
-            Self::AuditUnavailable => Parts {
+            Self::OutcomeUnknown => Self::Unavailable(OUTCOME_UNKNOWN.into()).parts(),
+            Self::Repeated(done) => errors(409, Problem::ALREADY_DONE.code, vec![done.message()]),
+            Self::AuditUnavailable => ErrorParts {
                 retry_after: Some(1),
                 ..errors(
                     503,
@@ -266,10 +266,10 @@ impl Refusal {
                 other => {
                     let problem = Problem::from(other);
                     let retry_after = problem.retryable.then_some(1);
-                    Parts { retry_after, ..errors(problem.status, problem.code, vec![other.to_string()]) }
+                    ErrorParts { retry_after, ..errors(problem.status, problem.code, vec![other.to_string()]) }
                 }
             },
-            Self::Problem(problem) => Parts {
+            Self::Problem(problem) => ErrorParts {
                 status: problem.status,
                 body: Some(json!({ "errors": [problem.title] })),
                 code: problem.code,
@@ -289,24 +289,24 @@ impl Refusal {
     }
 
     /// Returns whether the error affects only one item of a request, not the others.
-    pub fn is_about_an_item(&self) -> bool {
+    pub fn is_item_error(&self) -> bool {
         matches!(self, Self::Denied | Self::Forbidden(_) | Self::Problem(_) | Self::Explained(..))
     }
 
     /// Converts this into the error of the item at `index`.
-    pub fn of_item(&self, index: usize) -> ItemFault {
+    pub fn for_item(&self, index: usize) -> ItemError {
         let text = match self {
             Self::Explained(_, Detail::Text(text)) => Some(*text),
             _ => None,
         };
-        ItemFault { index, problem: self.problem(), text }
+        ItemError { index, problem: self.problem(), text }
     }
 
     /// Returns the typed problem for the native API.
     pub fn problem(&self) -> Problem {
         match self {
             Self::Problem(problem) | Self::Explained(problem, _) | Self::Items(problem, _) => *problem,
-            Self::Malformed(_) | Self::MalformedList(_) | Self::Unnamed(_) | Self::MalformedSilent => {
+            Self::Malformed(_) | Self::MalformedList(_) | Self::MalformedAs500(_) | Self::MalformedSilent => {
                 Problem::INVALID_FIELD
             }
             Self::Store(fault) => Problem::from(&**fault),
@@ -316,7 +316,7 @@ impl Refusal {
             Self::Absent | Self::AbsentBecause(_) | Self::AbsentSilent | Self::NoRoute(_) | Self::UnsupportedPath => {
                 Problem::SECRET_NOT_FOUND
             }
-            Self::UnsupportedOperation | Self::UnsupportedOperationOpen | Self::UnknownVerb => {
+            Self::UnsupportedOperation | Self::UnsupportedOperationPublic | Self::UnknownVerb => {
                 Problem::METHOD_NOT_ALLOWED
             }
             Self::MediaType(_) => Problem::UNSUPPORTED_MEDIA_TYPE,
@@ -387,7 +387,7 @@ mod tests {
         );
         let with_a_token = Refusal::Unauthenticated.parts_with_token();
         let text = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n";
-        assert_eq!(with_a_token, Parts { body: Some(json!({"errors": [text]})), ..Refusal::Unauthenticated.parts() });
+        assert_eq!(with_a_token, ErrorParts { body: Some(json!({"errors": [text]})), ..Refusal::Unauthenticated.parts() });
         assert_eq!(Refusal::Denied.parts_with_token(), Refusal::Denied.parts());
     }
 }

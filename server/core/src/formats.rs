@@ -43,13 +43,13 @@ struct TenantRow {
 ///
 /// # Errors
 /// [`Refusal::Malformed`] naming the members without support, or a row cannot be read.
-pub fn demand(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
+pub fn require(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
     if in_use(draft)? >= format {
         return Ok(());
     }
     let leader = draft.node();
     let mut lacking = rows::draft_nodes(draft)?;
-    lacking.retain(|(number, row)| *number != leader && row.knows() < format);
+    lacking.retain(|(number, row)| *number != leader && row.supported_format() < format);
     if !lacking.is_empty() {
         let names: Vec<String> = lacking.iter().map(|(_, row)| format!("`{}`", row.name)).collect();
         return Err(Refusal::malformed(format!(

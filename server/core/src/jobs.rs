@@ -1,20 +1,20 @@
 //! The jobs that remove expired tokens, credentials, grants, policies and idempotency records.
 
 pub mod policies;
-pub mod repeats;
+pub mod idempotency;
 
 use crate::identity::credentials;
 use crate::identity::token::reaper;
 use crate::pipeline::grants;
-use crate::runtime::job::{EVERY, Job, On, PIECES_PER_TURN, repeat};
+use crate::runtime::job::{JOB_INTERVAL, Job, RunsOn, COMMANDS_PER_RUN, repeat};
 
 /// The cleanup jobs.
 pub const JOBS: &[Job] = &[
     Job {
         name: "reaper",
         run: |worker, stop| {
-            Box::pin(repeat(worker, stop, "reaper", (On::Leader, EVERY), async |worker| {
-                for _ in 0..PIECES_PER_TURN {
+            Box::pin(repeat(worker, stop, "reaper", (RunsOn::Leader, JOB_INTERVAL), async |worker| {
+                for _ in 0..COMMANDS_PER_RUN {
                     if reaper::reap(worker, reaper::REAP_ROWS_MAX).await? == 0 {
                         break;
                     }
@@ -26,8 +26,8 @@ pub const JOBS: &[Job] = &[
     Job {
         name: "credentials",
         run: |worker, stop| {
-            Box::pin(repeat(worker, stop, "credentials", (On::Leader, EVERY), async |worker| {
-                for _ in 0..PIECES_PER_TURN {
+            Box::pin(repeat(worker, stop, "credentials", (RunsOn::Leader, JOB_INTERVAL), async |worker| {
+                for _ in 0..COMMANDS_PER_RUN {
                     if credentials::reap(worker, credentials::REAP_ROWS_MAX).await? == 0 {
                         break;
                     }
@@ -39,9 +39,9 @@ pub const JOBS: &[Job] = &[
     Job {
         name: "grants",
         run: |worker, stop| {
-            Box::pin(repeat(worker, stop, "grants", (On::Leader, EVERY), async |worker| {
-                for _ in 0..PIECES_PER_TURN {
-                    if grants::end::reap(worker).await? == 0 {
+            Box::pin(repeat(worker, stop, "grants", (RunsOn::Leader, JOB_INTERVAL), async |worker| {
+                for _ in 0..COMMANDS_PER_RUN {
+                    if grants::revoke::reap(worker).await? == 0 {
                         break;
                     }
                 }
@@ -52,15 +52,15 @@ pub const JOBS: &[Job] = &[
     Job {
         name: "policies",
         run: |worker, stop| {
-            let turn = async |worker: &_| policies::remove_ended(worker).await.map(drop);
-            Box::pin(repeat(worker, stop, "policies", (On::Leader, EVERY), turn))
+            let turn = async |worker: &_| policies::remove_expired(worker).await.map(drop);
+            Box::pin(repeat(worker, stop, "policies", (RunsOn::Leader, JOB_INTERVAL), turn))
         },
     },
     Job {
         name: "repeats",
         run: |worker, stop| {
-            let turn = async |worker: &_| repeats::forget(worker).await.map(drop);
-            Box::pin(repeat(worker, stop, "repeats", (On::Leader, EVERY), turn))
+            let turn = async |worker: &_| idempotency::remove_expired(worker).await.map(drop);
+            Box::pin(repeat(worker, stop, "repeats", (RunsOn::Leader, JOB_INTERVAL), turn))
         },
     },
 ];

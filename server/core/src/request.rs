@@ -7,7 +7,7 @@ pub mod error_response;
 pub mod evidence;
 pub mod idempotency_key;
 mod progress;
-pub mod question;
+pub mod access;
 mod strict;
 pub mod upload;
 use std::net::IpAddr;
@@ -18,10 +18,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Uri, header};
 use keyward_model::{Id, Timestamp};
-use keyward_node::limits::Room;
+use keyward_node::limits::BodyReservation;
 use keyward_node::tls::client::ClientCertificate;
 use keyward_policy::Operation;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Check, Params, parse_bool};
 use keyward_wire::json::{Limits, Object};
 use keyward_wire::{duration, gotext, media_type, path};
@@ -29,18 +29,18 @@ use percent_encoding::percent_decode_str;
 
 pub use self::progress::Progress;
 use crate::error::Refusal;
-use crate::request::evidence::Evidence;
-use crate::request::idempotency_key::CallersId;
+use crate::request::evidence::DpopContext;
+use crate::request::idempotency_key::IdempotencyKey;
 use crate::request::upload::Upload;
 
 /// The path of the metrics endpoint.
 const METRICS: &str = "sys/metrics";
 /// The alias that Prometheus scrapes, and the query that selects its format.
-const SCRAPED: &str = "/metrics";
-const SCRAPED_QUERY: &str = "format=prometheus";
+const PROMETHEUS_PATH: &str = "/metrics";
+const PROMETHEUS_QUERY: &str = "format=prometheus";
 
 /// Paths below `sys/` that apply to the whole server, not to a namespace.
-const ABOVE_NAMESPACES: [&str; 13] = [
+const SERVER_WIDE_PATHS: [&str; 13] = [
     "raw",
     "generate-recovery-token",
     "init",
@@ -58,9 +58,9 @@ const ABOVE_NAMESPACES: [&str; 13] = [
 
 /// The API that a request uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Face {
+pub enum Api {
     /// The Vault API.
-    Compatible,
+    Vault,
     /// The native API: `/v1/secrets…`, `/v1/grants…`, `/v1/policies…`, `/v1/bulk`, `/v1/events`. Path and query are not
     /// normalised, and the body is parsed strictly.
     Native,
@@ -68,18 +68,18 @@ pub enum Face {
     Translated,
 }
 
-impl Face {
+impl Api {
     /// Returns the channel name for audit records.
     pub fn channel(self) -> &'static str {
         match self {
-            Self::Compatible => "vault",
+            Self::Vault => "vault",
             Self::Native | Self::Translated => "native",
         }
     }
 }
 
 /// Segments after `/v1/secrets/` that address a KV v2 mount named `secrets`. No environment has such a name.
-pub const YIELDED: [&str; 9] =
+pub const KV2_SEGMENTS: [&str; 9] =
     ["data", "metadata", "detailed-metadata", "config", "delete", "undelete", "destroy", "subkeys", "aliases"];
 
 /// Returns whether a raw request target belongs to the native API. No mount can have these names, except `secrets`.
@@ -87,7 +87,7 @@ pub fn is_native(target: &str) -> bool {
     let Some(path) = target.strip_prefix("/v1/") else { return false };
     let (first, below) = path.split_once('/').map_or((path, None), |(first, below)| (first, Some(below)));
     match first {
-        "secrets" => below.is_none_or(|below| !YIELDED.contains(&below.split('/').next().unwrap_or_default())),
+        "secrets" => below.is_none_or(|below| !KV2_SEGMENTS.contains(&below.split('/').next().unwrap_or_default())),
         "grants" | "policies" | "events" => true,
         "bulk" => below.is_none(),
         _ => false,
@@ -97,7 +97,7 @@ pub fn is_native(target: &str) -> bool {
 /// A request: its operation, path and parameters.
 pub struct Request {
     /// The API that it uses.
-    pub face: Face,
+    pub api: Api,
     /// A random id, included in the response and the audit record.
     pub id: Id,
     /// When it arrived.
@@ -111,7 +111,7 @@ pub struct Request {
     /// The raw query. On the Vault API, empty for methods whose parameters are in the body.
     pub query: String,
     /// The query flag, `list` or `scan`, that selected the operation. It is not a parameter.
-    flagged: Option<&'static str>,
+    list_flag: Option<&'static str>,
     /// The body, not parsed. Empty where the verb has none.
     pub body: Bytes,
     /// The streamed body, for endpoints without a size limit.
@@ -123,7 +123,7 @@ pub struct Request {
     /// Headers as received.
     pub headers: HeaderMap,
     /// The inputs for DPoP verification.
-    pub evidence: Option<Rc<Evidence>>,
+    pub dpop: Option<Rc<DpopContext>>,
     /// The client certificate of its connection.
     pub certificate: Option<Rc<ClientCertificate>>,
     /// The client's original method, if a router made this request.
@@ -133,29 +133,29 @@ pub struct Request {
     /// `X-Vault-Wrap-TTL`, if it asks for wrapping.
     pub wrap_ttl: Option<Duration>,
     /// The `Idempotency-Key` header.
-    pub callers_id: Option<CallersId>,
+    pub idempotency_key: Option<IdempotencyKey>,
     /// Whether it presents a grant.
     pub presents_grant: bool,
     /// The body's reservation in the memory budget for bodies.
-    _room: Option<Room>,
+    _reservation: Option<BodyReservation>,
 }
 
 /// An early response, decided from the method and target alone.
 #[derive(Debug)]
-pub enum Early {
+pub enum EarlyResponse {
     /// A path with unprintable characters: 400 without body.
     Unprintable,
     /// A malformed percent escape: not a valid HTTP request.
-    Broken,
+    BadEscape,
     /// Not below `/v1/`: 404 without text.
-    Elsewhere,
+    NotApi,
     /// The path is not canonical: redirect to this one.
     Redirect(String),
     /// An error response.
     Refused(Refusal),
 }
 
-impl From<Refusal> for Early {
+impl From<Refusal> for EarlyResponse {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)
     }
@@ -163,12 +163,12 @@ impl From<Refusal> for Early {
 
 /// The part of a request that is known before its body: method, path, query.
 pub struct Head {
-    face: Face,
+    api: Api,
     operation: Operation,
     head: bool,
     path: String,
     query: String,
-    flagged: Option<&'static str>,
+    list_flag: Option<&'static str>,
     has_body: bool,
     patch: bool,
     json: Limits,
@@ -179,29 +179,29 @@ impl Head {
     ///
     /// # Errors
     /// [`EarlyResponse`], in the order of Vault's checks.
-    pub fn read(method: &Method, uri: &Uri) -> Result<Self, Early> {
+    pub fn read(method: &Method, uri: &Uri) -> Result<Self, EarlyResponse> {
         let raw = uri.path();
         if is_native(raw) {
             return Self::read_native(method, uri);
         }
         if has_broken_escape(raw) {
-            return Err(Early::Broken);
+            return Err(EarlyResponse::BadEscape);
         }
         let decoded = percent_decode_str(raw).decode_utf8().map_err(|_| Refusal::malformed("the path is not UTF-8"))?;
         if !decoded.chars().all(gotext::is_printable) {
-            return Err(Early::Unprintable);
+            return Err(EarlyResponse::Unprintable);
         }
-        let scraped = decoded == SCRAPED;
+        let scraped = decoded == PROMETHEUS_PATH;
         let redirect = |clean: String| {
             let query = uri.query().map(|q| format!("?{q}")).unwrap_or_default();
-            Early::Redirect(format!("{clean}{query}"))
+            EarlyResponse::Redirect(format!("{clean}{query}"))
         };
         let below = match decoded.strip_prefix("/v1/") {
             Some(below) => below,
             None if scraped => METRICS,
             // A client joined an address that ends with a slash to a path that starts with one.
             None => {
-                return Err(cleaned(raw).filter(|path| path.starts_with("/v1/")).map_or(Early::Elsewhere, redirect));
+                return Err(canonical_path(raw).filter(|path| path.starts_with("/v1/")).map_or(EarlyResponse::NotApi, redirect));
             }
         };
         let (list, scan) = match (*method == Method::GET).then(|| uri.query()).flatten() {
@@ -212,7 +212,7 @@ impl Head {
             return Err(Refusal::MalformedSilent.into());
         }
         let (list, scan) = (list && !is_status(below), scan && !is_status(below));
-        if let Some(clean) = cleaned(raw) {
+        if let Some(clean) = canonical_path(raw) {
             return Err(redirect(clean));
         }
         let mut head = false;
@@ -237,17 +237,17 @@ impl Head {
         }
         let query = match (has_body, scraped) {
             (true, _) => String::new(),
-            (false, true) => SCRAPED_QUERY.to_owned(),
+            (false, true) => PROMETHEUS_QUERY.to_owned(),
             (false, false) => uri.query().unwrap_or_default().to_owned(),
         };
-        let flagged = if list { Some("list") } else { scan.then_some("scan") };
+        let list_flag = if list { Some("list") } else { scan.then_some("scan") };
         let patch = operation == Operation::Patch;
         let json = Limits::DEFAULT;
-        Ok(Self { face: Face::Compatible, operation, head, path, query, flagged, has_body, patch, json })
+        Ok(Self { api: Api::Vault, operation, head, path, query, list_flag, has_body, patch, json })
     }
 
     /// The native API has no list flags, redirects or normalisation: path and query are passed on unchanged.
-    fn read_native(method: &Method, uri: &Uri) -> Result<Self, Early> {
+    fn read_native(method: &Method, uri: &Uri) -> Result<Self, EarlyResponse> {
         let (operation, has_body) = match method.as_str() {
             "GET" | "HEAD" => (Operation::Read, false),
             "POST" => (Operation::Update, true),
@@ -257,12 +257,12 @@ impl Head {
             _ => return Err(Refusal::UnknownVerb.into()),
         };
         Ok(Self {
-            face: Face::Native,
+            api: Api::Native,
             operation,
             head: *method == Method::HEAD,
             path: uri.path().strip_prefix("/v1/").unwrap_or_default().to_owned(),
             query: uri.query().unwrap_or_default().to_owned(),
-            flagged: None,
+            list_flag: None,
             has_body,
             patch: false,
             json: Limits::DEFAULT,
@@ -273,7 +273,7 @@ impl Head {
     ///
     /// # Errors
     /// The method is unknown.
-    pub fn routed(method: &Method, uri: &Uri) -> Result<Self, Early> {
+    pub fn routed(method: &Method, uri: &Uri) -> Result<Self, EarlyResponse> {
         let (operation, has_body) = match method.as_str() {
             "GET" | "HEAD" => (Operation::Read, false),
             "POST" | "PUT" => (Operation::Update, true),
@@ -282,12 +282,12 @@ impl Head {
             _ => return Err(Refusal::UnknownVerb.into()),
         };
         Ok(Self {
-            face: Face::Native,
+            api: Api::Native,
             operation,
             head: *method == Method::HEAD,
             path: uri.path().trim_start_matches('/').to_owned(),
             query: uri.query().unwrap_or_default().to_owned(),
-            flagged: None,
+            list_flag: None,
             has_body,
             patch: false,
             json: Limits::DEFAULT,
@@ -322,7 +322,7 @@ impl Head {
         body: Bytes,
         source: IpAddr,
     ) -> Result<Request, Refusal> {
-        if self.face == Face::Compatible && is_above_namespaces(&self.path) && namespace(&headers).is_some() {
+        if self.api == Api::Vault && is_server_wide(&self.path) && namespace(&headers).is_some() {
             return Err(Refusal::malformed("operation unavailable in namespaces"));
         }
         if self.patch {
@@ -331,34 +331,34 @@ impl Head {
         let body = if self.has_body { body } else { Bytes::new() };
         let form = is_form(&headers, &body);
         let mut request = Request {
-            face: self.face,
+            api: self.api,
             id,
             received,
             operation: self.operation,
             head: self.head,
             path: self.path,
             query: self.query,
-            flagged: self.flagged,
+            list_flag: self.list_flag,
             body,
             upload: None,
             form,
             json: self.json,
             headers,
-            evidence: None,
+            dpop: None,
             certificate: None,
             via: None,
             source,
             wrap_ttl: None,
-            callers_id: None,
+            idempotency_key: None,
             presents_grant: false,
-            _room: None,
+            _reservation: None,
         };
         if let Err(refusal) = request.read_headers() {
             // Errors in the body are reported first.
             return Err(request.parameters().err().unwrap_or(refusal));
         }
         let is_relative = request.path.split('/').any(|segment| segment == "." || segment == "..");
-        if request.face == Face::Compatible && is_relative {
+        if request.api == Api::Vault && is_relative {
             return Err(Refusal::malformed("relative paths not supported"));
         }
         Ok(request)
@@ -368,7 +368,7 @@ impl Head {
 /// Without path and query, since some clients put tokens there.
 impl std::fmt::Debug for Head {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Head").field("api", &self.face).field("operation", &self.operation).finish_non_exhaustive()
+        f.debug_struct("Head").field("api", &self.api).field("operation", &self.operation).finish_non_exhaustive()
     }
 }
 
@@ -377,7 +377,7 @@ impl std::fmt::Debug for Request {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Request")
             .field("id", &self.id)
-            .field("api", &self.face)
+            .field("api", &self.api)
             .field("operation", &self.operation)
             .finish_non_exhaustive()
     }
@@ -394,40 +394,40 @@ pub fn token(headers: &HeaderMap) -> Option<&str> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let token = values.find_map(|value| {
         let value = value.to_str().ok()?;
-        value.strip_prefix("Bearer ").or_else(|| proven_token(value))
+        value.strip_prefix("Bearer ").or_else(|| dpop_token(value))
     });
     token.map(str::trim).filter(|token| !token.is_empty())
 }
 
 /// Returns the token of an `Authorization` value with the `DPoP` scheme.
-pub(crate) fn proven_token(value: &str) -> Option<&str> {
+pub(crate) fn dpop_token(value: &str) -> Option<&str> {
     let (scheme, token) = value.split_once(' ')?;
     scheme.eq_ignore_ascii_case("DPoP").then_some(token)
 }
 
 impl Request {
     /// Holds the body's memory reservation for the lifetime of the request.
-    pub fn in_room(self, room: Room) -> Self {
-        Self { _room: Some(room), ..self }
+    pub fn with_reservation(self, reservation: BodyReservation) -> Self {
+        Self { _reservation: Some(reservation), ..self }
     }
 
     /// Attaches a streamed body; the parameters are then in `query`.
-    pub fn uploading(self, upload: Upload, query: &str) -> Self {
+    pub fn with_upload(self, upload: Upload, query: &str) -> Self {
         Self { upload: Some(Box::new(upload)), query: query.to_owned(), form: false, ..self }
     }
 
     /// Marks the request as made by a router, which received the method `via`.
-    pub fn through(self, via: Method) -> Self {
-        let face = if self.face == Face::Compatible { Face::Translated } else { self.face };
-        Self { face, via: Some(via), ..self }
+    pub fn via_router(self, via: Method) -> Self {
+        let api = if self.api == Api::Vault { Api::Translated } else { self.api };
+        Self { api, via: Some(via), ..self }
     }
 
     fn read_headers(&mut self) -> Result<(), Refusal> {
-        if self.face == Face::Compatible {
+        if self.api == Api::Vault {
             check_mfa(&self.headers)?;
         }
         self.wrap_ttl = wrap_ttl(&self.headers)?;
-        self.callers_id = callers_id(&self.headers)?;
+        self.idempotency_key = idempotency_key(&self.headers)?;
         self.presents_grant = self.headers.contains_key(GRANT_HEADER);
         Ok(())
     }
@@ -441,11 +441,11 @@ impl Request {
             upload: None,
             json: self.json,
             headers: self.headers.clone(),
-            evidence: None,
+            dpop: None,
             certificate: None,
             via: None,
-            callers_id: None,
-            _room: None,
+            idempotency_key: None,
+            _reservation: None,
             ..*self
         }
     }
@@ -453,7 +453,7 @@ impl Request {
     /// Whether it is meant for a namespace. There is none but the root.
     pub fn is_for_namespace(&self) -> bool {
         let named = namespace(&self.headers).map(|name| name.trim_matches('/'));
-        self.face == Face::Compatible && !matches!(named, None | Some("" | "root"))
+        self.api == Api::Vault && !matches!(named, None | Some("" | "root"))
     }
 
     /// The token that the request presents.
@@ -466,7 +466,7 @@ impl Request {
     /// # Errors
     /// The body is malformed or over the limits of a body's content.
     pub fn parameters(&self) -> Result<Params<'_>, Refusal> {
-        if self.face == Face::Native {
+        if self.api == Api::Native {
             return Ok(Params::from_body(strict::body(self)?, Check::Handler));
         }
         if self.form {
@@ -479,7 +479,7 @@ impl Request {
             return Ok(Params::from_body(object, Check::Handler));
         }
         let mut params = Params::from_query(&self.query, Check::Handler);
-        if let Some(flag) = self.flagged {
+        if let Some(flag) = self.list_flag {
             params.remove(flag);
         }
         Ok(params)
@@ -506,7 +506,7 @@ fn is_status(path: &str) -> bool {
 
 /// Returns the canonical form of a path that has empty, `.` or `..` segments, or is a folder without its slash; `None`
 /// if it is already canonical.
-fn cleaned(raw: &str) -> Option<String> {
+fn canonical_path(raw: &str) -> Option<String> {
     if matches!(raw, "/v1/sys" | "/v1/sys/audit-hash" | "/v1/sys/config/state" | "/v1/sys/pprof") {
         return Some(format!("{raw}/"));
     }
@@ -572,9 +572,9 @@ pub(super) fn namespace(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Returns whether the path rejects any namespace header, even the root's.
-fn is_above_namespaces(path: &str) -> bool {
+fn is_server_wide(path: &str) -> bool {
     let first = path.strip_prefix("sys/").map(|rest| rest.split('/').next().unwrap_or_default());
-    first.is_some_and(|first| ABOVE_NAMESPACES.contains(&first))
+    first.is_some_and(|first| SERVER_WIDE_PATHS.contains(&first))
 }
 
 /// `X-Vault-MFA` is `method` or `method:value`. Nothing here asks for a second factor.
@@ -592,24 +592,24 @@ fn check_mfa(headers: &HeaderMap) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn callers_id(headers: &HeaderMap) -> Result<Option<CallersId>, Refusal> {
+fn idempotency_key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Refusal> {
     let mut values = headers.get_all("idempotency-key").iter();
     let Some(value) = values.next() else { return Ok(None) };
     // Two keys would be ambiguous, so they are rejected.
-    CallersId::read(if values.next().is_some() { b"" } else { value.as_bytes() }).map(Some)
+    IdempotencyKey::read(if values.next().is_some() { b"" } else { value.as_bytes() }).map(Some)
 }
 
 /// The header that presents a grant.
 pub const GRANT_HEADER: &str = "keyward-grant";
 
 /// A boxed future of a response.
-pub type Reply<'a, T = Answer> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + 'a>>;
+pub type Reply<'a, T = ApiResponse> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + 'a>>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn head(method: &str, target: &str) -> Result<Head, Early> {
+    fn head(method: &str, target: &str) -> Result<Head, EarlyResponse> {
         Head::read(&Method::from_bytes(method.as_bytes()).unwrap(), &target.parse().unwrap())
     }
 
@@ -630,7 +630,7 @@ mod tests {
         }
         assert_eq!(head("LIST", "/v1/a/b").unwrap().path, "a/b/");
         for (method, target) in [("get", "/v1/a"), ("BREW", "/v1/a"), ("TRACE", "/v1/a")] {
-            assert!(matches!(head(method, target), Err(Early::Refused(Refusal::UnknownVerb))));
+            assert!(matches!(head(method, target), Err(EarlyResponse::Refused(Refusal::UnknownVerb))));
         }
     }
 
@@ -638,14 +638,14 @@ mod tests {
     fn normalises_paths() {
         assert_eq!(head("GET", "/v1/a%2Fb/c%20d").unwrap().path, "a/b/c d");
         for elsewhere in ["/v2/a", "/", "//", "//v2/a", "//host/v1/a", "/metrics/", "/metrics/a", "/v1metrics"] {
-            assert!(matches!(head("GET", elsewhere), Err(Early::Elsewhere)), "{elsewhere}");
+            assert!(matches!(head("GET", elsewhere), Err(EarlyResponse::NotApi)), "{elsewhere}");
         }
         for scraped in ["/metrics", "/metrics?x=1", "/v1/sys/metrics?format=prometheus"] {
             let head = head("GET", scraped).unwrap();
             assert_eq!((head.path.as_str(), head.query.as_str()), ("sys/metrics", "format=prometheus"), "{scraped}");
         }
-        assert!(matches!(head("GET", "/v1/a%07"), Err(Early::Unprintable)));
-        assert!(matches!(head("GET", "/v1/a%C2%A0b"), Err(Early::Unprintable)));
+        assert!(matches!(head("GET", "/v1/a%07"), Err(EarlyResponse::Unprintable)));
+        assert!(matches!(head("GET", "/v1/a%C2%A0b"), Err(EarlyResponse::Unprintable)));
         for (raw, clean) in [
             ("/v1/a//b?x=1", "/v1/a/b?x=1"),
             ("/v1/a/./b", "/v1/a/b"),
@@ -661,7 +661,7 @@ mod tests {
             ("//host/../v1/a", "/v1/a"),
         ] {
             match head("GET", raw) {
-                Err(Early::Redirect(to)) => assert_eq!(to, clean),
+                Err(EarlyResponse::Redirect(to)) => assert_eq!(to, clean),
                 other => unreachable!("{raw}: {other:?}"),
             }
         }
@@ -671,7 +671,7 @@ mod tests {
     fn rejects_malformed_escapes() {
         for target in ["/v1/a%", "/v1/a%2", "/v1/a%zz", "/v1/%%41", "/v1/a%2\u{20}"] {
             let Ok(target) = target.parse() else { continue };
-            assert!(matches!(Head::read(&Method::GET, &target), Err(Early::Broken)), "{target}");
+            assert!(matches!(Head::read(&Method::GET, &target), Err(EarlyResponse::BadEscape)), "{target}");
         }
         assert_eq!(head("GET", "/v1/a%25zz").unwrap().path, "a%zz");
     }
@@ -692,8 +692,8 @@ mod tests {
             assert!(with(target, "x-vault-namespace", "").is_ok());
         }
         assert!(with("/v1/sys/seal-status", "x-vault-namespace", "n1").is_ok());
-        for (value, fine) in [("a", true), ("a:b", true), ("a:", false), (":b", false), ("", true)] {
-            assert_eq!(with("/v1/a", "x-vault-mfa", value).is_ok(), fine, "{value}");
+        for (value, valid) in [("a", true), ("a:b", true), ("a:", false), (":b", false), ("", true)] {
+            assert_eq!(with("/v1/a", "x-vault-mfa", value).is_ok(), valid, "{value}");
         }
     }
 
@@ -723,7 +723,7 @@ mod tests {
     #[test]
     fn bad_list_flags_are_refused() {
         for target in ["/v1/a?list=maybe", "/v1/a?list=true&scan=true"] {
-            assert!(matches!(head("GET", target), Err(Early::Refused(Refusal::MalformedSilent))));
+            assert!(matches!(head("GET", target), Err(EarlyResponse::Refused(Refusal::MalformedSilent))));
         }
         assert_eq!(head("GET", "/v1/a?list=false").unwrap().query, "list=false");
     }

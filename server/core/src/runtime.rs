@@ -1,7 +1,7 @@
 //! The state of a running node and of its threads, and its background jobs and workflows.
 
 pub mod app;
-pub mod copies;
+pub mod row_cache;
 pub mod detached;
 pub mod events;
 pub mod idempotency;

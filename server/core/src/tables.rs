@@ -2,7 +2,7 @@
 
 pub mod engine;
 pub mod ledger;
-pub mod lock_rules;
+pub mod lockout;
 pub mod mounts;
 pub mod policies;
 pub mod quotas;
@@ -17,8 +17,8 @@ use keyward_policy::Policy;
 
 use self::mounts::MountTable;
 use self::quotas::Quotas;
-use self::rules::active::Active;
-use self::rules::rows::Seen;
+use self::rules::active::ActiveRules;
+use self::rules::rows::RulesView;
 use crate::error::Refusal;
 use crate::formats;
 use crate::runtime::app::App;
@@ -33,7 +33,7 @@ pub struct Tables {
     /// All policies by name.
     pub policies: Arc<HashMap<String, Arc<Policy>>>,
     /// The active rules.
-    pub rules: Arc<Active>,
+    pub rules: Arc<ActiveRules>,
     /// The rate-limit quotas.
     pub quotas: Arc<Quotas>,
     /// Whether anything besides ACL policies controls access to secrets.
@@ -95,7 +95,7 @@ impl Worker {
             (generations.of(Table::PolicySets), generations.of(Table::Tenants));
         let (reader, enforcement) = (self.reader(), &app.config.enforcement);
         let format = formats::load(&keyring, reader)?;
-        formats::check(format).inspect_err(|why| app.fail(why)).map_err(|why| Refusal::Unavailable(why.into()))?;
+        formats::check(format).inspect_err(|reason| app.fail(reason)).map_err(|reason| Refusal::Unavailable(reason.into()))?;
         // Unchanged tables are not read again.
         let before = cache.current.load_full();
         let mounts = match before.as_ref().filter(|before| before.mounts_generation == mounts_generation) {
@@ -106,8 +106,8 @@ impl Worker {
             Some(before) => Arc::clone(&before.policies),
             None => Arc::new(policies::load(&keyring, reader)?),
         };
-        let mut seen = Seen { keyring: &keyring, reader };
-        let rules = Active::load(&mut seen, before.as_ref().map(|before| &before.rules), enforcement.strict)?;
+        let mut view = RulesView { keyring: &keyring, reader };
+        let rules = ActiveRules::load(&mut view, before.as_ref().map(|before| &before.rules), enforcement.strict)?;
         let quotas = match before.as_ref().filter(|before| before.tenants_generation == tenants_generation) {
             Some(before) => Arc::clone(&before.quotas),
             None => Arc::new(Quotas::load(&keyring, reader, before.as_ref().map(|before| &*before.quotas))?),

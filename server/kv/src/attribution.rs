@@ -14,7 +14,7 @@ use super::{Deletion, SecretRecord, Status};
 pub const ACTOR_BYTES_MAX: usize = 256;
 /// Number of recent attributions searched for a duplicate when encoding. A larger window would slow the encoding of a
 /// secret with thousands of versions; a duplicate costs only a few bytes.
-const COMPARED: usize = 16;
+const DEDUP_WINDOW: usize = 16;
 
 /// The caller and the operation behind a change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -24,7 +24,8 @@ pub struct Attribution {
     /// The caller's identity for client counting.
     pub client: Client,
     /// The operation performed.
-    pub deed: Deed,
+    #[serde(rename = "deed")]
+    pub operation: Operation,
 }
 
 /// A caller's identity for client counting.
@@ -39,7 +40,7 @@ pub enum Client {
 
 /// An operation on a secret, named as Vault names the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Deed {
+pub enum Operation {
     /// The first write.
     Create,
     /// Any later write, or a deletion by `POST`.
@@ -56,9 +57,9 @@ pub enum Deed {
 
 impl Attribution {
     /// Creates an attribution, truncating `actor` to [`ACTOR_BYTES_MAX`].
-    pub fn new(actor: &str, client: Client, deed: Deed) -> Self {
+    pub fn new(actor: &str, client: Client, operation: Operation) -> Self {
         let actor = actor.get(..actor.floor_char_boundary(ACTOR_BYTES_MAX)).unwrap_or_default();
-        Self { actor: actor.into(), client, deed }
+        Self { actor: actor.into(), client, operation }
     }
 }
 
@@ -72,7 +73,7 @@ impl Client {
     }
 }
 
-impl Deed {
+impl Operation {
     /// Returns the name used in responses.
     pub const fn name(self) -> &'static str {
         match self {
@@ -123,14 +124,14 @@ impl SecretRecord {
 
 /// The stored form of a record's attributions: a deduplicated list, and 1-based indexes into it. Index 0 means none.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Stored<A> {
+pub(super) struct StoredAttributions<A> {
     attributions: Vec<A>,
     last_updated_by: usize,
     /// For each version of the record: the indexes of `created_by`, `deleted_by` and `destroyed_by`.
     versions: Vec<[usize; 3]>,
 }
 
-impl<'a> Stored<&'a Attribution> {
+impl<'a> StoredAttributions<&'a Attribution> {
     /// Collects the attributions of `record`, or returns `None` if it has none.
     pub(super) fn of(record: &'a SecretRecord) -> Option<Self> {
         if !record.is_attributed() {
@@ -147,7 +148,7 @@ impl<'a> Stored<&'a Attribution> {
     }
 }
 
-impl Stored<Attribution> {
+impl StoredAttributions<Attribution> {
     /// Restores the attributions into the record they were stored with. Returns `None` if they do not match the record.
     pub(super) fn restore(self, record: &mut SecretRecord) -> Option<()> {
         let attributions: Vec<_> = self.attributions.into_iter().map(Arc::new).collect();
@@ -171,7 +172,7 @@ impl Stored<Attribution> {
 /// Returns the 1-based index of `by` in the list, appending it unless it is among the most recent entries.
 fn place<'a>(attributions: &mut Vec<&'a Attribution>, by: Option<&'a Attribution>) -> usize {
     let Some(by) = by else { return 0 };
-    let skipped = attributions.len().saturating_sub(COMPARED);
+    let skipped = attributions.len().saturating_sub(DEDUP_WINDOW);
     let known = attributions.iter().skip(skipped).position(|known| std::ptr::eq(*known, by) || *known == by);
     if let Some(index) = known {
         return skipped + index + 1;

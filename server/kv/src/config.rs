@@ -72,7 +72,7 @@ impl KvConfig {
 
     /// Returns how many versions of `record` are retained: the larger of the key's and the mount's limits, as in
     /// OpenBao (the key's limit does not take precedence).
-    pub(super) fn versions_kept(&self, record: &SecretRecord) -> u64 {
+    pub(super) fn version_limit(&self, record: &SecretRecord) -> u64 {
         match self.max_versions.max(record.max_versions) {
             0 => u64::from(VERSIONS_DEFAULT),
             max => u64::from(max),
@@ -132,11 +132,11 @@ mod tests {
 
     #[test]
     fn larger_max_versions_and_shorter_lifetime_win() {
-        for (mount, key, kept) in [(0, 0, 10), (3, 0, 3), (0, 3, 3), (5, 2, 5), (2, 5, 5)] {
+        for (mount, key, limit) in [(0, 0, 10), (3, 0, 3), (0, 3, 3), (5, 2, 5), (2, 5, 5)] {
             let config = KvConfig { max_versions: mount, ..KvConfig::default() };
             let mut record = SecretRecord::new(Id::ZERO, Timestamp(0));
             record.max_versions = key;
-            assert_eq!(config.versions_kept(&record), kept);
+            assert_eq!(config.version_limit(&record), limit);
         }
         for (mount, key, after) in [(0, 0, None), (5, 0, Some(5)), (0, 7, Some(7)), (5, 7, Some(5)), (-1, 7, None)] {
             let config = KvConfig { delete_version_after: mount, ..KvConfig::default() };

@@ -53,7 +53,7 @@ impl SecretRecord {
     /// external store.
     pub fn imported(id: Id, secret: Imported, now: Timestamp) -> Self {
         let current = secret.current;
-        let versions: Vec<_> = secret.versions.into_iter().map(|version| version.as_ours(current, now)).collect();
+        let versions: Vec<_> = secret.versions.into_iter().map(|version| version.into_version(current, now)).collect();
         let mut record = Self {
             created: secret.created,
             updated: secret.updated,
@@ -86,7 +86,7 @@ impl ImportedVersion {
         (known.created == self.created && known.status != Status::Destroyed).then_some(known.blob)
     }
 
-    fn as_ours(self, current: u64, now: Timestamp) -> Version {
+    fn into_version(self, current: u64, now: Timestamp) -> Version {
         let Self { number, created, deletion, destroyed, blob } = self;
         let status = match blob {
             None => Status::Destroyed,

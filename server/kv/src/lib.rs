@@ -30,7 +30,7 @@ pub mod subkeys;
 mod value;
 
 pub use attributes::Attributes;
-pub use attribution::{ACTOR_BYTES_MAX, Attribution, Client, Deed};
+pub use attribution::{ACTOR_BYTES_MAX, Attribution, Client, Operation};
 pub use config::{ConfigChange, KvConfig};
 pub use import::{Imported, ImportedVersion};
 pub use lifecycle::{ALIASES_MAX, Demote, Disable, Expected, LifecycleError, Scope, is_alias};

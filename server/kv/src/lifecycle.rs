@@ -179,11 +179,11 @@ impl SecretRecord {
     /// # Errors
     /// [`LifecycleError`]
     pub fn disable(&mut self, number: u64, how: Disable, now: Timestamp) -> Result<(), LifecycleError> {
-        let held = self.aliases.hold(number);
+        let referenced = self.aliases.references(number);
         let version = self.version_mut(number).ok_or(LifecycleError::VersionNotFound(number))?;
         match (version.status_at(now), how) {
             (Status::Disabled, _) => return Ok(()),
-            (Status::Pending, _) if held => return Err(LifecycleError::Referenced),
+            (Status::Pending, _) if referenced => return Err(LifecycleError::Referenced),
             (Status::Pending | Status::Previous, _) | (Status::Current, Disable::Emergency) => {}
             (status @ (Status::Current | Status::Destroyed), _) => return Err(LifecycleError::StateConflict(status)),
         }
@@ -221,11 +221,11 @@ impl SecretRecord {
         retention_s: i64,
         now: Timestamp,
     ) -> Result<Option<u64>, LifecycleError> {
-        let held = self.aliases.hold(number);
+        let referenced = self.aliases.references(number);
         let version = self.version_mut(number).ok_or(LifecycleError::VersionNotFound(number))?;
         let since = match version.status_at(now) {
             Status::Destroyed => return Ok(None),
-            Status::Pending if held => return Err(LifecycleError::Referenced),
+            Status::Pending if referenced => return Err(LifecycleError::Referenced),
             Status::Pending => version.created,
             // A version past its `disable_after` is still stored as `PREVIOUS`.
             Status::Disabled => version.disabled_at.or(version.disable_after).unwrap_or(version.created),
@@ -248,7 +248,7 @@ impl SecretRecord {
             Scope::Version(number) => {
                 let version = self.version(number).ok_or(LifecycleError::VersionNotFound(number))?;
                 match version.status_at(now) {
-                    Status::Pending if self.aliases.hold(number) => return Err(LifecycleError::Referenced),
+                    Status::Pending if self.aliases.references(number) => return Err(LifecycleError::Referenced),
                     Status::Pending | Status::Previous | Status::Disabled => {}
                     status @ (Status::Current | Status::Destroyed) => {
                         return Err(LifecycleError::StateConflict(status));

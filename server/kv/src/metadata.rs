@@ -188,7 +188,7 @@ fn check_count(count: usize) -> Result<(), KvError> {
     if count <= KEYS_MAX {
         return Ok(());
     }
-    Err(collected(&[format!("payload must contain at most {KEYS_MAX} keys, provided {count}")]))
+    Err(multi_error(&[format!("payload must contain at most {KEYS_MAX} keys, provided {count}")]))
 }
 
 fn check_entries<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> Result<(), KvError> {
@@ -211,7 +211,7 @@ fn check_entries<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> Resul
             errors.push(format!("value for key {quoted} contains unprintable characters"));
         }
     }
-    if errors.is_empty() { Ok(()) } else { Err(collected(&errors)) }
+    if errors.is_empty() { Ok(()) } else { Err(multi_error(&errors)) }
 }
 
 fn invalid(why: &str) -> KvError {
@@ -219,7 +219,7 @@ fn invalid(why: &str) -> KvError {
 }
 
 /// Combines several errors into one message, formatted like Go's multierror.
-fn collected(errors: &[String]) -> KvError {
+fn multi_error(errors: &[String]) -> KvError {
     let count = errors.len();
     let head = if count == 1 { "1 error occurred:".to_owned() } else { format!("{count} errors occurred:") };
     let lines: String = errors.iter().map(|why| format!("\n\t* custom_metadata validation failed: {why}")).collect();

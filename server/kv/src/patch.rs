@@ -19,7 +19,7 @@ enum Step {
     /// A value or member name from the patch, copied verbatim, including nulls.
     Patch(NodeId),
     /// A part of the patch without the null members of its objects.
-    Clean(NodeId),
+    WithoutNulls(NodeId),
     /// An object of the stored value, to be merged with an object of the patch.
     Merge(NodeId, NodeId),
 }
@@ -36,14 +36,14 @@ pub fn merge(stored: &[u8], patch: &[u8]) -> Result<SecretBytes, Malformed> {
     let stored = Tape::new(stored).ok_or(Malformed)?;
     let patch = Tape::new(patch).ok_or(Malformed)?;
     let mut out = SecretBytes::new(Vec::with_capacity(stored.text(Tape::ROOT).len() + patch.text(Tape::ROOT).len()));
-    let mut todo = vec![over(&stored, Tape::ROOT, &patch, Tape::ROOT)];
+    let mut todo = vec![step_for(&stored, Tape::ROOT, &patch, Tape::ROOT)];
     while let Some(step) = todo.pop() {
         let from = todo.len();
         match step {
             Step::Text(text) => out.expose_mut().extend_from_slice(text.as_bytes()),
             Step::Stored(node) => out.expose_mut().extend_from_slice(stored.text(node)),
             Step::Patch(node) => out.expose_mut().extend_from_slice(patch.text(node)),
-            Step::Clean(node) => clean(&mut todo, &patch, node, out.expose_mut()),
+            Step::WithoutNulls(node) => strip_nulls(&mut todo, &patch, node, out.expose_mut()),
             Step::Merge(old, new) => merge_objects(&mut todo, &stored, old, &patch, new),
         }
         if let Some(new) = todo.get_mut(from..) {
@@ -54,11 +54,11 @@ pub fn merge(stored: &[u8], patch: &[u8]) -> Result<SecretBytes, Malformed> {
 }
 
 /// Returns the step that applies patch node `new` to stored node `old`.
-fn over(stored: &Tape<'_>, old: NodeId, patch: &Tape<'_>, new: NodeId) -> Step {
+fn step_for(stored: &Tape<'_>, old: NodeId, patch: &Tape<'_>, new: NodeId) -> Step {
     match (stored.kind(old), patch.kind(new)) {
         (Kind::Object, Kind::Object) => Step::Merge(old, new),
         (Kind::Object, _) => Step::Patch(new),
-        _ => Step::Clean(new),
+        _ => Step::WithoutNulls(new),
     }
 }
 
@@ -71,26 +71,26 @@ fn merge_objects(todo: &mut Vec<Step>, stored: &Tape<'_>, old: NodeId, patch: &T
         let step = match named.get(&stored.string(name)) {
             None => Step::Stored(value),
             Some(new) if patch.kind(*new) == Kind::Null => continue,
-            Some(new) => over(stored, value, patch, *new),
+            Some(new) => step_for(stored, value, patch, *new),
         };
         member(todo, &mut first, Step::Stored(name), step);
     }
     for (name, value) in patch.members(new) {
         if patch.kind(value) != Kind::Null && !known.contains_key(&patch.string(name)) {
-            member(todo, &mut first, Step::Patch(name), Step::Clean(value));
+            member(todo, &mut first, Step::Patch(name), Step::WithoutNulls(value));
         }
     }
     todo.push(Step::Text("}"));
 }
 
-fn clean(todo: &mut Vec<Step>, patch: &Tape<'_>, node: NodeId, out: &mut Vec<u8>) {
+fn strip_nulls(todo: &mut Vec<Step>, patch: &Tape<'_>, node: NodeId, out: &mut Vec<u8>) {
     match patch.kind(node) {
         Kind::Object => {
             todo.push(Step::Text("{"));
             let mut first = true;
             for (name, value) in patch.members(node) {
                 if patch.kind(value) != Kind::Null {
-                    member(todo, &mut first, Step::Patch(name), Step::Clean(value));
+                    member(todo, &mut first, Step::Patch(name), Step::WithoutNulls(value));
                 }
             }
             todo.push(Step::Text("}"));
@@ -98,7 +98,7 @@ fn clean(todo: &mut Vec<Step>, patch: &Tape<'_>, node: NodeId, out: &mut Vec<u8>
         Kind::Array => {
             todo.push(Step::Text("["));
             for (i, item) in patch.items(node).enumerate() {
-                todo.extend([Step::Text(if i == 0 { "" } else { "," }), Step::Clean(item)]);
+                todo.extend([Step::Text(if i == 0 { "" } else { "," }), Step::WithoutNulls(item)]);
             }
             todo.push(Step::Text("]"));
         }

@@ -7,7 +7,7 @@ use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Attributes;
-use super::attribution::{self, Attribution, Stored};
+use super::attribution::{self, Attribution, StoredAttributions};
 
 /// The first byte of an encoded record, which identifies the layout.
 ///
@@ -203,7 +203,7 @@ impl SecretRecord {
     /// [`RecordError::Malformed`] if the encoder fails, which does not happen in practice.
     pub fn encode(&self) -> Result<Vec<u8>, RecordError> {
         let mut out = Vec::with_capacity(64 + 32 * self.versions.len());
-        let stored = Stored::of(self);
+        let stored = StoredAttributions::of(self);
         // Use the oldest layout that can represent the record, so that nodes not yet upgraded can read it.
         let done = self.versions.iter().any(|version| matches!(version.deletion, Deletion::Done(_)));
         let has_attributes = self.attributes != Attributes::UNSET;
@@ -230,7 +230,7 @@ impl SecretRecord {
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let (mut record, attributions) = Self::split(bytes)?;
         if let Some(attributions) = attributions {
-            match postcard::take_from_bytes::<Stored<Attribution>>(attributions) {
+            match postcard::take_from_bytes::<StoredAttributions<Attribution>>(attributions) {
                 Ok((stored, [])) => stored.restore(&mut record).ok_or(RecordError::Malformed)?,
                 _ => return Err(RecordError::Malformed),
             }
@@ -382,7 +382,7 @@ impl Aliases {
     }
 
     /// Returns whether `next` or a custom alias points to the version.
-    pub fn hold(&self, number: u64) -> bool {
+    pub fn references(&self, number: u64) -> bool {
         self.next.iter().chain(self.custom.values()).any(|pointer| pointer.version == number)
     }
 
@@ -398,7 +398,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{Client, Deed};
+    use crate::{Client, Operation};
 
     fn version(number: u64, status: Status) -> Version {
         Version {
@@ -446,7 +446,7 @@ mod tests {
 
     /// A version in the first layout, where its deletion was an optional timestamp.
     #[derive(Serialize)]
-    struct Before {
+    struct LegacyVersion {
         number: u64,
         blob: u64,
         created: Timestamp,
@@ -458,7 +458,7 @@ mod tests {
         let at = Timestamp(1_700_000_000_123_456_789);
         for (deletion_time, deletion) in [(None, Deletion::None), (Some(at), Deletion::Due(at))] {
             let version = Version { deletion, ..version(3, Status::Pending) };
-            let before = Before { number: 3, blob: version.blob, created: version.created, deletion_time };
+            let before = LegacyVersion { number: 3, blob: version.blob, created: version.created, deletion_time };
             let (now, before) = (postcard::to_allocvec(&version).unwrap(), postcard::to_allocvec(&before).unwrap());
             assert!(now.starts_with(&before), "{deletion:?}");
         }
@@ -484,7 +484,7 @@ mod tests {
             [(4, None, false), (2, Some("payments"), false), (2, None, true)]
         {
             record.attributes = Attributes { classification, owner_team: owner_team.map(str::to_owned), egress_only };
-            for by in [None, Some(Arc::new(Attribution::new("ann", Client::Entity(Id::ZERO), Deed::Update)))] {
+            for by in [None, Some(Arc::new(Attribution::new("ann", Client::Entity(Id::ZERO), Operation::Update)))] {
                 record.last_updated_by = by;
                 let encoded = record.encode().unwrap();
                 assert_eq!(encoded[0], FORMAT);

@@ -48,9 +48,9 @@ pub fn subkeys(out: &mut Vec<u8>, tree: Option<&[u8]>, of: &Version, record: &Se
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Detail {
     /// The fields that Vault returns.
-    Usual,
+    Standard,
     /// Vault's fields plus `destroyed_by`.
-    Destroyers,
+    WithDestroyedBy,
 }
 
 /// Writes the response to a read of `metadata/`.
@@ -93,7 +93,7 @@ pub fn metadata(out: &mut Vec<u8>, record: &SecretRecord, detail: Detail) {
         time(out, version.deletion.time());
         out.extend_from_slice(b",\"destroyed\":");
         bool(out, version.status == Status::Destroyed);
-        if detail == Detail::Destroyers {
+        if detail == Detail::WithDestroyedBy {
             out.extend_from_slice(b",\"destroyed_by\":");
             attribution(out, version.destroyed_by.as_deref());
         }
@@ -133,7 +133,7 @@ pub fn detailed_keys<'a>(
         write_string(out, name);
         out.push(b':');
         match record {
-            Some(record) => metadata(out, record, Detail::Usual),
+            Some(record) => metadata(out, record, Detail::Standard),
             None => out.extend_from_slice(b"{}"),
         }
     }
@@ -157,7 +157,7 @@ fn attribution(out: &mut Vec<u8>, by: Option<&Attribution>) {
         write_string(out, &id.to_uuid());
     }
     out.extend_from_slice(b",\"operation\":");
-    write_string(out, by.deed.name());
+    write_string(out, by.operation.name());
     out.push(b'}');
 }
 
@@ -225,7 +225,7 @@ mod tests {
     use keyward_model::Id;
     use serde_json::json;
 
-    use super::super::{Deed, NewVersion};
+    use super::super::{Operation, NewVersion};
     use super::*;
 
     const AT: Timestamp = Timestamp(1_700_000_000_120_000_000);
@@ -239,7 +239,7 @@ mod tests {
         record
     }
 
-    fn shown(write: impl FnOnce(&mut Vec<u8>)) -> String {
+    fn rendered(write: impl FnOnce(&mut Vec<u8>)) -> String {
         let mut out = Vec::new();
         write(&mut out);
         String::from_utf8(out).unwrap()
@@ -250,7 +250,7 @@ mod tests {
         let mut record = record();
         let of = record.version(10).unwrap();
         assert_eq!(
-            shown(|out| read(out, Some(b"{ \"n\":1.0 }"), of, &record)),
+            rendered(|out| read(out, Some(b"{ \"n\":1.0 }"), of, &record)),
             "{\"data\":{ \"n\":1.0 },\"metadata\":{\"created_time\":\"2023-11-14T22:13:20.12Z\",\"custom_metadata\":null,\
              \"deletion_time\":\"\",\"destroyed\":false,\"version\":10}}"
         );
@@ -260,14 +260,14 @@ mod tests {
         let of = record.version(10).unwrap();
         let gone = "{\"created_time\":\"2023-11-14T22:13:20.12Z\",\"custom_metadata\":{\"a\\u003cb\":\"x\\\"y\"},\
              \"deletion_time\":\"2023-11-14T22:13:21Z\",\"destroyed\":true,\"version\":10}";
-        assert_eq!(shown(|out| read(out, None, of, &record)), format!("{{\"data\":null,\"metadata\":{gone}}}"));
-        assert_eq!(shown(|out| version(out, of, &record)), gone);
-        assert_eq!(shown(|out| subkeys(out, None, of, &record)), format!("{{\"metadata\":{gone},\"subkeys\":null}}"));
+        assert_eq!(rendered(|out| read(out, None, of, &record)), format!("{{\"data\":null,\"metadata\":{gone}}}"));
+        assert_eq!(rendered(|out| version(out, of, &record)), gone);
+        assert_eq!(rendered(|out| subkeys(out, None, of, &record)), format!("{{\"metadata\":{gone},\"subkeys\":null}}"));
     }
 
     #[test]
     fn metadata_sorts_versions_as_strings() {
-        let text = shown(|out| metadata(out, &record(), Detail::Usual));
+        let text = rendered(|out| metadata(out, &record(), Detail::Standard));
         assert!(text.starts_with(
             "{\"cas_required\":false,\"created_time\":\"2023-11-14T22:13:20.12Z\",\"current_metadata_version\":0,\
              \"current_version\":10,\"custom_metadata\":null,\"delete_version_after\":\"0s\",\"last_updated_by\":null,\"max_versions\":0,\
@@ -283,25 +283,25 @@ mod tests {
     #[test]
     fn metadata_includes_attributions() {
         let mut record = SecretRecord::new(Id::ZERO, AT);
-        let by = |client, deed| Some(Arc::new(Attribution::new("token-ci", client, deed)));
-        let created_by = by(Client::Policies(Id([0xab; 16])), Deed::Create);
+        let by = |client, operation| Some(Arc::new(Attribution::new("token-ci", client, operation)));
+        let created_by = by(Client::Policies(Id([0xab; 16])), Operation::Create);
         let new = NewVersion { status: Status::Current, blob: 1, created_by };
         record.write(&KvConfig::default(), None, new, AT).unwrap();
         let before = record.clone();
         record.destroy(&[1]);
-        record.attribute(&before, by(Client::Entity(Id([0xcd; 16])), Deed::Destroy));
+        record.attribute(&before, by(Client::Entity(Id([0xcd; 16])), Operation::Destroy));
         let of = |detail| -> serde_json::Value {
-            serde_json::from_str(&shown(|out| metadata(out, &record, detail))).unwrap()
+            serde_json::from_str(&rendered(|out| metadata(out, &record, detail))).unwrap()
         };
         let author = json!({ "actor": "token-ci", "client_id": "ab".repeat(16), "operation": "create" });
-        let usual = of(Detail::Usual);
+        let usual = of(Detail::Standard);
         assert_eq!(usual["last_updated_by"], author);
         let version = &usual["versions"]["1"];
         assert_eq!((&version["created_by"], &version["deleted_by"]), (&author, &json!(null)));
         assert_eq!(version.get("destroyed_by"), None);
         let entity = "cdcdcdcd-cdcd-cdcd-cdcd-cdcdcdcdcdcd";
         assert_eq!(
-            of(Detail::Destroyers)["versions"]["1"]["destroyed_by"],
+            of(Detail::WithDestroyedBy)["versions"]["1"]["destroyed_by"],
             json!({ "actor": "token-ci", "client_id": entity, "entity_id": entity, "operation": "destroy" })
         );
     }
@@ -309,17 +309,17 @@ mod tests {
     #[test]
     fn config_and_lists() {
         assert_eq!(
-            shown(|out| [0, 7, 10, u64::MAX].into_iter().for_each(|n| number(out, n))),
+            rendered(|out| [0, 7, 10, u64::MAX].into_iter().for_each(|n| number(out, n))),
             "071018446744073709551615"
         );
         let set = KvConfig { max_versions: 3, delete_version_after: 12_319, ..KvConfig::default() };
         assert_eq!(
-            shown(|out| config(out, &set)),
+            rendered(|out| config(out, &set)),
             "{\"cas_required\":false,\"delete_version_after\":\"3h25m19s\",\"max_versions\":3,\"metadata_cas_required\":false}"
         );
-        assert_eq!(shown(|out| keys(out, ["a", "b&/"])), "{\"keys\":[\"a\",\"b\\u0026/\"]}");
+        assert_eq!(rendered(|out| keys(out, ["a", "b&/"])), "{\"keys\":[\"a\",\"b\\u0026/\"]}");
         let record = SecretRecord::new(Id::ZERO, AT);
-        let text = shown(|out| detailed_keys(out, [("a", Some(&record)), ("a/", None)]));
+        let text = rendered(|out| detailed_keys(out, [("a", Some(&record)), ("a/", None)]));
         assert!(text.starts_with("{\"key_info\":{\"a\":{\"cas_required\":false,"));
         assert!(text.ends_with("\"versions\":{}},\"a/\":{}},\"keys\":[\"a\",\"a/\"]}"));
     }

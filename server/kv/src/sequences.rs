@@ -255,29 +255,29 @@ fn exported(record: &SecretRecord) -> Imported {
     }
 }
 
-fn shown(record: &SecretRecord) -> String {
+fn rendered(record: &SecretRecord) -> String {
     let mut out = Vec::new();
-    render::metadata(&mut out, record, render::Detail::Usual);
+    render::metadata(&mut out, record, render::Detail::Standard);
     String::from_utf8(out).unwrap()
 }
 
 proptest! {
     #[test]
     fn imported_secret_behaves_like_original(
-        there in prop::collection::vec(compatible(), 0..30),
-        then in prop::collection::vec(compatible(), 0..20),
+        before_import in prop::collection::vec(compatible(), 0..30),
+        after_import in prop::collection::vec(compatible(), 0..20),
     ) {
         let mut theirs = Run::new();
-        for op in &there {
+        for op in &before_import {
             drop(theirs.step(op));
         }
         let mut ours = Run::new();
         (ours.config, ours.now, ours.blob, ours.stored) = (theirs.config, theirs.now, theirs.blob, theirs.stored.clone());
         ours.record = SecretRecord::imported(Id([1; 16]), exported(&theirs.record), theirs.now);
-        prop_assert_eq!(shown(&ours.record), shown(&theirs.record));
-        for op in &then {
+        prop_assert_eq!(rendered(&ours.record), rendered(&theirs.record));
+        for op in &after_import {
             prop_assert_eq!(ours.step(op), theirs.step(op));
-            prop_assert_eq!(shown(&ours.record), shown(&theirs.record));
+            prop_assert_eq!(rendered(&ours.record), rendered(&theirs.record));
             prop_assert_eq!(&SecretRecord::decode(&ours.record.encode().unwrap()).unwrap(), &ours.record);
         }
     }
@@ -310,12 +310,12 @@ proptest! {
         let mut run = Run::new();
         for (index, op) in ops.iter().enumerate() {
             let before = run.record.clone();
-            let refused = run.step(op).is_err();
+            let rejected = run.step(op).is_err();
             let actor = format!("token-{}", index % 4);
-            let by = Attribution::new(&actor, Client::Policies(Id::ZERO), Deed::Update);
+            let by = Attribution::new(&actor, Client::Policies(Id::ZERO), Operation::Update);
             run.record.attribute(&before, (index % 4 > 0).then(|| Arc::new(by)));
             let record = &run.record;
-            if refused {
+            if rejected {
                 prop_assert_eq!(record, &before);
             }
             // Numbers ascend, are never reused, and the newest is the highest.

@@ -9,7 +9,7 @@ use keyward_wire::json::{Kind, Raw, in_order, write_string};
 
 /// Trailing byte that marks a stored value as sorted, which saves checking every member on each read of a large secret.
 /// Trailing whitespace is insignificant in JSON, so a server unaware of the marker still responds correctly.
-const MARK: u8 = b' ';
+const SORTED_MARKER: u8 = b' ';
 /// Maximum nesting depth for comparisons.
 const DEPTH_MAX: usize = 64;
 
@@ -18,14 +18,14 @@ pub fn to_stored(value: &[u8]) -> SecretBytes {
     let sorted = in_order(value);
     let mut out = SecretBytes::new(Vec::with_capacity(sorted.len() + 1));
     out.expose_mut().extend_from_slice(&sorted);
-    out.expose_mut().push(MARK);
+    out.expose_mut().push(SORTED_MARKER);
     out
 }
 
 /// Converts a stored value back. A value without the marker was written by a server that did not sort members, and is
 /// sorted now.
 pub fn from_stored(mut stored: SecretBytes) -> SecretBytes {
-    if stored.expose().last() == Some(&MARK) {
+    if stored.expose().last() == Some(&SORTED_MARKER) {
         stored.expose_mut().pop();
         return stored;
     }
@@ -45,10 +45,10 @@ pub fn with_entry(stored: &[u8], name: &str, entry: &str) -> SecretBytes {
     text.push(b':');
     text.extend_from_slice(entry.as_bytes());
     // A value that is not an object has no members to preserve.
-    for (known, value) in std::str::from_utf8(stored).map(Raw::trusted).into_iter().flat_map(Raw::members) {
-        if known != name {
+    for (key, value) in std::str::from_utf8(stored).map(Raw::trusted).into_iter().flat_map(Raw::members) {
+        if key != name {
             text.push(b',');
-            write_string(text, &known);
+            write_string(text, &key);
             text.push(b':');
             text.extend_from_slice(value.text().as_bytes());
         }
@@ -90,13 +90,13 @@ mod tests {
 
     #[test]
     fn values_are_sorted_once() {
-        for (came, kept) in
+        for (input, expected) in
             [(r#"{"b":1.0,"a":2}"#, r#"{"a":2,"b":1.0}"#), (r#"{ "a":2 }"#, r#"{ "a":2 }"#), ("null", "null")]
         {
-            let stored = to_stored(came.as_bytes());
-            assert_eq!(stored.expose(), format!("{kept} ").as_bytes());
-            for stored in [stored, SecretBytes::new(came.into()), SecretBytes::new(kept.into())] {
-                assert_eq!(from_stored(stored).expose(), kept.as_bytes());
+            let stored = to_stored(input.as_bytes());
+            assert_eq!(stored.expose(), format!("{expected} ").as_bytes());
+            for stored in [stored, SecretBytes::new(input.into()), SecretBytes::new(expected.into())] {
+                assert_eq!(from_stored(stored).expose(), expected.as_bytes());
             }
         }
     }
@@ -120,13 +120,13 @@ mod tests {
 
     #[test]
     fn with_entry_replaces_member_of_same_name() {
-        for (stored, name, entry, kept) in [
+        for (stored, name, entry, expected) in [
             (r#"{"a":1,"b":{"c":[1,2]}} "#, "a", r#"{"x":"y"}"#, r#"{"a":{"x":"y"},"b":{"c":[1,2]}}"#),
             (r#"{"b":1}"#, "a\"", "2", r#"{"a\"":2,"b":1}"#),
             ("{}", "a", "1", r#"{"a":1}"#),
             ("null", "a", "1", r#"{"a":1}"#),
         ] {
-            assert_eq!(from_stored(with_entry(stored.as_bytes(), name, entry)).expose(), kept.as_bytes(), "{stored}");
+            assert_eq!(from_stored(with_entry(stored.as_bytes(), name, entry)).expose(), expected.as_bytes(), "{stored}");
         }
     }
 }

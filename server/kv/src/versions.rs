@@ -87,7 +87,7 @@ impl SecretRecord {
             self.make_current(number, Status::Previous, None, now);
         }
         self.updated = now;
-        Ok(Written { number, erase: self.prune(config.versions_kept(self)) })
+        Ok(Written { number, erase: self.prune(config.version_limit(self)) })
     }
 
     /// Moves `current` to `number` and `previous` to where it was; `demoted` is what the former current version becomes
@@ -120,16 +120,16 @@ impl SecretRecord {
     }
 
     /// Removes the versions outside a window of the newest `limit`. Returns the blobs to erase.
-    fn prune(&mut self, kept: u64) -> Vec<u64> {
-        if self.newest.saturating_sub(self.oldest) < kept {
+    fn prune(&mut self, limit: u64) -> Vec<u64> {
+        if self.newest.saturating_sub(self.oldest) < limit {
             return Vec::new();
         }
-        let last_out = self.newest.saturating_sub(kept);
-        self.oldest = last_out + 1;
+        let last_pruned = self.newest.saturating_sub(limit);
+        self.oldest = last_pruned + 1;
         let mut erase = Vec::new();
         let (aliases, current) = (&self.aliases, self.aliases.current.map(|pointer| pointer.version));
         self.versions.retain(|version| {
-            let keep = version.number > last_out || Some(version.number) == current || aliases.hold(version.number);
+            let keep = version.number > last_pruned || Some(version.number) == current || aliases.references(version.number);
             if !keep && version.status != Status::Destroyed {
                 erase.push(version.blob);
             }
@@ -149,7 +149,7 @@ impl SecretRecord {
     /// Soft-deletes versions, skipping unknown, destroyed and already deleted ones. A deletion scheduled for the future
     /// happens now; one that is already due retains its time. Returns whether anything changed.
     pub fn delete(&mut self, numbers: &[i64], now: Timestamp) -> bool {
-        self.each(numbers, |version| {
+        self.update_versions(numbers, |version| {
             let since = match version.deletion {
                 _ if version.status == Status::Destroyed => return false,
                 Deletion::Done(_) => return false,
@@ -165,7 +165,7 @@ impl SecretRecord {
     /// destroyed ones. Returns whether anything changed.
     pub fn undelete(&mut self, config: &KvConfig, numbers: &[i64], now: Timestamp) -> bool {
         let deletion = config.deletion(self, now);
-        self.each(numbers, |version| {
+        self.update_versions(numbers, |version| {
             let change = version.status != Status::Destroyed && version.deletion != deletion;
             if change {
                 version.deletion = deletion;
@@ -178,7 +178,7 @@ impl SecretRecord {
     /// erase.
     pub fn destroy(&mut self, numbers: &[i64]) -> Vec<u64> {
         let mut erase = Vec::new();
-        self.each(numbers, |version| {
+        self.update_versions(numbers, |version| {
             let change = version.status != Status::Destroyed;
             if change {
                 version.status = Status::Destroyed;
@@ -189,7 +189,7 @@ impl SecretRecord {
         erase
     }
 
-    fn each(&mut self, numbers: &[i64], mut change: impl FnMut(&mut Version) -> bool) -> bool {
+    fn update_versions(&mut self, numbers: &[i64], mut change: impl FnMut(&mut Version) -> bool) -> bool {
         let mut changed = false;
         for number in numbers {
             if let Some(version) = u64::try_from(*number).ok().and_then(|number| self.version_mut(number)) {

@@ -375,31 +375,31 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Value`] with a suggested fix.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let wrong = |text: String| Err(ConfigError::Value(text));
+        let invalid = |text: String| Err(ConfigError::Value(text));
         if self.listen.tls == Tls::Plain && !self.listen.address.ip().is_loopback() {
-            return wrong(format!(
+            return invalid(format!(
                 "listen.tls = \"plain\" on {}: anyone on the network path can read secrets and tokens\n\
                  use \"local_ca\" or \"files\", or \"plain_anywhere\" if a proxy terminates TLS",
                 self.listen.address
             ));
         }
         if self.listen.tls == Tls::Files && (self.listen.certificate.is_none() || self.listen.key.is_none()) {
-            return wrong("listen.tls = \"files\" needs listen.certificate and listen.key (PEM files)".into());
+            return invalid("listen.tls = \"files\" needs listen.certificate and listen.key (PEM files)".into());
         }
         if !(1024..=256 << 20).contains(&self.limits.body_bytes_max) {
-            return wrong("limits.body_bytes_max must be between 1024 and 268435456".into());
+            return invalid("limits.body_bytes_max must be between 1024 and 268435456".into());
         }
         if !(8 << 10..=1 << 20).contains(&self.limits.header_bytes_max) {
-            return wrong("limits.header_bytes_max must be between 8192 and 1048576".into());
+            return invalid("limits.header_bytes_max must be between 8192 and 1048576".into());
         }
         if self.limits.header_timeout_s == 0 || self.limits.body_timeout_s == 0 {
-            return wrong("limits.header_timeout_s and limits.body_timeout_s must be at least 1".into());
+            return invalid("limits.header_timeout_s and limits.body_timeout_s must be at least 1".into());
         }
         if !(1..=IDLE_S_MAX).contains(&self.limits.idle_timeout_s) {
-            return wrong("limits.idle_timeout_s must be between 1 and 86400".into());
+            return invalid("limits.idle_timeout_s must be between 1 and 86400".into());
         }
         if !(1000..=1 << 20).contains(&self.limits.body_strings_max) {
-            return wrong("limits.body_strings_max must be between 1000 and 1048576".into());
+            return invalid("limits.body_strings_max must be between 1000 and 1048576".into());
         }
         self.backup.check(&self.data).map_err(ConfigError::Value)?;
         self.enforcement.check().map_err(ConfigError::Value)?;
@@ -408,7 +408,7 @@ impl Config {
             let inside = |path: &Path| inside(path).is_none_or(|(path, folder)| path.starts_with(folder));
             if inside(&self.data) || inside(&self.key_file()) || self.cluster.secret_file.as_deref().is_some_and(inside)
             {
-                return wrong(format!(
+                return invalid(format!(
                     "enforcement.file_mount_path = \"{}\" has the server's own data or key below it: give it a folder for secrets \
                      alone",
                     folder.display()
@@ -416,27 +416,27 @@ impl Config {
             }
         }
         if !CERTIFICATE_S.contains(&self.cluster.certificate_s) {
-            return wrong("cluster.certificate_s must be from 10 to 604800".into());
+            return invalid("cluster.certificate_s must be from 10 to 604800".into());
         }
         if self.cluster.settle_s > 3600 {
-            return wrong("cluster.settle_s must be at most 3600".into());
+            return invalid("cluster.settle_s must be at most 3600".into());
         }
         if let Some(address) = &self.cluster.advertise
             && !is_host_and_port(address)
         {
-            return wrong(format!("cluster.advertise = \"{address}\" must be host:port"));
+            return invalid(format!("cluster.advertise = \"{address}\" must be host:port"));
         }
         self.cluster.check_peers().map_err(ConfigError::Value)?;
         if let Some(name) = &self.cluster.node_name
             && !is_node_name(name)
         {
-            return wrong("cluster.node_name must be 1 to 64 of letters, digits, `.`, `-` and `_`".into());
+            return invalid("cluster.node_name must be 1 to 64 of letters, digits, `.`, `-` and `_`".into());
         }
         if self.audit.segment_bytes < 1 << 20 {
-            return wrong("audit.segment_bytes must be at least 1048576".into());
+            return invalid("audit.segment_bytes must be at least 1048576".into());
         }
         if self.audit.stream.as_ref().is_some_and(|path| path.file_name().is_none()) {
-            return wrong("audit.stream must be a file, or \"stdout\"".into());
+            return invalid("audit.stream must be a file, or \"stdout\"".into());
         }
         Ok(())
     }
@@ -452,8 +452,8 @@ impl Cluster {
         if self.peers.len() > MEMBERS_MAX {
             return Err(format!("cluster.peers can list at most {MEMBERS_MAX} nodes"));
         }
-        for (place, peer) in self.peers.iter().enumerate() {
-            if !is_host_and_port(peer) || self.peers[..place].contains(peer) {
+        for (index, peer) in self.peers.iter().enumerate() {
+            if !is_host_and_port(peer) || self.peers[..index].contains(peer) {
                 return Err(format!("cluster.peers has \"{peer}\": list each node once, as host:port"));
             }
         }
@@ -475,9 +475,9 @@ impl Enforcement {
         if !(1..=GRANT_USES_MAX).contains(&self.grant_max_uses_default) {
             return Err(format!("enforcement.grant_max_uses_default must be from 1 to {GRANT_USES_MAX}"));
         }
-        let fits =
+        let is_valid =
             |text: &str| (1..=AUDIENCE_BYTES_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
-        if !fits(&self.secrets_audience) {
+        if !is_valid(&self.secrets_audience) {
             return Err("enforcement.secrets_audience must be 1 to 128 visible ASCII characters".into());
         }
         for name in self.tenant_allowed_mounts.iter().flatten() {
@@ -527,7 +527,7 @@ fn maybe_address_from<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Socke
 pub fn is_host_and_port(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let host_is_one = match bracketed {
+    let host_is_valid = match bracketed {
         Some(host) => host.parse::<std::net::Ipv6Addr>().is_ok(),
         None => {
             !host.is_empty()
@@ -535,7 +535,7 @@ pub fn is_host_and_port(text: &str) -> bool {
                 && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
         }
     };
-    host_is_one && port.parse::<u16>().is_ok_and(|port| port != 0)
+    host_is_valid && port.parse::<u16>().is_ok_and(|port| port != 0)
 }
 
 /// Whether the host of a `host:port` is a loopback address or `localhost`.

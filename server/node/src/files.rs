@@ -11,7 +11,7 @@ use keyward_model::text::decode;
 ///
 /// # Errors
 /// The directory cannot be created.
-pub fn make_folder(path: &Path) -> io::Result<()> {
+pub fn create_private_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
@@ -21,15 +21,15 @@ pub fn make_folder(path: &Path) -> io::Result<()> {
 /// # Errors
 /// The file cannot be written; the old content is unchanged.
 pub fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
-    let fresh = beside(path);
-    match fs::remove_file(&fresh) {
+    let temporary = temp_path(path);
+    match fs::remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {} // left by an interrupted write
     }
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
+    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
-    fs::rename(&fresh, path)?;
+    fs::rename(&temporary, path)?;
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::File::open(folder)?.sync_all()
 }
@@ -44,7 +44,7 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 
 /// Returns a warning if other users can read or modify a secret file. Group read access is allowed, because that is how
 /// a service reads a key owned by another user.
-pub fn open_to_others(path: &Path) -> Option<String> {
+pub fn permission_warning(path: &Path) -> Option<String> {
     const OTHERS_READ: u32 = 0o004;
     const OTHERS_WRITE: u32 = 0o022;
     let mode = fs::metadata(path).ok()?.mode();
@@ -60,7 +60,7 @@ pub fn open_to_others(path: &Path) -> Option<String> {
 
 /// The space of a file system, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct Space {
+pub struct DiskSpace {
     /// Space available to an unprivileged user.
     pub free: u64,
     /// Total size.
@@ -71,16 +71,16 @@ pub struct Space {
 ///
 /// # Errors
 /// The path does not exist, or cannot be reached.
-pub fn space(path: &Path) -> io::Result<Space> {
+pub fn space(path: &Path) -> io::Result<DiskSpace> {
     let found = rustix::fs::statvfs(path)?;
-    Ok(Space {
+    Ok(DiskSpace {
         free: found.f_bavail.saturating_mul(found.f_frsize),
         size: found.f_blocks.saturating_mul(found.f_frsize),
     })
 }
 
 /// Returns the temporary path used for an atomic write.
-fn beside(path: &Path) -> PathBuf {
+fn temp_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     name.into()
@@ -114,7 +114,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
         fs::write(&path, "").unwrap();
-        for (mode, told) in [
+        for (mode, expected) in [
             (0o600, None),
             (0o440, None),
             (0o644, Some("others may read this")),
@@ -122,9 +122,9 @@ mod tests {
             (0o666, Some("others may read and change")),
         ] {
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
-            let found = open_to_others(&path);
-            assert_eq!(found.is_some(), told.is_some(), "{mode:o}: {found:?}");
-            assert!(found.unwrap_or_default().contains(told.unwrap_or_default()), "{mode:o}");
+            let found = permission_warning(&path);
+            assert_eq!(found.is_some(), expected.is_some(), "{mode:o}: {found:?}");
+            assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()), "{mode:o}");
         }
     }
 
@@ -132,8 +132,8 @@ mod tests {
     fn directories_are_owner_only() {
         let folder = tempfile::tempdir().unwrap();
         let inner = folder.path().join("a").join("b");
-        make_folder(&inner).unwrap();
-        make_folder(&inner).unwrap();
+        create_private_dir(&inner).unwrap();
+        create_private_dir(&inner).unwrap();
         assert_eq!(fs::metadata(&inner).unwrap().permissions().mode() & 0o777, 0o700);
     }
 }

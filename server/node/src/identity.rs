@@ -26,7 +26,7 @@ pub struct Identity {
 
 /// A generated identity that may not be stored yet.
 #[derive(Debug)]
-pub struct Drafted {
+pub struct NewIdentity {
     node: Id,
     seed: Secret<[u8; 32]>,
 }
@@ -65,7 +65,7 @@ pub enum IdentityError {
     #[error(
         "{0} holds a log or a state database but no identity.json: it was lost, or this is not a data folder of Keyward\nrestore the file, or start with an empty data folder"
     )]
-    Lost(PathBuf),
+    Missing(PathBuf),
 }
 
 impl Identity {
@@ -73,15 +73,15 @@ impl Identity {
     ///
     /// # Errors
     /// [`IdentityError`].
-    pub fn of_folder(folder: &Path, entropy: &dyn Entropy) -> Result<Self, IdentityError> {
+    pub fn load(folder: &Path, entropy: &dyn Entropy) -> Result<Self, IdentityError> {
         let path = folder.join(FILE);
         match fs::read(&path) {
             Ok(bytes) => Self::decode(&path, &bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if folder.join("state").exists() || folder.join("log").exists() {
-                    return Err(IdentityError::Lost(folder.to_owned()));
+                    return Err(IdentityError::Missing(folder.to_owned()));
                 }
-                Self::draw(&path, entropy)
+                Self::create(&path, entropy)
             }
             Err(source) => Err(IdentityError::File { path, source }),
         }
@@ -93,18 +93,18 @@ impl Identity {
     }
 
     /// Generates an identity without storing it.
-    pub fn draft(entropy: &dyn Entropy) -> Drafted {
+    pub fn generate(entropy: &dyn Entropy) -> NewIdentity {
         let mut seed = Secret::new([0u8; 32]);
         entropy.fill(seed.expose_mut());
-        Drafted { node: Id::random(entropy), seed }
+        NewIdentity { node: Id::random(entropy), seed }
     }
 
-    fn draw(path: &Path, entropy: &dyn Entropy) -> Result<Self, IdentityError> {
-        Self::draft(entropy).write(path)
+    fn create(path: &Path, entropy: &dyn Entropy) -> Result<Self, IdentityError> {
+        Self::generate(entropy).write(path)
     }
 
     fn decode(path: &Path, bytes: &[u8]) -> Result<Self, IdentityError> {
-        let (Drafted { node, seed }, incarnation) = Drafted::decode(path, bytes)?;
+        let (NewIdentity { node, seed }, incarnation) = NewIdentity::decode(path, bytes)?;
         let damaged = |_| IdentityError::Damaged { path: path.to_owned(), why: "`audit_key` is not a key".into() };
         Ok(Self { node, incarnation, audit_key: AuditKey::from_seed(&seed).map_err(damaged)? })
     }
@@ -117,7 +117,7 @@ pub fn raft_id(node: Id) -> u64 {
     u64::from_be_bytes(bytes).max(1)
 }
 
-impl Drafted {
+impl NewIdentity {
     /// Rebuilds the identity used in an earlier join request.
     pub fn resume(node: Id, seed: Secret<[u8; 32]>) -> Self {
         Self { node, seed }
@@ -127,7 +127,7 @@ impl Drafted {
     ///
     /// # Errors
     /// [`IdentityError`].
-    pub fn of_folder(folder: &Path) -> Result<Self, IdentityError> {
+    pub fn load(folder: &Path) -> Result<Self, IdentityError> {
         let path = folder.join(FILE);
         let bytes = fs::read(&path).map_err(|source| IdentityError::File { path: path.clone(), source })?;
         Self::decode(&path, &bytes).map(|(drafted, _)| drafted)
@@ -168,7 +168,7 @@ impl Drafted {
     ///
     /// # Errors
     /// [`IdentityError::File`].
-    pub fn keep(&self, folder: &Path) -> Result<(), IdentityError> {
+    pub fn save(&self, folder: &Path) -> Result<(), IdentityError> {
         self.write(&folder.join(FILE)).map(drop)
     }
 
@@ -194,7 +194,7 @@ pub fn last_name(folder: &Path) -> Option<String> {
 ///
 /// # Errors
 /// [`IdentityError::File`].
-pub fn keep_name(folder: &Path, name: &str) -> Result<(), IdentityError> {
+pub fn save_name(folder: &Path, name: &str) -> Result<(), IdentityError> {
     let path = folder.join(NAME);
     write_private(&path, format!("{name}\n").as_bytes()).map_err(|source| IdentityError::File { path, source })
 }
@@ -215,8 +215,8 @@ mod tests {
     #[test]
     fn identity_is_generated_once() {
         let folder = tempfile::tempdir().unwrap();
-        let first = Identity::of_folder(folder.path(), &SeededEntropy::new(1)).unwrap();
-        let again = Identity::of_folder(folder.path(), &SeededEntropy::new(2)).unwrap();
+        let first = Identity::load(folder.path(), &SeededEntropy::new(1)).unwrap();
+        let again = Identity::load(folder.path(), &SeededEntropy::new(2)).unwrap();
         assert_eq!(first.node, again.node);
         assert_eq!(first.audit_key.public(), again.audit_key.public());
     }
@@ -225,15 +225,15 @@ mod tests {
     fn missing_identity_is_not_regenerated() {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("log")).unwrap();
-        let error = Identity::of_folder(folder.path(), &SeededEntropy::new(1)).unwrap_err();
-        assert!(matches!(error, IdentityError::Lost(_)));
+        let error = Identity::load(folder.path(), &SeededEntropy::new(1)).unwrap_err();
+        assert!(matches!(error, IdentityError::Missing(_)));
     }
 
     #[test]
     fn corrupt_identity_error_names_file() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("identity.json"), "{").unwrap();
-        let error = Identity::of_folder(folder.path(), &SeededEntropy::new(1)).unwrap_err();
+        let error = Identity::load(folder.path(), &SeededEntropy::new(1)).unwrap_err();
         assert!(error.to_string().contains("identity.json"));
     }
 }

@@ -45,14 +45,14 @@ pub fn ensure_as(
 ) -> Result<Secret<[u8; 32]>, KeyFileError> {
     let path = config.key_file();
     if let Some(key) = read(&path).map_err(unreadable)? {
-        if let Some(doubt) = files::open_to_others(&path) {
-            tracing::error!("{doubt}");
+        if let Some(warning) = files::permission_warning(&path) {
+            tracing::error!("{warning}");
         }
         return Ok(key);
     }
     match wanted {
         Some(wanted) => write(&path, wanted).map(|()| Secret::new(*wanted.expose())),
-        None => draw(&path, entropy),
+        None => generate(&path, entropy),
     }
 }
 
@@ -65,7 +65,7 @@ pub fn replace(path: &Path, old: &Secret<[u8; 32]>, entropy: &dyn Entropy) -> Re
     if replaced(path).is_none_or(|saved| saved.expose() != old.expose()) {
         write(&old_path(path, last_old(path).saturating_add(1)), old)?;
     }
-    draw(path, entropy)
+    generate(path, entropy)
 }
 
 /// The key that [`replace`] saved last, if it is still there.
@@ -84,7 +84,7 @@ fn last_old(path: &Path) -> u64 {
     numbers.filter(|number| old_path(path, *number).exists()).max().unwrap_or(0)
 }
 
-fn draw(path: &Path, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
+fn generate(path: &Path, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
     let mut key = Secret::new([0; 32]);
     entropy.fill(key.expose_mut());
     write(path, &key).map(|()| key)
@@ -92,7 +92,7 @@ fn draw(path: &Path, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileE
 
 fn write(path: &Path, key: &Secret<[u8; 32]>) -> Result<(), KeyFileError> {
     let text = Secret::new(STANDARD.encode(key.expose()) + "\n");
-    let folder = path.parent().map_or(Ok(()), files::make_folder);
+    let folder = path.parent().map_or(Ok(()), files::create_private_dir);
     folder.and_then(|()| write_private(path, text.expose().as_bytes())).map_err(|error| {
         KeyFileError::Seal(format!(
             "{}: the key file cannot be made: {error}\n\
@@ -112,11 +112,11 @@ pub fn read(path: &Path) -> Result<Option<Secret<[u8; 32]>>, KeyFileError> {
         Ok(text) => Secret::new(text),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         // For example, raw bytes from a random generator.
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(no_key(path)),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(invalid_key(path)),
         Err(source) => return Err(KeyFileError::File { path: path.to_owned(), source }),
     };
     let bytes = STANDARD.decode(text.expose().trim()).ok().and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
-    bytes.map(|bytes| Some(Secret::new(bytes))).ok_or_else(|| no_key(path))
+    bytes.map(|bytes| Some(Secret::new(bytes))).ok_or_else(|| invalid_key(path))
 }
 
 fn unreadable(error: KeyFileError) -> KeyFileError {
@@ -129,7 +129,7 @@ fn unreadable(error: KeyFileError) -> KeyFileError {
     ))
 }
 
-fn no_key(path: &Path) -> KeyFileError {
+fn invalid_key(path: &Path) -> KeyFileError {
     KeyFileError::Seal(format!(
         "{}: not a key: one line of base64 that holds 32 bytes is expected\n\
          put the right file back; without it the data cannot be opened. For a new installation remove the file: a new key is generated",

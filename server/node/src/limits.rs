@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 
 use crate::config::Limits;
-use crate::metrics::Count;
+use crate::metrics::Counter;
 
 /// Number of requests between sweeps of idle sources from the rate limiter.
 const SWEEP_EVERY: u64 = 1 << 16;
@@ -24,90 +24,90 @@ pub const BODIES_KIB_MAX: usize = 512 << 10;
 
 /// Share of that memory reserved for authenticated connections, so that unauthenticated clients cannot block writes
 /// with endless bodies.
-const BODIES_KIB_KEPT: usize = BODIES_KIB_MAX / 2;
+const BODIES_KIB_RESERVED: usize = BODIES_KIB_MAX / 2;
 
 /// Bodies up to this size are not counted, as the headers may be larger anyway. This keeps logins and unsealing from
 /// being blocked.
 const SMALL_BYTES: usize = 4096;
 
 /// File descriptors reserved for the log, state, audit and other nodes. At most half of the limit is reserved.
-const DESCRIPTORS_KEPT: u64 = 2048;
+const DESCRIPTORS_RESERVED: u64 = 2048;
 
 /// Maximum number of evicted connections that may still be closing, on top of the connection limit.
-const LEAVING_MAX: usize = 64;
+const CLOSING_MAX: usize = 64;
 
 /// Enforces the connection, rate and body memory limits.
-pub struct Gate {
+pub struct RequestLimiter {
     bodies: Arc<Semaphore>,
-    seats: Arc<Seats>,
+    tracker: Arc<ConnectionTracker>,
     connections_max: usize,
     rate: Option<DefaultKeyedRateLimiter<IpAddr>>,
     clock: DefaultClock,
     passed: AtomicU64,
     /// Rejection counters.
-    pub refused: Refused,
+    pub rejected: RejectionCounts,
 }
 
 /// Rejections by each limit since startup.
 #[derive(Debug, Default)]
-pub struct Refused {
+pub struct RejectionCounts {
     /// Connections closed at the connection limit.
-    pub connections: Count,
+    pub connections: Counter,
     /// Requests over their source's rate limit.
-    pub rate: Count,
+    pub rate: Counter,
     /// Requests rejected for lack of body memory.
-    pub bodies: Count,
+    pub bodies: Counter,
 }
 
 /// Tracks open connections.
 #[derive(Debug, Default)]
-struct Seats {
+struct ConnectionTracker {
     taken: AtomicUsize,
-    begun: AtomicU64,
+    next_number: AtomicU64,
     /// Connections that have not presented a valid token, by sequence number.
-    strangers: Mutex<BTreeMap<u64, AbortHandle>>,
+    unauthenticated: Mutex<BTreeMap<u64, AbortHandle>>,
 }
 
-impl Seats {
-    fn strangers(&self) -> MutexGuard<'_, BTreeMap<u64, AbortHandle>> {
-        self.strangers.lock().unwrap_or_else(PoisonError::into_inner)
+impl ConnectionTracker {
+    fn unauthenticated(&self) -> MutexGuard<'_, BTreeMap<u64, AbortHandle>> {
+        self.unauthenticated.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Permit for one connection. Dropped with the connection.
 #[derive(Debug)]
-pub struct Seat {
-    seats: Arc<Seats>,
+pub struct ConnectionPermit {
+    tracker: Arc<ConnectionTracker>,
     number: u64,
-    is_known: Cell<bool>,
+    is_authenticated: Cell<bool>,
 }
 
-impl Seat {
+impl ConnectionPermit {
     /// Registers the `task` serving the connection, which may be aborted to free the permit.
-    pub fn lend(&self, task: AbortHandle) {
-        self.seats.strangers().insert(self.number, task);
+    pub fn set_abort_handle(&self, task: AbortHandle) {
+        self.tracker.unauthenticated().insert(self.number, task);
     }
 
     /// Exempts the connection from eviction once `has_token` reports a valid token; it is not called after that.
     /// Returns whether the connection is exempt.
-    pub fn keep_if(&self, has_token: impl FnOnce() -> bool) -> bool {
-        if !self.is_known.get() && has_token() {
-            self.is_known.set(true);
-            self.seats.strangers().remove(&self.number);
+    pub fn protect_if(&self, has_token: impl FnOnce() -> bool) -> bool {
+        if !self.is_authenticated.get() && has_token() {
+            self.is_authenticated.set(true);
+            self.tracker.unauthenticated().remove(&self.number);
         }
-        self.is_known.get()
+        self.is_authenticated.get()
     }
 }
 
 /// Memory reserved for one request body. Dropped with the body.
 #[derive(Debug)]
-pub struct Room {
+pub struct BodyReservation {
     bodies: Arc<Semaphore>,
-    is_known: bool,
+    is_authenticated: bool,
     taken: Option<OwnedSemaphorePermit>,
 }
 
-impl Room {
+impl BodyReservation {
     /// Grows the reservation to cover `bytes`, in whole KiB. Small bodies are not counted. Returns false if too little
     /// memory is available.
     pub fn grow_to(&mut self, bytes: usize) -> bool {
@@ -116,8 +116,8 @@ impl Room {
         if more == 0 || bytes <= SMALL_BYTES {
             return true;
         }
-        let kept = if self.is_known { 0 } else { BODIES_KIB_KEPT };
-        if self.bodies.available_permits() < more.saturating_add(kept) {
+        let reserved = if self.is_authenticated { 0 } else { BODIES_KIB_RESERVED };
+        if self.bodies.available_permits() < more.saturating_add(reserved) {
             return false;
         }
         let more = u32::try_from(more).unwrap_or(u32::MAX);
@@ -132,7 +132,7 @@ impl Room {
 
 /// Raises the open file limit to its maximum and returns the connection limit: `wanted`, or fewer to leave enough
 /// descriptors. If they run out, the Raft log fails and the process exits.
-pub fn make_room(wanted: usize) -> usize {
+pub fn raise_descriptor_limit(wanted: usize) -> usize {
     let given = getrlimit(Resource::Nofile);
     let all = Rlimit { current: given.maximum, ..given };
     let limit = if setrlimit(Resource::Nofile, all).is_ok() { all } else { given };
@@ -147,11 +147,11 @@ pub fn make_room(wanted: usize) -> usize {
 }
 
 fn seats(descriptors: u64, wanted: usize) -> usize {
-    let free = descriptors - DESCRIPTORS_KEPT.min(descriptors / 2);
+    let free = descriptors - DESCRIPTORS_RESERVED.min(descriptors / 2);
     usize::try_from(free).map_or(wanted, |free| free.min(wanted))
 }
 
-impl Gate {
+impl RequestLimiter {
     /// Creates a limiter.
     pub fn new(limits: &Limits) -> Self {
         let rate = NonZeroU32::new(limits.source_rate_per_s).map(|rate| {
@@ -160,73 +160,73 @@ impl Gate {
         });
         Self {
             bodies: Arc::new(Semaphore::new(BODIES_KIB_MAX)),
-            seats: Arc::default(),
+            tracker: Arc::default(),
             connections_max: limits.connections_max,
             rate,
             clock: DefaultClock::default(),
             passed: AtomicU64::new(0),
-            refused: Refused::default(),
+            rejected: RejectionCounts::default(),
         }
     }
 
     /// Acquires a permit for a new connection. At the limit, evicts the oldest connection without a valid token, so
     /// that unauthenticated clients cannot lock out authenticated ones.
-    pub fn seat(&self) -> Option<Seat> {
-        let taken = self.seats.taken.fetch_add(1, Ordering::Relaxed);
-        let number = self.seats.begun.fetch_add(1, Ordering::Relaxed);
-        let seat = Seat { seats: Arc::clone(&self.seats), number, is_known: Cell::new(false) };
+    pub fn acquire_connection(&self) -> Option<ConnectionPermit> {
+        let taken = self.tracker.taken.fetch_add(1, Ordering::Relaxed);
+        let number = self.tracker.next_number.fetch_add(1, Ordering::Relaxed);
+        let seat = ConnectionPermit { tracker: Arc::clone(&self.tracker), number, is_authenticated: Cell::new(false) };
         if taken < self.connections_max {
             return Some(seat);
         }
-        self.refused.connections.note();
-        let refused = self.refused.connections.get();
+        self.rejected.connections.increment();
+        let refused = self.rejected.connections.get();
         if refused.is_power_of_two() {
             tracing::warn!("{refused} connections were closed so far: limits.connections_max is reached");
         }
-        let (_, stranger) = self.seats.strangers().pop_first()?;
-        stranger.abort();
+        let (_, oldest) = self.tracker.unauthenticated().pop_first()?;
+        oldest.abort();
         // The evicted connection holds its descriptor until its thread drops it.
-        (taken < self.connections_max + (self.connections_max / 8).clamp(1, LEAVING_MAX)).then_some(seat)
+        (taken < self.connections_max + (self.connections_max / 8).clamp(1, CLOSING_MAX)).then_some(seat)
     }
 
     /// Number of open connections.
     pub fn connections(&self) -> usize {
-        self.seats.taken.load(Ordering::Relaxed)
+        self.tracker.taken.load(Ordering::Relaxed)
     }
 
     /// Returns an empty reservation for one body. `is_authenticated` is whether its connection has presented a valid
     /// token.
-    pub fn room(&self, is_known: bool) -> Room {
-        Room { bodies: Arc::clone(&self.bodies), is_known, taken: None }
+    pub fn body_reservation(&self, is_authenticated: bool) -> BodyReservation {
+        BodyReservation { bodies: Arc::clone(&self.bodies), is_authenticated, taken: None }
     }
 
     /// Checks one request against the rate limit of `source`.
     ///
     /// # Errors
     /// The number of seconds to wait, at least 1, if the limit is exceeded.
-    pub fn pass(&self, source: IpAddr) -> Result<(), u64> {
+    pub fn check_rate(&self, source: IpAddr) -> Result<(), u64> {
         let Some(rate) = &self.rate else { return Ok(()) };
         if self.passed.fetch_add(1, Ordering::Relaxed) % SWEEP_EVERY == SWEEP_EVERY - 1 {
             rate.retain_recent();
         }
         rate.check_key(&source).map_err(|until| {
-            self.refused.rate.note();
+            self.rejected.rate.increment();
             until.wait_time_from(self.clock.now()).as_secs() + 1
         })
     }
 }
 
-impl std::fmt::Debug for Gate {
+impl std::fmt::Debug for RequestLimiter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Gate").field("connections", &self.connections()).finish_non_exhaustive()
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.seats.taken.fetch_sub(1, Ordering::Relaxed);
-        if !self.is_known.get() {
-            self.seats.strangers().remove(&self.number);
+        self.tracker.taken.fetch_sub(1, Ordering::Relaxed);
+        if !self.is_authenticated.get() {
+            self.tracker.unauthenticated().remove(&self.number);
         }
     }
 }
@@ -237,41 +237,41 @@ mod tests {
 
     #[test]
     fn permits_are_released_on_drop() {
-        let gate = Gate::new(&Limits { connections_max: 1, ..Limits::default() });
-        let first = gate.seat();
+        let gate = RequestLimiter::new(&Limits { connections_max: 1, ..Limits::default() });
+        let first = gate.acquire_connection();
         assert!(first.is_some());
-        assert!(gate.seat().is_none());
-        assert_eq!((gate.connections(), gate.refused.connections.get()), (1, 1));
+        assert!(gate.acquire_connection().is_none());
+        assert_eq!((gate.connections(), gate.rejected.connections.get()), (1, 1));
         drop(first);
-        assert!(gate.seat().is_some());
+        assert!(gate.acquire_connection().is_some());
     }
 
     #[tokio::test]
     async fn evicts_oldest_unauthenticated_connection() {
-        let gate = Gate::new(&Limits { connections_max: 3, ..Limits::default() });
-        let sit = || {
-            let seat = gate.seat()?;
+        let gate = RequestLimiter::new(&Limits { connections_max: 3, ..Limits::default() });
+        let connect = || {
+            let seat = gate.acquire_connection()?;
             let (sender, receiver) = tokio::sync::oneshot::channel::<()>();
             let task = tokio::spawn(async move {
                 let _open = sender;
                 std::future::pending::<()>().await;
             });
-            seat.lend(task.abort_handle());
+            seat.set_abort_handle(task.abort_handle());
             Some((seat, receiver))
         };
-        let (known, first, mut second) = (sit().unwrap(), sit().unwrap(), sit().unwrap());
-        known.0.keep_if(|| true);
-        first.0.keep_if(|| false);
-        let third = sit().unwrap();
+        let (known, first, mut second) = (connect().unwrap(), connect().unwrap(), connect().unwrap());
+        known.0.protect_if(|| true);
+        first.0.protect_if(|| false);
+        let third = connect().unwrap();
         assert!(first.1.await.is_err(), "it was closed");
         drop(first.0);
         assert!(second.1.try_recv().is_err_and(|error| error == tokio::sync::oneshot::error::TryRecvError::Empty));
-        second.0.keep_if(|| true);
-        third.0.keep_if(|| true);
-        assert!(sit().is_none(), "all have shown a token");
-        assert_eq!((gate.connections(), gate.refused.connections.get()), (3, 2));
+        second.0.protect_if(|| true);
+        third.0.protect_if(|| true);
+        assert!(connect().is_none(), "all have shown a token");
+        assert_eq!((gate.connections(), gate.rejected.connections.get()), (3, 2));
         drop(known.0);
-        assert!(sit().is_some());
+        assert!(connect().is_some());
     }
 
     #[test]
@@ -281,8 +281,8 @@ mod tests {
 
     #[test]
     fn bodies_share_memory_limit() {
-        let gate = Gate::new(&Limits::default());
-        let (mut a, mut b) = (gate.room(true), gate.room(true));
+        let gate = RequestLimiter::new(&Limits::default());
+        let (mut a, mut b) = (gate.body_reservation(true), gate.body_reservation(true));
         assert!(a.grow_to(1) && a.grow_to(SMALL_BYTES + 1) && a.grow_to((BODIES_KIB_MAX - 8) << 10));
         assert!(b.grow_to(8 << 10));
         assert!(!b.grow_to((8 << 10) + 1) && !a.grow_to(BODIES_KIB_MAX << 10));
@@ -292,25 +292,25 @@ mod tests {
 
     #[test]
     fn unauthenticated_bodies_cannot_use_reserve() {
-        let gate = Gate::new(&Limits::default());
-        let rooms = std::iter::repeat_with(|| gate.room(false));
+        let gate = RequestLimiter::new(&Limits::default());
+        let rooms = std::iter::repeat_with(|| gate.body_reservation(false));
         let large: Vec<_> = rooms.map_while(|mut room| room.grow_to(32 << 20).then_some(room)).collect();
         assert_eq!(large.len(), 8);
-        assert!(!gate.room(false).grow_to(SMALL_BYTES + 1));
-        assert!(gate.room(false).grow_to(SMALL_BYTES), "a login");
-        assert!(gate.room(true).grow_to(BODIES_KIB_KEPT << 10));
+        assert!(!gate.body_reservation(false).grow_to(SMALL_BYTES + 1));
+        assert!(gate.body_reservation(false).grow_to(SMALL_BYTES), "a login");
+        assert!(gate.body_reservation(true).grow_to(BODIES_KIB_RESERVED << 10));
         drop(large);
-        assert!(gate.room(false).grow_to(SMALL_BYTES + 1));
+        assert!(gate.body_reservation(false).grow_to(SMALL_BYTES + 1));
     }
 
     #[test]
     fn rate_limit_is_per_source() {
-        let gate = Gate::new(&Limits { source_rate_per_s: 1, source_burst: 2, ..Limits::default() });
+        let gate = RequestLimiter::new(&Limits { source_rate_per_s: 1, source_burst: 2, ..Limits::default() });
         let (a, b) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2]));
-        assert_eq!(gate.pass(a), Ok(()));
-        assert_eq!(gate.pass(a), Ok(()));
-        assert!(gate.pass(a).is_err());
-        assert_eq!(gate.pass(b), Ok(()));
-        assert_eq!(gate.refused.rate.get(), 1);
+        assert_eq!(gate.check_rate(a), Ok(()));
+        assert_eq!(gate.check_rate(a), Ok(()));
+        assert!(gate.check_rate(a).is_err());
+        assert_eq!(gate.check_rate(b), Ok(()));
+        assert_eq!(gate.rejected.rate.get(), 1);
     }
 }

@@ -7,39 +7,39 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A counter of events since startup.
 #[derive(Debug, Default)]
-pub struct Count(AtomicU64);
+pub struct Counter(AtomicU64);
 
 /// Counters for request forwarding and linearizable reads.
 #[derive(Debug, Default)]
 pub struct Traffic {
     /// Requests forwarded to the leader.
-    pub passed_on: Count,
+    pub forwarded: Counter,
     /// Requests forwarded to this node by others.
-    pub taken: Count,
+    pub received: Counter,
     /// Failed connections to the leader, and forwarded requests without a response.
-    pub link_failures: Count,
+    pub link_failures: Counter,
     /// Requests that waited for the local state to include all acknowledged writes.
-    pub read_points: Count,
+    pub read_points: Counter,
     /// Requests for which that wait failed.
-    pub read_points_missed: Count,
+    pub read_points_missed: Counter,
 }
 
 /// Counters for rule decisions.
 #[derive(Debug, Default)]
 pub struct Decisions {
     /// Requests denied by a rule.
-    pub forbidden: Count,
+    pub forbidden: Counter,
     /// Denied requests for which a rule could not be evaluated.
-    pub failed: Count,
+    pub failed: Counter,
     /// Guards that would have denied a request in strict mode.
-    pub would_deny: Count,
+    pub would_deny: Counter,
     /// Requests for a mount that the tenant may not use.
-    pub other_mounts: Count,
+    pub other_mounts: Counter,
 }
 
-impl Count {
+impl Counter {
     /// Adds one.
-    pub fn note(&self) {
+    pub fn increment(&self) {
         self.add(1);
     }
 

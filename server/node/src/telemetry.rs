@@ -14,17 +14,17 @@ pub fn start() {
 
 /// Like [`start`], with `level` instead of `info` unless `KEYWARD_LOG` is set.
 pub fn start_at(level: &str) {
-    let said = std::env::var(VARIABLE).unwrap_or_default();
-    let wanted = EnvFilter::try_new(if said.is_empty() { SHOWN.replacen("info", level, 1) } else { with_parts(&said) });
-    let refused = wanted.as_ref().err().map(ToString::to_string);
-    let filter = wanted.unwrap_or_else(|_| EnvFilter::new(SHOWN));
+    let value = std::env::var(FILTER_VARIABLE).unwrap_or_default();
+    let wanted = EnvFilter::try_new(if value.is_empty() { DEFAULT_FILTER.replacen("info", level, 1) } else { with_parts(&value) });
+    let parse_error = wanted.as_ref().err().map(ToString::to_string);
+    let filter = wanted.unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
     // No escape codes for files or the system journal, or if the user opts out (no-color.org).
-    let coloured = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|said| said.is_empty());
+    let coloured = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(stderr);
     drop(log.with_ansi(coloured).with_target(false).try_init());
-    if let Some(why) = refused {
+    if let Some(why) = parse_error {
         tracing::warn!(
-            "{VARIABLE} is ignored ({why}): use `warn`, `info`, `debug`, or a filter like `info,keyward_server=debug`"
+            "{FILTER_VARIABLE} is ignored ({why}): use `warn`, `info`, `debug`, or a filter like `info,keyward_server=debug`"
         );
     }
 }
@@ -51,11 +51,11 @@ fn with_parts(filter: &str) -> String {
     directives.join(",")
 }
 
-const VARIABLE: &str = "KEYWARD_LOG";
+const FILTER_VARIABLE: &str = "KEYWARD_LOG";
 
 /// The default filter. `raft_inner` logs an error on every orderly shutdown; the server logs the reason for stopping
 /// itself.
-const SHOWN: &str = "info,openraft=error,openraft::raft::raft_inner=off";
+const DEFAULT_FILTER: &str = "info,openraft=error,openraft::raft::raft_inner=off";
 
 #[cfg(test)]
 mod tests {
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn orderly_shutdown_logs_no_error() {
-        let log = tracing_subscriber::registry().with(EnvFilter::new(SHOWN));
+        let log = tracing_subscriber::registry().with(EnvFilter::new(DEFAULT_FILTER));
         tracing::subscriber::with_default(log, || {
             assert!(!tracing::enabled!(target: "openraft::raft::raft_inner", tracing::Level::ERROR));
             assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::ERROR));

@@ -21,7 +21,7 @@ use tokio_rustls::server::TlsStream;
 
 use crate::config::{Listen, Tls};
 use crate::files;
-use crate::tls::pair::Pair;
+use crate::tls::pair::CertificatePair;
 
 /// Validity of the local CA, in days.
 const CA_DAYS: i64 = 3650;
@@ -31,15 +31,15 @@ const LEAF_DAYS: i64 = 90;
 /// Accepts TLS connections with the newest certificate.
 #[derive(Clone)]
 pub struct Acceptor {
-    loaded: Arc<ArcSwap<Pair>>,
+    loaded: Arc<ArcSwap<CertificatePair>>,
     certificate: PathBuf,
     key: PathBuf,
-    asks_clients: bool,
+    requests_client_certs: bool,
     /// Settings of the local CA; `None` for an operator-provided certificate.
-    issues: Option<Arc<Issues>>,
+    local_ca: Option<Arc<LocalCaSettings>>,
 }
 
-struct Issues {
+struct LocalCaSettings {
     listen: Listen,
     folder: PathBuf,
 }
@@ -83,14 +83,14 @@ impl Acceptor {
                 (folder.join(LEAF), folder.join(LEAF_KEY))
             }
         };
-        let pair = Pair::read(&certificate, &key, listen.client_certificates)?;
-        for doubt in doubts(&pair, &certificate, &key, now_s) {
-            tracing::error!("{doubt}");
+        let pair = CertificatePair::read(&certificate, &key, listen.client_certificates)?;
+        for warning in warnings(&pair, &certificate, &key, now_s) {
+            tracing::error!("{warning}");
         }
         let loaded = Arc::new(ArcSwap::from_pointee(pair));
-        let issues = (listen.tls == Tls::LocalCa)
-            .then(|| Arc::new(Issues { listen: listen.clone(), folder: folder.to_owned() }));
-        Ok(Some(Self { loaded, certificate, key, asks_clients: listen.client_certificates, issues }))
+        let local_ca = (listen.tls == Tls::LocalCa)
+            .then(|| Arc::new(LocalCaSettings { listen: listen.clone(), folder: folder.to_owned() }));
+        Ok(Some(Self { loaded, certificate, key, requests_client_certs: listen.client_certificates, local_ca }))
     }
 
     /// Reloads the certificate and key for new connections.
@@ -99,14 +99,14 @@ impl Acceptor {
     /// [`TlsError`], including when the new certificate is outside its validity period and the old one is not. The old
     /// one stays in use.
     pub fn reload(&self, now_s: i64) -> Result<(), TlsError> {
-        let pair = Pair::read(&self.certificate, &self.key, self.asks_clients)?;
-        if let Some(why) = pair.out_of_time(now_s)
-            && self.loaded.load().out_of_time(now_s).is_none()
+        let pair = CertificatePair::read(&self.certificate, &self.key, self.requests_client_certs)?;
+        if let Some(why) = pair.validity_error(now_s)
+            && self.loaded.load().validity_error(now_s).is_none()
         {
             return Err(TlsError::Content { path: self.certificate.clone(), why });
         }
-        for doubt in doubts(&pair, &self.certificate, &self.key, now_s) {
-            tracing::error!("{doubt}");
+        for warning in warnings(&pair, &self.certificate, &self.key, now_s) {
+            tracing::error!("{warning}");
         }
         self.loaded.store(Arc::new(pair));
         Ok(())
@@ -118,8 +118,8 @@ impl Acceptor {
     /// # Errors
     /// [`TlsError`]; the old certificate stays in use.
     pub fn renew_if_due(&self, now_s: i64) -> Result<bool, TlsError> {
-        let Some(issues) = &self.issues else { return Ok(false) };
-        let issued = issue_if_due(&issues.listen, &issues.folder, now_s)?;
+        let Some(local_ca) = &self.local_ca else { return Ok(false) };
+        let issued = issue_if_due(&local_ca.listen, &local_ca.folder, now_s)?;
         if issued {
             self.reload(now_s)?;
         }
@@ -141,8 +141,8 @@ impl Acceptor {
     }
 
     /// Expiry of the certificate in Unix seconds; `None` if it cannot be parsed.
-    pub fn until_s(&self) -> Option<i64> {
-        self.loaded.load().until_s()
+    pub fn not_after_s(&self) -> Option<i64> {
+        self.loaded.load().not_after_s()
     }
 }
 
@@ -157,20 +157,20 @@ impl std::fmt::Debug for Acceptor {
 /// # Errors
 /// [`TlsError`] if the server could not start with them.
 pub fn inspect(certificate: &Path, key: &Path, now_s: i64) -> Result<Vec<String>, TlsError> {
-    Ok(doubts(&Pair::read(certificate, key, false)?, certificate, key, now_s))
+    Ok(warnings(&CertificatePair::read(certificate, key, false)?, certificate, key, now_s))
 }
 
 /// Returns warnings about a usable certificate and key.
-fn doubts(pair: &Pair, certificate: &Path, key: &Path, now_s: i64) -> Vec<String> {
-    let out_of_time = pair.out_of_time(now_s).map(|why| format!("{}: {why}", certificate.display()));
-    out_of_time.into_iter().chain(files::open_to_others(key)).collect()
+fn warnings(pair: &CertificatePair, certificate: &Path, key: &Path, now_s: i64) -> Vec<String> {
+    let out_of_time = pair.validity_error(now_s).map(|why| format!("{}: {why}", certificate.display()));
+    out_of_time.into_iter().chain(files::permission_warning(key)).collect()
 }
 
 /// The server's certificate and key, in the directory of the local CA.
 const LEAF: &str = "server.pem";
 const LEAF_KEY: &str = "server.key";
 /// File with the certificate's issue time and names. Written last; if it is missing, the certificate is reissued.
-const LEAF_FACTS: &str = "server.names";
+const LEAF_METADATA: &str = "server.names";
 
 /// Creates the CA and certificate if missing, and reissues the certificate if it is due or its names changed. Returns
 /// whether one was issued.
@@ -180,11 +180,11 @@ fn issue_if_due(listen: &Listen, folder: &Path, now_s: i64) -> Result<bool, TlsE
         move |source| TlsError::File { path, source }
     };
     let write = |path: &Path, content: &str| files::write_private(path, content.as_bytes()).map_err(file(path));
-    files::make_folder(folder).map_err(file(folder))?;
+    files::create_private_dir(folder).map_err(file(folder))?;
     let (ca_file, ca_key_file) = (folder.join("ca.pem"), folder.join("ca.key"));
-    let (leaf_file, leaf_key_file, facts_file) = (folder.join(LEAF), folder.join(LEAF_KEY), folder.join(LEAF_FACTS));
+    let (leaf_file, leaf_key_file, metadata_file) = (folder.join(LEAF), folder.join(LEAF_KEY), folder.join(LEAF_METADATA));
     let names = names(listen);
-    let fresh = fs::read_to_string(&facts_file).is_ok_and(|facts| is_fresh(&facts, &names, now_s));
+    let fresh = fs::read_to_string(&metadata_file).is_ok_and(|metadata| is_fresh(&metadata, &names, now_s));
     if fresh && [&ca_file, &leaf_file, &leaf_key_file].iter().all(|path| path.exists()) {
         return Ok(false);
     }
@@ -199,14 +199,14 @@ fn issue_if_due(listen: &Listen, folder: &Path, now_s: i64) -> Result<bool, TlsE
     let ca_pem = fs::read_to_string(&ca_file).map_err(file(&ca_file))?;
     let issuer = Issuer::from_ca_cert_pem(&ca_pem, ca_key)?;
     let key = KeyPair::generate()?;
-    let facts = facts(&names, now_s);
+    let metadata = facts(&names, now_s);
     let leaf = leaf_params(names, now_s)?.signed_by(&key, &issuer)?;
     // Clear the metadata until both files are written, so that a crash in between cannot leave a mismatched key and
     // certificate in use.
-    write(&facts_file, "")?;
+    write(&metadata_file, "")?;
     write(&leaf_key_file, &key.serialize_pem())?;
     write(&leaf_file, &leaf.pem())?;
-    write(&facts_file, &facts)?;
+    write(&metadata_file, &metadata)?;
     Ok(true)
 }
 
@@ -214,8 +214,8 @@ fn issue_if_due(listen: &Listen, folder: &Path, now_s: i64) -> Result<bool, TlsE
 ///
 /// # Errors
 /// The directory is not writable.
-pub fn forget_issued(folder: &Path) -> io::Result<()> {
-    files::write_private(&folder.join(LEAF_FACTS), b"")
+pub fn force_reissue(folder: &Path) -> io::Result<()> {
+    files::write_private(&folder.join(LEAF_METADATA), b"")
 }
 
 /// Formats the metadata: the issue time in Unix seconds, then one name per line.
@@ -224,8 +224,8 @@ fn facts(names: &[String], now_s: i64) -> String {
 }
 
 /// Whether the certificate with this metadata covers `names` and has more than a third of its validity left.
-fn is_fresh(facts: &str, names: &[String], now_s: i64) -> bool {
-    let Some((issued, issued_names)) = facts.split_once('\n') else { return false };
+fn is_fresh(metadata: &str, names: &[String], now_s: i64) -> bool {
+    let Some((issued, issued_names)) = metadata.split_once('\n') else { return false };
     let age_s = issued.parse::<i64>().ok().and_then(|issued_s| now_s.checked_sub(issued_s));
     issued_names == names.join("\n") && age_s.is_some_and(|age_s| (0..=LEAF_DAYS * 86_400 * 2 / 3).contains(&age_s))
 }
@@ -303,13 +303,13 @@ mod tests {
         assert_eq!(leaf(), first);
         assert!(acceptor.renew_if_due(now + 61 * 86_400).unwrap());
         assert_ne!(leaf(), first);
-        assert_eq!(acceptor.until_s(), Some(now + (61 + LEAF_DAYS) * 86_400));
+        assert_eq!(acceptor.not_after_s(), Some(now + (61 + LEAF_DAYS) * 86_400));
         assert!(!Arc::ptr_eq(&in_use, &acceptor.loaded.load_full()), "new connections get the new certificate");
         // After a crash between the writes, the next start reissues instead of rejecting the mismatched key.
         let key = fs::read(folder.path().join(LEAF_KEY)).unwrap();
         assert!(acceptor.renew_if_due(now + 122 * 86_400).unwrap());
         fs::write(folder.path().join(LEAF_KEY), key).unwrap();
-        fs::write(folder.path().join(LEAF_FACTS), "").unwrap();
+        fs::write(folder.path().join(LEAF_METADATA), "").unwrap();
         assert!(Acceptor::from_config(&Listen::default(), folder.path(), now + 122 * 86_400).is_ok());
     }
 

@@ -79,13 +79,13 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, format!("Keyward node authority {}", cluster.to_uuid()));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        (params.not_before, params.not_after) = (moment(now_s - SKEW_S), moment(now_s + AUTHORITY_S));
+        (params.not_before, params.not_after) = (datetime(now_s - SKEW_S), datetime(now_s + AUTHORITY_S));
         let certificate = params.self_signed(&key)?.der().clone();
         Ok(Self { issuer: Issuer::from_ca_cert_der(&certificate, key)?, certificate, leaf_s: LEAF_S })
     }
 
     /// Sets the validity of issued certificates, in seconds.
-    pub fn lasting(self, leaf_s: i64) -> Self {
+    pub fn with_validity(self, leaf_s: i64) -> Self {
         Self { leaf_s, ..self }
     }
 
@@ -128,10 +128,10 @@ impl Authority {
         if key.algorithm() != &PKCS_ECDSA_P256_SHA256 || point.len() != POINT_BYTES || point.first() != Some(&4) {
             return Err(AuthorityError::Request("its key is not a P-256 key"));
         }
-        if request.params != empty() {
+        if request.params != empty_params() {
             return Err(AuthorityError::Request("it requests names or extensions, which only the authority sets"));
         }
-        let mut params = empty();
+        let mut params = empty_params();
         let Subject { cluster, node, number, incarnation } = subject;
         let text = |text: String| Ia5String::try_from(text).map_err(AuthorityError::Sign);
         params.subject_alt_names = vec![
@@ -143,7 +143,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        (params.not_before, params.not_after) = (moment(now_s - SKEW_S), moment(now_s + self.leaf_s));
+        (params.not_before, params.not_after) = (datetime(now_s - SKEW_S), datetime(now_s + self.leaf_s));
         Ok(params.signed_by(key, &self.issuer)?.der().clone())
     }
 }
@@ -176,7 +176,7 @@ pub fn trusted(row: &AuthorityRow) -> Result<Vec<CertificateDer<'static>>, Autho
 
 /// Returns the hex fingerprints of the trusted CAs as stored in a member's row, starting with the `issuer` of its
 /// certificate.
-pub fn names_of(issuer: &CertificateDer<'_>, trusted: &[CertificateDer<'_>]) -> Vec<String> {
+pub fn fingerprints_of(issuer: &CertificateDer<'_>, trusted: &[CertificateDer<'_>]) -> Vec<String> {
     let name = |certificate: &CertificateDer<'_>| hex::encode(fingerprint(certificate));
     let mut names = vec![name(issuer)];
     names.extend(trusted.iter().map(name).filter(|other| *other != names[0]).collect::<Vec<_>>());
@@ -189,7 +189,7 @@ pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
 }
 
 /// Whether the authority key identifier of `leaf` matches `ca`. Does not verify the signature.
-pub fn signed(ca: &CertificateDer<'_>, leaf: &CertificateDer<'_>) -> bool {
+pub fn is_issuer_of(ca: &CertificateDer<'_>, leaf: &CertificateDer<'_>) -> bool {
     let (Ok((_, ca)), Ok((_, leaf))) = (X509Certificate::from_der(ca), X509Certificate::from_der(leaf)) else {
         return false;
     };
@@ -216,7 +216,7 @@ pub fn pem(certificate: &CertificateDer<'_>) -> String {
 }
 
 /// Parameters for a request or certificate with no names or extensions.
-pub(crate) fn empty() -> CertificateParams {
+pub(crate) fn empty_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params
@@ -227,7 +227,7 @@ fn context(domain: Id) -> Vec<u8> {
     [&domain.0[..], b"node authority"].concat()
 }
 
-fn moment(seconds: i64) -> time::OffsetDateTime {
+fn datetime(seconds: i64) -> time::OffsetDateTime {
     time::OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(time::OffsetDateTime::UNIX_EPOCH)
 }
 
@@ -238,7 +238,7 @@ mod tests {
 
     use super::*;
     use crate::certificate;
-    use crate::certificate::Applicant;
+    use crate::certificate::CertificateRequest;
 
     const NOW: i64 = 1_800_000_000;
     const SUBJECT: Subject = Subject { cluster: Id([1; 16]), node: Id([2; 16]), number: 7, incarnation: 1 };
@@ -246,11 +246,11 @@ mod tests {
     #[test]
     fn issues_certificate_only_for_valid_csr() {
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
-        let applicant = Applicant::new().unwrap();
+        let applicant = CertificateRequest::new().unwrap();
         let issued = authority.issue(applicant.csr(), SUBJECT, NOW).unwrap();
-        let facts = certificate::Facts::of(&issued).unwrap();
-        assert_eq!((facts.cluster, facts.number), (SUBJECT.cluster, SUBJECT.number));
-        assert_eq!((facts.from_s, facts.until_s), (NOW - SKEW_S, NOW + LEAF_S));
+        let info = certificate::CertificateInfo::of(&issued).unwrap();
+        assert_eq!((info.cluster, info.number), (SUBJECT.cluster, SUBJECT.number));
+        assert_eq!((info.from_s, info.until_s), (NOW - SKEW_S, NOW + LEAF_S));
         // The signature covers the whole request.
         let csr = applicant.csr();
         for at in [10, csr.len() / 2, csr.len() - 5] {
@@ -268,13 +268,13 @@ mod tests {
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
         let request = |params: &CertificateParams, key: &KeyPair| params.serialize_request(key).unwrap();
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
-        let mut named = empty();
+        let mut named = empty_params();
         named.subject_alt_names = vec![SanType::DnsName("other.node.keyward".try_into().unwrap())];
-        let mut titled = empty();
+        let mut titled = empty_params();
         titled.distinguished_name.push(DnType::CommonName, "root");
-        let mut authority_too = empty();
+        let mut authority_too = empty_params();
         authority_too.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let mut signs = empty();
+        let mut signs = empty_params();
         signs.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         for params in [named, titled, authority_too, signs] {
             let error = authority.issue(request(&params, &key).der(), SUBJECT, NOW).unwrap_err();
@@ -282,7 +282,7 @@ mod tests {
         }
         for algorithm in [&PKCS_ECDSA_P384_SHA384, &PKCS_ED25519] {
             let key = KeyPair::generate_for(algorithm).unwrap();
-            let error = authority.issue(request(&empty(), &key).der(), SUBJECT, NOW).unwrap_err();
+            let error = authority.issue(request(&empty_params(), &key).der(), SUBJECT, NOW).unwrap_err();
             assert!(error.to_string().contains("P-256"), "{error}");
         }
     }
@@ -296,7 +296,7 @@ mod tests {
         let row = authority.to_row(domain, &root, &entropy);
         let again = Authority::from_row(&row, domain, &root).unwrap();
         assert_eq!(again.certificate(), authority.certificate());
-        assert!(again.issue(Applicant::new().unwrap().csr(), SUBJECT, NOW).is_ok());
+        assert!(again.issue(CertificateRequest::new().unwrap().csr(), SUBJECT, NOW).is_ok());
         assert!(matches!(Authority::from_row(&row, domain, &other), Err(AuthorityError::Key(_))));
         assert!(matches!(Authority::from_row(&row, Id([4; 16]), &root), Err(AuthorityError::Key(_))));
     }

@@ -19,25 +19,25 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::{authority, names};
 
 /// A key pair and its certificate signing request.
-pub struct Applicant {
+pub struct CertificateRequest {
     key: KeyPair,
     csr: Vec<u8>,
 }
 
 /// A certificate with its key, ready for use.
 #[derive(Clone)]
-pub struct Held {
+pub struct NodeCertificate {
     /// The certificate, followed by the authority's certificate, and its key.
     pub certified: Arc<CertifiedKey>,
     /// Parsed fields of the certificate.
-    pub facts: Facts,
+    pub info: CertificateInfo,
     /// The certificate of the authority that signed it.
     pub issuer: CertificateDer<'static>,
 }
 
 /// Parsed fields of a node certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Facts {
+pub struct CertificateInfo {
     /// The node's cluster.
     pub cluster: Id,
     /// The node's Raft ID.
@@ -66,14 +66,14 @@ pub enum CertificateError {
     Content(String),
 }
 
-impl Applicant {
+impl CertificateRequest {
     /// Generates a key pair and a request.
     ///
     /// # Errors
     /// Key generation or signing failed.
     pub fn new() -> Result<Self, CertificateError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(content)?;
-        let csr = authority::empty().serialize_request(&key).map_err(content)?.der().to_vec();
+        let csr = authority::empty_params().serialize_request(&key).map_err(content)?.der().to_vec();
         Ok(Self { key, csr })
     }
 
@@ -99,10 +99,10 @@ impl Applicant {
     ///
     /// # Errors
     /// The certificate is for another key, or is not a node certificate.
-    pub fn receive(self, leaf: CertificateDer<'static>, ca: CertificateDer<'static>) -> Result<Held, CertificateError> {
+    pub fn receive(self, leaf: CertificateDer<'static>, ca: CertificateDer<'static>) -> Result<NodeCertificate, CertificateError> {
         let key = PrivateKeyDer::try_from(self.key.serialize_der())
             .map_err(|error| CertificateError::Content(error.to_owned()))?;
-        Held::new(leaf, ca, key)
+        NodeCertificate::new(leaf, ca, key)
     }
 
     /// Returns the content of `node.pem` for a certificate issued for this key.
@@ -111,23 +111,23 @@ impl Applicant {
     }
 }
 
-impl std::fmt::Debug for Applicant {
+impl std::fmt::Debug for CertificateRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Applicant").finish_non_exhaustive()
     }
 }
 
-impl Held {
+impl NodeCertificate {
     fn new(
         leaf: CertificateDer<'static>,
         ca: CertificateDer<'static>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, CertificateError> {
-        let facts = Facts::of(&leaf)
+        let info = CertificateInfo::of(&leaf)
             .ok_or_else(|| CertificateError::Content("the certificate is not a node certificate".into()))?;
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let certified = CertifiedKey::from_der(vec![leaf, ca.clone()], key, &provider).map_err(content)?;
-        Ok(Self { certified: Arc::new(certified), facts, issuer: ca })
+        Ok(Self { certified: Arc::new(certified), info, issuer: ca })
     }
 
     /// Reads the certificate, key and trusted authorities from `folder`; `None` if there is no certificate.
@@ -141,43 +141,43 @@ impl Held {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(CertificateError::File { path: leaf_file, source }),
         };
-        let wrong = |path: &Path, why: &dyn std::fmt::Display| {
+        let invalid = |path: &Path, why: &dyn std::fmt::Display| {
             CertificateError::Content(format!(
                 "{}: {why}\nput the file back from a backup, or remove this node from the cluster and join it again",
                 path.display()
             ))
         };
-        let leaf = CertificateDer::from_pem_slice(pem.expose()).map_err(|error| wrong(&leaf_file, &error))?;
-        let key = PrivateKeyDer::from_pem_slice(pem.expose()).map_err(|error| wrong(&leaf_file, &error))?;
+        let leaf = CertificateDer::from_pem_slice(pem.expose()).map_err(|error| invalid(&leaf_file, &error))?;
+        let key = PrivateKeyDer::from_pem_slice(pem.expose()).map_err(|error| invalid(&leaf_file, &error))?;
         let cas = CertificateDer::pem_file_iter(&ca_file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let cas: Vec<CertificateDer<'static>> = cas.map_err(|error| wrong(&ca_file, &error))?;
-        let ca = cas.iter().find(|ca| authority::signed(ca, &leaf)).cloned();
-        let ca = ca.ok_or_else(|| wrong(&ca_file, &"no authority in it signed the certificate of this node"))?;
-        let held = Self::new(leaf, ca, key).map_err(|error| wrong(&leaf_file, &error))?;
-        Ok(Some((held, cas)))
+        let cas: Vec<CertificateDer<'static>> = cas.map_err(|error| invalid(&ca_file, &error))?;
+        let ca = cas.iter().find(|ca| authority::is_issuer_of(ca, &leaf)).cloned();
+        let ca = ca.ok_or_else(|| invalid(&ca_file, &"no authority in it signed the certificate of this node"))?;
+        let certificate = Self::new(leaf, ca, key).map_err(|error| invalid(&leaf_file, &error))?;
+        Ok(Some((certificate, cas)))
     }
 
     /// Whether renewal is due: at most a third of the validity remains, or the clock was set back to before its start.
     pub fn is_due(&self, now_s: i64) -> bool {
-        let Facts { from_s, until_s, .. } = self.facts;
+        let CertificateInfo { from_s, until_s, .. } = self.info;
         let issued_s = from_s + authority::SKEW_S;
         now_s < from_s || now_s >= issued_s + (until_s - issued_s) * 2 / 3
     }
 
     /// Whether less than an eighth of the validity remains, which is too little to wait for another node.
-    pub fn is_pressing(&self, now_s: i64) -> bool {
-        let Facts { from_s, until_s, .. } = self.facts;
+    pub fn is_urgent(&self, now_s: i64) -> bool {
+        let CertificateInfo { from_s, until_s, .. } = self.info;
         now_s < from_s || until_s - now_s < (until_s - from_s - authority::SKEW_S) / 8
     }
 }
 
-impl std::fmt::Debug for Held {
+impl std::fmt::Debug for NodeCertificate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Held").field("facts", &self.facts).finish_non_exhaustive()
+        f.debug_struct("Held").field("facts", &self.info).finish_non_exhaustive()
     }
 }
 
-impl Facts {
+impl CertificateInfo {
     /// Parses an already verified certificate; `None` if it is not a node certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let (rest, parsed) = X509Certificate::from_der(certificate).ok()?;
@@ -202,7 +202,7 @@ impl Facts {
 ///
 /// # Errors
 /// The file cannot be written; the old content is unchanged.
-pub fn keep(folder: &Path, file: &Secret<String>) -> Result<(), CertificateError> {
+pub fn save(folder: &Path, file: &Secret<String>) -> Result<(), CertificateError> {
     write(&folder.join(LEAF), file.expose().as_bytes())
 }
 
@@ -211,23 +211,23 @@ pub fn keep(folder: &Path, file: &Secret<String>) -> Result<(), CertificateError
 ///
 /// # Errors
 /// A file cannot be written.
-pub fn exchange(
+pub fn replace_all(
     folder: &Path,
     issuer: Option<CertificateDer<'static>>,
     cas: &[CertificateDer<'static>],
     file: &Secret<String>,
 ) -> Result<(), CertificateError> {
     let between: Vec<_> = cas.iter().cloned().chain(issuer.filter(|issuer| !cas.contains(issuer))).collect();
-    keep_authorities(folder, &between)?;
-    keep(folder, file)?;
-    if between.len() > cas.len() { keep_authorities(folder, cas) } else { Ok(()) }
+    save_authorities(folder, &between)?;
+    save(folder, file)?;
+    if between.len() > cas.len() { save_authorities(folder, cas) } else { Ok(()) }
 }
 
 /// Replaces the stored certificates of the trusted authorities.
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn keep_authorities(folder: &Path, cas: &[CertificateDer<'_>]) -> Result<(), CertificateError> {
+pub fn save_authorities(folder: &Path, cas: &[CertificateDer<'_>]) -> Result<(), CertificateError> {
     let text: String = cas.iter().map(|ca| authority::pem(ca)).collect();
     write(&folder.join(CA), text.as_bytes())
 }
@@ -258,55 +258,55 @@ mod tests {
     #[test]
     fn certificate_round_trips_through_files() {
         let folder = tempfile::tempdir().unwrap();
-        assert!(Held::read(folder.path()).unwrap().is_none());
+        assert!(NodeCertificate::read(folder.path()).unwrap().is_none());
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
-        let applicant = Applicant::new().unwrap();
+        let applicant = CertificateRequest::new().unwrap();
         let leaf = authority.issue(applicant.csr(), SUBJECT, NOW).unwrap();
-        keep_authorities(folder.path(), std::slice::from_ref(authority.certificate())).unwrap();
-        keep(folder.path(), &applicant.file(&leaf)).unwrap();
-        let held = applicant.receive(leaf, authority.certificate().clone()).unwrap();
-        let (again, ca) = Held::read(folder.path()).unwrap().unwrap();
-        assert_eq!((again.facts, &ca[..]), (held.facts, std::slice::from_ref(authority.certificate())));
-        assert_eq!(again.certified.cert, held.certified.cert);
+        save_authorities(folder.path(), std::slice::from_ref(authority.certificate())).unwrap();
+        save(folder.path(), &applicant.file(&leaf)).unwrap();
+        let certificate = applicant.receive(leaf, authority.certificate().clone()).unwrap();
+        let (again, ca) = NodeCertificate::read(folder.path()).unwrap().unwrap();
+        assert_eq!((again.info, &ca[..]), (certificate.info, std::slice::from_ref(authority.certificate())));
+        assert_eq!(again.certified.cert, certificate.certified.cert);
     }
 
     #[test]
     fn interrupted_replace_leaves_certificate_with_issuer() {
         let folder = tempfile::tempdir().unwrap();
-        let made = || {
+        let generate = || {
             let (authority, applicant) =
-                (Authority::generate(SUBJECT.cluster, NOW).unwrap(), Applicant::new().unwrap());
+                (Authority::generate(SUBJECT.cluster, NOW).unwrap(), CertificateRequest::new().unwrap());
             let leaf = authority.issue(applicant.csr(), SUBJECT, NOW).unwrap();
             (authority.certificate().clone(), applicant.file(&leaf))
         };
-        let ((old, old_file), (new, new_file)) = (made(), made());
-        let read = || Held::read(folder.path()).unwrap().unwrap();
-        exchange(folder.path(), None, std::slice::from_ref(&old), &old_file).unwrap();
+        let ((old, old_file), (new, new_file)) = (generate(), generate());
+        let read = || NodeCertificate::read(folder.path()).unwrap().unwrap();
+        replace_all(folder.path(), None, std::slice::from_ref(&old), &old_file).unwrap();
         // Make the certificate write fail, to simulate a crash before it.
         let obstacle = folder.path().join("node.pem.new");
         fs::create_dir(&obstacle).unwrap();
-        exchange(folder.path(), Some(old.clone()), std::slice::from_ref(&new), &new_file).unwrap_err();
+        replace_all(folder.path(), Some(old.clone()), std::slice::from_ref(&new), &new_file).unwrap_err();
         assert_eq!(read().0.issuer, old);
         fs::remove_dir(obstacle).unwrap();
-        exchange(folder.path(), Some(old), std::slice::from_ref(&new), &new_file).unwrap();
-        let (held, cas) = read();
-        assert_eq!((held.issuer, cas), (new.clone(), vec![new]));
+        replace_all(folder.path(), Some(old), std::slice::from_ref(&new), &new_file).unwrap();
+        let (certificate, cas) = read();
+        assert_eq!((certificate.issuer, cas), (new.clone(), vec![new]));
     }
 
     #[test]
     fn rejects_certificate_for_another_key() {
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
-        let leaf = authority.issue(Applicant::new().unwrap().csr(), SUBJECT, NOW).unwrap();
-        assert!(Applicant::new().unwrap().receive(leaf, authority.certificate().clone()).is_err());
+        let leaf = authority.issue(CertificateRequest::new().unwrap().csr(), SUBJECT, NOW).unwrap();
+        assert!(CertificateRequest::new().unwrap().receive(leaf, authority.certificate().clone()).is_err());
     }
 
     #[test]
     fn renewal_is_due_at_two_thirds_and_urgent_near_expiry() {
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
-        let applicant = Applicant::new().unwrap();
+        let applicant = CertificateRequest::new().unwrap();
         let leaf = authority.issue(applicant.csr(), SUBJECT, NOW).unwrap();
-        let held = applicant.receive(leaf, authority.certificate().clone()).unwrap();
-        for (after_s, due, pressing) in [
+        let certificate = applicant.receive(leaf, authority.certificate().clone()).unwrap();
+        for (after_s, due, urgent) in [
             (0, false, false),
             (LEAF_S * 2 / 3 - 1, false, false),
             (LEAF_S * 2 / 3, true, false),
@@ -314,7 +314,7 @@ mod tests {
             (LEAF_S + 1, true, true),
             (-2 * authority::SKEW_S, true, true),
         ] {
-            assert_eq!((held.is_due(NOW + after_s), held.is_pressing(NOW + after_s)), (due, pressing), "{after_s}");
+            assert_eq!((certificate.is_due(NOW + after_s), certificate.is_urgent(NOW + after_s)), (due, urgent), "{after_s}");
         }
     }
 
@@ -322,7 +322,7 @@ mod tests {
     fn invalid_file_error_names_path() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join(LEAF), "nonsense").unwrap();
-        let error = Held::read(folder.path()).unwrap_err().to_string();
+        let error = NodeCertificate::read(folder.path()).unwrap_err().to_string();
         assert!(error.contains(LEAF), "{error}");
     }
 }

@@ -4,13 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyward_raft::link::{Connection, Dialer, Dialing};
+use keyward_raft::link::{Connection, Dialer, DialFuture};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::node::Cluster;
-use crate::tls::Lane;
+use crate::tls::PeerProtocol;
 use crate::tls::Trust;
 
 /// Timeout for connecting to a node, including the handshake.
@@ -18,17 +18,17 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Dials members for Raft.
 #[derive(Debug)]
-pub struct Members(pub Arc<Cluster>);
+pub struct MemberDialer(pub Arc<Cluster>);
 
-impl Dialer for Members {
-    fn dial<'a>(&'a self, node: u64, address: &'a str) -> Dialing<'a> {
+impl Dialer for MemberDialer {
+    fn dial<'a>(&'a self, node: u64, address: &'a str) -> DialFuture<'a> {
         Box::pin(async move {
             let trust = self.0.trust().ok_or_else(|| io::Error::other("this node is not a cluster member"))?;
-            let dialled = dial(&trust, Lane::Raft, node, address).await.and_then(|stream| {
-                self.0.refuse_older(trust.shown(stream.get_ref().1.peer_certificates()))?;
+            let dialled = dial(&trust, PeerProtocol::Raft, node, address).await.and_then(|stream| {
+                self.0.reject_older_incarnation(trust.peer_info(stream.get_ref().1.peer_certificates()))?;
                 Ok(stream)
             });
-            let stream = dialled.inspect_err(|error| self.0.note_unreached(node, address, error))?;
+            let stream = dialled.inspect_err(|error| self.0.log_unreachable(node, address, error))?;
             Ok(Box::new(stream) as Box<dyn Connection>)
         })
     }
@@ -38,7 +38,7 @@ impl Dialer for Members {
 ///
 /// # Errors
 /// The node is unreachable, has another identity, or does not support the protocol.
-pub async fn dial(trust: &Trust, lane: Lane, number: u64, address: &str) -> io::Result<TlsStream<TcpStream>> {
+pub async fn dial(trust: &Trust, lane: PeerProtocol, number: u64, address: &str) -> io::Result<TlsStream<TcpStream>> {
     let (config, name) = trust.client(lane, number)?;
     let dialling = async {
         let stream = TcpStream::connect(address).await?;

@@ -26,7 +26,7 @@ use super::node::ClusterError;
 use super::{pending, waiting, wire};
 
 /// Timeout for resolving a peer's name and receiving its status.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the whole exchange on the accepting side. The caller may write to the log during it.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -41,7 +41,7 @@ pub struct Discovery {
     invited: Notify,
     joined: watch::Sender<bool>,
     /// Prevents the node from claiming initialisation and joining at the same time.
-    pub turn: tokio::sync::Mutex<()>,
+    pub bootstrap_lock: tokio::sync::Mutex<()>,
 }
 
 /// Bootstrap stage of a node.
@@ -62,7 +62,7 @@ pub enum Stage {
 
 /// Status that a node reports to its peers.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Standing {
+pub struct PeerStatus {
     /// Its own entry in `cluster.peers`.
     pub address: String,
     /// All entries of its `cluster.peers`.
@@ -78,7 +78,7 @@ pub struct Standing {
 /// A peer's status and the still open connection to it.
 pub struct Peer {
     /// The status that the peer reported.
-    pub standing: Standing,
+    pub status: PeerStatus,
     stream: TlsStream<TcpStream>,
 }
 
@@ -109,10 +109,10 @@ impl Discovery {
             Err(key_file::KeyFileError::File { source, .. }) => return Err(unusable(&source)),
             Err(key_file::KeyFileError::Seal(_)) => return Err(unusable(&"it is not 32 bytes in base64")),
         };
-        if let Some(doubt) = files::open_to_others(path) {
-            tracing::error!("{doubt}");
+        if let Some(warning) = files::permission_warning(path) {
+            tracing::error!("{warning}");
         }
-        let stage = match (waiting::is_marked(&config.data), pending::is_kept(&config.data)) {
+        let stage = match (waiting::is_marked(&config.data), pending::exists(&config.data)) {
             (false, _) => Stage::Founding,
             (true, false) => Stage::Empty,
             (true, true) => Stage::Joining,
@@ -126,7 +126,7 @@ impl Discovery {
             invitation: Mutex::default(),
             invited: Notify::new(),
             joined: watch::Sender::new(false),
-            turn: tokio::sync::Mutex::default(),
+            bootstrap_lock: tokio::sync::Mutex::default(),
         }))
     }
 
@@ -141,8 +141,8 @@ impl Discovery {
     }
 
     /// Whether a peer has the same list.
-    pub fn agrees_with(&self, standing: &Standing) -> bool {
-        self.peers == standing.peers
+    pub fn agrees_with(&self, status: &PeerStatus) -> bool {
+        self.peers == status.peers
     }
 
     /// This node's stage. Never [`Stage::Member`], which only the replicated state can distinguish from
@@ -157,17 +157,17 @@ impl Discovery {
     }
 
     /// Whether this node has no data yet and would join a cluster.
-    pub fn waits(&self) -> bool {
-        self.stage().waits()
+    pub fn is_waiting(&self) -> bool {
+        self.stage().is_waiting()
     }
 
     /// The reason this node is waiting, for the operator.
     pub fn report(&self) -> Option<String> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| self.waits())
+        self.report.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| self.is_waiting())
     }
 
     /// Sets the reason this node is waiting, and logs it if it changed.
-    pub fn note(&self, text: String) {
+    pub fn set_report(&self, text: String) {
         let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
         if report.as_ref() != Some(&text) {
             tracing::info!("this node waits: {text}");
@@ -191,7 +191,7 @@ impl Discovery {
     }
 
     /// Records that this node has joined a cluster.
-    pub fn note_joined(&self) {
+    pub fn set_joined(&self) {
         self.joined.send_replace(true);
     }
 
@@ -200,18 +200,18 @@ impl Discovery {
     /// # Errors
     /// A message if the peer does not respond, lacks the secret, or is another node (e.g. a name resolves to an old
     /// address).
-    pub async fn ask(&self, address: &str) -> Result<Peer, String> {
-        let asking = async {
+    pub async fn query(&self, address: &str) -> Result<Peer, String> {
+        let querying = async {
             let name = ServerName::try_from(tls::NAME).map_err(io::Error::other)?;
             let stream = TcpStream::connect(address).await?;
             let mut stream = TlsConnector::from(Arc::clone(&self.tls.client)).connect(name, stream).await?;
-            let standing: Standing = wire::decode(&wire::receive(&mut stream).await?)?;
-            Ok::<_, io::Error>(Peer { standing, stream })
+            let status: PeerStatus = wire::decode(&wire::receive(&mut stream).await?)?;
+            Ok::<_, io::Error>(Peer { status, stream })
         };
         let is_tls = |error: &io::Error| error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>());
-        match tokio::time::timeout(ASK_TIMEOUT, asking).await {
-            Ok(Ok(peer)) if peer.standing.address == address => Ok(peer),
-            Ok(Ok(peer)) => Err(format!("{address} leads to another node, {:?}", peer.standing.address)),
+        match tokio::time::timeout(QUERY_TIMEOUT, querying).await {
+            Ok(Ok(peer)) if peer.status.address == address => Ok(peer),
+            Ok(Ok(peer)) => Err(format!("{address} leads to another node, {:?}", peer.status.address)),
             Ok(Err(error)) if is_tls(&error) => Err(format!("{address} does not have the same cluster.secret_file")),
             Ok(Err(error)) => Err(format!("{address} does not answer ({error})")),
             Err(_) => Err(format!("{address} does not answer in time")),
@@ -222,7 +222,7 @@ impl Discovery {
     ///
     /// # Errors
     /// The peer lacks the secret, or the connection closed.
-    pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
+    pub async fn respond<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         handshake: StartHandshake<S>,
         number: u64,
@@ -231,9 +231,9 @@ impl Discovery {
         let exchange = async {
             let mut stream = handshake.into_stream(Arc::clone(&self.tls.server)).await?;
             let stage = if is_member { Stage::Member } else { self.stage() };
-            let standing = Standing { address: self.address.clone(), peers: self.peers.clone(), number, stage, is_led };
-            wire::send(&mut stream, &wire::encode(&standing)?).await?;
-            if stage.waits()
+            let status = PeerStatus { address: self.address.clone(), peers: self.peers.clone(), number, stage, is_led };
+            wire::send(&mut stream, &wire::encode(&status)?).await?;
+            if stage.is_waiting()
                 && let Ok(token) = wire::receive(&mut stream).await
             {
                 *self.invitation.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
@@ -247,7 +247,7 @@ impl Discovery {
 
 impl Stage {
     /// Whether a node at this stage accepts a join token.
-    pub fn waits(self) -> bool {
+    pub fn is_waiting(self) -> bool {
         matches!(self, Self::Empty | Self::Claiming | Self::Joining)
     }
 }
@@ -259,7 +259,7 @@ impl Peer {
     /// The connection closed.
     pub async fn invite(mut self, token: &SecretBytes) -> io::Result<()> {
         let sending = wire::send(&mut self.stream, token);
-        tokio::time::timeout(ASK_TIMEOUT, sending).await.map_err(|_| io::ErrorKind::TimedOut)?
+        tokio::time::timeout(QUERY_TIMEOUT, sending).await.map_err(|_| io::ErrorKind::TimedOut)?
     }
 }
 

@@ -27,13 +27,13 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Cluste
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(ClusterError::File { path: path.to_owned(), source }),
     };
-    let wrong = |why: String| ClusterError::Content(format!("{}: {why}", path.display()));
+    let invalid = |why: String| ClusterError::Content(format!("{}: {why}", path.display()));
     // Check the format first, because a newer one may have unknown fields.
-    let Head { format } = serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
+    let Head { format } = serde_json::from_slice(&text).map_err(|error| invalid(error.to_string()))?;
     if format != FORMAT {
-        return Err(wrong(format!("format {format} is from a newer version of keyward; upgrade to use it")));
+        return Err(invalid(format!("format {format} is from a newer version of keyward; upgrade to use it")));
     }
-    serde_json::from_slice(&text).map(Some).map_err(|error| wrong(error.to_string()))
+    serde_json::from_slice(&text).map(Some).map_err(|error| invalid(error.to_string()))
 }
 
 #[cfg(test)]
@@ -52,7 +52,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file.json");
         assert_eq!(read::<Known>(&path).unwrap(), None);
-        for (text, told) in [
+        for (text, expected) in [
             (r#"{"format":2,"name":"n","more":1}"#, "format 2 is from a newer version"),
             (r#"{"format":1,"name":"n","more":1}"#, "unknown field `more`"),
             (r#"{"name":"n"}"#, "missing field `format`"),
@@ -60,7 +60,7 @@ mod tests {
         ] {
             fs::write(&path, text).unwrap();
             let error = read::<Known>(&path).unwrap_err().to_string();
-            assert!(error.contains(told) && error.contains("file.json"), "{text}: {error}");
+            assert!(error.contains(expected) && error.contains("file.json"), "{text}: {error}");
         }
         fs::write(&path, r#"{"format":1,"name":"n"}"#).unwrap();
         assert_eq!(read(&path).unwrap(), Some(Known { format: 1, name: "n".into() }));

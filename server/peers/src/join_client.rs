@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Clock, Entropy, Secret, SecretBytes};
 use keyward_node::config::{Config, Tls};
 use keyward_node::files::write_private;
-use keyward_node::identity::{Drafted, IdentityError};
+use keyward_node::identity::{NewIdentity, IdentityError};
 use keyward_node::{build, files, identity};
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
@@ -22,17 +22,17 @@ use super::{authority, tls, waiting};
 use crate::certificate::CertificateError;
 use crate::dialer::DIAL_TIMEOUT;
 use crate::node::ClusterError;
-use crate::pending::{Pending, SealKey};
+use crate::pending::{PendingJoin, SealKey};
 use crate::token::{EXPORTER, JoinToken, TokenError};
-use crate::wire::{Answer, Join, Place, Request, Welcome, Why};
+use crate::wire::{JoinResponse, Join, NodeInfo, Request, Welcome, RejectReason};
 use crate::{certificate, node, pending, wire};
 
 /// Timeout for one node's response. It writes to the log before responding.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of redirects to the leader.
-const HOPS_MAX: usize = 4;
+const REDIRECTS_MAX: usize = 4;
 /// Retry delay and maximum number of attempts while the cluster has no leader.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 const ROUNDS_MAX: usize = 20;
 
 /// An error joining a cluster. Every message suggests a fix.
@@ -48,7 +48,7 @@ pub enum JoinError {
     Expired(String),
     /// The data directory is not empty.
     #[error("{folder}: {why}")]
-    Folder {
+    DataDirectory {
         /// The directory's path.
         folder: PathBuf,
         /// Its content and the suggested fix.
@@ -56,7 +56,7 @@ pub enum JoinError {
     },
     /// This node's address or key file is unusable.
     #[error("{0}")]
-    Place(String),
+    LocalSetup(String),
     /// No node listed in the token could be reached.
     #[error("no node of the cluster could be reached:\n{0}")]
     Unreachable(String),
@@ -64,7 +64,7 @@ pub enum JoinError {
     #[error("the cluster rejected this node: {text}")]
     Refused {
         /// The kind of rejection.
-        why: Why,
+        why: RejectReason,
         /// The cluster's message.
         text: String,
     },
@@ -91,11 +91,11 @@ pub enum JoinError {
 }
 
 /// Outcome of a join request to one node.
-enum Said {
+enum JoinOutcome {
     Welcome(Box<Welcome>),
-    Elsewhere(String),
+    Redirect(String),
     /// The node is temporarily unavailable.
-    Later(String),
+    RetryLater(String),
 }
 
 /// Joins the cluster of `token` and prepares the data directory for startup. The directory must be empty or left by an
@@ -106,35 +106,35 @@ enum Said {
 /// data needed to retry.
 pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entropy) -> Result<(), JoinError> {
     let token = JoinToken::parse(token)?;
-    let kept = Pending::read(&config.data)?;
-    if kept.is_none() {
+    let stored = PendingJoin::read(&config.data)?;
+    if stored.is_none() {
         pending::sweep(&config.data);
     }
-    if kept.is_none() && !check_folder(config, &token)? {
+    if stored.is_none() && !check_data_dir(config, &token)? {
         return Ok(()); // already joined
     }
-    if let Some(other) = kept.as_ref().filter(|kept| kept.cluster != token.cluster) {
+    if let Some(other) = stored.as_ref().filter(|stored| stored.cluster != token.cluster) {
         let why = format!(
             "it began to join another cluster ({})\nempty it, if it is no longer needed",
             other.cluster.to_uuid()
         );
-        return Err(JoinError::Folder { folder: config.data.clone(), why });
+        return Err(JoinError::DataDirectory { folder: config.data.clone(), why });
     }
     if clock.now() >= token.expires {
         return Err(JoinError::Expired(token.expires.rfc3339()));
     }
-    let place = place(config)?;
-    if let Some(name) = token.name.as_ref().filter(|name| **name != place.name) {
-        return Err(JoinError::Refused { why: Why::Name, text: wrong_name(name, &place.name) });
+    let node_info = place(config)?;
+    if let Some(name) = token.name.as_ref().filter(|name| **name != node_info.name) {
+        return Err(JoinError::Refused { why: RejectReason::Name, text: wrong_name(name, &node_info.name) });
     }
-    let mut pending = match kept {
-        Some(kept) => kept,
+    let mut pending = match stored {
+        Some(stored) => stored,
         // Keep the identity it had while waiting, so that its audit trail continues.
-        None if waiting::is_marked(&config.data) => Pending {
-            identity: Drafted::of_folder(&config.data)?,
-            ..Pending::draw(token.cluster, SealKey::wanted(config), entropy)?
+        None if waiting::is_marked(&config.data) => PendingJoin {
+            identity: NewIdentity::load(&config.data)?,
+            ..PendingJoin::generate(token.cluster, SealKey::wanted(config), entropy)?
         },
-        None => Pending::draw(token.cluster, SealKey::wanted(config), entropy)?,
+        None => PendingJoin::generate(token.cluster, SealKey::wanted(config), entropy)?,
     };
     let seal_key = prepare(config, &mut pending, entropy).inspect_err(|_| {
         if !pending.is_resumed {
@@ -147,29 +147,29 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
         incarnation: identity::FIRST_INCARNATION,
         seal_key: seal_key.map(|key| Secret::new(STANDARD.encode(key.expose()))),
         now: clock.now().0,
-        place,
+        place: node_info,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| JoinError::File { path: "runtime".into(), source })?;
     let mut unanswered = false;
-    let welcome = runtime.block_on(ask(&token, &request, &mut unanswered)).inspect_err(|_| {
+    let welcome = runtime.block_on(request_join(&token, &request, &mut unanswered)).inspect_err(|_| {
         // A node that was rejected or reached no member has not joined, unless an earlier request was accepted.
         if !pending.is_resumed && !unanswered {
             pending::undo(config, pending.seal_key);
         }
     })?;
-    keep(config, &token, pending, &request.place, &welcome)
+    save_membership(config, &token, pending, &request.place, &welcome)
 }
 
 /// Stores the results of a successful join.
-fn keep(
+fn save_membership(
     config: &Config,
     token: &JoinToken,
-    pending: Pending,
-    place: &Place,
+    pending: PendingJoin,
+    node_info: &NodeInfo,
     welcome: &Welcome,
 ) -> Result<(), JoinError> {
-    let Pending { identity, applicant, seal_key, .. } = pending;
+    let PendingJoin { identity, applicant, seal_key, .. } = pending;
     let (leaf, trusted) = certificates(token, welcome)?;
     let ca = trusted
         .first()
@@ -177,26 +177,26 @@ fn keep(
         .ok_or_else(|| CertificateError::Content("the response contains no authority".into()))?;
     let file = applicant.file(&leaf);
     let held = applicant.receive(leaf, ca)?;
-    if held.facts.cluster != token.cluster || held.facts.number != identity.number() {
+    if held.info.cluster != token.cluster || held.info.number != identity.number() {
         return Err(CertificateError::Content("the cluster gave a certificate of another node".into()).into());
     }
 
     let folder = config.data.join("cluster");
-    identity.keep(&config.data)?;
+    identity.save(&config.data)?;
     if let (Some(api), Tls::LocalCa) = (&welcome.api_authority, config.listen.tls) {
         let folder = config.data.join("tls");
-        files::make_folder(&folder).map_err(at(&folder))?;
+        files::create_private_dir(&folder).map_err(at(&folder))?;
         for (name, text) in [("ca.key", api.key.expose()), ("ca.pem", &api.certificate)] {
             let path = folder.join(name);
             write_private(&path, text.as_bytes()).map_err(at(&path))?;
         }
     }
-    certificate::keep_authorities(&folder, &trusted)?;
-    certificate::keep(&folder, &file)?;
-    let port = place.node_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    certificate::save_authorities(&folder, &trusted)?;
+    certificate::save(&folder, &file)?;
+    let port = node_info.node_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let port = port.filter(|_| config.cluster.advertise.is_none());
     node::write_state(&folder, (token.cluster, identity::FIRST_INCARNATION), port, Some(token.id))?;
-    pending::forget(&config.data).map_err(at(&folder))?;
+    pending::remove(&config.data).map_err(at(&folder))?;
     if let (Some(seal_key), false) = (seal_key, welcome.unseals) {
         seal_key.discard(config);
     }
@@ -218,9 +218,9 @@ pub fn wrong_name(expected: &str, name: &str) -> String {
 
 /// Checks that the directory is usable: existing data is never overwritten or merged. Returns `false` if it already
 /// joined with this token.
-fn check_folder(config: &Config, token: &JoinToken) -> Result<bool, JoinError> {
+fn check_data_dir(config: &Config, token: &JoinToken) -> Result<bool, JoinError> {
     let folder = &config.data;
-    let refuse = |why: String| Err(JoinError::Folder { folder: folder.clone(), why });
+    let refuse = |why: String| Err(JoinError::DataDirectory { folder: folder.clone(), why });
     let mut entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
@@ -253,21 +253,21 @@ fn check_folder(config: &Config, token: &JoinToken) -> Result<bool, JoinError> {
 
 /// Determines this node's name and addresses. An ephemeral port is fixed now, because it is advertised to the other
 /// nodes.
-fn place(config: &Config) -> Result<Place, JoinError> {
-    let wrong = |text: &str| JoinError::Place(text.to_owned());
+fn place(config: &Config) -> Result<NodeInfo, JoinError> {
+    let invalid = |text: &str| JoinError::LocalSetup(text.to_owned());
     let node_address = match &config.cluster.advertise {
         Some(address) => address.clone(),
         None => {
             let mut address = node::wanted_address(config);
             if address.ip().is_unspecified() {
-                return Err(wrong(
+                return Err(invalid(
                     "the node port listens on all addresses: set the one that other nodes use with \
                      cluster.advertise = \"host:port\"",
                 ));
             }
             // Also detects an address in use before the token is spent.
             let listener = node::bind(address).map_err(|source| {
-                JoinError::Place(format!(
+                JoinError::LocalSetup(format!(
                     "cannot listen on {address} for other nodes: {source}\nchoose another cluster.listen"
                 ))
             })?;
@@ -279,7 +279,7 @@ fn place(config: &Config) -> Result<Place, JoinError> {
     let api_address =
         config.cluster.api_address.clone().unwrap_or_else(|| format!("{scheme}://{}", config.listen.address));
     let (version, format) = (Some(build::VERSION.to_owned()), Some(build::FORMAT));
-    Ok(Place { name: node::node_name(config), node_address, api_address, version, format })
+    Ok(NodeInfo { name: node::node_name(config), node_address, api_address, version, format })
 }
 
 /// Stores the pending request and returns this node's seal key.
@@ -288,17 +288,17 @@ fn place(config: &Config) -> Result<Place, JoinError> {
 /// generate a key is stored before the key, so that files left by a crash can be identified.
 fn prepare(
     config: &Config,
-    pending: &mut Pending,
+    pending: &mut PendingJoin,
     entropy: &dyn Entropy,
 ) -> Result<Option<Secret<[u8; 32]>>, JoinError> {
     if !pending.is_resumed {
-        pending.keep(&config.data)?;
+        pending.save(&config.data)?;
     }
     let Some(from) = pending.seal_key else { return Ok(None) };
     let key = seal_key(config, from, entropy)?;
     if from == SealKey::Wanted {
         pending.seal_key = Some(SealKey::Drawn);
-        pending.keep(&config.data)?;
+        pending.save(&config.data)?;
     }
     Ok(Some(key))
 }
@@ -308,13 +308,13 @@ fn prepare(
 fn seal_key(config: &Config, from: SealKey, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, JoinError> {
     let path = config.key_file();
     if from != SealKey::Wanted && !path.exists() {
-        return Err(JoinError::Place(format!(
+        return Err(JoinError::LocalSetup(format!(
             "{}: the key file used in this node's earlier join request is missing\n\
              put it back, or empty the data folder, and join again",
             path.display()
         )));
     }
-    keyward_node::key_file::ensure(config, entropy).map_err(|error| JoinError::Place(error.to_string()))
+    keyward_node::key_file::ensure(config, entropy).map_err(|error| JoinError::LocalSetup(error.to_string()))
 }
 
 /// Decodes the leaf certificate and trusted authorities from the response. The first authority signed the leaf and must
@@ -345,28 +345,28 @@ fn certificates(
 
 /// Sends the request to each address in the token, following redirects, until it reaches the leader. Sets `unanswered`
 /// if a node may have admitted this one without confirming it.
-async fn ask(token: &JoinToken, request: &Join, unanswered: &mut bool) -> Result<Box<Welcome>, JoinError> {
-    let mut said = String::new();
+async fn request_join(token: &JoinToken, request: &Join, unanswered: &mut bool) -> Result<Box<Welcome>, JoinError> {
+    let mut errors = String::new();
     for round in 0..ROUNDS_MAX {
         if round > 0 {
-            tokio::time::sleep(AGAIN_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        said.clear();
+        errors.clear();
         let mut later = false;
         for address in &token.addresses {
             let mut address = address.clone();
-            for _ in 0..HOPS_MAX {
-                match ask_one(token, request, &address, unanswered).await {
-                    Ok(Said::Welcome(welcome)) => return Ok(welcome),
-                    Ok(Said::Elsewhere(leader)) => address = leader,
-                    Ok(Said::Later(text)) => {
+            for _ in 0..REDIRECTS_MAX {
+                match request_join_at(token, request, &address, unanswered).await {
+                    Ok(JoinOutcome::Welcome(welcome)) => return Ok(welcome),
+                    Ok(JoinOutcome::Redirect(leader)) => address = leader,
+                    Ok(JoinOutcome::RetryLater(text)) => {
                         later = true;
-                        said.push_str(&format!("  {address}: {text}\n"));
+                        errors.push_str(&format!("  {address}: {text}\n"));
                         break;
                     }
-                    Err(Failed::Refused(error)) => return Err(error),
-                    Err(Failed::Unreachable(text)) => {
-                        said.push_str(&format!("  {address}: {text}\n"));
+                    Err(AttemptError::Refused(error)) => return Err(error),
+                    Err(AttemptError::Unreachable(text)) => {
+                        errors.push_str(&format!("  {address}: {text}\n"));
                         break;
                     }
                 }
@@ -376,17 +376,17 @@ async fn ask(token: &JoinToken, request: &Join, unanswered: &mut bool) -> Result
             break;
         }
     }
-    Err(JoinError::Unreachable(said.trim_end().to_owned()))
+    Err(JoinError::Unreachable(errors.trim_end().to_owned()))
 }
 
-enum Failed {
+enum AttemptError {
     Unreachable(String),
     Refused(JoinError),
 }
 
-async fn ask_one(token: &JoinToken, request: &Join, address: &str, unanswered: &mut bool) -> Result<Said, Failed> {
+async fn request_join_at(token: &JoinToken, request: &Join, address: &str, unanswered: &mut bool) -> Result<JoinOutcome, AttemptError> {
     let was_unanswered = *unanswered;
-    let (config, name) = tls::pinned(token.cluster, token.authority).map_err(|error| Failed::Refused(error.into()))?;
+    let (config, name) = tls::pinned(token.cluster, token.authority).map_err(|error| AttemptError::Refused(error.into()))?;
     let exchange = async {
         let mut stream = connect(config, name, address).await?;
         let exporter = stream.get_ref().1.export_keying_material([0; 32], EXPORTER, None);
@@ -394,22 +394,22 @@ async fn ask_one(token: &JoinToken, request: &Join, address: &str, unanswered: &
         let message = Request::join(token.id, request, |body| token.proof(&exporter, body))?;
         *unanswered = true;
         wire::send(&mut stream, &message).await?;
-        let answer: SecretBytes = wire::receive(&mut stream).await?;
-        Answer::decode(&answer)
+        let response: SecretBytes = wire::receive(&mut stream).await?;
+        JoinResponse::decode(&response)
     };
-    let answer = match tokio::time::timeout(ANSWER_TIMEOUT, exchange).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(error)) => return Err(Failed::Unreachable(explain(&error))),
-        Err(_) => return Err(Failed::Unreachable("no answer in time".into())),
+    let response = match tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await {
+        Ok(Ok(response)) => response,
+        Ok(Err(error)) => return Err(AttemptError::Unreachable(explain(&error))),
+        Err(_) => return Err(AttemptError::Unreachable("no answer in time".into())),
     };
     // A busy node may still process the request later.
-    let is_no = !matches!(answer, Answer::Welcome(_) | Answer::Refused { why: Why::Busy, .. });
-    *unanswered = was_unanswered || !is_no;
-    match answer {
-        Answer::Welcome(welcome) => Ok(Said::Welcome(welcome)),
-        Answer::Elsewhere { node_address } => Ok(Said::Elsewhere(node_address)),
-        Answer::Refused { why: Why::Busy, text } => Ok(Said::Later(text)),
-        Answer::Refused { why, text } => Err(Failed::Refused(JoinError::Refused { why, text })),
+    let is_rejected = !matches!(response, JoinResponse::Welcome(_) | JoinResponse::Refused { why: RejectReason::Busy, .. });
+    *unanswered = was_unanswered || !is_rejected;
+    match response {
+        JoinResponse::Welcome(welcome) => Ok(JoinOutcome::Welcome(welcome)),
+        JoinResponse::Elsewhere { node_address } => Ok(JoinOutcome::Redirect(node_address)),
+        JoinResponse::Refused { why: RejectReason::Busy, text } => Ok(JoinOutcome::RetryLater(text)),
+        JoinResponse::Refused { why, text } => Err(AttemptError::Refused(JoinError::Refused { why, text })),
     }
 }
 
@@ -427,7 +427,7 @@ fn explain(error: &io::Error) -> String {
     use rustls::CertificateError as Bad;
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match tls {
-        _ if tls::is_of_another(error) => "the server there is not in the cluster that made the join token".into(),
+        _ if tls::is_foreign_cluster(error) => "the server there is not in the cluster that made the join token".into(),
         Some(rustls::Error::InvalidCertificate(
             Bad::Expired | Bad::ExpiredContext { .. } | Bad::NotValidYet | Bad::NotValidYetContext { .. },
         )) => "its certificate is not valid by this machine's clock: compare the clocks of the machines".into(),

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use keyward_wire::answer::Body;
+use keyward_wire::response::Body;
 use tokio::time::{Instant, timeout};
 
 use crate::dialer::dial;
-use crate::tls::{Lane, Trust};
+use crate::tls::{PeerProtocol, Trust};
 
 /// Timeout for connecting to the leader, and the delay before retrying after a failure.
-const DIAL_MAX: Duration = Duration::from_secs(1);
-const DIAL_AGAIN_AFTER: Duration = Duration::from_millis(250);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const REDIAL_DELAY: Duration = Duration::from_millis(250);
 /// Keep-alive ping interval and timeout.
-const LINK_SILENCE: Duration = Duration::from_secs(1);
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// HTTP/2 flow control windows per connection and per request.
 pub const LINK_WINDOW_BYTES: u32 = 8 << 20;
 /// The HTTP/2 flow control window of one forwarded request.
@@ -42,26 +42,26 @@ struct Link {
 impl LeaderLink {
     /// Returns a sender for `leader`, connecting to the address from `target` if needed. `None` if it is unreachable or
     /// no longer the leader.
-    pub async fn to(
+    pub async fn sender_for(
         &self,
         leader: u64,
-        leads: impl Fn() -> bool,
-        place: impl FnOnce() -> Option<(Arc<Trust>, String)>,
+        is_leader: impl Fn() -> bool,
+        target: impl FnOnce() -> Option<(Arc<Trust>, String)>,
     ) -> Option<Sender> {
         if let Some(sender) = self.open(leader) {
             return Some(sender);
         }
-        let _turn = self.dialing.lock().await;
+        let _guard = self.dialing.lock().await;
         if let Some(sender) = self.open(leader) {
             return Some(sender);
         }
         // Callers that waited for the lock need not redial an unreachable or former leader.
-        let failed_lately = |(node, at): (u64, Instant)| node == leader && at.elapsed() < DIAL_AGAIN_AFTER;
-        if !leads() || self.failed.get().is_some_and(failed_lately) {
+        let failed_lately = |(node, at): (u64, Instant)| node == leader && at.elapsed() < REDIAL_DELAY;
+        if !is_leader() || self.failed.get().is_some_and(failed_lately) {
             return None;
         }
-        let (trust, address) = place()?;
-        let dialled = timeout(DIAL_MAX, dial(&trust, Lane::Api, leader, &address)).await;
+        let (trust, address) = target()?;
+        let dialled = timeout(CONNECT_TIMEOUT, dial(&trust, PeerProtocol::Api, leader, &address)).await;
         let stream = match dialled.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())) {
             Ok(stream) => stream,
             Err(error) => {
@@ -73,8 +73,8 @@ impl LeaderLink {
         let mut builder = http2::Builder::new(LocalExecutor);
         builder
             .timer(TokioTimer::new())
-            .keep_alive_interval(LINK_SILENCE)
-            .keep_alive_timeout(LINK_SILENCE)
+            .keep_alive_interval(KEEP_ALIVE)
+            .keep_alive_timeout(KEEP_ALIVE)
             .initial_connection_window_size(LINK_WINDOW_BYTES)
             .initial_stream_window_size(REQUEST_WINDOW_BYTES);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.ok()?;

@@ -25,9 +25,9 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::{StartHandshake, TlsStream};
 
 use super::{discovery, rows};
-use crate::movable::Movable;
+use crate::movable::MovableStream;
 use crate::node::Cluster;
-use crate::tls::{Lane, Trust};
+use crate::tls::{PeerProtocol, Trust};
 
 /// Time for a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum unauthenticated connections; beyond it, one is evicted. Members authenticate in milliseconds and must get
 /// through a flood.
-const STRANGERS_MAX: usize = 128;
+const PENDING_MAX: usize = 128;
 /// Maximum concurrent join connections; beyond it, one is evicted.
 const JOINING_MAX: usize = 8;
 /// Maximum forwarding connections. Each member opens one per thread.
@@ -45,28 +45,28 @@ const RENEWING_MAX: usize = 16;
 
 /// Connection slots reserved for members.
 #[derive(Debug, Default)]
-pub struct Seats {
+pub struct MemberSlots {
     links: Arc<AtomicUsize>,
     renewing: Arc<AtomicUsize>,
 }
 
 /// One member connection slot, released on drop.
 #[derive(Debug)]
-pub struct Seat(Arc<AtomicUsize>);
+pub struct MemberSlot(Arc<AtomicUsize>);
 
 /// Bounded set of unauthenticated connections, with eviction so that one source cannot lock out the others.
 #[derive(Debug, Clone)]
-struct Strangers {
+struct PendingConnections {
     max: usize,
-    door: Arc<Mutex<Door>>,
+    table: Arc<Mutex<PendingTable>>,
 }
 
 #[derive(Debug, Default)]
-struct Door {
+struct PendingTable {
     /// Total number of connections admitted.
     count: u64,
     /// Current connections, including evicted ones that are not yet dropped.
-    here: usize,
+    open: usize,
     /// Evictable connections by number: the source, and a duplicate socket handle since the connection may be on any
     /// thread.
     waiting: BTreeMap<u64, (IpAddr, Socket)>,
@@ -74,108 +74,108 @@ struct Door {
 
 /// An unauthenticated connection. Dropped when it authenticates or closes.
 #[derive(Debug)]
-pub struct Stranger {
-    strangers: Strangers,
+pub struct PendingConnection {
+    pending_set: PendingConnections,
     number: u64,
 }
 
-impl Strangers {
+impl PendingConnections {
     fn of(max: usize) -> Self {
-        Self { max, door: Arc::default() }
+        Self { max, table: Arc::default() }
     }
 
-    fn door(&self) -> MutexGuard<'_, Door> {
-        self.door.lock().unwrap_or_else(PoisonError::into_inner)
+    fn table(&self) -> MutexGuard<'_, PendingTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Admits a connection from `source`. Over the limit, evicts one from the source with the most connections.
-    fn admit(&self, source: IpAddr, stream: &impl AsFd, entropy: &dyn Entropy) -> io::Result<Stranger> {
+    fn admit(&self, source: IpAddr, stream: &impl AsFd, entropy: &dyn Entropy) -> io::Result<PendingConnection> {
         let handle = SockRef::from(stream).try_clone()?;
-        let mut door = self.door();
-        if door.here >= 2 * self.max {
+        let mut table = self.table();
+        if table.open >= 2 * self.max {
             return Err(full());
         }
-        door.here += 1;
-        door.count += 1;
-        let number = door.count;
-        door.waiting.insert(number, (place(source), handle));
-        if door.waiting.len() > self.max
-            && let Some((_, one)) = door.one_of_the_crowd(entropy).and_then(|number| door.waiting.remove(&number))
+        table.open += 1;
+        table.count += 1;
+        let number = table.count;
+        table.waiting.insert(number, (source_group(source), handle));
+        if table.waiting.len() > self.max
+            && let Some((_, one)) = table.pick_victim(entropy).and_then(|number| table.waiting.remove(&number))
         {
             // It may already be closed.
             drop(one.shutdown(Shutdown::Both));
         }
-        drop(door);
-        Ok(Stranger { strangers: self.clone(), number })
+        drop(table);
+        Ok(PendingConnection { pending_set: self.clone(), number })
     }
 }
 
-impl Stranger {
+impl PendingConnection {
     /// Marks the connection as authenticated, which exempts it from eviction.
-    pub fn recognise(&self) {
-        self.strangers.door().waiting.remove(&self.number);
+    pub fn mark_authenticated(&self) {
+        self.pending_set.table().waiting.remove(&self.number);
     }
 }
 
-impl Door {
+impl PendingTable {
     /// Picks a connection from the busiest sources. The choice is random, so a client that retries eventually gets
     /// through any flood.
-    fn one_of_the_crowd(&self, entropy: &dyn Entropy) -> Option<u64> {
+    fn pick_victim(&self, entropy: &dyn Entropy) -> Option<u64> {
         let mut from = BTreeMap::<_, Vec<_>>::new();
-        for (number, (place, _)) in &self.waiting {
-            from.entry(place).or_default().push(*number);
+        for (number, (source_group, _)) in &self.waiting {
+            from.entry(source_group).or_default().push(*number);
         }
         let most = from.values().map(Vec::len).max()?;
-        let crowd: Vec<_> = from.into_values().filter(|numbers| numbers.len() == most).flatten().collect();
-        let mut drawn = [0; 8];
-        entropy.fill(&mut drawn);
-        let drawn = u64::from_le_bytes(drawn) % crowd.len() as u64;
-        crowd.get(usize::try_from(drawn).ok()?).copied()
+        let candidates: Vec<_> = from.into_values().filter(|numbers| numbers.len() == most).flatten().collect();
+        let mut random = [0; 8];
+        entropy.fill(&mut random);
+        let random = u64::from_le_bytes(random) % candidates.len() as u64;
+        candidates.get(usize::try_from(random).ok()?).copied()
     }
 }
 
 /// Groups IPv6 addresses by /64, since one machine can use the whole prefix.
-fn place(source: IpAddr) -> IpAddr {
+fn source_group(source: IpAddr) -> IpAddr {
     match source.to_canonical() {
         IpAddr::V6(address) => IpAddr::from((u128::from(address) >> 64 << 64).to_be_bytes()),
         v4 @ IpAddr::V4(_) => v4,
     }
 }
 
-impl Drop for Stranger {
+impl Drop for PendingConnection {
     fn drop(&mut self) {
-        let mut door = self.strangers.door();
-        door.here -= 1;
-        door.waiting.remove(&self.number);
+        let mut table = self.pending_set.table();
+        table.open -= 1;
+        table.waiting.remove(&self.number);
     }
 }
 
-impl Seats {
+impl MemberSlots {
     /// Acquires a slot for a member connection on `lane`.
-    fn take(&self, lane: Lane) -> io::Result<Seat> {
-        let (seats, max) = if lane == Lane::Api { (&self.links, LINKS_MAX) } else { (&self.renewing, RENEWING_MAX) };
-        let taken = seats.fetch_add(1, Ordering::Relaxed);
-        let seat = Seat(Arc::clone(seats));
-        if taken < max { Ok(seat) } else { Err(full()) }
+    fn take(&self, lane: PeerProtocol) -> io::Result<MemberSlot> {
+        let (slots, max) = if lane == PeerProtocol::Api { (&self.links, LINKS_MAX) } else { (&self.renewing, RENEWING_MAX) };
+        let taken = slots.fetch_add(1, Ordering::Relaxed);
+        let slot = MemberSlot(Arc::clone(slots));
+        if taken < max { Ok(slot) } else { Err(full()) }
     }
 }
 
-impl Drop for Seat {
+impl Drop for MemberSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// An inbound connection of known protocol, to be passed to an API worker.
-pub struct Knock {
-    lane: Lane,
+pub struct InboundConnection {
+    lane: PeerProtocol,
     accepted: Accepted,
     stream: std::net::TcpStream,
     source: SocketAddr,
-    stranger: Stranger,
+    unauthenticated: PendingConnection,
 }
 
-impl std::fmt::Debug for Knock {
+impl std::fmt::Debug for InboundConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Knock").field("lane", &self.lane).field("source", &self.source).finish_non_exhaustive()
     }
@@ -183,7 +183,7 @@ impl std::fmt::Debug for Knock {
 
 /// A connection whose handshake a worker has completed.
 #[derive(Debug)]
-pub enum Visitor {
+pub enum AcceptedConnection {
     /// A member that forwards requests of its clients.
     Forwarding(MemberConnection),
     /// A node that wants a certificate.
@@ -202,54 +202,54 @@ pub struct MemberConnection {
     /// The connection, on the worker's own runtime.
     pub stream: TlsStream<TcpStream>,
     /// The connection's slot.
-    pub seat: Seat,
+    pub slot: MemberSlot,
 }
 
 /// The requester of a certificate, and its connection slot.
 #[derive(Debug)]
-pub enum Applicant {
+pub enum CertificateRequester {
     /// A node that wants to join.
-    New(Stranger),
+    New(PendingConnection),
     /// A member renewing its certificate.
-    Member(u64, Seat),
+    Member(u64, MemberSlot),
 }
 
 /// A connection of a node that wants a certificate.
 #[derive(Debug)]
 pub struct JoiningConnection {
     /// The requester.
-    pub applicant: Applicant,
+    pub applicant: CertificateRequester,
     /// The source address.
     pub source: IpAddr,
     /// The connection.
     pub stream: TlsStream<TcpStream>,
 }
 
-impl Knock {
+impl InboundConnection {
     /// Completes the handshake on the calling worker's runtime. A member takes one of `slots`.
     ///
     /// # Errors
     /// The handshake fails, or a required certificate is missing.
-    pub async fn admit(self, trust: &Trust, seats: &Seats) -> io::Result<Visitor> {
-        let Self { lane, accepted, stream, source, stranger: unknown } = self;
+    pub async fn admit(self, trust: &Trust, slots: &MemberSlots) -> io::Result<AcceptedConnection> {
+        let Self { lane, accepted, stream, source, unauthenticated: pending } = self;
         let handshake = StartHandshake::from_parts(accepted, TcpStream::from_std(stream)?);
-        let (stream, peer) = shake(handshake, trust, lane).await?;
+        let (stream, peer) = finish_handshake(handshake, trust, lane).await?;
         let source = source.ip();
         match (lane, peer) {
-            (Lane::Join, _) => {
-                Ok(Visitor::Joining(JoiningConnection { applicant: Applicant::New(unknown), source, stream }))
+            (PeerProtocol::Join, _) => {
+                Ok(AcceptedConnection::Joining(JoiningConnection { applicant: CertificateRequester::New(pending), source, stream }))
             }
-            (Lane::Renew, Some(peer)) => {
-                let applicant = Applicant::Member(peer, seats.take(lane)?);
-                Ok(Visitor::Joining(JoiningConnection { applicant, source, stream }))
+            (PeerProtocol::Renew, Some(peer)) => {
+                let applicant = CertificateRequester::Member(peer, slots.take(lane)?);
+                Ok(AcceptedConnection::Joining(JoiningConnection { applicant, source, stream }))
             }
-            (Lane::Unseal, Some(peer)) => {
-                Ok(Visitor::Sealed(MemberConnection { peer, source, stream, seat: seats.take(lane)? }))
+            (PeerProtocol::Unseal, Some(peer)) => {
+                Ok(AcceptedConnection::Sealed(MemberConnection { peer, source, stream, slot: slots.take(lane)? }))
             }
-            (Lane::Api, Some(peer)) => {
-                Ok(Visitor::Forwarding(MemberConnection { peer, source, stream, seat: seats.take(lane)? }))
+            (PeerProtocol::Api, Some(peer)) => {
+                Ok(AcceptedConnection::Forwarding(MemberConnection { peer, source, stream, slot: slots.take(lane)? }))
             }
-            (Lane::Api | Lane::Raft | Lane::Renew | Lane::Unseal, _) => Err(stranger()),
+            (PeerProtocol::Api | PeerProtocol::Raft | PeerProtocol::Renew | PeerProtocol::Unseal, _) => Err(unauthenticated()),
         }
     }
 }
@@ -258,16 +258,16 @@ fn full() -> io::Error {
     io::Error::new(io::ErrorKind::QuotaExceeded, "too many concurrent connections to the node port")
 }
 
-fn stranger() -> io::Error {
+fn unauthenticated() -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, "no certificate of a member of this cluster was presented")
 }
 
 /// Completes a handshake whose `ClientHello` named `lane`. Also returns the peer's Raft ID, if it presented a
 /// certificate.
-async fn shake<S: AsyncRead + AsyncWrite + Unpin>(
+async fn finish_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     handshake: StartHandshake<S>,
     trust: &Trust,
-    lane: Lane,
+    lane: PeerProtocol,
 ) -> io::Result<(TlsStream<S>, Option<u64>)> {
     let handshake = handshake.into_stream(Arc::clone(trust.server()));
     let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| io::ErrorKind::TimedOut)??;
@@ -277,7 +277,7 @@ async fn shake<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let peer = match connection.peer_certificates() {
         None => None,
-        shown => Some(trust.peer(shown).ok_or_else(stranger)?),
+        shown => Some(trust.peer(shown).ok_or_else(unauthenticated)?),
     };
     Ok((stream, peer))
 }
@@ -291,7 +291,7 @@ pub fn start(
     barrier: Weak<Barrier>,
     store: Store,
     listener: std::net::TcpListener,
-    ends: oneshot::Receiver<()>,
+    shutdown: oneshot::Receiver<()>,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serving = async move {
@@ -299,7 +299,7 @@ pub fn start(
             served = run(cluster, barrier, store, listener) => {
                 drop(served.inspect_err(|error| tracing::error!(error = %error, "the node port cannot be served")));
             }
-            _ = ends => {}
+            _ = shutdown => {}
         }
     };
     std::thread::Builder::new().name("node-port".to_owned()).spawn(move || runtime.block_on(serving)).map(drop)
@@ -312,7 +312,7 @@ async fn run(
     listener: std::net::TcpListener,
 ) -> io::Result<()> {
     let listener = TcpListener::from_std(listener)?;
-    let (strangers, joining) = (Strangers::of(STRANGERS_MAX), Strangers::of(JOINING_MAX));
+    let (pending_set, joining) = (PendingConnections::of(PENDING_MAX), PendingConnections::of(JOINING_MAX));
     loop {
         let (stream, source) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -323,10 +323,10 @@ async fn run(
             }
         };
         let Some(entropy) = barrier.upgrade() else { return Ok(()) };
-        let stranger = match strangers.admit(source.ip(), &stream, entropy.entropy()) {
-            Ok(stranger) => stranger,
+        let unauthenticated = match pending_set.admit(source.ip(), &stream, entropy.entropy()) {
+            Ok(unauthenticated) => unauthenticated,
             Err(error) => {
-                cluster.note_closed();
+                cluster.count_closed();
                 tracing::debug!(error = %error, source = %source, "a connection to the node port was closed");
                 // Yield so that the tasks of evicted connections can finish.
                 tokio::task::yield_now().await;
@@ -336,58 +336,58 @@ async fn run(
         let (cluster, joining) = (Arc::clone(&cluster), joining.clone());
         let (barrier, store) = (Weak::clone(&barrier), store.clone());
         drop(tokio::spawn(async move {
-            if let Err(error) = lead_in(&cluster, (&barrier, &store), stream, source, stranger, &joining).await {
-                cluster.note_closed();
+            if let Err(error) = route_connection(&cluster, (&barrier, &store), stream, source, unauthenticated, &joining).await {
+                cluster.count_closed();
                 tracing::debug!(error = %error, source = %source, "a connection to the node port was closed");
             }
         }));
     }
 }
 
-async fn lead_in(
+async fn route_connection(
     cluster: &Arc<Cluster>,
     (barrier, store): (&Weak<Barrier>, &Store),
     stream: TcpStream,
     source: SocketAddr,
-    unknown: Stranger,
-    joining: &Strangers,
+    pending: PendingConnection,
+    joining: &PendingConnections,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let hello = LazyConfigAcceptor::new(Acceptor::default(), Movable::new(stream));
+    let hello = LazyConfigAcceptor::new(Acceptor::default(), MovableStream::new(stream));
     let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, hello).await.map_err(|_| io::ErrorKind::TimedOut)??;
     let discovers =
-        handshake.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == discovery::tls::LANE));
+        handshake.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == discovery::tls::ALPN_PROTOCOL));
     if let Some(discovery) = cluster.discovery().filter(|_| discovers) {
-        return discovery.answer(handshake, cluster.number(), membership(cluster, barrier, store)?).await;
+        return discovery.respond(handshake, cluster.number(), membership(cluster, barrier, store)?).await;
     }
     let trust = cluster.trust().ok_or_else(|| io::Error::other("this node is not a cluster member"))?;
-    let wanted = handshake.client_hello().alpn().and_then(|mut names| names.find_map(Lane::of));
+    let wanted = handshake.client_hello().alpn().and_then(|mut names| names.find_map(PeerProtocol::of));
     let lane =
         wanted.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no known ALPN protocol was offered"))?;
-    if lane == Lane::Raft {
-        let (mut stream, peer) = shake(handshake, &trust, lane).await?;
-        let peer = peer.ok_or_else(stranger)?;
-        drop(unknown);
-        cluster.refuse_older(trust.shown(stream.get_ref().1.peer_certificates()))?;
-        stream.get_mut().0.leave();
+    if lane == PeerProtocol::Raft {
+        let (mut stream, peer) = finish_handshake(handshake, &trust, lane).await?;
+        let peer = peer.ok_or_else(unauthenticated)?;
+        drop(pending);
+        cluster.reject_older_incarnation(trust.peer_info(stream.get_ref().1.peer_certificates()))?;
+        stream.get_mut().0.detach();
         // A certificate may outlive the membership by a day. If the state is unreadable, neither accept the peer nor
         // report it as removed, which would stop it permanently.
-        let is_gone = store.reader().ok().and_then(|reader| rows::is_gone(&reader, peer).ok());
+        let is_gone = store.reader().ok().and_then(|reader| rows::is_removed(&reader, peer).ok());
         let is_gone = is_gone.ok_or_else(|| io::Error::other("the state cannot be read"))?;
         if let Some(barrier) = barrier.upgrade() {
             let (node, stream) = (barrier.node(), Box::new(stream));
             // Raft's own limits apply from here.
-            if is_gone { node.turn_away(peer, stream) } else { node.accept(peer, stream) }
+            if is_gone { node.accept_removed(peer, stream) } else { node.accept(peer, stream) }
         }
         return Ok(());
     }
     let StartHandshake { accepted, io, .. } = handshake;
     let stream = io.into_std()?;
-    let unknown = match (lane, barrier.upgrade()) {
-        (Lane::Join, Some(barrier)) => joining.admit(source.ip(), &stream, barrier.entropy())?,
-        _ => unknown,
+    let pending = match (lane, barrier.upgrade()) {
+        (PeerProtocol::Join, Some(barrier)) => joining.admit(source.ip(), &stream, barrier.entropy())?,
+        _ => pending,
     };
-    cluster.hand_on(Knock { lane, accepted, stream, source, stranger: unknown })
+    cluster.dispatch(InboundConnection { lane, accepted, stream, source, unauthenticated: pending })
 }
 
 /// Returns whether this node is in a cluster, and whether that cluster has a leader that can admit nodes.
@@ -395,7 +395,7 @@ fn membership(cluster: &Cluster, barrier: &Weak<Barrier>, store: &Store) -> io::
     let barrier = barrier.upgrade().ok_or(io::ErrorKind::NotConnected)?;
     let installation = seal::installation(&store.reader().map_err(io::Error::other)?).map_err(io::Error::other)?;
     let leadership = *barrier.node().leadership().borrow();
-    let is_led = leadership.leader.is_some() && !(leadership.leads && barrier.is_sealed());
+    let is_led = leadership.leader.is_some() && !(leadership.is_leader && barrier.is_sealed());
     Ok((installation.is_some() || cluster.trust().is_some(), is_led))
 }
 
@@ -409,18 +409,18 @@ mod tests {
 
     #[test]
     fn flood_does_not_lock_out_other_sources() {
-        let (strangers, entropy) = (Strangers::of(STRANGERS_MAX), SeededEntropy::new(1));
+        let (pending_set, entropy) = (PendingConnections::of(PENDING_MAX), SeededEntropy::new(1));
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let come = |source: &str| {
+        let connect = |source: &str| {
             let caller = std::net::TcpStream::connect(port.local_addr().unwrap()).unwrap();
             let stream = port.accept().unwrap().0;
-            (caller, strangers.admit(source.parse().unwrap(), &stream, &entropy).unwrap(), stream)
+            (caller, pending_set.admit(source.parse().unwrap(), &stream, &entropy).unwrap(), stream)
         };
-        let waits = |(_, stranger, _): &(_, Stranger, _)| strangers.door().waiting.contains_key(&stranger.number);
-        let elsewhere = [come("2001:db8:0:1::1"), come("192.0.2.1")];
-        let one_machine: Vec<_> = (2..2 * STRANGERS_MAX).map(|last| come(&format!("2001:db8::{last:x}"))).collect();
+        let waits = |(_, unauthenticated, _): &(_, PendingConnection, _)| pending_set.table().waiting.contains_key(&unauthenticated.number);
+        let elsewhere = [connect("2001:db8:0:1::1"), connect("192.0.2.1")];
+        let one_machine: Vec<_> = (2..2 * PENDING_MAX).map(|last| connect(&format!("2001:db8::{last:x}"))).collect();
         assert!(elsewhere.iter().all(waits), "other sources are not evicted");
-        assert_eq!(one_machine.iter().filter(|one| waits(one)).count(), STRANGERS_MAX - elsewhere.len());
+        assert_eq!(one_machine.iter().filter(|one| waits(one)).count(), PENDING_MAX - elsewhere.len());
         for one in &one_machine {
             // Evicted connections are closed; the others have received nothing.
             if !waits(one) {
@@ -428,23 +428,23 @@ mod tests {
             }
         }
         let caller = std::net::TcpStream::connect(port.local_addr().unwrap()).unwrap();
-        let full = strangers.admit("192.0.2.2".parse().unwrap(), &caller, &entropy);
+        let full = pending_set.admit("192.0.2.2".parse().unwrap(), &caller, &entropy);
         assert!(full.is_err(), "evicted connections are not dropped yet");
         let known = one_machine.iter().find(|one| waits(one)).unwrap();
-        known.1.recognise();
+        known.1.mark_authenticated();
         assert!(!waits(known));
         drop(one_machine);
         // With as many sources as slots, no source is the busiest, and a retrying client still gets through.
         let mut everywhere: Vec<_> =
-            (0..STRANGERS_MAX).map(|place| come(&format!("2001:db8:1:{place:x}::1"))).collect();
+            (0..PENDING_MAX).map(|source_group| connect(&format!("2001:db8:1:{source_group:x}::1"))).collect();
         let got_in = (0..20).filter(|_| {
-            let member = come("192.0.2.2");
+            let member = connect("192.0.2.2");
             everywhere.retain(waits);
-            everywhere.extend((0..10).map(|place| come(&format!("2001:db8:2:{place:x}::1"))));
+            everywhere.extend((0..10).map(|source_group| connect(&format!("2001:db8:2:{source_group:x}::1"))));
             waits(&member)
         });
         assert!(got_in.count() > 10);
         drop((everywhere, elsewhere));
-        assert!(strangers.door().waiting.is_empty());
+        assert!(pending_set.table().waiting.is_empty());
     }
 }

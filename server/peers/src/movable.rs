@@ -10,28 +10,28 @@ use tokio::net::TcpStream;
 
 /// A TCP stream that can be re-registered with another runtime.
 #[derive(Debug)]
-pub(crate) struct Movable(Place);
+pub(crate) struct MovableStream(Registration);
 
 #[derive(Debug)]
-enum Place {
+enum Registration {
     /// Registered with the runtime that uses it.
-    Here(TcpStream),
+    Attached(TcpStream),
     /// To be re-registered on next use.
-    Leaving(TcpStream),
+    Detached(TcpStream),
     /// Re-registration failed.
     Lost,
 }
 
-impl Movable {
+impl MovableStream {
     /// Wraps a stream, which stays on its runtime until detached.
     pub(crate) fn new(stream: TcpStream) -> Self {
-        Self(Place::Here(stream))
+        Self(Registration::Attached(stream))
     }
 
     /// Hands the stream to whichever runtime uses it next.
-    pub(crate) fn leave(&mut self) {
-        if let Place::Here(stream) | Place::Leaving(stream) = std::mem::replace(&mut self.0, Place::Lost) {
-            self.0 = Place::Leaving(stream);
+    pub(crate) fn detach(&mut self) {
+        if let Registration::Attached(stream) | Registration::Detached(stream) = std::mem::replace(&mut self.0, Registration::Lost) {
+            self.0 = Registration::Detached(stream);
         }
     }
 
@@ -41,41 +41,41 @@ impl Movable {
     /// An earlier move failed.
     pub(crate) fn into_std(self) -> io::Result<std::net::TcpStream> {
         match self.0 {
-            Place::Here(stream) | Place::Leaving(stream) => stream.into_std(),
-            Place::Lost => Err(io::ErrorKind::NotConnected.into()),
+            Registration::Attached(stream) | Registration::Detached(stream) => stream.into_std(),
+            Registration::Lost => Err(io::ErrorKind::NotConnected.into()),
         }
     }
 
-    fn here(&mut self) -> io::Result<Pin<&mut TcpStream>> {
-        if let Place::Leaving(_) = self.0
-            && let Place::Leaving(stream) = std::mem::replace(&mut self.0, Place::Lost)
+    fn attached(&mut self) -> io::Result<Pin<&mut TcpStream>> {
+        if let Registration::Detached(_) = self.0
+            && let Registration::Detached(stream) = std::mem::replace(&mut self.0, Registration::Lost)
         {
-            self.0 = Place::Here(TcpStream::from_std(stream.into_std()?)?);
+            self.0 = Registration::Attached(TcpStream::from_std(stream.into_std()?)?);
         }
         match &mut self.0 {
-            Place::Here(stream) => Ok(Pin::new(stream)),
-            Place::Leaving(_) | Place::Lost => Err(io::ErrorKind::NotConnected.into()),
+            Registration::Attached(stream) => Ok(Pin::new(stream)),
+            Registration::Detached(_) | Registration::Lost => Err(io::ErrorKind::NotConnected.into()),
         }
     }
 }
 
-impl AsyncRead for Movable {
+impl AsyncRead for MovableStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.here()?.poll_read(cx, buf)
+        self.attached()?.poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Movable {
+impl AsyncWrite for MovableStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.here()?.poll_write(cx, bytes)
+        self.attached()?.poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.here()?.poll_flush(cx)
+        self.attached()?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.here()?.poll_shutdown(cx)
+        self.attached()?.poll_shutdown(cx)
     }
 }
 
@@ -96,21 +96,21 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let far = listener.accept().await.unwrap().0.into_std().unwrap();
-            let mut near = Movable::new(near);
+            let mut near = MovableStream::new(near);
             near.write_all(b"one").await.unwrap();
-            near.leave();
+            near.detach();
             (near, far)
         });
         second.block_on(async {
             let mut far = TcpStream::from_std(far).unwrap();
             near.write_all(b"two").await.unwrap();
-            let mut heard = [0; 6];
-            far.read_exact(&mut heard).await.unwrap();
-            assert_eq!(&heard, b"onetwo");
+            let mut received = [0; 6];
+            far.read_exact(&mut received).await.unwrap();
+            assert_eq!(&received, b"onetwo");
             far.write_all(b"three").await.unwrap();
-            let mut heard = [0; 5];
-            near.read_exact(&mut heard).await.unwrap();
-            assert_eq!(&heard, b"three");
+            let mut received = [0; 5];
+            near.read_exact(&mut received).await.unwrap();
+            assert_eq!(&received, b"three");
         });
         drop(first);
     }

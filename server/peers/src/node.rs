@@ -13,7 +13,7 @@ use keyward_model::{Entropy, Id, Secret};
 use keyward_node::config::Config;
 use keyward_node::identity::{FIRST_INCARNATION, Identity};
 use keyward_node::{build, config, files};
-use keyward_raft::Fresh;
+use keyward_raft::InitMode;
 use keyward_state::{Barrier, StateError};
 use keyward_storage::Store;
 use rustls_pki_types::CertificateDer;
@@ -24,36 +24,36 @@ use tokio::time::Instant;
 
 use super::{document, pending};
 use crate::authority::Subject;
-use crate::certificate::{CertificateError, Facts, Held};
+use crate::certificate::{CertificateError, CertificateInfo, NodeCertificate};
 use crate::discovery::Discovery;
-use crate::listener::{Knock, Seats};
+use crate::listener::{InboundConnection, MemberSlots};
 use crate::recovery::{Recovery, Restore};
-use crate::tenure::Tenure;
+use crate::tenure::LeaderSince;
 use crate::tls::Trust;
-use crate::unseal::hold::Hold;
-use crate::unseal::turns::Turns;
-use crate::wire::Place;
+use crate::unseal::manual_seal::ManualSeal;
+use crate::unseal::rate_limit::UnsealRateLimiter;
+use crate::wire::NodeInfo;
 use crate::{certificate, listener, tls};
 
 /// Accept backlog of the node port.
 const BACKLOG: i32 = 128;
 /// Maximum connections queued for one worker.
-const KNOCKS_MAX: usize = 64;
+const WORKER_QUEUE_MAX: usize = 64;
 /// Invalid join tokens allowed per source address per minute.
-const WRONG_PER_MINUTE_MAX: u32 = 10;
+const INVALID_TOKENS_PER_MINUTE_MAX: u32 = 10;
 /// Maximum number of source addresses tracked for invalid tokens.
 const SOURCES_MAX: usize = 1024;
 /// Maximum number of stored nonces of earlier starts whose incarnation was never confirmed. The node's row may name any
 /// of them, and a node can restart many times while there is no leader. They all fit in one request.
 const STARTS_MAX: usize = 1024;
 /// Maximum number of nodes whose latest incarnation is tracked.
-const SHOWN_MAX: usize = 1024;
+const SEEN_NODES_MAX: usize = 1024;
 /// Minimum interval between log messages about a member that now belongs to another cluster.
-const SAID_AGAIN_AFTER: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// This node's cluster state.
 pub struct Cluster {
-    subject: Me,
+    subject: NodeIds,
     name: String,
     folder: PathBuf,
     wanted: SocketAddr,
@@ -61,26 +61,26 @@ pub struct Cluster {
     discovery: Option<Discovery>,
     trust: ArcSwapOption<Trust>,
     bound: Mutex<Option<SocketAddr>>,
-    workers: RwLock<Vec<mpsc::Sender<Knock>>>,
-    turn: AtomicUsize,
+    workers: RwLock<Vec<mpsc::Sender<InboundConnection>>>,
+    next_worker: AtomicUsize,
     closed: AtomicU64,
-    wrong: Mutex<BTreeMap<IpAddr, (i64, u32)>>,
+    invalid_tokens: Mutex<BTreeMap<IpAddr, (i64, u32)>>,
     /// Members whose address is served by a node of another cluster, and when that was last logged.
-    estranged: Mutex<BTreeMap<u64, Instant>>,
+    foreign_members: Mutex<BTreeMap<u64, Instant>>,
     /// The latest incarnation seen in each node's certificate.
-    shown: Mutex<BTreeMap<u64, u64>>,
+    seen_incarnations: Mutex<BTreeMap<u64, u64>>,
     nudge: Notify,
-    start: Mutex<Start>,
+    start: Mutex<StartState>,
     /// Slots for member connections on the node port, other than Raft's.
-    pub seats: Seats,
+    pub slots: MemberSlots,
     /// Rate limit for members' unseal requests.
-    pub turns: Turns,
+    pub unseal_limiter: UnsealRateLimiter,
     /// Whether this node was sealed manually.
-    pub hold: Hold,
+    pub manual_seal: ManualSeal,
     /// Start of this node's leadership.
-    pub tenure: Tenure,
+    pub leader_since: LeaderSince,
     /// Whether this process has finished requesting a peer unseal. It does not start again.
-    pub done_asking: AtomicBool,
+    pub peer_unseal_done: AtomicBool,
     /// Unfinished recovery from loss of quorum, which made this node the only member.
     recovery: ArcSwapOption<Recovery>,
     /// Serialises turning this node into a cluster member and replacing its certificate.
@@ -89,18 +89,18 @@ pub struct Cluster {
 
 /// The node's identity, without its audit key.
 #[derive(Debug, Clone, Copy)]
-struct Me {
+struct NodeIds {
     node: Id,
     number: u64,
 }
 
 /// Incarnation state of this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Start {
+struct StartState {
     /// The incarnation stored on disk.
     incarnation: u64,
     /// Nonce with which this start requests the next incarnation; `None` once assigned.
-    wants: Option<String>,
+    nonce: Option<String>,
     /// Nonces of earlier starts that received no response.
     before: Vec<String>,
 }
@@ -149,44 +149,44 @@ impl Cluster {
     ///
     /// # Errors
     /// A file is missing or damaged.
-    pub fn of_folder(config: &Config, identity: &Identity, entropy: &dyn Entropy) -> Result<Self, ClusterError> {
+    pub fn load(config: &Config, identity: &Identity, entropy: &dyn Entropy) -> Result<Self, ClusterError> {
         let folder = config.data.join("cluster");
         let file = File::read(&folder)?;
         let recovery = Recovery::read(&folder)?;
         let trust = match file.as_ref().filter(|_| recovery.is_none()) {
             None => None,
             Some(file) => {
-                let (held, trusted) = Held::read(&folder)?.ok_or_else(|| {
+                let (node_certificate, trusted) = NodeCertificate::read(&folder)?.ok_or_else(|| {
                     let path = folder.join("node.pem");
                     ClusterError::File { path, source: io::ErrorKind::NotFound.into() }
                 })?;
-                if held.facts.number != identity.raft_id() || held.facts.cluster.to_uuid() != file.cluster {
+                if node_certificate.info.number != identity.raft_id() || node_certificate.info.cluster.to_uuid() != file.cluster {
                     return Err(ClusterError::Content(format!(
                         "{}: its certificate is not of this node\nwas it copied from another one? a node that joins begins with an empty data folder",
                         folder.display()
                     )));
                 }
-                Some(Arc::new(Trust::new(held, &trusted)?))
+                Some(Arc::new(Trust::new(node_certificate, &trusted)?))
             }
         };
-        let mut drawn = [0; 16];
-        entropy.fill(&mut drawn);
-        let start = Start {
+        let mut random = [0; 16];
+        entropy.fill(&mut random);
+        let start = StartState {
             incarnation: file.as_ref().map_or(FIRST_INCARNATION, |file| file.incarnation),
-            wants: Some(hex::encode(drawn)),
+            nonce: Some(hex::encode(random)),
             before: file.as_ref().map(|file| file.starts.clone()).unwrap_or_default(),
         };
         let mut wanted = wanted_address(config);
         if let (0, Some(port)) = (wanted.port(), file.and_then(|file| file.port)) {
             wanted.set_port(port);
         }
-        let subject = Me { node: identity.node, number: identity.raft_id() };
+        let subject = NodeIds { node: identity.node, number: identity.raft_id() };
         Ok(Self {
             subject,
             name: node_name(config),
-            hold: Hold::of_folder(&folder),
-            tenure: Tenure::default(),
-            done_asking: AtomicBool::new(false),
+            manual_seal: ManualSeal::load(&folder),
+            leader_since: LeaderSince::default(),
+            peer_unseal_done: AtomicBool::new(false),
             folder,
             wanted,
             advertise: config.cluster.advertise.clone(),
@@ -194,15 +194,15 @@ impl Cluster {
             trust: ArcSwapOption::new(trust),
             bound: Mutex::new(None),
             workers: RwLock::default(),
-            turn: AtomicUsize::new(0),
+            next_worker: AtomicUsize::new(0),
             closed: AtomicU64::new(0),
-            wrong: Mutex::default(),
-            estranged: Mutex::default(),
-            shown: Mutex::default(),
+            invalid_tokens: Mutex::default(),
+            foreign_members: Mutex::default(),
+            seen_incarnations: Mutex::default(),
             nudge: Notify::new(),
             start: Mutex::new(start),
-            seats: Seats::default(),
-            turns: Turns::default(),
+            slots: MemberSlots::default(),
+            unseal_limiter: UnsealRateLimiter::default(),
             recovery: ArcSwapOption::from_pointee(recovery),
             changing: tokio::sync::Mutex::new(()),
         })
@@ -233,7 +233,7 @@ impl Cluster {
 
     /// Whether this start has been assigned an incarnation.
     pub fn has_incarnation(&self) -> bool {
-        self.start().wants.is_none()
+        self.start().nonce.is_none()
     }
 
     /// Returns the current incarnation, this start's nonce (until it is assigned an incarnation), and the nonces of
@@ -241,28 +241,28 @@ impl Cluster {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn asks_with(&self) -> Result<(u64, Option<String>, Vec<String>), ClusterError> {
-        let Start { incarnation, wants, before } = self.start();
-        if let Some(wants) = &wants {
+    pub fn incarnation_request(&self) -> Result<(u64, Option<String>, Vec<String>), ClusterError> {
+        let StartState { incarnation, nonce, before } = self.start();
+        if let Some(nonce) = &nonce {
             File::change(&self.folder, |file| {
-                file.starts = before.iter().rev().take(STARTS_MAX).rev().chain([wants]).cloned().collect();
+                file.starts = before.iter().rev().take(STARTS_MAX).rev().chain([nonce]).cloned().collect();
             })?;
         }
-        Ok((incarnation, wants, before))
+        Ok((incarnation, nonce, before))
     }
 
     /// Stores the incarnation assigned to this start.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn incarnate(&self, incarnation: u64) -> Result<(), ClusterError> {
+    pub fn set_incarnation(&self, incarnation: u64) -> Result<(), ClusterError> {
         File::change(&self.folder, |file| (file.incarnation, file.starts) = (incarnation, Vec::new()))?;
-        let start = Start { incarnation, wants: None, before: Vec::new() };
+        let start = StartState { incarnation, nonce: None, before: Vec::new() };
         *self.start.lock().unwrap_or_else(PoisonError::into_inner) = start;
         Ok(())
     }
 
-    fn start(&self) -> Start {
+    fn start(&self) -> StartState {
         self.start.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -273,7 +273,7 @@ impl Cluster {
 
     /// The subject of its certificates in `cluster`.
     pub fn subject(&self, cluster: Id) -> Subject {
-        let Me { node, number } = self.subject;
+        let NodeIds { node, number } = self.subject;
         Subject { cluster, node, number, incarnation: self.incarnation() }
     }
 
@@ -289,11 +289,11 @@ impl Cluster {
 
     /// Returns how Raft should treat an empty log. A new member waits for its leader. A member that has run before must
     /// refuse to start: it has lost its log, and with it its vote and acknowledged entries.
-    pub fn fresh(&self) -> Fresh {
+    pub fn fresh(&self) -> InitMode {
         match self.trust.load().is_some() {
-            true if self.incarnation() > FIRST_INCARNATION => Fresh::Refuse,
-            true => Fresh::Join,
-            false => Fresh::Found,
+            true if self.incarnation() > FIRST_INCARNATION => InitMode::RequireExisting,
+            true => InitMode::Join,
+            false => InitMode::Bootstrap,
         }
     }
 
@@ -317,7 +317,7 @@ impl Cluster {
     /// # Errors
     /// The marker file cannot be written.
     pub fn begin_recovery(&self, recovery: Recovery) -> Result<(), ClusterError> {
-        recovery.keep(&self.folder)?;
+        recovery.save(&self.folder)?;
         self.recovery.store(Some(Arc::new(recovery)));
         Ok(())
     }
@@ -340,7 +340,7 @@ impl Cluster {
     /// # Errors
     /// The marker file cannot be removed.
     pub fn recovered(&self) -> Result<(), ClusterError> {
-        Recovery::forget(&self.folder)?;
+        Recovery::remove(&self.folder)?;
         self.recovery.store(None);
         Ok(())
     }
@@ -351,7 +351,7 @@ impl Cluster {
     }
 
     /// Counts a connection to the node port that was rejected.
-    pub fn note_closed(&self) {
+    pub fn count_closed(&self) {
         self.closed.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -400,9 +400,9 @@ impl Cluster {
     ///
     /// # Errors
     /// Same as [`Cluster::address`].
-    pub fn place(&self, api: String) -> Result<Place, StateError> {
+    pub fn node_info(&self, api: String) -> Result<NodeInfo, StateError> {
         let (version, format) = (Some(build::VERSION.to_owned()), Some(build::FORMAT));
-        Ok(Place { name: self.name.clone(), node_address: self.address()?, api_address: api, version, format })
+        Ok(NodeInfo { name: self.name.clone(), node_address: self.address()?, api_address: api, version, format })
     }
 
     /// Stores a certificate and starts presenting it. A standalone node thereby becomes a cluster member.
@@ -411,18 +411,18 @@ impl Cluster {
     /// The certificate cannot be stored or used.
     pub fn establish(
         &self,
-        held: Held,
+        node_certificate: NodeCertificate,
         trusted: &[CertificateDer<'static>],
         file: &Secret<String>,
     ) -> Result<(), ClusterError> {
-        if let Some(trust) = self.trust().filter(|trust| trust.trusted().contains(&held.issuer)) {
-            certificate::keep(&self.folder, file)?;
-            trust.show(held);
+        if let Some(trust) = self.trust().filter(|trust| trust.trusted().contains(&node_certificate.issuer)) {
+            certificate::save(&self.folder, file)?;
+            trust.set_certificate(node_certificate);
             return Ok(());
         }
-        let trust = Trust::new(held, trusted)?;
-        make_folder(&self.folder)?;
-        certificate::exchange(&self.folder, self.trust().map(|trust| trust.issuer()), trusted, file)?;
+        let trust = Trust::new(node_certificate, trusted)?;
+        create_dir(&self.folder)?;
+        certificate::replace_all(&self.folder, self.trust().map(|trust| trust.issuer()), trusted, file)?;
         let port = self.bound.lock().unwrap_or_else(PoisonError::into_inner).map(|address| address.port());
         write_state(&self.folder, (trust.cluster(), self.incarnation()), port, None)?;
         self.trust.store(Some(Arc::new(trust)));
@@ -433,17 +433,17 @@ impl Cluster {
     ///
     /// # Errors
     /// They cannot be stored, or one is not a valid CA certificate.
-    pub fn trust_in(&self, trusted: &[CertificateDer<'static>]) -> Result<(), ClusterError> {
+    pub fn set_trusted(&self, trusted: &[CertificateDer<'static>]) -> Result<(), ClusterError> {
         let Some(trust) = self.trust() else { return Ok(()) };
-        let changed = Trust::new((*trust.held()).clone(), trusted)?;
-        certificate::keep_authorities(&self.folder, trusted)?;
+        let changed = Trust::new((*trust.certificate()).clone(), trusted)?;
+        certificate::save_authorities(&self.folder, trusted)?;
         self.trust.store(Some(Arc::new(changed)));
         Ok(())
     }
 
     /// Registers an API worker and returns its queue of inbound non-Raft connections.
-    pub fn doorbell(&self) -> mpsc::Receiver<Knock> {
-        let (sender, receiver) = mpsc::channel(KNOCKS_MAX);
+    pub fn register_worker(&self) -> mpsc::Receiver<InboundConnection> {
+        let (sender, receiver) = mpsc::channel(WORKER_QUEUE_MAX);
         self.workers.write().unwrap_or_else(PoisonError::into_inner).push(sender);
         receiver
     }
@@ -452,12 +452,12 @@ impl Cluster {
     ///
     /// # Errors
     /// That worker's queue is full, or there are no workers.
-    pub(crate) fn hand_on(&self, knock: Knock) -> io::Result<()> {
+    pub(crate) fn dispatch(&self, connection: InboundConnection) -> io::Result<()> {
         let workers = self.workers.read().unwrap_or_else(PoisonError::into_inner);
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let worker = turn.checked_rem(workers.len()).and_then(|turn| workers.get(turn));
+        let next_worker = self.next_worker.fetch_add(1, Ordering::Relaxed);
+        let worker = next_worker.checked_rem(workers.len()).and_then(|next_worker| workers.get(next_worker));
         let busy = || io::Error::new(io::ErrorKind::WouldBlock, "no worker can accept the connection");
-        worker.ok_or_else(busy)?.try_send(knock).map_err(|_| busy())
+        worker.ok_or_else(busy)?.try_send(connection).map_err(|_| busy())
     }
 
     /// Requests an immediate membership check.
@@ -471,16 +471,16 @@ impl Cluster {
     }
 
     /// Logs an error if member `number` was unreachable because it now belongs to another cluster.
-    pub(crate) fn note_unreached(&self, number: u64, address: &str, error: &io::Error) {
-        if !tls::is_of_another_authority(error) {
+    pub(crate) fn log_unreachable(&self, number: u64, address: &str, error: &io::Error) {
+        if !tls::is_unknown_issuer(error) {
             return;
         }
-        let mut estranged = self.estranged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut foreign_members = self.foreign_members.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        if estranged.get(&number).is_some_and(|said| now - *said < SAID_AGAIN_AFTER) {
+        if foreign_members.get(&number).is_some_and(|logged_at| now - *logged_at < LOG_INTERVAL) {
             return;
         }
-        estranged.insert(number, now);
+        foreign_members.insert(number, now);
         tracing::error!(
             node = format!("{number:016x}"),
             address,
@@ -497,16 +497,16 @@ impl Cluster {
     ///
     /// # Errors
     /// Another process of that node presented a later incarnation, so this peer is a copy.
-    pub(crate) fn refuse_older(&self, shown: Option<Facts>) -> io::Result<()> {
-        let Facts { number, incarnation, .. } = shown.ok_or(io::ErrorKind::PermissionDenied)?;
-        let mut newest = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn reject_older_incarnation(&self, shown: Option<CertificateInfo>) -> io::Result<()> {
+        let CertificateInfo { number, incarnation, .. } = shown.ok_or(io::ErrorKind::PermissionDenied)?;
+        let mut newest = self.seen_incarnations.lock().unwrap_or_else(PoisonError::into_inner);
         let before = newest.get(&number).copied();
         if before.is_some_and(|before| incarnation < before) {
             let text =
                 format!("node {number:016x} presented the certificate of an earlier start: a copy of it is running");
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
-        if before.is_some() || newest.len() < SHOWN_MAX {
+        if before.is_some() || newest.len() < SEEN_NODES_MAX {
             newest.insert(number, incarnation);
         }
         Ok(())
@@ -514,17 +514,17 @@ impl Cluster {
 
     /// Whether `source` may try a join token now.
     pub fn may_try(&self, source: IpAddr, now_s: i64) -> bool {
-        let wrong = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
-        wrong.get(&source).is_none_or(|(minute, count)| *minute != now_s / 60 || *count < WRONG_PER_MINUTE_MAX)
+        let invalid_tokens = self.invalid_tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        invalid_tokens.get(&source).is_none_or(|(minute, count)| *minute != now_s / 60 || *count < INVALID_TOKENS_PER_MINUTE_MAX)
     }
 
     /// Records an invalid join token from `source`.
-    pub fn note_wrong(&self, source: IpAddr, now_s: i64) {
-        let mut wrong = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn record_invalid_token(&self, source: IpAddr, now_s: i64) {
+        let mut invalid_tokens = self.invalid_tokens.lock().unwrap_or_else(PoisonError::into_inner);
         let minute = now_s / 60;
-        wrong.retain(|_, (then, _)| *then == minute);
-        if wrong.len() < SOURCES_MAX || wrong.contains_key(&source) {
-            wrong.entry(source).or_insert((minute, 0)).1 += 1;
+        invalid_tokens.retain(|_, (then, _)| *then == minute);
+        if invalid_tokens.len() < SOURCES_MAX || invalid_tokens.contains_key(&source) {
+            invalid_tokens.entry(source).or_insert((minute, 0)).1 += 1;
         }
     }
 }
@@ -567,13 +567,13 @@ pub fn cluster_of(data: &Path) -> Result<Option<(String, Option<String>)>, Clust
 ///
 /// # Errors
 /// The node requested to join and stopped before completing it.
-pub fn refuse_unfinished(data: &Path) -> Result<(), ClusterError> {
-    if !pending::is_kept(data) {
+pub fn check_join_finished(data: &Path) -> Result<(), ClusterError> {
+    if !pending::exists(data) {
         return Ok(());
     }
     if cluster_of(data)?.is_some() {
         let path = data.join("cluster");
-        return pending::forget(data).map_err(|source| ClusterError::File { path, source });
+        return pending::remove(data).map_err(|source| ClusterError::File { path, source });
     }
     Err(ClusterError::Content(format!(
         "{}: this node asked to be let into a cluster and stopped before it had everything\n\
@@ -607,8 +607,8 @@ const fn first() -> u64 {
 ///
 /// # Errors
 /// It cannot be created.
-pub(crate) fn make_folder(path: &Path) -> Result<(), ClusterError> {
-    files::make_folder(path).map_err(|source| ClusterError::File { path: path.to_owned(), source })
+pub(crate) fn create_dir(path: &Path) -> Result<(), ClusterError> {
+    files::create_private_dir(path).map_err(|source| ClusterError::File { path: path.to_owned(), source })
 }
 
 /// The node port's listen address: as configured, or the API port plus one. If the API port is ephemeral, so is this
@@ -650,7 +650,7 @@ mod tests {
 
     use super::*;
     use crate::authority::Authority;
-    use crate::certificate::Applicant;
+    use crate::certificate::CertificateRequest;
     use crate::rows::NodeRow;
     use crate::wire;
     use crate::wire::{Renew, VERSION_BYTES_MAX};
@@ -660,16 +660,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { data: folder.path().to_owned(), ..Config::default() };
         let entropy = keyward_model::SeededEntropy::new(1);
-        let identity = Identity::of_folder(folder.path(), &entropy).unwrap();
-        let cluster = Cluster::of_folder(&config, &identity, &entropy).unwrap();
+        let identity = Identity::load(folder.path(), &entropy).unwrap();
+        let cluster = Cluster::load(&config, &identity, &entropy).unwrap();
         let shows = |number, incarnation| {
-            let facts = Facts { cluster: Id([7; 16]), number, incarnation, from_s: 0, until_s: 1 };
-            cluster.refuse_older(Some(facts)).is_ok()
+            let info = CertificateInfo { cluster: Id([7; 16]), number, incarnation, from_s: 0, until_s: 1 };
+            cluster.reject_older_incarnation(Some(info)).is_ok()
         };
         assert!(shows(2, 4) && shows(2, 4) && shows(2, 6) && shows(3, 1));
         assert!(!shows(2, 5) && !shows(2, 4));
         assert!(shows(2, 6) && shows(2, 7));
-        assert!(cluster.refuse_older(None).is_err());
+        assert!(cluster.reject_older_incarnation(None).is_err());
     }
 
     #[test]
@@ -677,20 +677,20 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { data: folder.path().to_owned(), ..Config::default() };
         let entropy = keyward_model::SeededEntropy::new(1);
-        let identity = Identity::of_folder(folder.path(), &entropy).unwrap();
-        let start = || Cluster::of_folder(&config, &identity, &entropy).unwrap();
+        let identity = Identity::load(folder.path(), &entropy).unwrap();
+        let start = || Cluster::load(&config, &identity, &entropy).unwrap();
         let first = start();
-        let (authority, applicant) = (Authority::generate(Id([7; 16]), 0).unwrap(), Applicant::new().unwrap());
+        let (authority, applicant) = (Authority::generate(Id([7; 16]), 0).unwrap(), CertificateRequest::new().unwrap());
         let leaf = authority.issue(applicant.csr(), first.subject(Id([7; 16])), 0).unwrap();
         let (file, trusted) = (applicant.file(&leaf), [authority.certificate().clone()]);
         let csr = STANDARD.encode(applicant.csr());
         first.establish(applicant.receive(leaf, trusted[0].clone()).unwrap(), &trusted, &file).unwrap();
 
         // The leader assigned the next incarnation and died before responding.
-        let (incarnation, start_of_first, _) = first.asks_with().unwrap();
+        let (incarnation, start_of_first, _) = first.incarnation_request().unwrap();
         let row = NodeRow { incarnation: incarnation + 1, start: start_of_first, ..NodeRow::sample(1, "h:1") };
         for starts in 1..=20 {
-            let (incarnation, start, before) = start().asks_with().unwrap();
+            let (incarnation, start, before) = start().incarnation_request().unwrap();
             let next = row.incarnation_for(incarnation, start.as_deref(), &before);
             assert_eq!(next, Some(row.incarnation + 1), "{starts}");
         }
@@ -698,8 +698,8 @@ mod tests {
         assert_eq!(row.incarnation_for(incarnation, Some("other"), &[]), None);
         // The maximum number of nonces fits in one request.
         File::change(&first.folder, |file| file.starts = vec!["d".repeat(32); STARTS_MAX + 1]).unwrap();
-        let (incarnation, start, before) = start().asks_with().unwrap();
-        let place = Place {
+        let (incarnation, start, before) = start().incarnation_request().unwrap();
+        let place = NodeInfo {
             name: "n".repeat(64),
             node_address: "h".repeat(256),
             api_address: "h".repeat(512),

@@ -9,22 +9,22 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Entropy, Id, Secret};
 use keyward_node::config::{Config, SealKind};
 use keyward_node::files;
-use keyward_node::identity::{Drafted, Identity};
+use keyward_node::identity::{NewIdentity, Identity};
 use serde::{Deserialize, Serialize};
 
 use super::secret_text;
-use crate::certificate::Applicant;
+use crate::certificate::CertificateRequest;
 use crate::join_client::JoinError;
 use crate::node::ClusterError;
 
 /// The data of a join request.
-pub(crate) struct Pending {
+pub(crate) struct PendingJoin {
     /// The cluster to join.
     pub(crate) cluster: Id,
     /// The node's future identity.
-    pub(crate) identity: Drafted,
+    pub(crate) identity: NewIdentity,
     /// Its key, and the request for a certificate.
-    pub(crate) applicant: Applicant,
+    pub(crate) applicant: CertificateRequest,
     /// Origin of the node's key-file seal key, if it has one. The key itself is in the key file.
     pub(crate) seal_key: Option<SealKey>,
     /// Whether the request was loaded from disk, so the cluster may already have seen it.
@@ -80,13 +80,13 @@ impl SealKey {
     }
 }
 
-impl Pending {
+impl PendingJoin {
     /// Generates a new request.
     ///
     /// # Errors
     /// Key generation failed.
-    pub(crate) fn draw(cluster: Id, seal_key: Option<SealKey>, entropy: &dyn Entropy) -> Result<Self, JoinError> {
-        let (identity, applicant) = (Identity::draft(entropy), Applicant::new()?);
+    pub(crate) fn generate(cluster: Id, seal_key: Option<SealKey>, entropy: &dyn Entropy) -> Result<Self, JoinError> {
+        let (identity, applicant) = (Identity::generate(entropy), CertificateRequest::new()?);
         Ok(Self { cluster, identity, applicant, seal_key, is_resumed: false })
     }
 
@@ -101,18 +101,18 @@ impl Pending {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(ClusterError::File { path, source }.into()),
         };
-        let wrong = |why: &dyn std::fmt::Display| {
+        let invalid = |why: &dyn std::fmt::Display| {
             JoinError::from(ClusterError::Content(format!(
                 "{}: {why}\nempty the data folder, and join again",
                 path.display()
             )))
         };
-        let file: File = serde_json::from_slice(text.expose()).map_err(|error| wrong(&error))?;
+        let file: File = serde_json::from_slice(text.expose()).map_err(|error| invalid(&error))?;
         let audit_key = key_of(&file.audit_key).filter(|_| file.format == 1);
-        let audit_key = audit_key.ok_or_else(|| wrong(&"it is not what this version writes"))?;
-        let csr = STANDARD.decode(&file.csr).map_err(|error| wrong(&error))?;
-        let applicant = Applicant::resume(&file.key, csr).map_err(|error| wrong(&error))?;
-        let identity = Drafted::resume(file.node, audit_key);
+        let audit_key = audit_key.ok_or_else(|| invalid(&"it is not what this version writes"))?;
+        let csr = STANDARD.decode(&file.csr).map_err(|error| invalid(&error))?;
+        let applicant = CertificateRequest::resume(&file.key, csr).map_err(|error| invalid(&error))?;
+        let identity = NewIdentity::resume(file.node, audit_key);
         let (seal_key, is_resumed) = (file.seal_key, file.seal_key != Some(SealKey::Wanted));
         Ok(Some(Self { cluster: file.cluster, identity, applicant, seal_key, is_resumed }))
     }
@@ -121,7 +121,7 @@ impl Pending {
     ///
     /// # Errors
     /// It cannot be written.
-    pub(crate) fn keep(&self, data: &Path) -> Result<(), JoinError> {
+    pub(crate) fn save(&self, data: &Path) -> Result<(), JoinError> {
         let file = File {
             format: 1,
             cluster: self.cluster,
@@ -133,13 +133,13 @@ impl Pending {
         };
         let path = path(data);
         let text = Secret::new(serde_json::to_vec_pretty(&file).unwrap_or_default());
-        let kept = files::make_folder(&data.join(FOLDER)).and_then(|()| files::write_private(&path, text.expose()));
-        kept.map_err(|source| ClusterError::File { path, source }.into())
+        let saved = files::create_private_dir(&data.join(FOLDER)).and_then(|()| files::write_private(&path, text.expose()));
+        saved.map_err(|source| ClusterError::File { path, source }.into())
     }
 }
 
 /// Whether the data directory holds a pending request.
-pub fn is_kept(data: &Path) -> bool {
+pub fn exists(data: &Path) -> bool {
     path(data).exists()
 }
 
@@ -147,7 +147,7 @@ pub fn is_kept(data: &Path) -> bool {
 ///
 /// # Errors
 /// The file cannot be removed.
-pub(crate) fn forget(data: &Path) -> io::Result<()> {
+pub(crate) fn remove(data: &Path) -> io::Result<()> {
     fs::remove_file(path(data))?;
     fs::File::open(data.join(FOLDER))?.sync_all()
 }
@@ -155,7 +155,7 @@ pub(crate) fn forget(data: &Path) -> io::Result<()> {
 /// Removes a rejected request, along with the key and directories created for it.
 pub(crate) fn undo(config: &Config, seal_key: Option<SealKey>) {
     let data = &config.data;
-    let forgotten = forget(data);
+    let forgotten = remove(data);
     if forgotten.is_ok() || forgotten.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         if let Some(seal_key) = seal_key {
             seal_key.discard(config);
@@ -196,20 +196,20 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { data: folder.path().join("data"), ..Config::default() };
         let data = config.data.clone();
-        assert!(Pending::read(&data).unwrap().is_none());
-        let first = Pending::draw(Id([7; 16]), SealKey::wanted(&config), &SeededEntropy::new(1)).unwrap();
-        first.keep(&data).unwrap();
-        let again = Pending::read(&data).unwrap().unwrap();
+        assert!(PendingJoin::read(&data).unwrap().is_none());
+        let first = PendingJoin::generate(Id([7; 16]), SealKey::wanted(&config), &SeededEntropy::new(1)).unwrap();
+        first.save(&data).unwrap();
+        let again = PendingJoin::read(&data).unwrap().unwrap();
         assert_eq!((again.identity.node(), again.cluster), (first.identity.node(), first.cluster));
         assert_eq!(again.applicant.csr(), first.applicant.csr());
         assert_eq!(again.applicant.key().expose(), first.applicant.key().expose());
         assert_eq!(again.identity.seed().expose(), first.identity.seed().expose());
         assert_eq!(again.seal_key, Some(SealKey::Wanted));
-        assert!(is_kept(&data) && !again.is_resumed, "it has not asked yet");
-        Pending { seal_key: Some(SealKey::Drawn), ..again }.keep(&data).unwrap();
-        let again = Pending::read(&data).unwrap().unwrap();
+        assert!(exists(&data) && !again.is_resumed, "it has not asked yet");
+        PendingJoin { seal_key: Some(SealKey::Drawn), ..again }.save(&data).unwrap();
+        let again = PendingJoin::read(&data).unwrap().unwrap();
         assert!(again.seal_key == Some(SealKey::Drawn) && again.is_resumed);
-        files::make_folder(&data.join("seal")).unwrap();
+        files::create_private_dir(&data.join("seal")).unwrap();
         fs::write(config.key_file(), "k").unwrap();
         assert_eq!(SealKey::wanted(&config), Some(SealKey::Given));
         undo(&config, again.seal_key);
@@ -217,10 +217,10 @@ mod tests {
     }
 
     /// Tries to join with a token for an unreachable cluster.
-    fn in_vain(config: &Config) -> JoinError {
+    fn join_unreachable(config: &Config) -> JoinError {
         let (clock, entropy) = (keyward_model::ManualClock::new(keyward_model::Timestamp(0)), SeededEntropy::new(1));
         let expires = keyward_model::Timestamp(0).plus_seconds(60);
-        let token = JoinToken::draw(Id([7; 16]), [1; 32], vec!["127.0.0.1:1".into()], expires, None, &entropy);
+        let token = JoinToken::generate(Id([7; 16]), [1; 32], vec!["127.0.0.1:1".into()], expires, None, &entropy);
         join_client::join(config, token.text().unwrap().expose(), &clock, &entropy).unwrap_err()
     }
 
@@ -228,22 +228,22 @@ mod tests {
     fn join_recovers_from_crash_before_request() {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { data: folder.path().join("data"), ..Config::default() };
-        let kept = || {
-            let pending = Pending::draw(Id([7; 16]), SealKey::wanted(&config), &SeededEntropy::new(1)).unwrap();
-            pending.keep(&config.data).unwrap();
+        let saved = || {
+            let pending = PendingJoin::generate(Id([7; 16]), SealKey::wanted(&config), &SeededEntropy::new(1)).unwrap();
+            pending.save(&config.data).unwrap();
         };
         let half = || {
-            files::make_folder(&config.data.join(FOLDER)).unwrap();
+            files::create_private_dir(&config.data.join(FOLDER)).unwrap();
             fs::write(config.data.join(FOLDER).join("joining.json.new"), "{").unwrap();
         };
         let with_key = || {
-            kept();
+            saved();
             keyward_node::key_file::ensure(&config, &SeededEntropy::new(2)).unwrap();
         };
-        let left: [(&str, &dyn Fn()); 3] = [("half a file", &half), ("no key", &kept), ("a key", &with_key)];
+        let left: [(&str, &dyn Fn()); 3] = [("half a file", &half), ("no key", &saved), ("a key", &with_key)];
         for (what, leave) in left {
             leave();
-            let error = in_vain(&config);
+            let error = join_unreachable(&config);
             assert!(matches!(error, JoinError::Unreachable(_)), "{what}: {error}");
             assert!(!config.data.exists(), "{what}: an unreachable cluster leaves no files");
         }
@@ -255,10 +255,10 @@ mod tests {
         let mut config = Config { data: folder.path().join("data"), ..Config::default() };
         fs::write(folder.path().join("file"), "").unwrap();
         config.seal.key_file = Some(folder.path().join("file/key"));
-        assert!(matches!(in_vain(&config), JoinError::Place(_)));
+        assert!(matches!(join_unreachable(&config), JoinError::LocalSetup(_)));
         assert!(!config.data.exists());
         config.seal.key_file = None;
-        assert!(matches!(in_vain(&config), JoinError::Unreachable(_)));
+        assert!(matches!(join_unreachable(&config), JoinError::Unreachable(_)));
     }
 
     #[test]
@@ -267,8 +267,8 @@ mod tests {
         let mut config = Config { data: folder.path().join("data"), ..Config::default() };
         config.seal.key_file = Some(folder.path().join("key"));
         fs::write(config.key_file(), "k").unwrap();
-        let pending = Pending::draw(Id([7; 16]), SealKey::wanted(&config), &SeededEntropy::new(1)).unwrap();
-        pending.keep(&config.data).unwrap();
+        let pending = PendingJoin::generate(Id([7; 16]), SealKey::wanted(&config), &SeededEntropy::new(1)).unwrap();
+        pending.save(&config.data).unwrap();
         undo(&config, pending.seal_key);
         assert!(config.key_file().exists() && !config.data.exists());
     }

@@ -13,7 +13,7 @@ use keyward_node::files;
 use serde::{Deserialize, Serialize};
 
 use super::document;
-use crate::node::{ClusterError, make_folder};
+use crate::node::{ClusterError, create_dir};
 
 /// Marker for an unfinished recovery on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,8 +69,8 @@ impl Recovery {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn keep(&self, folder: &Path) -> Result<(), ClusterError> {
-        make_folder(folder)?;
+    pub fn save(&self, folder: &Path) -> Result<(), ClusterError> {
+        create_dir(folder)?;
         let path = folder.join(FILE);
         let text = serde_json::to_vec_pretty(self).unwrap_or_default();
         files::write_private(&path, &text).map_err(|source| ClusterError::File { path, source })
@@ -80,7 +80,7 @@ impl Recovery {
     ///
     /// # Errors
     /// The file cannot be removed.
-    pub fn forget(folder: &Path) -> Result<(), ClusterError> {
+    pub fn remove(folder: &Path) -> Result<(), ClusterError> {
         let path = folder.join(FILE);
         let removed = fs::remove_file(&path).and_then(|()| fs::File::open(folder)?.sync_all());
         removed.map_err(|source| ClusterError::File { path, source })
@@ -100,9 +100,9 @@ mod tests {
         let folder = data.path().join("cluster");
         assert_eq!(Recovery::read(&folder).unwrap(), None);
         let begun = Recovery::begin(Id([7; 16]), Timestamp(1), (412, 3));
-        begun.keep(&folder).unwrap();
+        begun.save(&folder).unwrap();
         assert_eq!(Recovery::read(&folder).unwrap(), Some(begun));
-        Recovery::forget(&folder).unwrap();
+        Recovery::remove(&folder).unwrap();
         assert_eq!(Recovery::read(&folder).unwrap(), None);
         fs::write(folder.join(FILE), "{").unwrap();
         assert!(Recovery::read(&folder).is_err(), "a corrupt marker is not treated as absent");

@@ -16,7 +16,7 @@ const AUTHORITY: &[u8] = b"cluster/ca";
 /// Key prefix of member rows, followed by the Raft ID in 16 hex digits.
 const NODE: &str = "cluster/node/";
 /// Key prefix of removed members, in the same form. Their IDs are never reused.
-const GONE: &str = "cluster/gone/";
+const REMOVED: &str = "cluster/gone/";
 /// Rows of join tokens: the prefix, then the token's id in hex.
 const JOIN: &str = "cluster/join/";
 
@@ -81,7 +81,7 @@ pub struct NodeRow {
 
 impl NodeRow {
     /// The newest data format the node supports.
-    pub fn knows(&self) -> u32 {
+    pub fn supported_format(&self) -> u32 {
         self.format.unwrap_or(1)
     }
 
@@ -103,20 +103,20 @@ impl NodeRow {
     }
 
     /// The deadline for an admitted node that has not made contact yet: `arrive_s` after it joined.
-    pub fn awaited_until(&self, arrive_s: u64) -> Option<Timestamp> {
-        let patience_s = i64::try_from(arrive_s).unwrap_or(i64::MAX);
-        self.request.is_some().then(|| self.joined.plus_seconds(patience_s))
+    pub fn contact_deadline(&self, arrive_s: u64) -> Option<Timestamp> {
+        let timeout_s = i64::try_from(arrive_s).unwrap_or(i64::MAX);
+        self.request.is_some().then(|| self.joined.plus_seconds(timeout_s))
     }
 
     /// Whether the node missed its deadline to make contact.
     pub fn is_overdue(&self, now: Timestamp, arrive_s: u64) -> bool {
-        self.awaited_until(arrive_s).is_some_and(|until| until <= now)
+        self.contact_deadline(arrive_s).is_some_and(|until| until <= now)
     }
 }
 
 /// A removed member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct GoneRow {
+struct RemovedRow {
     /// When it was removed.
     removed: Timestamp,
 }
@@ -167,8 +167,8 @@ pub fn nodes(reader: &Reader) -> Result<Vec<(u64, NodeRow)>, StateError> {
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn is_gone(reader: &Reader, number: u64) -> Result<bool, StateError> {
-    Ok(reader.row(Table::Config, &gone_key(number)).map_err(storage)?.is_some())
+pub fn is_removed(reader: &Reader, number: u64) -> Result<bool, StateError> {
+    Ok(reader.row(Table::Config, &removed_key(number)).map_err(storage)?.is_some())
 }
 
 /// Reads the row of one join token.
@@ -199,8 +199,8 @@ pub fn node_key(number: u64) -> Vec<u8> {
     format!("{NODE}{number:016x}").into_bytes()
 }
 
-fn gone_key(number: u64) -> Vec<u8> {
-    format!("{GONE}{number:016x}").into_bytes()
+fn removed_key(number: u64) -> Vec<u8> {
+    format!("{REMOVED}{number:016x}").into_bytes()
 }
 
 /// The key of a join token's row.
@@ -281,8 +281,8 @@ pub fn remove_node(draft: &mut Draft<'_>, number: u64) -> Result<bool, StateErro
         return Ok(false);
     }
     draft.remove(Table::Config, &node_key(number))?;
-    let gone = GoneRow { removed: draft.now() };
-    put(draft, &gone_key(number), &gone)?;
+    let gone = RemovedRow { removed: draft.now() };
+    put(draft, &removed_key(number), &gone)?;
     Ok(true)
 }
 
@@ -290,8 +290,8 @@ pub fn remove_node(draft: &mut Draft<'_>, number: u64) -> Result<bool, StateErro
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn draft_is_gone(draft: &mut Draft<'_>, number: u64) -> Result<bool, StateError> {
-    draft.exists(Table::Config, &gone_key(number))
+pub fn draft_is_removed(draft: &mut Draft<'_>, number: u64) -> Result<bool, StateError> {
+    draft.exists(Table::Config, &removed_key(number))
 }
 
 /// Writes a join token's row.

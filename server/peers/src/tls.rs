@@ -20,12 +20,12 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use subtle::ConstantTimeEq as _;
 
 use super::{authority, names};
-use crate::certificate::Facts;
-use crate::certificate::Held;
+use crate::certificate::CertificateInfo;
+use crate::certificate::NodeCertificate;
 
 /// The purpose of a connection, negotiated by ALPN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lane {
+pub enum PeerProtocol {
     /// Consensus between members.
     Raft,
     /// Client requests forwarded by another member.
@@ -38,7 +38,7 @@ pub enum Lane {
     Unseal,
 }
 
-impl Lane {
+impl PeerProtocol {
     /// All protocols.
     pub const ALL: [Self; 5] = [Self::Raft, Self::Api, Self::Join, Self::Renew, Self::Unseal];
 
@@ -64,31 +64,31 @@ impl Lane {
 pub struct Trust {
     cluster: Id,
     trusted: Vec<CertificateDer<'static>>,
-    own: Arc<Own>,
+    own: Arc<CertificateResolver>,
     server: Arc<ServerConfig>,
     clients: [Arc<ClientConfig>; 4],
 }
 
 /// The current certificate, used for new connections.
 #[derive(Debug)]
-struct Own(ArcSwap<Held>);
+struct CertificateResolver(ArcSwap<NodeCertificate>);
 
 impl Trust {
     /// Creates TLS configurations that present `certificate` and trust only the given authorities.
     ///
     /// # Errors
     /// An authority's certificate is invalid.
-    pub fn new(held: Held, trusted: &[CertificateDer<'static>]) -> Result<Self, rustls::Error> {
-        let cluster = held.facts.cluster;
-        let own = Arc::new(Own(ArcSwap::from_pointee(held)));
+    pub fn new(certificate: NodeCertificate, trusted: &[CertificateDer<'static>]) -> Result<Self, rustls::Error> {
+        let cluster = certificate.info.cluster;
+        let own = Arc::new(CertificateResolver(ArcSwap::from_pointee(certificate)));
         let roots = roots(trusted)?;
         let server = server_config(&roots, Arc::clone(&own) as Arc<dyn ResolvesServerCert>)?;
-        let client = |lane: Lane| {
+        let client = |lane: PeerProtocol| {
             let resolver = Arc::clone(&own) as Arc<dyn ResolvesClientCert>;
             let builder = client_builder()?.with_root_certificates(Arc::clone(&roots));
             Ok::<_, rustls::Error>(finish(builder.with_client_cert_resolver(resolver), lane))
         };
-        let clients = [client(Lane::Raft)?, client(Lane::Api)?, client(Lane::Renew)?, client(Lane::Unseal)?];
+        let clients = [client(PeerProtocol::Raft)?, client(PeerProtocol::Api)?, client(PeerProtocol::Renew)?, client(PeerProtocol::Unseal)?];
         Ok(Self { cluster, trusted: trusted.to_vec(), own, server, clients })
     }
 
@@ -104,17 +104,17 @@ impl Trust {
 
     /// The issuer of the current certificate.
     pub fn issuer(&self) -> CertificateDer<'static> {
-        self.held().issuer.clone()
+        self.certificate().issuer.clone()
     }
 
     /// The current certificate.
-    pub fn held(&self) -> Arc<Held> {
+    pub fn certificate(&self) -> Arc<NodeCertificate> {
         self.own.0.load_full()
     }
 
     /// Replaces the certificate for new connections.
-    pub fn show(&self, held: Held) {
-        self.own.0.store(Arc::new(held));
+    pub fn set_certificate(&self, certificate: NodeCertificate) {
+        self.own.0.store(Arc::new(certificate));
     }
 
     /// The server configuration.
@@ -126,13 +126,13 @@ impl Trust {
     ///
     /// # Errors
     /// `lane` is the join protocol, which is for non-members.
-    pub fn client(&self, lane: Lane, number: u64) -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
+    pub fn client(&self, lane: PeerProtocol, number: u64) -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
         let config = match lane {
-            Lane::Raft => &self.clients[0],
-            Lane::Api => &self.clients[1],
-            Lane::Renew => &self.clients[2],
-            Lane::Unseal => &self.clients[3],
-            Lane::Join => return Err(io::Error::other("a joining node has no client certificate")),
+            PeerProtocol::Raft => &self.clients[0],
+            PeerProtocol::Api => &self.clients[1],
+            PeerProtocol::Renew => &self.clients[2],
+            PeerProtocol::Unseal => &self.clients[3],
+            PeerProtocol::Join => return Err(io::Error::other("a joining node has no client certificate")),
         };
         let name = ServerName::try_from(names::of_node(self.cluster, number)).map_err(io::Error::other)?;
         Ok((Arc::clone(config), name))
@@ -140,22 +140,22 @@ impl Trust {
 
     /// Returns the Raft ID in a chain verified by the handshake; `None` if it is from another cluster.
     pub fn peer(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<u64> {
-        self.shown(chain).map(|facts| facts.number)
+        self.peer_info(chain).map(|info| info.number)
     }
 
     /// Like [`Trust::peer`], but returns all parsed certificate fields.
-    pub fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<Facts> {
-        Facts::of(chain?.first()?).filter(|facts| facts.cluster == self.cluster)
+    pub fn peer_info(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<CertificateInfo> {
+        CertificateInfo::of(chain?.first()?).filter(|info| info.cluster == self.cluster)
     }
 }
 
-impl ResolvesServerCert for Own {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0.load().certified))
     }
 }
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for CertificateResolver {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0.load().certified))
     }
@@ -171,21 +171,21 @@ impl ResolvesClientCert for Own {
 /// # Errors
 /// The provider lacks TLS 1.3, which cannot happen.
 pub fn pinned(cluster: Id, authority: [u8; 32]) -> Result<(Arc<ClientConfig>, ServerName<'static>), rustls::Error> {
-    let verifier = Arc::new(Pinned { authority, provider: provider() });
+    let verifier = Arc::new(PinnedVerifier { authority, provider: provider() });
     let builder = client_builder()?.dangerous().with_custom_certificate_verifier(verifier);
     let name = ServerName::try_from(names::of_cluster(cluster))
         .map_err(|_| rustls::Error::General("the cluster has no name".into()))?;
-    Ok((finish(builder.with_no_client_auth(), Lane::Join), name))
+    Ok((finish(builder.with_no_client_auth(), PeerProtocol::Join), name))
 }
 
 /// Finds the pinned authority among the presented certificates, then delegates to rustls' verifier.
 #[derive(Debug)]
-struct Pinned {
+struct PinnedVerifier {
     authority: [u8; 32],
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -230,7 +230,7 @@ impl ServerCertVerifier for Pinned {
 }
 
 /// Whether a handshake failed because the server's certificate is from another cluster.
-pub fn is_of_another(error: &io::Error) -> bool {
+pub fn is_foreign_cluster(error: &io::Error) -> bool {
     use CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
     let shown = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     matches!(
@@ -240,7 +240,7 @@ pub fn is_of_another(error: &io::Error) -> bool {
 }
 
 /// Whether a handshake failed because the server's certificate has an unknown issuer.
-pub fn is_of_another_authority(error: &io::Error) -> bool {
+pub fn is_unknown_issuer(error: &io::Error) -> bool {
     let shown = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     matches!(shown, Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)))
 }
@@ -271,7 +271,7 @@ fn server_config(
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(own);
-    config.alpn_protocols = Lane::ALL.map(|lane| lane.name().to_vec()).to_vec();
+    config.alpn_protocols = PeerProtocol::ALL.map(|lane| lane.name().to_vec()).to_vec();
     // No resumption: a session ticket must not outlive its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -282,7 +282,7 @@ fn client_builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsV
     ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])
 }
 
-fn finish(mut config: ClientConfig, lane: Lane) -> Arc<ClientConfig> {
+fn finish(mut config: ClientConfig, lane: PeerProtocol) -> Arc<ClientConfig> {
     config.alpn_protocols = vec![lane.name().to_vec()];
     config.resumption = Resumption::disabled();
     Arc::new(config)

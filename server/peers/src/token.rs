@@ -69,7 +69,7 @@ pub enum TokenError {
     #[error(
         "this is not a join token: one line that begins with `{PREFIX}` is expected, as `keyward operator join-token` prints it"
     )]
-    Foreign,
+    NotAToken,
     /// The token is truncated or corrupt.
     #[error("the join token is damaged: copy the whole line, or make a new one with `keyward operator join-token`")]
     Damaged,
@@ -77,7 +77,7 @@ pub enum TokenError {
 
 impl JoinToken {
     /// Generates a token.
-    pub fn draw(
+    pub fn generate(
         cluster: Id,
         authority: [u8; 32],
         addresses: Vec<String>,
@@ -119,7 +119,7 @@ impl JoinToken {
     /// [`TokenError`].
     pub fn parse(text: &str) -> Result<Self, TokenError> {
         let text = text.trim();
-        let body = text.strip_prefix(PREFIX).ok_or(TokenError::Foreign)?;
+        let body = text.strip_prefix(PREFIX).ok_or(TokenError::NotAToken)?;
         if text.len() > TEXT_BYTES_MAX {
             return Err(TokenError::Damaged);
         }
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     fn token() -> JoinToken {
-        JoinToken::draw(
+        JoinToken::generate(
             Id([1; 16]),
             [2; 32],
             vec!["10.0.0.1:8201".into(), "[::1]:8201".into()],
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn distinguishes_non_token_from_damaged_token() {
-        assert_eq!(JoinToken::parse("hvs.abc").unwrap_err(), TokenError::Foreign);
+        assert_eq!(JoinToken::parse("hvs.abc").unwrap_err(), TokenError::NotAToken);
         let text = token().text().unwrap();
         let text = text.expose();
         for length in PREFIX.len()..text.len() {

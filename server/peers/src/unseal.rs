@@ -3,8 +3,8 @@
 
 pub mod envelope;
 
-pub mod hold;
+pub mod manual_seal;
 
 pub mod message;
 
-pub mod turns;
+pub mod rate_limit;

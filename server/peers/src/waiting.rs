@@ -8,13 +8,13 @@ use std::{fs, io};
 
 use keyward_node::files;
 
-const MARK: &str = "waiting";
+const MARKER: &str = "waiting";
 /// Directories are renamed to this before deletion, so that a partly deleted one is not mistaken for intact.
 const DISCARDED: &str = "discarded";
 
 /// Whether the data directory has the marker.
 pub fn is_marked(data: &Path) -> bool {
-    data.join(MARK).exists()
+    data.join(MARKER).exists()
 }
 
 /// Writes the marker if no node has ever started on the directory.
@@ -27,7 +27,7 @@ pub fn mark_if_new(data: &Path) -> io::Result<()> {
             return Ok(());
         }
     }
-    files::write_private(&data.join(MARK), b"This node is not initialised, and waits to join its peers.\n")
+    files::write_private(&data.join(MARKER), b"This node is not initialised, and waits to join its peers.\n")
 }
 
 /// Durably removes the marker.
@@ -35,7 +35,7 @@ pub fn mark_if_new(data: &Path) -> io::Result<()> {
 /// # Errors
 /// It cannot be removed.
 pub fn unmark(data: &Path) -> io::Result<()> {
-    unless_absent(fs::remove_file(data.join(MARK)))?;
+    ignore_not_found(fs::remove_file(data.join(MARKER)))?;
     fs::File::open(data)?.sync_all()
 }
 
@@ -46,17 +46,17 @@ pub fn unmark(data: &Path) -> io::Result<()> {
 pub fn discard(data: &Path) -> io::Result<()> {
     let discarded = data.join(DISCARDED);
     for part in ["state", "log"] {
-        unless_absent(fs::remove_dir_all(&discarded))?;
-        unless_absent(fs::rename(data.join(part), &discarded))?;
+        ignore_not_found(fs::remove_dir_all(&discarded))?;
+        ignore_not_found(fs::rename(data.join(part), &discarded))?;
     }
-    unless_absent(fs::remove_dir_all(&discarded))?;
+    ignore_not_found(fs::remove_dir_all(&discarded))?;
     // The cluster's CA issues the next API certificate.
-    unless_absent(keyward_node::tls::forget_issued(&data.join("tls")))?;
+    ignore_not_found(keyward_node::tls::force_reissue(&data.join("tls")))?;
     fs::File::open(data)?.sync_all()?;
     unmark(data)
 }
 
-fn unless_absent(done: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(done: io::Result<()>) -> io::Result<()> {
     done.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 

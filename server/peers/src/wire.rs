@@ -56,7 +56,7 @@ pub struct Join {
     pub now: i64,
     /// Its name and addresses.
     #[serde(flatten)]
-    pub place: Place,
+    pub place: NodeInfo,
 }
 
 impl std::fmt::Debug for Join {
@@ -67,7 +67,7 @@ impl std::fmt::Debug for Join {
 
 /// A node's name, addresses and version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct NodeInfo {
     /// Display name.
     pub name: String,
     /// Host and port where other nodes reach it.
@@ -82,9 +82,9 @@ pub struct Place {
     pub format: Option<u32>,
 }
 
-impl Place {
+impl NodeInfo {
     /// The newest data format the node supports.
-    pub fn knows(&self) -> u32 {
+    pub fn supported_format(&self) -> u32 {
         self.format.unwrap_or(1)
     }
 }
@@ -112,13 +112,13 @@ pub struct Renew {
     pub before: Vec<String>,
     /// Its current name and addresses.
     #[serde(flatten)]
-    pub place: Place,
+    pub place: NodeInfo,
 }
 
 /// Response to a join or renewal request.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum JoinResponse {
     /// A certificate, plus the data a new member needs.
     Welcome(Box<Welcome>),
     /// Redirect to the leader.
@@ -129,7 +129,7 @@ pub enum Answer {
     /// The request was rejected.
     Refused {
         /// The kind of rejection.
-        why: Why,
+        why: RejectReason,
         /// Message for the operator.
         text: String,
     },
@@ -171,7 +171,7 @@ impl std::fmt::Debug for ApiAuthority {
 /// Reason for rejecting a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Why {
+pub enum RejectReason {
     /// The token is unknown or the proof is wrong. The two are deliberately not distinguished.
     Token,
     /// The token has expired.
@@ -227,9 +227,9 @@ impl Request {
     }
 }
 
-impl Answer {
+impl JoinResponse {
     /// Creates a rejection.
-    pub fn refused(why: Why, text: impl Into<String>) -> Self {
+    pub fn refused(why: RejectReason, text: impl Into<String>) -> Self {
         Self::Refused { why, text: text.into() }
     }
 
@@ -254,8 +254,8 @@ impl Answer {
 ///
 /// # Errors
 /// [`io::ErrorKind::InvalidData`]: it is too long.
-pub fn encode(said: &impl Serialize) -> io::Result<SecretBytes> {
-    bounded(serde_json::to_vec(said).map_err(io::Error::other)?)
+pub fn encode(message: &impl Serialize) -> io::Result<SecretBytes> {
+    bounded(serde_json::to_vec(message).map_err(io::Error::other)?)
 }
 
 /// Decodes the output of [`encode`].
@@ -319,7 +319,7 @@ mod tests {
             incarnation: 1,
             seal_key: Some(Secret::new("c2VhbC1rZXk=".into())),
             now: 7,
-            place: Place {
+            place: NodeInfo {
                 name: "two".into(),
                 node_address: "h:1".into(),
                 api_address: "https://h:2".into(),
@@ -349,11 +349,11 @@ mod tests {
 
     #[test]
     fn version_field_is_optional() {
-        let place = Place { version: Some("1.2.3".into()), ..join().place };
+        let place = NodeInfo { version: Some("1.2.3".into()), ..join().place };
         let text = serde_json::to_string(&place).unwrap();
-        assert_eq!(serde_json::from_str::<Place>(&text).unwrap(), place);
+        assert_eq!(serde_json::from_str::<NodeInfo>(&text).unwrap(), place);
         let older = text.replace(r#","version":"1.2.3""#, "");
-        assert_eq!(serde_json::from_str::<Place>(&older).unwrap(), join().place);
+        assert_eq!(serde_json::from_str::<NodeInfo>(&older).unwrap(), join().place);
     }
 
     #[test]
@@ -376,7 +376,7 @@ mod tests {
         fn rubbish_never_panics(bytes: Vec<u8>) {
             let bytes = SecretBytes::new(bytes);
             drop(Request::parse(&bytes));
-            drop(Answer::decode(&bytes));
+            drop(JoinResponse::decode(&bytes));
         }
     }
 }

@@ -9,10 +9,10 @@ pub mod store;
 use crate::engines::external;
 use std::time::Duration;
 
-use keyward_core::runtime::job::{Job, On, repeat};
+use keyward_core::runtime::job::{Job, RunsOn, repeat};
 
 /// How often sessions at external stores are renewed if they are due.
-const SESSIONS_KEPT_EVERY: Duration = Duration::from_secs(60);
+const SESSION_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The jobs of this crate.
 pub const JOBS: &[Job] = &[
@@ -20,8 +20,8 @@ pub const JOBS: &[Job] = &[
     Job {
         name: "stores",
         run: |worker, stop| {
-            let turn = async |worker: &_| external::keep_sessions(worker).await;
-            Box::pin(repeat(worker, stop, "stores", (On::EveryNode, SESSIONS_KEPT_EVERY), turn))
+            let turn = async |worker: &_| external::renew_sessions(worker).await;
+            Box::pin(repeat(worker, stop, "stores", (RunsOn::EveryNode, SESSION_RENEWAL_INTERVAL), turn))
         },
     },
 ];

@@ -12,7 +12,7 @@ mod secret;
 mod source;
 mod switch;
 mod walk;
-mod work;
+mod workflow;
 
 use std::sync::Arc;
 
@@ -22,13 +22,13 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::{Closed, Mount, current_at, put};
 use keyward_model::{Id, Table};
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::gotext::quote;
 use row::{Migration, State};
 use serde_json::{Value, json};
 use source::Source;
 
-pub use self::work::WORKFLOW;
+pub use self::workflow::WORKFLOW;
 use crate::engines::kv2;
 use crate::store::SecretStore;
 
@@ -36,13 +36,13 @@ use crate::store::SecretStore;
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn read(context: &Context<'_>, mount: &Mount) -> Result<Answer, Refusal> {
+pub fn read(context: &Context<'_>, mount: &Mount) -> Result<ApiResponse, Refusal> {
     let migration = row::load(context.worker, mount.id)?.unwrap_or_default();
-    Ok(context.with_parameter_warnings(Answer::data(&shown(mount, &migration)), &[]))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&status(mount, &migration)), &[]))
 }
 
-fn shown(mount: &Mount, migration: &Migration) -> Value {
-    let mut shown = migration.shown();
+fn status(mount: &Mount, migration: &Migration) -> Value {
+    let mut shown = migration.to_json();
     shown["mount"] = json!(mount.path);
     shown["here"] = json!(mount.kind == kv2::KIND);
     shown
@@ -52,14 +52,14 @@ fn shown(mount: &Mount, migration: &Migration) -> Value {
 ///
 /// # Errors
 /// The step is unknown or not allowed in the current state.
-pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<Answer, Refusal> {
+pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiResponse, Refusal> {
     let step = context.params.string("step")?.unwrap_or_default();
     if step == "plan" {
         check_store(mount)?;
         let plan = plan::make(&Source::of(context.worker, mount, &mount.kind)?).await?;
-        return Ok(Answer::data(&plan));
+        return Ok(ApiResponse::data(&plan));
     }
-    let wanted = match &*step {
+    let target = match &*step {
         "copy" => State::Copying,
         "verify" => State::Verifying,
         "switch" => State::Switching,
@@ -72,40 +72,40 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<Answer, 
             ));
         }
     };
-    if matches!(wanted, State::Copying | State::Verifying | State::Switching) {
+    if matches!(target, State::Copying | State::Verifying | State::Switching) {
         check_store(mount)?;
     }
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
                 let found = current_at(draft, &mount.path)?.filter(|now| now.id == mount.id && now.kind == mount.kind);
                 let mut mount = found.ok_or_else(Refusal::mount_closed)?;
-                mount.readable()?;
+                mount.ensure_readable()?;
                 let mut migration = row::current(draft, mount.id)?.unwrap_or_default();
-                if migration.state != wanted {
-                    check_turn(&mount, &migration, wanted)?;
+                if migration.state != target {
+                    check_transition(&mount, &migration, target)?;
                     if mount.closed.take() == Some(Closed::Moving) {
                         put(draft, &mount)?;
                     }
-                    migration.begin(wanted, draft.now());
+                    migration.begin(target, draft.now());
                     migration.put(draft, mount.id)?;
                 }
-                Ok(shown(&mount, &migration))
+                Ok(status(&mount, &migration))
             },
-            |shown| Ok(Answer::data(&shown)),
+            |shown| Ok(ApiResponse::data(&shown)),
         )
         .await
 }
 
 /// Checks that a mount's secrets are in an external store that supports migration.
 fn check_store(mount: &Mount) -> Result<(), Refusal> {
-    let place = quote(&mount.path);
+    let quoted_path = quote(&mount.path);
     if mount.has_secrets() && mount.is_local() {
-        return Err(Refusal::malformed(format!("the secrets of {place} are already stored locally")));
+        return Err(Refusal::malformed(format!("the secrets of {quoted_path} are already stored locally")));
     }
     if !mount.has_uris() {
         return Err(Refusal::malformed(format!(
-            "the secrets of {place} have no versions; make it KV version 2 in its store (`bao kv enable-versioning`), or copy them \
+            "the secrets of {quoted_path} have no versions; make it KV version 2 in its store (`bao kv enable-versioning`), or copy them \
              with `keyward kv copy`"
         )));
     }
@@ -113,13 +113,13 @@ fn check_store(mount: &Mount) -> Result<(), Refusal> {
 }
 
 /// Checks that the step is allowed in the current state.
-fn check_turn(mount: &Mount, migration: &Migration, wanted: State) -> Result<(), Refusal> {
-    let is_here = mount.kind == kv2::KIND;
-    let why = match (wanted, migration.state) {
+fn check_transition(mount: &Mount, migration: &Migration, target: State) -> Result<(), Refusal> {
+    let is_local = mount.kind == kv2::KIND;
+    let reason = match (target, migration.state) {
         (State::Returning | State::Finishing, _) if migration.before.is_none() => {
             "the secrets of this mount did not come from another store, or switching back is no longer possible"
         }
-        (State::Copying | State::Verifying | State::Switching | State::Cancelling, _) if is_here => {
+        (State::Copying | State::Verifying | State::Switching | State::Cancelling, _) if is_local => {
             "the secrets of this mount are stored locally; `back` returns them to the store, `finish` gives up that option"
         }
         (State::Cancelling, State::None) => "nothing was copied",
@@ -129,7 +129,7 @@ fn check_turn(mount: &Mount, migration: &Migration, wanted: State) -> Result<(),
         (_, State::Cancelling | State::Finishing) => "what was copied is being removed; wait until that is done",
         _ => return Ok(()),
     };
-    Err(Refusal::malformed(why))
+    Err(Refusal::malformed(reason))
 }
 
 /// Removes a migration's bookkeeping rows, as many as `left` and the command allow. Returns whether all were removed.

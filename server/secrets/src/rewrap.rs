@@ -6,9 +6,9 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::runtime::job::{EVERY, On, PIECES_PER_TURN, Stop, repeat};
+use keyward_core::runtime::job::{JOB_INTERVAL, RunsOn, COMMANDS_PER_RUN, Stop, repeat};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::keyring::row_epoch;
 use keyward_model::Table;
@@ -33,8 +33,8 @@ pub struct Progress {
 /// Runs on the leader.
 pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
     let mut progress = Progress::default();
-    repeat(worker, stop, "rewrap", (On::Leader, EVERY), async |worker| {
-        for _ in 0..PIECES_PER_TURN {
+    repeat(worker, stop, "rewrap", (RunsOn::Leader, JOB_INTERVAL), async |worker| {
+        for _ in 0..COMMANDS_PER_RUN {
             if !progress.step(worker).await? {
                 break;
             }
@@ -81,7 +81,7 @@ async fn reseal(worker: &Worker, table: Table, rows: &[Vec<u8>]) -> Result<Optio
     if rows.is_empty() {
         return Ok(None);
     }
-    let mut facts = Facts::of_server(&worker.app.barrier);
+    let mut facts = AuditContext::for_server(&worker.app.barrier);
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some("keyring");
     let (last, _) = worker
@@ -89,7 +89,7 @@ async fn reseal(worker: &Worker, table: Table, rows: &[Vec<u8>]) -> Result<Optio
             let mut last = None;
             for key in rows {
                 let Some(opened) = draft.get(table, key)? else { continue };
-                if !draft.has_room(opened.body.expose().len()) {
+                if !draft.has_capacity(opened.body.expose().len()) {
                     return Ok(last);
                 }
                 SecretStore::rewrap(draft, table, &opened)?;

@@ -13,56 +13,56 @@ use std::cell::Cell;
 
 use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
-use keyward_core::runtime::idempotency::Mark;
-use keyward_core::tables::engine::Stands;
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::runtime::idempotency::RequestFingerprint;
+use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::{EventKind, EventOutcome};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-use self::decide::{Authorized, Decider, Records};
+use self::decide::{Authorized, BatchAuthorizer, Records};
 use self::input::{Batch, Operation};
 use self::run::Failed;
 use crate::api::input::{Members, Query};
 
 /// The bulk API, as registered with the enforcement point.
-pub static FACE: Engine =
-    Engine { kind: "bulk", stands: Stands::Fixed("bulk"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+pub static API: Engine =
+    Engine { kind: "bulk", mount_point: MountPoint::Fixed("bulk"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
 const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "bulk",
-    at: "",
-    guard: Guard::Own,
-    told: Told::new(EventKind::Bulk, "", "kv2"),
+    pattern: "",
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::Bulk, "", "kv2"),
     first_secret: Some(input::first_secret),
-    act: Act::Later(|context, _| Box::pin(bulk(context))),
+    handler: Handler::Async(|context, _| Box::pin(bulk(context))),
     ..Endpoint::WRITE
 }];
 
-async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let session = context.session()?;
     Query::read(&context.request.query, &[])?;
     let known = ["operations", "continue_on_error", "atomic", "purpose"];
     let batch = Batch::read(Members::of(context.params.body(), &known)?)?;
-    let decider = Decider::new(context, batch.purpose.as_deref())?;
-    let mark = Mark::of(context.request, &session.key, &*context.keys()?);
+    let decider = BatchAuthorizer::new(context, batch.purpose.as_deref())?;
+    let fingerprint = RequestFingerprint::of(context.request, &session.key, &*context.keys()?);
     if let Some(purpose) = &batch.purpose {
-        context.note(|facts| facts.tell_purpose(purpose));
+        context.update_audit(|facts| facts.set_purpose(purpose));
     }
     let records: Vec<Records> = batch.operations.iter().map(|_| Records::of(context)).collect();
     let (mut proofs, mut refused) = (Vec::with_capacity(records.len()), Vec::new());
     for (index, (operation, records)) in batch.operations.iter().zip(&records).enumerate() {
         let is_repeated =
-            mark.is_some_and(|mark| mark.part(index).done(context.worker).is_ok_and(|done| done.is_some()));
+            fingerprint.is_some_and(|fingerprint| fingerprint.part(index).completed_write(context.worker).is_ok_and(|done| done.is_some()));
         let proof = match Box::pin(decider.decide(operation, records, is_repeated)).await {
             Ok(proof) if batch.atomic && !proof.is_local() => Err(Refusal::explained(
                 Problem::PROVIDER_NOT_SUPPORTED,
                 "`atomic` is for secrets stored in this server",
             )),
-            Err(refusal) if !refusal.is_about_an_item() => return Err(refusal),
+            Err(refusal) if !refusal.is_item_error() => return Err(refusal),
             decided => decided,
         };
-        refused.extend(proof.as_ref().err().map(|refusal| refusal.of_item(index)));
+        refused.extend(proof.as_ref().err().map(|refusal| refusal.for_item(index)));
         proofs.push(proof);
         tokio::task::yield_now().await;
     }
@@ -71,22 +71,22 @@ async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
         return Err(Refusal::Items(if denied { Problem::ACCESS_DENIED } else { first.problem }, refused));
     }
     // Rejected operations are reported individually.
-    context.note(|facts| facts.refused = None);
+    context.update_audit(|facts| facts.denial = None);
     if batch.atomic {
         let proofs: Vec<_> = proofs.into_iter().flatten().collect();
-        return all_or_none(context, &batch.operations, &proofs).await;
+        return run_atomically(context, &batch.operations, &proofs).await;
     }
-    let results = one_by_one(context, &batch, proofs, &records, mark).await?;
-    Ok(Answer::bare(200, &json!({ "results": results })))
+    let results = run_sequentially(context, &batch, proofs, &records, fingerprint).await?;
+    Ok(ApiResponse::bare(200, &json!({ "results": results })))
 }
 
 /// Runs the operations sequentially.
-async fn one_by_one(
+async fn run_sequentially(
     context: &Context<'_>,
     batch: &Batch<'_>,
     proofs: Vec<Result<Authorized<'_>, Refusal>>,
     records: &[Records],
-    mark: Option<Mark>,
+    fingerprint: Option<RequestFingerprint>,
 ) -> Result<Vec<Value>, Refusal> {
     let (mut results, mut stopped, mut metadata_bytes) = (Vec::with_capacity(proofs.len()), false, 0);
     for (index, ((operation, proof), records)) in batch.operations.iter().zip(proofs).zip(records).enumerate() {
@@ -94,10 +94,10 @@ async fn one_by_one(
             Err(refusal) => failure("refused", &refusal.into()),
             Ok(_) if stopped => json!({ "status": "skipped" }),
             Ok(proof) => {
-                let mark = mark.map(|mark| mark.part(index));
-                let done = Box::pin(run::one(&proof, mark.as_ref(), &mut metadata_bytes)).await;
-                if records.begun() {
-                    context.note(|facts| facts.progress.begun = true);
+                let fingerprint = fingerprint.map(|fingerprint| fingerprint.part(index));
+                let done = Box::pin(run::run_one(&proof, fingerprint.as_ref(), &mut metadata_bytes)).await;
+                if records.has_written() {
+                    context.update_audit(|facts| facts.progress.has_effect = true);
                 }
                 match done {
                     Ok(done) => success(done),
@@ -105,53 +105,53 @@ async fn one_by_one(
                         success(json!({ "version": done.version, "repeated": true }))
                     }
                     // Nothing has been written yet, so another node can handle the whole batch.
-                    Err(Failed { refusal: Refusal::NotLeader, .. }) if !context.facts().borrow().progress.begun => {
+                    Err(Failed { refusal: Refusal::NotLeader, .. }) if !context.audit().borrow().progress.has_effect => {
                         return Err(Refusal::NotLeader);
                     }
                     Err(failed) => {
-                        stopped = !batch.continue_on_error || !is_about_a_secret(&failed.refusal);
+                        stopped = !batch.continue_on_error || !is_operation_error(&failed.refusal);
                         failure("failed", &failed)
                     }
                 }
             }
         };
-        results.push(told(index, operation, result));
+        results.push(labeled(index, operation, result));
     }
     Ok(results)
 }
 
 /// Runs all operations atomically, in one command.
-async fn all_or_none(
+async fn run_atomically(
     context: &Context<'_>,
     operations: &[Operation<'_>],
     proofs: &[Authorized<'_>],
-) -> Result<Answer, Refusal> {
+) -> Result<ApiResponse, Refusal> {
     let at = Cell::new(0);
-    let facts_of = |proof: &Authorized<'_>| match proof {
-        Authorized::Metadata(metadata) => vec![metadata.facts().borrow().clone()],
-        Authorized::Change(change) => vec![change.facts().borrow().clone()],
+    let audit_contexts = |proof: &Authorized<'_>| match proof {
+        Authorized::Metadata(metadata) => vec![metadata.audit().borrow().clone()],
+        Authorized::Change(change) => vec![change.audit().borrow().clone()],
         Authorized::Copy(proof) => {
-            let write = proof.write.facts().borrow().clone();
+            let write = proof.write.audit().borrow().clone();
             std::iter::once(write).chain(proof.records().map(|facts| facts.borrow().clone())).collect()
         }
     };
-    let written = context.write_answer(
+    let written = context.write_with_response(
         |draft| {
             let mut results = Vec::with_capacity(operations.len());
             for (index, (operation, proof)) in operations.iter().zip(proofs).enumerate() {
                 at.set(index);
-                results.push(told(index, operation, success(run::within(draft, proof)?)));
-                for facts in facts_of(proof) {
-                    context.also(draft, facts)?;
+                results.push(labeled(index, operation, success(run::apply_to_draft(draft, proof)?)));
+                for facts in audit_contexts(proof) {
+                    context.add_audit_record(draft, facts)?;
                 }
             }
             Ok(results)
         },
-        |results| Ok(Answer::bare(200, &json!({ "results": results }))),
+        |results| Ok(ApiResponse::bare(200, &json!({ "results": results }))),
     );
     let written = written.await.map_err(|refusal| {
-        if is_about_a_secret(&refusal) {
-            Refusal::Items(refusal.problem(), vec![refusal.of_item(at.get())])
+        if is_operation_error(&refusal) {
+            Refusal::Items(refusal.problem(), vec![refusal.for_item(at.get())])
         } else {
             refusal
         }
@@ -162,8 +162,8 @@ async fn all_or_none(
         Err(refusal) if refusal.is_denial() => (EventOutcome::Deny, Some(refusal.parts().code)),
         Err(refusal) => (EventOutcome::Error, Some(refusal.parts().code)),
     };
-    if !context.facts().borrow().progress.begun {
-        let all = proofs.iter().flat_map(facts_of);
+    if !context.audit().borrow().progress.has_effect {
+        let all = proofs.iter().flat_map(audit_contexts);
         let recorded: Vec<_> = all.map(|facts| context.worker.record(&facts, outcome, code)).collect();
         for record in recorded {
             record.await?;
@@ -173,7 +173,7 @@ async fn all_or_none(
 }
 
 /// Whether the error concerns one operation rather than the server.
-fn is_about_a_secret(refusal: &Refusal) -> bool {
+fn is_operation_error(refusal: &Refusal) -> bool {
     !matches!(
         refusal,
         Refusal::Sealed
@@ -193,7 +193,7 @@ fn success(mut done: Value) -> Value {
 
 fn failure(status: &str, failed: &Failed) -> Value {
     let problem = failed.refusal.problem();
-    let mut told = json!({ "status": status, "code": problem.code, "title": problem.title });
+    let mut labeled = json!({ "status": status, "code": problem.code, "title": problem.title });
     let text = match &failed.refusal {
         Refusal::Explained(_, Detail::Text(text)) => Some((*text).to_owned()),
         Refusal::Store(fault) => Some(fault.to_string()),
@@ -202,15 +202,15 @@ fn failure(status: &str, failed: &Failed) -> Value {
         _ => None,
     };
     if let Some(text) = text {
-        told["detail"] = json!(text);
+        labeled["detail"] = json!(text);
     }
     if let Some(stage) = failed.stage {
-        told["stage"] = json!(stage);
+        labeled["stage"] = json!(stage);
     }
-    told
+    labeled
 }
 
-fn told(index: usize, operation: &Operation<'_>, mut result: Value) -> Value {
+fn labeled(index: usize, operation: &Operation<'_>, mut result: Value) -> Value {
     result["index"] = json!(index);
     result["op"] = json!(operation.name());
     result

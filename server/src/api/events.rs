@@ -7,35 +7,35 @@ use std::io::Write as _;
 use http::{HeaderName, HeaderValue};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
-use keyward_core::runtime::events::Place;
-use keyward_core::runtime::events::change::{Kind, Told as Change};
-use keyward_core::tables::engine::Stands;
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::runtime::events::LogPosition;
+use keyward_core::runtime::events::change::{Kind, ChangeEvent as Change};
+use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_model::secret_uri::{Form as UriForm, SecretUri};
-use keyward_wire::answer::{Answer, EVENT_STREAM, Form};
+use keyward_wire::response::{ApiResponse, EVENT_STREAM, ResponseBody};
 use serde_json::{Map, Value, json};
 
-use self::watcher::{Message, Wish};
+use self::watcher::{Message, WatchParams};
 use crate::api::input::{Query, invalid};
 
 /// The events API, as registered with the enforcement point.
-pub static FACE: Engine =
-    Engine { kind: "events", stands: Stands::Fixed("events/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+pub static API: Engine =
+    Engine { kind: "events", mount_point: MountPoint::Fixed("events/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
 const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "events.watch",
-    at: "",
-    guard: Guard::Own,
-    told: Told::new(EventKind::SysRead, "read", "events"),
-    act: Act::Now(|context, _| watch(context)),
+    pattern: "",
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::SysRead, "read", "events"),
+    handler: Handler::Sync(|context, _| watch(context)),
     ..Endpoint::READ
 }];
 
 /// The client's reconnection delay, in milliseconds.
 const RETRY_MS: u32 = 1000;
 
-fn watch(context: &Context<'_>) -> Result<Answer, Refusal> {
+fn watch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.session()?;
     let query = Query::read(&context.request.query, &["prefix", "types"])?;
     let uri = match query.get("prefix") {
@@ -53,12 +53,12 @@ fn watch(context: &Context<'_>) -> Result<Answer, Refusal> {
         return Err(invalid("a stream cannot be wrapped"));
     }
     if context.request.head {
-        return Ok(Answer::new(200, Form::Text(EVENT_STREAM, Vec::new())));
+        return Ok(ApiResponse::new(200, ResponseBody::Text(EVENT_STREAM, Vec::new())));
     }
     let after = context.request.headers.get("last-event-id");
     let after = after.map(|id| id.to_str().unwrap_or_default().to_owned()).filter(|id| !id.is_empty());
-    let stream = watcher::watch(context, Wish { uri, kinds, after }, write)?;
-    let mut answer = Answer::new(200, Form::Stream(EVENT_STREAM, stream));
+    let stream = watcher::watch(context, WatchParams { uri, kinds, after }, write)?;
+    let mut answer = ApiResponse::new(200, ResponseBody::Stream(EVENT_STREAM, stream));
     // Buffering proxies would delay events.
     answer.headers.push((HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")));
     Ok(answer)
@@ -68,18 +68,18 @@ fn watch(context: &Context<'_>) -> Result<Answer, Refusal> {
 /// event.
 fn write(message: &Message<'_>, text: &mut Vec<u8>) {
     let written = match message {
-        Message::At(place) => write!(text, "retry: {RETRY_MS}\nid: {place}\n\n"),
-        Message::Resync(place) => event(text, *place, "resync", &json!({ "type": "resync" })),
-        Message::Change(place, change, uri) => event(text, *place, change.kind.name(), &shown(change, uri.as_deref())),
+        Message::At(position) => write!(text, "retry: {RETRY_MS}\nid: {position}\n\n"),
+        Message::Resync(position) => event(text, *position, "resync", &json!({ "type": "resync" })),
+        Message::Change(position, change, uri) => event(text, *position, change.kind.name(), &to_json(change, uri.as_deref())),
     };
     drop(written); // writing to a `Vec` cannot fail
 }
 
-fn event(text: &mut Vec<u8>, place: Place, name: &str, data: &Value) -> std::io::Result<()> {
-    write!(text, "id: {place}\nevent: {name}\ndata: {data}\n\n")
+fn event(text: &mut Vec<u8>, position: LogPosition, name: &str, data: &Value) -> std::io::Result<()> {
+    write!(text, "id: {position}\nevent: {name}\ndata: {data}\n\n")
 }
 
-fn shown(change: &Change, uri: Option<&str>) -> Value {
+fn to_json(change: &Change, uri: Option<&str>) -> Value {
     let mut shown =
         Map::from_iter([("type".to_owned(), json!(change.kind.name())), ("time".to_owned(), json!(change.time))]);
     let mut add = |name: &str, value: Option<Value>| {

@@ -9,113 +9,113 @@ use std::borrow::Cow;
 
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
-use keyward_core::pipeline::grants::issue::{Uses, Wanted};
-use keyward_core::pipeline::grants::{OpenedGrant, audit, end, issue, rows};
-use keyward_core::tables::engine::Stands;
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::grants::issue::{Uses, GrantParams};
+use keyward_core::pipeline::grants::{OpenedGrant, audit, revoke, issue, rows};
+use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::{EventKind, EventOutcome, Ulid};
-use keyward_policy::grant::{Grant, Standing};
-use keyward_policy::{Ask, Operation};
-use keyward_wire::answer::Answer;
+use keyward_policy::grant::{Grant, GrantStatus};
+use keyward_policy::{AclRequest, Operation};
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use crate::api::input::{Members, Query, invalid, purpose};
 
 /// The ACL path that allows reading and revoking other callers' grants. Requires `sudo`.
-const ADMINISTERED: &str = "sys/authz/grants";
+const ADMIN_PATH: &str = "sys/authz/grants";
 /// Maximum grants per page.
 const PAGE_MAX: usize = 1000;
 
 /// The grants API, as registered with the enforcement point.
-pub static FACE: Engine =
-    Engine { kind: "grants", stands: Stands::Fixed("grants/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+pub static API: Engine =
+    Engine { kind: "grants", mount_point: MountPoint::Fixed("grants/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "grants.list", at: "", act: Act::Now(|context, _| list(context)), ..READ },
+    Endpoint { name: "grants.list", pattern: "", handler: Handler::Sync(|context, _| list(context)), ..READ },
     Endpoint {
         name: "grants.create",
-        at: "",
-        told: Told::new(EventKind::GrantIssued, "read", "grants"),
+        pattern: "",
+        audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),
         first_secret: Some(input::first_secret),
-        act: Act::Later(|context, _| Box::pin(create(context))),
+        handler: Handler::Async(|context, _| Box::pin(create(context))),
         ..WRITE
     },
     Endpoint {
         name: "grants.batch",
-        at: "batch",
-        told: Told::new(EventKind::GrantIssued, "read", "grants"),
+        pattern: "batch",
+        audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),
         first_secret: Some(input::first_secret),
-        act: Act::Later(|context, _| Box::pin(batch(context))),
+        handler: Handler::Async(|context, _| Box::pin(batch(context))),
         ..WRITE
     },
-    Endpoint { name: "grants.revoke", at: "revoke", act: Act::Later(|context, _| Box::pin(revoke(context))), ..WRITE },
-    Endpoint { name: "grants.read", at: "*", act: Act::Now(show), ..READ },
+    Endpoint { name: "grants.revoke", pattern: "revoke", handler: Handler::Async(|context, _| Box::pin(revoke(context))), ..WRITE },
+    Endpoint { name: "grants.read", pattern: "*", handler: Handler::Sync(show), ..READ },
     Endpoint {
         name: "grants.delete",
-        at: "*",
+        pattern: "*",
         verbs: &[Operation::Delete],
-        act: Act::Later(|context, id| Box::pin(delete(context, id))),
+        handler: Handler::Async(|context, id| Box::pin(delete(context, id))),
         ..WRITE
     },
     Endpoint {
         name: "grants.renew",
-        at: "*/renew",
-        told: Told::new(EventKind::GrantIssued, "read", "grants"),
-        act: Act::Later(|context, id| Box::pin(renew(context, id))),
+        pattern: "*/renew",
+        audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),
+        handler: Handler::Async(|context, id| Box::pin(renew(context, id))),
         ..WRITE
     },
 ];
 
 const READ: Endpoint =
-    Endpoint { guard: Guard::Own, told: Told::new(EventKind::SysRead, "read", "grants"), ..Endpoint::READ };
+    Endpoint { guard: Guard::Custom, audit: AuditSpec::new(EventKind::SysRead, "read", "grants"), ..Endpoint::READ };
 const WRITE: Endpoint =
-    Endpoint { guard: Guard::Own, told: Told::new(EventKind::GrantRevoked, "revoke", "grants"), ..Endpoint::WRITE };
+    Endpoint { guard: Guard::Custom, audit: AuditSpec::new(EventKind::GrantRevoked, "revoke", "grants"), ..Endpoint::WRITE };
 
-async fn create(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.session()?;
     let body = Members::of(context.params.body(), &input::CREATE)?;
     input::check_binding(context, body)?;
-    let (wanted, jti) = (input::wanted(context, body, body)?, input::jti(body)?);
+    let (wanted, jti) = (input::grant_params(context, body, body)?, input::jti(body)?);
     issue_one(context, wanted, jti.as_deref(), None).await
 }
 
 /// Issues one grant, audited in the request's own record. `renews` is the row key of the grant that it replaces.
 async fn issue_one(
     context: &Context<'_>,
-    wanted: Wanted,
+    wanted: GrantParams,
     jti: Option<&str>,
     renews: Option<&[u8; 32]>,
-) -> Result<Answer, Refusal> {
-    let mut facts = context.facts().borrow().clone();
-    let judged = issue::judge(context, wanted, &mut facts);
-    context.note(|own| own.tell_as(facts));
-    let issued = issue::write(context, vec![judged?], jti, renews).await?;
+) -> Result<ApiResponse, Refusal> {
+    let mut facts = context.audit().borrow().clone();
+    let authorized = issue::approve(context, wanted, &mut facts);
+    context.update_audit(|own| own.copy_resource_from(facts));
+    let issued = issue::write(context, vec![authorized?], jti, renews).await?;
     let keys = context.keys()?;
     let issued = issued.first().ok_or_else(|| Refusal::internal("the grant just written is missing"))?;
-    Ok(Answer::bare(201, &output::issued(&keys, issued)))
+    Ok(ApiResponse::bare(201, &output::issued(&keys, issued)))
 }
 
 /// Issues a batch of grants, with one audit record per item. If the whole batch is rejected, the request's record names
 /// no secret.
-async fn batch(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.session()?;
     let body = Members::of(context.params.body(), &input::BATCH)?;
     input::check_binding(context, body)?;
     let (items, jti) = (input::items(context, body)?, input::jti(body)?);
-    let (mut judged, mut places, mut denied, mut missing) = (Vec::new(), Vec::new(), Vec::new(), false);
+    let (mut authorized, mut indexes, mut denied, mut missing) = (Vec::new(), Vec::new(), Vec::new(), false);
     let purpose = purpose(body)?;
-    context.note(|facts| facts.details.get_or_insert_default().purpose_of_use = purpose.map(Cow::Owned));
+    context.update_audit(|facts| facts.details.get_or_insert_default().purpose_of_use = purpose.map(Cow::Owned));
     let mut denial_records = Vec::new();
     for (index, (wanted, required)) in items.into_iter().enumerate() {
-        let mut facts = context.facts().borrow().clone();
-        match issue::judge(context, wanted, &mut facts) {
+        let mut facts = context.audit().borrow().clone();
+        match issue::approve(context, wanted, &mut facts) {
             Ok(one) => {
-                judged.push(one);
-                places.push(index);
+                authorized.push(one);
+                indexes.push(index);
             }
-            Err(refusal) if refusal.is_about_an_item() => {
+            Err(refusal) if refusal.is_item_error() => {
                 missing |= required;
-                denied.push(refusal.of_item(index));
+                denied.push(refusal.for_item(index));
                 denial_records.push(context.worker.record(&facts, EventOutcome::Deny, Some(refusal.parts().code)));
             }
             Err(refusal) => return Err(refusal),
@@ -125,13 +125,13 @@ async fn batch(context: &Context<'_>) -> Result<Answer, Refusal> {
     for record in denial_records {
         record.await?;
     }
-    if missing || judged.is_empty() {
+    if missing || authorized.is_empty() {
         return Err(Refusal::Items(Problem::ACCESS_DENIED, denied));
     }
-    let issued = issue::write(context, judged, jti.as_deref(), None).await?;
+    let issued = issue::write(context, authorized, jti.as_deref(), None).await?;
     let keys = context.keys()?;
     let batch_id = issued.first().and_then(|issued| issued.grant.batch.clone());
-    let grants: Vec<_> = places
+    let grants: Vec<_> = indexes
         .into_iter()
         .zip(&issued)
         .map(|(index, issued)| {
@@ -141,10 +141,10 @@ async fn batch(context: &Context<'_>) -> Result<Answer, Refusal> {
         })
         .collect();
     let denied: Vec<_> = denied.iter().map(|item| json!({ "index": item.index, "code": item.problem.code })).collect();
-    Ok(Answer::bare(201, &json!({ "batch_id": batch_id, "grants": grants, "denied": denied })))
+    Ok(ApiResponse::bare(201, &json!({ "batch_id": batch_id, "grants": grants, "denied": denied })))
 }
 
-fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let query = Query::read(&context.request.query, &["prefix", "after", "limit", "all"])?;
     let limit = match query.get("limit") {
         None => PAGE_MAX,
@@ -171,59 +171,59 @@ fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
     let holder = if all { None } else { Some(&holder) };
     let (found, last) = context.worker.grants_of(holder, after.as_deref(), limit)?;
     let next = last.map(|key| output::next(&key));
-    let now = context.worker.app.barrier.judged_at();
+    let now = context.worker.app.barrier.effective_now();
     let prefix = query.get("prefix").unwrap_or_default();
-    let meant = found.iter().filter(|(_, grant)| grant.uri.starts_with(prefix));
-    let grants: Vec<_> = meant.map(|(_, grant)| output::shown(grant, now)).collect();
-    Ok(Answer::bare(200, &json!({ "grants": grants, "next": next })))
+    let matching = found.iter().filter(|(_, grant)| grant.uri.starts_with(prefix));
+    let grants: Vec<_> = matching.map(|(_, grant)| output::to_json(grant, now)).collect();
+    Ok(ApiResponse::bare(200, &json!({ "grants": grants, "next": next })))
 }
 
-fn show(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     Query::read(&context.request.query, &[])?;
-    let found = named(context, id)?;
-    Ok(Answer::bare(200, &output::shown(&found.grant, context.worker.app.barrier.judged_at())))
+    let found = find_grant(context, id)?;
+    Ok(ApiResponse::bare(200, &output::to_json(&found.grant, context.worker.app.barrier.effective_now())))
 }
 
-async fn delete(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     Query::read(&context.request.query, &[])?;
-    let found = named(context, id)?;
-    end::revoke_rows(context, &[found.key]).await?;
-    Ok(Answer::no_content())
+    let found = find_grant(context, id)?;
+    revoke::revoke_rows(context, &[found.key]).await?;
+    Ok(ApiResponse::no_content())
 }
 
-async fn revoke(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let own = rows::holder(context.session()?);
     let body = Members::of(context.params.body(), &["selector", "reason"])?;
-    let administers = administers(context)?;
-    let (mut selector, all) = input::selector(context, body, administers)?;
-    if !administers {
+    let is_admin = administers(context)?;
+    let (mut selector, all) = input::selector(context, body, is_admin)?;
+    if !is_admin {
         if all || selector.holder.is_some_and(|holder| holder != own) {
             return Err(Refusal::Denied);
         }
         selector.holder = Some(own);
     }
-    let revoked = end::revoke(context, &selector).await?;
-    Ok(Answer::bare(200, &json!({ "revoked": revoked })))
+    let revoked = revoke::revoke(context, &selector).await?;
+    Ok(ApiResponse::bare(200, &json!({ "revoked": revoked })))
 }
 
 /// Replaces a renewable grant with a new one, authorized from scratch and within the old grant's limits.
-async fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     Members::of(context.params.body(), &[])?;
-    let found = named(context, id)?;
+    let found = find_grant(context, id)?;
     let grant: &Grant = &found.grant;
-    let now = context.worker.app.barrier.judged_at();
-    if !rows::is_holder(context.session()?, &grant.holder) || !context.permit.sender().fits(grant) {
+    let now = context.worker.app.barrier.effective_now();
+    if !rows::is_holder(context.session()?, &grant.holder) || !context.permit.sender().satisfies_binding(grant) {
         return Err(Refusal::Problem(Problem::GRANT_SUBJECT_MISMATCH));
     }
-    if !grant.renewable || grant.standing(now) == Standing::Revoked {
+    if !grant.renewable || grant.status(now) == GrantStatus::Revoked {
         return Err(Refusal::Problem(Problem::GRANT_NOT_RENEWABLE));
     }
-    let wanted = Wanted {
+    let wanted = GrantParams {
         uri: input::uri(&grant.uri)?,
         action: input::action(&grant.action)?,
         purpose: grant.purpose.clone(),
         ttl_s: u32::try_from(grant.ttl_s()).ok(),
-        uses: grant.max_uses.map_or(Uses::Any, Uses::Count),
+        uses: grant.max_uses.map_or(Uses::Unlimited, Uses::Count),
         workflow_run: grant.workflow_run.clone(),
         workflow_node: grant.workflow_node.clone(),
         batch: None,
@@ -233,7 +233,7 @@ async fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
 
 /// Looks up a grant by id and adds it to the request's audit record. Callers other than its holder or an administrator
 /// get "not found".
-fn named(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGrant>, Refusal> {
+fn find_grant(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGrant>, Refusal> {
     let session = context.session()?;
     let id = id.strip_prefix("gr_").and_then(Ulid::parse);
     let found = id.map(|id| context.worker.grant_by_id(id)).transpose()?.flatten();
@@ -242,14 +242,14 @@ fn named(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGrant>,
         _ => return Err(Refusal::Problem(Problem::GRANT_NOT_FOUND)),
     };
     let keys = context.keys()?;
-    context.note(|facts| audit::name_grant(facts, &keys, &found.grant));
+    context.update_audit(|facts| audit::add_grant(facts, &keys, &found.grant));
     Ok(found)
 }
 
 /// Whether the caller may see and revoke the grants of others.
 fn administers(context: &Context<'_>) -> Result<bool, Refusal> {
     let rights = context.rights()?;
-    let ask = Ask { operation: Operation::Update, path: ADMINISTERED, parameters: None, wrap_ttl: None };
+    let ask = AclRequest { operation: Operation::Update, path: ADMIN_PATH, parameters: None, wrap_ttl: None };
     let verdict = rights.decide(&ask);
     Ok(verdict.allowed && verdict.sudo)
 }

@@ -52,27 +52,27 @@ impl<'a> Members<'a> {
     ///
     /// # Errors
     /// Fails with `message` if it is not a string.
-    pub(super) fn text(self, name: &str, why: &'static str) -> Result<Option<Cow<'a, str>>, Refusal> {
-        self.get(name).map(|raw| raw.string().ok_or_else(|| invalid(why))).transpose()
+    pub(super) fn text(self, name: &str, message: &'static str) -> Result<Option<Cow<'a, str>>, Refusal> {
+        self.get(name).map(|raw| raw.string().ok_or_else(|| invalid(message))).transpose()
     }
 
     /// Returns a version number (at least 1).
     ///
     /// # Errors
     /// Fails with `message` if the member is missing or invalid.
-    pub(super) fn version(self, name: &str, why: &'static str) -> Result<u64, Refusal> {
-        self.get(name).and_then(number).filter(|number| (1..=VERSION_MAX).contains(number)).ok_or_else(|| invalid(why))
+    pub(super) fn version(self, name: &str, message: &'static str) -> Result<u64, Refusal> {
+        self.get(name).and_then(number).filter(|number| (1..=VERSION_MAX).contains(number)).ok_or_else(|| invalid(message))
     }
 
     /// Returns a required number member, or `None` for null.
     ///
     /// # Errors
     /// Fails with `message` if the member is missing or invalid.
-    pub(super) fn number_or_null(self, name: &str, why: &'static str) -> Result<Option<u64>, Refusal> {
+    pub(super) fn number_or_null(self, name: &str, message: &'static str) -> Result<Option<u64>, Refusal> {
         match self.get(name) {
             Some(raw) if raw.kind() == Kind::Null => Ok(None),
-            Some(raw) => number(raw).map(Some).ok_or_else(|| invalid(why)),
-            None => Err(invalid(why)),
+            Some(raw) => number(raw).map(Some).ok_or_else(|| invalid(message)),
+            None => Err(invalid(message)),
         }
     }
 }
@@ -105,12 +105,12 @@ pub(super) fn alias(name: &str) -> Result<String, Refusal> {
 /// # Errors
 /// The purpose is malformed.
 pub(super) fn purpose(body: Members<'_>) -> Result<Option<String>, Refusal> {
-    const WHY: &str = "`purpose` must be 2 to 64 characters of a-z, 0-9 and -, and begin with a letter";
-    let Some(text) = body.text("purpose", WHY)? else { return Ok(None) };
+    const MESSAGE: &str = "`purpose` must be 2 to 64 characters of a-z, 0-9 and -, and begin with a letter";
+    let Some(text) = body.text("purpose", MESSAGE)? else { return Ok(None) };
     let fits = (2..=64).contains(&text.len())
         && text.starts_with(|first: char| first.is_ascii_lowercase())
         && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    if fits { Ok(Some(text.into_owned())) } else { Err(invalid(WHY)) }
+    if fits { Ok(Some(text.into_owned())) } else { Err(invalid(MESSAGE)) }
 }
 
 /// The parameters of a query.

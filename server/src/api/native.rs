@@ -8,9 +8,9 @@ mod call;
 
 mod route;
 
-mod reading;
+mod read_params;
 
-mod elsewhere;
+mod external;
 
 mod folder;
 
@@ -20,39 +20,39 @@ mod write;
 
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine};
-use keyward_core::tables::engine::Stands;
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine};
+use keyward_core::tables::engine::MountPoint;
 use keyward_policy::Operation;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 
-use self::call::Understood;
+use self::call::NativeRequest;
 use self::route::Action;
 use crate::api::{input, search};
 
 /// The native API, as registered with the enforcement point.
-pub static FACE: Engine =
-    Engine { kind: "native", stands: Stands::Fixed("secrets/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+pub static API: Engine =
+    Engine { kind: "native", mount_point: MountPoint::Fixed("secrets/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
 /// The endpoints below `secrets`. [`call`] parses the action from the request and fills in the audit record.
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "native.list", at: "", ..READ },
-    Endpoint { name: "native.create", at: "", ..WRITE },
-    Endpoint { name: "native.read", at: "read", verbs: &[Operation::Update], ..READ },
+    Endpoint { name: "native.list", pattern: "", ..READ },
+    Endpoint { name: "native.create", pattern: "", ..WRITE },
+    Endpoint { name: "native.read", pattern: "read", verbs: &[Operation::Update], ..READ },
     search::ENDPOINT,
-    Endpoint { name: "native.read.path", at: "**", ..READ },
-    Endpoint { name: "native.change", at: "**", verbs: &[Operation::Update, Operation::Delete], ..WRITE },
+    Endpoint { name: "native.read.path", pattern: "**", ..READ },
+    Endpoint { name: "native.change", pattern: "**", verbs: &[Operation::Update, Operation::Delete], ..WRITE },
 ];
 
-const READ: Endpoint = Endpoint { act: Act::Call(call::read), ..Endpoint::READ };
-const WRITE: Endpoint = Endpoint { act: Act::Call(call::read), ..Endpoint::WRITE };
+const READ: Endpoint = Endpoint { handler: Handler::Call(call::read), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { handler: Handler::Call(call::read), ..Endpoint::WRITE };
 
 /// Handles an authorized request.
-async fn act(context: &Context<'_>, call: &Understood) -> Result<Answer, Refusal> {
+async fn act(context: &Context<'_>, call: &NativeRequest) -> Result<ApiResponse, Refusal> {
     check_mount(call)?;
     match &call.action {
         Action::List { after, limit } => read::list(context, call, after, *limit).await,
-        Action::Read(reading) if call.is_elsewhere() => elsewhere::value(context, call, reading).await,
-        _ if call.is_elsewhere() => Err(Refusal::explained(
+        Action::Read(reading) if call.is_external() => external::value(context, call, reading).await,
+        _ if call.is_external() => Err(Refusal::explained(
             Problem::PROVIDER_NOT_SUPPORTED,
             "the secret is in an external store: use its mount's paths to change it or read its metadata",
         )),
@@ -63,12 +63,12 @@ async fn act(context: &Context<'_>, call: &Understood) -> Result<Answer, Refusal
 }
 
 /// Checks the mount after authorization, so that only permitted callers learn that it does not exist.
-fn check_mount(call: &Understood) -> Result<(), Refusal> {
-    match &call.place.mount {
+fn check_mount(call: &NativeRequest) -> Result<(), Refusal> {
+    match &call.location.mount {
         None => Err(input::invalid(
             "there is no KV v2 mount of this name (default: `secret`); `sys/mounts` lists the mounts",
         )),
-        Some(mount) => mount.serving(),
+        Some(mount) => mount.ensure_open(),
     }
 }
 

@@ -14,22 +14,22 @@ use utoipa_axum::router::OpenApiRouter;
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::router::Router;
-use keyward_core::pipeline::router::Stop;
+use keyward_core::pipeline::router::EarlyExit;
 
 /// The router, as registered with the server.
-pub static ROUTER: Router = Router { at: "/api/", routes: || API.0.clone() };
+pub static ROUTER: Router = Router { prefix: "/api/", routes: || API.0.clone() };
 
 /// The routes and their OpenAPI document.
 static API: LazyLock<(axum::Router, String)> = LazyLock::new(|| {
     let api = OpenApiRouter::with_openapi(Described::openapi()).nest("/api/secrets", secrets::routes());
-    let (routes, described) = api.split_for_parts();
+    let (routes, document) = api.split_for_parts();
     // Sorted, so that the output is the same in every build.
-    let described = serde_json::to_value(&described).map(sorted).unwrap_or_default();
-    let text = serde_json::to_string_pretty(&described).unwrap_or_default() + "\n";
+    let document = serde_json::to_value(&document).map(sorted).unwrap_or_default();
+    let text = serde_json::to_string_pretty(&document).unwrap_or_default() + "\n";
     let routes = routes
         .route("/api/openapi.json", get(async || ([("content-type", "application/json")], API.1.as_str())))
-        .fallback(async || Stop::from(Refusal::Absent))
-        .method_not_allowed_fallback(async || Stop::from(Refusal::Problem(Problem::METHOD_NOT_ALLOWED)));
+        .fallback(async || EarlyExit::from(Refusal::Absent))
+        .method_not_allowed_fallback(async || EarlyExit::from(Refusal::Problem(Problem::METHOD_NOT_ALLOWED)));
     (routes, text)
 });
 

@@ -10,13 +10,13 @@ use keyward_core::audit::references;
 use keyward_core::authorization::secret::{Authorizer, List};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, AuditSpec};
 use keyward_core::tables::mounts::Mount;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::{Form, SecretUri, escape};
 use keyward_policy::Operation;
 use keyward_secrets::store::{SearchPage, SearchPosition, SecretStore};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use self::input::Search;
@@ -25,26 +25,26 @@ use crate::api::input::{Members, Query};
 /// The search endpoint, below `secrets`.
 pub const ENDPOINT: Endpoint = Endpoint {
     name: "native.search",
-    at: "search",
+    pattern: "search",
     verbs: &[Operation::Update],
-    guard: Guard::Own,
-    told: Told::new(EventKind::Listed, "list", "kv2"),
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::Listed, "list", "kv2"),
     first_secret: Some(input::first_secret),
-    act: Act::Later(|context, _| Box::pin(search(context))),
+    handler: Handler::Async(|context, _| Box::pin(search(context))),
     ..Endpoint::READ
 };
 
-async fn search(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let authorizer = context.authorizer()?;
     Query::read(&context.request.query, &[])?;
     let (keys, tables) = (context.keys()?, context.worker.tables()?);
     let search = Search::read(&keys, Members::of(context.params.body(), &input::KNOWN)?)?;
-    let mounts: Vec<_> = tables.mounts.iter().filter(|mount| mount.has_uris() && search.is_in(mount)).collect();
+    let mounts: Vec<_> = tables.mounts.iter().filter(|mount| mount.has_uris() && search.covers(mount)).collect();
     if let Some(prefix) = &search.prefix {
-        context.note(|facts| facts.tell_secret(references::of_uri(&keys, &prefix.to_string())));
+        context.update_audit(|facts| facts.set_secret(references::of_uri(&keys, &prefix.to_string())));
         // For a caller without any right there, a missing mount looks like an empty one.
-        if !tables.mounts.iter().any(|mount| search.is_in(mount))
-            && authorizer.rights()?.reach(&format!("{}/", prefix.mount()))
+        if !tables.mounts.iter().any(|mount| search.covers(mount))
+            && authorizer.rights()?.has_access_under(&format!("{}/", prefix.mount()))
         {
             return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
         }
@@ -58,7 +58,7 @@ async fn search(context: &Context<'_>) -> Result<Answer, Refusal> {
             _ => None,
         };
         let start = || SearchPosition { mount: mount.path.clone(), folder: search.query.folder.clone(), name: None };
-        if mount.readable().is_err() {
+        if mount.ensure_readable().is_err() {
             unavailable.extend(may_know(authorizer, mount)?.then_some(&mount.path));
             continue;
         }
@@ -75,31 +75,31 @@ async fn search(context: &Context<'_>) -> Result<Answer, Refusal> {
             break;
         }
     }
-    let secrets: Vec<_> = page.secrets.iter().map(|(mount, path)| shown(mount, path)).collect();
-    let mut answer = json!({ "secrets": secrets, "next": next.map(|position| input::seal(&keys, &position)) });
+    let secrets: Vec<_> = page.secrets.iter().map(|(mount, path)| to_json(mount, path)).collect();
+    let mut response = json!({ "secrets": secrets, "next": next.map(|position| input::seal(&keys, &position)) });
     if !unavailable.is_empty() {
-        answer["unavailable"] = json!(unavailable);
+        response["unavailable"] = json!(unavailable);
     }
-    Ok(Answer::bare(200, &answer))
+    Ok(ApiResponse::bare(200, &response))
 }
 
 /// Whether the caller has any right in a mount, and so may know that it exists.
 fn may_know(authorizer: Authorizer<'_>, mount: &Arc<Mount>) -> Result<bool, Refusal> {
-    Ok(authorizer.rights()?.reach(&mount.path) || authorizer.try_authorize(mount, "", List::Folder)?.is_some())
+    Ok(authorizer.rights()?.has_access_under(&mount.path) || authorizer.try_authorize(mount, "", List::Folder)?.is_some())
 }
 
 /// Audits one mount of a search across all mounts, if the caller may find anything in it. The first mount uses the
 /// request's own record.
 async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: &Mount) -> Result<(), Refusal> {
     let rights = authorizer.rights()?;
-    if rights.others().is_none() && !rights.reach(&mount.path) {
+    if rights.rule_evaluator().is_none() && !rights.has_access_under(&mount.path) {
         return Ok(());
     }
-    let is_first = context.facts().borrow().resource_ref.is_none();
-    let own = RefCell::new(context.facts().borrow().clone());
-    let facts = if is_first { context.facts() } else { &own };
-    facts.borrow_mut().tell_secret(mount.references(&*context.keys()?, "", None));
-    facts.borrow_mut().provider = mount.keeper();
+    let is_first = context.audit().borrow().resource_ref.is_none();
+    let own = RefCell::new(context.audit().borrow().clone());
+    let facts = if is_first { context.audit() } else { &own };
+    facts.borrow_mut().set_secret(mount.references(&*context.keys()?, "", None));
+    facts.borrow_mut().provider = mount.provider_name();
     if !is_first {
         let recorded = context.worker.record(&own.borrow(), EventOutcome::Success, None);
         recorded.await?;
@@ -107,7 +107,7 @@ async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: 
     Ok(())
 }
 
-fn shown(mount: &Mount, path: &str) -> Value {
+fn to_json(mount: &Mount, path: &str) -> Value {
     let mut uri = format!("{}://{}", mount.scheme(), mount.path);
     escape(path, &mut uri);
     // Vault's API accepts names that cannot be written as a URI.

@@ -15,57 +15,57 @@ use super::BootError;
 /// # Errors
 /// Fails if a server cannot start with these files.
 pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
-    let mut told = Vec::new();
+    let mut warnings = Vec::new();
     if let (Tls::Files, Some(certificate), Some(key)) =
         (config.listen.tls, &config.listen.certificate, &config.listen.key)
     {
-        told.extend(unless_barred(tls::inspect(certificate, key, now_s).map_err(BootError::from))?);
+        warnings.extend(warn_if_permission_denied(tls::inspect(certificate, key, now_s).map_err(BootError::from))?);
     }
     if config.seal.kind == SealKind::KeyFile {
         let path = config.key_file();
-        told.extend(unless_barred(
-            key_file::read(&path).map_err(BootError::from).map(|_| files::open_to_others(&path).into_iter().collect()),
+        warnings.extend(warn_if_permission_denied(
+            key_file::read(&path).map_err(BootError::from).map(|_| files::permission_warning(&path).into_iter().collect()),
         )?);
     }
     if let Some(path) = &config.cluster.secret_file {
         if config.cluster.advertise.as_ref().is_none_or(|own| !config.cluster.peers.contains(own)) {
-            told.push("`cluster.peers` does not list this node: the server will not start unless `--advertise` names its entry".into());
+            warnings.push("`cluster.peers` does not list this node: the server will not start unless `--advertise` names its entry".into());
         }
         match key_file::read(path) {
-            Ok(Some(_)) => told.extend(files::open_to_others(path)),
-            _ => told.push(format!(
+            Ok(Some(_)) => warnings.extend(files::permission_warning(path)),
+            _ => warnings.push(format!(
                 "{}: `cluster.secret_file` is missing, not 32 bytes in base64, or not readable: the server will not start without it",
                 path.display()
             )),
         }
     }
-    let folder = config.audit.stream.as_deref().and_then(Path::parent).filter(|folder| !folder.as_os_str().is_empty());
-    if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
-        told.push(format!(
+    let dir = config.audit.stream.as_deref().and_then(Path::parent).filter(|dir| !dir.as_os_str().is_empty());
+    if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
+        warnings.push(format!(
             "{}: the directory for `audit.stream` is missing or not accessible: the stream waits until it exists",
-            folder.display()
+            dir.display()
         ));
     }
     let enforcement = &config.enforcement;
-    for (setting, folder) in
+    for (setting, dir) in
         [("yaml_vault_path", &enforcement.yaml_vault_path), ("file_mount_path", &enforcement.file_mount_path)]
     {
-        if let Some(folder) = folder.as_ref().filter(|folder| !folder.is_dir()) {
-            told.push(format!(
+        if let Some(dir) = dir.as_ref().filter(|dir| !dir.is_dir()) {
+            warnings.push(format!(
                 "{}: the directory for `enforcement.{setting}` is missing or not accessible: its mounts will have no secrets",
-                folder.display()
+                dir.display()
             ));
         }
     }
     if enforcement.strict && enforcement.yaml_vault_path.is_some() {
-        told.push(
+        warnings.push(
             "`enforcement.yaml_vault_path` has no effect: with `enforcement.strict` no YAML file is used".to_owned(),
         );
     }
-    Ok(told)
+    Ok(warnings)
 }
 
-fn unless_barred(found: Result<Vec<String>, BootError>) -> Result<Vec<String>, BootError> {
+fn warn_if_permission_denied(found: Result<Vec<String>, BootError>) -> Result<Vec<String>, BootError> {
     match found {
         Err(BootError::Tls(TlsError::File { path, source }) | BootError::File { path, source })
             if source.kind() == io::ErrorKind::PermissionDenied =>

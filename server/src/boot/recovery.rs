@@ -16,14 +16,14 @@ use keyward_peers::recovery::Recovery;
 use keyward_peers::rows;
 use keyward_peers::rows::NodeRow;
 use keyward_raft::{REMOVED, Survivor};
-pub use keyward_raft::{Remains, Role};
+pub use keyward_raft::{SurvivorSummary, Role};
 use keyward_state::seal;
 use keyward_storage::Store;
 
 use super::BootError;
 
 /// A stopped node, locked so that it cannot be started during recovery.
-pub struct Stopped {
+pub struct StoppedNode {
     config: Config,
     node: Id,
     number: u64,
@@ -36,7 +36,7 @@ pub struct Stopped {
 
 /// A member that recovery would remove.
 #[derive(Debug, Clone)]
-pub struct Other {
+pub struct OtherMember {
     /// Raft node id.
     pub number: u64,
     /// Raft role; `None` if the node was admitted but not yet added to the membership.
@@ -47,7 +47,7 @@ pub struct Other {
     pub address: Option<String>,
 }
 
-impl Stopped {
+impl StoppedNode {
     /// Opens the data directory of a stopped node.
     ///
     /// # Errors
@@ -60,13 +60,13 @@ impl Stopped {
                 "there is no node here: specify its data directory with --data, or its configuration with --config",
             );
         }
-        let folder = fs::metadata(&config.data);
-        let folder = folder.map_err(|source| BootError::File { path: config.data.clone(), source })?;
-        if let Some(why) = of_another_user(folder.uid(), rustix::process::geteuid().as_raw()) {
+        let dir = fs::metadata(&config.data);
+        let dir = dir.map_err(|source| BootError::File { path: config.data.clone(), source })?;
+        if let Some(why) = owner_mismatch(dir.uid(), rustix::process::geteuid().as_raw()) {
             return refuse(&why);
         }
         let store = Store::open(&config.data.join("state"), &keyward_storage::Options::default())?;
-        let identity = Identity::of_folder(&config.data, &*entropy)?;
+        let identity = Identity::load(&config.data, &*entropy)?;
         let (node, number) = (identity.node, identity.raft_id());
         let log = super::log_options(None);
         let survivor = Survivor::open(number, config.data.join("log"), log, &store, entropy, Arc::new(SystemClock))?;
@@ -77,7 +77,7 @@ impl Stopped {
                 "this node was never initialised and never received a cluster's state: there is no data to recover",
             );
         };
-        if rows::is_gone(&reader, number)? {
+        if rows::is_removed(&reader, number)? {
             return refuse(REMOVED);
         }
         let rows = rows::nodes(&reader)?;
@@ -102,8 +102,8 @@ impl Stopped {
     }
 
     /// Returns the node's surviving Raft state.
-    pub fn remains(&self) -> &Remains {
-        self.survivor.remains()
+    pub fn remains(&self) -> &SurvivorSummary {
+        self.survivor.summary()
     }
 
     /// Returns the node's role, or `None` if its last known membership does not include it.
@@ -117,7 +117,7 @@ impl Stopped {
     }
 
     /// Returns all other members, sorted by Raft node id.
-    pub fn others(&self) -> Vec<Other> {
+    pub fn others(&self) -> Vec<OtherMember> {
         let members = &self.remains().members;
         let mut numbers: Vec<u64> = members.iter().map(|member| member.node).collect();
         numbers.extend(self.rows.iter().map(|(number, _)| *number));
@@ -127,7 +127,7 @@ impl Stopped {
             let member = members.iter().find(|member| member.node == number);
             let row = self.rows.iter().find(|(known, _)| *known == number).map(|(_, row)| row.clone());
             let address = row.as_ref().map(|row| &row.node_address).or(member.map(|member| &member.address)).cloned();
-            Other { number, role: member.map(|member| member.role), row, address }
+            OtherMember { number, role: member.map(|member| member.role), row, address }
         };
         numbers.into_iter().filter(|number| *number != self.number).map(other).collect()
     }
@@ -162,15 +162,15 @@ impl Stopped {
             self.journal.append(&mut batch).and_then(|()| self.journal.sync())
         };
         record(EventOutcome::Intent)?;
-        recovery.keep(&self.config.data.join("cluster"))?;
+        recovery.save(&self.config.data.join("cluster"))?;
         let path = self.config.data.join("log");
-        let stood = self.survivor.stand_alone(&address).map_err(|source| BootError::File { path, source });
-        record(if stood.is_ok() { EventOutcome::Success } else { EventOutcome::Error })?;
-        stood.map(|()| recovery)
+        let result = self.survivor.force_single_member(&address).map_err(|source| BootError::File { path, source });
+        record(if result.is_ok() { EventOutcome::Success } else { EventOutcome::Error })?;
+        result.map(|()| recovery)
     }
 }
 
-impl std::fmt::Debug for Stopped {
+impl std::fmt::Debug for StoppedNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Stopped").field("node", &self.node).finish_non_exhaustive()
     }
@@ -178,18 +178,18 @@ impl std::fmt::Debug for Stopped {
 
 /// Removes the marker of a restore that was interrupted before its state was installed, so the node continues
 /// unchanged.
-pub(super) fn forget_void_restore(data: &Path) -> Result<(), BootError> {
-    let folder = data.join("cluster");
-    let Some(begun) = Recovery::read(&folder)?.filter(|begun| begun.restore.is_some()) else { return Ok(()) };
+pub(super) fn clear_aborted_restore(data: &Path) -> Result<(), BootError> {
+    let dir = data.join("cluster");
+    let Some(begun) = Recovery::read(&dir)?.filter(|begun| begun.restore.is_some()) else { return Ok(()) };
     if Store::open(&data.join("state"), &keyward_storage::Options::default())?.installed() != Some(begun.index) {
         tracing::warn!("a restore was interrupted before it changed anything: run it again");
-        Recovery::forget(&folder)?;
+        Recovery::remove(&dir)?;
     }
     Ok(())
 }
 
 /// Returns an error message unless `me` is the directory's `owner`, who could not read files written by another user.
-fn of_another_user(owner: u32, me: u32) -> Option<String> {
+fn owner_mismatch(owner: u32, me: u32) -> Option<String> {
     (owner != me).then(|| {
         format!(
             "it is owned by uid {owner}, but this command runs as uid {me}: the server could not read the files \
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn rejects_directory_of_another_user_even_for_root() {
-        assert_eq!(of_another_user(998, 998), None);
-        assert!(of_another_user(998, 0).unwrap().contains("sudo -u '#998'"));
+        assert_eq!(owner_mismatch(998, 998), None);
+        assert!(owner_mismatch(998, 0).unwrap().contains("sudo -u '#998'"));
     }
 }

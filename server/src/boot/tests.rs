@@ -14,7 +14,7 @@ use keyward_state::Draft;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::tests::cluster::members::until;
+use crate::tests::cluster::members::wait_until;
 
 pub(crate) fn config(folder: &Path) -> Config {
     let listen = Listen { address: ([127, 0, 0, 1], 0).into(), tls: Tls::Plain, workers: 1, ..Listen::default() };
@@ -22,7 +22,7 @@ pub(crate) fn config(folder: &Path) -> Config {
 }
 
 /// Sends one request on a new connection.
-pub(crate) fn ask(address: SocketAddr, token: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
+pub(crate) fn http_request(address: SocketAddr, token: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
     let mut stream = TcpStream::connect(address).unwrap();
     let length = body.len();
     write!(
@@ -42,7 +42,7 @@ fn recovery_shares_unseal_when_key_file_is_lost() {
     let running = start(config(folder.path()), None).unwrap();
     let address = running.app.config.listen.address;
     let shape = json!({ "recovery_shares": 3, "recovery_threshold": 2 }).to_string();
-    let (status, keys) = ask(address, "", "POST", "sys/init", &shape);
+    let (status, keys) = http_request(address, "", "POST", "sys/init", &shape);
     assert_eq!(status, 200, "{keys}");
     let root = keys["root_token"].as_str().unwrap().to_owned();
     assert!(running.stop());
@@ -50,15 +50,15 @@ fn recovery_shares_unseal_when_key_file_is_lost() {
     fs::remove_file(folder.path().join("data/seal/key")).unwrap();
     let running = start(config(folder.path()), None).unwrap();
     let address = running.app.config.listen.address;
-    let (_, seal) = ask(address, "", "GET", "sys/seal-status", "");
+    let (_, seal) = http_request(address, "", "GET", "sys/seal-status", "");
     assert_eq!((&seal["sealed"], &seal["t"], &seal["n"]), (&json!(true), &json!(2), &json!(3)));
-    assert_eq!(ask(address, &root, "GET", "auth/token/lookup-self", "").0, 503);
+    assert_eq!(http_request(address, &root, "GET", "auth/token/lookup-self", "").0, 503);
     for (share, sealed) in [(0, true), (2, false)] {
         let key = json!({ "key": keys["recovery_keys"][share] }).to_string();
-        let (status, seal) = ask(address, "", "PUT", "sys/unseal", &key);
+        let (status, seal) = http_request(address, "", "PUT", "sys/unseal", &key);
         assert_eq!((status, &seal["sealed"]), (200, &json!(sealed)));
     }
-    assert_eq!(ask(address, &root, "GET", "auth/token/lookup-self", "").0, 200);
+    assert_eq!(http_request(address, &root, "GET", "auth/token/lookup-self", "").0, 200);
     assert!(running.stop());
 }
 
@@ -66,7 +66,7 @@ fn recovery_shares_unseal_when_key_file_is_lost() {
 fn lost_key_file_without_recovery_shares_fails_startup() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
-    assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
+    assert_eq!(http_request(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
     assert!(running.stop());
     fs::remove_file(folder.path().join("data/seal/key")).unwrap();
     let error = start(config(folder.path()), None).unwrap_err().to_string();
@@ -78,7 +78,7 @@ fn unusable_key_file_error_gives_remedy() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
     let shape = json!({ "recovery_shares": 1, "recovery_threshold": 1 }).to_string();
-    assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", &shape).0, 200);
+    assert_eq!(http_request(running.app.config.listen.address, "", "POST", "sys/init", &shape).0, 200);
     assert!(running.stop());
 
     let path = folder.path().join("data/seal/key");
@@ -95,11 +95,11 @@ fn unusable_key_file_error_gives_remedy() {
 #[test]
 fn node_name_persists_until_changed() {
     let folder = tempfile::tempdir().unwrap();
-    for (told, called) in [(Some("one"), "one"), (None, "one"), (Some("two"), "two"), (None, "two")] {
+    for (value, expected_name) in [(Some("one"), "one"), (None, "one"), (Some("two"), "two"), (None, "two")] {
         let mut config = config(folder.path());
-        config.cluster.node_name = told.map(str::to_owned);
+        config.cluster.node_name = value.map(str::to_owned);
         let running = start(config, None).unwrap();
-        assert_eq!(running.app.cluster.name(), called, "{told:?}");
+        assert_eq!(running.app.cluster.name(), expected_name, "{value:?}");
         assert!(running.stop());
     }
 }
@@ -108,7 +108,7 @@ fn node_name_persists_until_changed() {
 fn key_file_may_have_bom_and_crlf() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
-    assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
+    assert_eq!(http_request(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
     assert!(running.stop());
     let path = folder.path().join("data/seal/key");
     let key = fs::read_to_string(&path).unwrap();
@@ -124,13 +124,13 @@ fn time_is_monotonic_across_restart_and_snapshot_install() {
     let running = start(config(folder.path()), None).unwrap();
     // Simulate a previous leader whose clock was ahead.
     let ahead = running.app.barrier.now().plus_seconds(240);
-    running.app.barrier.generations().note_time(ahead);
-    assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
+    running.app.barrier.generations().record_time(ahead);
+    assert_eq!(http_request(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
 
     let app = &running.app;
-    let (generations, outcomes) = (Arc::default(), Outcomes::new(Arc::clone(app.journal()), Arc::default()));
+    let (generations, outcomes) = (Arc::default(), WriteRecorder::new(Arc::clone(app.journal()), Arc::default()));
     let (keys, observed) = (Arc::default(), Observed::new(outcomes));
-    let observer = Applied::new(Arc::clone(&generations), keys, observed, Box::new(|error| panic!("{error}")));
+    let observer = ApplyObserver::new(Arc::clone(&generations), keys, observed, Box::new(|error| panic!("{error}")));
     keyward_raft::Observer::replaced(&observer, &app.store);
     drop(observer);
     assert!(generations.newest() >= ahead, "after a snapshot install");
@@ -138,9 +138,9 @@ fn time_is_monotonic_across_restart_and_snapshot_install() {
     assert!(running.stop());
     let running = start(config(folder.path()), None).unwrap();
     let barrier = &running.app.barrier;
-    assert!(barrier.judged_at() >= ahead, "after a restart");
-    barrier.generations().note_time(barrier.now().plus_seconds(366 * 86_400));
-    assert!(barrier.judged_at() < barrier.now().plus_seconds(301), "a clock that was wrong by a year");
+    assert!(barrier.effective_now() >= ahead, "after a restart");
+    barrier.generations().record_time(barrier.now().plus_seconds(366 * 86_400));
+    assert!(barrier.effective_now() < barrier.now().plus_seconds(301), "a clock that was wrong by a year");
     assert!(running.stop());
 }
 
@@ -152,17 +152,17 @@ fn sealing_an_idle_sealed_node_needs_no_token() {
     let running = start(config, None).unwrap();
     let address = running.app.config.listen.address;
     let sealed = || {
-        let (_, seal) = ask(address, "", "GET", "sys/seal-status", "");
+        let (_, seal) = http_request(address, "", "GET", "sys/seal-status", "");
         assert_eq!((&seal["sealed"], &seal["keyward_peer_unseal"]), (&json!(true), &json!("idle")));
-        assert_eq!(ask(address, "", "PUT", "sys/seal", "").0, 204);
+        assert_eq!(http_request(address, "", "PUT", "sys/seal", "").0, 204);
     };
     sealed(); // not initialised
-    let (status, keys) = ask(address, "", "POST", "sys/init", r#"{"secret_shares":1,"secret_threshold":1}"#);
+    let (status, keys) = http_request(address, "", "POST", "sys/init", r#"{"secret_shares":1,"secret_threshold":1}"#);
     assert_eq!(status, 200, "{keys}");
     sealed(); // alone
     let key = json!({ "key": keys["keys"][0] }).to_string();
-    assert_eq!(ask(address, "", "PUT", "sys/unseal", &key).1["sealed"], json!(false));
-    assert_eq!(ask(address, "", "GET", "sys/seal-status", "").1["keyward_peer_unseal"], json!("on"));
+    assert_eq!(http_request(address, "", "PUT", "sys/unseal", &key).1["sealed"], json!(false));
+    assert_eq!(http_request(address, "", "GET", "sys/seal-status", "").1["keyward_peer_unseal"], json!("on"));
     assert!(running.stop());
 }
 
@@ -172,10 +172,10 @@ fn operator_endpoints_require_privileges() {
     let dev = Dev { root_token: Some("root".into()) };
     let running = start(config(folder.path()), Some(&dev)).unwrap();
     let address = running.app.config.listen.address;
-    let (_, child) = ask(address, "root", "POST", "auth/token/create", r#"{"policies":["default"]}"#);
+    let (_, child) = http_request(address, "root", "POST", "auth/token/create", r#"{"policies":["default"]}"#);
     let child = child["auth"]["client_token"].as_str().unwrap().to_owned();
     for (token, expected) in [("", 403), (child.as_str(), 403), ("root", 204)] {
-        assert_eq!(ask(address, token, "PUT", "sys/step-down", "{}").0, expected, "{token}");
+        assert_eq!(http_request(address, token, "PUT", "sys/step-down", "{}").0, expected, "{token}");
     }
     for (method, path, member) in [
         ("GET", "sys/audit-key", "key"),
@@ -183,12 +183,12 @@ fn operator_endpoints_require_privileges() {
         ("GET", "sys/host-info", "memory"),
         ("LIST", "sys/version-history", "keys"),
     ] {
-        assert_eq!(ask(address, &child, method, path, "").0, 403, "{path}");
-        let (status, body) = ask(address, "root", method, path, "");
+        assert_eq!(http_request(address, &child, method, path, "").0, 403, "{path}");
+        let (status, body) = http_request(address, "root", method, path, "");
         assert_eq!(status, 200, "{path}: {body}");
         assert!(!body["data"][member].is_null(), "{path}: {body}");
     }
-    let (_, body) = ask(address, "root", "GET", "sys/audit-key", "");
+    let (_, body) = http_request(address, "root", "GET", "sys/audit-key", "");
     assert_eq!(body["data"]["key"], json!(running.app.audit_key()));
     assert!(running.stop());
 }
@@ -200,7 +200,7 @@ fn rejects_value_larger_than_log_entry_with_its_size() {
     let running = start(config(folder.path()), Some(&dev)).unwrap();
     let value = "x".repeat(20 << 20);
     let body = json!({ "data": { "value": value } }).to_string();
-    let (status, answer) = ask(running.app.config.listen.address, "root", "POST", "secret/data/large", &body);
+    let (status, answer) = http_request(running.app.config.listen.address, "root", "POST", "secret/data/large", &body);
     assert_eq!(status, 413, "{answer}");
     assert!(answer["errors"][0].as_str().unwrap().contains("too large; got"), "{answer}");
     assert!(running.stop());
@@ -213,17 +213,17 @@ fn mount_upgrade_and_removal_resume_after_restart() {
     let running = start(config(folder.path()), Some(&dev)).unwrap();
     let address = running.app.config.listen.address;
     for mount in ["raised", "removed"] {
-        assert_eq!(ask(address, "root", "POST", &format!("sys/mounts/{mount}"), r#"{"type":"kv"}"#).0, 204);
-        assert_eq!(ask(address, "root", "PUT", &format!("{mount}/a/b"), r#"{"k":"v"}"#).0, 204);
+        assert_eq!(http_request(address, "root", "POST", &format!("sys/mounts/{mount}"), r#"{"type":"kv"}"#).0, 204);
+        assert_eq!(http_request(address, "root", "PUT", &format!("{mount}/a/b"), r#"{"k":"v"}"#).0, 204);
     }
     // Simulate a crash right after the first command.
-    on_this_thread(&running.app, async |worker| {
+    with_local_worker(&running.app, async |worker| {
         let tables = worker.tables().unwrap();
         for (path, closed) in [("raised/", Closed::Raising), ("removed/", Closed::Removing)] {
             let mut mount = Mount::clone(tables.mounts.get(path).unwrap());
             mount.closed = Some(closed);
             let put = |draft: &mut Draft<'_>| mounts::put(draft, &mount);
-            worker.write(&RefCell::new(Facts::of_server(&worker.app.barrier)), put).await.unwrap();
+            worker.write(&RefCell::new(AuditContext::for_server(&worker.app.barrier)), put).await.unwrap();
         }
         Ok(())
     })
@@ -234,10 +234,10 @@ fn mount_upgrade_and_removal_resume_after_restart() {
     let address = running.app.config.listen.address;
     let mut answer = (503, Value::Null);
     while answer.0 == 503 {
-        answer = ask(address, "root", "GET", "raised/data/a/b", "");
+        answer = http_request(address, "root", "GET", "raised/data/a/b", "");
     }
     assert_eq!((answer.0, &answer.1["data"]["data"]["k"]), (200, &json!("v")), "{answer:?}");
-    while !ask(address, "root", "GET", "sys/mounts", "").1["data"]["removed/"].is_null() {}
+    while !http_request(address, "root", "GET", "sys/mounts", "").1["data"]["removed/"].is_null() {}
     assert!(running.stop());
 }
 
@@ -262,16 +262,16 @@ fn missing_audit_records_are_replayed_at_startup() {
     let running = start(config(folder.path()), Some(&dev)).unwrap();
     let address = running.app.config.listen.address;
     let recorded = |running: &Running| running.app.journal().last_index();
-    let write = |address| ask(address, "root", "POST", "secret/data/a", r#"{"data":{"k":"v"}}"#).0;
+    let write = |address| http_request(address, "root", "POST", "secret/data/a", r#"{"data":{"k":"v"}}"#).0;
     assert_eq!(write(address), 200);
-    let several = on_this_thread(&running.app, async |worker| {
-        let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+    let several = with_local_worker(&running.app, async |worker| {
+        let facts = RefCell::new(AuditContext::for_server(&worker.app.barrier));
         let decide = |draft: &mut Draft<'_>| {
             for version in [71, 72] {
-                let other = Facts { version: Some(version), ..facts.borrow().clone() };
-                facts.borrow_mut().also(draft, other)?;
+                let other = AuditContext { version: Some(version), ..facts.borrow().clone() };
+                facts.borrow_mut().add_record(draft, other)?;
             }
-            policies::put(draft, &policies::Stored::new("several", String::new(), draft.now()))
+            policies::put(draft, &policies::StoredPolicy::new("several", String::new(), draft.now()))
         };
         worker.write(&facts, decide).await.map_err(BootError::Start)
     });
@@ -294,8 +294,8 @@ fn missing_audit_records_are_replayed_at_startup() {
     let text: String = file.filter_map(|path| fs::read_to_string(path).ok()).collect();
     let records = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let several: Vec<_> = records.filter(|record| record["index"] == last).collect();
-    let told: Vec<_> = several.iter().map(|record| record["kv_version"].as_u64()).collect();
-    assert_eq!(told, [None, Some(71), Some(72)]);
+    let value: Vec<_> = several.iter().map(|record| record["kv_version"].as_u64()).collect();
+    assert_eq!(value, [None, Some(71), Some(72)]);
     let seqs: Vec<_> = several.iter().filter_map(|record| record["seq"].as_u64()).collect();
     assert_eq!(seqs, (seqs[0]..seqs[0] + 3).collect::<Vec<_>>());
 }
@@ -304,9 +304,9 @@ fn missing_audit_records_are_replayed_at_startup() {
 fn truncated_audit_stream_fails_startup() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
-    assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
+    assert_eq!(http_request(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
     for _ in 0..5 {
-        ask(running.app.config.listen.address, "nobody", "GET", "sys/mounts", "");
+        http_request(running.app.config.listen.address, "nobody", "GET", "sys/mounts", "");
     }
     assert!(running.stop());
     let mut files = fs::read_dir(folder.path().join("data/audit")).unwrap().map(|entry| entry.unwrap().path());
@@ -334,10 +334,10 @@ fn sealed_node_serves_metrics_only_with_open_metrics() {
         let mut config = config(folder.path());
         config.listen.open_metrics = open_metrics;
         let running = start(config, None).unwrap();
-        let (found, told) = ask(running.app.config.listen.address, "", "GET", "sys/metrics", "");
-        assert_eq!(found, status, "{told}");
+        let (found, value) = http_request(running.app.config.listen.address, "", "GET", "sys/metrics", "");
+        assert_eq!(found, status, "{value}");
         if open_metrics {
-            let gauges = told["Gauges"].as_array().unwrap();
+            let gauges = value["Gauges"].as_array().unwrap();
             let sealed = gauges.iter().find(|gauge| gauge["Name"] == "keyward_sealed").unwrap();
             assert_eq!(sealed["Value"], 1.0);
             assert_eq!(running.app.journal().head().0, 1, "startup is audited, scrapes are not");
@@ -354,40 +354,40 @@ fn pending_audit_records_are_flushed_when_idle_and_on_shutdown() {
     small.audit.segment_bytes = 1 << 20;
     let running = start(small, None).unwrap();
     let (app, address) = (Arc::clone(&running.app), running.app.config.listen.address);
-    let root = ask(address, "", "POST", "sys/init", "{}").1["root_token"].as_str().unwrap().to_owned();
+    let root = http_request(address, "", "POST", "sys/init", "{}").1["root_token"].as_str().unwrap().to_owned();
     let applied = || app.store.reader().unwrap().meta().unwrap().applied.unwrap().index;
     let run_late = || {
         // Prevent the next segment file from being created.
         fs::rename(&audit, &away).unwrap();
         for number in 0.. {
-            if app.audit_is_late() {
+            if app.has_audit_backlog() {
                 break;
             }
             assert!(number < 10_000, "the segment never fills up");
-            ask(address, &root, "PUT", "cubbyhole/x", &json!({ "x": number }).to_string());
+            http_request(address, &root, "PUT", "cubbyhole/x", &json!({ "x": number }).to_string());
         }
-        let waits = applied();
-        assert!(app.journal().last_index() < waits);
+        let pending_index = applied();
+        assert!(app.journal().last_index() < pending_index);
         fs::rename(&away, &audit).unwrap();
-        waits
+        pending_index
     };
-    let waits = run_late();
-    until("pending records are written", || !app.audit_is_late());
-    assert!(app.journal().last_index() >= waits);
-    let waits = run_late();
+    let pending_index = run_late();
+    wait_until("pending records are written", || !app.has_audit_backlog());
+    assert!(app.journal().last_index() >= pending_index);
+    let pending_index = run_late();
     assert!(running.stop());
-    assert!(app.journal().last_index() >= waits);
+    assert!(app.journal().last_index() >= pending_index);
 }
 
 #[test]
 fn rejects_data_format_of_newer_release() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
-    assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
+    assert_eq!(http_request(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
     let next = build::FORMAT + 1;
-    on_this_thread(&running.app, async |worker| {
-        let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
-        worker.write(&facts, |draft| formats::demand(draft, next)).await.unwrap();
+    with_local_worker(&running.app, async |worker| {
+        let facts = RefCell::new(AuditContext::for_server(&worker.app.barrier));
+        worker.write(&facts, |draft| formats::require(draft, next)).await.unwrap();
         Ok(())
     })
     .unwrap();

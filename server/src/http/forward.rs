@@ -14,9 +14,9 @@ use hyper::client::conn::http2::SendRequest;
 use keyward_api::backup;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::pep;
-use keyward_core::pipeline::pep::Elsewhere;
+use keyward_core::pipeline::pep::ForwardReason;
 use keyward_core::pipeline::route::Route;
-use keyward_core::request::evidence::Evidence;
+use keyward_core::request::evidence::DpopContext;
 use keyward_core::request::{GRANT_HEADER, Request};
 use keyward_core::runtime::node_call::NOT_LEADER;
 use keyward_core::runtime::worker::Worker;
@@ -27,7 +27,7 @@ use keyward_node::tls::client;
 use keyward_node::tls::client::ClientCertificate;
 use keyward_peers::rows;
 use keyward_raft::ReadError;
-use keyward_wire::answer::{Answer, Body, BoxError, EVENT_STREAM};
+use keyward_wire::response::{ApiResponse, Body, BoxError, EVENT_STREAM};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::http::quota;
@@ -35,19 +35,19 @@ use crate::http::quota;
 /// How long a request waits for a leader before the client is asked to retry.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// Delay before retrying an unreachable leader.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Timeout for the leader's response to a forwarded request.
-const ANSWER_WAIT: Duration = Duration::from_secs(90);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for a forwarded request that uploads a backup.
-const UPLOAD_WAIT: Duration = Duration::from_secs(3600);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Internal status: the node started a request with an idempotency key, and its outcome is unknown.
 pub(crate) const OUTCOME_UNKNOWN: u16 = 425;
 /// Total time for retrying a request whose outcome is unknown.
-const AGAIN_MAX: Duration = Duration::from_secs(10);
+const RETRY_DURATION_MAX: Duration = Duration::from_secs(10);
 
 /// Headers that contain secrets.
-const SECRETS: [HeaderName; 6] = [
+const SECRET_HEADERS: [HeaderName; 6] = [
     HeaderName::from_static(backup::KEY_HEADER),
     HeaderName::from_static("x-vault-token"),
     header::AUTHORIZATION,
@@ -77,7 +77,7 @@ const AGE_MAX_DEFAULT_MS: u64 = 10_000;
 
 /// The original request line, so that a request is forwarded exactly as received.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct RequestLine {
     /// The HTTP method.
     pub(crate) method: Method,
     /// Path and query.
@@ -85,170 +85,170 @@ pub(crate) struct Line {
 }
 
 /// Handles a client's request, locally or by forwarding it.
-pub(crate) async fn settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> Response<Body> {
+pub(crate) async fn dispatch(worker: &Rc<Worker>, line: &RequestLine, request: &Rc<Request>) -> Response<Body> {
     let usage = worker.count_request(request);
     let mut response = match usage.filter(|usage| usage.refused) {
-        Some(usage) => Box::pin(quota::refuse(worker, request, usage)).await.into_response(request.id, request.head),
-        None => match try_settle(worker, line, request).await {
+        Some(usage) => Box::pin(quota::reject(worker, request, usage)).await.into_response(request.id, request.head),
+        None => match try_dispatch(worker, line, request).await {
             Ok(response) => response,
             Err(refusal) => {
-                let answer = Box::pin(pep::refuse(worker, request, &refusal)).await;
+                let answer = Box::pin(pep::reject(worker, request, &refusal)).await;
                 answer.into_response(request.id, request.head)
             }
         },
     };
     if let Some(usage) = usage.filter(|usage| usage.headers) {
-        quota::describe(usage, response.headers_mut());
+        quota::add_headers(usage, response.headers_mut());
     }
     response
 }
 
-async fn try_settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> Result<Response<Body>, Refusal> {
+async fn try_dispatch(worker: &Rc<Worker>, line: &RequestLine, request: &Rc<Request>) -> Result<Response<Body>, Refusal> {
     let node = worker.app.barrier.node();
-    let here = |answer: Answer| answer.into_response(request.id, request.head);
+    let respond = |answer: ApiResponse| answer.into_response(request.id, request.head);
     if node.is_alone() || worker.app.barrier.is_sealed() || Route::find(worker, request).is_local() {
-        return pep::enforce(worker, request).await.map(here).map_err(refusal_of);
+        return pep::enforce(worker, request).await.map(respond).map_err(refusal_of);
     }
-    let begun = Instant::now();
-    let mut until = begun + LEADER_WAIT;
+    let started = Instant::now();
+    let mut until = started + LEADER_WAIT;
     // The error to return if no node accepts the request.
-    let mut last = Elsewhere::NotLeader;
+    let mut last = ForwardReason::NotLeader;
     let mut leadership = node.leadership();
-    let mut told_to_lead = false;
+    let mut force_leader = false;
     loop {
         // The mount table may have changed.
         let route = Route::find(worker, request);
-        let needs_leader = told_to_lead || route.needs_leader();
+        let needs_leader = force_leader || route.needs_leader();
         let seen = *leadership.borrow_and_update();
-        if needs_leader && !seen.leads {
+        if needs_leader && !seen.is_leader {
             if let Some(leader) = seen.leader {
                 // Boxed: it is large, and would be moved with every request.
-                match Box::pin(pass_on(worker, leader, line, request, until)).await {
+                match Box::pin(forward_to_leader(worker, leader, line, request, until)).await {
                     Ok(response) => {
                         let (status, body) = (response.status().as_u16(), response.body().whole());
-                        if last == Elsewhere::OutcomeUnknown && !idempotency::settles(status, body.unwrap_or_default())
+                        if last == ForwardReason::OutcomeUnknown && !idempotency::is_conclusive(status, body.unwrap_or_default())
                         {
                             return Err(Refusal::OutcomeUnknown);
                         }
                         return Ok(response);
                     }
-                    Err(Elsewhere::OutcomeUnknown) if !may_ask_again(worker, request, &route) => {
+                    Err(ForwardReason::OutcomeUnknown) if !may_retry(worker, request, &route) => {
                         return Err(Refusal::OutcomeUnknown);
                     }
-                    Err(Elsewhere::OutcomeUnknown) if route.changes => last = Elsewhere::OutcomeUnknown,
+                    Err(ForwardReason::OutcomeUnknown) if route.writes => last = ForwardReason::OutcomeUnknown,
                     Err(_) => {}
                 }
             }
-        } else if let Some(age_ms) = match reach(worker, request, &route).await {
+        } else if let Some(age_ms) = match wait_for_read_point(worker, request, &route).await {
             // Local state is far behind (out of space, or slow), so use the leader.
-            Err(_) if !seen.leads => {
-                (told_to_lead, until) = (true, Instant::now() + LEADER_WAIT);
+            Err(_) if !seen.is_leader => {
+                (force_leader, until) = (true, Instant::now() + LEADER_WAIT);
                 continue;
             }
-            reached => reached.map_err(|refusal| ending(last, refusal))?,
+            reached => reached.map_err(|refusal| final_error(last, refusal))?,
         } {
             match pep::enforce(worker, request).await {
                 Ok(answer) => {
-                    if last == Elsewhere::OutcomeUnknown
-                        && !idempotency::settles(answer.status, &answer.body(request.id))
+                    if last == ForwardReason::OutcomeUnknown
+                        && !idempotency::is_conclusive(answer.status, &answer.body(request.id))
                     {
                         return Err(Refusal::OutcomeUnknown);
                     }
-                    let mut response = here(answer);
+                    let mut response = respond(answer);
                     if age_ms > 0 {
                         response.headers_mut().insert(AGE, HeaderValue::from(age_ms));
                     }
                     return Ok(response);
                 }
                 // The request turned out to write, such as a read that consumes a token use.
-                Err(Elsewhere::NotLeader) if !needs_leader => {
-                    told_to_lead = true;
+                Err(ForwardReason::NotLeader) if !needs_leader => {
+                    force_leader = true;
                     continue;
                 }
-                Err(Elsewhere::NotLeader) => {}
-                Err(Elsewhere::OutcomeUnknown) => last = Elsewhere::OutcomeUnknown,
+                Err(ForwardReason::NotLeader) => {}
+                Err(ForwardReason::OutcomeUnknown) => last = ForwardReason::OutcomeUnknown,
             }
         }
-        if last == Elsewhere::OutcomeUnknown {
+        if last == ForwardReason::OutcomeUnknown {
             // The next leader recognizes the idempotency key, so retrying is better than reporting an unknown outcome.
-            until = until.max((Instant::now() + LEADER_WAIT).min(begun + AGAIN_MAX));
+            until = until.max((Instant::now() + LEADER_WAIT).min(started + RETRY_DURATION_MAX));
         }
         let changed = leadership.wait_for(|now| *now != seen);
-        let pause = until.min(Instant::now() + AGAIN_AFTER);
+        let pause = until.min(Instant::now() + RETRY_DELAY);
         // An unreachable leader may recover without a leadership change.
-        let looked_again = matches!(timeout_at(pause, changed).await, Ok(Ok(_))) || Instant::now() < until;
-        if !looked_again {
+        let should_retry = matches!(timeout_at(pause, changed).await, Ok(Ok(_))) || Instant::now() < until;
+        if !should_retry {
             return Err(refusal_of(last));
         }
     }
 }
 
 /// The error for a locally rejected request. Once an outcome is unknown, a later rejection does not resolve it.
-fn ending(last: Elsewhere, refusal: Refusal) -> Refusal {
-    if last == Elsewhere::OutcomeUnknown { Refusal::OutcomeUnknown } else { refusal }
+fn final_error(last: ForwardReason, refusal: Refusal) -> Refusal {
+    if last == ForwardReason::OutcomeUnknown { Refusal::OutcomeUnknown } else { refusal }
 }
 
 /// Whether a request with an unknown outcome may be retried: it is read-only or has an idempotency key, and its token
 /// has no use limit.
-fn may_ask_again(worker: &Worker, request: &Request, route: &Route) -> bool {
+fn may_retry(worker: &Worker, request: &Request, route: &Route) -> bool {
     let session = || request.token().and_then(|token| worker.session(token).ok().flatten());
-    (request.callers_id.is_some() || !route.changes) && session().is_some_and(|session| session.token.uses == 0)
+    (request.idempotency_key.is_some() || !route.writes) && session().is_some_and(|session| session.token.uses == 0)
 }
 
-fn refusal_of(elsewhere: Elsewhere) -> Refusal {
-    match elsewhere {
-        Elsewhere::NotLeader => Refusal::NotLeader,
-        Elsewhere::OutcomeUnknown => Refusal::OutcomeUnknown,
+fn refusal_of(reason: ForwardReason) -> Refusal {
+    match reason {
+        ForwardReason::NotLeader => Refusal::NotLeader,
+        ForwardReason::OutcomeUnknown => Refusal::OutcomeUnknown,
     }
 }
 
 /// Handles a request forwarded by `peer`. Returns an internal status if this node is not the leader, `peer` is not a
 /// member, or the outcome is unknown and the request may be retried.
-pub(crate) async fn settle_passed_on(worker: &Rc<Worker>, peer: u64, request: &Rc<Request>) -> Answer {
-    match try_settle_passed_on(worker, peer, request).await {
+pub(crate) async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, request: &Rc<Request>) -> ApiResponse {
+    match try_handle_forwarded(worker, peer, request).await {
         Ok(answer) => answer,
-        Err(Elsewhere::NotLeader) => Answer::empty(NOT_LEADER),
-        Err(Elsewhere::OutcomeUnknown) => Answer::empty(OUTCOME_UNKNOWN),
+        Err(ForwardReason::NotLeader) => ApiResponse::empty(NOT_LEADER),
+        Err(ForwardReason::OutcomeUnknown) => ApiResponse::empty(OUTCOME_UNKNOWN),
     }
 }
 
-async fn try_settle_passed_on(worker: &Rc<Worker>, peer: u64, request: &Rc<Request>) -> Result<Answer, Elsewhere> {
+async fn try_handle_forwarded(worker: &Rc<Worker>, peer: u64, request: &Rc<Request>) -> Result<ApiResponse, ForwardReason> {
     let node = worker.app.barrier.node();
-    if !node.leads()
+    if !node.is_leader()
         || worker.app.barrier.is_sealed()
-        || !matches!(reach(worker, request, &Route::find(worker, request)).await, Ok(Some(_)))
+        || !matches!(wait_for_read_point(worker, request, &Route::find(worker, request)).await, Ok(Some(_)))
     {
-        return Err(Elsewhere::NotLeader);
+        return Err(ForwardReason::NotLeader);
     }
     // Check the latest state: the peer may have just joined or been removed.
     if !matches!(rows::node(worker.reader(), peer), Ok(Some(_))) {
-        return Err(Elsewhere::NotLeader);
+        return Err(ForwardReason::NotLeader);
     }
     pep::enforce(worker, request).await
 }
 
 /// Waits until local state includes every acknowledged write, and returns 0. If the client accepts stale reads, returns
 /// the state's maximum age in milliseconds instead. Returns `None` if there is no leader.
-async fn reach(worker: &Worker, request: &Request, route: &Route) -> Result<Option<u64>, Refusal> {
+async fn wait_for_read_point(worker: &Worker, request: &Request, route: &Route) -> Result<Option<u64>, Refusal> {
     let node = worker.app.barrier.node();
-    if route.needs_leader() && pep::led_term(worker, route).is_some() {
+    if route.needs_leader() && pep::leader_term(worker, route).is_some() {
         // Committing proves leadership without an extra round trip; the PEP confirms leadership in the remaining cases.
         return Ok(Some(0));
     }
-    if !node.leads() && request.headers.get(&CONSISTENCY).is_some_and(|value| value == "stale") {
-        let age_ms = node.age().map_or(u64::MAX, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)).max(1);
+    if !node.is_leader() && request.headers.get(&CONSISTENCY).is_some_and(|value| value == "stale") {
+        let age_ms = node.staleness().map_or(u64::MAX, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)).max(1);
         let wanted = request.headers.get(&AGE_MAX).and_then(|value| value.to_str().ok()?.parse().ok());
         // The token is checked against the same stale state, so the server, not the client, caps the age.
-        let most = worker.app.config.cluster.stale_max_s.saturating_mul(1000);
-        if age_ms <= wanted.unwrap_or(AGE_MAX_DEFAULT_MS).min(most) {
+        let limit_ms = worker.app.config.cluster.stale_max_s.saturating_mul(1000);
+        if age_ms <= wanted.unwrap_or(AGE_MAX_DEFAULT_MS).min(limit_ms) {
             return Ok(Some(age_ms));
         }
     }
     let traffic = &worker.app.traffic;
-    traffic.read_points.note();
-    let reached = node.read_point_for(worker.desk.arrivals()).await;
+    traffic.read_points.increment();
+    let reached = node.read_point_for(worker.reader.arrivals()).await;
     if reached.is_err() {
-        traffic.read_points_missed.note();
+        traffic.read_points_missed.increment();
     }
     match reached {
         Ok(()) => Ok(Some(0)),
@@ -258,46 +258,46 @@ async fn reach(worker: &Worker, request: &Request, route: &Route) -> Result<Opti
 }
 
 /// Forwards a request to the leader.
-async fn pass_on(
+async fn forward_to_leader(
     worker: &Worker,
     leader: u64,
-    line: &Line,
+    line: &RequestLine,
     request: &Request,
     until: Instant,
-) -> Result<Response<Body>, Elsewhere> {
+) -> Result<Response<Body>, ForwardReason> {
     let linked = timeout_at(until, node_call::link(worker, leader)).await.ok().flatten();
     let sent = match linked {
         Some(sender) => try_send(worker, sender, line, request).await,
-        None => Err(Elsewhere::NotLeader),
+        None => Err(ForwardReason::NotLeader),
     };
     if sent.is_err() {
-        worker.app.traffic.link_failures.note();
+        worker.app.traffic.link_failures.increment();
     }
-    sent?.ok_or(Elsewhere::NotLeader)
+    sent?.ok_or(ForwardReason::NotLeader)
 }
 
 /// Sends a request over a link and waits for the response. Returns `None` if the peer is not the leader.
 async fn try_send(
     worker: &Worker,
     mut sender: SendRequest<Body>,
-    line: &Line,
+    line: &RequestLine,
     request: &Request,
-) -> Result<Option<Response<Body>>, Elsewhere> {
-    let forwarded = rewritten(line, request).ok_or(Elsewhere::NotLeader)?;
-    worker.app.traffic.passed_on.note();
-    let wait = if request.upload.is_some() { UPLOAD_WAIT } else { ANSWER_WAIT };
+) -> Result<Option<Response<Body>>, ForwardReason> {
+    let forwarded = forwarded_request(line, request).ok_or(ForwardReason::NotLeader)?;
+    worker.app.traffic.forwarded.increment();
+    let wait = if request.upload.is_some() { UPLOAD_TIMEOUT } else { RESPONSE_TIMEOUT };
     let response = match timeout(wait, sender.try_send_request(forwarded)).await {
         Ok(Ok(response)) => response,
         Ok(Err(mut error)) => {
             tracing::debug!(error = %error.error(), "failed to forward a request");
             let unsent = error.take_message().is_some();
-            return Err(if unsent { Elsewhere::NotLeader } else { Elsewhere::OutcomeUnknown });
+            return Err(if unsent { ForwardReason::NotLeader } else { ForwardReason::OutcomeUnknown });
         }
-        Err(_) => return Err(Elsewhere::OutcomeUnknown),
+        Err(_) => return Err(ForwardReason::OutcomeUnknown),
     };
     match response.status().as_u16() {
         NOT_LEADER => return Ok(None),
-        OUTCOME_UNKNOWN => return Err(Elsewhere::OutcomeUnknown),
+        OUTCOME_UNKNOWN => return Err(ForwardReason::OutcomeUnknown),
         _ => {}
     }
     let (parts, body) = response.into_parts();
@@ -305,12 +305,12 @@ async fn try_send(
         // The stream lasts until the leader or the link closes it.
         return Ok(Some(Response::from_parts(parts, Body::stream(Box::pin(body.map_err(BoxError::from))))));
     }
-    let body = timeout(ANSWER_WAIT, body.collect()).await.ok().and_then(Result::ok).ok_or(Elsewhere::OutcomeUnknown)?;
+    let body = timeout(RESPONSE_TIMEOUT, body.collect()).await.ok().and_then(Result::ok).ok_or(ForwardReason::OutcomeUnknown)?;
     Ok(Some(Response::from_parts(parts, Body::new(body.to_bytes()))))
 }
 
 /// Builds the request to forward.
-fn rewritten(line: &Line, request: &Request) -> Option<HttpRequest<Body>> {
+fn forwarded_request(line: &RequestLine, request: &Request) -> Option<HttpRequest<Body>> {
     let mut headers = request.headers.clone();
     for hop in [header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE, header::TE, header::TRAILER] {
         headers.remove(hop);
@@ -324,12 +324,12 @@ fn rewritten(line: &Line, request: &Request) -> Option<HttpRequest<Body>> {
     // cached one does not pin a buffer that also holds a secret.
     for (name, value) in &mut headers {
         let mut own = HeaderValue::from_bytes(value.as_bytes()).ok()?;
-        own.set_sensitive(SECRETS.contains(name));
+        own.set_sensitive(SECRET_HEADERS.contains(name));
         *value = own;
     }
     headers.insert(CLIENT, HeaderValue::from_str(&request.source.to_string()).ok()?);
     headers.insert(REQUEST, HeaderValue::from_str(&request.id.to_uuid()).ok()?);
-    if let Some(address) = request.evidence.as_ref().and_then(|evidence| evidence.address()) {
+    if let Some(address) = request.dpop.as_ref().and_then(|evidence| evidence.address()) {
         headers.insert(ADDRESS, HeaderValue::try_from(address.to_string()).ok()?);
     }
     if let Some(certificate) = &request.certificate {
@@ -358,9 +358,9 @@ pub(crate) fn origin(headers: &mut HeaderMap) -> Option<(IpAddr, Id)> {
 }
 
 /// The sender's proof-of-possession evidence in a forwarded request.
-pub(crate) fn evidence(method: &Method, headers: &mut HeaderMap) -> Option<Rc<Evidence>> {
+pub(crate) fn evidence(method: &Method, headers: &mut HeaderMap) -> Option<Rc<DpopContext>> {
     let address = headers.remove(ADDRESS);
-    Evidence::find(method, headers, || Url::parse(address?.to_str().ok()?))
+    DpopContext::find(method, headers, || Url::parse(address?.to_str().ok()?))
 }
 
 /// The client certificate of a forwarded request.
@@ -397,8 +397,8 @@ mod tests {
             asked.headers.append("x-vault-token", HeaderValue::from_static("other"));
             asked.headers.append("authorization", HeaderValue::from_static("Bearer root"));
             asked.headers.append("user-agent", HeaderValue::from_static("agent"));
-            let line = Line { method: Method::GET, uri: Uri::from_static("/v1/secret/data/s") };
-            let forwarded = rewritten(&line, &asked).unwrap();
+            let line = RequestLine { method: Method::GET, uri: Uri::from_static("/v1/secret/data/s") };
+            let forwarded = forwarded_request(&line, &asked).unwrap();
             let marked = forwarded.headers().iter().filter(|(_, value)| value.is_sensitive());
             let mut marked: Vec<_> = marked.map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
             marked.sort_unstable();
@@ -412,8 +412,8 @@ mod tests {
     fn request_future_is_small() {
         on_a_node(async |worker, _| {
             let asked = Rc::new(request(worker, "root", "GET", "secret/data/s", ""));
-            let line = Line { method: Method::GET, uri: Uri::from_static("/v1/secret/data/s") };
-            let bytes = size_of_val(&settle(worker, &line, &asked));
+            let line = RequestLine { method: Method::GET, uri: Uri::from_static("/v1/secret/data/s") };
+            let bytes = size_of_val(&dispatch(worker, &line, &asked));
             assert!(bytes <= 7 << 9, "{bytes} bytes move with each request: box the rare paths");
         });
     }

@@ -8,60 +8,60 @@ use http::{HeaderValue, Method, Request as HttpRequest, Response, Uri, header};
 use http_body_util::BodyExt as _;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::pep;
-use keyward_core::pipeline::router::{Answered, Ask, Door, Router, Stop};
-use keyward_core::request::{Early, Face, Head, Request, error_response};
+use keyward_core::pipeline::router::{Subresponse, Subrequest, Dispatcher, Router, EarlyExit};
+use keyward_core::request::{EarlyResponse, Api, Head, Request, error_response};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, SecretUri};
-use keyward_wire::answer::{Answer, Body, Form};
+use keyward_wire::response::{ApiResponse, Body, ResponseBody};
 use tower_service::Service as _;
 
-use crate::http::forward::{self, Line};
+use crate::http::forward::{self, RequestLine};
 
 /// Handles a request with a router. The request was already read within the global limits.
-pub(super) async fn settle(worker: &Rc<Worker>, router: &Router, line: &Line, request: &Request) -> Response<Body> {
+pub(super) async fn dispatch(worker: &Rc<Worker>, router: &Router, line: &RequestLine, request: &Request) -> Response<Body> {
     // Whatever the router expects, the body must be one that all parsers interpret alike.
     if let Err(refusal) = request.parameters() {
-        return refuse(worker, request, refusal).await;
+        return reject(worker, request, refusal).await;
     }
-    let (door, mut asked) = Door::new();
+    let (dispatcher, mut subrequests) = Dispatcher::new();
     let mut http = HttpRequest::new(RouterBody::from(request.body.clone()));
     // A HEAD response reports the body's length, so the body must be generated.
     *http.method_mut() = if request.head { Method::GET } else { line.method.clone() };
     *http.uri_mut() = bare(&line.uri);
     http.headers_mut().clone_from(&request.headers);
-    http.extensions_mut().insert(door);
+    http.extensions_mut().insert(dispatcher);
     let mut routes = (router.routes)();
     let mut routed = pin!(routes.call(http));
     let mut is_first = true;
     let mut response = loop {
         tokio::select! {
             biased;
-            Some((ask, to)) = asked.recv() => {
-                let answered = answer(worker, request, &line.method, ask, std::mem::take(&mut is_first)).await;
+            Some((subrequest, to)) = subrequests.recv() => {
+                let answered = run_subrequest(worker, request, &line.method, subrequest, std::mem::take(&mut is_first)).await;
                 let (parts, body) = answered.into_parts();
                 let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
                 // The handler may have stopped waiting.
-                drop(to.send(Answered { status: parts.status, headers: parts.headers, body }));
+                drop(to.send(Subresponse { status: parts.status, headers: parts.headers, body }));
             }
             Ok(response) = &mut routed => break response,
         }
     };
-    match response.extensions_mut().remove::<Stop>() {
-        Some(Stop::Refused(refusal)) => refuse(worker, request, refusal).await,
-        Some(Stop::Failed(refusal)) => told(request, &refusal),
-        Some(Stop::Answered(answered)) => {
-            let Answered { status, headers, body } = *answered;
+    match response.extensions_mut().remove::<EarlyExit>() {
+        Some(EarlyExit::Rejected(refusal)) => reject(worker, request, refusal).await,
+        Some(EarlyExit::Failed(refusal)) => problem_response(request, &refusal),
+        Some(EarlyExit::Response(answered)) => {
+            let Subresponse { status, headers, body } = *answered;
             let mut response = Response::new(Body::new(body));
             (*response.status_mut(), *response.headers_mut()) = (status, headers);
             response
         }
-        Some(Stop::Pass(ask)) => answer(worker, request, &line.method, *ask, true).await,
+        Some(EarlyExit::Stream(subrequest)) => run_subrequest(worker, request, &line.method, *subrequest, true).await,
         None => {
             let status = response.status().as_u16();
             let kind = response.headers().get(header::CONTENT_TYPE).cloned();
             let body = response.into_body().collect().await.map(|body| body.to_bytes().to_vec()).unwrap_or_default();
-            let form = if body.is_empty() { Form::Empty } else { Form::Bare(body) };
-            let mut response = Answer::new(status, form).into_response(request.id, request.head);
+            let form = if body.is_empty() { ResponseBody::Empty } else { ResponseBody::Bare(body) };
+            let mut response = ApiResponse::new(status, form).into_response(request.id, request.head);
             if let Some(kind) = kind {
                 response.headers_mut().insert(header::CONTENT_TYPE, kind);
             }
@@ -79,23 +79,23 @@ fn bare(uri: &Uri) -> Uri {
 
 /// Runs a handler's subrequest through the enforcement point, as the caller of `request`, whose method was `via`. The
 /// first subrequest reuses the request's id.
-async fn answer(worker: &Rc<Worker>, request: &Request, via: &Method, ask: Ask, is_first: bool) -> Response<Body> {
-    if let Some(uri) = &ask.about {
-        match names_a_mount(worker, uri).await {
+async fn run_subrequest(worker: &Rc<Worker>, request: &Request, via: &Method, subrequest: Subrequest, is_first: bool) -> Response<Body> {
+    if let Some(uri) = &subrequest.secret {
+        match mount_matches(worker, uri).await {
             Ok(true) => {}
-            Ok(false) => return pep::refuse_mount(worker, request, uri).await.into_response(request.id, request.head),
-            Err(refusal) => return refuse(worker, request, refusal).await,
+            Ok(false) => return pep::reject_unknown_mount(worker, request, uri).await.into_response(request.id, request.head),
+            Err(refusal) => return reject(worker, request, refusal).await,
         }
     }
-    match translated(worker, request, via, ask, is_first) {
-        Ok((line, inner)) => Box::pin(forward::settle(worker, &line, &Rc::new(inner))).await,
-        Err(refusal) => refuse(worker, request, refusal).await,
+    match to_v1_request(worker, request, via, subrequest, is_first) {
+        Ok((line, inner)) => Box::pin(forward::dispatch(worker, &line, &Rc::new(inner))).await,
+        Err(refusal) => reject(worker, request, refusal).await,
     }
 }
 
 /// Whether a URI's mount exists and has its scheme. `/v1` paths have no scheme, so the enforcement point cannot check
 /// this.
-async fn names_a_mount(worker: &Worker, uri: &SecretUri) -> Result<bool, Refusal> {
+async fn mount_matches(worker: &Worker, uri: &SecretUri) -> Result<bool, Refusal> {
     let is_known = || {
         let (tables, scheme) = (worker.tables()?, uri.scheme());
         Ok(tables
@@ -107,22 +107,22 @@ async fn names_a_mount(worker: &Worker, uri: &SecretUri) -> Result<bool, Refusal
         return Ok(true);
     }
     // The mount, or the caller's token, may be newer than this node's state.
-    worker.app.barrier.node().read_point_for(worker.desk.arrivals()).await.map_err(|_| Refusal::NotLeader)?;
+    worker.app.barrier.node().read_point_for(worker.reader.arrivals()).await.map_err(|_| Refusal::NotLeader)?;
     is_known()
 }
 
 /// Converts a handler's subrequest to a `/v1` request.
-fn translated(
+fn to_v1_request(
     worker: &Worker,
     request: &Request,
     via: &Method,
-    ask: Ask,
+    subrequest: Subrequest,
     is_first: bool,
-) -> Result<(Line, Request), Refusal> {
+) -> Result<(RequestLine, Request), Refusal> {
     let wrong = |_| Refusal::internal("a router made an invalid subrequest");
-    let uri = format!("/v1/{}", ask.target).parse().map_err(wrong)?;
-    let head = Head::read(&ask.method, &uri).map_err(|early| match early {
-        Early::Refused(refusal) => refusal,
+    let uri = format!("/v1/{}", subrequest.target).parse().map_err(wrong)?;
+    let head = Head::read(&subrequest.method, &uri).map_err(|early| match early {
+        EarlyResponse::Refused(refusal) => refusal,
         // The name is not a valid path.
         _ => Refusal::Absent,
     })?;
@@ -130,23 +130,23 @@ fn translated(
     for name in [header::CONTENT_LENGTH, header::CONTENT_TYPE] {
         headers.remove(name);
     }
-    let kind = if ask.method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+    let kind = if subrequest.method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    let body = ask.body.map(|body| body.to_string().into_bytes().into()).unwrap_or_default();
+    let body = subrequest.body.map(|body| body.to_string().into_bytes().into()).unwrap_or_default();
     let id = if is_first { request.id } else { Id::random(worker.app.barrier.entropy()) };
     let inner = head.with_body(id, request.received, headers, body, request.source)?;
-    let mut inner = inner.through(via.clone());
+    let mut inner = inner.via_router(via.clone());
     inner.certificate.clone_from(&request.certificate);
-    inner.evidence.clone_from(&request.evidence);
-    Ok((Line { method: ask.method, uri }, inner))
+    inner.dpop.clone_from(&request.dpop);
+    Ok((RequestLine { method: subrequest.method, uri }, inner))
 }
 
-async fn refuse(worker: &Worker, request: &Request, refusal: Refusal) -> Response<Body> {
-    let refusal = pep::turn_away(worker, request.id, request.source, Face::Native, refusal).await;
-    told(request, &refusal)
+async fn reject(worker: &Worker, request: &Request, refusal: Refusal) -> Response<Body> {
+    let refusal = pep::reject_malformed(worker, request.id, request.source, Api::Native, refusal).await;
+    problem_response(request, &refusal)
 }
 
-fn told(request: &Request, refusal: &Refusal) -> Response<Body> {
+fn problem_response(request: &Request, refusal: &Refusal) -> Response<Body> {
     error_response::problem(request.id, request.token().is_some(), refusal).into_response(request.id, request.head)
 }
 

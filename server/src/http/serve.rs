@@ -25,22 +25,22 @@ use keyward_core::identity::sender;
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::request;
-use keyward_core::request::evidence::Evidence;
+use keyward_core::request::evidence::DpopContext;
 use keyward_core::request::upload::{Upload, is_upload};
-use keyward_core::request::{Early, Face, Head, Request, error_response, is_native};
+use keyward_core::request::{EarlyResponse, Api, Head, Request, error_response, is_native};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call;
-use keyward_core::runtime::node_call::{NodeCall, Told};
+use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::Runner;
 use keyward_model::Id;
-use keyward_node::limits::{Gate, Room, Seat};
+use keyward_node::limits::{RequestLimiter, BodyReservation, ConnectionPermit};
 use keyward_node::tls::Acceptor;
 use keyward_node::tls::client::{CHAIN_BYTES_MAX, ClientCertificate};
 use keyward_peers::leader_link::{LINK_WINDOW_BYTES, LocalExecutor, REQUEST_WINDOW_BYTES};
-use keyward_peers::listener::{Knock, MemberConnection, Visitor};
+use keyward_peers::listener::{InboundConnection, MemberConnection, AcceptedConnection};
 use keyward_peers::rows;
-use keyward_wire::answer::{Answer, Body, Form};
+use keyward_wire::response::{ApiResponse, Body, ResponseBody};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, LocalOptions};
@@ -48,9 +48,9 @@ use tokio::sync::{Notify, watch};
 use tokio_rustls::server::TlsStream;
 
 use super::plain;
-use crate::http::forward::{self, Line};
+use crate::http::forward::{self, RequestLine};
 use crate::http::routes;
-use crate::http::waiting::RequestTimer;
+use crate::http::request_timer::RequestTimer;
 
 /// Timeout for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,15 +61,15 @@ const BACKLOG: i32 = 1024;
 /// Time for in-flight requests to finish at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum concurrent requests on one link from another node.
-const PASSED_ON_MAX: u32 = 1024;
+const FORWARDED_MAX: u32 = 1024;
 /// Interval for checking that a link's peer is still a member.
-const MEMBERSHIP_LOOK: Duration = Duration::from_secs(5);
+const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum headers per request.
 const HEADER_FIELDS_MAX: usize = 64;
 
 /// The state that a worker needs to serve requests.
 #[derive(Debug, Clone)]
-pub struct Serving {
+pub struct ServeContext {
     /// The application.
     pub app: Arc<App>,
     /// TLS, or `None` for plain HTTP.
@@ -112,16 +112,16 @@ fn listening(address: SocketAddr, shared: bool) -> io::Result<Socket> {
 ///
 /// # Errors
 /// Creating the runtime, registering the socket or opening the state database fails.
-pub fn run(serving: &Serving, listener: std::net::TcpListener) -> io::Result<()> {
+pub fn run(serving: &ServeContext, listener: std::net::TcpListener) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
     let worker = Worker::shared(Arc::clone(&serving.app)).map_err(io::Error::other)?;
     runtime.block_on(accept(serving.clone(), worker, listener))
 }
 
-async fn accept(serving: Serving, worker: Rc<Worker>, listener: std::net::TcpListener) -> io::Result<()> {
+async fn accept(serving: ServeContext, worker: Rc<Worker>, listener: std::net::TcpListener) -> io::Result<()> {
     let listener = TcpListener::from_std(listener)?;
-    let begun = Rc::clone(&worker.begun);
-    let mut doorbell = serving.app.cluster.doorbell();
+    let tasks = Rc::clone(&worker.tasks);
+    let mut node_connections = serving.app.cluster.register_worker();
     if serving.runs_jobs {
         let registry = Registry::of(&worker.app);
         for workflow in registry.workflows {
@@ -144,25 +144,25 @@ async fn accept(serving: Serving, worker: Rc<Worker>, listener: std::net::TcpLis
                     continue;
                 }
             },
-            Some(knock) = doorbell.recv() => {
-                drop(tokio::task::spawn_local(visit(Rc::clone(&worker), knock, graceful.watcher())));
+            Some(inbound) = node_connections.recv() => {
+                drop(tokio::task::spawn_local(serve_node_connection(Rc::clone(&worker), inbound, graceful.watcher())));
                 continue;
             }
             _ = stop.wait_for(|stop| *stop) => break,
         };
-        let Some(seat) = serving.app.gate.seat().map(Rc::new) else { continue };
+        let Some(permit) = serving.app.gate.acquire_connection().map(Rc::new) else { continue };
         let watcher = graceful.watcher();
-        let (serving, worker, sitting) = (serving.clone(), Rc::clone(&worker), Rc::clone(&seat));
+        let (serving, worker, task_permit) = (serving.clone(), Rc::clone(&worker), Rc::clone(&permit));
         let task = tokio::task::spawn_local(async move {
             drop(stream.set_nodelay(true));
             match &serving.tls {
-                None => connection(worker, stream, Version::HTTP_11, (peer.ip(), sitting), None, watcher).await,
-                Some(acceptor) => match tokio::time::timeout(HANDSHAKE_TIMEOUT, secured(acceptor, stream)).await {
+                None => connection(worker, stream, Version::HTTP_11, (peer.ip(), task_permit), None, watcher).await,
+                Some(acceptor) => match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls_handshake(acceptor, stream)).await {
                     Ok(Ok(stream)) => {
                         let agreed = stream.get_ref().1.alpn_protocol() == Some(b"h2");
                         let version = if agreed { Version::HTTP_2 } else { Version::HTTP_11 };
                         let certificate = stream.get_ref().1.peer_certificates().and_then(ClientCertificate::new);
-                        connection(worker, stream, version, (peer.ip(), sitting), certificate.map(Rc::new), watcher)
+                        connection(worker, stream, version, (peer.ip(), task_permit), certificate.map(Rc::new), watcher)
                             .await;
                     }
                     Ok(Err(error)) => tracing::debug!(error = %error, "TLS handshake failed"),
@@ -170,57 +170,57 @@ async fn accept(serving: Serving, worker: Rc<Worker>, listener: std::net::TcpLis
                 },
             }
         });
-        seat.lend(task.abort_handle());
+        permit.set_abort_handle(task.abort_handle());
     }
     drop(listener);
     serving.app.events.stop();
     let all_ended = async {
         graceful.shutdown().await;
-        begun.all_ended().await;
+        tasks.wait_idle().await;
     };
     drop(tokio::time::timeout(STOP_TIMEOUT, all_ended).await);
     Ok(())
 }
 
 /// Performs a TLS handshake, or rejects a plain HTTP client with an explanation.
-async fn secured(acceptor: &Acceptor, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-    if plain::is_spoken(&stream).await? {
-        plain::turn_away(&mut stream).await?;
+async fn tls_handshake(acceptor: &Acceptor, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    if plain::is_plain_http(&stream).await? {
+        plain::reject(&mut stream).await?;
         return Err(io::Error::other("received plain HTTP"));
     }
     acceptor.accept(stream).await
 }
 
 /// Serves an inbound connection on the node port.
-async fn visit(worker: Rc<Worker>, knock: Knock, watcher: Watcher) {
+async fn serve_node_connection(worker: Rc<Worker>, inbound: InboundConnection, watcher: Watcher) {
     let Some(trust) = worker.app.cluster.trust() else { return };
-    match knock.admit(&trust, &worker.app.cluster.seats).await {
-        Ok(Visitor::Joining(connection)) => join_server::serve(&worker, connection).await,
-        Ok(Visitor::Sealed(connection)) => unseal::giver::serve(&worker, connection).await,
-        Ok(Visitor::Forwarding(connection)) => passed_on(worker, connection, watcher).await,
+    match inbound.admit(&trust, &worker.app.cluster.slots).await {
+        Ok(AcceptedConnection::Joining(connection)) => join_server::serve(&worker, connection).await,
+        Ok(AcceptedConnection::Sealed(connection)) => unseal::peer_server::serve(&worker, connection).await,
+        Ok(AcceptedConnection::Forwarding(connection)) => serve_forwarded(worker, connection, watcher).await,
         Err(error) => tracing::debug!(error = %error, "a connection to the node port was closed"),
     }
 }
 
 /// Serves the requests that another node forwards to this one as leader.
-async fn passed_on(worker: Rc<Worker>, connection: MemberConnection, watcher: Watcher) {
-    let MemberConnection { peer, stream, seat, .. } = connection;
+async fn serve_forwarded(worker: Rc<Worker>, connection: MemberConnection, watcher: Watcher) {
+    let MemberConnection { peer, stream, slot: permit, .. } = connection;
     let head_bytes_max = worker.app.config.limits.header_bytes_max.saturating_add(CHAIN_BYTES_MAX);
     let mut builder = hyper::server::conn::http2::Builder::new(LocalExecutor);
     builder
         .timer(TokioTimer::new())
         .max_header_list_size(u32::try_from(head_bytes_max).unwrap_or(u32::MAX).saturating_mul(2))
-        .max_concurrent_streams(PASSED_ON_MAX)
+        .max_concurrent_streams(FORWARDED_MAX)
         .initial_connection_window_size(LINK_WINDOW_BYTES)
         .initial_stream_window_size(REQUEST_WINDOW_BYTES)
         .keep_alive_interval(Duration::from_secs(30));
     let service = service_fn(|request| {
         let worker = Rc::clone(&worker);
-        async move { Ok::<_, std::convert::Infallible>(handle_passed_on(&worker, peer, request).await) }
+        async move { Ok::<_, std::convert::Infallible>(handle_forwarded(&worker, peer, request).await) }
     });
     let removed = async {
-        while !matches!(rows::is_gone(worker.reader(), peer), Ok(true)) {
-            tokio::time::sleep(MEMBERSHIP_LOOK).await;
+        while !matches!(rows::is_removed(worker.reader(), peer), Ok(true)) {
+            tokio::time::sleep(MEMBERSHIP_CHECK_INTERVAL).await;
         }
     };
     tokio::select! {
@@ -229,52 +229,52 @@ async fn passed_on(worker: Rc<Worker>, connection: MemberConnection, watcher: Wa
             drop(served.inspect_err(|error| tracing::debug!(error = %error, "a link from another node ended")));
         }
     }
-    drop(seat);
+    drop(permit);
 }
 
 /// Handles one forwarded request. The forwarding node has applied the limits, and identifies the client in internal
 /// headers.
-async fn handle_passed_on(worker: &Rc<Worker>, peer: u64, mut request: HttpRequest<Incoming>) -> Response<Body> {
+async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, mut request: HttpRequest<Incoming>) -> Response<Body> {
     if let Some(call) = Registry::of(&worker.app).calls.iter().find(|call| call.path == request.uri().path()) {
-        return answer_call(worker, peer, call, request.into_body()).await;
+        return handle_node_call(worker, peer, call, request.into_body()).await;
     }
     let head = request.method() == Method::HEAD;
     let Some((source, id)) = forward::origin(request.headers_mut()) else {
         tracing::warn!(peer, "forwarded request lacks valid forwarding headers");
-        return Answer::empty(node_call::NOT_LEADER).into_response(Id::ZERO, head);
+        return ApiResponse::empty(node_call::NOT_LEADER).into_response(Id::ZERO, head);
     };
-    worker.app.traffic.taken.note();
+    worker.app.traffic.received.increment();
     let via = forward::via(request.headers_mut());
-    let face = if via.is_some() || is_native(request.uri().path()) { Face::Native } else { Face::Compatible };
-    let is_known = has_token(worker, request.headers(), source);
+    let face = if via.is_some() || is_native(request.uri().path()) { Api::Native } else { Api::Vault };
+    let is_authenticated = has_token(worker, request.headers(), source);
     let method = via.as_ref().unwrap_or(request.method()).clone();
     let evidence = forward::evidence(&method, request.headers_mut());
     let certificate = forward::certificate(worker, request.headers_mut());
-    match read(worker, request, id, source, is_known, Head::read).await {
+    match read(worker, request, id, source, is_authenticated, Head::read).await {
         Ok(mut request) => {
-            request.evidence = evidence;
+            request.dpop = evidence;
             request.certificate = certificate;
             if let Some(via) = via {
-                request = request.through(via);
+                request = request.via_router(via);
             }
-            forward::settle_passed_on(worker, peer, &Rc::new(request)).await.into_response(id, head)
+            forward::handle_forwarded(worker, peer, &Rc::new(request)).await.into_response(id, head)
         }
-        Err(Early::Refused(refusal)) => {
-            refuse(&pep::turn_away(worker, id, source, face, refusal).await, id, face, head)
+        Err(EarlyResponse::Refused(refusal)) => {
+            rejection(&pep::reject_malformed(worker, id, source, face, refusal).await, id, face, head)
         }
         // The forwarding node would have rejected this.
-        Err(_) => refuse(&Refusal::MalformedSilent, id, face, head),
+        Err(_) => rejection(&Refusal::MalformedSilent, id, face, head),
     }
 }
 
 /// Handles an internal call from another node.
-async fn answer_call(worker: &Worker, peer: u64, call: &NodeCall, body: Incoming) -> Response<Body> {
-    let told = match Limited::new(body, node_call::BYTES_MAX).collect().await {
-        Ok(body) => (call.answer)(worker, peer, body.to_bytes()).await,
-        Err(_) => Told::status(413),
+async fn handle_node_call(worker: &Worker, peer: u64, call: &NodeCall, body: Incoming) -> Response<Body> {
+    let reply = match Limited::new(body, node_call::BYTES_MAX).collect().await {
+        Ok(body) => (call.handler)(worker, peer, body.to_bytes()).await,
+        Err(_) => NodeResponse::status(413),
     };
-    let mut response = Response::new(Body::new(told.body));
-    *response.status_mut() = http::StatusCode::from_u16(told.status).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
+    let mut response = Response::new(Body::new(reply.body));
+    *response.status_mut() = http::StatusCode::from_u16(reply.status).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
     response
 }
 
@@ -282,7 +282,7 @@ async fn connection<S>(
     worker: Rc<Worker>,
     stream: S,
     version: Version,
-    (source, seat): (IpAddr, Rc<Seat>),
+    (source, permit): (IpAddr, Rc<ConnectionPermit>),
     certificate: Option<Rc<ClientCertificate>>,
     watcher: Watcher,
 ) where
@@ -309,22 +309,22 @@ async fn connection<S>(
         .max_header_list_size(u32::try_from(limits.header_bytes_max).unwrap_or(u32::MAX))
         .max_concurrent_streams(64)
         .keep_alive_interval(Duration::from_secs(30));
-    let asked = Rc::new(Notify::new());
-    let first = Rc::clone(&asked);
+    let requested = Rc::new(Notify::new());
+    let first = Rc::clone(&requested);
     let service = service_fn(move |request| {
-        let (worker, seat, certificate) = (Rc::clone(&worker), Rc::clone(&seat), certificate.clone());
+        let (worker, permit, certificate) = (Rc::clone(&worker), Rc::clone(&permit), certificate.clone());
         let request = if version == Version::HTTP_2 { request } else { detached(request) };
-        asked.notify_one();
-        async move { Ok::<_, std::convert::Infallible>(handle(worker, request, source, certificate, &seat).await) }
+        requested.notify_one();
+        async move { Ok::<_, std::convert::Infallible>(handle(worker, request, source, certificate, &permit).await) }
     });
-    let stream = TokioIo::new(timer.listen_to(stream));
+    let stream = TokioIo::new(timer.observe(stream));
     let mut served = pin!(watcher.watch(builder.serve_connection(stream, service).into_owned()));
     let ended = if version == Version::HTTP_2 {
         // hyper has no such timeout for HTTP/2: a client that answers pings could hold a connection slot without ever
         // sending a request.
         tokio::select! {
             ended = &mut served => ended,
-            asked = tokio::time::timeout(header_timeout, first.notified()) => match asked {
+            requested = tokio::time::timeout(header_timeout, first.notified()) => match requested {
                 Ok(()) => served.await,
                 Err(_) => return tracing::debug!("a connection ended: timed out waiting for a request"),
             },
@@ -369,55 +369,55 @@ async fn handle(
     request: HttpRequest<Incoming>,
     source: IpAddr,
     certificate: Option<Rc<ClientCertificate>>,
-    seat: &Seat,
+    permit: &ConnectionPermit,
 ) -> Response<Body> {
     let worker = &worker;
     let id = Id::random(worker.app.barrier.entropy());
     let head = request.method() == Method::HEAD;
     let router = Registry::of(&worker.app).router(request.uri().path());
     let is_native = router.is_some() || is_native(request.uri().path());
-    let face = if is_native { Face::Native } else { Face::Compatible };
-    if let Err(seconds) = worker.app.gate.pass(source) {
-        return refuse(&Refusal::TooMany(seconds), id, face, head);
+    let face = if is_native { Api::Native } else { Api::Vault };
+    if let Err(seconds) = worker.app.gate.check_rate(source) {
+        return rejection(&Refusal::TooMany(seconds), id, face, head);
     }
     if head_bytes(&request) > worker.app.config.limits.header_bytes_max {
         return head_too_large();
     }
     let namespace = request.headers().get("x-vault-namespace").filter(|name| !name.is_empty()).cloned();
     let method = request.method().clone();
-    let line = Line { method: request.method().clone(), uri: request.uri().clone() };
+    let line = RequestLine { method: request.method().clone(), uri: request.uri().clone() };
     let address = || sender::address(&worker.app, request.uri(), request.headers());
-    let evidence = Evidence::find(request.method(), request.headers(), address);
+    let evidence = DpopContext::find(request.method(), request.headers(), address);
     // Do this before reading and handling the request, so that an authenticated client waiting for a result is not
     // evicted.
-    let is_known = seat.keep_if(|| has_token(worker, request.headers(), source));
+    let is_authenticated = permit.protect_if(|| has_token(worker, request.headers(), source));
     let head_of = if router.is_some() { Head::routed } else { Head::read };
-    let mut response = match read(worker, request, id, source, is_known, head_of).await {
+    let mut response = match read(worker, request, id, source, is_authenticated, head_of).await {
         Ok(mut request) => {
             forward::strip(&mut request.headers);
-            request.evidence = evidence;
+            request.dpop = evidence;
             request.certificate = certificate;
             match router {
-                None => forward::settle(worker, &line, &Rc::new(request)).await,
-                Some(router) => Box::pin(routes::settle(worker, router, &line, &request)).await,
+                None => forward::dispatch(worker, &line, &Rc::new(request)).await,
+                Some(router) => Box::pin(routes::dispatch(worker, router, &line, &request)).await,
             }
         }
-        Err(Early::Unprintable) => {
-            drop(pep::turn_away(worker, id, source, face, Refusal::MalformedSilent).await);
+        Err(EarlyResponse::Unprintable) => {
+            drop(pep::reject_malformed(worker, id, source, face, Refusal::MalformedSilent).await);
             let mut response = Response::new(Body::default());
             *response.status_mut() = http::StatusCode::BAD_REQUEST;
             return response;
         }
-        Err(Early::Broken) => {
-            drop(pep::turn_away(worker, id, source, face, Refusal::MalformedSilent).await);
-            return broken(head);
+        Err(EarlyResponse::BadEscape) => {
+            drop(pep::reject_malformed(worker, id, source, face, Refusal::MalformedSilent).await);
+            return bad_request(head);
         }
-        Err(Early::Elsewhere) => {
-            refuse(&pep::turn_away(worker, id, source, face, Refusal::Absent).await, id, face, head)
+        Err(EarlyResponse::NotApi) => {
+            rejection(&pep::reject_malformed(worker, id, source, face, Refusal::Absent).await, id, face, head)
         }
-        Err(Early::Redirect(location)) => redirect(location, id, &method),
-        Err(Early::Refused(refusal)) => {
-            refuse(&pep::turn_away(worker, id, source, face, refusal).await, id, face, head)
+        Err(EarlyResponse::Redirect(location)) => redirect(location, id, &method),
+        Err(EarlyResponse::Refused(refusal)) => {
+            rejection(&pep::reject_malformed(worker, id, source, face, refusal).await, id, face, head)
         }
     };
     if let Some(namespace) = namespace {
@@ -429,7 +429,7 @@ async fn handle(
 /// Whether `headers` contain a token that is valid for `source`.
 fn has_token(worker: &Worker, headers: &HeaderMap, source: IpAddr) -> bool {
     let session = request::token(headers).and_then(|token| worker.session(token).ok().flatten());
-    session.is_some_and(|session| session.token.admits(source))
+    session.is_some_and(|session| session.token.allows_source(source))
 }
 
 /// The exact size of the request line and headers in HTTP/1.1 form. hyper checks its limit only between reads, so what
@@ -449,7 +449,7 @@ fn head_too_large() -> Response<Body> {
 }
 
 /// Parses the method and target.
-type ReadHead = fn(&Method, &Uri) -> Result<Head, Early>;
+type ReadHead = fn(&Method, &Uri) -> Result<Head, EarlyResponse>;
 
 /// Reads head and body within the limits. `is_authenticated` says whether the request has a valid token.
 async fn read(
@@ -457,11 +457,11 @@ async fn read(
     request: HttpRequest<Incoming>,
     id: Id,
     source: IpAddr,
-    is_known: bool,
+    is_authenticated: bool,
     head: ReadHead,
-) -> Result<Request, Early> {
+) -> Result<Request, EarlyResponse> {
     let (limits, gate) = (&worker.app.config.limits, &worker.app.gate);
-    let mut room = gate.room(is_known);
+    let mut reservation = gate.body_reservation(is_authenticated);
     let (parts, body) = request.into_parts();
     if parts.version == Version::HTTP_11 && parts.headers.get_all(header::HOST).iter().count() != 1 {
         return Err(Refusal::malformed("a request must have exactly one Host header").into());
@@ -471,45 +471,45 @@ async fn read(
     } else if is_upload(&parts.method, &parts.uri) {
         let (head, now) = (head(&parts.method, &parts.uri)?, worker.app.barrier.now());
         let request = head.with_body(id, now, parts.headers, Bytes::new(), source)?;
-        return Ok(request.uploading(Upload::new(body), parts.uri.query().unwrap_or_default()));
+        return Ok(request.with_upload(Upload::new(body), parts.uri.query().unwrap_or_default()));
     } else {
         if body.size_hint().lower() > limits.body_bytes_max as u64 {
             return Err(Refusal::TooLarge.into());
         }
-        let collected = collect(body, limits.body_bytes_max, gate, &mut room);
+        let collected = collect(body, limits.body_bytes_max, gate, &mut reservation);
         match tokio::time::timeout(Duration::from_secs(limits.body_timeout_s), collected).await {
             Ok(collected) => collected?,
             Err(_) => return Err(Refusal::malformed("the body took too long to arrive").into()),
         }
     };
     let head = head(&parts.method, &parts.uri)?.with_strings_max(limits.body_strings_max);
-    Ok(head.with_body(id, worker.app.barrier.now(), parts.headers, body, source)?.in_room(room))
+    Ok(head.with_body(id, worker.app.barrier.now(), parts.headers, body, source)?.with_reservation(reservation))
 }
 
 /// Reads a body of at most `bytes_max`. Memory is reserved as data arrives, so a declared length alone blocks no other
 /// request.
-async fn collect(mut body: Incoming, bytes_max: usize, gate: &Gate, room: &mut Room) -> Result<Bytes, Refusal> {
+async fn collect(mut body: Incoming, bytes_max: usize, gate: &RequestLimiter, reservation: &mut BodyReservation) -> Result<Bytes, Refusal> {
     let mut whole = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| Refusal::malformed("the body could not be read"))?;
-        let Ok(piece) = frame.into_data() else { continue };
-        let bytes = whole.len() + piece.len();
+        let Ok(chunk) = frame.into_data() else { continue };
+        let bytes = whole.len() + chunk.len();
         if bytes > bytes_max {
             return Err(Refusal::TooLarge);
         }
-        if !room.grow_to(bytes) {
-            gate.refused.bodies.note();
+        if !reservation.grow_to(bytes) {
+            gate.rejected.bodies.increment();
             return Err(Refusal::Unavailable("too many request bodies are in flight; try again".into()));
         }
-        whole.extend_from_slice(&piece);
+        whole.extend_from_slice(&chunk);
     }
     Ok(whole.freeze())
 }
 
-fn refuse(refusal: &Refusal, id: Id, face: Face, head: bool) -> Response<Body> {
+fn rejection(refusal: &Refusal, id: Id, face: Api, head: bool) -> Response<Body> {
     let answer = match face {
-        Face::Native | Face::Translated => error_response::problem(id, false, refusal),
-        Face::Compatible => error_response::plain(&refusal.parts()),
+        Api::Native | Api::Translated => error_response::problem(id, false, refusal),
+        Api::Vault => error_response::vault_error(&refusal.parts()),
     };
     let mut response = answer.into_response(id, head);
     if *refusal == Refusal::TooLarge {
@@ -520,7 +520,7 @@ fn refuse(refusal: &Refusal, id: Id, face: Face, head: bool) -> Response<Body> {
 
 fn redirect(location: String, id: Id, method: &Method) -> Response<Body> {
     let page = format!("<a href=\"{}\">Temporary Redirect</a>.\n\n", escape_html(&location)).into_bytes();
-    let mut response = Answer::new(307, Form::Redirect(location, page)).into_response(id, *method == Method::HEAD);
+    let mut response = ApiResponse::new(307, ResponseBody::Redirect(location, page)).into_response(id, *method == Method::HEAD);
     if !matches!(*method, Method::GET | Method::HEAD) {
         *response.body_mut() = Body::default();
         response.headers_mut().remove(header::CONTENT_TYPE);
@@ -530,9 +530,9 @@ fn redirect(location: String, id: Id, method: &Method) -> Response<Body> {
 }
 
 /// The response of Go's HTTP server to a malformed request.
-fn broken(head: bool) -> Response<Body> {
-    let page = Form::Text("text/plain; charset=utf-8", b"400 Bad Request".to_vec());
-    let mut response = Answer::new(400, page).into_response(Id::ZERO, head);
+fn bad_request(head: bool) -> Response<Body> {
+    let page = ResponseBody::Text("text/plain; charset=utf-8", b"400 Bad Request".to_vec());
+    let mut response = ApiResponse::new(400, page).into_response(Id::ZERO, head);
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
@@ -580,20 +580,20 @@ mod tests {
     #[tokio::test]
     async fn plain_http_on_tls_port_gets_400() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let acceptor =
-            Acceptor::from_config(&keyward_node::config::Listen::default(), folder.path(), 0).unwrap().unwrap();
+            Acceptor::from_config(&keyward_node::config::Listen::default(), dir.path(), 0).unwrap().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(b"PUT /v1/secret/data/a HTTP/1.1\r\nHost: a\r\n\r\n{}").await.unwrap();
-        let server = async { secured(&acceptor, listener.accept().await.unwrap().0).await };
-        let asked = async {
+        let server = async { tls_handshake(&acceptor, listener.accept().await.unwrap().0).await };
+        let requested = async {
             let mut answer = String::new();
             client.read_to_string(&mut answer).await.unwrap();
             drop(client);
             answer
         };
-        let (refused, answer) = tokio::join!(server, asked);
+        let (refused, answer) = tokio::join!(server, requested);
         assert!(refused.is_err());
         assert!(answer.starts_with("HTTP/1.0 400 Bad Request\r\n"), "{answer}");
         assert!(answer.ends_with("\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"), "{answer}");

@@ -1,5 +1,5 @@
-use keyward_core::pipeline::endpoint::{Endpoint, Guard, Runs};
-use keyward_core::tables::engine::Stands;
+use keyward_core::pipeline::endpoint::{Endpoint, Guard, RunsOn};
+use keyward_core::tables::engine::MountPoint;
 
 use super::REGISTRY;
 
@@ -24,28 +24,28 @@ fn page() -> String {
          | endpoint | path | verbs | needs | runs on | changes |\n|---|---|---|---|---|---|\n",
     );
     for engine in REGISTRY.engines.iter().copied().chain(REGISTRY.native.iter().copied()) {
-        let place = match engine.stands {
-            Stands::Fixed(place) => place,
-            Stands::Secrets => "MOUNT/",
-            Stands::Auth => "auth/MOUNT/",
+        let prefix = match engine.mount_point {
+            MountPoint::Fixed(prefix) => prefix,
+            MountPoint::Secrets => "MOUNT/",
+            MountPoint::Auth => "auth/MOUNT/",
         };
-        engine.endpoints.iter().copied().flatten().for_each(|endpoint| row(&mut out, place, endpoint));
+        engine.endpoints.iter().copied().flatten().for_each(|endpoint| row(&mut out, prefix, endpoint));
     }
     out
 }
 
-fn row(out: &mut String, place: &str, endpoint: &Endpoint) {
+fn row(out: &mut String, prefix: &str, endpoint: &Endpoint) {
     let verbs: Vec<String> = endpoint.verbs.iter().map(|verb| format!("{verb:?}").to_lowercase()).collect();
-    let runs = match endpoint.runs {
-        Runs::ThisNode => "this node, of itself",
-        Runs::ReadPoint => "any node",
-        Runs::LeaderKnowsMost => "leader, or any node while there is none",
-        Runs::Leader => "leader",
-        Runs::AnyLeader => "leader, in any state",
+    let runs = match endpoint.runs_on {
+        RunsOn::ThisNode => "this node, of itself",
+        RunsOn::AnyNode => "any node",
+        RunsOn::PreferLeader => "leader, or any node while there is none",
+        RunsOn::Leader => "leader",
+        RunsOn::LeaderEvenIfBehind => "leader, in any state",
     };
-    let changes = if endpoint.changes { "yes" } else { "" };
-    let (name, at, needs) = (endpoint.name, endpoint.at, endpoint.guard.shown());
-    let row = format!("| {name} | `{place}{at}` | {} | {needs} | {runs} | {changes} |\n", verbs.join(", "));
+    let changes = if endpoint.writes { "yes" } else { "" };
+    let (name, at, needs) = (endpoint.name, endpoint.pattern, endpoint.guard.description());
+    let row = format!("| {name} | `{prefix}{at}` | {} | {needs} | {runs} | {changes} |\n", verbs.join(", "));
     // Several engines share endpoints.
     if !out.contains(&row) {
         out.push_str(&row);
@@ -56,10 +56,10 @@ fn row(out: &mut String, place: &str, endpoint: &Endpoint) {
 fn endpoints_are_declared_in_full() {
     let engines = REGISTRY.engines.iter().copied().chain(REGISTRY.native.iter().copied());
     for endpoint in engines.flat_map(|engine| engine.endpoints.iter().copied().flatten()) {
-        assert!(!endpoint.name.is_empty(), "an endpoint at `{}` has no name", endpoint.at);
-        let open = matches!(endpoint.guard, Guard::Nothing);
+        assert!(!endpoint.name.is_empty(), "an endpoint at `{}` has no name", endpoint.pattern);
+        let open = matches!(endpoint.guard, Guard::Public);
         assert!(
-            !open || endpoint.runs != Runs::ReadPoint,
+            !open || endpoint.runs_on != RunsOn::AnyNode,
             "{} is unauthenticated but returns replicated state",
             endpoint.name
         );

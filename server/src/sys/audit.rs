@@ -7,16 +7,16 @@ mod devices;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_audit::search::LOOK_UP;
-use keyward_core::audit::record::Facts;
+use keyward_audit::search::RESOLVE_ACTION;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::audit::references;
-use keyward_core::audit::token_name::SessionName;
+use keyward_core::audit::token_name::TokenAuditId;
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, SYS_QUERY, SYS_READ, Told};
-use keyward_core::tables::engine::Stands;
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, SYS_QUERY, SYS_READ, AuditSpec};
+use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::References;
 use keyward_model::Table;
@@ -26,43 +26,43 @@ use keyward_secrets::store::{KV2, SecretStore};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::tenant::Tenant;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
 
 /// Maximum number of references and tokens per request.
 const NAMES_MAX: usize = 256;
 /// Rows scanned before yielding to other requests.
-const PIECE_ROWS: usize = 256;
+const SCAN_BATCH_ROWS: usize = 256;
 /// Accepted audit device names: the paths shown by `keyward audit list`, and the name most Vault installations use.
 const DEVICES: [&str; 3] = ["audit", "stream", "file"];
 
 const FIELDS: [Field; 5] =
     [Field::text("uri"), Field::text("accessor"), Field::text("ref"), Field::texts("refs"), Field::texts("tokens")];
-const HASHED: [Field; 2] = [Field::captured("path"), Field::text("input")];
+const HASH_FIELDS: [Field; 2] = [Field::captured("path"), Field::text("input")];
 
 /// Audit endpoints under `sys/`.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.audit-hash", at: "audit-hash/**", act: Act::Now(hash), ..SYS_QUERY },
-    Endpoint { name: "sys.audit", at: "audit", act: Act::Now(devices::list), ..SYS_READ },
-    Endpoint { name: "sys.audit.enable", at: "audit/**", act: Act::Now(devices::enable), ..SYS_QUERY },
+    Endpoint { name: "sys.audit-hash", pattern: "audit-hash/**", handler: Handler::Sync(hash), ..SYS_QUERY },
+    Endpoint { name: "sys.audit", pattern: "audit", handler: Handler::Sync(devices::list), ..SYS_READ },
+    Endpoint { name: "sys.audit.enable", pattern: "audit/**", handler: Handler::Sync(devices::enable), ..SYS_QUERY },
     Endpoint {
         name: "sys.audit.disable",
-        at: "audit/**",
+        pattern: "audit/**",
         verbs: &[Operation::Delete],
-        act: Act::Now(devices::disable),
+        handler: Handler::Sync(devices::disable),
         ..SYS_QUERY
     },
 ];
 /// The engine that serves `audit/resolve`.
 pub static RESOLVE: Engine = Engine {
     kind: "audit",
-    stands: Stands::Fixed("audit/resolve"),
+    mount_point: MountPoint::Fixed("audit/resolve"),
     endpoints: &[&[Endpoint {
         name: "audit.resolve",
-        at: "",
-        told: Told::new(EventKind::SysRead, LOOK_UP, "system"),
-        act: Act::Later(|context, _| Box::pin(resolve(context))),
+        pattern: "",
+        audit: AuditSpec::new(EventKind::SysRead, RESOLVE_ACTION, "system"),
+        handler: Handler::Async(|context, _| Box::pin(resolve(context))),
         ..SYS_QUERY
     }]],
     ..Engine::SECRETS
@@ -73,7 +73,7 @@ pub static RESOLVE: Engine = Engine {
 ///
 /// # Errors
 /// Fails if the request has nothing to resolve, or too much.
-async fn resolve(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let text = |name: &str| Ok::<_, Refusal>(context.params.string(name)?.filter(|text| !text.is_empty()));
     let (uri, accessor, reference) = (text("uri")?, text("accessor")?, text("ref")?);
     let mut refs: BTreeSet<String> = context.params.strings("refs")?.unwrap_or_default().into_iter().collect();
@@ -88,36 +88,36 @@ async fn resolve(context: &Context<'_>) -> Result<Answer, Refusal> {
         return Err(Refusal::malformed("nothing to resolve: specify `uri`, `accessor`, `ref`, `refs` or `tokens`"));
     }
     let mut data = json!({});
-    let mut asked = refs.clone();
+    let mut requested = refs.clone();
     if let Some(uri) = &uri {
         let references = references_of(context, uri)?;
-        asked.extend(references.first().cloned());
+        requested.extend(references.first().cloned());
         data["refs"] = json!(references);
     }
     if let Some(accessor) = &accessor {
-        data["token"] = json!(SessionName::of(accessor).hex);
+        data["token"] = json!(TokenAuditId::of(accessor).hex);
     }
     if !refs.is_empty() {
-        data["uris"] = json!(uris(context, refs).await?);
+        data["uris"] = json!(resolve_uris(context, refs).await?);
     }
     if !tokens.is_empty() {
-        data["tokens"] = json!(named(context, tokens).await?);
+        data["tokens"] = json!(resolve_tokens(context, tokens).await?);
     }
     if accessor.is_some() || data.get("tokens").is_some() {
-        context.note(|facts| facts.object = Some("token"));
+        context.update_audit(|facts| facts.object = Some("token"));
     }
-    record(context, asked).await?;
-    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+    record(context, requested).await?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 
 /// Writes one audit record per reference looked up. The request's own record covers the first.
-async fn record(context: &Context<'_>, asked: BTreeSet<String>) -> Result<(), Refusal> {
-    let mut asked = asked.into_iter();
-    let first = asked.next();
-    context.note(|facts| facts.resource_ref = first);
-    let records: Vec<_> = asked
+async fn record(context: &Context<'_>, requested: BTreeSet<String>) -> Result<(), Refusal> {
+    let mut requested = requested.into_iter();
+    let first = requested.next();
+    context.update_audit(|facts| facts.resource_ref = first);
+    let records: Vec<_> = requested
         .map(|reference| {
-            let facts = Facts { resource_ref: Some(reference), ..context.facts().borrow().clone() };
+            let facts = AuditContext { resource_ref: Some(reference), ..context.audit().borrow().clone() };
             context.worker.record(&facts, EventOutcome::Success, None)
         })
         .collect();
@@ -132,7 +132,7 @@ async fn record(context: &Context<'_>, asked: BTreeSet<String>) -> Result<(), Re
 ///
 /// # Errors
 /// Fails if the device is unknown or the input is empty.
-fn hash(context: &Context<'_>, device: &str) -> Result<Answer, Refusal> {
+fn hash(context: &Context<'_>, device: &str) -> Result<ApiResponse, Refusal> {
     if device.is_empty() {
         return Err(Refusal::UnsupportedPath);
     }
@@ -145,13 +145,13 @@ fn hash(context: &Context<'_>, device: &str) -> Result<Answer, Refusal> {
     }
     let hash = if input.contains('/') {
         let reference = references_of(context, &input)?.into_iter().next().unwrap_or_default();
-        context.note(|facts| facts.resource_ref = Some(reference.clone()));
+        context.update_audit(|facts| facts.resource_ref = Some(reference.clone()));
         reference
     } else {
         let session = context.worker.session(&input)?;
-        session.map_or_else(|| SessionName::of(&input).hex, |session| session.name.hex.clone())
+        session.map_or_else(|| TokenAuditId::of(&input).hex, |session| session.audit_id.hex.clone())
     };
-    Ok(context.with_parameter_warnings(Answer::injected(&json!({ "hash": hash })), &HASHED))
+    Ok(context.with_parameter_warnings(ApiResponse::injected(&json!({ "hash": hash })), &HASH_FIELDS))
 }
 
 /// Returns every reference that records may use for `uri`, newest first: one per key epoch and form of the URI.
@@ -169,20 +169,20 @@ fn references_of(context: &Context<'_>, uri: &str) -> Result<Vec<String>, Refusa
 }
 
 /// A search for the URIs behind a set of references, with the keys of their epochs.
-struct Sought {
+struct ReferenceSearch {
     epochs: Vec<References>,
-    left: BTreeSet<String>,
+    remaining: BTreeSet<String>,
     found: BTreeMap<String, String>,
 }
 
-impl Sought {
+impl ReferenceSearch {
     /// Checks whether any current or past reference of `path` in `mount` is being searched for.
-    fn look_at(&mut self, scheme: &str, mount: &str, path: &str) {
+    fn check_path(&mut self, scheme: &str, mount: &str, path: &str) {
         let (uri, before) = references::forms(scheme, mount, path);
         for epoch in &self.epochs {
             for form in std::iter::once(&uri).chain(&before) {
                 let reference = epoch.resource_ref(form);
-                if self.left.remove(&reference) {
+                if self.remaining.remove(&reference) {
                     self.found.insert(reference, uri.clone());
                 }
             }
@@ -191,44 +191,44 @@ impl Sought {
 }
 
 /// Resolves references to URIs. References are keyed hashes, so every known name has to be tried.
-async fn uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<BTreeMap<String, String>, Refusal> {
+async fn resolve_uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<BTreeMap<String, String>, Refusal> {
     let keys = context.keys()?;
     let is_of = |epoch: u32| refs.iter().any(|one| one.starts_with(&format!("rr1.{epoch}.")));
     let epochs = (1..=keys.reference_epoch()).filter(|epoch| is_of(*epoch));
     let epochs = epochs.filter_map(|epoch| keys.references_of(Tenant::DEFAULT.name(), epoch)).collect();
-    let mut sought = Sought { epochs, left: refs, found: BTreeMap::new() };
+    let mut search = ReferenceSearch { epochs, remaining: refs, found: BTreeMap::new() };
     let tables = context.worker.tables()?;
-    tables.policies.keys().for_each(|name| sought.look_at(references::POLICIES, "", name));
+    tables.policies.keys().for_each(|name| search.check_path(references::POLICIES, "", name));
     for mount in tables.mounts.iter() {
         if mount.has_secrets() && mount.is_local() {
-            look_through(context, mount, &mut sought).await?;
+            search_mount(context, mount, &mut search).await?;
         }
     }
-    Ok(sought.found)
+    Ok(search.found)
 }
 
-async fn look_through(context: &Context<'_>, mount: &Mount, sought: &mut Sought) -> Result<(), Refusal> {
+async fn search_mount(context: &Context<'_>, mount: &Mount, search: &mut ReferenceSearch) -> Result<(), Refusal> {
     #[expect(clippy::disallowed_methods, reason = "access to `audit/resolve` allows resolving any reference")]
     let operator = OperatorAuthorization::assume(mount.id);
     let mut walk =
         if mount.kind == KV2 { SecretStore::walk_records(operator) } else { SecretStore::walk_entries(operator) };
     let mut folder = String::new();
     let scheme = &format!("{}://", mount.scheme());
-    sought.look_at(scheme, &mount.path, "");
-    while !sought.left.is_empty() {
-        let paths = SecretStore::next_paths(context.worker, &mut walk, PIECE_ROWS)?;
+    search.check_path(scheme, &mount.path, "");
+    while !search.remaining.is_empty() {
+        let paths = SecretStore::next_paths(context.worker, &mut walk, SCAN_BATCH_ROWS)?;
         if paths.is_empty() {
             break;
         }
         for path in &paths {
-            sought.look_at(scheme, &mount.path, path);
+            search.check_path(scheme, &mount.path, path);
             // A list request is recorded with the folder's reference.
-            let above = path.rfind('/').and_then(|end| path.get(..=end)).unwrap_or_default();
-            if above != folder {
-                above.match_indices('/').filter_map(|(end, _)| above.get(..=end)).for_each(|above| {
-                    sought.look_at(scheme, &mount.path, above);
+            let parent = path.rfind('/').and_then(|end| path.get(..=end)).unwrap_or_default();
+            if parent != folder {
+                parent.match_indices('/').filter_map(|(end, _)| parent.get(..=end)).for_each(|parent| {
+                    search.check_path(scheme, &mount.path, parent);
                 });
-                above.clone_into(&mut folder);
+                parent.clone_into(&mut folder);
             }
         }
         tokio::task::yield_now().await;
@@ -237,17 +237,17 @@ async fn look_through(context: &Context<'_>, mount: &Mount, sought: &mut Sought)
 }
 
 /// Returns the existing tokens whose accessors have these hashes.
-async fn named(context: &Context<'_>, mut hashes: BTreeSet<String>) -> Result<BTreeMap<String, Value>, Refusal> {
+async fn resolve_tokens(context: &Context<'_>, mut hashes: BTreeSet<String>) -> Result<BTreeMap<String, Value>, Refusal> {
     let keys = context.keys()?;
     let mut found = BTreeMap::new();
     let mut after: Option<Vec<u8>> = None;
     while !hashes.is_empty() {
-        let rows = context.reader().scan(Table::Tokens, after.as_deref(), PIECE_ROWS).map_err(storage)?;
+        let rows = context.reader().scan(Table::Tokens, after.as_deref(), SCAN_BATCH_ROWS).map_err(storage)?;
         let Some(last) = rows.last() else { break };
         after = Some(last.key.clone());
         for row in &rows {
             let token = token::decode(&open(&keys, Table::Tokens, row)?)?;
-            let name = SessionName::of(&token.accessor).hex;
+            let name = TokenAuditId::of(&token.accessor).hex;
             if hashes.remove(&name) {
                 found.insert(name, json!({ "accessor": token.accessor, "display_name": token.display_name }));
             }

@@ -1,12 +1,12 @@
 //! `sys/init`, `sys/unseal` and `sys/seal`: initialising, unsealing and sealing a node.
 
-use keyward_cluster::ceremony::Unsealing;
-use keyward_cluster::seal_keys::{bad_shape, shape};
-use keyward_cluster::unseal::asker;
+use keyward_cluster::ceremony::UnsealCeremony;
+use keyward_cluster::seal_keys::{invalid_config, share_config};
+use keyward_cluster::unseal::peer_client;
 use keyward_cluster::{founding, seal_keys};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, SYS_READ, SYS_WRITE};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, SYS_READ, SYS_WRITE};
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::RootKey;
@@ -15,7 +15,7 @@ use keyward_model::event::EventKind;
 use keyward_node::config::SealKind;
 use keyward_node::key_file;
 use keyward_state::seal::{self, NewSeal, OpenError, OpenedKeys, SealName, Seals};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::initialise::initialise;
@@ -23,57 +23,57 @@ use super::status;
 
 /// Error for an attempt to unseal with shares on a server that has none. The server does not read the key file on
 /// request, because anyone could then undo an operator's seal.
-const BY_KEY_FILE: &str = "this server is unsealed by its key file: pass the file's contents as the key (`keyward operator \
+const KEY_FILE_REQUIRED: &str = "this server is unsealed by its key file: pass the file's contents as the key (`keyward operator \
                            unseal` does so on the server's machine), or restart the server; there are no shares";
 
 /// Init, unseal and seal endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.init.read",
-        at: "init",
-        guard: Guard::Nothing,
-        runs: Runs::ThisNode,
-        act: Act::Now(|context, _| {
+        pattern: "init",
+        guard: Guard::Public,
+        runs_on: RunsOn::ThisNode,
+        handler: Handler::Sync(|context, _| {
             let initialised = seal::installation(context.reader())?.is_some();
-            Ok(Answer::bare(200, &json!({ "initialized": initialised })))
+            Ok(ApiResponse::bare(200, &json!({ "initialized": initialised })))
         }),
         ..SYS_READ
     },
-    Endpoint { name: "sys.init", at: "init", act: Act::Later(|context, _| Box::pin(init(context))), ..OWN },
-    Endpoint { name: "sys.unseal", at: "unseal", act: Act::Later(|context, _| Box::pin(unseal(context))), ..OWN },
-    Endpoint { name: "sys.seal", at: "seal", act: Act::Later(|context, _| Box::pin(seal_now(context))), ..OWN },
+    Endpoint { name: "sys.init", pattern: "init", handler: Handler::Async(|context, _| Box::pin(init(context))), ..NODE_LOCAL },
+    Endpoint { name: "sys.unseal", pattern: "unseal", handler: Handler::Async(|context, _| Box::pin(unseal(context))), ..NODE_LOCAL },
+    Endpoint { name: "sys.seal", pattern: "seal", handler: Handler::Async(|context, _| Box::pin(seal_now(context))), ..NODE_LOCAL },
 ];
 
 /// Template for node-local endpoints that need no token. `sys/seal` checks the token in its handler.
-const OWN: Endpoint = Endpoint { guard: Guard::Nothing, runs: Runs::ThisNode, ..SYS_WRITE };
+const NODE_LOCAL: Endpoint = Endpoint { guard: Guard::Public, runs_on: RunsOn::ThisNode, ..SYS_WRITE };
 
-async fn init(context: &Context<'_>) -> Result<Answer, Refusal> {
-    context.note(|facts| {
+async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.update_audit(|facts| {
         facts.set(EventKind::SysConfig, "administer", "system");
         facts.object = Some("installation");
     });
     let kind = context.worker.app.config.seal.kind;
     if seal::installation(context.reader())?.is_some() {
-        return Err(again(context, kind)?);
+        return Err(already_initialised_error(context, kind)?);
     }
     // Vault clients send zero for share counts that they do not use.
     let recovers =
         kind == SealKind::KeyFile || given(context, "recovery_shares")? || given(context, "recovery_threshold")?;
-    let recovery = || if recovers { shape(context, "recovery_shares", "recovery_threshold") } else { Ok(None) };
+    let recovery = || if recovers { share_config(context, "recovery_shares", "recovery_threshold") } else { Ok(None) };
     let new_seal = match kind {
         SealKind::Shamir => {
-            let (shares, threshold) = shape(context, "secret_shares", "secret_threshold")?
-                .ok_or_else(|| bad_shape("shares must be at least one"))?;
+            let (shares, threshold) = share_config(context, "secret_shares", "secret_threshold")?
+                .ok_or_else(|| invalid_config("shares must be at least one"))?;
             NewSeal::Shamir { shares, threshold }
         }
         SealKind::KeyFile => {
-            refuse_given(context, &["secret_shares", "secret_threshold"], kind.name())?;
+            reject_share_params(context, &["secret_shares", "secret_threshold"], kind.name())?;
             let key = key_file::ensure(&context.worker.app.config, context.worker.app.barrier.entropy())
                 .map_err(|error| Refusal::malformed(error.to_string()))?;
             NewSeal::KeyFile(key)
         }
         SealKind::Passphrase => {
-            refuse_given(context, &["secret_shares", "secret_threshold"], kind.name())?;
+            reject_share_params(context, &["secret_shares", "secret_threshold"], kind.name())?;
             let passphrase = context.params.string("passphrase")?.filter(|text| !text.is_empty()).ok_or_else(|| {
                 Refusal::malformed("this server is sealed by a passphrase: `passphrase` must be given")
             })?;
@@ -93,14 +93,14 @@ async fn init(context: &Context<'_>) -> Result<Answer, Refusal> {
     if kind == SealKind::Shamir {
         context.worker.app.seal(); // Vault's rule: the share holders must prove that the shares work
     }
-    Ok(Answer::bare(200, &body))
+    Ok(ApiResponse::bare(200, &body))
 }
 
 /// Returns the error for a repeated initialisation. As in Vault, invalid share parameters are reported first.
-fn again(context: &Context<'_>, kind: SealKind) -> Result<Refusal, Refusal> {
-    let asked = shape(context, "secret_shares", "secret_threshold")?;
-    Ok(match asked {
-        None if kind == SealKind::Shamir => bad_shape("shares must be at least one"),
+fn already_initialised_error(context: &Context<'_>, kind: SealKind) -> Result<Refusal, Refusal> {
+    let requested = share_config(context, "secret_shares", "secret_threshold")?;
+    Ok(match requested {
+        None if kind == SealKind::Shamir => invalid_config("shares must be at least one"),
         _ => Refusal::malformed("Vault is already initialized"),
     })
 }
@@ -110,9 +110,9 @@ fn given(context: &Context<'_>, field: &str) -> Result<bool, Refusal> {
     Ok(context.params.int(field)?.unwrap_or(0) != 0)
 }
 
-fn refuse_given(context: &Context<'_>, fields: &[&str; 2], kind: &str) -> Result<(), Refusal> {
+fn reject_share_params(context: &Context<'_>, fields: &[&str; 2], kind: &str) -> Result<(), Refusal> {
     if given(context, fields[0])? || given(context, fields[1])? {
-        let instead = match kind {
+        let hint = match kind {
             "keyfile" => {
                 "\nfor shares that unseal this server if its key file is lost, set recovery_shares and recovery_threshold; to unseal \
                  it manually with shares, start it with seal.kind = \"shamir\""
@@ -121,27 +121,27 @@ fn refuse_given(context: &Context<'_>, fields: &[&str; 2], kind: &str) -> Result
         };
         let [shares, threshold] = fields;
         return Err(Refusal::malformed(format!(
-            "parameters {shares},{threshold} not applicable to seal type {kind}{instead}"
+            "parameters {shares},{threshold} not applicable to seal type {kind}{hint}"
         )));
     }
     Ok(())
 }
 
-async fn unseal(context: &Context<'_>) -> Result<Answer, Refusal> {
-    context.note(|facts| facts.set(EventKind::SysUnseal, "administer", "system"));
+async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.update_audit(|facts| facts.set(EventKind::SysUnseal, "administer", "system"));
     let app = &context.worker.app;
     let migrates = context.params.bool("migrate")?.unwrap_or(false);
     if context.params.bool("reset")?.unwrap_or(false) {
         if !app.barrier.is_sealed() {
             return Err(Refusal::malformed("vault is unsealed"));
         }
-        app.state::<Unsealing>().reset();
-        return Ok(Answer::bare(200, &status::seal_status(context.worker)?));
+        app.state::<UnsealCeremony>().reset();
+        return Ok(ApiResponse::bare(200, &status::seal_status(context.worker)?));
     }
     let seals = Seals::load(context.reader())?;
     let key_file = seals.key_file_of(app.cluster.node()).filter(|_| seals.names() == [SealName::KeyFile]);
     let given = context.params.string("key")?.filter(|key| !key.is_empty()).ok_or_else(|| match key_file {
-        Some(_) if app.barrier.is_sealed() => Refusal::malformed(BY_KEY_FILE),
+        Some(_) if app.barrier.is_sealed() => Refusal::malformed(KEY_FILE_REQUIRED),
         _ => Refusal::malformed("'key' must be specified in request body as JSON, or 'reset' set to true"),
     })?;
     if migrates {
@@ -156,7 +156,7 @@ async fn unseal(context: &Context<'_>) -> Result<Answer, Refusal> {
     if app.barrier.is_sealed() {
         unseal_with(context, &seals, &given).await?;
     }
-    Ok(Answer::bare(200, &status::seal_status(context.worker)?))
+    Ok(ApiResponse::bare(200, &status::seal_status(context.worker)?))
 }
 
 /// Accepts a share or passphrase, and unseals once the threshold is reached.
@@ -173,12 +173,12 @@ async fn unseal_with(context: &Context<'_>, seals: &Seals, given: &str) -> Resul
     }
     let Some(root) = root_key(context, seals, given).await? else { return Ok(()) };
     let keys = open(context, root).await?;
-    context.record_first().await?;
+    context.audit_before_effect().await?;
     app.barrier.unseal(keys, &app.store)?;
-    app.state::<Unsealing>().reset();
+    app.state::<UnsealCeremony>().reset();
     tracing::info!("an operator unsealed this node");
-    app.cluster.hold.clear();
-    keep_hold(context.worker).await;
+    app.cluster.manual_seal.clear();
+    persist_hold(context.worker).await;
     Ok(())
 }
 
@@ -186,8 +186,8 @@ async fn unseal_with(context: &Context<'_>, seals: &Seals, given: &str) -> Resul
 /// `given` is tried as a key file, then as the passphrase, and finally counts as a share.
 async fn root_key(context: &Context<'_>, seals: &Seals, given: &str) -> Result<Option<RootKey>, Refusal> {
     let app = &context.worker.app;
-    let wrong = || Refusal::malformed(format!("unable to retrieve stored keys: {}", seal_keys::WRONG));
-    let name = match seal_keys::named(context, "with")? {
+    let wrong = || Refusal::malformed(format!("unable to retrieve stored keys: {}", seal_keys::INVALID_KEY));
+    let name = match seal_keys::seal_param(context, "with")? {
         Some(name) => name,
         None => {
             let length = seal_keys::decoded(given).map_or(0, |key| key.expose().len());
@@ -199,17 +199,17 @@ async fn root_key(context: &Context<'_>, seals: &Seals, given: &str) -> Result<O
                     return Ok(Some(root));
                 }
             }
-            let shares = app.state::<Unsealing>().seal().filter(|name| seals.has(*name)).or_else(|| seals.of_shares());
+            let shares = app.state::<UnsealCeremony>().seal().filter(|name| seals.has(*name)).or_else(|| seals.default_share_seal());
             if seals.has(SealName::Passphrase) {
                 // A mistyped passphrase must not count as a share.
                 shares.filter(|_| matches!(length, 32 | 33)).ok_or_else(wrong)?
             } else {
-                shares.ok_or(Refusal::malformed(BY_KEY_FILE))?
+                shares.ok_or(Refusal::malformed(KEY_FILE_REQUIRED))?
             }
         }
     };
-    let (threshold, key) = (seals.demand(name)?.threshold, seal_keys::parse(given, name)?);
-    let Some(keys) = app.state::<Unsealing>().add(name, key, threshold, app.barrier.entropy()) else { return Ok(None) };
+    let (threshold, key) = (seals.require(name)?.threshold, seal_keys::parse(given, name)?);
+    let Some(keys) = app.state::<UnsealCeremony>().add(name, key, threshold, app.barrier.entropy()) else { return Ok(None) };
     seal_keys::unlock(seals, name, keys).await?.map(Some).ok_or_else(wrong)
 }
 
@@ -227,8 +227,8 @@ async fn open(context: &Context<'_>, root: RootKey) -> Result<OpenedKeys, Refusa
 }
 
 /// Seals the node. Requires `update` and `sudo` on `sys/seal`, unless the node is already sealed.
-async fn seal_now(context: &Context<'_>) -> Result<Answer, Refusal> {
-    context.note(|facts| facts.set(EventKind::SysSeal, "administer", "system"));
+async fn seal_now(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.update_audit(|facts| facts.set(EventKind::SysSeal, "administer", "system"));
     let worker = context.worker;
     if worker.app.barrier.is_sealed() {
         let may_open = || {
@@ -236,17 +236,17 @@ async fn seal_now(context: &Context<'_>) -> Result<Answer, Refusal> {
                 "this node is asking its peers to unseal it: stop it, or seal it once it is unsealed".into(),
             )
         };
-        return if asker::may_ask(worker) { Err(may_open()) } else { Ok(Answer::no_content()) };
+        return if peer_client::may_request(worker) { Err(may_open()) } else { Ok(ApiResponse::no_content()) };
     }
-    pep::demand_operator(context)?;
-    context.record_first().await?;
+    pep::require_operator(context)?;
+    context.audit_before_effect().await?;
     // Set the hold before dropping the keys, so that no peer unseals this node in between or after a crash.
-    worker.app.cluster.hold.set();
-    let kept = keep_hold(worker).await;
+    worker.app.cluster.manual_seal.set();
+    let persisted = persist_hold(worker).await;
     worker.app.seal();
     tracing::warn!("an operator sealed this node: it serves nothing until `keyward operator unseal`");
-    if kept || !worker.app.config.seal.peer_unseal {
-        return Ok(Answer::no_content());
+    if persisted || !worker.app.config.seal.peer_unseal {
+        return Ok(ApiResponse::no_content());
     }
     Err(Refusal::Unavailable(
         "this node is sealed, but the manual seal could not be persisted, so another node may unseal it after a restart"
@@ -255,12 +255,12 @@ async fn seal_now(context: &Context<'_>) -> Result<Answer, Refusal> {
 }
 
 /// Persists the manual-seal marker and returns whether that succeeded. The seal or unseal takes effect either way.
-async fn keep_hold(worker: &Worker) -> bool {
+async fn persist_hold(worker: &Worker) -> bool {
     let app = std::sync::Arc::clone(&worker.app);
-    let kept = tokio::task::spawn_blocking(move || app.cluster.hold.keep()).await;
-    let kept = kept.map_err(std::io::Error::other).flatten();
-    if let Err(error) = &kept {
+    let persisted = tokio::task::spawn_blocking(move || app.cluster.manual_seal.save()).await;
+    let persisted = persisted.map_err(std::io::Error::other).flatten();
+    if let Err(error) = &persisted {
         tracing::error!(error = %error, "could not persist the manual-seal marker");
     }
-    kept.is_ok()
+    persisted.is_ok()
 }

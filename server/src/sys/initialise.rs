@@ -3,12 +3,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::identity::token;
 use keyward_core::runtime::worker::Worker;
-use keyward_core::tables::mounts::{Mount, accessor_of};
+use keyward_core::tables::mounts::{Mount, generate_accessor};
 use keyward_core::tables::{mounts, policies};
 use keyward_model::event::EventKind;
 use keyward_model::{Entropy, Id, Secret, SecretBytes};
@@ -60,7 +60,7 @@ pub async fn initialise(
     let prepared = seal::prepare(new_seal, recovery, barrier.now(), entropy)?;
     let root_token = match dev.and_then(|dev| dev.root_token.clone()) {
         Some(chosen) => Secret::new(chosen),
-        None => token::fresh(entropy),
+        None => token::generate(entropy),
     };
     let seal::Initialised { keys, recovery_keys, opened, records } = prepared;
     let installation = records.installation();
@@ -68,19 +68,19 @@ pub async fn initialise(
         .map_err(|error| Refusal::internal(error.to_string()))?
         .to_row(installation.domain, &opened.root, entropy);
     barrier.unseal(opened, &app.store)?;
-    let mut facts = Facts::new(request, barrier.now(), None, "system");
+    let mut facts = AuditContext::new(request, barrier.now(), None, "system");
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some("installation");
     let written = worker
         .write(&RefCell::new(facts), |draft| {
             records.write(draft)?;
-            formats::demand(draft, build::FORMAT)?;
+            formats::require(draft, build::FORMAT)?;
             rows::put_authority(draft, &authority)?;
             for mount in first_mounts(draft.entropy(), dev.is_some()) {
                 mounts::put(draft, &mount)?;
             }
             let text = keyward_policy::DEFAULT_POLICY.to_owned();
-            policies::put(draft, &policies::Stored::new("default", text, draft.now()))?;
+            policies::put(draft, &policies::StoredPolicy::new("default", text, draft.now()))?;
             token::put_root_token(draft, &root_token, dev.is_some())
         })
         .await;
@@ -102,7 +102,7 @@ fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {
         kind: kind.into(),
         engine: None,
         description: description.into(),
-        accessor: accessor_of(accessor, entropy),
+        accessor: generate_accessor(accessor, entropy),
         options,
         default_lease_s: 0,
         max_lease_s: 0,
@@ -118,7 +118,7 @@ fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {
         closed: None,
         moves: Vec::new(),
         scheme: None,
-        told: 0,
+        store_revision: 0,
     };
     let mut out = vec![
         mount("sys/", super::ENGINE.kind, "system endpoints used for control, policy and debugging", "system", None),

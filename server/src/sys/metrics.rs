@@ -16,15 +16,15 @@ use keyward_core::audit::stream::AuditStream;
 use keyward_core::error::Refusal;
 use keyward_core::identity::sender::proofs::Proofs;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, SYS_READ};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, SYS_READ};
 use keyward_core::pipeline::grants::GrantState;
-use keyward_core::pipeline::provider::elsewhere::Kept;
+use keyward_core::pipeline::provider::external::ProviderCache;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::worker::Worker;
 use keyward_node::build;
 use keyward_peers::rows;
 use keyward_raft::Status;
-use keyward_wire::answer::{Answer, Form};
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeCounterValue, EncodeGaugeValue};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -40,30 +40,30 @@ const PLAIN: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PREFIX: &str = "keyward";
 
 type Labels = Vec<(&'static str, String)>;
-type Level = Gauge<u64, AtomicU64>;
+type U64Gauge = Gauge<u64, AtomicU64>;
 
 /// The metrics endpoint.
 pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.metrics",
-    at: "metrics",
-    guard: Guard::NothingIf(|listen| listen.open_metrics),
-    runs: Runs::ThisNode,
-    act: Act::Now(|context, _| tell(context)),
+    pattern: "metrics",
+    guard: Guard::PublicIf(|listen| listen.open_metrics),
+    runs_on: RunsOn::ThisNode,
+    handler: Handler::Sync(|context, _| serve_metrics(context)),
     ..SYS_READ
 }];
 
-fn tell(context: &Context<'_>) -> Result<Answer, Refusal> {
-    let form = Wanted::by(context)?;
+fn serve_metrics(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let form = MetricsFormat::negotiate(context)?;
     let text = text(context.worker)?;
     Ok(match form {
-        Wanted::Json => Answer::bare(200, &json::of_text(&text, context.worker.app.barrier.now())),
-        Wanted::Plain => Answer::new(200, Form::Text(PLAIN, plain::of_text(&text).into_bytes())),
-        Wanted::OpenMetrics => Answer::new(200, Form::Text(OPEN_METRICS, text.into_bytes())),
+        MetricsFormat::Json => ApiResponse::bare(200, &json::from_open_metrics(&text, context.worker.app.barrier.now())),
+        MetricsFormat::Plain => ApiResponse::new(200, ResponseBody::Text(PLAIN, plain::from_open_metrics(&text).into_bytes())),
+        MetricsFormat::OpenMetrics => ApiResponse::new(200, ResponseBody::Text(OPEN_METRICS, text.into_bytes())),
     })
 }
 
 /// Output format of the metrics.
-enum Wanted {
+enum MetricsFormat {
     /// Vault's JSON format.
     Json,
     /// Prometheus text format 0.0.4.
@@ -72,10 +72,10 @@ enum Wanted {
     OpenMetrics,
 }
 
-impl Wanted {
+impl MetricsFormat {
     /// Selects the format from the `format` parameter or else the `Accept` header, as Vault does. OpenMetrics is used
     /// only if `Accept` names it.
-    fn by(context: &Context<'_>) -> Result<Self, Refusal> {
+    fn negotiate(context: &Context<'_>) -> Result<Self, Refusal> {
         let accepted = context.request.headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
         let accepted = accepted.collect::<Vec<_>>().join(",");
         let kinds = || accepted.split(',').map(|kind| kind.split(';').next().unwrap_or_default().trim());
@@ -95,41 +95,41 @@ impl Wanted {
 fn text(worker: &Worker) -> Result<String, Refusal> {
     let app = &worker.app;
     let status = app.barrier.node().status();
-    let mut page = Page(Registry::with_prefix(PREFIX));
-    page.node(app, &status);
-    page.log(&status);
-    page.disk(app);
-    page.members(worker, &status);
-    page.traffic(app);
-    page.limits(app);
-    page.backups(worker);
-    page.proofs(app);
-    page.grants(app);
-    page.decisions(worker);
-    let failing = app.state::<Kept>().failing.load(Ordering::Relaxed);
-    page.level("stores_unavailable", "Mounts whose external store failed its last request", failing);
-    page.certificates(app);
+    let mut collector = Collector(Registry::with_prefix(PREFIX));
+    collector.node(app, &status);
+    collector.log(&status);
+    collector.disk(app);
+    collector.members(worker, &status);
+    collector.traffic(app);
+    collector.limits(app);
+    collector.backups(worker);
+    collector.proofs(app);
+    collector.grants(app);
+    collector.decisions(worker);
+    let failing = app.state::<ProviderCache>().failing.load(Ordering::Relaxed);
+    collector.gauge("stores_unavailable", "Mounts whose external store failed its last request", failing);
+    collector.certificates(app);
     let mut text = String::new();
-    encode(&mut text, &page.0).map_err(|error| Refusal::internal(error.to_string()))?;
+    encode(&mut text, &collector.0).map_err(|error| Refusal::internal(error.to_string()))?;
     Ok(text)
 }
 
 /// The metrics collected for one scrape.
-struct Page(Registry);
+struct Collector(Registry);
 
-impl Page {
-    fn level<N: EncodeGaugeValue + std::fmt::Debug + Send + Sync + 'static>(&mut self, name: &str, help: &str, now: N) {
+impl Collector {
+    fn gauge<N: EncodeGaugeValue + std::fmt::Debug + Send + Sync + 'static>(&mut self, name: &str, help: &str, now: N) {
         self.0.register(name, help, ConstGauge::new(now));
     }
 
-    fn count<N: EncodeCounterValue + std::fmt::Debug + Send + Sync + 'static>(&mut self, name: &str, help: &str, n: N) {
+    fn counter<N: EncodeCounterValue + std::fmt::Debug + Send + Sync + 'static>(&mut self, name: &str, help: &str, n: N) {
         self.0.register(name, help, ConstCounter::new(n));
     }
 
     fn node(&mut self, app: &App, status: &Status) {
         let build = vec![("version", build::VERSION), ("api_version", build::API_VERSION)];
         self.0.register("build", "Version of the running server", Info::new(build));
-        self.level("sealed", "Whether the node is sealed", u64::from(app.barrier.is_sealed()));
+        self.gauge("sealed", "Whether the node is sealed", u64::from(app.barrier.is_sealed()));
         let since = ConstGauge::new(app.barrier.sealed_since().map_or(0, |since| since.seconds()));
         self.0.register_with_unit(
             "sealed_since",
@@ -137,34 +137,34 @@ impl Page {
             Unit::Seconds,
             since,
         );
-        self.level("leads", "Whether this node is the leader", u64::from(status.leader == Some(status.node_id)));
-        self.level("leader_known", "Whether this node has a known leader", u64::from(status.leader.is_some()));
-        self.level("term", "Current Raft term", status.term);
-        self.level("voters", "Number of voters", status.voters.len());
-        self.level("incarnation", "Number of times the Raft log was opened", status.incarnation);
-        self.count("integrity_errors", "Integrity check failures of data on disk", app.damage.get());
-        self.level(
+        self.gauge("leads", "Whether this node is the leader", u64::from(status.leader == Some(status.node_id)));
+        self.gauge("leader_known", "Whether this node has a known leader", u64::from(status.leader.is_some()));
+        self.gauge("term", "Current Raft term", status.term);
+        self.gauge("voters", "Number of voters", status.voters.len());
+        self.gauge("incarnation", "Number of times the Raft log was opened", status.incarnation);
+        self.counter("integrity_errors", "Integrity check failures of data on disk", app.damage.get());
+        self.gauge(
             "audit_late",
             "Whether audit records of writes are waiting to be written",
-            u64::from(app.audit_is_late()),
+            u64::from(app.has_audit_backlog()),
         );
         let behind = app.audit_stream.as_ref().map_or(0, AuditStream::behind);
-        self.level("audit_stream_lag_records", "Audit records not yet copied to the audit stream", behind);
+        self.gauge("audit_stream_lag_records", "Audit records not yet copied to the audit stream", behind);
     }
 
     fn log(&mut self, status: &Status) {
         let index = |index: Option<u64>| index.unwrap_or(0);
-        self.level("committed_index", "Index of the last entry known to be committed", index(status.committed));
-        self.level("applied_index", "Index of the last entry applied to the state", index(status.applied));
-        self.level("durable_index", "Index of the last entry durable in the state database", index(status.durable));
-        self.level("purged_index", "Index of the last entry purged from the log", index(status.purged));
+        self.gauge("committed_index", "Index of the last entry known to be committed", index(status.committed));
+        self.gauge("applied_index", "Index of the last entry applied to the state", index(status.applied));
+        self.gauge("durable_index", "Index of the last entry durable in the state database", index(status.durable));
+        self.gauge("purged_index", "Index of the last entry purged from the log", index(status.purged));
         let bytes = ConstGauge::new(status.log_bytes);
         self.0.register_with_unit("log", "Size of the Raft log on disk", Unit::Bytes, bytes);
         let flush = ConstGauge::new(status.flush_time.as_secs_f64());
         let help = "Duration of the last log flush, or of the current one if longer";
         self.0.register_with_unit("log_flush", help, Unit::Seconds, flush);
-        self.level("commands_waiting", "Commands waiting to be proposed", status.waiting);
-        self.level("disk_full", "Whether writes are rejected for lack of disk space", u64::from(status.disk_full));
+        self.gauge("commands_waiting", "Commands waiting to be proposed", status.waiting);
+        self.gauge("disk_full", "Whether writes are rejected for lack of disk space", u64::from(status.disk_full));
     }
 
     fn disk(&mut self, app: &App) {
@@ -177,7 +177,7 @@ impl Page {
     /// Adds the leader's view of the other members. A leader that lost quorum reports it too, to show which members are
     /// unresponsive.
     fn members(&mut self, worker: &Worker, status: &Status) {
-        let (lag, silence) = (Family::<Labels, Level>::default(), Family::<Labels, Gauge<f64, AtomicU64>>::default());
+        let (lag, silence) = (Family::<Labels, U64Gauge>::default(), Family::<Labels, Gauge<f64, AtomicU64>>::default());
         // Unreadable node names must not block the metrics, which help to diagnose the cause.
         let nodes = rows::nodes(worker.reader()).unwrap_or_default();
         for member in status.members.iter().filter(|member| member.node != status.node_id) {
@@ -196,24 +196,24 @@ impl Page {
 
     fn traffic(&mut self, app: &App) {
         let traffic = &app.traffic;
-        self.count("requests_passed_on", "Requests forwarded to the leader", traffic.passed_on.get());
-        self.count("requests_taken", "Requests forwarded to this node by other nodes", traffic.taken.get());
-        self.count("link_failures", "Requests that could not reach the leader", traffic.link_failures.get());
-        self.count("read_points", "Requests that waited for the latest state", traffic.read_points.get());
-        self.count(
+        self.counter("requests_passed_on", "Requests forwarded to the leader", traffic.forwarded.get());
+        self.counter("requests_taken", "Requests forwarded to this node by other nodes", traffic.received.get());
+        self.counter("link_failures", "Requests that could not reach the leader", traffic.link_failures.get());
+        self.counter("read_points", "Requests that waited for the latest state", traffic.read_points.get());
+        self.counter(
             "read_points_missed",
             "Requests that failed to get the latest state",
             traffic.read_points_missed.get(),
         );
-        self.count("node_connections_refused", "Connections rejected at the cluster port", app.cluster.closed());
+        self.counter("node_connections_refused", "Connections rejected at the cluster port", app.cluster.closed());
     }
 
     fn limits(&mut self, app: &App) {
-        self.level("connections", "Open client connections", app.gate.connections());
-        let refused = &app.gate.refused;
-        self.count("connections_refused", "Connections rejected by the connection limit", refused.connections.get());
-        self.count("requests_over_rate", "Requests rejected by the per-source rate limit", refused.rate.get());
-        self.count("bodies_refused", "Requests rejected for lack of memory for their body", refused.bodies.get());
+        self.gauge("connections", "Open client connections", app.gate.connections());
+        let refused = &app.gate.rejected;
+        self.counter("connections_refused", "Connections rejected by the connection limit", refused.connections.get());
+        self.counter("requests_over_rate", "Requests rejected by the per-source rate limit", refused.rate.get());
+        self.counter("bodies_refused", "Requests rejected for lack of memory for their body", refused.bodies.get());
     }
 
     fn grants(&mut self, app: &App) {
@@ -232,31 +232,31 @@ impl Page {
         replays.get_or_create(&vec![("kind", "dpop".to_owned())]).inc_by(app.state::<Proofs>().replayed.get());
         self.0.register("dpop_failures", "Rejected DPoP proofs, by failed check", failures);
         self.0.register("replay_detected", "Replays of single-use values", replays);
-        self.level("replay_store_entries", "DPoP proofs in the replay cache", app.state::<Proofs>().remembered());
+        self.gauge("replay_store_entries", "DPoP proofs in the replay cache", app.state::<Proofs>().cached_count());
     }
 
     fn decisions(&mut self, worker: &Worker) {
         let decisions = &worker.app.decisions;
         let version = worker.tables().map_or(0, |tables| tables.rules.version);
-        self.level("policy_version", "Version of the active rules", version);
-        self.count("rule_denies", "Requests denied by a rule", decisions.forbidden.get());
-        self.count("rule_errors", "Requests denied because a rule could not be evaluated", decisions.failed.get());
+        self.gauge("policy_version", "Version of the active rules", version);
+        self.counter("rule_denies", "Requests denied by a rule", decisions.forbidden.get());
+        self.counter("rule_errors", "Requests denied because a rule could not be evaluated", decisions.failed.get());
         let help = "Guard checks that would have denied a request in strict mode";
-        self.count("guard_would_deny", help, decisions.would_deny.get());
+        self.counter("guard_would_deny", help, decisions.would_deny.get());
         let help = "Requests for a mount that the tenant may not use";
-        self.count("tenant_mount_violation", help, decisions.other_mounts.get());
+        self.counter("tenant_mount_violation", help, decisions.other_mounts.get());
     }
 
     fn certificates(&mut self, app: &App) {
-        let ends = Family::<Labels, Gauge>::default();
-        let node = app.cluster.trust().map(|trust| trust.held().facts.until_s);
-        let api = app.tls.as_ref().and_then(|tls| tls.until_s());
+        let expiries = Family::<Labels, Gauge>::default();
+        let node = app.cluster.trust().map(|trust| trust.certificate().info.until_s);
+        let api = app.tls.as_ref().and_then(|tls| tls.not_after_s());
         for (of, until_s) in [("api", api), ("node", node)] {
             if let Some(until_s) = until_s {
-                ends.get_or_create(&vec![("of", of.to_owned())]).set(until_s);
+                expiries.get_or_create(&vec![("of", of.to_owned())]).set(until_s);
             }
         }
-        self.0.register_with_unit("certificate_end", "Expiry time of this node's certificates", Unit::Seconds, ends);
+        self.0.register_with_unit("certificate_end", "Expiry time of this node's certificates", Unit::Seconds, expiries);
     }
 }
 

@@ -22,12 +22,12 @@ mod preflight;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, AuditSpec};
 use keyward_core::tables::mounts::{Closed, Mount, current_at, put};
 use keyward_policy::Operation;
 use keyward_secrets::engines::kv2;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
 use serde_json::{Map, Value};
@@ -37,7 +37,7 @@ use crate::sys::mounts::closing::Closing;
 /// Maximum length of a mount path, in bytes.
 const PATH_BYTES_MAX: usize = 512;
 /// List settings that are stored and returned unchanged.
-const LISTS: [&str; 4] = [
+const LIST_SETTINGS: [&str; 4] = [
     "audit_non_hmac_request_keys",
     "audit_non_hmac_response_keys",
     "passthrough_request_headers",
@@ -61,7 +61,7 @@ const FIELDS: [Field; 11] = [
 const PROTECTED: [&str; 5] = ["audit/", "auth/", "sys/", "cubbyhole/", "identity/"];
 /// Top-level paths of the native API. A mount there would conflict with its routes. The exception is a KV v2 mount at
 /// `secrets`, whose paths take precedence over the native routes.
-const NATIVE_NOUNS: [&str; 11] = [
+const NATIVE_API_PATHS: [&str; 11] = [
     "grants",
     "execute",
     "policies",
@@ -77,114 +77,114 @@ const NATIVE_NOUNS: [&str; 11] = [
 
 /// Mount endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.mounts", at: "mounts", act: Act::Now(|context, _| table(context, false)), ..READ },
+    Endpoint { name: "sys.mounts", pattern: "mounts", handler: Handler::Sync(|context, _| list_mounts(context, false)), ..READ },
     Endpoint {
         name: "sys.mounts.tune.read",
-        at: "mounts/**/tune",
-        act: Act::Now(|context, path| tune::read(context, &place(false, path))),
+        pattern: "mounts/**/tune",
+        handler: Handler::Sync(|context, path| tune::read(context, &place(false, path))),
         ..READ
     },
     Endpoint {
         name: "sys.mounts.tune",
-        at: "mounts/**/tune",
-        act: Act::Later(|context, path| Box::pin(async move { tune::write(context, &place(false, path)).await })),
+        pattern: "mounts/**/tune",
+        handler: Handler::Async(|context, path| Box::pin(async move { tune::write(context, &place(false, path)).await })),
         ..WRITE
     },
-    Endpoint { name: "sys.mounts.migration.read", at: "mounts/**/migration", act: Act::Now(migration::read), ..READ },
+    Endpoint { name: "sys.mounts.migration.read", pattern: "mounts/**/migration", handler: Handler::Sync(migration::read), ..READ },
     Endpoint {
         name: "sys.mounts.migration",
-        at: "mounts/**/migration",
-        act: Act::Later(|context, path| Box::pin(migration::write(context, path))),
+        pattern: "mounts/**/migration",
+        handler: Handler::Async(|context, path| Box::pin(migration::write(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "sys.mounts.store.read",
-        at: "mounts/**/store",
-        act: Act::Later(|context, path| Box::pin(store::read(context, path))),
+        pattern: "mounts/**/store",
+        handler: Handler::Async(|context, path| Box::pin(store::read(context, path))),
         ..READ
     },
     Endpoint {
         name: "sys.mounts.store",
-        at: "mounts/**/store",
-        act: Act::Later(|context, path| Box::pin(store::write(context, path))),
+        pattern: "mounts/**/store",
+        handler: Handler::Async(|context, path| Box::pin(store::write(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "sys.mounts.read",
-        at: "mounts/**",
-        act: Act::Now(|context, path| read(context, false, path)),
+        pattern: "mounts/**",
+        handler: Handler::Sync(|context, path| read(context, false, path)),
         ..READ
     },
     Endpoint {
         name: "sys.mounts.write",
-        at: "mounts/**",
+        pattern: "mounts/**",
         verbs: &[Operation::Update, Operation::Delete],
-        act: Act::Later(|context, path| Box::pin(change(context, false, path))),
+        handler: Handler::Async(|context, path| Box::pin(change(context, false, path))),
         ..WRITE
     },
-    Endpoint { name: "sys.auth", at: "auth", act: Act::Now(|context, _| table(context, true)), ..READ },
+    Endpoint { name: "sys.auth", pattern: "auth", handler: Handler::Sync(|context, _| list_mounts(context, true)), ..READ },
     Endpoint {
         name: "sys.auth.tune.read",
-        at: "auth/**/tune",
-        act: Act::Now(|context, path| tune::read(context, &place(true, path))),
+        pattern: "auth/**/tune",
+        handler: Handler::Sync(|context, path| tune::read(context, &place(true, path))),
         ..READ
     },
     Endpoint {
         name: "sys.auth.tune",
-        at: "auth/**/tune",
-        act: Act::Later(|context, path| Box::pin(async move { tune::write(context, &place(true, path)).await })),
+        pattern: "auth/**/tune",
+        handler: Handler::Async(|context, path| Box::pin(async move { tune::write(context, &place(true, path)).await })),
         ..WRITE
     },
-    Endpoint { name: "sys.auth.read", at: "auth/**", act: Act::Now(|context, path| read(context, true, path)), ..READ },
+    Endpoint { name: "sys.auth.read", pattern: "auth/**", handler: Handler::Sync(|context, path| read(context, true, path)), ..READ },
     Endpoint {
         name: "sys.auth.write",
-        at: "auth/**",
+        pattern: "auth/**",
         verbs: &[Operation::Update, Operation::Delete],
-        act: Act::Later(|context, path| Box::pin(change(context, true, path))),
+        handler: Handler::Async(|context, path| Box::pin(change(context, true, path))),
         ..WRITE
     },
-    Endpoint { name: "sys.remount.status", at: "remount/status/**", act: Act::Now(remount::status), ..READ },
+    Endpoint { name: "sys.remount.status", pattern: "remount/status/**", handler: Handler::Sync(remount::status), ..READ },
     Endpoint {
         name: "sys.remount",
-        at: "remount",
-        act: Act::Later(|context, _| Box::pin(remount::remount(context))),
+        pattern: "remount",
+        handler: Handler::Async(|context, _| Box::pin(remount::remount(context))),
         ..WRITE
     },
     Endpoint {
         name: "sys.internal.ui.mounts",
-        at: "internal/ui/mounts",
-        act: Act::Now(|context, _| preflight::all(context)),
+        pattern: "internal/ui/mounts",
+        handler: Handler::Sync(|context, _| preflight::list_mounts(context)),
         ..PREFLIGHT
     },
     Endpoint {
         name: "sys.internal.ui.mounts.nothing",
-        at: "internal/ui/mounts/",
+        pattern: "internal/ui/mounts/",
         verbs: &[Operation::Read, Operation::List, Operation::Scan, Operation::Delete],
-        act: Act::Now(|_, _| Err(Refusal::AbsentBecause("unsupported path".into()))),
+        handler: Handler::Sync(|_, _| Err(Refusal::AbsentBecause("unsupported path".into()))),
         ..PREFLIGHT
     },
     Endpoint {
         name: "sys.internal.ui.mounts.path",
-        at: "internal/ui/mounts/**",
-        act: Act::Now(preflight::one),
+        pattern: "internal/ui/mounts/**",
+        handler: Handler::Sync(preflight::read_mount),
         ..PREFLIGHT
     },
 ];
 
-const READ: Endpoint = Endpoint { told: Told::system("mount"), ..Endpoint::READ };
-const WRITE: Endpoint = Endpoint { told: Told::config("mount"), ..Endpoint::WRITE };
+const READ: Endpoint = Endpoint { audit: AuditSpec::system("mount"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { audit: AuditSpec::config("mount"), ..Endpoint::WRITE };
 /// Template for preflight endpoints, which accept any token and do not consume a token use.
-const PREFLIGHT: Endpoint = Endpoint { guard: Guard::Own, spares_use: Some(|_, _, _| true), ..READ };
+const PREFLIGHT: Endpoint = Endpoint { guard: Guard::Custom, skips_token_use: Some(|_, _, _| true), ..READ };
 
-async fn change(context: &Context<'_>, auth: bool, path: &str) -> Result<Answer, Refusal> {
+async fn change(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResponse, Refusal> {
     if path.trim_matches('/').is_empty() {
         return Err(Refusal::UnsupportedPath);
     }
-    let place = place(auth, path);
+    let mount_path = place(auth, path);
     context.params.check(&FIELDS)?;
     match context.request.operation {
-        Operation::Delete => disable(context, auth, &place).await,
-        _ => enable::enable(context, auth, &place).await,
+        Operation::Delete => disable(context, auth, &mount_path).await,
+        _ => enable::enable(context, auth, &mount_path).await,
     }
 }
 
@@ -194,27 +194,27 @@ fn place(auth: bool, path: &str) -> String {
 }
 
 /// Reads the mount at `path`. For secrets engines, `path` may also be inside the mount.
-fn read(context: &Context<'_>, auth: bool, path: &str) -> Result<Answer, Refusal> {
+fn read(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResponse, Refusal> {
     if path.trim_matches('/').is_empty() {
         return Err(Refusal::UnsupportedPath);
     }
     context.params.check(&FIELDS)?;
-    let place = &*place(auth, path);
+    let mount_path = &*place(auth, path);
     let tables = context.worker.tables()?;
-    let found = tables.mounts.resolve(place).filter(|(_, below)| !auth || below.is_empty());
+    let found = tables.mounts.resolve(mount_path).filter(|(_, below)| !auth || below.is_empty());
     let (mount, _) = found.ok_or_else(|| {
         let what = if auth { "No auth engine at" } else { "No secret engine mount at" };
-        Refusal::malformed(format!("{what} {}", if auth { &place["auth/".len()..] } else { place }))
+        Refusal::malformed(format!("{what} {}", if auth { &mount_path["auth/".len()..] } else { mount_path }))
     })?;
-    Ok(context.with_parameter_warnings(Answer::injected(&mount.info()), &FIELDS))
+    Ok(context.with_parameter_warnings(ApiResponse::injected(&mount.info()), &FIELDS))
 }
 
 /// Lists all auth methods or all secrets engines, keyed by display path.
-fn table(context: &Context<'_>, auth: bool) -> Result<Answer, Refusal> {
+fn list_mounts(context: &Context<'_>, auth: bool) -> Result<ApiResponse, Refusal> {
     let tables = context.worker.tables()?;
     let mounts = tables.mounts.iter().filter(|mount| mount.is_auth() == auth);
-    let shown: Map<String, Value> = mounts.map(|mount| (shown(mount), mount.info())).collect();
-    Ok(context.with_parameter_warnings(Answer::injected(&Value::Object(shown)), &[]))
+    let display_path: Map<String, Value> = mounts.map(|mount| (shown(mount), mount.info())).collect();
+    Ok(context.with_parameter_warnings(ApiResponse::injected(&Value::Object(display_path)), &[]))
 }
 
 /// Returns the path shown by the API, which omits `auth/` for auth methods.
@@ -223,54 +223,54 @@ fn shown(mount: &Mount) -> String {
 }
 
 /// Rejects protected or malformed mount paths, and types that cannot be mounted.
-fn check_place(auth: bool, place: &str, kind: &str) -> Result<(), Refusal> {
+fn check_mount_path(auth: bool, mount_path: &str, kind: &str) -> Result<(), Refusal> {
     if !auth {
-        if PROTECTED.iter().any(|protected| place.starts_with(protected)) {
-            return Err(Refusal::malformed(format!("cannot mount {}", quote(place))));
+        if PROTECTED.iter().any(|protected| mount_path.starts_with(protected)) {
+            return Err(Refusal::malformed(format!("cannot mount {}", quote(mount_path))));
         }
         if ["cubbyhole", "system", "identity", "token", "ns_cubbyhole"].contains(&kind) {
             return Err(Refusal::malformed(format!("mount type of \"{kind}\" is not mountable")));
         }
     }
-    if place.len() > PATH_BYTES_MAX || place.split('/').rev().skip(1).any(|s| s.is_empty() || s == "." || s == "..") {
+    if mount_path.len() > PATH_BYTES_MAX || mount_path.split('/').rev().skip(1).any(|s| s.is_empty() || s == "." || s == "..") {
         return Err(Refusal::malformed("the mount's path has an empty or relative segment, or is too long"));
     }
     Ok(())
 }
 
 /// Rejects paths reserved for the native API. Under `secrets/`, only a KV v2 mount at exactly that path is reachable.
-fn check_reachable(place: &str, kind: &str) -> Result<(), Refusal> {
-    let place = place.trim_end_matches('/');
-    let is_kept = match place.split_once('/') {
+fn check_reachable(mount_path: &str, kind: &str) -> Result<(), Refusal> {
+    let mount_path = mount_path.trim_end_matches('/');
+    let is_reserved = match mount_path.split_once('/') {
         Some((noun, _)) => noun == "secrets",
-        None => NATIVE_NOUNS.contains(&place) && !(place == "secrets" && kind == kv2::KIND),
+        None => NATIVE_API_PATHS.contains(&mount_path) && !(mount_path == "secrets" && kind == kv2::KIND),
     };
-    if is_kept {
+    if is_reserved {
         return Err(Refusal::malformed(format!(
-            "\"{place}\" is kept for Keyward's own API, so a mount there could not be reached; choose another name"
+            "\"{mount_path}\" is kept for Keyward's own API, so a mount there could not be reached; choose another name"
         )));
     }
     Ok(())
 }
 
-async fn disable(context: &Context<'_>, auth: bool, place: &str) -> Result<Answer, Refusal> {
-    if auth && place == "auth/token/" {
+async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<ApiResponse, Refusal> {
+    if auth && mount_path == "auth/token/" {
         return Err(Refusal::malformed("token credential backend cannot be disabled"));
     }
-    if ["sys/", "cubbyhole/", "identity/", "auth/token/"].contains(&place) {
-        return Err(Refusal::malformed(format!("cannot unmount \"{place}\"")));
+    if ["sys/", "cubbyhole/", "identity/", "auth/token/"].contains(&mount_path) {
+        return Err(Refusal::malformed(format!("cannot unmount \"{mount_path}\"")));
     }
     // Close the mount first to block writes, then delete its data in bounded commands.
     let mut found = None;
     let close = |draft: &mut Draft<'_>| {
-        found = current_at(draft, place)?;
+        found = current_at(draft, mount_path)?;
         let Some(mount) = &mut found else { return Ok(()) };
         mount.closed = Some(Closed::Removing);
         put(draft, mount)
     };
-    let answer = context.write_answer(close, |()| Ok(Answer::no_content())).await?;
+    let answer = context.write_with_response(close, |()| Ok(ApiResponse::no_content())).await?;
     if let Some(mount) = found {
-        Closing::of(&mount).finish(context.worker, context.facts()).await?;
+        Closing::of(&mount).finish(context.worker, context.audit()).await?;
     }
     Ok(answer)
 }

@@ -3,25 +3,25 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, SYS_READ};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, SYS_READ};
 use keyward_core::tables::mounts::Mount;
 use keyward_node::build;
 use keyward_policy::{Operation, needs_sudo};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 /// The OpenAPI endpoint.
 pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.openapi",
-    at: "internal/specs/openapi",
+    pattern: "internal/specs/openapi",
     verbs: &[Operation::Read, Operation::Update],
-    guard: Guard::Own,
-    act: Act::Now(document),
+    guard: Guard::Custom,
+    handler: Handler::Sync(document),
     ..SYS_READ
 }];
 
 /// Shows the same mounts as `sys/internal/ui/mounts`.
-fn document(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn document(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     if context.request.token().is_some() && context.permit.session().is_none() {
         return Err(Refusal::Unauthenticated);
     }
@@ -29,7 +29,7 @@ fn document(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     let rights = context.permit.session().map(|session| context.worker.rights(session)).transpose()?;
     let mut paths = json!({});
     for mount in tables.mounts.iter() {
-        if mount.listing_visibility == "unauth" || rights.as_ref().is_some_and(|rights| rights.reach(&mount.path)) {
+        if mount.listing_visibility == "unauth" || rights.as_ref().is_some_and(|rights| rights.has_access_under(&mount.path)) {
             for endpoint in Engine::of(mount).iter().flat_map(|engine| engine.endpoints.iter().copied().flatten()) {
                 endpoint.verbs.iter().for_each(|verb| describe(&mut paths, mount, endpoint, *verb));
             }
@@ -43,7 +43,7 @@ fn document(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
         "components": { "securitySchemes": { "token": { "type": "apiKey", "in": "header", "name": "X-Vault-Token" } } },
         "security": [{ "token": [] }],
     });
-    Ok(Answer::bare(200, &document))
+    Ok(ApiResponse::bare(200, &document))
 }
 
 /// Adds one operation. As in Vault's document, a listing is a GET of the path with a final slash.
@@ -55,7 +55,7 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
         Operation::Delete => "delete",
         Operation::Scan | Operation::Help => return,
     };
-    let mut path = format!("{}{}", mount.path, endpoint.at.replace("**", "*").replace('*', "{path}"));
+    let mut path = format!("{}{}", mount.path, endpoint.pattern.replace("**", "*").replace('*', "{path}"));
     let tag = match mount.path.as_str() {
         "sys/" => "system",
         "identity/" => "identity",
@@ -78,17 +78,17 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
     if item.get(method).is_some() {
         return;
     }
-    if endpoint.at.contains('*') {
+    if endpoint.pattern.contains('*') {
         item["parameters"] =
             json!([{ "name": "path", "in": "path", "required": true, "schema": { "type": "string" } }]);
     }
-    if matches!(endpoint.guard, Guard::Login | Guard::Nothing | Guard::Own) {
+    if matches!(endpoint.guard, Guard::Login | Guard::Public | Guard::Custom) {
         operation["security"] = json!([{}, { "token": [] }]); // the handler decides whether it needs one
     }
     for (flag, holds) in [
         ("x-vault-sudo", needs_sudo(&path)),
         ("x-vault-unauthenticated", matches!(endpoint.guard, Guard::Login)),
-        ("x-vault-createSupported", endpoint.exists.is_some() || endpoint.looks),
+        ("x-vault-createSupported", endpoint.existence_check.is_some() || endpoint.handler_checks_existence),
     ] {
         if holds {
             item[flag] = true.into();

@@ -2,11 +2,11 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
 use keyward_core::pipeline::listing;
 use keyward_core::tables::quotas::{Quota, Settings};
 use keyward_policy::Operation;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 /// Maximum number of quotas, and of exempt paths.
@@ -18,37 +18,37 @@ const INTERVAL_MAX_S: i64 = 31 * 86_400;
 
 /// Quota endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.quotas.config.read", at: "quotas/config", act: Act::Now(read_config), ..READ },
+    Endpoint { name: "sys.quotas.config.read", pattern: "quotas/config", handler: Handler::Sync(read_config), ..READ },
     Endpoint {
         name: "sys.quotas.config.write",
-        at: "quotas/config",
-        act: Act::Later(|context, _| Box::pin(write_config(context))),
+        pattern: "quotas/config",
+        handler: Handler::Async(|context, _| Box::pin(write_config(context))),
         ..WRITE
     },
     Endpoint {
         name: "sys.quotas.list",
-        at: "quotas/rate-limit/",
+        pattern: "quotas/rate-limit/",
         verbs: &[Operation::List],
-        act: Act::Now(list),
+        handler: Handler::Sync(list),
         ..READ
     },
-    Endpoint { name: "sys.quotas.read", act: Act::Now(read), ..READ },
-    Endpoint { name: "sys.quotas.write", act: Act::Later(|context, name| Box::pin(write(context, name))), ..WRITE },
+    Endpoint { name: "sys.quotas.read", handler: Handler::Sync(read), ..READ },
+    Endpoint { name: "sys.quotas.write", handler: Handler::Async(|context, name| Box::pin(write(context, name))), ..WRITE },
     Endpoint {
         name: "sys.quotas.delete",
         verbs: &[Operation::Delete],
-        act: Act::Later(|context, name| Box::pin(delete(context, name))),
+        handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
         ..WRITE
     },
 ];
 
-const READ: Endpoint = Endpoint { at: "quotas/rate-limit/*", told: Told::system("quota"), ..Endpoint::READ };
-const WRITE: Endpoint = Endpoint { at: READ.at, told: Told::config("quota"), ..Endpoint::WRITE };
+const READ: Endpoint = Endpoint { pattern: "quotas/rate-limit/*", audit: AuditSpec::system("quota"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { pattern: READ.pattern, audit: AuditSpec::config("quota"), ..Endpoint::WRITE };
 
-fn read_config(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn read_config(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let tables = context.worker.tables()?;
     let settings = &tables.quotas.settings;
-    Ok(Answer::data(&json!({
+    Ok(ApiResponse::data(&json!({
         "enable_rate_limit_audit_logging": settings.audit,
         "enable_rate_limit_response_headers": settings.headers,
         "rate_limit_exempt_paths": settings.exempt,
@@ -56,7 +56,7 @@ fn read_config(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
 }
 
 /// Updates the quota configuration. Omitted settings are unchanged.
-async fn write_config(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn write_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let audit = context.params.bool("enable_rate_limit_audit_logging")?;
     let headers = context.params.bool("enable_rate_limit_response_headers")?;
     let exempt = context.params.strings("rate_limit_exempt_paths")?;
@@ -76,14 +76,14 @@ async fn write_config(context: &Context<'_>) -> Result<Answer, Refusal> {
     .await
 }
 
-fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
-    listing::answer(context, context.worker.tables()?.quotas.settings.quotas.keys().cloned().collect())
+fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    listing::response(context, context.worker.tables()?.quotas.settings.quotas.keys().cloned().collect())
 }
 
-fn read(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let tables = context.worker.tables()?;
     let quota = tables.quotas.settings.quotas.get(name).ok_or(Refusal::Absent)?;
-    Ok(Answer::data(&json!({
+    Ok(ApiResponse::data(&json!({
         "block_interval": quota.block_s,
         "inheritable": quota.path.is_empty(),
         "interval": quota.interval_s,
@@ -96,7 +96,7 @@ fn read(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
 }
 
 /// Replaces the whole quota, as Vault does.
-async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let text = |field: &str| context.params.string(field).map(Option::unwrap_or_default);
     check_length(name)?;
     if !text("role")?.is_empty() || !["", "ip"].contains(&&*text("group_by")?) {
@@ -124,7 +124,7 @@ async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     .await
 }
 
-async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     edit(context, |settings| {
         settings.quotas.remove(name);
         Ok(())
@@ -132,8 +132,8 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     .await
 }
 
-async fn edit(context: &Context<'_>, change: impl Fn(&mut Settings) -> Result<(), Refusal>) -> Result<Answer, Refusal> {
-    context.write_answer(|draft| Settings::edit(draft, &change), |()| Ok(Answer::no_content())).await
+async fn edit(context: &Context<'_>, change: impl Fn(&mut Settings) -> Result<(), Refusal>) -> Result<ApiResponse, Refusal> {
+    context.write_with_response(|draft| Settings::edit(draft, &change), |()| Ok(ApiResponse::no_content())).await
 }
 
 fn path(context: &Context<'_>, given: &str) -> Result<String, Refusal> {

@@ -1,11 +1,11 @@
 //! Node status: `sys/health`, `sys/seal-status`, `sys/leader`, `sys/ha-status` and other read-only operator endpoints.
 
-use keyward_cluster::ceremony::Unsealing;
-use keyward_cluster::heads;
-use keyward_cluster::unseal::asker;
+use keyward_cluster::ceremony::UnsealCeremony;
+use keyward_cluster::audit_heads;
+use keyward_cluster::unseal::peer_client;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, SYS_READ};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, SYS_READ};
 use keyward_core::runtime::pause;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
@@ -15,84 +15,84 @@ use keyward_peers::rows;
 use keyward_peers::rows::NodeRow;
 use keyward_policy::Operation;
 use keyward_state::seal::{self, SealName, Seals};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 /// `active_time` of a node that is not the leader: Go's zero time, as Vault clients expect.
-const NEVER: &str = "0001-01-01T00:00:00Z";
+const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
 /// Status endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.health", at: "health", act: Act::Now(health), ..OWN },
+    Endpoint { name: "sys.health", pattern: "health", handler: Handler::Sync(health), ..NODE_LOCAL },
     Endpoint {
         name: "sys.seal-status",
-        at: "seal-status",
-        act: Act::Now(|context, _| Ok(Answer::bare(200, &seal_status(context.worker)?))),
-        ..OWN
+        pattern: "seal-status",
+        handler: Handler::Sync(|context, _| Ok(ApiResponse::bare(200, &seal_status(context.worker)?))),
+        ..NODE_LOCAL
     },
     Endpoint {
         name: "sys.leader",
-        at: "leader",
-        act: Act::Now(|context, _| Ok(Answer::bare(200, &leader(context.worker)?))),
-        ..OWN
+        pattern: "leader",
+        handler: Handler::Sync(|context, _| Ok(ApiResponse::bare(200, &leader(context.worker)?))),
+        ..NODE_LOCAL
     },
     Endpoint {
         name: "sys.ha-status",
-        at: "ha-status",
-        runs: Runs::LeaderKnowsMost,
-        act: Act::Now(|context, _| Ok(told(context, Answer::injected(&ha_status(context.worker)?)))),
+        pattern: "ha-status",
+        runs_on: RunsOn::PreferLeader,
+        handler: Handler::Sync(|context, _| Ok(with_warnings(context, ApiResponse::injected(&ha_status(context.worker)?)))),
         ..SYS_READ
     },
     Endpoint {
         name: "sys.audit-key",
-        at: "audit-key",
-        act: Act::Now(|context, _| Ok(Answer::injected(&audit_key(context.worker)))),
+        pattern: "audit-key",
+        handler: Handler::Sync(|context, _| Ok(ApiResponse::injected(&audit_key(context.worker)))),
         ..SYS_READ
     },
     Endpoint {
         name: "sys.audit-heads",
-        at: "audit-heads",
-        act: Act::Now(|context, _| Ok(Answer::data(&audit_heads(context.worker)?))),
+        pattern: "audit-heads",
+        handler: Handler::Sync(|context, _| Ok(ApiResponse::data(&audit_heads(context.worker)?))),
         ..SYS_READ
     },
     Endpoint {
         name: "sys.config.cors",
-        at: "config/cors",
-        act: Act::Now(|context, _| Ok(told(context, Answer::injected(&json!({ "enabled": false }))))),
+        pattern: "config/cors",
+        handler: Handler::Sync(|context, _| Ok(with_warnings(context, ApiResponse::injected(&json!({ "enabled": false }))))),
         ..SYS_READ
     },
     Endpoint {
         name: "sys.host-info",
-        at: "host-info",
-        act: Act::Now(|context, _| Ok(told(context, Answer::data(&host_info(context.worker))))),
+        pattern: "host-info",
+        handler: Handler::Sync(|context, _| Ok(with_warnings(context, ApiResponse::data(&host_info(context.worker))))),
         ..SYS_READ
     },
     Endpoint {
         name: "sys.config.ui.headers",
-        at: "config/ui/headers/*",
-        act: Act::Now(|_, _| Err(Refusal::Absent)),
+        pattern: "config/ui/headers/*",
+        handler: Handler::Sync(|_, _| Err(Refusal::Absent)),
         ..SYS_READ
     },
-    Endpoint { name: "sys.host-info.list", at: "host-info/", verbs: &[], ..SYS_READ },
+    Endpoint { name: "sys.host-info.list", pattern: "host-info/", verbs: &[], ..SYS_READ },
     Endpoint {
         name: "sys.version-history",
-        at: "version-history/",
+        pattern: "version-history/",
         verbs: &[Operation::List],
-        act: Act::Now(|context, _| version_history(context)),
+        handler: Handler::Sync(|context, _| version_history(context)),
         ..SYS_READ
     },
-    Endpoint { name: "sys.version-history.read", at: "version-history", verbs: &[], ..SYS_READ },
+    Endpoint { name: "sys.version-history.read", pattern: "version-history", verbs: &[], ..SYS_READ },
 ];
 
 /// Template for unauthenticated, node-local endpoints.
-const OWN: Endpoint = Endpoint { guard: Guard::Nothing, runs: Runs::ThisNode, ..SYS_READ };
+const NODE_LOCAL: Endpoint = Endpoint { guard: Guard::Public, runs_on: RunsOn::ThisNode, ..SYS_READ };
 
 /// Adds a warning for any parameter, since these endpoints take none.
-fn told(context: &Context<'_>, answer: Answer) -> Answer {
+fn with_warnings(context: &Context<'_>, answer: ApiResponse) -> ApiResponse {
     context.with_parameter_warnings(answer, &[])
 }
 
-fn health(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn health(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let number = |name: &str, default: u16| match context.params.get(name) {
         None => Ok(default),
         Some(_) => {
@@ -109,13 +109,13 @@ fn health(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
         Some(_) => context.params.bool("standbyok").map_err(|_| Refusal::MalformedSilent)?.unwrap_or(false),
     };
     let worker = context.worker;
-    let leads = worker.app.barrier.node().leads();
+    let is_leader = worker.app.barrier.node().is_leader();
     let installation = seal::installation(worker.reader())?;
     let sealed = worker.app.barrier.is_sealed();
     let status = match (&installation, sealed) {
         (None, _) => uninit,
         (Some(_), true) => sealed_code,
-        (Some(_), false) if leads => active,
+        (Some(_), false) if is_leader => active,
         (Some(_), false) => {
             let code = if standby_ok { active } else { standby_code };
             // A standby reported as healthy receives requests, which it cannot serve without a leader.
@@ -123,7 +123,7 @@ fn health(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
             if code < 400 && leaderless() { sealed_code } else { code }
         }
     };
-    let standby = sealed || !leads;
+    let standby = sealed || !is_leader;
     let mode = if standby { "unknown" } else { "primary" };
     let mut body = json!({
         "initialized": installation.is_some(),
@@ -140,7 +140,7 @@ fn health(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
         body["cluster_name"] = json!(worker.app.config.cluster.name);
         body["cluster_id"] = json!(installation.cluster.to_uuid());
     }
-    Ok(Answer::bare(status, &body))
+    Ok(ApiResponse::bare(status, &body))
 }
 
 /// Returns the body of `sys/seal-status`, which is also the response of `sys/unseal`.
@@ -152,9 +152,9 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     let seals = Seals::load(worker.reader())?;
     let sealed = worker.app.barrier.is_sealed();
     let main = seals.primary();
-    let beside_key_file = seals.of_shares().filter(|_| main == Some(SealName::KeyFile));
-    let shape = worker.app.state::<Unsealing>().seal().or(beside_key_file).or(main).and_then(|name| seals.get(name));
-    let (progress, nonce) = worker.app.state::<Unsealing>().progress();
+    let beside_key_file = seals.default_share_seal().filter(|_| main == Some(SealName::KeyFile));
+    let shape = worker.app.state::<UnsealCeremony>().seal().or(beside_key_file).or(main).and_then(|name| seals.get(name));
+    let (progress, nonce) = worker.app.state::<UnsealCeremony>().progress();
     let kind = main.map_or(worker.app.config.seal.kind.name(), SealName::as_str);
     // Also true for a key file seal without recovery shares, even before init: tools use it to choose between
     // requesting recovery shares and unseal shares.
@@ -192,13 +192,13 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
         status["restored_as_of"] = json!(Timestamp(0).plus_seconds(backup.seconds()).rfc3339());
     }
     if worker.app.config.seal.peer_unseal {
-        let stands = match sealed {
+        let peer_unseal = match sealed {
             false => "on",
-            true if worker.app.cluster.hold.is_set() => "held",
-            true if asker::asks(worker) => "asking",
+            true if worker.app.cluster.manual_seal.is_set() => "held",
+            true if peer_client::is_requesting(worker) => "asking",
             true => "idle",
         };
-        status["keyward_peer_unseal"] = json!(stands);
+        status["keyward_peer_unseal"] = json!(peer_unseal);
     }
     if let (Some(installation), false) = (installation, sealed) {
         status["cluster_name"] = json!(worker.app.config.cluster.name);
@@ -213,17 +213,17 @@ fn leader(worker: &Worker) -> Result<Value, Refusal> {
     let (status, leadership) = (node.status(), *node.leadership().borrow());
     // Use the current leader, not the last known one, which may be unresponsive.
     let row = leadership.leader.map(|leader| rows::node(worker.reader(), leader)).transpose()?.flatten();
-    let is_self = leadership.leads;
+    let is_self = leadership.is_leader;
     let (address, node_address) = match row {
         Some(row) => (row.api_address, url_of(&row.node_address)),
         None if is_self => (worker.app.address(), own_node_url(worker)),
         None => (String::new(), String::new()),
     };
-    let since = worker.app.cluster.tenure.since(leadership, worker.app.barrier.now());
+    let since = worker.app.cluster.leader_since.since(leadership, worker.app.barrier.now());
     Ok(json!({
         "ha_enabled": true,
         "is_self": is_self,
-        "active_time": since.map_or_else(|| NEVER.to_owned(), Timestamp::rfc3339),
+        "active_time": since.map_or_else(|| ZERO_TIME.to_owned(), Timestamp::rfc3339),
         "leader_address": address,
         "leader_cluster_address": node_address,
         "performance_standby": false,
@@ -254,7 +254,7 @@ fn audit_key(worker: &Worker) -> Value {
 /// Returns the signed head of each node's audit stream.
 fn audit_heads(worker: &Worker) -> Result<Value, Refusal> {
     let names = rows::nodes(worker.reader())?;
-    let shown = heads::all(worker.reader())?.into_iter().map(|(head, row)| {
+    let shown = audit_heads::all(worker.reader())?.into_iter().map(|(head, row)| {
         let of_stream = |node: &NodeRow| head.stream.starts_with(&node.node.to_uuid());
         let name = names.iter().find(|(_, node)| of_stream(node)).map(|(_, node)| node.name.clone());
         json!({
@@ -289,11 +289,11 @@ fn host_info(worker: &Worker) -> Value {
 }
 
 /// Returns the version history, which so far has only one version.
-fn version_history(context: &Context<'_>) -> Result<Answer, Refusal> {
+fn version_history(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let installed = seal::installation(context.reader())?.map(|installation| installation.created.rfc3339());
     let facts = json!({ "commit_date": "", "previous_version": null, "timestamp_installed": installed });
-    let answer = Answer::data(&json!({ "keys": [build::API_VERSION], "key_info": { build::API_VERSION: facts } }));
-    Ok(told(context, answer))
+    let answer = ApiResponse::data(&json!({ "keys": [build::API_VERSION], "key_info": { build::API_VERSION: facts } }));
+    Ok(with_warnings(context, answer))
 }
 
 /// Lists all members as seen by the leader. A node that never had peers lists only itself.
@@ -334,15 +334,15 @@ fn ha_status(worker: &Worker) -> Result<Value, Refusal> {
 
 #[cfg(test)]
 mod tests {
-    use crate::testing::{ask, on_a_node};
+    use crate::testing::{send_request, on_a_node};
 
     #[test]
     fn host_info_and_version_history_appear_only_under_data() {
         on_a_node(async |worker, _| {
             for (method, path, member) in [("GET", "sys/host-info", "host"), ("LIST", "sys/version-history", "keys")] {
-                let (status, told) = ask(worker, "root", method, path, "").await;
-                assert_eq!(status, 200, "{told}");
-                assert!(!told["data"][member].is_null() && told.get(member).is_none(), "{told}");
+                let (status, with_warnings) = send_request(worker, "root", method, path, "").await;
+                assert_eq!(status, 200, "{with_warnings}");
+                assert!(!with_warnings["data"][member].is_null() && with_warnings.get(member).is_none(), "{with_warnings}");
             }
         });
     }

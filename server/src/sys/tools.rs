@@ -4,8 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, SYS_QUERY};
-use keyward_wire::answer::Answer;
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, SYS_QUERY};
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext;
 use serde_json::json;
@@ -24,13 +24,13 @@ const HASH: [Field; 4] =
 
 /// Tool endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.tools.random", at: "tools/random", act: Act::Now(random), ..SYS_QUERY },
-    Endpoint { name: "sys.tools.random.below", at: "tools/random/**", act: Act::Now(random), ..SYS_QUERY },
-    Endpoint { name: "sys.tools.hash", at: "tools/hash", act: Act::Now(hash), ..SYS_QUERY },
-    Endpoint { name: "sys.tools.hash.below", at: "tools/hash/**", act: Act::Now(hash), ..SYS_QUERY },
+    Endpoint { name: "sys.tools.random", pattern: "tools/random", handler: Handler::Sync(random), ..SYS_QUERY },
+    Endpoint { name: "sys.tools.random.below", pattern: "tools/random/**", handler: Handler::Sync(random), ..SYS_QUERY },
+    Endpoint { name: "sys.tools.hash", pattern: "tools/hash", handler: Handler::Sync(hash), ..SYS_QUERY },
+    Endpoint { name: "sys.tools.hash.below", pattern: "tools/hash/**", handler: Handler::Sync(hash), ..SYS_QUERY },
 ];
 
-fn random(context: &Context<'_>, below: &str) -> Result<Answer, Refusal> {
+fn random(context: &Context<'_>, below: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&RANDOM)?;
     let (source, count) = match below.split_once('/') {
         Some((source, count)) => (source, count),
@@ -63,14 +63,14 @@ fn random(context: &Context<'_>, below: &str) -> Result<Answer, Refusal> {
     }
     let mut out = vec![0; usize::try_from(bytes).unwrap_or_default()];
     context.worker.app.barrier.entropy().fill(&mut out);
-    let mut answer = Answer::data(&json!({ "random_bytes": format.encode(&out) }));
+    let mut answer = ApiResponse::data(&json!({ "random_bytes": format.encode(&out) }));
     if source == "seal" {
         answer.warn("no seal/entropy augmentation available, using platform entropy source".into());
     }
     Ok(context.with_parameter_warnings(answer, &RANDOM))
 }
 
-fn hash(context: &Context<'_>, below: &str) -> Result<Answer, Refusal> {
+fn hash(context: &Context<'_>, below: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&HASH)?;
     let given = context.params.string("algorithm")?;
     let algorithm = match (below, given.as_deref()) {
@@ -99,7 +99,7 @@ fn hash(context: &Context<'_>, below: &str) -> Result<Answer, Refusal> {
         "sha3-512" => sha3::Sha3_512::digest(&input).to_vec(),
         other => return Err(Refusal::malformed(format!("unsupported algorithm {other}"))),
     };
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "sum": format.encode(&sum) })), &HASH))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "sum": format.encode(&sum) })), &HASH))
 }
 
 /// Output encoding.

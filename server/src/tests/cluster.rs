@@ -2,7 +2,7 @@
 
 mod endpoints;
 mod generate_root;
-mod heads;
+mod audit_heads;
 mod key_rotation;
 pub(crate) mod members;
 mod unseal;

@@ -20,7 +20,7 @@ use crate::draft::{Draft, Opened, open};
 use crate::error::{StateError, integrity, storage, submit};
 use crate::generations::Generations;
 use crate::keys::{KeySlot, Keys};
-use crate::pipeline::{Pipeline, Seen, UnderWay, came_true};
+use crate::pipeline::{Pipeline, CommandCompletion, InFlight, was_applied};
 use crate::seal::{self, OpenedKeys};
 use crate::thread_reader::ThreadReader;
 
@@ -106,18 +106,18 @@ impl Barrier {
     /// The state cannot be read or its keyring cannot be decrypted. The barrier is then left sealed.
     pub fn unseal(&self, opened: OpenedKeys, store: &Store) -> Result<(), StateError> {
         self.keys.fill(opened);
-        let followed = self.follow(store);
-        if followed.is_err() {
+        let reloaded = self.reload_keyring(store);
+        if reloaded.is_err() {
             self.keys.clear();
         }
-        self.generations.all();
-        followed
+        self.generations.invalidate_all();
+        reloaded
     }
 
     /// Loads the keyring from `store`, if the node is unsealed and a keyring is stored.
-    fn follow(&self, store: &Store) -> Result<(), StateError> {
+    fn reload_keyring(&self, store: &Store) -> Result<(), StateError> {
         match seal::keyring_row(&store.reader().map_err(storage)?)? {
-            Some(sealed) => self.keys.follow(&sealed).map_err(integrity),
+            Some(sealed) => self.keys.reload(&sealed).map_err(integrity),
             None => Ok(()),
         }
     }
@@ -129,7 +129,7 @@ impl Barrier {
             self.sealed_s.store(self.now().seconds(), Ordering::Release);
         }
         self.keys.clear();
-        self.generations.all();
+        self.generations.invalidate_all();
     }
 
     /// The generation counters that invalidate caches of decrypted rows.
@@ -166,20 +166,20 @@ impl Barrier {
     ) -> Result<(T, Option<Committed>), E> {
         for _ in 0..ATTEMPTS_MAX {
             let keyring = self.keyring()?;
-            let (decided, under_way) = match self.propose(&keyring, thread, request, intent, &mut decide)? {
-                Proposal::NotYet => {
+            let (decided, in_flight) = match self.propose(&keyring, thread, request, intent, &mut decide)? {
+                Proposal::Draining => {
                     self.while_leading(self.until_drained()).await?;
                     continue;
                 }
-                Proposal::Nothing(decided, seen) => {
-                    if self.while_leading(came_true(seen)).await? {
+                Proposal::NoChange(decided, newest) => {
+                    if self.while_leading(was_applied(newest)).await? {
                         return decided.map(|decided| (decided, None));
                     }
                     continue;
                 }
-                Proposal::UnderWay(decided, under_way) => (decided, under_way),
+                Proposal::Enqueued(decided, in_flight) => (decided, in_flight),
             };
-            match under_way.land().await {
+            match in_flight.wait().await {
                 Ok(Outcome::Done) => return Ok((decided, Some(Committed(())))),
                 Ok(Outcome::Stale) => {}
                 Err(error) => return Err(submit(&error).into()),
@@ -197,7 +197,7 @@ impl Barrier {
         intent: &dyn Fn() -> Vec<u8>,
         decide: &mut impl FnMut(&mut Draft<'_>) -> Result<T, E>,
     ) -> Result<Proposal<T, E>, E> {
-        let Some(mut pipeline) = self.settled_pipeline() else { return Ok(Proposal::NotYet) };
+        let Some(mut pipeline) = self.settled_pipeline() else { return Ok(Proposal::Draining) };
         let (before, at) = self.prepare(&mut pipeline, thread)?;
         let mut draft = Draft {
             keyring,
@@ -219,7 +219,7 @@ impl Barrier {
         let Draft { touched, changes, sum, next_blob, .. } = draft;
         let decided = match decided {
             Ok(decided) if !changes.is_empty() => decided,
-            nothing => return Ok(Proposal::Nothing(nothing, pipeline.newest_under_way())),
+            nothing => return Ok(Proposal::NoChange(nothing, pipeline.newest_in_flight())),
         };
         let added = changes.iter().filter_map(|change| match change {
             Change::AddVersion { id, blob } => Some((*id, blob.clone())),
@@ -228,13 +228,13 @@ impl Barrier {
         let added: Vec<(u64, VersionBlob)> = added.collect();
         let command = Command { request, at, before, signature: keyring.sign_sum(sum), changes, intent: intent() };
         let ticket = self.node.enqueue_for(thread.arrivals(), command, sum).map_err(|error| submit(&error))?;
-        let cargo = pipeline.enqueued(touched, added, sum, next_blob);
+        let reservation = pipeline.enqueued(touched, added, sum, next_blob);
         drop(pipeline);
-        Ok(Proposal::UnderWay(decided, UnderWay::new(Arc::clone(self), ticket, cargo)))
+        Ok(Proposal::Enqueued(decided, InFlight::new(Arc::clone(self), ticket, reservation)))
     }
 
     /// Returns the number of in-flight commands, and the number of rows of `table` that they change.
-    pub fn under_way(&self, table: Table) -> (usize, usize) {
+    pub fn in_flight(&self, table: Table) -> (usize, usize) {
         let pipeline = self.lock();
         (pipeline.in_flight, pipeline.overlay.count(table))
     }
@@ -254,19 +254,19 @@ impl Barrier {
             if pipeline.in_flight > 0 {
                 return None;
             }
-            pipeline.forget();
+            pipeline.reset();
         }
         Some(pipeline)
     }
 
     /// Waits for in-flight commands, failing if leadership is lost: they may be blocked on disk space here while a new
     /// leader has moved on.
-    async fn while_leading<T>(&self, landing: impl Future<Output = T>) -> Result<T, StateError> {
+    async fn while_leading<T>(&self, completion: impl Future<Output = T>) -> Result<T, StateError> {
         let mut leadership = self.node.leadership();
         tokio::select! {
             biased;
-            landed = landing => Ok(landed),
-            _ = leadership.wait_for(|now| !now.leads) => Err(StateError::NotLeader),
+            output = completion => Ok(output),
+            _ = leadership.wait_for(|now| !now.is_leader) => Err(StateError::NotLeader),
         }
     }
 
@@ -287,8 +287,8 @@ impl Barrier {
     /// when the newest write was prepared has also expired for readers of that write. The result is at most
     /// [`AHEAD_MAX_S`] ahead of the clock. A change that takes effect immediately therefore must not rely on its
     /// timestamp, and is marked explicitly instead (`Deletion::Done`, `Token::REVOKED`, a removed row).
-    pub fn judged_at(&self) -> Timestamp {
-        following(self.generations.newest(), self.clock.now())
+    pub fn effective_now(&self) -> Timestamp {
+        clamp_time(self.generations.newest(), self.clock.now())
     }
 
     fn prepare(&self, pipeline: &mut Pipeline, thread: &ThreadReader) -> Result<(StateSum, Timestamp), StateError> {
@@ -305,7 +305,7 @@ impl Barrier {
         if pipeline.next_blob.is_none() {
             pipeline.next_blob = Some(thread.reader().meta().map_err(storage)?.last_version + 1);
         }
-        pipeline.last = following(pipeline.last.max(self.generations.newest()), self.clock.now());
+        pipeline.last = clamp_time(pipeline.last.max(self.generations.newest()), self.clock.now());
         Ok((before, pipeline.last))
     }
 }
@@ -319,16 +319,16 @@ impl std::fmt::Debug for Barrier {
 /// The result of the synchronous half of a write.
 enum Proposal<T, E> {
     /// Stale commands are still in flight and must complete first.
-    NotYet,
+    Draining,
     /// `decide` failed or changed nothing. Holds the newest command that was in flight at the time.
-    Nothing(Result<T, E>, Option<Seen>),
+    NoChange(Result<T, E>, Option<CommandCompletion>),
     /// The command was enqueued.
-    UnderWay(T, UnderWay),
+    Enqueued(T, InFlight),
 }
 
 /// Returns the later of `stamp` and `clock`, so that time does not go backwards within the log, but at most
 /// [`AHEAD_MAX_S`] after `clock`. Without that cap, a clock that was once a year fast would determine the time for a
 /// year, and everything created meanwhile would live a year too long.
-fn following(stamp: Timestamp, clock: Timestamp) -> Timestamp {
+fn clamp_time(stamp: Timestamp, clock: Timestamp) -> Timestamp {
     clock.max(stamp.min(clock.plus_seconds(AHEAD_MAX_S)))
 }

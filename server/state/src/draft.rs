@@ -12,9 +12,9 @@ use crate::pipeline::Pipeline;
 use crate::thread_reader::ThreadReader;
 
 /// Maximum changes per command of a chunked operation, unless a single step has more.
-const PIECE_CHANGES_MAX: usize = 4096;
+const CHUNK_CHANGES_MAX: usize = 4096;
 /// Maximum bytes per command of a chunked operation, unless a single step has more.
-pub const PIECE_BYTES_MAX: usize = 1 << 20;
+pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// Estimated size of a change beyond its key and content, in bytes.
 const CHANGE_OVERHEAD_BYTES: usize = 48;
 
@@ -46,7 +46,7 @@ pub struct Columns {
 pub(crate) struct Touched {
     pub(crate) table: Table,
     pub(crate) key: Vec<u8>,
-    pub(crate) now: Option<Row>,
+    pub(crate) current: Option<Row>,
     pub(crate) changed: bool,
 }
 
@@ -79,22 +79,22 @@ impl Draft<'_> {
 
     /// Returns whether `table`, which must have a generation counter, is still at `generation` and is changed neither
     /// by an in-flight command nor by this draft.
-    pub fn stands(&self, table: Table, generation: u64) -> bool {
+    pub fn is_unchanged_since(&self, table: Table, generation: u64) -> bool {
         self.generations.of(table) == generation
             && self.pipeline.overlay.count(table) == 0
             && !self.touched.iter().any(|touched| touched.changed && touched.table == table)
     }
 
     /// Returns whether any change has been recorded.
-    pub fn changes_anything(&self) -> bool {
+    pub fn has_changes(&self) -> bool {
         !self.changes.is_empty()
     }
 
     /// Returns whether another step of a chunked operation, of `bytes` bytes, fits into this command. The first step
     /// always fits.
-    pub fn has_room(&self, bytes: usize) -> bool {
+    pub fn has_capacity(&self, bytes: usize) -> bool {
         self.changes.is_empty()
-            || (self.changes.len() < PIECE_CHANGES_MAX && self.bytes.saturating_add(bytes) <= PIECE_BYTES_MAX)
+            || (self.changes.len() < CHUNK_CHANGES_MAX && self.bytes.saturating_add(bytes) <= CHUNK_BYTES_MAX)
     }
 
     /// Fails as soon as the command, with `bytes` more, is certain to be too large for the log. This bounds a draft's
@@ -145,9 +145,9 @@ impl Draft<'_> {
     /// # Errors
     /// The row cannot be read or decrypted.
     pub fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, StateError> {
-        let at = self.look(table, key)?;
+        let at = self.load_row(table, key)?;
         let keyring = self.keyring;
-        self.touched.get(at).and_then(|touched| touched.now.as_ref()).map(|row| open(keyring, table, row)).transpose()
+        self.touched.get(at).and_then(|touched| touched.current.as_ref()).map(|row| open(keyring, table, row)).transpose()
     }
 
     /// Whether the row exists.
@@ -155,8 +155,8 @@ impl Draft<'_> {
     /// # Errors
     /// The row cannot be read.
     pub fn exists(&mut self, table: Table, key: &[u8]) -> Result<bool, StateError> {
-        let at = self.look(table, key)?;
-        Ok(self.touched.get(at).is_some_and(|touched| touched.now.is_some()))
+        let at = self.load_row(table, key)?;
+        Ok(self.touched.get(at).is_some_and(|touched| touched.current.is_some()))
     }
 
     /// Inserts or replaces a row.
@@ -165,20 +165,20 @@ impl Draft<'_> {
     /// The existing row cannot be read, or the command would be too large.
     pub fn put(&mut self, table: Table, key: &[u8], columns: Columns, body: &[u8]) -> Result<(), StateError> {
         self.check_size(body.len())?;
-        let at = self.look(table, key)?;
+        let at = self.load_row(table, key)?;
         let Some(touched) = self.touched.get_mut(at) else { return Err(StateError::internal("draft lost a row")) };
-        let rev = touched.now.as_ref().map_or(1, |row| row.rev + 1);
+        let rev = touched.current.as_ref().map_or(1, |row| row.rev + 1);
         let Columns { group, due, head } = columns;
         let body = match table {
             Table::Config => body.to_vec(), // encrypted with its own key, and needed before there is a keyring
             _ => self.keyring.seal_row(table, key, rev, &group, due, head, body, self.entropy),
         };
         let row = Row { key: key.to_vec(), rev, group, due, head, body };
-        if let Some(old) = &touched.now {
+        if let Some(old) = &touched.current {
             self.sum = self.sum.minus(row_digest(table, old));
         }
         self.sum = self.sum.plus(row_digest(table, &row));
-        touched.now = Some(row.clone());
+        touched.current = Some(row.clone());
         touched.changed = true;
         self.change(Change::Put { table, row });
         Ok(())
@@ -190,7 +190,7 @@ impl Draft<'_> {
     /// # Errors
     /// As [`Draft::put`].
     pub fn put_new(&mut self, table: Table, key: &[u8], columns: Columns, body: &[u8]) -> Result<(), StateError> {
-        self.touched.push(Touched { table, key: key.to_vec(), now: None, changed: false });
+        self.touched.push(Touched { table, key: key.to_vec(), current: None, changed: false });
         self.put(table, key, columns, body)
     }
 
@@ -199,9 +199,9 @@ impl Draft<'_> {
     /// # Errors
     /// The row cannot be read.
     pub fn remove(&mut self, table: Table, key: &[u8]) -> Result<(), StateError> {
-        let at = self.look(table, key)?;
+        let at = self.load_row(table, key)?;
         let Some(touched) = self.touched.get_mut(at) else { return Err(StateError::internal("draft lost a row")) };
-        if let Some(old) = touched.now.take() {
+        if let Some(old) = touched.current.take() {
             self.sum = self.sum.minus(row_digest(table, &old));
             touched.changed = true;
             self.change(Change::Remove { table, key: key.to_vec(), rev: old.rev });
@@ -255,11 +255,11 @@ impl Draft<'_> {
     /// The blob cannot be read or decrypted.
     #[expect(clippy::disallowed_methods, reason = "this wrapper is itself disallowed instead")]
     pub fn version(&mut self, secret: Id, number: u64, id: u64) -> Result<Option<SecretBytes>, StateError> {
-        let mine = self.changes.iter().find_map(|change| match change {
+        let own = self.changes.iter().find_map(|change| match change {
             Change::AddVersion { id: added, blob } if *added == id => Some(blob),
             _ => None,
         });
-        let blob = match mine.or_else(|| self.pipeline.blobs.get(&id)) {
+        let blob = match own.or_else(|| self.pipeline.blobs.get(&id)) {
             Some(blob) => Some(blob.clone()),
             None => self.reader().version(id).map_err(storage)?,
         };
@@ -279,16 +279,16 @@ impl Draft<'_> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Vec<u8>>, StateError> {
-        let over = self.pipeline.overlay.of(table).map(|(key, row)| (key, row.is_some()));
-        let mine = self.touched.iter().filter(|t| t.changed && t.table == table).map(|t| (&t.key, t.now.is_some()));
+        let overlaid = self.pipeline.overlay.of(table).map(|(key, row)| (key, row.is_some()));
+        let own = self.touched.iter().filter(|t| t.changed && t.table == table).map(|t| (&t.key, t.current.is_some()));
         let wanted = |key: &[u8]| key.starts_with(prefix) && after.is_none_or(|after| key > after);
-        let news: Vec<_> = over.chain(mine).filter(|(key, _)| wanted(key)).collect();
+        let pending: Vec<_> = overlaid.chain(own).filter(|(key, _)| wanted(key)).collect();
         // Each pending change may remove one of the rows read, so read that many more.
-        let rows = self.reader().children(table, prefix, after, limit.saturating_add(news.len())).map_err(storage)?;
+        let rows = self.reader().children(table, prefix, after, limit.saturating_add(pending.len())).map_err(storage)?;
         let mut keys: Vec<Vec<u8>> = rows.into_iter().map(|row| row.key).collect();
-        for (key, there) in news {
+        for (key, exists) in pending {
             let at = keys.iter().position(|k| k == key);
-            match (at, there) {
+            match (at, exists) {
                 (None, true) => keys.push(key.clone()),
                 (Some(at), false) => drop(keys.swap_remove(at)),
                 _ => {}
@@ -314,8 +314,8 @@ impl Draft<'_> {
             .into_iter()
             .map(|row| row.key)
             .collect();
-        let mine = self.touched.iter().filter(|t| t.changed && t.table == table).map(|t| (&t.key, &t.now));
-        for (key, row) in self.pipeline.overlay.of(table).chain(mine) {
+        let own = self.touched.iter().filter(|t| t.changed && t.table == table).map(|t| (&t.key, &t.current));
+        for (key, row) in self.pipeline.overlay.of(table).chain(own) {
             let belongs = row.as_ref().is_some_and(|row| row.group == group);
             let at = keys.iter().position(|k| k == key);
             match (at, belongs) {
@@ -332,7 +332,7 @@ impl Draft<'_> {
     ///
     /// While this node is the leader, only in-flight commands can change the row, and those are in the overlay. If it
     /// has lost leadership, the draft has no effect.
-    fn look(&mut self, table: Table, key: &[u8]) -> Result<usize, StateError> {
+    fn load_row(&mut self, table: Table, key: &[u8]) -> Result<usize, StateError> {
         if let Some(at) = self.touched.iter().position(|t| t.table == table && t.key == key) {
             return Ok(at);
         }
@@ -341,7 +341,7 @@ impl Draft<'_> {
             Some(row) => row,
             None => self.reader().row(table, key).map_err(storage)?,
         };
-        self.touched.push(Touched { table, key: key.to_vec(), now, changed: false });
+        self.touched.push(Touched { table, key: key.to_vec(), current: now, changed: false });
         Ok(self.touched.len() - 1)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keyward_model::{Table, Timestamp};
 
-use crate::idempotency::Remembered;
+use crate::idempotency::IdempotencyCounts;
 
 /// Per-table counters that increase when rows change. A cache compares its generation before using an entry.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub struct Generations {
     tenants: AtomicU64,
     tokens: AtomicU64,
     /// Row counts of [`Table::Repeats`], which stores idempotency keys.
-    repeats: Mutex<Remembered>,
+    idempotency_counts: Mutex<IdempotencyCounts>,
 }
 
 impl Generations {
@@ -41,7 +41,7 @@ impl Generations {
     }
 
     /// Records that rows of `table` changed. Called for every applied command before its submitter is notified.
-    pub fn touched(&self, table: Table) {
+    pub fn invalidate(&self, table: Table) {
         if let Some(counter) = self.counter(table) {
             counter.fetch_add(1, Ordering::Release);
         }
@@ -54,7 +54,7 @@ impl Generations {
     }
 
     /// Records the timestamp of a command applied here, or on the node that this state was copied from.
-    pub fn note_time(&self, at: Timestamp) {
+    pub fn record_time(&self, at: Timestamp) {
         self.newest.fetch_max(at.0, Ordering::AcqRel);
     }
 
@@ -64,8 +64,8 @@ impl Generations {
     }
 
     /// Returns the counts of stored idempotency keys, excluding in-flight writes.
-    pub fn repeats(&self) -> MutexGuard<'_, Remembered> {
-        self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn idempotency_counts(&self) -> MutexGuard<'_, IdempotencyCounts> {
+        self.idempotency_counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the number of log entries applied since startup.
@@ -74,9 +74,9 @@ impl Generations {
     }
 
     /// Invalidates every table.
-    pub fn all(&self) {
+    pub fn invalidate_all(&self) {
         for table in Table::ALL {
-            self.touched(table);
+            self.invalidate(table);
         }
     }
 

@@ -66,7 +66,7 @@ impl KeySlot {
     ///
     /// # Errors
     /// The keyring cannot be decrypted: it was wrapped by another root key, or is damaged.
-    pub fn follow(&self, sealed: &[u8]) -> Result<(), CryptoError> {
+    pub fn reload(&self, sealed: &[u8]) -> Result<(), CryptoError> {
         while let Some(old) = self.load() {
             let keyring = Keyring::open_from(&old.root, old.domain(), sealed)?;
             if keyring.active_epoch() < old.active_epoch() {
@@ -112,17 +112,17 @@ mod tests {
         let sealed = rotated.seal_to(&root, &entropy);
 
         let slot = KeySlot::default();
-        slot.follow(&sealed).unwrap();
+        slot.reload(&sealed).unwrap();
         assert!(slot.is_empty(), "sealed stays sealed");
         slot.fill(OpenedKeys { keyring, root });
         let before = slot.load().unwrap().active_epoch();
-        slot.follow(&sealed).unwrap();
+        slot.reload(&sealed).unwrap();
         assert_eq!(slot.load().unwrap().active_epoch(), before + 1);
         let earlier = Keyring::open_from(&slot.load().unwrap().root, domain, &first).unwrap();
-        slot.follow(&earlier.seal_to(&slot.load().unwrap().root, &entropy)).unwrap();
+        slot.reload(&earlier.seal_to(&slot.load().unwrap().root, &entropy)).unwrap();
         assert_eq!(slot.load().unwrap().active_epoch(), before + 1, "an older keyring is ignored");
         let foreign = RootKey::generate(&entropy);
-        assert!(slot.follow(&rotated.seal_to(&foreign, &entropy)).is_err());
+        assert!(slot.reload(&rotated.seal_to(&foreign, &entropy)).is_err());
         assert_eq!(slot.load().unwrap().active_epoch(), before + 1, "an undecryptable keyring changes nothing");
     }
 }

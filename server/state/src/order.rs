@@ -38,24 +38,24 @@ impl Tree {
         reader: &Reader,
         top: &str,
         folder: &str,
-        into: bool,
+        descend: bool,
     ) -> Result<Option<String>, StateError> {
-        let next = |above: &str, after: Option<&str>| {
-            let parent = keyring.names().folder(self.mount, above.as_bytes());
+        let next = |parent_path: &str, after: Option<&str>| {
+            let parent = keyring.names().folder(self.mount, parent_path.as_bytes());
             let after = after.map(|name| keyring.names().key(parent, name.as_bytes()));
             let rows = reader.children(Table::Folders, &parent.0, after.as_deref(), 1).map_err(storage)?;
-            rows.first().map(|row| Ok::<_, StateError>(join(above, &name_of(keyring, parent, &row.key)?))).transpose()
+            rows.first().map(|row| Ok::<_, StateError>(join(parent_path, &name_of(keyring, parent, &row.key)?))).transpose()
         };
-        if into && let Some(first) = next(folder, None)? {
+        if descend && let Some(first) = next(folder, None)? {
             return Ok(Some(first));
         }
         let mut folder = folder;
         while folder != top && !folder.is_empty() {
-            let (above, name) = split(folder);
-            if let Some(beside) = next(above, Some(name))? {
-                return Ok(Some(beside));
+            let (parent_path, name) = split(folder);
+            if let Some(sibling) = next(parent_path, Some(name))? {
+                return Ok(Some(sibling));
             }
-            folder = above;
+            folder = parent_path;
         }
         Ok(None)
     }

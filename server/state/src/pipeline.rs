@@ -12,9 +12,9 @@ use crate::draft::Touched;
 
 /// Rows changed by in-flight commands, which shadow the applied rows.
 #[derive(Default)]
-pub(crate) struct Overlay(HashMap<Table, HashMap<Vec<u8>, Coming>>);
+pub(crate) struct Overlay(HashMap<Table, HashMap<Vec<u8>, PendingRow>>);
 
-struct Coming {
+struct PendingRow {
     /// `None` if the row will be removed.
     row: Option<Row>,
     /// Number of in-flight commands that change the row.
@@ -24,12 +24,12 @@ struct Coming {
 impl Overlay {
     /// Returns the pending row, if an in-flight command changes it.
     pub(crate) fn get(&self, table: Table, key: &[u8]) -> Option<&Option<Row>> {
-        self.0.get(&table)?.get(key).map(|coming| &coming.row)
+        self.0.get(&table)?.get(key).map(|pending| &pending.row)
     }
 
     /// Returns all pending rows of a table, in no particular order.
     pub(crate) fn of(&self, table: Table) -> impl Iterator<Item = (&Vec<u8>, &Option<Row>)> {
-        self.0.get(&table).into_iter().flatten().map(|(key, coming)| (key, &coming.row))
+        self.0.get(&table).into_iter().flatten().map(|(key, pending)| (key, &pending.row))
     }
 
     /// Returns the number of pending rows of a table.
@@ -38,17 +38,17 @@ impl Overlay {
     }
 
     fn put(&mut self, table: Table, key: Vec<u8>, row: Option<Row>) {
-        let coming = self.0.entry(table).or_default().entry(key).or_insert(Coming { row: None, commands: 0 });
-        coming.row = row;
-        coming.commands += 1;
+        let pending = self.0.entry(table).or_default().entry(key).or_insert(PendingRow { row: None, commands: 0 });
+        pending.row = row;
+        pending.commands += 1;
     }
 
     /// Records that one command that changes the row has completed.
-    fn landed(&mut self, table: Table, key: &[u8]) {
+    fn release(&mut self, table: Table, key: &[u8]) {
         let Some(rows) = self.0.get_mut(&table) else { return };
-        let Some(coming) = rows.get_mut(key) else { return };
-        coming.commands -= 1;
-        if coming.commands == 0 {
+        let Some(pending) = rows.get_mut(key) else { return };
+        pending.commands -= 1;
+        if pending.commands == 0 {
             rows.remove(key);
         }
     }
@@ -67,7 +67,7 @@ pub(crate) struct Pipeline {
     /// Number of commands enqueued and not yet completed.
     pub(crate) in_flight: usize,
     /// The completion of the most recently enqueued command.
-    newest: Option<Seen>,
+    newest: Option<CommandCompletion>,
     /// Set when a command found an unexpected state. Nothing more is enqueued until the remaining commands complete.
     pub(crate) stale: bool,
     /// The next version blob ID; `None` until read from the state.
@@ -84,41 +84,41 @@ impl Pipeline {
         added: Vec<(u64, VersionBlob)>,
         sum: StateSum,
         next_blob: u64,
-    ) -> Cargo {
+    ) -> Reservation {
         self.sum = Some(sum);
         self.next_blob = Some(next_blob);
         self.in_flight += 1;
-        let seen = Seen::default();
-        self.newest = Some(Seen::clone(&seen));
+        let done_signal = CommandCompletion::default();
+        self.newest = Some(CommandCompletion::clone(&done_signal));
         let blobs = added.iter().map(|(id, _)| *id).collect();
         self.blobs.extend(added);
         let changed = touched.into_iter().filter(|row| row.changed);
-        let rows = changed.map(|Touched { table, key, now, .. }| {
+        let rows = changed.map(|Touched { table, key, current: now, .. }| {
             self.overlay.put(table, key.clone(), now);
             (table, key)
         });
-        Cargo { rows: rows.collect(), blobs, came: seen }
+        Reservation { rows: rows.collect(), blobs, completion: done_signal }
     }
 
     /// Returns the completion of the newest in-flight command, if any.
-    pub(crate) fn newest_under_way(&self) -> Option<Seen> {
+    pub(crate) fn newest_in_flight(&self) -> Option<CommandCompletion> {
         self.newest.clone().filter(|_| self.in_flight > 0)
     }
 
     /// Releases the reservation of a command that completed or was lost. After a loss, the pipeline is reset once the
     /// remaining commands have completed.
-    fn landed(&mut self, cargo: &mut Cargo) {
+    fn release(&mut self, reservation: &mut Reservation) {
         self.in_flight -= 1;
-        for id in &cargo.blobs {
+        for id in &reservation.blobs {
             self.blobs.remove(id);
         }
-        for (table, key) in cargo.rows.drain(..) {
-            self.overlay.landed(table, &key);
+        for (table, key) in reservation.rows.drain(..) {
+            self.overlay.release(table, &key);
         }
     }
 
     /// Discards the pending state, so that the next write reloads it from the applied state.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.sum = None;
         self.next_blob = None;
         self.overlay = Overlay::default();
@@ -129,87 +129,87 @@ impl Pipeline {
 
 /// Set when a command completes: `true` if it was applied as prepared. That implies the same for all earlier commands,
 /// since each expects the sum left by its predecessor.
-pub(crate) type Seen = Arc<SetOnce<bool>>;
+pub(crate) type CommandCompletion = Arc<SetOnce<bool>>;
 
 /// Waits for the newest in-flight command that a draft saw. Returns `false` if it was not applied as prepared, in which
 /// case the draft's view was wrong.
-pub(crate) async fn came_true(seen: Option<Seen>) -> bool {
-    match seen {
+pub(crate) async fn was_applied(done_signal: Option<CommandCompletion>) -> bool {
+    match done_signal {
         None => true,
         Some(newest) => *newest.wait().await,
     }
 }
 
 /// The overlay rows and blobs that a command holds until it completes.
-pub(crate) struct Cargo {
+pub(crate) struct Reservation {
     rows: Vec<(Table, Vec<u8>)>,
     blobs: Vec<u64>,
-    came: Seen,
+    completion: CommandCompletion,
 }
 
 /// A handle to an in-flight command.
 ///
 /// The client may disconnect, but the command's overlay entries must last exactly as long as the command. If the handle
 /// is dropped, a spawned task therefore waits in its place.
-pub(crate) struct UnderWay(Option<Flight>);
+pub(crate) struct InFlight(Option<SubmittedCommand>);
 
 /// A submitted command and its reservation. If dropped before completion, as when its thread exits, the command counts
 /// as lost: later writes are prepared on the applied state, and retried if the command is applied after all.
-struct Flight {
+struct SubmittedCommand {
     barrier: Arc<Barrier>,
     ticket: Submission,
-    cargo: Cargo,
+    reservation: Reservation,
 }
 
-impl UnderWay {
-    pub(crate) fn new(barrier: Arc<Barrier>, ticket: Submission, cargo: Cargo) -> Self {
-        Self(Some(Flight { barrier, ticket, cargo }))
+impl InFlight {
+    pub(crate) fn new(barrier: Arc<Barrier>, ticket: Submission, reservation: Reservation) -> Self {
+        Self(Some(SubmittedCommand { barrier, ticket, reservation }))
     }
 
     /// Waits for the command to complete.
-    pub(crate) async fn land(mut self) -> Result<Outcome, SubmitError> {
-        let Some(flight) = &mut self.0 else { return Err(SubmitError::Unknown) };
-        let outcome = flight.land().await;
+    pub(crate) async fn wait(mut self) -> Result<Outcome, SubmitError> {
+        let Some(command) = &mut self.0 else { return Err(SubmitError::Unknown) };
+        let outcome = command.wait().await;
         self.0 = None;
         outcome
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
-        if let Some(mut flight) = self.0.take() {
-            drop(tokio::task::spawn_local(async move { flight.land().await }));
+        if let Some(mut command) = self.0.take() {
+            drop(tokio::task::spawn_local(async move { command.wait().await }));
         }
     }
 }
 
-impl Flight {
-    async fn land(&mut self) -> Result<Outcome, SubmitError> {
+impl SubmittedCommand {
+    async fn wait(&mut self) -> Result<Outcome, SubmitError> {
         let outcome = (&mut self.ticket).await;
         self.end(matches!(outcome, Ok(Outcome::Done)));
         outcome
     }
 
     fn end(&mut self, done: bool) {
-        if self.cargo.came.initialized() {
+        if self.reservation.completion.initialized() {
             return;
         }
         let mut pipeline = self.barrier.lock();
-        pipeline.landed(&mut self.cargo);
+        pipeline.release(&mut self.reservation);
         pipeline.stale |= !done;
         let drained = pipeline.stale && pipeline.in_flight == 0;
         if drained {
-            pipeline.forget();
+            pipeline.reset();
         }
         drop(pipeline);
-        self.cargo.came.set(done).ok(); // set only here
+        self.reservation.completion.set(done).ok(); // set only here
         if drained {
             self.barrier.drained.notify_waiters();
         }
     }
 }
 
-impl Drop for Flight {
+impl Drop for SubmittedCommand {
     fn drop(&mut self) {
         self.end(false);
     }

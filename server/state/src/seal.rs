@@ -189,7 +189,7 @@ pub fn generation(reader: &Reader) -> Result<Option<Generation>, StateError> {
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn opens_itself(reader: &Reader, node: Id) -> Result<bool, StateError> {
+pub fn auto_unseals(reader: &Reader, node: Id) -> Result<bool, StateError> {
     Ok(records(reader)?.iter().any(|record| record.opens_at_start(node)))
 }
 
@@ -301,7 +301,7 @@ impl Records {
 ///
 /// # Errors
 /// The keys are not valid for that kind.
-pub fn of_keys(kind: &str, keys: &[SecretBytes]) -> Result<Box<dyn Seal>, StateError> {
+pub fn from_keys(kind: &str, keys: &[SecretBytes]) -> Result<Box<dyn Seal>, StateError> {
     Ok(match (kind, keys) {
         (KEY_FILE, [key]) => {
             let key = <[u8; 32]>::try_from(key.expose().as_slice());
@@ -429,11 +429,11 @@ pub fn add_key_file(
 /// A row cannot be read.
 pub fn bind_key_file(draft: &mut Draft<'_>, node: Id) -> Result<(), StateError> {
     let mut seals = draft_records(draft)?;
-    let mut free = seals.iter_mut().filter(|record| record.kind == KEY_FILE && record.node.is_none()).peekable();
-    if free.peek().is_none() {
+    let mut unbound = seals.iter_mut().filter(|record| record.kind == KEY_FILE && record.node.is_none()).peekable();
+    if unbound.peek().is_none() {
         return Ok(());
     }
-    free.for_each(|record| record.node = Some(node.to_uuid()));
+    unbound.for_each(|record| record.node = Some(node.to_uuid()));
     put_records(draft, &seals)
 }
 

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use keyward_model::{Row, Table};
-use keyward_raft::Arrivals;
+use keyward_raft::CompletionQueue;
 use keyward_storage::Reader;
 
 use crate::generations::Generations;
@@ -19,7 +19,7 @@ use crate::generations::Generations;
 #[derive(Debug)]
 pub struct ThreadReader {
     snapshots: Rc<Snapshots>,
-    arrivals: OnceCell<Arrivals>,
+    arrivals: OnceCell<CompletionQueue>,
 }
 
 #[derive(Debug)]
@@ -38,9 +38,9 @@ impl ThreadReader {
     }
 
     /// The queue that receives this thread's command outcomes and read points.
-    pub fn arrivals(&self) -> &Arrivals {
+    pub fn arrivals(&self) -> &CompletionQueue {
         self.arrivals.get_or_init(|| {
-            let (arrivals, dealer) = Arrivals::new();
+            let (arrivals, dealer) = CompletionQueue::new();
             drop(tokio::task::spawn_local(dealer.run()));
             arrivals
         })

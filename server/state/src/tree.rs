@@ -7,16 +7,16 @@ use keyward_crypto::Keyring;
 use keyward_model::{Id, Table};
 use keyward_storage::Reader;
 
-use crate::draft::{Columns, Draft, PIECE_BYTES_MAX};
+use crate::draft::{Columns, Draft, CHUNK_BYTES_MAX};
 use crate::error::{StateError, integrity, storage};
 
 /// Maximum number of folders above a leaf. Each is a row, and all other writes wait while they are created.
 const FOLDERS_ABOVE_MAX: usize = 100;
 
 /// Leaves read per query. Small, because their values are read too.
-const LEAVES_PER_LOOK: usize = 16;
+const LEAVES_PER_QUERY: usize = 16;
 /// Folders read per query.
-const FOLDERS_PER_LOOK: usize = 64;
+const FOLDERS_PER_QUERY: usize = 64;
 /// Estimated command bytes needed to move a leaf, beyond its value and path.
 const LEAF_OVERHEAD_BYTES: usize = 1024;
 
@@ -137,14 +137,14 @@ impl Tree {
     ) -> Result<bool, E> {
         let mut folder = String::new();
         // For each level from the root to this folder: the subfolders still to be visited.
-        let mut way = vec![self.some_folders(draft, "")?];
-        while let Some(inner) = way.last_mut() {
+        let mut stack = vec![self.subfolder_batch(draft, "")?];
+        while let Some(inner) = stack.last_mut() {
             if let Some(name) = inner.pop() {
                 folder = join(&folder, &name);
-                way.push(self.some_folders(draft, &folder)?);
+                stack.push(self.subfolder_batch(draft, &folder)?);
                 continue;
             }
-            *inner = self.some_folders(draft, &folder)?;
+            *inner = self.subfolder_batch(draft, &folder)?;
             if !inner.is_empty() {
                 continue;
             }
@@ -154,7 +154,7 @@ impl Tree {
                 }
             }
             if !folder.is_empty() {
-                if *left == 0 || !draft.has_room(0) {
+                if *left == 0 || !draft.has_capacity(0) {
                     return Ok(false);
                 }
                 let key = self.key(draft.keyring(), &folder);
@@ -162,7 +162,7 @@ impl Tree {
                 *left -= 1;
             }
             folder = split(&folder).0.to_owned();
-            way.pop();
+            stack.pop();
         }
         Ok(true)
     }
@@ -179,12 +179,12 @@ impl Tree {
         let parent = draft.keyring().names().folder(self.mount, folder.as_bytes());
         let mut after: Option<Vec<u8>> = None;
         loop {
-            let keys = draft.keys_below(table, &parent.0, after.as_deref(), LEAVES_PER_LOOK)?;
+            let keys = draft.keys_below(table, &parent.0, after.as_deref(), LEAVES_PER_QUERY)?;
             if keys.is_empty() {
                 return Ok(true);
             }
             for key in &keys {
-                if *left == 0 || !draft.has_room(0) {
+                if *left == 0 || !draft.has_capacity(0) {
                     return Ok(false);
                 }
                 on_leaf(draft, table, key)?;
@@ -196,9 +196,9 @@ impl Tree {
     }
 
     /// Returns a batch of subfolder names of `folder`; empty only if there are none.
-    fn some_folders(self, draft: &mut Draft<'_>, folder: &str) -> Result<Vec<String>, StateError> {
+    fn subfolder_batch(self, draft: &mut Draft<'_>, folder: &str) -> Result<Vec<String>, StateError> {
         let parent = draft.keyring().names().folder(self.mount, folder.as_bytes());
-        let keys = draft.keys_below(Table::Folders, &parent.0, None, FOLDERS_PER_LOOK)?;
+        let keys = draft.keys_below(Table::Folders, &parent.0, None, FOLDERS_PER_QUERY)?;
         keys.iter().map(|key| name_of(draft.keyring(), parent, key)).collect()
     }
 }
@@ -225,7 +225,7 @@ pub struct Walk {
 
 impl Walk {
     /// Creates a cursor at the start of the mount.
-    pub fn of(mount: Id, leaves: Table) -> Self {
+    pub fn new(mount: Id, leaves: Table) -> Self {
         Self { tree: Tree { mount, leaves }, folders: vec![String::new()], after: None }
     }
 
@@ -234,12 +234,12 @@ impl Walk {
     ///
     /// # Errors
     /// A row cannot be read or a name cannot be decrypted.
-    pub fn some(&mut self, keyring: &Keyring, reader: &Reader, limit: usize) -> Result<Vec<String>, StateError> {
+    pub fn next_batch(&mut self, keyring: &Keyring, reader: &Reader, limit: usize) -> Result<Vec<String>, StateError> {
         let (mut paths, mut bytes) = (Vec::new(), 0);
         while let Some(folder) = self.folders.last().cloned() {
             let parent = keyring.names().folder(self.tree.mount, folder.as_bytes());
             let after = self.after.as_deref();
-            let rows = reader.children(self.tree.leaves, &parent.0, after, LEAVES_PER_LOOK).map_err(storage)?;
+            let rows = reader.children(self.tree.leaves, &parent.0, after, LEAVES_PER_QUERY).map_err(storage)?;
             if rows.is_empty() {
                 self.folders.pop();
                 self.after = None;
@@ -251,7 +251,7 @@ impl Walk {
                 let path = join(&folder, &name_of(keyring, parent, &row.key)?);
                 // The value, plus the path in the keys of the rows added and removed.
                 bytes += row.body.len() + 4 * path.len() + LEAF_OVERHEAD_BYTES;
-                if !paths.is_empty() && (paths.len() == limit || bytes > PIECE_BYTES_MAX) {
+                if !paths.is_empty() && (paths.len() == limit || bytes > CHUNK_BYTES_MAX) {
                     return Ok(paths);
                 }
                 paths.push(path);

@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn permits_only_addresses_within_bounds() {
         let bounds = ["10.1.2.3/8", "192.168.7.1", "2001:db8::/32", "rubbish"].map(str::to_owned);
-        for (source, fine) in [
+        for (source, expected) in [
             ("10.200.0.1", true),
             ("::ffff:10.200.0.1", true),
             ("11.0.0.1", false),
@@ -112,7 +112,7 @@ mod tests {
             ("2001:db8::5", true),
             ("2001:db9::5", false),
         ] {
-            assert_eq!(permits(&bounds, source.parse().unwrap()), fine, "{source}");
+            assert_eq!(permits(&bounds, source.parse().unwrap()), expected, "{source}");
         }
         assert!(!permits(&bounds[3..], "10.0.0.1".parse().unwrap()), "an unparsable bound permits nothing");
         assert!(permits(&[], "11.0.0.1".parse().unwrap()));
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn networks_within_networks() {
         let outer = cidrs(&["10.0.0.0/8", "2001:db8::/32"]);
-        for (inner, fine) in [
+        for (inner, expected) in [
             (&["10.9.0.0/16", "10.0.0.1"][..], true),
             (&["10.0.0.0/8", "2001:db8:1::/48"], true),
             (&["10.0.0.0/7"], false),
@@ -130,7 +130,7 @@ mod tests {
             (&["::/0"], false),
             (&[], true),
         ] {
-            assert_eq!(cover(&outer, &cidrs(inner)), fine, "{inner:?}");
+            assert_eq!(cover(&outer, &cidrs(inner)), expected, "{inner:?}");
         }
         assert!(cover(&[], &outer));
     }

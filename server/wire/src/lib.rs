@@ -15,7 +15,7 @@ pub mod media_type;
 
 pub mod cidr;
 
-pub mod answer;
+pub mod response;
 
 pub mod go_json;
 

@@ -12,13 +12,13 @@ pub fn read(text: &str) -> Result<String, &'static str> {
     let (kind, mut rest) = text.split_at(text.find(';').unwrap_or(text.len()));
     let kind = kind.trim().to_lowercase();
     check_kind(&kind)?;
-    let mut known = BTreeMap::new();
+    let mut params = BTreeMap::new();
     while !rest.trim_start().is_empty() {
         let Some((name, value, after)) = parameter(rest.trim_start()) else {
             // A trailing semicolon is allowed.
             return if rest.trim() == ";" { Ok(kind) } else { Err(INVALID_PARAMETER) };
         };
-        if known.insert(name, value.clone()).is_some_and(|before| before != value) {
+        if params.insert(name, value.clone()).is_some_and(|before| before != value) {
             return Err("mime: duplicate parameter name");
         }
         rest = after;
@@ -87,8 +87,8 @@ mod tests {
     #[test]
     fn matches_observed_openbao_behaviour() {
         let patch = "application/merge-patch+json";
-        for fine in ["", ";", "; charset=utf-8", ";a=\"x;y\\\"z\"", " ; A = b ; c=d;", "; a=1; a=1", "; a=\"\""] {
-            assert_eq!(read(&format!("Application/Merge-Patch+JSON{fine}")), Ok(patch.into()), "{fine}");
+        for suffix in ["", ";", "; charset=utf-8", ";a=\"x;y\\\"z\"", " ; A = b ; c=d;", "; a=1; a=1", "; a=\"\""] {
+            assert_eq!(read(&format!("Application/Merge-Patch+JSON{suffix}")), Ok(patch.into()), "{suffix}");
         }
         for (text, why) in [
             ("", "mime: no media type"),

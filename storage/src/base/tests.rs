@@ -34,8 +34,8 @@ fn change(writer: &mut Writer, index: u64, change: Change) {
 
 /// Limits the database to its current number of pages plus `more`.
 fn limit(store: &Store, more: i64) {
-    let place = store.place();
-    let base = place.base();
+    let generation = store.generation();
+    let base = generation.base();
     let connection = &base.as_ref().unwrap().connection;
     let pages: i64 = connection.pragma_query_value(None, "page_count", |row| row.get(0)).unwrap();
     connection.pragma_update_and_check(None, "max_page_count", pages.saturating_add(more), |_| Ok(())).unwrap();
@@ -56,16 +56,16 @@ fn full_disk_buffers_writes_up_to_a_limit_and_loses_none() {
     loop {
         add(&mut writer, last + 1).unwrap();
         last += 1;
-        if let Err(error) = store.settle() {
+        if let Err(error) = store.flush() {
             break assert!(matches!(error, StoreError::DiskFull), "{error}");
         }
         assert!(last < 40, "the limit was never noticed");
     }
-    let settled = last - 1;
-    assert!(settled > 0, "nothing fitted");
+    let flushed = last - 1;
+    assert!(flushed > 0, "nothing fitted");
     // Operations that need no space still work.
     assert!(store.checkpoint(Kind::Passive).unwrap().complete);
-    assert_eq!(store.make_durable().unwrap().map(|at| at.index), Some(settled));
+    assert_eq!(store.make_durable().unwrap().map(|at| at.index), Some(flushed));
     let full = loop {
         match add(&mut writer, last + 1) {
             Ok(outcomes) => assert_eq!(outcomes, [[Outcome::Done]]),
@@ -82,9 +82,9 @@ fn full_disk_buffers_writes_up_to_a_limit_and_loses_none() {
     limit(&store, i64::from(i32::MAX));
     assert_eq!(add(&mut writer, last + 1).unwrap(), [[Outcome::Done]]);
     assert!(matches!(add(&mut writer, last + 1), Err(StoreError::OutOfOrder { .. })), "once, not twice");
-    store.settle().unwrap();
+    store.flush().unwrap();
     assert_eq!(
-        store.place().base().as_ref().unwrap().standing().index(),
+        store.generation().base().as_ref().unwrap().state().index(),
         Some(last + 1),
         "one call flushes everything"
     );
@@ -100,7 +100,7 @@ fn version_erased_before_flush_is_never_written() {
     let before = store.wal().unwrap().pages;
     add(&mut writer, 1).unwrap();
     change(&mut writer, 2, Change::EraseVersion { id: 1 });
-    store.settle().unwrap();
+    store.flush().unwrap();
     assert!(store.wal().unwrap().pages < before + 5, "{before}, then {:?}", store.wal());
     assert_eq!(versions(&store), [] as [u64; 0]);
 }
@@ -111,26 +111,26 @@ fn rewrap_does_not_load_payload() {
     let store = Store::open(dir.path(), &Options::default()).unwrap();
     let (mut writer, reader) = (store.writer().unwrap(), store.reader().unwrap());
     add(&mut writer, 1).unwrap();
-    store.settle().unwrap();
-    store.forget().unwrap();
+    store.flush().unwrap();
+    store.evict_flushed().unwrap();
     let rewrap = |wrapped| Change::Rewrap { id: 1, wrapped: vec![wrapped] };
     for (index, wrapped) in [(2, 7), (3, 8)] {
         change(&mut writer, index, rewrap(wrapped));
-        let kept = store.place().memtable().view().version(1).flatten().unwrap();
-        assert!(matches!(kept.payload, Payload::Beneath(bytes) if bytes == 50 << 10), "the payload is not loaded");
-        assert!(store.waiting_pages() >= 12, "the payload still counts as pages to write");
+        let blob_entry = store.generation().memtable().view().version(1).flatten().unwrap();
+        assert!(matches!(blob_entry.payload, Payload::InDatabase(bytes) if bytes == 50 << 10), "the payload is not loaded");
+        assert!(store.pending_pages() >= 12, "the payload still counts as pages to write");
         let whole = VersionBlob { wrapped: vec![wrapped], payload: vec![2; 50 << 10] };
         assert_eq!(reader.version(1).unwrap(), Some(whole.clone()));
         if wrapped == 8 {
-            store.settle().unwrap();
-            store.forget().unwrap();
+            store.flush().unwrap();
+            store.evict_flushed().unwrap();
             assert_eq!(reader.version(1).unwrap(), Some(whole));
         }
     }
     // A version whose payload is still in memory.
     add(&mut writer, 4).unwrap();
     change(&mut writer, 5, Change::Rewrap { id: 4, wrapped: vec![9] });
-    store.settle().unwrap();
-    store.forget().unwrap();
+    store.flush().unwrap();
+    store.evict_flushed().unwrap();
     assert_eq!(reader.version(4).unwrap(), Some(VersionBlob { wrapped: vec![9], payload: vec![2; 50 << 10] }));
 }

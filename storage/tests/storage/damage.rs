@@ -50,7 +50,7 @@ fn detects_files_replaced_while_open() {
 }
 
 /// Runs SQL directly on a closed database.
-fn meddle(folder: &Path, sql: &str) {
+fn tamper(folder: &Path, sql: &str) {
     Connection::open(folder.join("state.db")).unwrap().execute_batch(sql).unwrap();
 }
 
@@ -67,7 +67,7 @@ fn rejects_newer_schema_and_different_migrations() {
     ];
     for (sql, is) in cases {
         let folder = Database::new().close();
-        meddle(folder.path(), sql);
+        tamper(folder.path(), sql);
         let refused = open(folder.path()).unwrap_err();
         assert!(is(&refused), "{sql}: {refused}");
     }
@@ -79,7 +79,7 @@ fn corruption_error_names_table_and_key() {
     db.change(vec![put(Table::Secrets, row(&[0xab; 20], 1, b"x"))]);
     let folder = db.close();
     // The column does not accept text, so loosen the schema first.
-    meddle(
+    tamper(
         folder.path(),
         "PRAGMA writable_schema = ON;
          UPDATE sqlite_schema SET sql = replace(replace(sql, 'STRICT, ', ''), 'body BLOB', 'body') WHERE name = 'secrets';
@@ -109,7 +109,7 @@ fn changed_row_breaks_the_state_sum() {
         db.change(vec![put(Table::Secrets, row(&[1], 1, b"one")), put(Table::Secrets, row(&[2], 1, b"two"))]);
         db.change(vec![put(Table::Secrets, Row { head: Some(1), ..row(&[1], 2, b"one") })]);
         let folder = db.close();
-        meddle(folder.path(), sql);
+        tamper(folder.path(), sql);
         let verified = open(folder.path()).unwrap().reader().unwrap().verify().unwrap();
         assert_ne!(verified.found, verified.meta.sum, "{sql}");
     }
@@ -119,7 +119,7 @@ fn changed_row_breaks_the_state_sum() {
 fn detects_token_missing_from_index() {
     let folder = Database::new().close();
     // Hide the index while a token is inserted, then restore it.
-    meddle(
+    tamper(
         folder.path(),
         "CREATE TABLE kept AS SELECT * FROM sqlite_schema WHERE name = 'tokens_grp';
          PRAGMA writable_schema = ON;
@@ -129,7 +129,7 @@ fn detects_token_missing_from_index() {
     db.change(vec![put(Table::Tokens, Row { group: b"parent".to_vec(), ..row(b"t", 1, b"") })]);
     assert!(db.store.reader().unwrap().verify().is_ok());
     let folder = db.close();
-    meddle(
+    tamper(
         folder.path(),
         "PRAGMA writable_schema = ON;
          INSERT INTO sqlite_schema SELECT * FROM kept;
@@ -141,7 +141,7 @@ fn detects_token_missing_from_index() {
 }
 
 /// Returns the bytes of a database with data in every table, and its rows.
-fn specimen() -> (Vec<u8>, Vec<(Table, Row)>) {
+fn sample_database() -> (Vec<u8>, Vec<(Table, Row)>) {
     let mut db = Database::new();
     let mut rows = Vec::new();
     for number in 0..60u8 {
@@ -164,7 +164,7 @@ fn specimen() -> (Vec<u8>, Vec<(Table, Row)>) {
 
 /// Opens the bytes as a database and reads all of it. If that succeeds and the state sum matches, the rows must be
 /// unchanged.
-fn survey(bytes: &[u8], rows: &[(Table, Row)]) -> Result<(), StoreError> {
+fn check_database(bytes: &[u8], rows: &[(Table, Row)]) -> Result<(), StoreError> {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("state.db"), bytes).unwrap();
     let store = open(folder.path())?;
@@ -190,14 +190,14 @@ fn survey(bytes: &[u8], rows: &[(Table, Row)]) -> Result<(), StoreError> {
     drop(reader);
     let mut db = Database { writer: store.writer()?, store, folder };
     db.try_change(vec![put(Table::Secrets, row(b"new", 1, b"x"))])?;
-    db.store.settle()?;
+    db.store.flush()?;
     Ok(())
 }
 
 #[test]
 fn bit_flips_are_detected_or_harmless() {
-    let (bytes, rows) = specimen();
-    survey(&bytes, &rows).unwrap();
+    let (bytes, rows) = sample_database();
+    check_database(&bytes, &rows).unwrap();
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig::with_cases(150));
     let flips = prop::collection::vec((0..bytes.len(), 0..8u8), 1..4);
     runner
@@ -206,7 +206,7 @@ fn bit_flips_are_detected_or_harmless() {
             for (at, bit) in flips {
                 bad[at] ^= 1 << bit;
             }
-            drop(survey(&bad, &rows));
+            drop(check_database(&bad, &rows));
             Ok(())
         })
         .unwrap();
@@ -214,16 +214,16 @@ fn bit_flips_are_detected_or_harmless() {
 
 #[test]
 fn truncated_or_blanked_file_is_detected_or_harmless() {
-    let (bytes, rows) = specimen();
+    let (bytes, rows) = sample_database();
     for page in 0..bytes.len() / 4096 {
         // An empty file is a new database; detecting the mismatch with the Raft log is the log's job.
-        let kept = (page * 4096).max(1);
-        drop(survey(&bytes[..kept], &rows));
-        drop(survey(&bytes[..page * 4096 + 100], &rows));
+        let length = (page * 4096).max(1);
+        drop(check_database(&bytes[..length], &rows));
+        drop(check_database(&bytes[..page * 4096 + 100], &rows));
         let mut bad = bytes.clone();
         bad[page * 4096..(page + 1) * 4096].fill(0);
-        drop(survey(&bad, &rows));
+        drop(check_database(&bad, &rows));
         bad[page * 4096..(page + 1) * 4096].fill(0xff);
-        drop(survey(&bad, &rows));
+        drop(check_database(&bad, &rows));
     }
 }

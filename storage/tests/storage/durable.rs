@@ -10,7 +10,7 @@ use keyward_storage::{Kind, Options, Store, StoreError, examine};
 use crate::common::{Database, add, put, row};
 
 /// Returns a database after `commands` transactions, each of which changes one of four rows and adds a version.
-fn busy(commands: u64) -> Database {
+fn populated(commands: u64) -> Database {
     let mut db = Database::new();
     for number in 0..commands {
         let secret = Row { head: Some(number + 1), ..row(&[number as u8 % 4], number / 4 + 1, &[number as u8; 700]) };
@@ -29,7 +29,7 @@ fn crash_copy(from: &Path, to: &Path, wal_bytes: usize) {
 
 #[test]
 fn applied_entries_survive_a_process_crash() {
-    let db = busy(30);
+    let db = populated(30);
     for durable in [false, true] {
         if durable {
             assert_eq!(db.store.make_durable().unwrap(), db.writer.applied());
@@ -49,7 +49,7 @@ fn applied_entries_survive_a_process_crash() {
 
 #[test]
 fn truncated_wal_leaves_a_consistent_earlier_state() {
-    let db = busy(12);
+    let db = populated(12);
     let length = fs::metadata(db.folder.path().join("state.db-wal")).unwrap().len() as usize;
     let mut seen = Vec::new();
     for bytes in (0..length).step_by(4120 / 2).chain([length]) {
@@ -69,7 +69,7 @@ fn truncated_wal_leaves_a_consistent_earlier_state() {
 
 #[test]
 fn open_reader_does_not_block_durability() {
-    let mut db = busy(3);
+    let mut db = populated(3);
     let reader = db.store.reader().unwrap();
     let first = reader.meta().unwrap();
     // The reader holds no transaction between calls (only during one, such as `verify`), so the checkpoint completes.
@@ -81,7 +81,7 @@ fn open_reader_does_not_block_durability() {
 
 #[test]
 fn wal_status_does_not_checkpoint() {
-    let db = busy(5);
+    let db = populated(5);
     let before = db.store.wal().unwrap();
     assert!(before.pages > 0 && before.moved == 0 && !before.complete, "{before:?}");
     assert_eq!(db.store.wal().unwrap(), before);
@@ -131,7 +131,7 @@ fn wal_size_stays_bounded() {
 #[test]
 fn erased_bytes_are_gone_from_every_file() {
     let marker = |fill: u8| [&b"MARKER-"[..], &[fill; 40]].concat();
-    let mut db = busy(8);
+    let mut db = populated(8);
     let large = marker(b'L').repeat(400);
     db.settle(vec![add(100, &marker(b'W'), &marker(b'P')), add(101, &marker(b'V'), &large)]);
     db.settle(vec![put(Table::Tokens, row(b"t", 1, &marker(b'T'))), put(Table::Entries, row(b"e", 1, &marker(b'E')))]);
@@ -160,9 +160,9 @@ fn erased_bytes_are_gone_from_every_file() {
 
 #[test]
 fn installed_snapshot_replaces_the_state() {
-    let mut db = busy(20);
-    let elsewhere = tempfile::tempdir().unwrap();
-    let file = elsewhere.path().join("snapshot.db");
+    let mut db = populated(20);
+    let other_dir = tempfile::tempdir().unwrap();
+    let file = other_dir.path().join("snapshot.db");
     let held = db.store.snapshot_into(&file).unwrap();
     assert_eq!(held, db.store.reader().unwrap().meta().unwrap());
     assert!(
@@ -178,15 +178,15 @@ fn installed_snapshot_replaces_the_state() {
     drop(writer);
     let inside = folder.path().join("arrived");
     fs::copy(&file, &inside).unwrap();
-    let (seeing, pinned) = (store.reader().unwrap(), store.reader().unwrap());
+    let (unpinned, pinned) = (store.reader().unwrap(), store.reader().unwrap());
     pinned.pin().unwrap();
     assert!(pinned.row(Table::Mounts, b"m").unwrap().is_some());
     assert_eq!(examine(&inside, &Options::default()).unwrap().meta, held);
     store.install(&inside).unwrap();
 
-    let verified = seeing.verify().unwrap();
+    let verified = unpinned.verify().unwrap();
     assert_eq!((verified.meta, verified.found), (held, held.sum));
-    assert_eq!(seeing.row(Table::Mounts, b"m").unwrap(), None);
+    assert_eq!(unpinned.row(Table::Mounts, b"m").unwrap(), None);
     assert!(pinned.row(Table::Mounts, b"m").unwrap().is_some(), "a pinned reader stays in its state");
     let mut db = Database { folder, writer: store.writer().unwrap(), store };
     assert_eq!(db.change(vec![put(Table::Mounts, row(b"m", 1, b"again"))]), Outcome::Done);
@@ -197,7 +197,7 @@ fn installed_snapshot_replaces_the_state() {
     assert_eq!(names(&db.folder), ["state-1.db", "state-1.db-shm", "state-1.db-wal", "state.current", "state.db.lock"]);
     assert_eq!(db.store.installed(), held.applied.map(|at| at.index));
     let sum = db.writer.sum();
-    drop((seeing, pinned));
+    drop((unpinned, pinned));
     let db = db.reopen();
     assert_eq!(db.writer.sum(), sum);
     assert_eq!(db.store.reader().unwrap().verify().unwrap().found, sum);
@@ -212,9 +212,9 @@ fn names(folder: &tempfile::TempDir) -> Vec<String> {
 
 #[test]
 fn interrupted_install_leaves_old_or_new_state() {
-    let db = busy(20);
-    let elsewhere = tempfile::tempdir().unwrap();
-    let snapshot = elsewhere.path().join("snapshot.db");
+    let db = populated(20);
+    let other_dir = tempfile::tempdir().unwrap();
+    let snapshot = other_dir.path().join("snapshot.db");
     let held = db.store.snapshot_into(&snapshot).unwrap();
     drop(db);
     // The directory contents after a power failure at each step of an install.
@@ -226,7 +226,7 @@ fn interrupted_install_leaves_old_or_new_state() {
         &[("state.current.new", b"1 1"), ("state-1.db-journal", b"what undoes a change")],
     ];
     for (number, files) in (0..).zip(steps) {
-        let old = busy(7);
+        let old = populated(7);
         let Database { folder, store, writer } = old;
         let sum = writer.sum();
         drop((store, writer));
@@ -249,10 +249,10 @@ fn interrupted_install_leaves_old_or_new_state() {
 
 #[test]
 fn detects_corrupt_snapshot() {
-    let mut db = busy(9);
+    let mut db = populated(9);
     db.change(vec![put(Table::Mounts, row(b"m", 1, b"MARKER"))]);
-    let elsewhere = tempfile::tempdir().unwrap();
-    let file = elsewhere.path().join("snapshot.db");
+    let other_dir = tempfile::tempdir().unwrap();
+    let file = other_dir.path().join("snapshot.db");
     db.store.snapshot_into(&file).unwrap();
     let held = db.store.reader().unwrap().meta().unwrap();
     let good = fs::read(&file).unwrap();
@@ -271,7 +271,7 @@ fn detects_corrupt_snapshot() {
 
 #[test]
 fn files_are_owner_only() {
-    let db = busy(1);
+    let db = populated(1);
     let file = db.folder.path().join("snapshot.db");
     db.store.snapshot_into(&file).unwrap();
     for entry in fs::read_dir(db.folder.path()).unwrap() {

@@ -70,13 +70,13 @@ fn erased_data_is_gone_even_if_moved_earlier() {
     let mut db = Database::new();
     fill_and_erase(&mut db);
     assert!(db.store.checkpoint(Kind::Truncate).unwrap().complete);
-    let kept = (1..=ROWS).filter(|number| !is_erased(*number)).count();
-    assert_eq!(found(db.folder.path()).len() - left(db.folder.path()).len(), kept, "the search finds all live markers");
+    let live = (1..=ROWS).filter(|number| !is_erased(*number)).count();
+    assert_eq!(found(db.folder.path()).len() - left(db.folder.path()).len(), live, "the search finds all live markers");
     assert_eq!(left(db.folder.path()), [] as [u64; 0]);
 }
 
 /// Writes and deletes rows as an older Keyward did, leaving remnants in the file.
-fn soil(file: &Path) {
+fn leave_remnants(file: &Path) {
     let connection = rusqlite::Connection::open(file).unwrap();
     connection.pragma_update(None, "secure_delete", 1).unwrap();
     let fill = "INSERT INTO secrets(key, rev, grp, body) VALUES (?1, 1, x'', ?2)";
@@ -93,7 +93,7 @@ fn soil(file: &Path) {
 #[test]
 fn sweep_cleans_file_from_older_release() {
     let folder = Database::new().close();
-    soil(&folder.path().join("state.db"));
+    leave_remnants(&folder.path().join("state.db"));
     assert_ne!(left(folder.path()), [] as [u64; 0], "there is something to find");
     let db = Database::open(folder);
     let mut pieces = 1;
@@ -103,8 +103,8 @@ fn sweep_cleans_file_from_older_release() {
     assert!(pieces > 1);
     assert!(db.store.checkpoint(Kind::Truncate).unwrap().complete);
     assert_eq!(left(db.folder.path()), [] as [u64; 0]);
-    let kept = (1..=ROWS).filter(|number| !is_erased(*number));
-    assert!(kept.eq(found(db.folder.path())));
+    let live = (1..=ROWS).filter(|number| !is_erased(*number));
+    assert!(live.eq(found(db.folder.path())));
     let connection = rusqlite::Connection::open(db.folder.path().join("state.db")).unwrap();
     let sound: String = connection.query_row("PRAGMA integrity_check", [], |row| row.get(0)).unwrap();
     assert_eq!(sound, "ok");

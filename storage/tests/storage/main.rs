@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod apply;
-mod beside;
+mod concurrency;
 mod build;
 mod common;
 mod damage;

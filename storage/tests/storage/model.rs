@@ -38,9 +38,9 @@ impl Model {
     fn change(&mut self, change: &Change) -> Option<()> {
         match change.clone() {
             Change::Put { table, row } => {
-                let place = (table, row.key.clone());
-                let rev = self.rows.get(&place).map_or(0, |old| old.rev);
-                (row.rev == rev + 1).then(|| drop(self.rows.insert(place, row)))
+                let row_id = (table, row.key.clone());
+                let rev = self.rows.get(&row_id).map_or(0, |old| old.rev);
+                (row.rev == rev + 1).then(|| drop(self.rows.insert(row_id, row)))
             }
             Change::Remove { table, key, rev } => {
                 self.rows.remove(&(table, key)).filter(|old| old.rev == rev).map(drop)
@@ -126,9 +126,9 @@ fn change(model: &mut Model, step: &Step) -> Change {
 }
 
 /// A generated log entry: for each command, its steps and whether it is stale.
-type Drawn = Vec<(Vec<Step>, bool)>;
+type GeneratedEntry = Vec<(Vec<Step>, bool)>;
 
-fn entry() -> impl Strategy<Value = Drawn> {
+fn entry() -> impl Strategy<Value = GeneratedEntry> {
     prop::collection::vec((prop::collection::vec(step(), 0..4), prop::bool::weighted(0.1)), 0..4)
 }
 
@@ -149,14 +149,14 @@ fn background() -> impl Strategy<Value = Background> {
 fn work(store: &Store, work: Background) {
     match work {
         Background::Nothing => {}
-        Background::Settle => store.settle().unwrap(),
-        Background::Forget => store.forget().unwrap(),
+        Background::Settle => store.flush().unwrap(),
+        Background::Forget => store.evict_flushed().unwrap(),
         Background::Checkpoint => drop(store.checkpoint(Kind::Passive).unwrap()),
     }
 }
 
 /// Checks that every query on `reader` matches `model`.
-fn agree(reader: &Reader, model: &Model) -> Result<(), TestCaseError> {
+fn check_against_model(reader: &Reader, model: &Model) -> Result<(), TestCaseError> {
     let verified = reader.verify().unwrap();
     prop_assert_eq!(verified.found, model.sum());
     prop_assert_eq!(verified.meta.sum, model.sum());
@@ -240,13 +240,13 @@ proptest! {
                 .collect();
             prop_assert_eq!(db.writer.apply(&entries).unwrap(), expected);
             prop_assert_eq!(db.writer.sum(), model.sum());
-            agree(&pinned, &before)?;
+            check_against_model(&pinned, &before)?;
             work(&db.store, between);
-            agree(&pinned, &before)?;
-            agree(&reader, &model)?;
+            check_against_model(&pinned, &before)?;
+            check_against_model(&reader, &model)?;
         }
         drop((reader, pinned));
         let db = db.reopen();
-        agree(&db.store.reader().unwrap(), &model)?;
+        check_against_model(&db.store.reader().unwrap(), &model)?;
     }
 }

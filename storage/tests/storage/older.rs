@@ -10,9 +10,9 @@ use rusqlite::Connection;
 use crate::common::{Database, put, row};
 
 /// The last migration of the older release.
-const KNOWN: i64 = 3;
+const OLD_VERSION: i64 = 3;
 /// Tables that the older release lacks.
-const NEW: [Table; 7] = [
+const NEW_TABLES: [Table; 7] = [
     Table::Tenants,
     Table::Subjects,
     Table::PolicySets,
@@ -28,13 +28,13 @@ fn version(file: &Path) -> i64 {
 }
 
 /// Converts a database to the older release's schema, with the same rows.
-fn age(file: &Path) {
+fn downgrade(file: &Path) {
     let connection = Connection::open(file).unwrap();
-    for table in NEW {
+    for table in NEW_TABLES {
         connection.execute_batch(&format!("DROP TABLE {}", table.name())).unwrap();
     }
-    connection.execute("DELETE FROM migrations WHERE number > ?1", [KNOWN]).unwrap();
-    assert_eq!(version(file), KNOWN);
+    connection.execute("DELETE FROM migrations WHERE number > ?1", [OLD_VERSION]).unwrap();
+    assert_eq!(version(file), OLD_VERSION);
 }
 
 fn snapshot(db: &Database, name: &str) -> PathBuf {
@@ -45,23 +45,23 @@ fn snapshot(db: &Database, name: &str) -> PathBuf {
 
 #[test]
 fn older_release_can_open_until_a_new_table_has_a_row() {
-    for table in NEW {
+    for table in NEW_TABLES {
         let mut db = Database::new();
         let file = db.folder.path().join("state.db");
-        for known in Table::ALL.into_iter().filter(|table| !NEW.contains(table)) {
+        for known in Table::ALL.into_iter().filter(|table| !NEW_TABLES.contains(table)) {
             assert_eq!(db.settle(vec![put(known, row(&[1], 1, b"a"))]), Outcome::Done);
         }
         // The row is added and removed before it reaches SQLite.
         assert_eq!(db.change(vec![put(table, row(&[1], 1, b"a"))]), Outcome::Done);
         assert_eq!(db.settle(vec![Change::Remove { table, key: vec![1], rev: 1 }]), Outcome::Done);
         db = db.reopen();
-        assert_eq!(version(&file), KNOWN, "{table:?}");
+        assert_eq!(version(&file), OLD_VERSION, "{table:?}");
 
         assert_eq!(db.settle(vec![put(table, row(&[1], 1, b"a"))]), Outcome::Done);
-        assert_eq!(version(&file), KNOWN + 1, "{table:?}");
+        assert_eq!(version(&file), OLD_VERSION + 1, "{table:?}");
         assert_eq!(db.settle(vec![Change::Remove { table, key: vec![1], rev: 1 }]), Outcome::Done);
         db = db.reopen();
-        assert_eq!(version(&file), KNOWN + 1, "a log that it cannot read may follow: {table:?}");
+        assert_eq!(version(&file), OLD_VERSION + 1, "a log that it cannot read may follow: {table:?}");
         let verified = db.store.reader().unwrap().verify().unwrap();
         assert_eq!(verified.found, verified.meta.sum);
     }
@@ -73,10 +73,10 @@ fn older_database_gets_the_new_tables() {
     db.settle(vec![put(Table::Secrets, row(&[1], 1, b"a"))]);
     let mut folder = db.close();
     let file = folder.path().join("state.db");
-    age(&file);
+    downgrade(&file);
     for _ in 0..2 {
         let db = Database::open(folder);
-        assert_eq!((version(&file), db.store.reader().unwrap().count(Table::Leases).unwrap()), (KNOWN, 0));
+        assert_eq!((version(&file), db.store.reader().unwrap().count(Table::Leases).unwrap()), (OLD_VERSION, 0));
         folder = db.close();
     }
 }
@@ -86,10 +86,10 @@ fn snapshots_are_compatible_in_both_directions() {
     let mut leader = Database::new();
     leader.change(vec![put(Table::Secrets, row(&[1], 1, b"a")), put(Table::Tokens, row(&[2], 1, b"b"))]);
     let sent = snapshot(&leader, "sent");
-    assert_eq!(version(&sent), KNOWN, "an older node takes it");
+    assert_eq!(version(&sent), OLD_VERSION, "an older node takes it");
 
     // Install a snapshot from an older leader.
-    age(&sent);
+    downgrade(&sent);
     let held = examine(&sent, &Options::default()).unwrap();
     let mut node = Database::new();
     let arrived = node.folder.path().join("arrived");
@@ -102,7 +102,7 @@ fn snapshots_are_compatible_in_both_directions() {
     assert_eq!(reader.verify().unwrap().found, held.meta.sum);
     assert_eq!(node.settle(vec![put(Table::Grants, row(&[1], 1, b"c"))]), Outcome::Done);
     let sent = snapshot(&node, "new");
-    assert_eq!(version(&sent), KNOWN + 1, "an older node refuses it");
+    assert_eq!(version(&sent), OLD_VERSION + 1, "an older node refuses it");
     assert!(examine(&sent, &Options::default()).is_ok());
 }
 

@@ -22,7 +22,7 @@ use keyward_dpop::{Expected, Key, Url};
 use keyward_model::secret_uri::{Form, SecretUri, URI_BYTES_MAX, escape, unescape};
 use keyward_model::{Id, Row, SeededEntropy, Table, Timestamp, command};
 use keyward_node::config::Location;
-use keyward_policy::{Acl, Ask, Operation, Subject};
+use keyward_policy::{Acl, AclRequest, Operation, Subject};
 use keyward_providers::yaml::Tree;
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
@@ -181,7 +181,7 @@ pub fn hcl(bytes: &[u8]) {
     let acl = Acl::new(&[Arc::new(policy)], Timestamp(0), &Subject::default());
     for path in paths.iter().map(String::as_str).chain(["", "secret/data/a/b", "sys/mounts", text]) {
         for operation in [Operation::Read, Operation::List, Operation::Update, Operation::Delete] {
-            acl.decide(&Ask { operation, path, parameters: None, wrap_ttl: None });
+            acl.decide(&AclRequest { operation, path, parameters: None, wrap_ttl: None });
         }
     }
 }
@@ -196,13 +196,13 @@ pub fn commands(bytes: &[u8]) {
 
 /// Fuzzes the decoding of log records.
 pub fn log_record(bytes: &[u8]) {
-    keyward_raft::log::record::decode_rubbish(bytes);
+    keyward_raft::log::record::fuzz_decode(bytes);
 }
 
 /// Fuzzes the opening of sealed rows, versions and keyrings.
 #[expect(clippy::disallowed_methods, reason = "this fuzzes the envelope")]
 pub fn envelope(bytes: &[u8]) {
-    let Ground { root, ring } = ground();
+    let Fixture { root, ring } = fixture();
     let row = Row { key: b"key".to_vec(), rev: 1, group: Vec::new(), due: None, head: None, body: bytes.to_vec() };
     assert!(ring.open_row(Table::Tokens, &row).is_err(), "a row opened under the wrong table");
     let (wrapped, payload) = bytes.split_at(bytes.len().min(usize::from(bytes.first().copied().unwrap_or(0))));
@@ -216,7 +216,7 @@ pub fn envelope(bytes: &[u8]) {
 pub fn rules(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let scheme_of = |name: &str| (name == "secret").then(|| "keyward+kv2".to_owned());
-    let site = cedar::Site { tenant: "acme", revision: 1, scheme_of: &scheme_of };
+    let site = cedar::CompileContext { tenant: "acme", revision: 1, scheme_of: &scheme_of };
     for language in [cedar::Language::Json, cedar::Language::Cedar] {
         let document = cedar::Document { name: "fuzz".to_owned(), language, text: text.to_owned() };
         let compiled = match cedar::Compiled::read(&document, &site) {
@@ -229,13 +229,13 @@ pub fn rules(bytes: &[u8]) {
                 continue;
             }
         };
-        let home = cedar::Home { tenant: "acme".to_owned(), suspended: false, strict: false };
+        let home = cedar::TenantState { tenant: "acme".to_owned(), suspended: false, strict: false };
         let set = cedar::RuleSet::new(home, &[compiled]);
         let principal = cedar::Principal { name: "service:prod:api".to_owned(), ..cedar::Principal::default() };
-        let place = cedar::Place { scheme: "keyward+kv2", mount: "secret", path: "prod/a/b" };
+        let place = cedar::SecretLocation { scheme: "keyward+kv2", mount: "secret", path: "prod/a/b" };
         let resource = cedar::Resource::Secret(place, &cedar::Attributes::DEFAULT);
-        let circumstances = &cedar::Circumstances::at(Timestamp(0));
-        let ask = cedar::Ask { principal: &principal, action: cedar::Action::Read, resource, circumstances };
+        let circumstances = &cedar::RuleContext::at(Timestamp(0));
+        let ask = cedar::RuleRequest { principal: &principal, action: cedar::Action::Read, resource, context: circumstances };
         let explained = set.explain(&ask, &serde_json::Map::new());
         assert_eq!(explained.decision, set.decide(&ask), "{text}: explained as another decision");
     }
@@ -266,7 +266,7 @@ pub fn secret_uri(bytes: &[u8]) {
 /// Fuzzes `DPoP` header values and URL parsing.
 pub fn dpop(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let url = Url::parse(&text).or_else(|| Url::parse(PROVEN)).expect("a good address");
+    let url = Url::parse(&text).or_else(|| Url::parse(PROOF_URL)).expect("a good address");
     assert_eq!(Url::parse(&url.to_string()).as_ref(), Some(&url), "{url}: does not round-trip");
     let expected = Expected { method: "GET", url: &url, token: "t", jkt: None };
     if keyward_dpop::verify(bytes, &expected, Timestamp(0)).is_ok() {
@@ -295,18 +295,18 @@ fn jwts() -> Vec<Vec<u8>> {
     [proofs(), vec![ISSUER_KEY.into(), set.to_string().into_bytes()]].concat()
 }
 
-const PROVEN: &str = "https://keyward.example/v1/secret/data/a";
+const PROOF_URL: &str = "https://keyward.example/v1/secret/data/a";
 
-struct Ground {
+struct Fixture {
     root: RootKey,
     ring: Keyring,
 }
 
-fn ground() -> &'static Ground {
-    static GROUND: OnceLock<Ground> = OnceLock::new();
-    GROUND.get_or_init(|| {
+fn fixture() -> &'static Fixture {
+    static FIXTURE: OnceLock<Fixture> = OnceLock::new();
+    FIXTURE.get_or_init(|| {
         let entropy = SeededEntropy::new(7);
-        Ground { root: RootKey::generate(&entropy), ring: Keyring::generate(Id([2; 16]), Timestamp(0), &entropy) }
+        Fixture { root: RootKey::generate(&entropy), ring: Keyring::generate(Id([2; 16]), Timestamp(0), &entropy) }
     })
 }
 
@@ -365,7 +365,7 @@ fn records() -> Vec<Vec<u8>> {
 
 #[expect(clippy::disallowed_methods, reason = "this fuzzes the envelope")]
 fn envelopes() -> Vec<Vec<u8>> {
-    let Ground { root, ring } = ground();
+    let Fixture { root, ring } = fixture();
     let entropy = SeededEntropy::new(8);
     let version = ring.seal_version(Id([1; 16]), 7, b"value", &entropy);
     vec![
@@ -380,9 +380,9 @@ fn proofs() -> Vec<Vec<u8>> {
     let proof = PROOF.get_or_init(|| {
         let entropy = SeededEntropy::new(9);
         let key = Key::generate(&entropy).expect("a key");
-        key.prove("GET", PROVEN, "t", Some("n"), Timestamp(0), &entropy).expect("a proof")
+        key.prove("GET", PROOF_URL, "t", Some("n"), Timestamp(0), &entropy).expect("a proof")
     });
-    vec![proof.clone().into_bytes(), PROVEN.into(), b"HTTP://[::1]:80/%7e/%2F?x#y".to_vec()]
+    vec![proof.clone().into_bytes(), PROOF_URL.into(), b"HTTP://[::1]:80/%7e/%2F?x#y".to_vec()]
 }
 
 fn rule_texts() -> Vec<Vec<u8>> {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keyward_core::identity::token::imported::Long;
+use keyward_core::identity::token::imported::LongToken;
 use keyward_model::Secret;
 use keyward_snapshot::{Sealed, Snapshot};
 use keyward_tests::hashicorp::forged::{Forged, field, file_of};
@@ -32,7 +32,7 @@ pub fn vault_snapshot(bytes: &[u8]) {
 
 /// Fuzzes the protobuf message inside a long token.
 pub fn long_token(bytes: &[u8]) {
-    if let Some(long) = Long::read(&format!("hvs.{}", URL_SAFE_NO_PAD.encode(bytes))) {
+    if let Some(long) = LongToken::read(&format!("hvs.{}", URL_SAFE_NO_PAD.encode(bytes))) {
         assert!(long.stored().is_some_and(|stored| stored.len() < bytes.len()));
     }
 }
@@ -42,8 +42,8 @@ pub(super) fn long_tokens() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn corpus() -> Vec<Vec<u8>> {
-    let whole = whole();
-    assert_eq!(read_all(&whole.open().unwrap()), 0, "the corpus has entries that do not decode");
+    let full_snapshot = whole();
+    assert_eq!(read_all(&full_snapshot.open().unwrap()), 0, "the corpus has entries that do not decode");
     let values = entries().into_iter().zip(0..).map(|((_, value), pick)| [vec![pick], value].concat());
     let small = Forged::new(&[], &[]);
     values.chain([small.file(), small.state()]).collect()

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use keyward_tests::suite::Chance;
+use keyward_tests::suite::SeededRng;
 
 use crate::TARGETS;
 
@@ -16,7 +16,7 @@ const INPUT_MAX: Duration = Duration::from_secs(5);
 #[test]
 fn targets_survive_a_second_each() {
     let seconds = std::env::var("KEYWARD_FUZZ_S").ok().and_then(|text| text.parse().ok()).unwrap_or(SECONDS);
-    let mut chance = Chance::announced("fuzz");
+    let mut rng = SeededRng::from_env("fuzz");
     for target in TARGETS {
         let corpus = (target.corpus)();
         corpus.iter().for_each(|input| (target.run)(input));
@@ -24,7 +24,7 @@ fn targets_survive_a_second_each() {
         let end = Instant::now() + Duration::from_secs(seconds);
         let mut inputs = 0_u64;
         while Instant::now() < end {
-            let input = mutated(&corpus, &mut chance);
+            let input = mutated(&corpus, &mut rng);
             let start = Instant::now();
             (target.run)(&input);
             assert!(start.elapsed() < INPUT_MAX, "{}: {} bytes took {:?}", target.name, input.len(), start.elapsed());
@@ -35,28 +35,28 @@ fn targets_survive_a_second_each() {
 }
 
 /// Returns a corpus input with one to eight mutations.
-fn mutated(corpus: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
-    let pick = |chance: &mut Chance, length: usize| chance.below(length.max(1) as u64) as usize;
-    let mut input = corpus[pick(chance, corpus.len())].clone();
-    for _ in 0..=chance.below(8) {
-        let at = pick(chance, input.len());
-        match chance.below(7) {
-            0 if !input.is_empty() => input[at] ^= 1 << chance.below(8),
-            1 if !input.is_empty() => input[at] = chance.word() as u8,
-            2 => input.insert(at, b"{}[]\"\\/%.,:=\n\0\xff"[pick(chance, 15)]),
+fn mutated(corpus: &[Vec<u8>], rng: &mut SeededRng) -> Vec<u8> {
+    let pick = |rng: &mut SeededRng, length: usize| rng.below(length.max(1) as u64) as usize;
+    let mut input = corpus[pick(rng, corpus.len())].clone();
+    for _ in 0..=rng.below(8) {
+        let at = pick(rng, input.len());
+        match rng.below(7) {
+            0 if !input.is_empty() => input[at] ^= 1 << rng.below(8),
+            1 if !input.is_empty() => input[at] = rng.next_u64() as u8,
+            2 => input.insert(at, b"{}[]\"\\/%.,:=\n\0\xff"[pick(rng, 15)]),
             3 if !input.is_empty() => {
-                let end = at + pick(chance, input.len() - at);
+                let end = at + pick(rng, input.len() - at);
                 input.drain(at..end);
             }
             4 if !input.is_empty() => {
-                let end = at + pick(chance, input.len() - at);
+                let end = at + pick(rng, input.len() - at);
                 let part = input[at..end].to_vec();
-                let place = pick(chance, input.len());
-                input.splice(place..place, part);
+                let destination = pick(rng, input.len());
+                input.splice(destination..destination, part);
             }
             5 => {
-                let other = &corpus[pick(chance, corpus.len())];
-                let from = pick(chance, other.len());
+                let other = &corpus[pick(rng, corpus.len())];
+                let from = pick(rng, other.len());
                 input.truncate(at);
                 input.extend_from_slice(&other[from..]);
             }

@@ -81,8 +81,8 @@ pub fn fill(vault: &Vault) -> Filled {
 
     let bound = json!({ "allowed_policies": "app,maker", "token_bound_cidrs": "127.0.0.0/8" });
     root.post("auth/token/roles/bound", bound);
-    let asked = json!({ "policies": ["app", "maker"], "ttl": "10h", "explicit_max_ttl": "20h", "display_name": "app", "meta": { "team": "app" } });
-    let token = root.token("auth/token/create/bound", asked);
+    let params = json!({ "policies": ["app", "maker"], "ttl": "10h", "explicit_max_ttl": "20h", "display_name": "app", "meta": { "team": "app" } });
+    let token = root.token("auth/token/create/bound", params);
     let mut holder = Root(root.0.with_token(&token));
     holder.post("cubbyhole/one", json!({ "a": "b" }));
     holder.post("cubbyhole/more/two", json!({ "a": "b" }));
@@ -127,9 +127,9 @@ struct Root(Client);
 impl Root {
     #[expect(clippy::needless_pass_by_value, reason = "every body is made for its one request")]
     fn post(&mut self, path: &str, body: Value) -> Value {
-        let answer = self.0.post(path, &body);
-        assert!(answer.status < 300, "{path}: {}", answer.text());
-        if answer.body.is_empty() { Value::Null } else { answer.json() }
+        let response = self.0.post(path, &body);
+        assert!(response.status < 300, "{path}: {}", response.text());
+        if response.body.is_empty() { Value::Null } else { response.json() }
     }
 
     fn token(&mut self, path: &str, body: Value) -> String {
@@ -274,8 +274,8 @@ impl Root {
             json!({ "bind_secret_id": false, "bound_cidr_list": "10.1.0.0/16", "policies": "app", "period": "1h" }),
         );
         let role_id = text(&self.0.get("auth/approle/role/web/role-id").expect(200).json()["data"]["role_id"]);
-        let asked = json!({ "metadata": "{\"host\":\"web-1\"}", "cidr_list": "127.0.0.1/32", "token_bound_cidrs": "127.0.0.0/24" });
-        let secret_id = text(&self.post("auth/approle/role/web/secret-id", asked)["data"]["secret_id"]);
+        let params = json!({ "metadata": "{\"host\":\"web-1\"}", "cidr_list": "127.0.0.1/32", "token_bound_cidrs": "127.0.0.0/24" });
+        let secret_id = text(&self.post("auth/approle/role/web/secret-id", params)["data"]["secret_id"]);
         let token = self.token("auth/approle/login", json!({ "role_id": role_id, "secret_id": secret_id }));
         (role_id, secret_id, token)
     }

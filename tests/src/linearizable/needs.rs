@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::step::{State, Step};
 use super::{Done, is_done};
-use crate::history::{Action, Answer};
+use crate::history::{Action, Reply};
 
 /// For each version, the steps that depend on it.
 #[derive(Default)]
@@ -12,9 +12,9 @@ pub(super) struct Needs {
     /// Steps that require it not to be deleted.
     live: BTreeMap<u64, Vec<usize>>,
     /// Steps that require it to be current.
-    here: BTreeMap<u64, Vec<usize>>,
+    current: BTreeMap<u64, Vec<usize>>,
     /// Steps that may make it current again.
-    back: BTreeMap<u64, Vec<usize>>,
+    promotions: BTreeMap<u64, Vec<usize>>,
 }
 
 impl Needs {
@@ -22,25 +22,25 @@ impl Needs {
         let mut needs = Self::default();
         for (number, step) in steps.iter().enumerate() {
             let (live, here) = match (step.operation.action, step.operation.answer()) {
-                (Action::Get { version: None }, Some(Answer::Value { version, .. })) => (Some(version), Some(version)),
-                (Action::Get { version: Some(_) }, Some(Answer::Value { version, .. })) => (Some(version), None),
-                (Action::Get { version: None }, Some(Answer::Deleted { version })) => (None, Some(version)),
-                (Action::Get { version: None }, Some(Answer::Absent)) => (None, Some(0)),
-                (Action::Put { cas, .. }, Some(Answer::Written { .. })) => (None, cas),
-                (Action::Promote { from, to }, Some(Answer::Done)) => ((from != to).then_some(to), Some(from)),
+                (Action::Get { version: None }, Some(Reply::Value { version, .. })) => (Some(version), Some(version)),
+                (Action::Get { version: Some(_) }, Some(Reply::Value { version, .. })) => (Some(version), None),
+                (Action::Get { version: None }, Some(Reply::Deleted { version })) => (None, Some(version)),
+                (Action::Get { version: None }, Some(Reply::Absent)) => (None, Some(0)),
+                (Action::Put { cas, .. }, Some(Reply::Written { .. })) => (None, cas),
+                (Action::Promote { from, to }, Some(Reply::Done)) => ((from != to).then_some(to), Some(from)),
                 _ => (None, None),
             };
             if let Some(version) = live {
                 needs.live.entry(version).or_default().push(number);
             }
             if let Some(version) = here {
-                needs.here.entry(version).or_default().push(number);
+                needs.current.entry(version).or_default().push(number);
             }
             if let Action::Promote { from, to } = step.operation.action
                 && from != to
-                && step.operation.answer() != Some(Answer::Refused)
+                && step.operation.answer() != Some(Reply::Refused)
             {
-                needs.back.entry(to).or_default().push(number);
+                needs.promotions.entry(to).or_default().push(number);
             }
         }
         needs
@@ -48,17 +48,17 @@ impl Needs {
 
     /// Returns the pending steps that depend on `version`.
     pub(super) fn of(&self, version: u64, done: &Done) -> impl Iterator<Item = usize> {
-        let steps = [&self.here, &self.live].into_iter().filter_map(move |by| by.get(&version));
+        let steps = [&self.current, &self.live].into_iter().filter_map(move |by| by.get(&version));
         steps.flatten().copied().filter(|step| !is_done(done, *step))
     }
 
     /// Whether all pending responses remain possible after `step` changes `before` to `after`.
-    pub(super) fn leaves_hope(&self, step: usize, before: &State, after: &State, done: &Done) -> bool {
+    pub(super) fn is_viable(&self, step: usize, before: &State, after: &State, done: &Done) -> bool {
         let wanted = |by: &BTreeMap<u64, Vec<usize>>, version: u64| {
             by.get(&version).is_some_and(|steps| steps.iter().any(|other| *other != step && !is_done(done, *other)))
         };
         let left = before.current != after.current;
-        if left && wanted(&self.here, before.current) && !wanted(&self.back, before.current) {
+        if left && wanted(&self.current, before.current) && !wanted(&self.promotions, before.current) {
             return false;
         }
         let deletes = before.deleted.len() != after.deleted.len();

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::history::{Action, Answer, Operation, Outcome};
+use crate::history::{Action, Reply, Operation, Outcome};
 use crate::owners::Owners;
 
 /// The observable state of a secret. Version numbers are consecutive, so `newest` determines which exist.
@@ -34,7 +34,7 @@ pub(super) enum Number {
     /// A response revealed the number.
     Known(u64),
     /// No response revealed it; it may be any number that no other write owns.
-    NotAmong,
+    Unobserved,
 }
 
 /// See [`Step::class`].
@@ -43,7 +43,7 @@ pub(super) type Class = Action;
 /// The effect of a step on a state.
 pub(super) enum Effect {
     /// The response does not match the state.
-    Misfit,
+    Mismatch,
     /// The step matches and is read-only, or it has no response and would have no effect now.
     Nothing,
     /// The step matches and produces this state.
@@ -59,8 +59,8 @@ impl<'a> Step<'a> {
             Outcome::Unknown | Outcome::Answered(_) => {}
         }
         let number = match operation.action {
-            Action::Put { value, .. } => owners.version_of(value).map_or(Number::NotAmong, Number::Known),
-            Action::Get { .. } | Action::Delete | Action::Promote { .. } => Number::NotAmong,
+            Action::Put { value, .. } => owners.version_of(value).map_or(Number::Unobserved, Number::Known),
+            Action::Get { .. } | Action::Delete | Action::Promote { .. } => Number::Unobserved,
         };
         Some(Self { operation, number })
     }
@@ -77,7 +77,7 @@ impl<'a> Step<'a> {
             Action::Delete => {
                 let mut after = state.clone();
                 match after.deleted.binary_search(&state.current) {
-                    Err(place) if state.current > 0 => after.deleted.insert(place, state.current),
+                    Err(index) if state.current > 0 => after.deleted.insert(index, state.current),
                     _ if self.is_answered() => {}
                     _ => return Effect::Nothing,
                 }
@@ -92,11 +92,11 @@ impl<'a> Step<'a> {
     pub(super) fn class(&self) -> Option<Class> {
         let action = match (self.operation.action, self.number) {
             // No read saw the value, so it is irrelevant.
-            (Action::Put { cas, .. }, Number::NotAmong) => Action::Put { value: 0, cas },
+            (Action::Put { cas, .. }, Number::Unobserved) => Action::Put { value: 0, cas },
             (Action::Put { .. } | Action::Get { .. }, _) => return None,
             (action, _) => action,
         };
-        (self.operation.answer() != Some(Answer::Refused)).then_some(action)
+        (self.operation.answer() != Some(Reply::Refused)).then_some(action)
     }
 
     /// Returns the time by which the step must be done; unbounded if it has no response.
@@ -108,39 +108,39 @@ impl<'a> Step<'a> {
         let expected = cas.is_none_or(|cas| cas == state.current);
         let next = state.newest + 1;
         match self.operation.answer() {
-            Some(Answer::Refused) if expected => return Effect::Misfit,
-            Some(Answer::Refused) => return Effect::Nothing,
+            Some(Reply::Refused) if expected => return Effect::Mismatch,
+            Some(Reply::Refused) => return Effect::Nothing,
             None if !expected => return Effect::Nothing,
-            _ if !expected => return Effect::Misfit,
+            _ if !expected => return Effect::Mismatch,
             _ => {}
         }
         match self.number {
-            Number::Known(number) if number != next => return Effect::Misfit,
-            Number::NotAmong if owned.contains(&next) => return Effect::Misfit,
-            Number::Known(_) | Number::NotAmong => {}
+            Number::Known(number) if number != next => return Effect::Mismatch,
+            Number::Unobserved if owned.contains(&next) => return Effect::Mismatch,
+            Number::Known(_) | Number::Unobserved => {}
         }
         Effect::To(State { newest: next, current: next, deleted: state.deleted.clone() })
     }
 
-    fn get(&self, asked: Option<u64>, state: &State) -> Effect {
-        let number = asked.unwrap_or(state.current);
-        let there = (1..=state.newest).contains(&number);
+    fn get(&self, requested: Option<u64>, state: &State) -> Effect {
+        let number = requested.unwrap_or(state.current);
+        let exists = (1..=state.newest).contains(&number);
         let fits = match self.operation.answer() {
-            Some(Answer::Value { version, .. }) => there && version == number && !state.is_deleted(number),
-            Some(Answer::Deleted { version }) => there && version == number && state.is_deleted(number),
-            Some(Answer::Absent) => !there,
-            Some(Answer::Written { .. } | Answer::Done | Answer::Refused) | None => false,
+            Some(Reply::Value { version, .. }) => exists && version == number && !state.is_deleted(number),
+            Some(Reply::Deleted { version }) => exists && version == number && state.is_deleted(number),
+            Some(Reply::Absent) => !exists,
+            Some(Reply::Written { .. } | Reply::Done | Reply::Refused) | None => false,
         };
-        if fits { Effect::Nothing } else { Effect::Misfit }
+        if fits { Effect::Nothing } else { Effect::Mismatch }
     }
 
     fn promote(&self, from: u64, to: u64, state: &State) -> Effect {
-        let there = (1..=state.newest).contains(&to);
-        let possible = from == state.current && there && (to == state.current || !state.is_deleted(to));
+        let exists = (1..=state.newest).contains(&to);
+        let possible = from == state.current && exists && (to == state.current || !state.is_deleted(to));
         match self.operation.answer() {
-            Some(Answer::Refused) if possible => Effect::Misfit,
-            Some(Answer::Refused) => Effect::Nothing,
-            Some(_) if !possible => Effect::Misfit,
+            Some(Reply::Refused) if possible => Effect::Mismatch,
+            Some(Reply::Refused) => Effect::Nothing,
+            Some(_) if !possible => Effect::Mismatch,
             None if !possible || to == state.current => Effect::Nothing,
             Some(_) | None => Effect::To(State { current: to, ..state.clone() }),
         }

@@ -3,17 +3,17 @@
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::history::{Action, Answer, Outcome};
+use crate::history::{Action, Reply, Outcome};
 use crate::order;
-use crate::suite::Chance;
+use crate::suite::SeededRng;
 
 /// Client, call time, return time, action, outcome.
 type Row = (u32, u64, u64, Action, Outcome);
 
 const READ: Action = Action::Get { version: None };
-const DONE: Outcome = Outcome::Answered(Answer::Done);
-const REFUSED: Outcome = Outcome::Answered(Answer::Refused);
-const ABSENT: Outcome = Outcome::Answered(Answer::Absent);
+const DONE: Outcome = Outcome::Answered(Reply::Done);
+const REFUSED: Outcome = Outcome::Answered(Reply::Refused);
+const ABSENT: Outcome = Outcome::Answered(Reply::Absent);
 const UNKNOWN: Outcome = Outcome::Unknown;
 
 const fn put(value: u64) -> Action {
@@ -26,13 +26,13 @@ const fn promote(from: u64, to: u64) -> Action {
     Action::Promote { from, to }
 }
 const fn written(version: u64) -> Outcome {
-    Outcome::Answered(Answer::Written { version })
+    Outcome::Answered(Reply::Written { version })
 }
 const fn value(version: u64, value: u64) -> Outcome {
-    Outcome::Answered(Answer::Value { version, value })
+    Outcome::Answered(Reply::Value { version, value })
 }
 const fn deleted(version: u64) -> Outcome {
-    Outcome::Answered(Answer::Deleted { version })
+    Outcome::Answered(Reply::Deleted { version })
 }
 
 fn history(rows: &[Row]) -> Vec<Operation> {
@@ -177,12 +177,12 @@ fn violation_shows_the_blocking_operations() {
 
 #[test]
 fn agrees_with_brute_force_on_small_histories() {
-    let mut chance = Chance::announced("linearizable, small");
+    let mut rng = SeededRng::from_env("linearizable, small");
     let (mut accepted, mut refused) = (0, 0);
     for _ in 0..30_000 {
-        let mut history = Execution { operations: 2 + chance.below(6), keys: 1, overlap: 4, lost: 5 }.run(&mut chance);
-        for _ in 0..chance.below(3) {
-            disturb(&mut history, &mut chance);
+        let mut history = Execution { operations: 2 + rng.below(6), keys: 1, overlap: 4, lost: 5 }.run(&mut rng);
+        for _ in 0..rng.below(3) {
+            mutate(&mut history, &mut rng);
         }
         let (fast, slow) = (check(&history), slow::accepts(&history));
         assert_eq!(fast.is_ok(), slow, "{fast:?}\n{history:#?}");
@@ -200,18 +200,18 @@ fn agrees_with_brute_force_on_small_histories() {
 #[test]
 fn checks_large_histories_quickly() {
     const HISTORIES: u32 = 60;
-    let mut chance = Chance::announced("linearizable, large");
+    let mut rng = SeededRng::from_env("linearizable, large");
     let (mut slowest, mut spent, mut steps, mut refused) = (Duration::ZERO, Duration::ZERO, 0, 0);
     for _ in 0..HISTORIES {
         let execution = Execution { operations: 2000, keys: 10, overlap: 12, lost: 2 };
-        let history = execution.run(&mut chance);
+        let history = execution.run(&mut rng);
         let start = Instant::now();
         order::check(&history).unwrap_or_else(|violation| panic!("{violation}"));
         let effort = check(&history).unwrap_or_else(|violation| panic!("{violation}"));
         slowest = slowest.max(start.elapsed());
         spent += start.elapsed();
         steps += effort.steps;
-        for broken in [stale(&history, &mut chance), unwritten(&history, &mut chance), doubled(&history, &mut chance)] {
+        for broken in [stale(&history, &mut rng), unwritten(&history, &mut rng), doubled(&history, &mut rng)] {
             let Some(broken) = broken else { continue };
             assert!(check(&broken).is_err(), "a broken history is accepted");
             refused += 1;
@@ -235,19 +235,19 @@ struct Execution {
 }
 
 impl Execution {
-    fn run(&self, chance: &mut Chance) -> Vec<Operation> {
-        let mut copies = vec![slow::Copy::default(); self.keys as usize];
+    fn run(&self, rng: &mut SeededRng) -> Vec<Operation> {
+        let mut copies = vec![slow::SecretModel::default(); self.keys as usize];
         let mut history = Vec::new();
         for number in 0..self.operations {
-            let key = chance.below(self.keys);
+            let key = rng.below(self.keys);
             let copy = &mut copies[key as usize];
-            let action = action(number + 1, copy, chance);
+            let action = action(number + 1, copy, rng);
             let moment = (number + self.overlap) * 10 + 5;
-            let spread = |chance: &mut Chance| chance.below(self.overlap * 10);
-            let (called, returned) = (moment - spread(chance), moment + spread(chance));
-            let fate = chance.below(100);
+            let spread = |rng: &mut SeededRng| rng.below(self.overlap * 10);
+            let (called, returned) = (moment - spread(rng), moment + spread(rng));
+            let fate = rng.below(100);
             let outcome = if fate < self.lost {
-                if chance.below(2) == 0 {
+                if rng.below(2) == 0 {
                     copy.act(action);
                 }
                 Outcome::Unknown
@@ -262,53 +262,53 @@ impl Execution {
     }
 }
 
-fn action(value: u64, copy: &slow::Copy, chance: &mut Chance) -> Action {
-    let any = |chance: &mut Chance| chance.below(copy.versions.len() as u64 + 1);
+fn action(value: u64, copy: &slow::SecretModel, rng: &mut SeededRng) -> Action {
+    let any = |rng: &mut SeededRng| rng.below(copy.versions.len() as u64 + 1);
     // Sometimes expect the wrong version.
-    let current = |chance: &mut Chance| if chance.below(3) == 0 { any(chance) } else { copy.current };
-    match chance.below(10) {
+    let current = |rng: &mut SeededRng| if rng.below(3) == 0 { any(rng) } else { copy.current };
+    match rng.below(10) {
         0..3 => Action::Get { version: None },
-        3 => Action::Get { version: Some(1 + any(chance)) },
+        3 => Action::Get { version: Some(1 + any(rng)) },
         4..6 => Action::Put { value, cas: None },
-        6..8 => Action::Put { value, cas: Some(current(chance)) },
+        6..8 => Action::Put { value, cas: Some(current(rng)) },
         8 => Action::Delete,
-        _ => Action::Promote { from: current(chance), to: any(chance) },
+        _ => Action::Promote { from: current(rng), to: any(rng) },
     }
 }
 
 /// Changes one response, or moves one operation in time.
-fn disturb(history: &mut [Operation], chance: &mut Chance) {
+fn mutate(history: &mut [Operation], rng: &mut SeededRng) {
     let values = history.len() as u64 + 1;
-    let at = chance.below(history.len() as u64) as usize;
+    let at = rng.below(history.len() as u64) as usize;
     let operation = &mut history[at];
-    let number = 1 + chance.below(4);
+    let number = 1 + rng.below(4);
     let Outcome::Answered(answer) = &mut operation.outcome else { return };
-    match (chance.below(3), answer) {
+    match (rng.below(3), answer) {
         (0, _) => {
             let length = operation.returned - operation.called;
-            operation.called = chance.below(values * 10);
+            operation.called = rng.below(values * 10);
             operation.returned = operation.called + length;
         }
-        (_, Answer::Written { version }) => *version = number,
-        (_, answer @ (Answer::Done | Answer::Refused)) => {
-            *answer = if *answer == Answer::Done { Answer::Refused } else { Answer::Done };
+        (_, Reply::Written { version }) => *version = number,
+        (_, answer @ (Reply::Done | Reply::Refused)) => {
+            *answer = if *answer == Reply::Done { Reply::Refused } else { Reply::Done };
             if matches!(operation.action, Action::Put { .. }) {
-                *answer = Answer::Written { version: number };
+                *answer = Reply::Written { version: number };
             } else if operation.action == Action::Delete {
-                *answer = Answer::Done;
+                *answer = Reply::Done;
             }
         }
-        (1, answer) => *answer = Answer::Value { version: number, value: chance.below(values) },
-        (_, answer) => *answer = if number == 1 { Answer::Absent } else { Answer::Deleted { version: number - 1 } },
+        (1, answer) => *answer = Reply::Value { version: number, value: rng.below(values) },
+        (_, answer) => *answer = if number == 1 { Reply::Absent } else { Reply::Deleted { version: number - 1 } },
     }
 }
 
 /// Injects a stale read: a read by number misses a version whose write was already acknowledged.
-fn stale(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>> {
-    let told: Vec<_> =
-        history.iter().filter(|operation| matches!(operation.answer(), Some(Answer::Written { .. }))).collect();
-    let early = told[chance.below(told.len() as u64) as usize];
-    let Some(Answer::Written { version }) = early.answer() else { return None };
+fn stale(history: &[Operation], rng: &mut SeededRng) -> Option<Vec<Operation>> {
+    let acknowledged: Vec<_> =
+        history.iter().filter(|operation| matches!(operation.answer(), Some(Reply::Written { .. }))).collect();
+    let early = acknowledged[rng.below(acknowledged.len() as u64) as usize];
+    let Some(Reply::Written { version }) = early.answer() else { return None };
     let mut history = history.to_vec();
     let late = history.iter_mut().find(|later| {
         later.key == early.key
@@ -317,31 +317,31 @@ fn stale(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>> {
             && later.answer().is_some()
     })?;
     late.action = Action::Get { version: Some(version) };
-    late.outcome = Outcome::Answered(Answer::Absent);
+    late.outcome = Outcome::Answered(Reply::Absent);
     Some(history)
 }
 
 /// Removes the write of a value that was read.
-fn unwritten(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>> {
+fn unwritten(history: &[Operation], rng: &mut SeededRng) -> Option<Vec<Operation>> {
     let read: Vec<_> = history
         .iter()
         .filter_map(|operation| match operation.answer() {
-            Some(Answer::Value { value, .. }) => Some(value),
+            Some(Reply::Value { value, .. }) => Some(value),
             _ => None,
         })
         .collect();
-    let lost = read[chance.below(read.len() as u64) as usize];
+    let lost = read[rng.below(read.len() as u64) as usize];
     let others =
         history.iter().filter(|operation| !matches!(operation.action, Action::Put { value, .. } if value == lost));
     Some(others.cloned().collect())
 }
 
 /// Turns a rejected write into a successful one with the version number of another write.
-fn doubled(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>> {
+fn doubled(history: &[Operation], rng: &mut SeededRng) -> Option<Vec<Operation>> {
     let mut history = history.to_vec();
     let puts = |operation: &&mut Operation| matches!(operation.action, Action::Put { .. });
-    let refused = history.iter_mut().filter(puts).find(|operation| operation.answer() == Some(Answer::Refused))?;
-    let (key, version) = (refused.key, 1 + chance.below(3));
+    let refused = history.iter_mut().filter(puts).find(|operation| operation.answer() == Some(Reply::Refused))?;
+    let (key, version) = (refused.key, 1 + rng.below(3));
     refused.outcome = written(version);
     let made = |other: &Operation| other.key == key && other.outcome == written(version);
     (history.iter().filter(|other| made(other)).count() > 1).then_some(history)
@@ -349,46 +349,46 @@ fn doubled(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>>
 
 /// A brute-force checker that tries every order on a model that stores values.
 mod slow {
-    use crate::history::{Action, Answer, Operation, Outcome};
+    use crate::history::{Action, Reply, Operation, Outcome};
 
     /// A secret.
     #[derive(Clone, Default)]
-    pub(super) struct Copy {
+    pub(super) struct SecretModel {
         /// Values, and whether they are deleted.
         pub(super) versions: Vec<(u64, bool)>,
         pub(super) current: u64,
     }
 
-    impl Copy {
-        pub(super) fn act(&mut self, action: Action) -> Answer {
+    impl SecretModel {
+        pub(super) fn act(&mut self, action: Action) -> Reply {
             let at = |number: u64| (number as usize).checked_sub(1);
             match action {
-                Action::Put { cas, .. } if cas.is_some_and(|cas| cas != self.current) => Answer::Refused,
+                Action::Put { cas, .. } if cas.is_some_and(|cas| cas != self.current) => Reply::Refused,
                 Action::Put { value, .. } => {
                     self.versions.push((value, false));
                     self.current = self.versions.len() as u64;
-                    Answer::Written { version: self.current }
+                    Reply::Written { version: self.current }
                 }
                 Action::Get { version } => {
                     let version = version.unwrap_or(self.current);
                     match at(version).and_then(|at| self.versions.get(at)) {
-                        None => Answer::Absent,
-                        Some((_, true)) => Answer::Deleted { version },
-                        Some((value, false)) => Answer::Value { version, value: *value },
+                        None => Reply::Absent,
+                        Some((_, true)) => Reply::Deleted { version },
+                        Some((value, false)) => Reply::Value { version, value: *value },
                     }
                 }
                 Action::Delete => {
                     if let Some(version) = at(self.current).and_then(|at| self.versions.get_mut(at)) {
                         version.1 = true;
                     }
-                    Answer::Done
+                    Reply::Done
                 }
                 Action::Promote { from, to } => match at(to).and_then(|at| self.versions.get(at)) {
                     Some((_, deleted)) if from == self.current && (to == from || !deleted) => {
                         self.current = to;
-                        Answer::Done
+                        Reply::Done
                     }
-                    _ => Answer::Refused,
+                    _ => Reply::Refused,
                 },
             }
         }
@@ -396,10 +396,10 @@ mod slow {
 
     pub(super) fn accepts(history: &[Operation]) -> bool {
         let open: Vec<_> = history.iter().filter(|operation| operation.outcome != Outcome::Failed).collect();
-        explains(&Copy::default(), &open)
+        explains(&SecretModel::default(), &open)
     }
 
-    fn explains(copy: &Copy, open: &[&Operation]) -> bool {
+    fn explains(copy: &SecretModel, open: &[&Operation]) -> bool {
         let first_return = open.iter().filter(|other| other.answer().is_some()).map(|other| other.returned).min();
         let Some(first_return) = first_return else { return true };
         open.iter().enumerate().filter(|(_, next)| next.called <= first_return).any(|(at, next)| {

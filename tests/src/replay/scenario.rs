@@ -67,12 +67,12 @@ pub struct Step {
     pub watch: Vec<String>,
     /// The recorded responses, one of which must match, because Vault-compatible servers differ.
     #[serde(deserialize_with = "one_or_several")]
-    pub expect: Vec<Answer>,
+    pub expect: Vec<RecordedResponse>,
 }
 
 /// A recorded response.
 #[derive(Debug, Clone, Deserialize)]
-pub struct Answer {
+pub struct RecordedResponse {
     /// The status.
     pub status: u16,
     /// The body, volatile values replaced; `null` where there was none.
@@ -120,7 +120,7 @@ impl Step {
             query: map(&self.query),
             body: self.body.as_ref().map(|body| fill(body, variables)),
             raw_body: self.raw_body.as_ref().map(text),
-            capture: self.capture.iter().map(|(name, place)| (name.clone(), text(place))).collect(),
+            capture: self.capture.iter().map(|(name, path)| (name.clone(), text(path))).collect(),
             ..self.clone()
         }
     }
@@ -174,13 +174,13 @@ fn also_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Value>,
 }
 
 /// Deserializes one response, or a list of them under `any_of`.
-fn one_or_several<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Answer>, D::Error> {
+fn one_or_several<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<RecordedResponse>, D::Error> {
     let mut value = Value::deserialize(from)?;
-    let answers = match value.get_mut("any_of") {
+    let responses = match value.get_mut("any_of") {
         Some(several) => several.take(),
         None => Value::from(vec![value]),
     };
-    serde_json::from_value(answers).map_err(serde::de::Error::custom)
+    serde_json::from_value(responses).map_err(serde::de::Error::custom)
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ impl Credentials {
 }
 
 /// Creates the role `app`, which may read `secret/app` but not `secret/other`, and a secret ID for it.
-fn machine(mut root: Client, secret_id: &Value) -> Credentials {
+fn create_role(mut root: Client, secret_id: &Value) -> Credentials {
     for name in ["app", "other"] {
         root.put(&format!("secret/data/{name}"), &json!({ "data": { "word": name } })).expect(200);
     }
@@ -31,44 +31,44 @@ fn machine(mut root: Client, secret_id: &Value) -> Credentials {
     root.post("sys/auth/approle", &json!({ "type": "approle" })).expect(204);
     root.post("auth/approle/role/app", &json!({ "token_policies": "app", "token_ttl": "10m" })).expect(204);
     let role_id = root.get("auth/approle/role/app/role-id").expect(200).json();
-    let made = root.post("auth/approle/role/app/secret-id", secret_id).expect(200).json();
+    let created = root.post("auth/approle/role/app/secret-id", secret_id).expect(200).json();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
-    Credentials { role_id: text(&role_id["data"]["role_id"]), secret_id: text(&made["data"]["secret_id"]) }
+    Credentials { role_id: text(&role_id["data"]["role_id"]), secret_id: text(&created["data"]["secret_id"]) }
 }
 
 #[test]
 fn external_secrets() {
     let server = Server::dev();
-    let credentials = machine(server.client(), &json!({}));
+    let credentials = create_role(server.client(), &json!({}));
     let login = server.client().without_token().put("auth/approle/login", &credentials.body()).expect(200).json();
-    let mut own = server.client().with_token(login["auth"]["client_token"].as_str().unwrap());
-    let token = own.get("auth/token/lookup-self").expect(200).json()["data"].clone();
+    let mut client = server.client().with_token(login["auth"]["client_token"].as_str().unwrap());
+    let token = client.get("auth/token/lookup-self").expect(200).json()["data"].clone();
     assert!(token["type"] == "service" && token["expire_time"].is_string(), "{token}");
     assert!(token["ttl"].as_i64().is_some_and(|ttl| (540..=600).contains(&ttl)), "{token}");
-    assert_eq!(own.get("secret/data/app").expect(200).json()["data"]["data"], json!({ "word": "app" }));
-    own.get("secret/data/other").expect(403);
-    own.put("auth/token/revoke-self", &json!({})).expect(204);
-    own.get("secret/data/app").expect(403);
+    assert_eq!(client.get("secret/data/app").expect(200).json()["data"]["data"], json!({ "word": "app" }));
+    client.get("secret/data/other").expect(403);
+    client.put("auth/token/revoke-self", &json!({})).expect(204);
+    client.get("secret/data/app").expect(403);
 }
 
 #[test]
 fn vault_action() {
     let server = Server::dev();
-    let credentials = machine(server.client(), &json!({}));
+    let credentials = create_role(server.client(), &json!({}));
     let headers = [("X-Vault-Namespace", "")];
-    let mut nobody = server.client().without_token();
-    let login = nobody.call_with("POST", "auth/approle/login", &headers, Some(&credentials.body())).expect(200).json();
+    let mut anonymous = server.client().without_token();
+    let login = anonymous.call_with("POST", "auth/approle/login", &headers, Some(&credentials.body())).expect(200).json();
     assert!(login["auth"]["policies"].is_array() && login["auth"]["metadata"]["role_name"] == "app", "{login}");
-    let mut own = server.client().with_token(login["auth"]["client_token"].as_str().unwrap());
-    let read = own.call_with("GET", "secret/data/app", &headers, None).expect(200).json();
+    let mut client = server.client().with_token(login["auth"]["client_token"].as_str().unwrap());
+    let read = client.call_with("GET", "secret/data/app", &headers, None).expect(200).json();
     assert_eq!(read["data"]["data"]["word"], "app");
-    own.call_with("GET", "secret/data/other", &headers, None).expect(403);
+    client.call_with("GET", "secret/data/other", &headers, None).expect(403);
 }
 
 #[test]
 fn cli_logs_in_with_approle() {
     let server = Server::dev();
-    let Credentials { role_id, secret_id } = machine(server.client(), &json!({}));
+    let Credentials { role_id, secret_id } = create_role(server.client(), &json!({}));
     let home = tempfile::tempdir().unwrap();
     let run = |token: &str, arguments: &[&str]| {
         let mut command = Command::new(binary());
@@ -90,22 +90,22 @@ fn cli_logs_in_with_approle() {
 #[test]
 fn secret_id_use_limit_is_cluster_wide() {
     let cluster = Cluster::start(3);
-    let credentials = machine(cluster.client(0), &json!({ "num_uses": 3 }));
+    let credentials = create_role(cluster.client(0), &json!({ "num_uses": 3 }));
     let attempts: Vec<_> = (0..30)
         .map(|number| {
             let (mut client, body) = (cluster.client(number % 3).without_token(), credentials.body());
             std::thread::spawn(move || client.post("auth/approle/login", &body))
         })
         .collect();
-    let answers: Vec<_> = attempts.into_iter().map(|attempt| attempt.join().unwrap()).collect();
-    let (made, refused): (Vec<_>, Vec<_>) = answers.into_iter().partition(|answer| answer.status == 200);
-    assert_eq!(made.len(), 3, "{refused:?}");
-    for answer in refused {
+    let responses: Vec<_> = attempts.into_iter().map(|attempt| attempt.join().unwrap()).collect();
+    let (created, refused): (Vec<_>, Vec<_>) = responses.into_iter().partition(|response| response.status == 200);
+    assert_eq!(created.len(), 3, "{refused:?}");
+    for response in refused {
         // Five failed logins lock the role for this source address.
-        assert!([400, 403].contains(&answer.status), "{answer:?}");
+        assert!([400, 403].contains(&response.status), "{response:?}");
     }
-    for answer in made {
-        let token = answer.json()["auth"]["client_token"].as_str().unwrap().to_owned();
+    for response in created {
+        let token = response.json()["auth"]["client_token"].as_str().unwrap().to_owned();
         for node in 0..3 {
             let read = cluster.client(node).with_token(&token).get("secret/data/app").expect(200).json();
             assert_eq!(read["data"]["data"]["word"], "app");

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_tests::client::Client;
 use keyward_tests::disguise::Finder;
 use keyward_tests::server::Server;
-use keyward_tests::suite::Chance;
+use keyward_tests::suite::SeededRng;
 use serde_json::{Value, json};
 
 /// Positive control: an alias name, which the audit record contains, so the search must find it.
@@ -17,32 +17,32 @@ const CONTROL: &str = "control-0123456789abcdef";
 
 /// Values that must not leak, keyed by description.
 struct Canaries {
-    chance: Chance,
+    rng: SeededRng,
     values: BTreeMap<String, Vec<u8>>,
 }
 
 impl Canaries {
     /// Returns a new canary with characters that JSON, URLs and shells escape differently.
-    fn fresh(&mut self, name: &str) -> String {
+    fn with_special_chars(&mut self, name: &str) -> String {
         self.plain(name) + "<\"é&"
     }
 
     /// Returns a new alphanumeric canary.
     fn plain(&mut self, name: &str) -> String {
-        let value = format!("canary{:016x}{:016x}", self.chance.word(), self.chance.word());
-        self.keep(name, value.as_bytes());
+        let value = format!("canary{:016x}{:016x}", self.rng.next_u64(), self.rng.next_u64());
+        self.track(name, value.as_bytes());
         value
     }
 
     /// Tracks a value as a canary, such as one that the server generated.
-    fn keep(&mut self, name: &str, value: &[u8]) {
+    fn track(&mut self, name: &str, value: &[u8]) {
         assert!(self.values.insert(name.to_owned(), value.to_vec()).is_none(), "duplicate canary {name}");
     }
 }
 
 #[test]
 fn secrets_do_not_leak_to_files_or_logs() {
-    let mut canaries = Canaries { chance: Chance::announced("canary"), values: BTreeMap::new() };
+    let mut canaries = Canaries { rng: SeededRng::from_env("canary"), values: BTreeMap::new() };
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let arguments = ["--data", data.to_str().unwrap(), "--listen", "127.0.0.1:0", "--plain", "--seal", "shamir"];
@@ -56,18 +56,18 @@ fn secrets_do_not_leak_to_files_or_logs() {
     native(&mut root, &mut canaries);
     cubbyhole_and_wrapping(&mut root, &mut canaries);
     tokens(&mut root, &mut canaries);
-    refusals(&mut root, &mut canaries);
+    rejected_requests(&mut root, &mut canaries);
 
     let finder = Finder::new(canaries.values.iter().map(|(name, value)| (name.as_str(), value.as_slice())));
-    let running = look(&finder, &data);
+    let running = scan(&finder, &data);
     assert!(
-        !look(&Finder::new([("control", CONTROL.as_bytes())]), &data).found.is_empty(),
+        !scan(&Finder::new([("control", CONTROL.as_bytes())]), &data).found.is_empty(),
         "the control value was not found"
     );
-    cores_are_off(server.pid());
+    assert_core_dumps_disabled(server.pid());
     root.put("sys/seal", &json!({})).expect(204);
     assert!(server.stop().success(), "{}", server.stderr());
-    let stopped = look(&finder, &data);
+    let stopped = scan(&finder, &data);
     let printed = finder.find(&server.output());
     eprintln!("canary: {} values, {} and {} bytes of files", canaries.values.len(), running.bytes, stopped.bytes);
     assert!(running.bytes > 1000 && stopped.bytes > 1000, "too little data was scanned");
@@ -77,29 +77,29 @@ fn secrets_do_not_leak_to_files_or_logs() {
 }
 
 fn initialise(server: &Server, canaries: &mut Canaries) -> (Client, Vec<String>) {
-    let answer = server
+    let response = server
         .client()
         .without_token()
         .put("sys/init", &json!({"secret_shares": 3, "secret_threshold": 2}))
         .expect(200)
         .json();
     let shares: Vec<String> =
-        answer["keys_base64"].as_array().unwrap().iter().map(|share| share.as_str().unwrap().to_owned()).collect();
+        response["keys_base64"].as_array().unwrap().iter().map(|share| share.as_str().unwrap().to_owned()).collect();
     for (number, share) in shares.iter().enumerate() {
-        canaries.keep(&format!("share {number}"), &STANDARD.decode(share).unwrap());
+        canaries.track(&format!("share {number}"), &STANDARD.decode(share).unwrap());
     }
-    let root = answer["root_token"].as_str().unwrap();
-    canaries.keep("root token", root.as_bytes());
+    let root = response["root_token"].as_str().unwrap();
+    canaries.track("root token", root.as_bytes());
     (Client::new(&server.address, root), shares)
 }
 
 fn unseal(server: &Server, shares: &[String], canaries: &mut Canaries) {
-    let mut anyone = server.client().without_token();
+    let mut anonymous = server.client().without_token();
     let wrong = canaries.plain("a wrong share");
-    anyone.put("sys/unseal", &json!({"key": STANDARD.encode(&wrong[..33])}));
-    anyone.put("sys/unseal", &json!({"reset": true}));
+    anonymous.put("sys/unseal", &json!({"key": STANDARD.encode(&wrong[..33])}));
+    anonymous.put("sys/unseal", &json!({"reset": true}));
     for share in &shares[..2] {
-        anyone.put("sys/unseal", &json!({"key": share})).expect(200);
+        anonymous.put("sys/unseal", &json!({"key": share})).expect(200);
     }
     assert_eq!(server.seal_status()["sealed"], json!(false));
 }
@@ -108,10 +108,10 @@ fn kv_version_2(root: &mut Client, canaries: &mut Canaries) {
     root.put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
     let (folder, leaf) = (canaries.plain("kv 2 folder"), canaries.plain("kv 2 leaf"));
     let data = format!("secret/data/{folder}/{leaf}");
-    let (name, value) = (canaries.fresh("kv 2 name"), canaries.fresh("kv 2 value"));
+    let (name, value) = (canaries.with_special_chars("kv 2 name"), canaries.with_special_chars("kv 2 value"));
     root.put(&data, &json!({"data": {name: value}})).expect(200);
     let patch = [("Content-Type", "application/merge-patch+json")];
-    let patched = json!({"data": {"more": canaries.fresh("kv 2 patch")}});
+    let patched = json!({"data": {"more": canaries.with_special_chars("kv 2 patch")}});
     root.call_with("PATCH", &data, &patch, Some(&patched)).expect(200);
     let metadata = json!({"custom_metadata": {canaries.plain("metadata name"): canaries.plain("metadata value")}});
     root.put(&format!("secret/metadata/{folder}/{leaf}"), &metadata).expect(204);
@@ -122,36 +122,36 @@ fn kv_version_2(root: &mut Client, canaries: &mut Canaries) {
     root.delete(&data).expect(204);
     root.put(&format!("secret/undelete/{folder}/{leaf}"), &json!({"versions": [2]})).expect(204);
     root.put(&format!("secret/destroy/{folder}/{leaf}"), &json!({"versions": [1]})).expect(204);
-    let gone = canaries.plain("removed leaf");
-    root.put(&format!("secret/data/{gone}"), &json!({"data": {"v": canaries.fresh("removed value")}})).expect(200);
-    root.delete(&format!("secret/metadata/{gone}")).expect(204);
+    let removed = canaries.plain("removed leaf");
+    root.put(&format!("secret/data/{removed}"), &json!({"data": {"v": canaries.with_special_chars("removed value")}})).expect(200);
+    root.delete(&format!("secret/metadata/{removed}")).expect(204);
     root.put("sys/rotate", &json!({})).expect(204);
-    root.put(&data, &json!({"data": {"v": canaries.fresh("value under the second key")}})).expect(200);
+    root.put(&data, &json!({"data": {"v": canaries.with_special_chars("value under the second key")}})).expect(200);
 }
 
 fn kv_version_1(root: &mut Client, canaries: &mut Canaries) {
     root.put("sys/mounts/old", &json!({"type": "kv"})).expect(204);
     let path = format!("old/{}/{}", canaries.plain("kv 1 folder"), canaries.plain("kv 1 leaf"));
-    root.put(&path, &json!({canaries.fresh("kv 1 name"): canaries.fresh("kv 1 value")})).expect(204);
+    root.put(&path, &json!({canaries.with_special_chars("kv 1 name"): canaries.with_special_chars("kv 1 value")})).expect(204);
     root.get(&path).expect(200);
-    root.put(&path, &json!({"v": canaries.fresh("kv 1 second value")})).expect(204);
+    root.put(&path, &json!({"v": canaries.with_special_chars("kv 1 second value")})).expect(204);
     root.delete(&path).expect(204);
 }
 
 fn native(root: &mut Client, canaries: &mut Canaries) {
     let (environment, path) = (canaries.plain("environment"), canaries.plain("native path"));
-    let wish = json!({
+    let params = json!({
         "environment": environment,
         "path": path,
         "ownerTeam": canaries.plain("owner"),
         "rotationStrategy": canaries.plain("strategy"),
     });
-    let made = root.post("secrets", &wish).expect(201).json();
-    let secret = format!("secrets/{}", made["secretId"].as_str().unwrap());
+    let created = root.post("secrets", &params).expect(201).json();
+    let secret = format!("secrets/{}", created["secretId"].as_str().unwrap());
     let version = |value: String, status: &str| json!({"value": value, "status": status, "expected_version": null});
-    let first = version(canaries.fresh("native value"), "CURRENT");
+    let first = version(canaries.with_special_chars("native value"), "CURRENT");
     root.post(&format!("{secret}/versions"), &first).expect(201);
-    let second = version(canaries.fresh("pending native value"), "PENDING");
+    let second = version(canaries.with_special_chars("pending native value"), "PENDING");
     root.post(&format!("{secret}/versions"), &second).expect(201);
     let alias = CONTROL;
     let point = |expected: Value| json!({"version": 2, "expectedPreviousVersion": expected});
@@ -165,26 +165,26 @@ fn native(root: &mut Client, canaries: &mut Canaries) {
     root.post("secrets/read", &json!({"uri": format!("{uri}#{}", canaries.plain("key of a URI"))})).expect(400);
     root.put(&format!("{secret}/owner"), &json!({"ownerTeam": canaries.plain("new owner")})).expect(200);
     root.put(&format!("{secret}/classification"), &json!({"classification": 1})).expect(200);
-    root.post(&format!("{secret}/versions"), &json!({"value": canaries.fresh("refused native value"), "extra": 1}));
+    root.post(&format!("{secret}/versions"), &json!({"value": canaries.with_special_chars("refused native value"), "extra": 1}));
     root.post("secrets/read", &json!({"environment": canaries.plain("no environment"), "path": "x"}));
     root.delete(&secret).expect(204);
 }
 
 fn cubbyhole_and_wrapping(root: &mut Client, canaries: &mut Canaries) {
     let path = format!("cubbyhole/{}", canaries.plain("cubbyhole path"));
-    root.put(&path, &json!({canaries.fresh("cubbyhole name"): canaries.fresh("cubbyhole value")})).expect(204);
+    root.put(&path, &json!({canaries.with_special_chars("cubbyhole name"): canaries.with_special_chars("cubbyhole value")})).expect(204);
     root.get(&path).expect(200);
     let wrap = [("X-Vault-Wrap-TTL", "5m")];
     for name in ["opened", "rewrapped", "left"] {
-        let payload = json!({"v": canaries.fresh(&format!("{name} wrapped value"))});
-        let answer = root.call_with("PUT", "sys/wrapping/wrap", &wrap, Some(&payload)).expect(200).json();
-        let token = kept_token(&answer["wrap_info"]["token"], &format!("{name} wrapping token"), canaries);
+        let payload = json!({"v": canaries.with_special_chars(&format!("{name} wrapped value"))});
+        let response = root.call_with("PUT", "sys/wrapping/wrap", &wrap, Some(&payload)).expect(200).json();
+        let token = track_token(&response["wrap_info"]["token"], &format!("{name} wrapping token"), canaries);
         root.put("sys/wrapping/lookup", &json!({"token": token})).expect(200);
         match name {
             "opened" => drop(root.put("sys/wrapping/unwrap", &json!({"token": token})).expect(200)),
             "rewrapped" => {
-                let answer = root.put("sys/wrapping/rewrap", &json!({"token": token})).expect(200).json();
-                kept_token(&answer["wrap_info"]["token"], "wrapping token after rewrapping", canaries);
+                let response = root.put("sys/wrapping/rewrap", &json!({"token": token})).expect(200).json();
+                track_token(&response["wrap_info"]["token"], "wrapping token after rewrapping", canaries);
             }
             _ => {}
         }
@@ -193,20 +193,20 @@ fn cubbyhole_and_wrapping(root: &mut Client, canaries: &mut Canaries) {
 
 fn tokens(root: &mut Client, canaries: &mut Canaries) {
     let chosen = canaries.plain("chosen token id");
-    let wish = json!({"id": chosen, "policies": ["default"], "meta": {"note": canaries.plain("token metadata")}});
-    root.put("auth/token/create", &wish).expect(200);
+    let params = json!({"id": chosen, "policies": ["default"], "meta": {"note": canaries.plain("token metadata")}});
+    root.put("auth/token/create", &params).expect(200);
     root.with_token(&chosen).get("auth/token/lookup-self").expect(200);
     root.put("auth/token/lookup", &json!({"token": chosen})).expect(200);
     root.put("auth/token/renew", &json!({"token": chosen})).expect(200);
-    let answer = root.put("auth/token/create", &json!({"policies": ["default"], "ttl": "1h"})).expect(200).json();
-    let made = kept_token(&answer["auth"]["client_token"], "token", canaries);
-    root.with_token(&made).put("auth/token/renew-self", &json!({})).expect(200);
-    root.with_token(&made).put("cubbyhole/x", &json!({"v": canaries.fresh("value of a token")})).expect(204);
-    root.put("auth/token/revoke", &json!({"token": made})).expect(204);
+    let response = root.put("auth/token/create", &json!({"policies": ["default"], "ttl": "1h"})).expect(200).json();
+    let created = track_token(&response["auth"]["client_token"], "token", canaries);
+    root.with_token(&created).put("auth/token/renew-self", &json!({})).expect(200);
+    root.with_token(&created).put("cubbyhole/x", &json!({"v": canaries.with_special_chars("value of a token")})).expect(204);
+    root.put("auth/token/revoke", &json!({"token": created})).expect(204);
 }
 
 /// Sends canaries in rejected requests, which must not be stored or logged either.
-fn refusals(root: &mut Client, canaries: &mut Canaries) {
+fn rejected_requests(root: &mut Client, canaries: &mut Canaries) {
     let json = [("Content-Type", "application/json"), ("X-Vault-Token", root.token())].map(|(n, v)| (n, v.to_owned()));
     let json = json.each_ref().map(|(name, value)| (*name, value.as_str()));
     let broken = format!("{{\"data\": {{\"v\": \"{}\" ]", canaries.plain("value in broken JSON"));
@@ -222,7 +222,7 @@ fn refusals(root: &mut Client, canaries: &mut Canaries) {
     root.put("secret/data/x", &json!({"data": {}, "options": {"cas": canaries.plain("cas of the wrong type")}}));
     root.put(
         "secret/data/x",
-        &json!({"data": {"v": canaries.fresh("value with a wrong cas")}, "options": {"cas": 99}}),
+        &json!({"data": {"v": canaries.with_special_chars("value with a wrong cas")}, "options": {"cas": 99}}),
     )
     .expect(400);
     root.call("BREW", &format!("secret/data/{}", canaries.plain("path with a wrong verb")), None).expect(405);
@@ -236,20 +236,20 @@ fn refusals(root: &mut Client, canaries: &mut Canaries) {
     );
 }
 
-fn kept_token(token: &Value, name: &str, canaries: &mut Canaries) -> String {
+fn track_token(token: &Value, name: &str, canaries: &mut Canaries) -> String {
     let token = token.as_str().unwrap().to_owned();
-    canaries.keep(name, token.as_bytes());
+    canaries.track(name, token.as_bytes());
     token
 }
 
 /// Result of a directory scan: the number of bytes read and the canaries found.
-struct Looked {
+struct ScanResult {
     bytes: u64,
     found: Vec<String>,
 }
 
-fn look(finder: &Finder, folder: &Path) -> Looked {
-    let mut looked = Looked { bytes: 0, found: Vec::new() };
+fn scan(finder: &Finder, folder: &Path) -> ScanResult {
+    let mut result = ScanResult { bytes: 0, found: Vec::new() };
     let mut folders = vec![folder.to_owned()];
     let mut paths: Vec<PathBuf> = Vec::new();
     while let Some(folder) = folders.pop() {
@@ -260,17 +260,17 @@ fn look(finder: &Finder, folder: &Path) -> Looked {
     }
     for path in paths {
         let name = path.strip_prefix(folder).unwrap().to_string_lossy().into_owned();
-        looked.found.extend(finder.find(name.as_bytes()).into_iter().map(|what| format!("name {name}: {what}")));
+        result.found.extend(finder.find(name.as_bytes()).into_iter().map(|what| format!("name {name}: {what}")));
         // A file may be deleted between listing and reading.
         let Ok(bytes) = std::fs::read(&path) else { continue };
-        looked.bytes += bytes.len() as u64;
-        looked.found.extend(finder.find(&bytes).into_iter().map(|what| format!("{name}: {what}")));
+        result.bytes += bytes.len() as u64;
+        result.found.extend(finder.find(&bytes).into_iter().map(|what| format!("{name}: {what}")));
     }
-    looked
+    result
 }
 
 /// Asserts that the core file size limit of the process is zero.
-fn cores_are_off(pid: u32) {
+fn assert_core_dumps_disabled(pid: u32) {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap_or_default();
     let line = limits.lines().find(|line| line.starts_with("Max core file size"));
     if let Some(line) = line {

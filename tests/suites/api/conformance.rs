@@ -30,7 +30,7 @@ struct Topic {
     reason: String,
     /// Recorded steps for which Keyward's response differs.
     #[serde(default)]
-    instead: Vec<Instead>,
+    instead: Vec<DeviatingStep>,
     /// A Keyward-specific scenario in `tests/compat/keyward`.
     scenario: Option<String>,
     /// Tests that cover it when it needs several nodes, each given as a module of a suite in `tests/suites` and a
@@ -42,7 +42,7 @@ struct Topic {
 /// Keyward's expected response for a recorded step.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Instead {
+struct DeviatingStep {
     /// Directory, file and step, e.g. `kv/list-pages limit-max`.
     step: String,
     status: u16,
@@ -58,13 +58,13 @@ fn topics() -> Vec<Topic> {
 
 /// Replays scenarios and compares each step with the recording or the listed deviation. `KEYWARD_SCENARIO` selects one
 /// scenario.
-fn repeat(folder: &str, scenarios: &[Scenario]) {
+fn replay_scenarios(folder: &str, scenarios: &[Scenario]) {
     let topics = topics();
     let listed: BTreeMap<_, _> =
         topics.iter().flat_map(|topic| &topic.instead).map(|instead| (instead.step.as_str(), instead)).collect();
     let only = std::env::var("KEYWARD_SCENARIO").ok();
     let server = Server::dev();
-    let (mut faults, mut steps, mut deviating) = (Vec::new(), 0, 0);
+    let (mut failures, mut steps, mut deviating) = (Vec::new(), 0, 0);
     for (number, scenario) in scenarios.iter().enumerate() {
         if only.as_ref().is_some_and(|only| *only != scenario.name) {
             continue;
@@ -75,21 +75,21 @@ fn repeat(folder: &str, scenarios: &[Scenario]) {
             let lines = match listed.get(name.as_str()) {
                 Some(instead) => {
                     deviating += 1;
-                    missing(instead, &outcome)
+                    mismatches(instead, &outcome)
                 }
                 None => outcome.differences.clone(),
             };
             if !lines.is_empty() {
-                faults.push(format!("{name}\n    {}", lines.join("\n    ")));
+                failures.push(format!("{name}\n    {}", lines.join("\n    ")));
             }
         }
     }
     eprintln!("{folder}: {steps} steps, {deviating} of them listed deviations");
-    assert!(faults.is_empty(), "{} steps differ:\n{}", faults.len(), faults.join("\n"));
+    assert!(failures.is_empty(), "{} steps differ:\n{}", failures.len(), failures.join("\n"));
 }
 
 /// Returns the mismatches between a listed deviation and the actual response.
-fn missing(instead: &Instead, outcome: &Outcome) -> Vec<String> {
+fn mismatches(instead: &DeviatingStep, outcome: &Outcome) -> Vec<String> {
     let mut out = Vec::new();
     if outcome.differences.is_empty() {
         out.push("listed as a deviation, but the response matches the recording: remove it from the list".to_owned());
@@ -97,10 +97,10 @@ fn missing(instead: &Instead, outcome: &Outcome) -> Vec<String> {
     if instead.status != outcome.status {
         out.push(format!("status: expected {}, got {} with body {}", instead.status, outcome.status, outcome.body));
     }
-    for (place, want) in &instead.shows {
-        let got = at(&outcome.body, place);
+    for (body_path, want) in &instead.shows {
+        let got = at(&outcome.body, body_path);
         if got != want {
-            out.push(format!("{place}: expected {want}, got {got}"));
+            out.push(format!("{body_path}: expected {want}, got {got}"));
         }
     }
     out
@@ -108,27 +108,27 @@ fn missing(instead: &Instead, outcome: &Outcome) -> Vec<String> {
 
 #[test]
 fn key_values() {
-    repeat("kv", &Scenario::read_all(&format!("{RECORDINGS}/kv")));
+    replay_scenarios("kv", &Scenario::read_all(&format!("{RECORDINGS}/kv")));
 }
 
 #[test]
 fn system() {
-    repeat("sys", &Scenario::read_all(&format!("{RECORDINGS}/sys")));
+    replay_scenarios("sys", &Scenario::read_all(&format!("{RECORDINGS}/sys")));
 }
 
 #[test]
 fn tokens() {
-    repeat("auth", &Scenario::read_all(&format!("{RECORDINGS}/auth")));
+    replay_scenarios("auth", &Scenario::read_all(&format!("{RECORDINGS}/auth")));
 }
 
 #[test]
 fn vault_only_features() {
-    repeat("vault", &Scenario::read_all("compat/vault-2.0.1/kv"));
+    replay_scenarios("vault", &Scenario::read_all("compat/vault-2.0.1/kv"));
 }
 
 #[test]
 fn keyward_specific_scenarios() {
-    repeat("keyward", &Scenario::read_all("compat/keyward"));
+    replay_scenarios("keyward", &Scenario::read_all("compat/keyward"));
 }
 
 #[test]
@@ -143,8 +143,8 @@ fn every_deviation_has_a_test() {
     let mut suites = vec![suite::data("suites")];
     suites.extend(std::fs::read_dir(&suites[0]).unwrap().map(|entry| entry.unwrap().path()));
     for topic in topics() {
-        let nothing = topic.instead.is_empty() && topic.scenario.is_none() && topic.tests.is_empty();
-        assert!(!nothing, "{}: no test covers it", topic.title);
+        let is_untested = topic.instead.is_empty() && topic.scenario.is_none() && topic.tests.is_empty();
+        assert!(!is_untested, "{}: no test covers it", topic.title);
         for test in &topic.tests {
             let (file, name) = test.split_once(' ').unwrap_or_else(|| panic!("{test}: no function"));
             let mut sources = suites.iter().map(|suite| std::fs::read_to_string(suite.join(format!("{file}.rs"))));

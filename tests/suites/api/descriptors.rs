@@ -16,10 +16,10 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[test]
 fn idle_connections_do_not_exhaust_file_descriptors() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 256 && ulimit -S -n 64 && exec \"$@\"", "sh"]).arg(binary());
-    command.args(["server", "--listen", "127.0.0.1:0", "--plain", "--data"]).arg(folder.path().join("data"));
+    command.args(["server", "--listen", "127.0.0.1:0", "--plain", "--data"]).arg(dir.path().join("data"));
     let mut server = Server::launch(&mut command).unwrap();
     let mut client = Client::new(&server.address, &server.initialise());
     client.put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
@@ -36,7 +36,7 @@ fn idle_connections_do_not_exhaust_file_descriptors() {
         client.put("secret/data/large", &body).expect(200);
     }
     let segments = || {
-        let names = std::fs::read_dir(folder.path().join("data/log")).unwrap().map(|entry| entry.unwrap().file_name());
+        let names = std::fs::read_dir(dir.path().join("data/log")).unwrap().map(|entry| entry.unwrap().file_name());
         names.filter(|name| name.to_string_lossy().starts_with("log-")).count()
     };
     suite::wait_for("the next segment is created", WAIT_MAX, || (segments() >= 3).then_some(()));

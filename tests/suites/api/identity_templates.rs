@@ -57,9 +57,9 @@ fn explain_names_the_cause_of_a_skipped_rule() {
             set_project(&mut root, &entity, project);
         }
         let uri = format!("keyward+kv2://secret/{}/db", project.unwrap_or("app"));
-        let answer = root.post("policies/explain", &json!({ "subject": "user:ann", "uri": uri })).expect(200).json();
-        let skipped = &answer["acl"]["policies"][0]["skipped"][0];
-        assert_eq!([&skipped["rule"], &skipped["template"], &skipped["cause"]], [&*path, PROJECT, cause], "{answer}");
+        let response = root.post("policies/explain", &json!({ "subject": "user:ann", "uri": uri })).expect(200).json();
+        let skipped = &response["acl"]["policies"][0]["skipped"][0];
+        assert_eq!([&skipped["rule"], &skipped["template"], &skipped["cause"]], [&*path, PROJECT, cause], "{response}");
 
         let mut command = Command::new(server::binary());
         command.args(["authz", "explain", "-for=user:ann", &uri]).env_clear();
@@ -97,8 +97,8 @@ fn approle_tokens_see_the_metadata_of_their_own_login() {
     assert_eq!(statuses(&mut east), [403, 404, 403, 404]);
     assert_eq!(statuses(&mut child), [403, 404, 403, 404]);
 
-    let question = json!({ "subject": "user:web", "uri": "keyward+kv2://secret/roles/web" });
-    assert_eq!(root.post("policies/explain", &question).expect(200).json()["decision"], "deny");
+    let query = json!({ "subject": "user:web", "uri": "keyward+kv2://secret/roles/web" });
+    assert_eq!(root.post("policies/explain", &query).expect(200).json()["decision"], "deny");
     let who = root.post("policies/who-can", &json!({ "uri": "keyward+kv2://secret/zones/west" })).expect(200).json();
     let role = who["who"].as_array().unwrap().iter().find(|line| line["subject"] == "approle role web");
     assert_eq!(role.map(|line| &line["tokens"]), Some(&json!(1)), "{who}");
@@ -176,8 +176,8 @@ fn approle(root: &mut Client) -> String {
 
 /// Logs in with a new secret id that has this metadata.
 fn approle_login(root: &mut Client, metadata: &Value) -> Value {
-    let made = root.post("auth/approle/role/web/secret-id", &json!({ "metadata": metadata.to_string() })).expect(200);
-    let credentials = json!({ "role_id": "web-id", "secret_id": made.json()["data"]["secret_id"] });
+    let created = root.post("auth/approle/role/web/secret-id", &json!({ "metadata": metadata.to_string() })).expect(200);
+    let credentials = json!({ "role_id": "web-id", "secret_id": created.json()["data"]["secret_id"] });
     root.without_token().post("auth/approle/login", &credentials).expect(200).json()["auth"].take()
 }
 

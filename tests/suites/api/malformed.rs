@@ -57,7 +57,7 @@ fn malformed_requests_are_rejected_and_close_the_connection() {
         let mut client = server.client();
         let response = client.raw(case.bytes, false).unwrap_or_else(|error| panic!("{}: {error}", case.name));
         assert_eq!(response.status, case.status, "{}: {}", case.name, response.text());
-        assert!(client.is_hung_up(), "{}: the connection is still open", case.name);
+        assert!(client.is_disconnected(), "{}: the connection is still open", case.name);
     }
     server.client().get("sys/health").expect(200);
 }
@@ -85,10 +85,10 @@ fn rejects_deep_and_wide_json_with_bounded_work() {
     let headers = [("X-Vault-Token", "root"), ("Content-Type", "application/json")];
     let deep = format!("{{\"data\":{}{}}}", "[".repeat(20_000), "]".repeat(20_000));
     let wide = format!("{{\"data\":{{{}}}}}", (0..70_000).map(|n| format!("\"k{n}\":1")).collect::<Vec<_>>().join(","));
-    for (body, why) in [(deep, "exceeded max depth"), (wide, "exceeded maximum number of strings")] {
-        let answer = server.client().send("PUT", "/v1/secret/data/x", &headers, Some(body.as_bytes())).unwrap();
-        assert_eq!(answer.status, 400);
-        assert!(answer.text().contains(why), "{}", answer.text());
+    for (body, message) in [(deep, "exceeded max depth"), (wide, "exceeded maximum number of strings")] {
+        let response = server.client().send("PUT", "/v1/secret/data/x", &headers, Some(body.as_bytes())).unwrap();
+        assert_eq!(response.status, 400);
+        assert!(response.text().contains(message), "{}", response.text());
     }
     server.client().get("secret/data/x").expect(404);
 }

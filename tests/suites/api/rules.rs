@@ -16,14 +16,14 @@ fn activation_and_rollback_apply_on_all_nodes_at_once() {
 
     let text = "@id(\"shut\") forbid (principal, action == Keyward::Action::\"read\", resource in \
                 Keyward::Folder::\"default|keyward+kv2://secret/prod/\");";
-    let asked = cluster.others(&[leader])[0];
+    let follower = cluster.others(&[leader])[0];
     let draft =
-        clients[asked].post("policies/drafts", &json!({"changes": [{"name": "shut", "text": text}]})).expect(201);
+        clients[follower].post("policies/drafts", &json!({"changes": [{"name": "shut", "text": text}]})).expect(201);
     let path = format!("policies/drafts/{}/activate", draft.json()["id"].as_str().unwrap());
     for (path, body, status) in
         [(path.as_str(), json!({"force": true}), 403), ("policies/rollback", json!({"force": true}), 200)]
     {
-        clients[asked].post(path, &body).expect(200);
+        clients[follower].post(path, &body).expect(200);
         // No waiting: the first request to each node after the response must see the change.
         for client in &mut clients {
             client.get("secret/data/prod/db").expect(status);
@@ -34,7 +34,7 @@ fn activation_and_rollback_apply_on_all_nodes_at_once() {
 #[test]
 fn rejects_change_that_expands_beyond_the_limits() {
     let server = Server::dev();
-    let mut root = server.client().with_patience(Duration::from_secs(120));
+    let mut root = server.client().with_timeout(Duration::from_secs(120));
     let purposes: Vec<_> = (0..1000).map(|n| format!("purpose-{n}")).collect();
     let mut wide = policy(0, 32, 31);
     wide["conditions"] = json!({ "purpose": purposes });
@@ -47,9 +47,9 @@ fn rejects_change_that_expands_beyond_the_limits() {
         (json!([{ "name": "wide", "text": wide.to_string() }]), "more than 4194304 bytes"),
     ] {
         let body = json!({ "changes": changes });
-        let answer = root.post("policies/validate", &body).expect(200).json();
-        assert_eq!(answer["valid"], false);
-        assert!(answer["errors"][0]["text"].as_str().is_some_and(|text| text.contains(limit)), "{answer}");
+        let response = root.post("policies/validate", &body).expect(200).json();
+        assert_eq!(response["valid"], false);
+        assert!(response["errors"][0]["text"].as_str().is_some_and(|text| text.contains(limit)), "{response}");
         assert_eq!(root.post("policies/drafts", &body).json()["code"], "POLICY_INVALID");
     }
     let within = json!({ "changes": [{ "name": "one", "text": policy(0, 32, 31).to_string() }] });

@@ -9,11 +9,11 @@ use keyward_tests::server::Server;
 use serde_json::{Value, json};
 
 fn token(client: &mut Client, path: &str, body: &Value) -> Client {
-    let answer = client.post(path, body).expect(200).json();
-    client.with_token(answer["auth"]["client_token"].as_str().unwrap())
+    let response = client.post(path, body).expect(200).json();
+    client.with_token(response["auth"]["client_token"].as_str().unwrap())
 }
 
-fn lives(client: &mut Client) -> bool {
+fn is_valid(client: &mut Client) -> bool {
     client.get("auth/token/lookup-self").status == 200
 }
 
@@ -26,8 +26,8 @@ fn revoke_prefix_revokes_only_tokens_under_the_prefix() {
     let listed = root.list("sys/leases/lookup/auth/token/create-orphan").expect(200).json();
     let name = listed["data"]["keys"][0].as_str().unwrap();
     // A policy for one lease prefix must not allow revoking a lease under another.
-    let elsewhere = json!({"lease_id": format!("auth/token/create-orphan/{name}")});
-    root.put(&format!("sys/leases/revoke/auth/other/{name}"), &elsewhere).expect(204);
+    let other_lease = json!({"lease_id": format!("auth/token/create-orphan/{name}")});
+    root.put(&format!("sys/leases/revoke/auth/other/{name}"), &other_lease).expect(204);
     orphan.put("sys/leases/revoke-prefix/auth/token/create", &json!({})).expect(403);
 
     root.post("sys/auth/people", &json!({"type": "userpass"})).expect(204);
@@ -35,11 +35,11 @@ fn revoke_prefix_revokes_only_tokens_under_the_prefix() {
     let mut amy = token(&mut root, "auth/people/login/AMY", &json!({"password": "pw"}));
     root.post("sys/remount", &json!({"from": "auth/people", "to": "auth/staff"})).expect(200);
     root.put("sys/leases/revoke-prefix/auth/staff/login/amy", &json!({"sync": false})).expect(202);
-    assert!(!lives(&mut amy));
+    assert!(!is_valid(&mut amy));
     root.put("sys/leases/tidy", &json!({})).expect(202);
 
     root.put("sys/leases/revoke-prefix/auth/token/create", &json!({})).expect(204);
-    assert!(!many.iter_mut().any(lives) && lives(&mut orphan));
+    assert!(!many.iter_mut().any(is_valid) && is_valid(&mut orphan));
 }
 
 #[test]
@@ -50,9 +50,9 @@ fn the_older_path_revokes_a_prefix_with_sudo_only() {
     root.put("sys/policies/acl/weak", &json!({"policy": policy})).expect(204);
     let mut weak = token(&mut root, "auth/token/create", &json!({"policies": ["weak"]}));
     weak.put("sys/revoke-prefix/auth/token/create", &json!({})).expect(403);
-    assert!(lives(&mut weak));
+    assert!(is_valid(&mut weak));
     root.put("sys/revoke-prefix/auth/token/create", &json!({})).expect(204);
-    assert!(!lives(&mut weak));
+    assert!(!is_valid(&mut weak));
 }
 
 #[test]
@@ -97,8 +97,8 @@ fn passwords_follow_their_policy() {
         root.put(path, &json!({"policy": policy})).expect(204);
         let mut seen = BTreeSet::new();
         for _ in 0..200 {
-            let answer = root.get(&format!("{path}/generate")).expect(200).json();
-            let password = answer["data"]["password"].as_str().unwrap();
+            let response = root.get(&format!("{path}/generate")).expect(200).json();
+            let password = response["data"]["password"].as_str().unwrap();
             assert!(password.chars().count() == 6 && password.matches('1').count() >= 3, "{password}");
             seen.extend(password.chars().enumerate());
         }
@@ -140,19 +140,19 @@ fn a_cluster_shares_its_quotas_and_reports_a_lost_member() {
     let mut cluster = Cluster::start(3);
     let (leader, _) = cluster.await_leader(&[0, 1, 2]);
     let others = cluster.others(&[leader]);
-    let (asked, lost) = (others[0], others[1]);
-    let mut client = cluster.client(asked);
+    let (follower, lost) = (others[0], others[1]);
+    let mut client = cluster.client(follower);
     client.put("sys/quotas/rate-limit/q", &json!({"path": "secret", "rate": 2, "interval": "1h"})).expect(204);
-    cluster.agree(&[0, 1, 2]);
-    for node in [asked, leader] {
+    cluster.await_applied(&[0, 1, 2]);
+    for node in [follower, leader] {
         let statuses = [(); 3].map(|()| cluster.client(node).put("secret/data/a", &json!({"data": {}})).status);
         assert_eq!(statuses, [200, 200, 429], "a forwarded request counts where it arrived");
     }
 
     let await_state = |cluster: &Cluster, healthy: bool| {
-        let state = || Some(cluster.ask(asked, "sys/storage/raft/autopilot/state")?["data"].take());
-        let fits = |state: &Value| state["healthy"] == healthy && state["failure_tolerance"] == u8::from(healthy);
-        cluster.wait("the autopilot state", || state().filter(fits)).0
+        let state = || Some(cluster.query(follower, "sys/storage/raft/autopilot/state")?["data"].take());
+        let is_expected = |state: &Value| state["healthy"] == healthy && state["failure_tolerance"] == u8::from(healthy);
+        cluster.wait("the autopilot state", || state().filter(is_expected)).0
     };
     assert_eq!(await_state(&cluster, true)["voters"], json!(["node0", "node1", "node2"]));
     cluster.kill(lost);
@@ -160,7 +160,7 @@ fn a_cluster_shares_its_quotas_and_reports_a_lost_member() {
     assert_eq!(await_state(&cluster, false)["servers"][&name]["healthy"], false);
     client.post("sys/storage/raft/remove-peer", &json!({"server_id": name})).expect(204);
     cluster.wait("two members", || {
-        let answer = cluster.ask(asked, "sys/storage/raft/configuration")?;
-        (answer["data"]["config"]["servers"].as_array()?.len() == 2).then_some(())
+        let response = cluster.query(follower, "sys/storage/raft/configuration")?;
+        (response["data"]["config"]["servers"].as_array()?.len() == 2).then_some(())
     });
 }

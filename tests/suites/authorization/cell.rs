@@ -108,9 +108,9 @@ impl Cell<'_> {
     }
 
     /// Checks that `text` has no markers other than those in `may` or in the request itself. Returns the markers found.
-    fn check_shown(&mut self, request: &Request, text: &str, may: &BTreeSet<String>) -> BTreeSet<String> {
+    fn check_shown(&mut self, request: &Request, text: &str, allowed: &BTreeSet<String>) -> BTreeSet<String> {
         let shown = self.oracle.shared.markers(text);
-        let excess = &(&shown - may) - &self.oracle.shared.markers(&request.to_string());
+        let excess = &(&shown - allowed) - &self.oracle.shared.markers(&request.to_string());
         if !excess.is_empty() {
             self.fail(Fault::ShowsMore, format!("{excess:?}"));
         }
@@ -118,7 +118,7 @@ impl Cell<'_> {
     }
 
     /// Whether the caller may read the secret's metadata. If so, a denial includes a hint that names the secret.
-    fn knows(&self, target: &Target) -> bool {
+    fn can_read_metadata(&self, target: &Target) -> bool {
         let is_folder = target.stem.is_empty() || target.stem.ends_with('/');
         let without_purpose = Context { purpose: false, key: false, ..self.oracle.context };
         let oracles = [self.oracle.context, without_purpose].map(|context| Oracle { context, ..self.oracle });
@@ -126,27 +126,27 @@ impl Cell<'_> {
     }
 
     /// Compares a denial with the responses for a missing secret or id, and for a missing mount.
-    fn check_refusal(&mut self, refusal: &Response, target: &Target, build: impl Fn(&Target) -> Request) {
+    fn check_denial(&mut self, denial: &Response, target: &Target, build: impl Fn(&Target) -> Request) {
         const MISSING: &Mount = &Mount { name: "missing", scheme: "keyward+kv2", engine: "kv2" };
         const MISSING_YAML: &Mount = &Mount { name: "missing", ..*YAML };
         let (oracle, missing) = (&self.oracle, target.missing());
         let request = build(&missing);
         let is_by_id = request.to_string().contains(UNKNOWN_ID);
         // Vault's API decides between `create` and `update` by existence, and a copy depends on the source's versions.
-        let tells_by_write = || {
+        let revealed_by_write = || {
             let differs = |family| oracle.by_acl(target, family, "create") != oracle.by_acl(target, family, "update");
             matches!(self.route.check, Check::Write(_))
                 && (differs("data") || differs("metadata") || oracle.value(target, Selector::Current).authorized)
         };
         // Parameter rules see the version behind an alias. A caller that can read the current value already knows that
         // the secret exists.
-        let tells_by_read =
+        let revealed_by_read =
             || request.to_string().contains("alias=") && oracle.value(target, Selector::Current).authorized;
         // Without `read`, a key can be set only in a new secret. The same capability reveals existence through `cas`.
-        let tells_by_key =
+        let revealed_by_key =
             || self.route.name.ends_with("set of a key") && oracle.by_acl(target, "data", "create") != Verdict::Refused;
-        let is_told = || target.stem == EGRESS || tells_by_write() || tells_by_read() || tells_by_key();
-        let may_know = self.knows(target) || (!is_by_id && is_told());
+        let is_revealed = || target.stem == EGRESS || revealed_by_write() || revealed_by_read() || revealed_by_key();
+        let may_know = self.can_read_metadata(target) || (!is_by_id && is_revealed());
         let mut comparisons = Vec::new();
         if !may_know {
             comparisons.push((Fault::TellsExistence, request));
@@ -163,9 +163,9 @@ impl Cell<'_> {
             // A valid token gets `TENANT_MOUNT_MISMATCH` for a URI without a mount, with the same status as any other
             // denial.
             let differs = if fault == Fault::TellsMount && self.credential().is_valid() {
-                other.status != refusal.status
+                other.status != denial.status
             } else {
-                comparable(&other).replace(&missing.path, &target.path) != comparable(refusal)
+                comparable(&other).replace(&missing.path, &target.path) != comparable(denial)
             };
             if differs {
                 self.fail(fault, format!("but {request} -> {}", comparable(&other)));

@@ -173,7 +173,7 @@ impl Fixture {
         let backup = root.run(&Request::get("sys/storage/raft/snapshot")).body.into();
         let grant =
             root.post("grants", &json!({ "uri": self.secrets[0].uri(), "ttl_seconds": 3600, "max_uses": null }));
-        self.cluster.agree(&self.cluster.awake());
+        self.cluster.await_applied(&self.cluster.awake());
         Shared {
             nodes: self.nodes.clone(),
             root: Login::bearer(&self.cluster.root),
@@ -268,7 +268,7 @@ fn start_cluster(size: usize, files: &Path) -> Cluster {
         "[enforcement]\nyaml_vault_path = {files:?}\nfile_mount_path = {files:?}\n\
          [lifecycle]\nretention_min_s = 0\n[audit]\ndurability = \"kernel\"\n"
     );
-    let mut cluster = Cluster::unfounded();
+    let mut cluster = Cluster::without_nodes();
     for _ in 0..size {
         let node = cluster.add();
         cluster.nodes[node].configure(|table| table.extend(settings.parse::<toml::Table>().unwrap()));

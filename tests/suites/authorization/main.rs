@@ -31,7 +31,7 @@ mod report;
 
 mod coverage;
 
-use keyward_tests::suite::{self, Chance};
+use keyward_tests::suite::{self, SeededRng};
 
 use crate::fixture::{KV2, MOUNTS};
 use crate::oracle::Verdict;
@@ -63,16 +63,16 @@ fn no_route_differs_from_the_plain_kv_route() {
 fn no_route_differs_under_random_policies() {
     // The usual run has a fixed seed, so that its result depends on the code alone.
     let explores = suite::long() || std::env::var_os("KEYWARD_SEED").is_some();
-    let mut chance = if explores { Chance::announced("authorization") } else { Chance::seeded(1) };
+    let mut rng = if explores { SeededRng::from_env("authorization") } else { SeededRng::seeded(1) };
     let count = if suite::long() { 100 } else { 5 };
-    let mut kinds: Vec<_> = (0..count).map(|number| property::kind(&mut chance, number)).collect();
+    let mut kinds: Vec<_> = (0..count).map(|number| property::kind(&mut rng, number)).collect();
     kinds.retain(|kind| is_selected("KEYWARD_CALLER", &kind.name));
     for kind in &kinds {
         eprintln!("{}: {:?} {:?}", kind.name, kind.credential, kind.policy);
     }
     let mut routes = routes::all();
     routes.retain(|route| !route.supported.is_empty() && is_selected("KEYWARD_ROUTE", &route.name));
-    let second = MOUNTS[1 + chance.below(MOUNTS.len() as u64 - 1) as usize];
+    let second = MOUNTS[1 + rng.below(MOUNTS.len() as u64 - 1) as usize];
     let mounts = if suite::long() { MOUNTS } else { &[KV2, second] };
     matrix::run(1, kinds, &routes, mounts).assert_no_cell_differs("random");
 }

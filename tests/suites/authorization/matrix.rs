@@ -50,7 +50,7 @@ pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mo
 
     // The records of a write reach the audit file when the write is applied, so one more write follows the last cell.
     root.write(&Target::new(KV2, DEV, PROBE_SUFFIX), &json!({ KEY: CURRENT }));
-    fixture.cluster.agree(&fixture.cluster.awake());
+    fixture.cluster.await_applied(&fixture.cluster.awake());
     let records = Records::read(&fixture.cluster);
     let audited = cells.into_iter().map(|(mut outcome, expectation)| {
         outcome.faults.extend(records.check(&expectation));
@@ -69,8 +69,8 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
             let pairs =
                 job.callers.iter().flat_map(|row| job.routes.iter().enumerate().map(move |column| (*row, column)));
             for ((row, caller), (column, route)) in pairs {
-                let places = places(route, caller, row + column, shared.nodes.len());
-                for (mount, stem, node) in places.into_iter().filter(|place| mounts.contains(&place.0)) {
+                let cell_targets = places(route, caller, row + column, shared.nodes.len());
+                for (mount, stem, node) in cell_targets.into_iter().filter(|target| mounts.contains(&target.0)) {
                     let mut run = || {
                         let outcome = Outcome {
                             caller: caller.kind.name.clone(),
@@ -106,7 +106,7 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
 fn places(route: &Route, caller: &Caller, turn: usize, nodes: usize) -> Vec<(&'static Mount, &'static str, usize)> {
     let (policy, is_long) = (&caller.kind.policy, suite::long());
     let is_broad = is_long || (caller.kind.credential.is_valid() && policy.permits_broadly());
-    let mut places = Vec::new();
+    let mut cell_targets = Vec::new();
     for mount in route.mounts() {
         let mut stems = match &route.check {
             Check::List(listing) => listing.folders.to_vec(),
@@ -120,9 +120,9 @@ fn places(route: &Route, caller: &Caller, turn: usize, nodes: usize) -> Vec<(&'s
         let opens_value = route.action == "read" && !matches!(route.check, Check::List(_));
         stems.extend((mount == KV2 && opens_value && is_broad).then_some(EGRESS));
         for stem in stems {
-            let next = (turn + places.len()) % nodes;
-            places.extend((0..nodes).filter(|node| is_long || *node == next).map(|node| (mount, stem, node)));
+            let next = (turn + cell_targets.len()) % nodes;
+            cell_targets.extend((0..nodes).filter(|node| is_long || *node == next).map(|node| (mount, stem, node)));
         }
     }
-    places
+    cell_targets
 }

@@ -201,9 +201,9 @@ impl Oracle<'_> {
         &self.caller.equivalents.iter().find(|(context, _)| *context == self.context).unwrap().1
     }
 
-    fn cached(&self, request: &Request, ask: impl FnOnce() -> Probe) -> Probe {
+    fn cached(&self, request: &Request, send: impl FnOnce() -> Probe) -> Probe {
         let key = format!("{} {request}", self.login().token);
-        self.caller.probes.lock().unwrap().entry(key).or_insert_with(ask).clone()
+        self.caller.probes.lock().unwrap().entry(key).or_insert_with(send).clone()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Random ACL policies and rules.
 
-use keyward_tests::suite::Chance;
+use keyward_tests::suite::SeededRng;
 
 use crate::callers::{Credential, Kind};
 use crate::policy::{ACTIONS, CAPABILITIES, Condition, Constraint, Effect, PURPOSE, Policy};
@@ -21,30 +21,30 @@ const FAMILIES: &[&str] = &[
     "destroy",
 ];
 
-pub(crate) fn kind(chance: &mut Chance, number: usize) -> Kind {
+pub(crate) fn kind(rng: &mut SeededRng, number: usize) -> Kind {
     let mut policy = Policy::default();
     // Most purely random policies permit next to nothing, so two of three begin with broad rights.
-    match chance.below(3) {
-        0 => policy = policy.path("", &subset(chance, CAPABILITIES)),
-        1 => policy = policy.rule(Effect::Permit, &subset(chance, ACTIONS), "", None),
+    match rng.below(3) {
+        0 => policy = policy.path("", &subset(rng, CAPABILITIES)),
+        1 => policy = policy.rule(Effect::Permit, &subset(rng, ACTIONS), "", None),
         _ => {}
     }
-    for _ in 0..=chance.below(6) {
-        policy = with_acl_path(chance, policy);
+    for _ in 0..=rng.below(6) {
+        policy = with_acl_path(rng, policy);
     }
-    for _ in 0..chance.below(4) {
-        policy = with_rule(chance, policy);
+    for _ in 0..rng.below(4) {
+        policy = with_rule(rng, policy);
     }
-    let credential = pick(chance, &[Credential::Token, Credential::Token, Credential::ProvenToken]);
+    let credential = pick(rng, &[Credential::Token, Credential::Token, Credential::ProvenToken]);
     Kind { name: format!("random {number}"), policy, credential }
 }
 
-fn with_acl_path(chance: &mut Chance, policy: Policy) -> Policy {
+fn with_acl_path(rng: &mut SeededRng, policy: Policy) -> Policy {
     use Constraint::{
         AllowedParameter, DeniedOldValue, DeniedParameter, ListFilter, PaginationLimit, RequiredParameter,
     };
-    let family = pick(chance, FAMILIES);
-    let prefix = format!("{family}/{}", pick(chance, FOLDERS));
+    let family = pick(rng, FAMILIES);
+    let prefix = format!("{family}/{}", pick(rng, FOLDERS));
     let constraints: &[Constraint] = match family {
         "data" => &[
             AllowedParameter("data"),
@@ -59,15 +59,15 @@ fn with_acl_path(chance: &mut Chance, policy: Policy) -> Policy {
         "delete" | "undelete" | "destroy" => &[DeniedParameter("versions")],
         _ => &[],
     };
-    match chance.below(4) {
+    match rng.below(4) {
         0 => policy.deny(&prefix),
-        1 if !constraints.is_empty() => policy.constrained(&prefix, CAPABILITIES, pick(chance, constraints)),
-        _ => policy.path(&prefix, &subset(chance, CAPABILITIES)),
+        1 if !constraints.is_empty() => policy.constrained(&prefix, CAPABILITIES, pick(rng, constraints)),
+        _ => policy.path(&prefix, &subset(rng, CAPABILITIES)),
     }
 }
 
-fn with_rule(chance: &mut Chance, policy: Policy) -> Policy {
-    let effect = pick(chance, &[Effect::Permit, Effect::Permit, Effect::Forbid]);
+fn with_rule(rng: &mut SeededRng, policy: Policy) -> Policy {
+    let effect = pick(rng, &[Effect::Permit, Effect::Permit, Effect::Forbid]);
     let mut conditions = vec![
         Condition::Purpose(PURPOSE),
         Condition::Purpose("debug"),
@@ -82,20 +82,20 @@ fn with_rule(chance: &mut Chance, policy: Policy) -> Policy {
         conditions.push(Condition::SenderBinding);
         of_reads.push(Condition::VersionPinned);
     }
-    let folder = pick(chance, FOLDERS);
-    match chance.below(3) {
-        0 => policy.rule(effect, &["read"], folder, Some(pick(chance, &of_reads))),
-        1 => policy.rule(effect, &subset(chance, ACTIONS), folder, Some(pick(chance, &conditions))),
-        _ => policy.rule(effect, &subset(chance, ACTIONS), folder, None),
+    let folder = pick(rng, FOLDERS);
+    match rng.below(3) {
+        0 => policy.rule(effect, &["read"], folder, Some(pick(rng, &of_reads))),
+        1 => policy.rule(effect, &subset(rng, ACTIONS), folder, Some(pick(rng, &conditions))),
+        _ => policy.rule(effect, &subset(rng, ACTIONS), folder, None),
     }
 }
 
-fn pick<T: Copy>(chance: &mut Chance, choices: &[T]) -> T {
-    choices[chance.below(choices.len() as u64) as usize]
+fn pick<T: Copy>(rng: &mut SeededRng, choices: &[T]) -> T {
+    choices[rng.below(choices.len() as u64) as usize]
 }
 
 /// About three quarters of the choices, and at least one.
-fn subset(chance: &mut Chance, choices: &[&'static str]) -> Vec<&'static str> {
-    let certain = pick(chance, choices);
-    choices.iter().copied().filter(|choice| *choice == certain || chance.below(4) > 0).collect()
+fn subset(rng: &mut SeededRng, choices: &[&'static str]) -> Vec<&'static str> {
+    let certain = pick(rng, choices);
+    choices.iter().copied().filter(|choice| *choice == certain || rng.below(4) > 0).collect()
 }

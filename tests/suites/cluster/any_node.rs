@@ -17,121 +17,121 @@ fn two_nodes() -> (Cluster, usize, usize) {
 #[test]
 fn acknowledged_write_is_readable_on_the_other_node() {
     let (cluster, leader, follower) = two_nodes();
-    let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
+    let (mut follower_client, mut leader_client) = (cluster.client(follower), cluster.client(leader));
     for number in 1..=50 {
-        let (write, read) = if number % 2 == 0 { (&mut here, &mut there) } else { (&mut there, &mut here) };
+        let (write, read) = if number % 2 == 0 { (&mut follower_client, &mut leader_client) } else { (&mut leader_client, &mut follower_client) };
         let written = write.post("secret/data/app", &json!({"data": {"n": number}})).expect(200);
         assert_eq!(written.json()["data"]["version"], number);
         assert_eq!(read.get("secret/data/app").expect(200).json()["data"]["data"]["n"], number);
     }
     // Rejections are also based on the latest state.
     let stale = json!({"options": {"cas": 49}, "data": {"n": 0}});
-    here.post("secret/data/app", &stale).expect(400);
-    here.delete("secret/data/app").expect(204);
-    there.get("secret/data/app").expect(404);
-    here.list("secret/metadata/").expect(200);
+    follower_client.post("secret/data/app", &stale).expect(400);
+    follower_client.delete("secret/data/app").expect(204);
+    leader_client.get("secret/data/app").expect(404);
+    follower_client.list("secret/metadata/").expect(200);
 }
 
 #[test]
 fn token_uses_and_wrapping_tokens_are_consumed_once_cluster_wide() {
     let (cluster, leader, follower) = two_nodes();
-    let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
+    let (mut follower_client, mut leader_client) = (cluster.client(follower), cluster.client(leader));
     let twice = json!({"num_uses": 2, "policies": ["default"]});
-    let made = here.post("auth/token/create", &twice).expect(200).json();
-    let token = made["auth"]["client_token"].as_str().unwrap().to_owned();
-    here.with_token(&token).get("auth/token/lookup-self").expect(200);
-    there.with_token(&token).get("auth/token/lookup-self").expect(200);
-    here.with_token(&token).get("auth/token/lookup-self").expect(403);
+    let created = follower_client.post("auth/token/create", &twice).expect(200).json();
+    let token = created["auth"]["client_token"].as_str().unwrap().to_owned();
+    follower_client.with_token(&token).get("auth/token/lookup-self").expect(200);
+    leader_client.with_token(&token).get("auth/token/lookup-self").expect(200);
+    follower_client.with_token(&token).get("auth/token/lookup-self").expect(403);
 
-    here.post("secret/data/app", &json!({"data": {"k": "v"}})).expect(200);
-    let wrapped = here.call_with("GET", "secret/data/app", &[("X-Vault-Wrap-TTL", "60s")], None).expect(200).json();
+    follower_client.post("secret/data/app", &json!({"data": {"k": "v"}})).expect(200);
+    let wrapped = follower_client.call_with("GET", "secret/data/app", &[("X-Vault-Wrap-TTL", "60s")], None).expect(200).json();
     let token = wrapped["wrap_info"]["token"].as_str().unwrap().to_owned();
-    let opened = there.with_token(&token).post("sys/wrapping/unwrap", &json!({})).expect(200).json();
-    assert_eq!(opened["data"]["data"]["k"], "v");
-    here.with_token(&token).post("sys/wrapping/unwrap", &json!({})).expect(400);
+    let unwrapped = leader_client.with_token(&token).post("sys/wrapping/unwrap", &json!({})).expect(200).json();
+    assert_eq!(unwrapped["data"]["data"]["k"], "v");
+    follower_client.with_token(&token).post("sys/wrapping/unwrap", &json!({})).expect(400);
     // A revocation takes effect on all nodes immediately.
-    let made = there.post("auth/token/create", &json!({"policies": ["default"]})).expect(200).json();
-    let token = made["auth"]["client_token"].as_str().unwrap().to_owned();
-    here.with_token(&token).get("auth/token/lookup-self").expect(200);
-    there.post("auth/token/revoke", &json!({"token": token})).expect(204);
-    here.with_token(&token).get("auth/token/lookup-self").expect(403);
+    let created = leader_client.post("auth/token/create", &json!({"policies": ["default"]})).expect(200).json();
+    let token = created["auth"]["client_token"].as_str().unwrap().to_owned();
+    follower_client.with_token(&token).get("auth/token/lookup-self").expect(200);
+    leader_client.post("auth/token/revoke", &json!({"token": token})).expect(204);
+    follower_client.with_token(&token).get("auth/token/lookup-self").expect(403);
 }
 
 #[test]
 fn batch_token_validity_is_the_same_on_every_node() {
     let (cluster, leader, follower) = two_nodes();
-    let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
-    let text = |made: serde_json::Value| made["auth"]["client_token"].as_str().unwrap().to_owned();
-    let parent = text(here.post("auth/token/create", &json!({"policies": ["root"], "ttl": "1h"})).expect(200).json());
+    let (mut follower_client, mut leader_client) = (cluster.client(follower), cluster.client(leader));
+    let text = |created: serde_json::Value| created["auth"]["client_token"].as_str().unwrap().to_owned();
+    let parent = text(follower_client.post("auth/token/create", &json!({"policies": ["root"], "ttl": "1h"})).expect(200).json());
     let batch = json!({"type": "batch", "policies": ["default"], "ttl": "1h"});
-    let child = text(here.with_token(&parent).post("auth/token/create", &batch).expect(200).json());
-    let orphan = text(there.with_token(&parent).post("auth/token/create-orphan", &batch).expect(200).json());
-    here.put("sys/rotate", &json!({})).expect(204);
+    let child = text(follower_client.with_token(&parent).post("auth/token/create", &batch).expect(200).json());
+    let orphan = text(leader_client.with_token(&parent).post("auth/token/create-orphan", &batch).expect(200).json());
+    follower_client.put("sys/rotate", &json!({})).expect(204);
     for (token, after) in [(&child, 403), (&orphan, 200)] {
-        here.with_token(token).get("auth/token/lookup-self").expect(200);
-        there.with_token(token).get("auth/token/lookup-self").expect(200);
+        follower_client.with_token(token).get("auth/token/lookup-self").expect(200);
+        leader_client.with_token(token).get("auth/token/lookup-self").expect(200);
         if after == 403 {
-            there.post("auth/token/revoke", &json!({"token": parent})).expect(204);
+            leader_client.post("auth/token/revoke", &json!({"token": parent})).expect(204);
         }
-        here.with_token(token).get("auth/token/lookup-self").expect(after);
-        there.with_token(token).get("auth/token/lookup-self").expect(after);
+        follower_client.with_token(token).get("auth/token/lookup-self").expect(after);
+        leader_client.with_token(token).get("auth/token/lookup-self").expect(after);
     }
 }
 
 #[test]
 fn group_changes_apply_to_existing_tokens_on_every_node() {
     let (cluster, leader, follower) = two_nodes();
-    let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
+    let (mut follower_client, mut leader_client) = (cluster.client(follower), cluster.client(leader));
     let home = r#"path "secret/data/{{identity.entity.name}}/*" { capabilities = ["create", "read"] }"#;
-    there.post("sys/policies/acl/home", &json!({"policy": home})).expect(204);
-    there.post("sys/auth/userpass", &json!({"type": "userpass"})).expect(204);
-    there.post("auth/userpass/users/ann", &json!({"password": "pw"})).expect(204);
-    let auth = here.without_token().post("auth/userpass/login/ann", &json!({"password": "pw"})).expect(200).json();
+    leader_client.post("sys/policies/acl/home", &json!({"policy": home})).expect(204);
+    leader_client.post("sys/auth/userpass", &json!({"type": "userpass"})).expect(204);
+    leader_client.post("auth/userpass/users/ann", &json!({"password": "pw"})).expect(204);
+    let auth = follower_client.without_token().post("auth/userpass/login/ann", &json!({"password": "pw"})).expect(200).json();
     let (token, entity) = (auth["auth"]["client_token"].as_str().unwrap(), &auth["auth"]["entity_id"]);
-    there.post(&format!("identity/entity/id/{}", entity.as_str().unwrap()), &json!({"name": "ann"})).expect(204);
-    there.post("identity/group", &json!({"name": "crew", "policies": ["home"]})).expect(200);
-    let (mut ann_here, mut ann_there) = (cluster.client(follower).with_token(token), there.with_token(token));
+    leader_client.post(&format!("identity/entity/id/{}", entity.as_str().unwrap()), &json!({"name": "ann"})).expect(204);
+    leader_client.post("identity/group", &json!({"name": "crew", "policies": ["home"]})).expect(200);
+    let (mut ann_on_follower, mut ann_on_leader) = (cluster.client(follower).with_token(token), leader_client.with_token(token));
     for round in 0..20 {
         let (change, members, expected) =
-            if round % 2 == 0 { (&mut here, json!([entity]), 404) } else { (&mut there, json!([]), 403) };
+            if round % 2 == 0 { (&mut follower_client, json!([entity]), 404) } else { (&mut leader_client, json!([]), 403) };
         change.post("identity/group/name/crew", &json!({"member_entity_ids": members})).expect(204);
-        ann_here.get("secret/data/ann/k").expect(expected);
-        ann_there.get("secret/data/ann/k").expect(expected);
+        ann_on_follower.get("secret/data/ann/k").expect(expected);
+        ann_on_leader.get("secret/data/ann/k").expect(expected);
     }
 }
 
 #[test]
 fn a_keyring_rotated_on_one_node_is_used_by_all() {
     let (cluster, leader, follower) = two_nodes();
-    let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
+    let (mut follower_client, mut leader_client) = (cluster.client(follower), cluster.client(leader));
     for round in 2..5 {
-        here.put("sys/rotate", &json!({})).expect(204);
-        there.put("sys/rotate/config", &json!({"interval": 86400 * round})).expect(204);
+        follower_client.put("sys/rotate", &json!({})).expect(204);
+        leader_client.put("sys/rotate/config", &json!({"interval": 86400 * round})).expect(204);
         let interval = format!("{}h0m0s", 24 * round);
-        assert_eq!(here.get("sys/rotate/config").expect(200).json()["data"]["interval"], interval);
-        assert_eq!(here.get("sys/key-status").expect(200).json()["data"]["term"], round);
-        assert_eq!(there.get("sys/key-status").expect(200).json()["data"]["term"], round);
-        there.post("secret/data/app", &json!({"data": {"n": round}})).expect(200);
-        assert_eq!(here.get("secret/data/app").expect(200).json()["data"]["data"]["n"], round);
+        assert_eq!(follower_client.get("sys/rotate/config").expect(200).json()["data"]["interval"], interval);
+        assert_eq!(follower_client.get("sys/key-status").expect(200).json()["data"]["term"], round);
+        assert_eq!(leader_client.get("sys/key-status").expect(200).json()["data"]["term"], round);
+        leader_client.post("secret/data/app", &json!({"data": {"n": round}})).expect(200);
+        assert_eq!(follower_client.get("secret/data/app").expect(200).json()["data"]["data"]["n"], round);
     }
     // The next leader has the latest keyring and can decrypt everything.
-    here.put("sys/step-down", &json!({})).expect(204);
+    follower_client.put("sys/step-down", &json!({})).expect(204);
     cluster.wait("the follower becomes leader", || {
         (cluster.leader_among(&[leader, follower]) == Some(follower)).then_some(())
     });
-    here.post("secret/data/app", &json!({"data": {"n": 9}})).expect(200);
-    assert_eq!(there.get("secret/data/app").expect(200).json()["data"]["data"]["n"], 9);
+    follower_client.post("secret/data/app", &json!({"data": {"n": 9}})).expect(200);
+    assert_eq!(leader_client.get("secret/data/app").expect(200).json()["data"]["data"]["n"], 9);
 }
 
 #[test]
 fn policy_expires_on_a_node_without_a_leader() {
     let (mut cluster, leader, follower) = two_nodes();
-    let mut here = cluster.client(follower);
-    here.post("secret/data/app", &json!({"data": {"k": "v"}})).expect(200);
+    let mut follower_client = cluster.client(follower);
+    follower_client.post("secret/data/app", &json!({"data": {"k": "v"}})).expect(200);
     let policy = json!({"policy": "path \"secret/data/app\" { capabilities = [\"read\"] }", "ttl": "4s"});
-    here.post("sys/policies/acl/brief", &policy).expect(204);
-    let made = here.post("auth/token/create", &json!({"policies": ["brief"]})).expect(200).json();
-    let mut brief = cluster.client(follower).with_token(made["auth"]["client_token"].as_str().unwrap());
+    follower_client.post("sys/policies/acl/brief", &policy).expect(204);
+    let created = follower_client.post("auth/token/create", &json!({"policies": ["brief"]})).expect(200).json();
+    let mut brief = cluster.client(follower).with_token(created["auth"]["client_token"].as_str().unwrap());
     brief.get("secret/data/app").expect(200);
     cluster.kill(leader);
     let stale = ("X-Keyward-Consistency", "stale");
@@ -148,20 +148,20 @@ fn policy_expires_on_a_node_without_a_leader() {
 #[test]
 fn remount_status_is_available_on_every_node() {
     let (cluster, leader, follower) = two_nodes();
-    let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
-    let moved = here.post("sys/remount", &json!({"from": "secret", "to": "kept"})).expect(200).json();
+    let (mut follower_client, mut leader_client) = (cluster.client(follower), cluster.client(leader));
+    let moved = follower_client.post("sys/remount", &json!({"from": "secret", "to": "kept"})).expect(200).json();
     let status = format!("sys/remount/status/{}", moved["data"]["migration_id"].as_str().unwrap());
     let expected = json!({"source_mount": "secret/", "target_mount": "kept/", "status": "success"});
-    for client in [&mut here, &mut there] {
+    for client in [&mut follower_client, &mut leader_client] {
         assert_eq!(client.get(&status).expect(200).json()["data"]["migration_info"], expected);
     }
     // The status survives a leader change and a second remount.
-    there.put("sys/step-down", &json!({})).expect(204);
+    leader_client.put("sys/step-down", &json!({})).expect(204);
     cluster.wait("the follower becomes leader", || {
         (cluster.leader_among(&[leader, follower]) == Some(follower)).then_some(())
     });
-    there.post("sys/remount", &json!({"from": "kept", "to": "secret"})).expect(200);
-    for client in [&mut here, &mut there] {
+    leader_client.post("sys/remount", &json!({"from": "kept", "to": "secret"})).expect(200);
+    for client in [&mut follower_client, &mut leader_client] {
         assert_eq!(client.get(&status).expect(200).json()["data"]["migration_info"], expected);
         client.get("sys/remount/status/00000000-0000-4000-8000-000000000000").expect(404);
     }
@@ -170,32 +170,32 @@ fn remount_status_is_available_on_every_node() {
 #[test]
 fn stale_read_reports_its_age_and_respects_max_age() {
     let (mut cluster, leader, follower) = two_nodes();
-    let mut here = cluster.client(follower);
-    here.post("secret/data/app", &json!({"data": {"k": "v"}})).expect(200);
+    let mut follower_client = cluster.client(follower);
+    follower_client.post("secret/data/app", &json!({"data": {"k": "v"}})).expect(200);
     let stale = ("X-Keyward-Consistency", "stale");
     assert!(
-        here.get("secret/data/app").expect(200).header("X-Keyward-Age-Ms").is_none(),
+        follower_client.get("secret/data/app").expect(200).header("X-Keyward-Age-Ms").is_none(),
         "a consistent read has no age header"
     );
-    let answer = here.call_with("GET", "secret/data/app", &[stale], None).expect(200);
-    assert!(answer.header("X-Keyward-Age-Ms").unwrap().parse::<u64>().unwrap() >= 1);
+    let response = follower_client.call_with("GET", "secret/data/app", &[stale], None).expect(200);
+    assert!(response.header("X-Keyward-Age-Ms").unwrap().parse::<u64>().unwrap() >= 1);
     // Without a leader, the node serves its local state for a limited time, and only to clients that accept stale
     // reads.
     cluster.kill(leader);
     cluster.wait("the age to grow", || {
-        let answer = here.call_with("GET", "secret/data/app", &[stale], None);
-        let age = answer.header("X-Keyward-Age-Ms")?.parse::<u64>().ok()?;
-        (answer.status == 200 && age > 300).then_some(())
+        let response = follower_client.call_with("GET", "secret/data/app", &[stale], None);
+        let age = response.header("X-Keyward-Age-Ms")?.parse::<u64>().ok()?;
+        (response.status == 200 && age > 300).then_some(())
     });
     let narrow = [stale, ("X-Keyward-Max-Age-Ms", "100")];
-    let refused = here.call_with("GET", "secret/data/app", &narrow, None).expect(503);
+    let refused = follower_client.call_with("GET", "secret/data/app", &narrow, None).expect(503);
     assert_eq!(refused.header("Retry-After"), Some("1"));
-    here.get("secret/data/app").expect(503);
-    let refused = here.post("secret/data/app", &json!({"data": {"k": "w"}})).expect(503);
+    follower_client.get("secret/data/app").expect(503);
+    let refused = follower_client.post("secret/data/app", &json!({"data": {"k": "w"}})).expect(503);
     assert!(refused.text().contains("there is no leader"), "{}", refused.text());
     cluster.restart(leader);
     cluster.settle();
-    assert_eq!(here.get("secret/data/app").expect(200).json()["data"]["metadata"]["version"], 1, "nothing was written");
+    assert_eq!(follower_client.get("secret/data/app").expect(200).json()["data"]["metadata"]["version"], 1, "nothing was written");
 }
 
 #[test]
@@ -203,19 +203,19 @@ fn ignores_forwarding_headers_sent_by_clients() {
     let (cluster, leader, follower) = two_nodes();
     let forged = [("X-Keyward-Client", "203.0.113.9"), ("X-Keyward-Request", "00000000-0000-0000-0000-000000000000")];
     for node in [leader, follower] {
-        let answer = cluster.client(node).call_with("POST", "secret/data/app", &forged, Some(&json!({"data": {}})));
-        let answer = answer.expect(200).json();
-        assert_ne!(answer["request_id"], "00000000-0000-0000-0000-000000000000");
+        let response = cluster.client(node).call_with("POST", "secret/data/app", &forged, Some(&json!({"data": {}})));
+        let response = response.expect(200).json();
+        assert_ne!(response["request_id"], "00000000-0000-0000-0000-000000000000");
     }
-    let mut said = Vec::new();
+    let mut audit_log = Vec::new();
     for node in [leader, follower] {
         for file in std::fs::read_dir(cluster.nodes[node].data.join("audit")).unwrap() {
-            said.extend(std::fs::read(file.unwrap().path()).unwrap());
+            audit_log.extend(std::fs::read(file.unwrap().path()).unwrap());
         }
     }
-    let said = String::from_utf8_lossy(&said);
-    assert!(said.contains("127."), "the caller's real address is recorded");
-    assert!(!said.contains("203.0.113.9"), "a forged address was recorded");
+    let audit_log = String::from_utf8_lossy(&audit_log);
+    assert!(audit_log.contains("127."), "the caller's real address is recorded");
+    assert!(!audit_log.contains("203.0.113.9"), "a forged address was recorded");
 }
 
 #[test]
@@ -227,10 +227,10 @@ fn each_node_reports_its_role() {
     cluster.client(follower).call("GET", "sys/health?standbyok=true", None).expect(200);
     cluster.client(follower).call("GET", "sys/health?standbycode=299", None).expect(299);
     for (node, is_self) in [(leader, true), (follower, false)] {
-        let told = cluster.client(node).get("sys/leader").expect(200).json();
-        assert_eq!(told["is_self"], json!(is_self));
-        assert_eq!(told["leader_address"], cluster.nodes[leader].address);
-        assert_eq!(told["leader_cluster_address"], format!("https://{}", cluster.nodes[leader].node_address));
+        let reported = cluster.client(node).get("sys/leader").expect(200).json();
+        assert_eq!(reported["is_self"], json!(is_self));
+        assert_eq!(reported["leader_address"], cluster.nodes[leader].address);
+        assert_eq!(reported["leader_cluster_address"], format!("https://{}", cluster.nodes[leader].node_address));
         let all = cluster.client(node).get("sys/ha-status").expect(200).json();
         let nodes = all["data"]["nodes"].as_array().unwrap();
         assert_eq!(nodes.len(), 2);
@@ -245,17 +245,17 @@ fn each_node_reports_its_role() {
 fn node_without_quorum_reports_no_leader() {
     let all = [0, 1, 2];
     let mut cluster = Cluster::start(3);
-    for led in [true, false] {
+    for was_leader in [true, false] {
         let leader = cluster.await_leader(&all).0;
-        let left = if led { leader } else { cluster.others(&[leader])[0] };
-        let mut others = cluster.others(&[left]);
+        let survivor = if was_leader { leader } else { cluster.others(&[leader])[0] };
+        let mut others = cluster.others(&[survivor]);
         // Kill the leader last, so that no election can succeed in between.
         others.sort_by_key(|node| *node == leader);
         others.iter().for_each(|node| cluster.kill(*node));
-        let mut client = cluster.client(left);
+        let mut client = cluster.client(survivor);
         cluster.wait("the metrics report no leader", || {
-            let numbers = client.get("sys/metrics?format=prometheus").expect(200).text();
-            let is_zero = |name: &str| numbers.lines().any(|line| line == format!("{name} 0"));
+            let metrics = client.get("sys/metrics?format=prometheus").expect(200).text();
+            let is_zero = |name: &str| metrics.lines().any(|line| line == format!("{name} 0"));
             (is_zero("keyward_leader_known") && is_zero("keyward_leads")).then_some(())
         });
         // A load balancer that accepts standby nodes must not route requests here.
@@ -264,21 +264,21 @@ fn node_without_quorum_reports_no_leader() {
         {
             assert_eq!(client.get(&format!("sys/health{query}")).status, status, "{query}");
         }
-        let told = client.get("sys/cluster/members").expect(200).json()["data"].clone();
-        assert!(told["leader"].is_null() && told["can_be_lost"].is_null() && told["term"].as_u64() > Some(0), "{told}");
-        let members = told["members"].as_array().unwrap();
-        assert_eq!(members.len(), 3, "{told}");
+        let reported = client.get("sys/cluster/members").expect(200).json()["data"].clone();
+        assert!(reported["leader"].is_null() && reported["can_be_lost"].is_null() && reported["term"].as_u64() > Some(0), "{reported}");
+        let members = reported["members"].as_array().unwrap();
+        assert_eq!(members.len(), 3, "{reported}");
         assert_eq!(
             members.iter().filter(|member| member["candidacy"].is_null()).count(),
             2,
-            "two members are unreachable: {told}"
+            "two members are unreachable: {reported}"
         );
         let nodes = client.get("sys/ha-status").expect(200).json()["data"]["nodes"].clone();
         assert!(nodes.as_array().unwrap().iter().all(|node| node["active_node"] == false), "{nodes}");
         client.with_token("nobody's").get("sys/cluster/members").expect(403);
         others.iter().for_each(|node| cluster.restart(*node));
         cluster.settle();
-        cluster.client(left).call("GET", "sys/health?standbyok=true", None).expect(200);
+        cluster.client(survivor).call("GET", "sys/health?standbyok=true", None).expect(200);
     }
 }
 
@@ -294,8 +294,8 @@ fn dpop_proof_is_accepted_once_cluster_wide() {
         key.prove("GET", &url, &token, nonce, SystemClock.now(), &OsEntropy).unwrap()
     };
     let send_as = |client: &Client, proof: &str| {
-        let fields = [("Authorization", &*format!("DPoP {}", client.token())), ("DPoP", proof)];
-        client.without_token().call_with("GET", PATH, &fields, None)
+        let headers = [("Authorization", &*format!("DPoP {}", client.token())), ("DPoP", proof)];
+        client.without_token().call_with("GET", PATH, &headers, None)
     };
     let send = |node: usize, proof: &str| send_as(&cluster.client(node), proof);
     let nonce_of = |response: Response| response.expect(401).header("dpop-nonce").expect("a nonce").to_owned();
@@ -314,13 +314,13 @@ fn dpop_proof_is_accepted_once_cluster_wide() {
     }
 
     // A new leader rejects any proof that its predecessor may have accepted.
-    let taken = prove(follower, Some(&nonce));
-    send(follower, &taken).expect(200);
+    let used_proof = prove(follower, Some(&nonce));
+    send(follower, &used_proof).expect(200);
     cluster.client(leader).put("sys/step-down", &json!({})).expect(204);
     cluster.wait("the follower becomes leader", || {
         (cluster.leader_among(&[leader, follower]) == Some(follower)).then_some(())
     });
-    let nonce = nonce_of(send(follower, &taken));
+    let nonce = nonce_of(send(follower, &used_proof));
     for node in [leader, follower] {
         send(node, &prove(node, Some(&nonce))).expect(200);
     }

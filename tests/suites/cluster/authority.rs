@@ -2,7 +2,7 @@
 
 use keyward_tests::cluster::Cluster;
 use keyward_tests::load::{self, Load, Targets};
-use keyward_tests::suite::{self, Chance};
+use keyward_tests::suite::{self, SeededRng};
 use serde_json::json;
 
 const ALL: [usize; 3] = [0, 1, 2];
@@ -10,8 +10,8 @@ const ALL: [usize; 3] = [0, 1, 2];
 /// Returns the phase of the CA rotation, as reported by the leader.
 fn phase(cluster: &Cluster) -> Option<String> {
     let leader = cluster.leader_among(&cluster.awake())?;
-    let answer = cluster.ask(leader, "sys/cluster/members")?;
-    answer["data"]["authority_rotation"].as_str().map(str::to_owned)
+    let response = cluster.query(leader, "sys/cluster/members")?;
+    response["data"]["authority_rotation"].as_str().map(str::to_owned)
 }
 
 /// Returns the CA certificates that a node trusts, read from its data directory.
@@ -19,7 +19,7 @@ fn trusted(cluster: &Cluster, node: usize) -> String {
     suite::read(cluster.nodes[node].data.join("cluster").join("ca.pem"))
 }
 
-fn settled(cluster: &Cluster) {
+fn await_rotation(cluster: &Cluster) {
     cluster.wait("the rotation is complete", || (phase(cluster)? == "settled").then_some(()));
     cluster.wait("all nodes trust the same single CA", || {
         let first = trusted(cluster, 0);
@@ -32,18 +32,18 @@ fn settled(cluster: &Cluster) {
 fn ca_rotation_fails_no_request() {
     let mut cluster = Cluster::start(3);
     let before = trusted(&cluster, 0);
-    let mut chance = Chance::announced("authority");
-    let load = Load::new("authority", &mut chance);
+    let mut rng = SeededRng::from_env("authority");
+    let load = Load::new("authority", &mut rng);
     let targets = Targets::new(&cluster, &ALL);
     let (mut run, ()) = load::run(&targets, &load, |watch| {
         watch.progress(50);
         cluster.client(0).post("sys/cluster/rotate-ca", &json!({})).expect(204);
-        settled(&cluster);
+        await_rotation(&cluster);
         watch.progress(50);
     });
-    assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
-    run.look(&cluster, &ALL);
-    run.judge("authority", 100);
+    assert_eq!(run.failure_count(), 0, "{:?}", run.failures);
+    run.read_final_state(&cluster, &ALL);
+    run.check_history("authority", 100);
     let after = trusted(&cluster, 0);
     assert_ne!(after, before);
 
@@ -62,7 +62,7 @@ fn ca_rotation_fails_no_request() {
     cluster.await_leader(&up);
     assert_eq!(phase(&cluster).as_deref(), Some("announced"));
     cluster.restart(down);
-    settled(&cluster);
+    await_rotation(&cluster);
     assert_ne!(trusted(&cluster, 0), after);
 
     // All nodes restart with the new CA, and a new node can join.

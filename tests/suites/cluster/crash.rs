@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use keyward_tests::client::Client;
 use keyward_tests::server::{Server, binary};
-use keyward_tests::suite::{self, Chance};
+use keyward_tests::suite::{self, SeededRng};
 use serde_json::{Value, json};
 
 /// Default number of kills; overridden by `KEYWARD_KILLS`.
@@ -26,21 +26,21 @@ const HEAD_MAX: Duration = Duration::from_secs(30);
 
 /// A writer's expected state of one secret.
 #[derive(Default)]
-struct Known {
+struct ExpectedState {
     /// The values whose writes were acknowledged, by version.
     acknowledged: BTreeMap<u64, String>,
     /// A value that was sent but not acknowledged; it may or may not have been written.
-    open: Option<String>,
+    in_flight: Option<String>,
 }
 
-type Ledger = BTreeMap<String, Known>;
+type Ledger = BTreeMap<String, ExpectedState>;
 
 #[test]
 fn every_acknowledged_write_survives_kill_9() {
     let kills: u64 = std::env::var("KEYWARD_KILLS").map_or(KILLS, |text| text.parse().unwrap());
-    let mut chance = Chance::announced("crash");
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let mut rng = SeededRng::from_env("crash");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     let mut server = Server::durable(&data);
     let root = server.initialise();
     Client::new(&server.address, &root)
@@ -51,10 +51,10 @@ fn every_acknowledged_write_survives_kill_9() {
     let (mut ledgers, mut slowest): (Vec<_>, _) = ((0..WRITERS).map(|_| Ledger::new()).collect(), Duration::ZERO);
     let (mut acknowledged, mut in_doubt, mut checked) = (0, 0, 0);
     for round in 0..kills {
-        let life = Duration::from_micros(chance.below(ROUND_MAX.as_micros() as u64));
+        let life = Duration::from_micros(rng.below(ROUND_MAX.as_micros() as u64));
         load(&mut server, &root, &mut ledgers, round, life);
         acknowledged +=
-            ledgers.iter().flat_map(Ledger::values).map(|known| known.acknowledged.len()).sum::<usize>() - checked;
+            ledgers.iter().flat_map(Ledger::values).map(|expected| expected.acknowledged.len()).sum::<usize>() - checked;
 
         let start = Instant::now();
         server = Server::durable(&data);
@@ -63,7 +63,7 @@ fn every_acknowledged_write_survives_kill_9() {
         for ledger in &mut ledgers {
             in_doubt += check(&server, &root, ledger);
         }
-        checked = ledgers.iter().flat_map(Ledger::values).map(|known| known.acknowledged.len()).sum();
+        checked = ledgers.iter().flat_map(Ledger::values).map(|expected| expected.acknowledged.len()).sum();
     }
     assert!(server.stop().success(), "{}", server.stderr());
     eprintln!(
@@ -78,26 +78,26 @@ fn load(server: &mut Server, root: &str, ledgers: &mut [Ledger], round: u64, lif
     let dead = AtomicBool::new(false);
     let address = server.address.clone();
     std::thread::scope(|scope| {
-        let (sender, first_answers) = mpsc::channel();
+        let (sender, first_responses) = mpsc::channel();
         for (writer, ledger) in ledgers.iter_mut().enumerate() {
             let (sender, dead, address) = (sender.clone(), &dead, &address);
             scope.spawn(move || write(&mut Client::new(address, root), ledger, (writer, round), dead, &sender));
         }
         drop(sender);
-        pause(&first_answers, life);
+        pause(&first_responses, life);
         server.kill();
         dead.store(true, Ordering::Release);
     });
 }
 
 /// Waits for `WRITERS` responses, then for `life`.
-fn pause(answers: &Receiver<()>, life: Duration) {
+fn pause(responses: &Receiver<()>, life: Duration) {
     for _ in 0..WRITERS {
-        answers.recv_timeout(Duration::from_secs(60)).expect("a first response for every writer");
+        responses.recv_timeout(Duration::from_secs(60)).expect("a first response for every writer");
     }
     let end = Instant::now() + life;
     loop {
-        match answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
+        match responses.recv_timeout(end.saturating_duration_since(Instant::now())) {
             Ok(()) => {}
             Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return,
         }
@@ -114,8 +114,8 @@ fn write(
 ) {
     for turn in 0_u64.. {
         let path = format!("crash/w{writer}/s{}", turn % SECRETS);
-        let known = ledger.entry(path.clone()).or_default();
-        let last = known.acknowledged.last_key_value().map_or(0, |(version, _)| *version);
+        let expected = ledger.entry(path.clone()).or_default();
+        let last = expected.acknowledged.last_key_value().map_or(0, |(version, _)| *version);
         let value = format!("w{writer} r{round} t{turn}");
         let body = json!({"data": {"value": value}, "options": {"cas": last}}).to_string();
         let headers = [("X-Vault-Token", client.token().to_owned()), ("Content-Type", "application/json".to_owned())];
@@ -125,20 +125,20 @@ fn write(
                 let response = response.expect(200);
                 let version = response.json()["data"]["version"].as_u64().unwrap();
                 assert_eq!(version, last + 1, "{path}: a version number was skipped or reused");
-                known.acknowledged.insert(version, value);
+                expected.acknowledged.insert(version, value);
                 answered.send(()).ok();
             }
             Err(error) => {
-                known.open = Some(value);
+                expected.in_flight = Some(value);
                 // The process exits slightly before `dead` is set.
-                assert!(dead.load(Ordering::Acquire) || is_hang_up(&error), "{path}: {error}");
+                assert!(dead.load(Ordering::Acquire) || is_disconnect(&error), "{path}: {error}");
                 return;
             }
         }
     }
 }
 
-fn is_hang_up(error: &std::io::Error) -> bool {
+fn is_disconnect(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionRefused, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionRefused | ConnectionReset | UnexpectedEof)
 }
@@ -147,7 +147,7 @@ fn is_hang_up(error: &std::io::Error) -> bool {
 fn check(server: &Server, root: &str, ledger: &mut Ledger) -> usize {
     let mut client = Client::new(&server.address, root);
     let mut in_doubt = 0;
-    for (path, known) in ledger {
+    for (path, expected) in ledger {
         let metadata = client.get(&format!("secret/metadata/{path}"));
         let mut versions: Vec<u64> = match metadata.status {
             404 => Vec::new(),
@@ -161,19 +161,19 @@ fn check(server: &Server, root: &str, ledger: &mut Ledger) -> usize {
         versions.sort_unstable();
         let count = versions.len() as u64;
         assert_eq!(versions, (1..=count).collect::<Vec<_>>(), "{path}: a gap in the version numbers");
-        let last = known.acknowledged.last_key_value().map_or(0, |(version, _)| *version);
+        let last = expected.acknowledged.last_key_value().map_or(0, |(version, _)| *version);
         assert!(count >= last, "{path}: version {last} was acknowledged, and {count} is the newest");
         assert!(count <= last + 1, "{path}: {count} versions, and {last} were written");
         if count == last + 1 {
             let value = value_of(&mut client, path, count);
-            let open = known.open.clone().expect("found a write that was never sent");
+            let open = expected.in_flight.clone().expect("found a write that was never sent");
             assert_eq!(value, json!(open), "{path}: version {count}");
-            known.acknowledged.insert(count, open);
+            expected.acknowledged.insert(count, open);
             in_doubt += 1;
         }
-        known.open = None;
+        expected.in_flight = None;
         // Check only the latest versions: checking all would reread each a thousand times over the rounds.
-        for (version, value) in known.acknowledged.iter().rev().take(3) {
+        for (version, value) in expected.acknowledged.iter().rev().take(3) {
             assert_eq!(value_of(&mut client, path, *version), json!(value), "{path}: version {version}");
         }
     }
@@ -187,19 +187,19 @@ fn value_of(client: &mut Client, path: &str, version: u64) -> Value {
 /// Asserts that the audit hash chain is intact.
 fn verify_audit(data: &Path) {
     let output = Command::new(binary()).args(["audit", "verify"]).arg(data.join("audit")).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "keyward audit verify: {said}");
-    eprintln!("crash: keyward audit verify: {said}");
+    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "keyward audit verify: {text}");
+    eprintln!("crash: keyward audit verify: {text}");
 }
 
 /// Number of writes before the simulated power cut, and how many of their audit records are lost in it.
 const WRITES: usize = 40;
-const TAKEN: usize = 25;
+const LOST: usize = 25;
 
 #[test]
 fn audit_records_lost_in_a_power_cut_are_recreated_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     let mut server = Server::durable(&data);
     let root = server.initialise();
     let mut client = Client::new(&server.address, &root);
@@ -219,7 +219,7 @@ fn audit_records_lost_in_a_power_cut_are_recreated_once() {
     // zeroing them.
     let file = newest(&data);
     let text = std::fs::read_to_string(&file).unwrap();
-    let id = text.find(written[WRITES - TAKEN]["id"].as_str().unwrap()).unwrap();
+    let id = text.find(written[WRITES - LOST]["id"].as_str().unwrap()).unwrap();
     let at = text[..id].rfind('\n').unwrap() + 1;
     std::fs::write(&file, text[..at].to_owned() + &"\0".repeat(text.len() - at)).unwrap();
 

@@ -9,14 +9,14 @@ use keyward_tests::server::{ROOT, Server};
 use serde_json::{Value, json};
 
 /// An event stream and the id of its last event.
-struct Watch {
+struct EventStream {
     lines: BufReader<TcpStream>,
     last: String,
 }
 
-impl Watch {
+impl EventStream {
     /// Opens a stream on a node, resuming after `last`. If `last` is empty, starts with the next event.
-    fn at(server: &Server, token: &str, last: &str) -> Self {
+    fn open(server: &Server, token: &str, last: &str) -> Self {
         let host = server.address.strip_prefix("http://").unwrap();
         let mut stream = TcpStream::connect(host).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
@@ -68,7 +68,7 @@ fn stream_resumes_on_any_node_and_after_a_restart() {
     let write =
         |client: &mut keyward_tests::client::Client| client.post("secret/data/app", &json!({ "data": {} })).expect(200);
 
-    let mut watches: Vec<_> = (0..3).map(|node| Watch::at(cluster.server(node), &token, "")).collect();
+    let mut watches: Vec<_> = (0..3).map(|node| EventStream::open(cluster.server(node), &token, "")).collect();
     write(&mut client);
     let ids: Vec<_> = watches
         .iter_mut()
@@ -85,7 +85,7 @@ fn stream_resumes_on_any_node_and_after_a_restart() {
     write(&mut client);
     cluster.restart(others[0]);
     for node in 0..3 {
-        let mut watch = Watch::at(cluster.server(node), &token, &ids[0]);
+        let mut watch = EventStream::open(cluster.server(node), &token, &ids[0]);
         assert_eq!([watch.next(), watch.next()], [created(app, 2), created(app, 3)], "node {node}");
     }
 }
@@ -98,7 +98,7 @@ fn external_store_change_is_reported_on_every_node() {
     let settings = json!({ "address": store.address, "mount": "secret", "token": ROOT });
     client.post("sys/mounts/legacy", &json!({ "type": "openbao", "store": settings })).expect(204);
     let token = client.token().to_owned();
-    let mut watches = [0, 1].map(|node| Watch::at(cluster.server(node), &token, ""));
+    let mut watches = [0, 1].map(|node| EventStream::open(cluster.server(node), &token, ""));
     client.post("legacy/data/app/db", &json!({ "data": { "a": "b" } })).expect(200);
     client.delete("legacy/data/app/db").expect(204);
     for watch in &mut watches {

@@ -9,14 +9,14 @@ use std::time::Duration;
 use keyward_tests::cluster::{Cluster, MOUNT};
 use keyward_tests::disk::Disk;
 use keyward_tests::history::Operation;
-use keyward_tests::load::{self, Load, Run, Targets, Watch};
+use keyward_tests::load::{self, Load, Run, Targets, LoadHandle};
 use keyward_tests::slow_disk;
-use keyward_tests::suite::{self, Chance};
+use keyward_tests::suite::{self, SeededRng};
 use serde_json::json;
 
 const ALL: [usize; 3] = [0, 1, 2];
 /// Operations that must succeed before and after each fault.
-const ENOUGH: u64 = 120;
+const OPERATIONS_MIN: u64 = 120;
 /// Covers the 192 MiB reserve, a node's initial usage and the test load.
 const DISK_MIB: u64 = 440;
 /// Extra latency of each flush on a slow disk, and the period over which writes are counted.
@@ -30,72 +30,72 @@ const WRITERS: u64 = 4;
 /// Limits on the write outage after a leader is killed, on a busy machine with an unoptimised build: the maximum, and
 /// the median, which is half of what an unresponsive leader would cause. The test prints the targets.
 const GAP_MAX: Duration = Duration::from_secs(5);
-const GAP_RULE: Duration = Duration::from_millis(800);
+const GAP_MEDIAN_MAX: Duration = Duration::from_millis(800);
 /// Time within which a write must be rejected when there is no quorum.
 const REFUSED_MAX: Duration = Duration::from_secs(8);
 
 #[test]
 fn a_follower_dies_and_no_request_fails() {
     let mut cluster = Cluster::start(3);
-    let mut chance = Chance::announced("cluster, follower");
-    let load = Load::new("follower", &mut chance);
+    let mut rng = SeededRng::from_env("cluster, follower");
+    let load = Load::new("follower", &mut rng);
     let targets = Targets::new(&cluster, &ALL);
     let (mut run, ()) = load::run(&targets, &load, |watch| {
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         let follower = cluster.others(&[leader(&cluster)])[0];
         // Requests sent directly to the killed node would fail, so stop sending to it.
         targets.set(&cluster, &cluster.others(&[follower]));
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         cluster.kill(follower);
-        watch.progress(2 * ENOUGH);
+        watch.progress(2 * OPERATIONS_MIN);
         cluster.restart(follower);
         cluster.settle();
         targets.set(&cluster, &ALL);
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
     });
-    assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
-    finish(&cluster, &mut run, "follower");
+    assert_eq!(run.failure_count(), 0, "{:?}", run.failures);
+    check_history(&cluster, &mut run, "follower");
 }
 
 #[test]
 fn the_leader_dies_and_another_takes_over() {
     let kills = if suite::long() { 100 } else { 3 };
     let mut cluster = Cluster::start(3);
-    let mut chance = Chance::announced("cluster, leader");
+    let mut rng = SeededRng::from_env("cluster, leader");
     let (mut elections, mut gaps) = (Vec::new(), Vec::new());
     for round in 0..kills {
-        let load = Load::new(&format!("leader{round}"), &mut chance);
+        let load = Load::new(&format!("leader{round}"), &mut rng);
         let targets = Targets::new(&cluster, &ALL);
         let (mut run, (from, to)) = load::run(&targets, &load, |watch| {
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
             let leader = leader(&cluster);
             let from = watch.now();
             cluster.kill(leader);
             let (_, election) = cluster.await_leader(&cluster.others(&[leader]));
             elections.push(election);
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
             let to = watch.now();
             cluster.restart(leader);
             cluster.settle();
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
             (from, to)
         });
         gaps.push(run.longest_gap(from, to));
-        finish(&cluster, &mut run, &format!("leader{round}"));
+        check_history(&cluster, &mut run, &format!("leader{round}"));
     }
-    tell("kill -9 of the leader: new leader elected", &mut elections);
-    tell("kill -9 of the leader: writes resumed", &mut gaps);
-    assert!(gaps.iter().all(|gap| *gap < GAP_MAX) && gaps[gaps.len() / 2] < GAP_RULE, "{gaps:?}");
+    print_percentiles("kill -9 of the leader: new leader elected", &mut elections);
+    print_percentiles("kill -9 of the leader: writes resumed", &mut gaps);
+    assert!(gaps.iter().all(|gap| *gap < GAP_MAX) && gaps[gaps.len() / 2] < GAP_MEDIAN_MAX, "{gaps:?}");
 }
 
 #[test]
 fn paused_leader_serves_no_stale_reads() {
     let mut cluster = Cluster::start(3);
-    let mut chance = Chance::announced("cluster, pause");
-    let load = Load::new("pause", &mut chance);
+    let mut rng = SeededRng::from_env("cluster, pause");
+    let load = Load::new("pause", &mut rng);
     let targets = Targets::new(&cluster, &ALL);
     let (mut run, probes) = load::run(&targets, &load, |watch| {
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         let old = leader(&cluster);
         let (first, _) = load::write_quiet(&cluster, old, &load, watch);
         targets.set(&cluster, &cluster.others(&[old]));
@@ -103,7 +103,7 @@ fn paused_leader_serves_no_stale_reads() {
         let (new, election) = cluster.await_leader(&cluster.others(&[old]));
         eprintln!("cluster: new leader elected {election:?} after the leader was paused");
         let (second, quiet) = load::write_quiet(&cluster, new, &load, watch);
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         // Requests queue in its sockets. It resumes still acting as leader, unaware of its successor.
         let server = cluster.server(old);
         let mut probes = load::probe(&cluster, old, &load, watch, quiet, || server.signal("CONT"));
@@ -111,28 +111,28 @@ fn paused_leader_serves_no_stale_reads() {
         cluster.resume(old);
         cluster.settle();
         targets.set(&cluster, &ALL);
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         probes
     });
     run.history.extend(probes);
-    finish(&cluster, &mut run, "pause");
+    check_history(&cluster, &mut run, "pause");
 }
 
 #[test]
 fn partitioned_leader_serves_no_stale_reads() {
-    let Some(cluster) = Cluster::apart(3) else { return };
-    let mut chance = Chance::announced("cluster, cut");
+    let Some(cluster) = Cluster::in_namespaces(3) else { return };
+    let mut rng = SeededRng::from_env("cluster, cut");
     type Cut = fn(&Cluster, usize, usize);
     let cuts: [(&str, Cut); 3] = [
         ("both", |cluster, old, other| cluster.network().cut(old, other)),
-        ("unheard", |cluster, old, other| cluster.network().deafen(other, old)),
-        ("deaf", |cluster, old, other| cluster.network().deafen(old, other)),
+        ("unheard", |cluster, old, other| cluster.network().drop_incoming(other, old)),
+        ("deaf", |cluster, old, other| cluster.network().drop_incoming(old, other)),
     ];
     for (name, cut) in cuts {
-        let load = Load::new(&format!("cut-{name}"), &mut chance);
+        let load = Load::new(&format!("cut-{name}"), &mut rng);
         let targets = Targets::new(&cluster, &ALL);
         let (mut run, probes) = load::run(&targets, &load, |watch| {
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
             let old = leader(&cluster);
             let others = cluster.others(&[old]);
             let (first, quiet) = load::write_quiet(&cluster, old, &load, watch);
@@ -140,25 +140,25 @@ fn partitioned_leader_serves_no_stale_reads() {
             others.iter().for_each(|other| cut(&cluster, old, *other));
             let mut probes = while_cut_off(&cluster, old, &load, watch, quiet);
             probes.push(first);
-            let swallowed = cluster.network().heal();
-            assert!(swallowed > 0, "{name}: no packet was dropped");
+            let dropped = cluster.network().heal();
+            assert!(dropped > 0, "{name}: no packet was dropped");
             cluster.settle();
             targets.set(&cluster, &ALL);
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
             probes
         });
         run.history.extend(probes);
-        finish(&cluster, &mut run, &format!("cut-{name}"));
+        check_history(&cluster, &mut run, &format!("cut-{name}"));
     }
 }
 
 /// Probes the old leader immediately, and again after a new leader has committed a write.
-fn while_cut_off(cluster: &Cluster, old: usize, load: &Load, watch: &Watch, quiet: u64) -> Vec<Operation> {
+fn while_cut_off(cluster: &Cluster, old: usize, load: &Load, watch: &LoadHandle, quiet: u64) -> Vec<Operation> {
     let mut probes = load::probe(cluster, old, load, watch, quiet, || {});
     let (new, election) = cluster.await_leader(&cluster.others(&[old]));
     eprintln!("cluster: new leader elected {election:?} after probing the partitioned leader");
     let (second, quiet) = load::write_quiet(cluster, new, load, watch);
-    watch.progress(ENOUGH);
+    watch.progress(OPERATIONS_MIN);
     probes.extend(load::probe(cluster, old, load, watch, quiet, || {}));
     let answered = probes.iter().filter(|probe| probe.answer().is_some()).count();
     eprintln!("cluster: {answered} of {} probes got a response from the partitioned leader", probes.len());
@@ -168,76 +168,76 @@ fn while_cut_off(cluster: &Cluster, old: usize, load: &Load, watch: &Watch, quie
 
 #[test]
 fn a_busy_machine_does_not_depose_the_leader() {
-    let lasting = Duration::from_secs(if suite::long() { 120 } else { 10 });
+    let duration = Duration::from_secs(if suite::long() { 120 } else { 10 });
     let cluster = Cluster::start(3);
-    let mut chance = Chance::announced("cluster, busy");
-    let load = Load::new("busy", &mut chance);
+    let mut rng = SeededRng::from_env("cluster, busy");
+    let load = Load::new("busy", &mut rng);
     let targets = Targets::new(&cluster, &ALL);
     let (mut run, elections) = load::run(&targets, &load, |watch| {
-        watch.progress(ENOUGH);
-        let term = || cluster.wait("a term", || cluster.ask(0, "sys/cluster/members")?["data"]["term"].as_u64()).0;
+        watch.progress(OPERATIONS_MIN);
+        let term = || cluster.wait("a term", || cluster.query(0, "sys/cluster/members")?["data"]["term"].as_u64()).0;
         let before = term();
-        let (over, ballast) = (AtomicBool::new(false), cluster.folder().join("ballast"));
+        let (done, ballast) = (AtomicBool::new(false), cluster.folder().join("ballast"));
         std::thread::scope(|scope| {
             // Oversubscribe the CPUs and keep the disk busy.
             for _ in 0..2 * std::thread::available_parallelism().map_or(2, usize::from) {
                 scope.spawn(|| {
-                    while !over.load(Ordering::Relaxed) {
+                    while !done.load(Ordering::Relaxed) {
                         std::hint::spin_loop()
                     }
                 });
             }
             scope.spawn(|| {
-                while !over.load(Ordering::Relaxed) {
+                while !done.load(Ordering::Relaxed) {
                     std::fs::write(&ballast, vec![1; 32 << 20]).unwrap();
                     std::fs::File::open(&ballast).unwrap().sync_all().unwrap();
                 }
             });
-            suite::rest(lasting);
-            over.store(true, Ordering::Relaxed);
+            suite::rest(duration);
+            done.store(true, Ordering::Relaxed);
         });
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         term() - before
     });
-    let (troubled, all) = (run.troubled(), run.history.len());
+    let (troubled, all) = (run.failure_count(), run.history.len());
     eprintln!(
-        "cluster: {lasting:?} on a busy machine: {elections} elections, {troubled} of {all} operations got no response"
+        "cluster: {duration:?} on a busy machine: {elections} elections, {troubled} of {all} operations got no response"
     );
-    assert!(elections * 30 <= lasting.as_secs(), "a slow leader must not be treated as failed");
-    finish(&cluster, &mut run, "busy");
+    assert!(elections * 30 <= duration.as_secs(), "a slow leader must not be treated as failed");
+    check_history(&cluster, &mut run, "busy");
 }
 
 #[test]
 fn partitioned_follower_rejoins_without_an_election() {
-    let Some(cluster) = Cluster::apart(3) else { return };
-    let mut chance = Chance::announced("cluster, cut follower");
-    let load = Load::new("cut-follower", &mut chance);
+    let Some(cluster) = Cluster::in_namespaces(3) else { return };
+    let mut rng = SeededRng::from_env("cluster, cut follower");
+    let load = Load::new("cut-follower", &mut rng);
     let targets = Targets::new(&cluster, &ALL);
     let (mut run, ()) = load::run(&targets, &load, |watch| {
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         let leader = leader(&cluster);
         let follower = cluster.others(&[leader])[0];
         targets.set(&cluster, &cluster.others(&[follower]));
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         cluster.network().isolate(follower);
         // Long enough for several election timeouts on the follower.
         suite::rest(Duration::from_secs(3));
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         assert!(cluster.network().heal() > 0, "no packet was dropped");
         cluster.settle();
         targets.set(&cluster, &ALL);
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
         assert_eq!(cluster.leader_among(&ALL), Some(leader), "a returning follower must not depose the leader");
     });
-    assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
-    finish(&cluster, &mut run, "cut-follower");
+    assert_eq!(run.failure_count(), 0, "{:?}", run.failures);
+    check_history(&cluster, &mut run, "cut-follower");
 }
 
 #[test]
 fn rolling_restart_fails_no_request() {
     let mut cluster = Cluster::start(3);
-    let mut chance = Chance::announced("cluster, rolling");
-    let load = Load::new("rolling", &mut chance);
+    let mut rng = SeededRng::from_env("cluster, rolling");
+    let load = Load::new("rolling", &mut rng);
     let targets = Targets::new(&cluster, &ALL);
     let mut gaps = Vec::new();
     let (mut run, spans) = load::run(&targets, &load, |watch| {
@@ -245,38 +245,38 @@ fn rolling_restart_fails_no_request() {
         let mut spans = Vec::new();
         for node in cluster.others(&[leader]).into_iter().chain([leader]) {
             targets.set(&cluster, &cluster.others(&[node]));
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
             let from = watch.now();
             cluster.stop(node);
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
             spans.push((from, watch.now()));
             cluster.restart(node);
             cluster.settle();
             targets.set(&cluster, &ALL);
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
         }
         spans
     });
     gaps.extend(spans.into_iter().map(|(from, to)| run.longest_gap(from, to)));
     eprintln!("cluster: write outages while stopping each follower and then the leader: {gaps:?}");
-    assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
-    finish(&cluster, &mut run, "rolling");
+    assert_eq!(run.failure_count(), 0, "{:?}", run.failures);
+    check_history(&cluster, &mut run, "rolling");
 }
 
 #[test]
 fn acknowledged_writes_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3);
-    let mut chance = Chance::announced("cluster, all");
-    let load = Load::new("all", &mut chance);
+    let mut rng = SeededRng::from_env("cluster, all");
+    let load = Load::new("all", &mut rng);
     let targets = Targets::new(&cluster, &ALL);
     let (mut run, ()) = load::run(&targets, &load, |watch| {
-        watch.progress(2 * ENOUGH);
+        watch.progress(2 * OPERATIONS_MIN);
         ALL.into_iter().for_each(|node| cluster.kill(node));
         ALL.into_iter().for_each(|node| cluster.restart(node));
         cluster.settle();
-        watch.progress(ENOUGH);
+        watch.progress(OPERATIONS_MIN);
     });
-    finish(&cluster, &mut run, "all");
+    check_history(&cluster, &mut run, "all");
 }
 
 #[test]
@@ -285,18 +285,18 @@ fn leader_rejects_writes_until_quorum_returns() {
     let leader = leader(&cluster);
     let others = cluster.others(&[leader]);
     let write = |cluster: &Cluster, number: u64| {
-        let mut client = cluster.client(leader).with_patience(REFUSED_MAX);
+        let mut client = cluster.client(leader).with_timeout(REFUSED_MAX);
         client.put(&format!("{MOUNT}/data/alone"), &json!({"data": {"number": number}}))
     };
     write(&cluster, 0).expect(200);
     others.iter().for_each(|node| cluster.kill(*node));
-    let asked = std::time::Instant::now();
+    let start = std::time::Instant::now();
     // The first write reaches the leader's log but gets no acknowledgements. The second arrives after the node has
     // detected the loss of quorum.
     for number in [1, 2] {
         write(&cluster, number).expect(503);
     }
-    eprintln!("cluster: a leader without quorum rejected two writes within {:?}", asked.elapsed());
+    eprintln!("cluster: a leader without quorum rejected two writes within {:?}", start.elapsed());
     cluster.restart(others[0]);
     cluster.wait("writes are accepted again", || (write(&cluster, 3).status == 200).then_some(()));
     let read = cluster.client(others[0]).get(&format!("{MOUNT}/data/alone")).expect(200).json();
@@ -331,30 +331,30 @@ fn full_disk_on_one_node_does_not_stop_the_others() {
     let token = cluster.join_token(0, &json!({}));
     cluster.join(full, &token).unwrap();
     cluster.settle();
-    let mut chance = Chance::announced("cluster, full disk");
-    for leads in [false, true] {
-        let name = format!("full-disk-of-{}", if leads { "leader" } else { "follower" });
-        let load = Load::new(&name, &mut chance);
-        pass_on(&cluster, |leader| (leader == full) == leads);
+    let mut rng = SeededRng::from_env("cluster, full disk");
+    for is_leader in [false, true] {
+        let name = format!("full-disk-of-{}", if is_leader { "leader" } else { "follower" });
+        let load = Load::new(&name, &mut rng);
+        step_down_until(&cluster, |leader| (leader == full) == is_leader);
         let targets = Targets::new(&cluster, &cluster.others(&[full]));
         let (mut run, ()) = load::run(&targets, &load, |watch| {
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
             cluster.disk(full).fill();
             // The node gives up leadership, and is not elected until it has space again.
             let (_, took) = cluster.await_leader(&cluster.others(&[full]));
-            if leads {
+            if is_leader {
                 eprintln!("cluster: new leader elected {took:?} after the leader's disk filled up");
             }
-            watch.progress(2 * ENOUGH);
+            watch.progress(2 * OPERATIONS_MIN);
             suite::rest(Duration::from_secs(1));
             assert_ne!(leader(&cluster), full);
             cluster.disk(full).clear(DISK_MIB);
             cluster.settle();
             targets.set(&cluster, &ALL);
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
         });
-        assert!(leads || run.troubled() == 0, "{:?}", run.troubles);
-        finish(&cluster, &mut run, &name);
+        assert!(is_leader || run.failure_count() == 0, "{:?}", run.failures);
+        check_history(&cluster, &mut run, &name);
     }
 }
 
@@ -364,14 +364,14 @@ fn a_follower_with_a_slow_disk_does_not_slow_writes() {
         return;
     }
     let mut cluster = Cluster::start(3);
-    let mut chance = Chance::announced("cluster, slow disk");
-    let load = Load::new("slow-disk", &mut chance);
+    let mut rng = SeededRng::from_env("cluster, slow disk");
+    let load = Load::new("slow-disk", &mut rng);
     let follower = cluster.others(&[leader(&cluster)])[0];
     // Requests to the slow node wait for its audit log, so it is checked separately.
     let targets = Targets::new(&cluster, &cluster.others(&[follower]));
     let (mut run, spans) = load::run(&targets, &load, |watch| {
         let span = || {
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
             let from = watch.now();
             suite::rest(SPAN);
             (from, watch.now())
@@ -382,11 +382,11 @@ fn a_follower_with_a_slow_disk_does_not_slow_writes() {
         cluster.restart(follower);
         cluster.settle();
         let after = span();
-        let asked = std::time::Instant::now();
+        let start = std::time::Instant::now();
         cluster.client(follower).get(&format!("{MOUNT}/config")).expect(200);
-        let took = asked.elapsed();
+        let took = start.elapsed();
         assert!(took >= FLUSH, "its disk is not slow: it answered in {took:?}");
-        cluster.agree(&ALL);
+        cluster.await_applied(&ALL);
         assert_ne!(leader(&cluster), follower);
         [before, after]
     });
@@ -395,8 +395,8 @@ fn a_follower_with_a_slow_disk_does_not_slow_writes() {
         "cluster: {before} writes in {SPAN:?} with three disks alike, {after} with one whose flushes take {FLUSH:?} more"
     );
     assert!(2 * after >= before, "{after} of {before}");
-    assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
-    finish(&cluster, &mut run, "slow-disk");
+    assert_eq!(run.failure_count(), 0, "{:?}", run.failures);
+    check_history(&cluster, &mut run, "slow-disk");
 }
 
 #[test]
@@ -413,10 +413,10 @@ fn a_leader_with_a_slow_disk_steps_down() {
     cluster.settle();
     // With the third node stopped, only the slow node can take over.
     cluster.stop(third);
-    pass_on(&cluster, |leader| leader == slow);
+    step_down_until(&cluster, |leader| leader == slow);
     cluster.restart(third);
-    let mut chance = Chance::announced("cluster, slow leader");
-    let load = Load::new("slow-leader", &mut chance);
+    let mut rng = SeededRng::from_env("cluster, slow leader");
+    let load = Load::new("slow-leader", &mut rng);
     let others = cluster.others(&[slow]);
     let (mut run, ()) = load::run(&Targets::new(&cluster, &others), &load, |watch| {
         let (_, took) = cluster.await_leader(&others);
@@ -424,17 +424,17 @@ fn a_leader_with_a_slow_disk_steps_down() {
             "cluster: new leader elected after {took:?} of writes with a leader whose flushes take {FLUSH:?} more"
         );
         assert!(took < SLOW_MAX, "{took:?}");
-        watch.progress(2 * ENOUGH);
+        watch.progress(2 * OPERATIONS_MIN);
         assert_ne!(leader(&cluster), slow, "the slow node must not regain leadership");
     });
-    let said = cluster.server(slow).stderr();
-    assert!(said.contains("the disk of this node is slower than those of the others"), "{said}");
-    finish(&cluster, &mut run, "slow-leader");
+    let stderr = cluster.server(slow).stderr();
+    assert!(stderr.contains("the disk of this node is slower than those of the others"), "{stderr}");
+    check_history(&cluster, &mut run, "slow-leader");
 }
 
 #[test]
 fn a_snapshot_that_was_cut_off_completes_and_leaves_no_files() {
-    let Some(mut cluster) = Cluster::apart_with(1, 1) else { return };
+    let Some(mut cluster) = Cluster::in_namespaces_with_spare(1, 1) else { return };
     let text = "x".repeat(1 << 20);
     let body = json!({"data": {"text": text}});
     // Write more than the log retains, so that the next node needs a snapshot.
@@ -463,8 +463,8 @@ fn a_snapshot_that_was_cut_off_completes_and_leaves_no_files() {
     cluster.settle();
     assert_eq!(cluster.leader_among(&[0, joiner]), Some(0));
     for number in [0, SNAPSHOT_MIB - 1] {
-        let answer = cluster.client(joiner).get(&format!("{MOUNT}/data/large{number}")).expect(200).json();
-        assert_eq!(answer["data"]["data"]["text"], json!(text));
+        let response = cluster.client(joiner).get(&format!("{MOUNT}/data/large{number}")).expect(200).json();
+        assert_eq!(response["data"]["data"]["text"], json!(text));
     }
     // The leader keeps its snapshot file for 30 seconds, in case another node needs it.
     for node in [0, joiner] {
@@ -477,10 +477,10 @@ fn a_snapshot_that_was_cut_off_completes_and_leaves_no_files() {
 }
 
 /// Steps down leaders until `is_wanted` accepts the current one.
-fn pass_on(cluster: &Cluster, right: impl Fn(usize) -> bool) {
+fn step_down_until(cluster: &Cluster, is_wanted: impl Fn(usize) -> bool) {
     cluster.wait("the wanted leader", || {
         let leader = leader(cluster);
-        if right(leader) {
+        if is_wanted(leader) {
             return Some(());
         }
         cluster.client(leader).call("PUT", "sys/step-down", None).expect(204);
@@ -490,19 +490,19 @@ fn pass_on(cluster: &Cluster, right: impl Fn(usize) -> bool) {
 
 #[test]
 fn slow_links_preserve_leadership_and_consistency() {
-    let Some(cluster) = Cluster::apart(3) else { return };
+    let Some(cluster) = Cluster::in_namespaces(3) else { return };
     if !ALL.into_iter().all(|node| cluster.network().delay(node, Duration::from_millis(15), Duration::from_millis(5))) {
         return;
     }
-    let mut chance = Chance::announced("cluster, slow");
-    let load = Load::new("slow", &mut chance);
+    let mut rng = SeededRng::from_env("cluster, slow");
+    let load = Load::new("slow", &mut rng);
     let (mut run, ()) = load::run(&Targets::new(&cluster, &ALL), &load, |watch| {
         let leader = leader(&cluster);
-        watch.progress(2 * ENOUGH);
+        watch.progress(2 * OPERATIONS_MIN);
         assert_eq!(cluster.leader_among(&ALL), Some(leader), "a slow link must not cause an election");
     });
-    assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
-    finish(&cluster, &mut run, "slow");
+    assert_eq!(run.failure_count(), 0, "{:?}", run.failures);
+    check_history(&cluster, &mut run, "slow");
 }
 
 /// A randomly injected fault.
@@ -531,47 +531,47 @@ const FAULTS: [Fault; 7] = [
 fn histories_are_linearizable_under_random_faults() {
     let histories = if suite::long() { 300 } else { 3 };
     let mut cluster = Cluster::start(3);
-    let mut chance = Chance::announced("cluster, chance");
+    let mut rng = SeededRng::from_env("cluster, chance");
     let (mut answered, mut unknown) = (0, 0);
     for round in 0..histories {
-        let faults = [0, 1].map(|_| FAULTS[chance.below(FAULTS.len() as u64) as usize]);
-        let load = Load { clients: 10, ..Load::new(&format!("chance{round}"), &mut chance) };
+        let faults = [0, 1].map(|_| FAULTS[rng.below(FAULTS.len() as u64) as usize]);
+        let load = Load { clients: 10, ..Load::new(&format!("chance{round}"), &mut rng) };
         let targets = Targets::new(&cluster, &ALL);
         let (mut run, ()) = load::run(&targets, &load, |watch| {
             for fault in faults {
-                watch.progress(ENOUGH + chance.below(ENOUGH));
-                hurt(&mut cluster, fault, Duration::from_millis(chance.below(2_000)));
+                watch.progress(OPERATIONS_MIN + rng.below(OPERATIONS_MIN));
+                inject_fault(&mut cluster, fault, Duration::from_millis(rng.below(2_000)));
             }
-            watch.progress(ENOUGH);
+            watch.progress(OPERATIONS_MIN);
         });
         eprintln!("cluster: history {round}, {faults:?}");
-        finish(&cluster, &mut run, &format!("chance{round}"));
+        check_history(&cluster, &mut run, &format!("chance{round}"));
         answered += run.succeeded();
-        unknown += run.troubled();
+        unknown += run.failure_count();
     }
     eprintln!("cluster: {histories} histories, {answered} operations succeeded, {unknown} had an unknown outcome");
 }
 
 /// Injects a fault, waits for `duration`, and restores the cluster.
-fn hurt(cluster: &mut Cluster, fault: Fault, lasting: Duration) {
+fn inject_fault(cluster: &mut Cluster, fault: Fault, duration: Duration) {
     let leader = leader(cluster);
     let follower = cluster.others(&[leader])[0];
     match fault {
         Fault::KillLeader | Fault::KillFollower => {
             let node = if fault == Fault::KillLeader { leader } else { follower };
             cluster.kill(node);
-            suite::rest(lasting);
+            suite::rest(duration);
             cluster.restart(node);
         }
         Fault::PauseLeader | Fault::PauseFollower => {
             let node = if fault == Fault::PauseLeader { leader } else { follower };
             cluster.pause(node);
-            suite::rest(lasting);
+            suite::rest(duration);
             cluster.resume(node);
         }
         Fault::StopLeader => {
             cluster.stop(leader);
-            suite::rest(lasting);
+            suite::rest(duration);
             cluster.restart(leader);
         }
         Fault::StepDown => {
@@ -591,16 +591,16 @@ fn leader(cluster: &Cluster) -> usize {
 }
 
 /// Reads back all written secrets from every node, then checks the history for linearizability.
-fn finish(cluster: &Cluster, run: &mut Run, name: &str) {
+fn check_history(cluster: &Cluster, run: &mut Run, name: &str) {
     cluster.settle();
-    run.look(cluster, &ALL);
-    run.judge(name, 2 * ENOUGH as usize);
+    run.read_final_state(cluster, &ALL);
+    run.check_history(name, 2 * OPERATIONS_MIN as usize);
 }
 
 /// Prints the median, 99th percentile, minimum and maximum of `times`.
-fn tell(what: &str, times: &mut [Duration]) {
+fn print_percentiles(what: &str, times: &mut [Duration]) {
     times.sort_unstable();
-    let at = |hundredths: usize| times[(times.len() * hundredths / 100).min(times.len() - 1)];
+    let at = |percentile: usize| times[(times.len() * percentile / 100).min(times.len() - 1)];
     eprintln!(
         "cluster: {what} after {:?} (median), {:?} (99 %), {:?} to {:?}, {} samples; targets: 0.4 s, 1 s, below 2 s",
         at(50),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
-use keyward_tests::suite::{self, Chance};
+use keyward_tests::suite::{self, SeededRng};
 use keyward_tests::uses::{self, PATH, URI, Uses, VALUE};
 use serde_json::{Value, json};
 
@@ -19,11 +19,11 @@ const ALL: [usize; 3] = [0, 1, 2];
 /// Default minimum number of uses to consume; overridden by `KEYWARD_USES`.
 const USES: u64 = 1_500;
 /// Maximum duration of the run.
-const LASTING_MAX: Duration = Duration::from_secs(300);
+const DURATION_MAX: Duration = Duration::from_secs(300);
 /// Minimum number of faults per run.
 const FAULTS_MIN: usize = 4;
 /// Uses to consume before and after each fault.
-const ENOUGH: u64 = 150;
+const USES_PER_STEP: u64 = 150;
 /// Time within which a connected node must reject a revoked grant.
 const REVOKED_MAX: Duration = Duration::from_millis(250);
 
@@ -52,40 +52,40 @@ const FAULTS: [Fault; 7] = [
 #[test]
 fn no_grant_is_used_more_often_than_it_allows() {
     let wanted = std::env::var("KEYWARD_USES").map_or(USES, |text| text.parse().unwrap());
-    let mut chance = Chance::announced("grants");
-    let apart = Cluster::apart(3);
+    let mut rng = SeededRng::from_env("grants");
+    let apart = Cluster::in_namespaces(3);
     let can_cut = apart.is_some();
     let mut cluster = apart.unwrap_or_else(|| Cluster::start(3));
     uses::write_secret(&mut cluster.client(0));
     let uses = Uses::new(&cluster, wanted);
     let began = Instant::now();
     let mut done = Vec::new();
-    uses.run(&mut chance, |chance| {
+    uses.run(&mut rng, |rng| {
         let faults = FAULTS.iter().filter(|fault| can_cut || !matches!(fault, Fault::CutLeader | Fault::DeafLeader));
         for fault in faults.cycle() {
-            uses.progress(ENOUGH.max(wanted / 100));
-            hurt(&mut cluster, &uses, *fault, Duration::from_millis(chance.below(1000)));
+            uses.progress(USES_PER_STEP.max(wanted / 100));
+            inject_fault(&mut cluster, &uses, *fault, Duration::from_millis(rng.below(1000)));
             done.push(*fault);
-            if done.len() >= FAULTS_MIN && (uses.taken() >= wanted || began.elapsed() > LASTING_MAX) {
+            if done.len() >= FAULTS_MIN && (uses.taken() >= wanted || began.elapsed() > DURATION_MAX) {
                 break;
             }
         }
-        uses.progress(ENOUGH);
+        uses.progress(USES_PER_STEP);
     });
-    let lasted = began.elapsed();
+    let elapsed = began.elapsed();
     let tally = uses.settle(&cluster);
-    eprintln!("grants: {tally}; {lasted:.0?} with {} faults: {done:?}", done.len());
+    eprintln!("grants: {tally}; {elapsed:.0?} with {} faults: {done:?}", done.len());
     assert!(tally.unanswered > 0, "no fault hit a use");
     assert_eq!(tally.doubled, 0, "a request consumed more than one use, or one that was not reported to its caller");
 }
 
 /// Injects a fault, waits for the other nodes to make progress and for `duration`, and restores the cluster.
-fn hurt(cluster: &mut Cluster, uses: &Uses, fault: Fault, lasting: Duration) {
+fn inject_fault(cluster: &mut Cluster, uses: &Uses, fault: Fault, duration: Duration) {
     let leader = cluster.await_leader(&cluster.awake()).0;
     let others = cluster.others(&[leader]);
     let last = || {
-        uses.progress(ENOUGH);
-        suite::rest(lasting);
+        uses.progress(USES_PER_STEP);
+        suite::rest(duration);
     };
     match fault {
         Fault::KillLeader | Fault::KillFollower => {
@@ -104,7 +104,7 @@ fn hurt(cluster: &mut Cluster, uses: &Uses, fault: Fault, lasting: Duration) {
         Fault::CutLeader | Fault::DeafLeader => {
             match fault {
                 Fault::CutLeader => cluster.network().isolate(leader),
-                _ => others.iter().for_each(|other| cluster.network().deafen(leader, *other)),
+                _ => others.iter().for_each(|other| cluster.network().drop_incoming(leader, *other)),
             }
             last();
             assert!(cluster.network().heal() > 0, "no packet was dropped");
@@ -125,12 +125,12 @@ fn grant(client: &mut Client, max_uses: &Value) -> Value {
 
 /// Uses a grant. Returns the secret value or the error code.
 fn read(client: &mut Client, grant: &Value, more: &[(&str, &str)]) -> String {
-    let fields = [&[("Keyward-Grant", grant["handle"].as_str().unwrap())], more].concat();
-    let answer = client.call_with("POST", "secrets/read", &fields, Some(&json!({"uri": URI})));
-    let (text, body) = (answer.text(), answer.json());
-    assert_eq!(answer.status == 200, text.contains(VALUE), "{text}");
-    let told = if answer.status == 200 { &body["data"]["password"] } else { &body["code"] };
-    told.as_str().unwrap_or_else(|| panic!("{}: {text}", answer.status)).to_owned()
+    let headers = [&[("Keyward-Grant", grant["handle"].as_str().unwrap())], more].concat();
+    let response = client.call_with("POST", "secrets/read", &headers, Some(&json!({"uri": URI})));
+    let (text, body) = (response.text(), response.json());
+    assert_eq!(response.status == 200, text.contains(VALUE), "{text}");
+    let result = if response.status == 200 { &body["data"]["password"] } else { &body["code"] };
+    result.as_str().unwrap_or_else(|| panic!("{}: {text}", response.status)).to_owned()
 }
 
 /// Returns the grant's use count as reported by the client's node.
@@ -146,8 +146,8 @@ fn use_counts_once_across_nodes_and_leader_changes() {
     uses::write_secret(&mut clients[0]);
     for first in ALL {
         let twice = grant(&mut clients[first], &json!(2));
-        let told = [0, 1, 2, 0, 1].map(|more| read(&mut clients[(first + more) % 3], &twice, &[]));
-        assert_eq!(told, [VALUE, VALUE, "GRANT_EXHAUSTED", "GRANT_EXHAUSTED", "GRANT_EXHAUSTED"]);
+        let result = [0, 1, 2, 0, 1].map(|more| read(&mut clients[(first + more) % 3], &twice, &[]));
+        assert_eq!(result, [VALUE, VALUE, "GRANT_EXHAUSTED", "GRANT_EXHAUSTED", "GRANT_EXHAUSTED"]);
     }
 
     let (leader, once, thrice) =
@@ -169,11 +169,11 @@ fn use_counts_once_across_nodes_and_leader_changes() {
         text.len()
     );
     let others = cluster.others(&[leader]);
-    let mut deaf = TcpStream::connect(&host).unwrap();
-    deaf.write_all(request.as_bytes()).unwrap();
+    let mut unread_stream = TcpStream::connect(&host).unwrap();
+    unread_stream.write_all(request.as_bytes()).unwrap();
     cluster.wait("the use is counted", || (uses_of(&mut clients[others[0]], &lost) == 1).then_some(()));
     cluster.kill(leader);
-    drop(deaf);
+    drop(unread_stream);
     cluster.await_leader(&others);
     for node in others {
         let client = &mut clients[node];
@@ -192,8 +192,8 @@ fn use_counts_once_across_nodes_and_leader_changes() {
 /// Creates a token with its own policy, which allows reading the secret.
 fn reader(client: &mut Client, name: &str, ttl: &str) -> String {
     permit(client, name, "read");
-    let made = client.post("auth/token/create", &json!({"policies": [name], "ttl": ttl})).expect(200).json();
-    made["auth"]["client_token"].as_str().unwrap().to_owned()
+    let created = client.post("auth/token/create", &json!({"policies": [name], "ttl": ttl})).expect(200).json();
+    created["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
 fn permit(client: &mut Client, name: &str, capability: &str) {
@@ -206,7 +206,7 @@ fn grant_revocation_applies_on_every_node() {
     let cluster = Cluster::start(3);
     let mut root = ALL.map(|node| cluster.client(node));
     uses::write_secret(&mut root[0]);
-    revoked(&cluster, &mut root);
+    check_revocation(&cluster, &mut root);
 
     // Change a policy while grants are outstanding. A grant presented afterwards, on any node, is revoked permanently.
     let token = reader(&mut root[0], "app", "1h");
@@ -222,8 +222,8 @@ fn grant_revocation_applies_on_every_node() {
     }
     permit(&mut root[1], "app", "list");
     for (at, grant) in grants.iter().enumerate() {
-        let told = [0, 1, 2].map(|more| read(&mut clients[(at + more) % 3], grant, &[]));
-        assert_eq!(told, ["ACCESS_DENIED", "GRANT_REVOKED", "GRANT_REVOKED"], "grant {at}");
+        let result = [0, 1, 2].map(|more| read(&mut clients[(at + more) % 3], grant, &[]));
+        assert_eq!(result, ["ACCESS_DENIED", "GRANT_REVOKED", "GRANT_REVOKED"], "grant {at}");
     }
     permit(&mut root[2], "app", "read");
     for (at, grant) in grants.iter().enumerate() {
@@ -234,14 +234,14 @@ fn grant_revocation_applies_on_every_node() {
 /// Revokes grants on each node in turn while the others use them continuously. A use that starts after the revocation
 /// is acknowledged must be rejected. Also measures how long the revocation takes to apply, for consistent and for stale
 /// reads.
-fn revoked(cluster: &Cluster, root: &mut [Client; 3]) {
+fn check_revocation(cluster: &Cluster, root: &mut [Client; 3]) {
     let (mut times, mut stale_times) = (Vec::new(), Vec::new());
     for (round, max) in [Value::Null, json!(10_000), Value::Null].into_iter().enumerate() {
         for revoker in ALL {
             let grant = grant(&mut root[revoker], &max);
             let stale: &[_] = if round == 2 { &[("X-Keyward-Consistency", "stale")] } else { &[] };
             let using = AtomicU32::new(0);
-            let (asked, acknowledged, ends) = std::thread::scope(|scope| {
+            let (requested, acknowledged, ends) = std::thread::scope(|scope| {
                 let users: Vec<_> = cluster
                     .others(&[revoker])
                     .into_iter()
@@ -258,8 +258,8 @@ fn revoked(cluster: &Cluster, root: &mut [Client; 3]) {
                                     }
                                     // A stale read may predate the grant.
                                     "GRANT_NOT_FOUND" if last.is_none() && !stale.is_empty() => {}
-                                    told => {
-                                        assert_eq!(told, "GRANT_REVOKED", "node {node}");
+                                    result => {
+                                        assert_eq!(result, "GRANT_REVOKED", "node {node}");
                                         return (last.unwrap(), Instant::now());
                                     }
                                 }
@@ -268,16 +268,16 @@ fn revoked(cluster: &Cluster, root: &mut [Client; 3]) {
                     })
                     .collect();
                 cluster.wait("both use it", || (using.load(Ordering::Relaxed) == 2).then_some(()));
-                let asked = Instant::now();
+                let requested = Instant::now();
                 root[revoker].delete(&format!("grants/{}", grant["grant_id"].as_str().unwrap())).expect(204);
                 let acknowledged = Instant::now();
                 let ends: Vec<_> = users.into_iter().map(|user| user.join().unwrap()).collect();
-                (asked, acknowledged, ends)
+                (requested, acknowledged, ends)
             });
             for (last, refused) in ends {
                 if stale.is_empty() {
                     assert!(last < acknowledged, "a use that began after the revocation disclosed the value");
-                    times.push(refused - asked);
+                    times.push(refused - requested);
                 } else {
                     stale_times.push(refused.saturating_duration_since(acknowledged));
                 }
@@ -305,8 +305,8 @@ fn a_grant_does_not_outlive_its_token() {
     let bare = grant(&mut clients[0], &Value::Null);
     root[1].post("auth/token/revoke", &json!({"token": token})).expect(204);
     for client in &mut clients {
-        let fields = [("Keyward-Grant", bare["handle"].as_str().unwrap())];
-        let refused = client.call_with("POST", "secrets/read", &fields, Some(&json!({"uri": URI})));
+        let headers = [("Keyward-Grant", bare["handle"].as_str().unwrap())];
+        let refused = client.call_with("POST", "secrets/read", &headers, Some(&json!({"uri": URI})));
         assert!([401, 403].contains(&refused.status) && !refused.text().contains(VALUE), "{}", refused.text());
     }
     for client in &mut root {
@@ -317,8 +317,8 @@ fn a_grant_does_not_outlive_its_token() {
     let mut log_in = |ttl: &str| {
         let user = json!({"password": "right", "token_policies": ["app"], "token_ttl": ttl, "token_max_ttl": ttl});
         root[0].post("auth/userpass/users/ann", &user).expect(204);
-        let made = root[0].without_token().post("auth/userpass/login/ann", &json!({"password": "right"})).expect(200);
-        made.json()["auth"]["client_token"].as_str().unwrap().to_owned()
+        let created = root[0].without_token().post("auth/userpass/login/ann", &json!({"password": "right"})).expect(200);
+        created.json()["auth"]["client_token"].as_str().unwrap().to_owned()
     };
     let (long, short) = (log_in("1h"), log_in("3s"));
     let mut clients = ALL.map(|node| cluster.client(node).with_token(&long));

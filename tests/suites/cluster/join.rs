@@ -11,13 +11,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::load::{self, Load, Targets};
 use keyward_tests::server::Server;
-use keyward_tests::suite::{self, Chance};
+use keyward_tests::suite::{self, SeededRng};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 /// Asserts the number of members, and that every running node serves a write and a read.
 #[track_caller]
-fn assert_whole(cluster: &Cluster, members: usize) {
+fn assert_healthy(cluster: &Cluster, members: usize) {
     cluster.settle();
     let listed = cluster.members(cluster.await_leader(&cluster.awake()).0).unwrap();
     assert_eq!(listed.len(), members, "{listed:?}");
@@ -36,7 +36,7 @@ fn rejects_invalid_join_tokens() {
     let short = cluster.join_token(0, &json!({"ttl": "1s"}));
     let named = cluster.join_token(0, &json!({"name": "somebody-else"}));
     suite::rest(Duration::from_millis(1500));
-    let forged = |part| Text::of(&good).with(part);
+    let forged = |part| DecodedToken::decode(&good).corrupt(part);
     for (name, token) in [
         ("no token at all", "root".to_owned()),
         ("an empty one", String::new()),
@@ -53,10 +53,10 @@ fn rejects_invalid_join_tokens() {
         ("one for a node of another name", named),
     ] {
         let node = cluster.add();
-        let said = cluster.join(node, &token).expect_err(name);
-        eprintln!("join: {name}: {}", last_line(&said));
-        assert!(!said.contains("panicked"), "{name}: {said}");
-        assert!(token.len() < 20 || !said.contains(&token), "{name}: the node printed the token: {said}");
+        let output = cluster.join(node, &token).expect_err(name);
+        eprintln!("join: {name}: {}", last_line(&output));
+        assert!(!output.contains("panicked"), "{name}: {output}");
+        assert!(token.len() < 20 || !output.contains(&token), "{name}: the node printed the token: {output}");
         assert_eq!(cluster.members(0).unwrap().len(), 1, "{name}");
         cluster.nodes.pop();
         std::fs::remove_dir_all(cluster.folder().join(format!("node{node}"))).unwrap();
@@ -66,10 +66,10 @@ fn rejects_invalid_join_tokens() {
     cluster.join(second, &good).unwrap();
     cluster.settle();
     let third = cluster.add();
-    let said = cluster.join(third, &good).expect_err("a token that was used");
-    eprintln!("join: a token that was used: {}", last_line(&said));
+    let output = cluster.join(third, &good).expect_err("a token that was used");
+    eprintln!("join: a token that was used: {}", last_line(&output));
     cluster.nodes.pop();
-    assert_whole(&cluster, 2);
+    assert_healthy(&cluster, 2);
 }
 
 #[test]
@@ -78,8 +78,8 @@ fn warns_about_join_token_with_a_loopback_address() {
     let warnings = |cluster: &Cluster| {
         cluster.client(0).post("sys/cluster/join-token", &json!({})).expect(200).json()["warnings"].to_string()
     };
-    let said = warnings(&cluster);
-    assert!(said.contains("127.") && said.contains("--listen HOST:8200"), "{said}");
+    let output = warnings(&cluster);
+    assert!(output.contains("127.") && output.contains("--listen HOST:8200"), "{output}");
     cluster.stop(0);
     cluster.nodes[0].configure(|table| {
         let table = table["cluster"].as_table_mut().unwrap();
@@ -96,8 +96,8 @@ fn new_node_logs_its_promotion_to_voter() {
     let votes = |node| cluster.server(node).stderr().contains("this node votes now");
     cluster.wait("the node logs that it is a voter", || votes(1).then_some(()));
     assert!(!votes(0), "the first node was always a voter");
-    let said = cluster.server(0).stderr();
-    assert!(said.contains("let `node1` vote"), "{said}");
+    let output = cluster.server(0).stderr();
+    assert!(output.contains("let `node1` vote"), "{output}");
 }
 
 #[test]
@@ -111,36 +111,36 @@ fn node_with_existing_state_cannot_join() {
         server.initialise();
         assert!(server.stop().success());
     }
-    let said = cluster.join(node, &token).expect_err("a data directory with existing state");
-    eprintln!("join: a data directory with existing state: {}", last_line(&said));
+    let output = cluster.join(node, &token).expect_err("a data directory with existing state");
+    eprintln!("join: a data directory with existing state: {}", last_line(&output));
     // The standalone server is intact.
     let mut server = Server::durable(&cluster.nodes[node].data);
     assert_eq!(server.seal_status()["sealed"], json!(false));
     assert!(server.stop().success());
     cluster.nodes.pop();
-    assert_whole(&cluster, 1);
+    assert_healthy(&cluster, 1);
 }
 
 #[test]
 fn removed_member_exits_and_cannot_restart() {
     let mut cluster = Cluster::start(3);
-    let gone = cluster.others(&[cluster.await_leader(&[0, 1, 2]).0])[0];
-    let listed = cluster.members(gone).unwrap();
-    let is_gone = |member: &&Value| member["api_address"] == cluster.nodes[gone].address;
-    let id = listed.iter().find(is_gone).unwrap()["id"].as_str().unwrap().to_owned();
-    let rest = cluster.others(&[gone]);
+    let removed = cluster.others(&[cluster.await_leader(&[0, 1, 2]).0])[0];
+    let listed = cluster.members(removed).unwrap();
+    let is_removed = |member: &&Value| member["api_address"] == cluster.nodes[removed].address;
+    let id = listed.iter().find(is_removed).unwrap()["id"].as_str().unwrap().to_owned();
+    let rest = cluster.others(&[removed]);
     cluster.client(rest[0]).delete(&format!("sys/cluster/members/{id}")).expect(204);
     cluster.wait("two members", || (cluster.members(rest[0])?.len() == 2).then_some(()));
     // The removed node no longer receives writes, so it must stop serving.
     cluster.client(rest[0]).put("secret/data/after", &json!({"data": {"x": 1}})).expect(200);
-    let said = cluster.await_end(gone);
-    assert!(said.contains("was removed from the cluster"), "{said}");
-    let said = match cluster.try_restart(gone) {
-        Err(said) => said,
-        Ok(()) => cluster.await_end(gone),
+    let output = cluster.await_exit(removed);
+    assert!(output.contains("was removed from the cluster"), "{output}");
+    let output = match cluster.try_restart(removed) {
+        Err(output) => output,
+        Ok(()) => cluster.await_exit(removed),
     };
-    assert!(said.contains("was removed from the cluster"), "{said}");
-    assert_whole(&cluster, 2);
+    assert!(output.contains("was removed from the cluster"), "{output}");
+    assert_healthy(&cluster, 2);
 }
 
 #[test]
@@ -162,12 +162,12 @@ fn rejects_concurrent_removal_that_would_lose_quorum() {
         move || client.delete(&path)
     };
     let (remove_second, remove_third) = (remove(second), remove(third));
-    let answers = std::thread::scope(|scope| {
+    let responses = std::thread::scope(|scope| {
         [scope.spawn(remove_second), scope.spawn(remove_third)].map(|removal| removal.join().unwrap())
     });
-    let mut statuses = answers.each_ref().map(|answer| answer.status);
+    let mut statuses = responses.each_ref().map(|response| response.status);
     statuses.sort_unstable();
-    assert_eq!(statuses, [204, 400], "{:?}", answers.map(|answer| answer.text()));
+    assert_eq!(statuses, [204, 400], "{:?}", responses.map(|response| response.text()));
     cluster.wait("three members", || (cluster.members(leader)?.len() == 3).then_some(()));
     cluster.client(leader).put("secret/data/after", &json!({"data": {"x": 1}})).expect(200);
 }
@@ -175,58 +175,58 @@ fn rejects_concurrent_removal_that_would_lose_quorum() {
 #[test]
 fn cloned_member_does_not_add_a_vote() {
     let mut cluster = Cluster::start(3);
-    let mut chance = Chance::announced("join, copy");
+    let mut rng = SeededRng::from_env("join, copy");
     let leader = cluster.await_leader(&[0, 1, 2]).0;
     let original = cluster.others(&[leader])[0];
     cluster.stop(original);
     let copy = cluster.add();
-    copy_folder(&cluster.nodes[original].data, &cluster.nodes[copy].data);
+    copy_dir(&cluster.nodes[original].data, &cluster.nodes[copy].data);
     cluster.restart(original);
     cluster.settle();
     // The copy detects that the original has restarted since it was copied, whichever node is leader.
     let refused = |cluster: &Cluster, copy: usize| {
         cluster.wait("the duplicate logs why it exits", || {
-            let said = cluster.server(copy).stderr();
-            said.contains("only the last one that was started is the node").then_some(())
+            let output = cluster.server(copy).stderr();
+            output.contains("only the last one that was started is the node").then_some(())
         });
     };
-    let load = Load::new("copy", &mut chance);
+    let load = Load::new("copy", &mut rng);
     let targets = Targets::new(&cluster, &[0, 1, 2]);
     let (mut run, ()) = load::run(&targets, &load, |watch| {
         watch.progress(100);
         cluster.restart(copy);
         refused(&cluster, copy);
-        drop(cluster.await_end(copy));
+        drop(cluster.await_exit(copy));
         watch.progress(100);
         cluster.kill(leader);
         let left = cluster.others(&[leader, copy]);
         // This includes the case where the original is the leader.
         for wanted in left.iter().copied().filter(|node| *node != original).chain([original]) {
-            let leads = cluster.await_leader(&left).0;
-            if leads != wanted {
-                cluster.client(leads).call("PUT", "sys/step-down", None).expect(204);
+            let current_leader = cluster.await_leader(&left).0;
+            if current_leader != wanted {
+                cluster.client(current_leader).call("PUT", "sys/step-down", None).expect(204);
                 cluster.await_leader(&[wanted]);
             }
             cluster.restart(copy);
             refused(&cluster, copy);
-            drop(cluster.await_end(copy));
+            drop(cluster.await_exit(copy));
         }
         cluster.restart(leader);
     });
     cluster.settle();
-    run.look(&cluster, &[0, 1, 2]);
-    run.judge("copy", 200);
+    run.read_final_state(&cluster, &[0, 1, 2]);
+    run.check_history("copy", 200);
 
-    assert_whole(&cluster, 3);
+    assert_healthy(&cluster, 3);
 
     // A copy of a running node replaces the original, which exits. The other nodes keep serving.
     let number = cluster.add();
     cluster.pause(original);
-    copy_folder(&cluster.nodes[original].data, &cluster.nodes[number].data);
+    copy_dir(&cluster.nodes[original].data, &cluster.nodes[number].data);
     cluster.resume(original);
     cluster.restart(number);
     refused(&cluster, original);
-    drop(cluster.await_end(original));
+    drop(cluster.await_exit(original));
     cluster.kill(number);
     let leader = cluster.await_leader(&cluster.others(&[original, number])).0;
     cluster.client(leader).put("secret/data/after", &json!({"data": {"x": 1}})).expect(200);
@@ -235,8 +235,8 @@ fn cloned_member_does_not_add_a_vote() {
 #[test]
 fn garbage_on_the_node_port_is_harmless() {
     let cluster = Cluster::start(2);
-    let mut chance = Chance::announced("join, rubbish");
-    let mut rubbish = |length: usize| -> Vec<u8> { (0..length).map(|_| chance.word() as u8).collect() };
+    let mut rng = SeededRng::from_env("join, rubbish");
+    let mut garbage = |length: usize| -> Vec<u8> { (0..length).map(|_| rng.next_u64() as u8).collect() };
     // Empty input, a truncated TLS record, HTTP, zeros and random bytes.
     let mut inputs = vec![
         Vec::new(),
@@ -245,7 +245,7 @@ fn garbage_on_the_node_port_is_harmless() {
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
         vec![0; 1 << 20],
     ];
-    inputs.extend([1, 5, 100, 10_000, 100_000].map(&mut rubbish));
+    inputs.extend([1, 5, 100, 10_000, 100_000].map(&mut garbage));
     let mut silent = Vec::new();
     for node in [0, 1] {
         for input in &inputs {
@@ -253,16 +253,16 @@ fn garbage_on_the_node_port_is_harmless() {
             stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
             // The node may close the connection before all is written, which is fine.
             stream.write_all(input).ok();
-            let mut answer = Vec::new();
-            stream.read_to_end(&mut answer).ok();
-            assert!(answer.len() < 4096, "{} bytes in response to garbage", answer.len());
+            let mut response = Vec::new();
+            stream.read_to_end(&mut response).ok();
+            assert!(response.len() < 4096, "{} bytes in response to garbage", response.len());
         }
         // Also open idle connections.
         for _ in 0..200 {
             silent.push(TcpStream::connect(&cluster.nodes[node].node_address).unwrap());
         }
     }
-    assert_whole(&cluster, 2);
+    assert_healthy(&cluster, 2);
     drop(silent);
     for node in [0, 1] {
         let log = cluster.server(node).stderr();
@@ -281,13 +281,13 @@ enum Part {
 }
 
 /// A decoded join token. Decoding needs no key.
-struct Text {
+struct DecodedToken {
     prefix: String,
     content: Vec<u8>,
 }
 
-impl Text {
-    fn of(token: &str) -> Self {
+impl DecodedToken {
+    fn decode(token: &str) -> Self {
         let (prefix, body) = token.split_once('.').unwrap();
         let mut content = URL_SAFE_NO_PAD.decode(body).unwrap();
         content.truncate(content.len() - 4);
@@ -295,7 +295,7 @@ impl Text {
     }
 
     /// Returns the token with one bit of `part` flipped and the checksum recomputed.
-    fn with(mut self, part: Part) -> String {
+    fn corrupt(mut self, part: Part) -> String {
         // Layout: cluster id, CA, address count, length-prefixed addresses, token id, secret.
         let mut after_addresses = 49;
         for _ in 0..self.content[48] {
@@ -314,11 +314,11 @@ impl Text {
     }
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").args([from, to]).status().unwrap();
     assert!(copied.success(), "cp of {}", from.display());
 }
 
-fn last_line(said: &str) -> &str {
-    said.trim_end().lines().last().unwrap_or_default()
+fn last_line(output: &str) -> &str {
+    output.trim_end().lines().last().unwrap_or_default()
 }

@@ -25,22 +25,22 @@ fn three_pods_form_a_cluster_and_survive_address_and_volume_loss() {
         until("an uninitialised pod is live", || pods.passes(pod, "startupProbe") && pods.passes(pod, "livenessProbe"));
         assert!(!pods.passes(pod, "readinessProbe"));
     }
-    refuses_init(&pods, 0, 503, "does not answer");
+    assert_init_rejected(&pods, 0, 503, "does not answer");
     // The third name resolves to the second pod, as with a stale DNS cache after an address is reused.
     pods.publish(&[(0, 0), (1, 1), (2, 1)]);
-    refuses_init(&pods, 0, 503, "leads to another node");
+    assert_init_rejected(&pods, 0, 503, "leads to another node");
     pods.publish_all();
 
-    let answers = std::thread::scope(|scope| {
+    let responses = std::thread::scope(|scope| {
         let pods = &pods;
         [2, 1, 0, 1, 2]
             .map(|pod| scope.spawn(move || call(pods, pod, Method::PUT, "sys/init", "", &json!({}))))
-            .map(|asking| asking.join().unwrap())
+            .map(|thread| thread.join().unwrap())
     });
-    let roots: Vec<_> = answers.iter().filter_map(|(_, answer)| answer["root_token"].as_str()).collect();
-    let [root] = roots[..] else { panic!("not initialised once: {answers:?}") };
-    let first = whole(&pods, root, &[]);
-    PODS.into_iter().for_each(|pod| refuses_init(&pods, pod, 400, "already initialized"));
+    let roots: Vec<_> = responses.iter().filter_map(|(_, response)| response["root_token"].as_str()).collect();
+    let [root] = roots[..] else { panic!("not initialised once: {responses:?}") };
+    let first = await_healthy(&pods, root, &[]);
+    PODS.into_iter().for_each(|pod| assert_init_rejected(&pods, pod, 400, "already initialized"));
     succeeds(&pods.exec(1, root, &["secrets", "enable", "-path=secret", "kv-v2"]));
     succeeds(&pods.exec(2, root, &["kv", "put", "secret/app", "word=one"]));
     let ca = succeeds(&pods.exec(0, "", &["print", "ca"]));
@@ -51,7 +51,7 @@ fn three_pods_form_a_cluster_and_survive_address_and_volume_loss() {
     pods.start(leader);
     until("it starts while its name resolves to the old address", || pods.passes(leader, "startupProbe"));
     pods.publish_all();
-    assert_eq!(whole(&pods, root, &[]), first, "the pod keeps its member id");
+    assert_eq!(await_healthy(&pods, root, &[]), first, "the pod keeps its member id");
 
     // A rolling update.
     for pod in [2, 1, 0] {
@@ -62,13 +62,13 @@ fn three_pods_form_a_cluster_and_survive_address_and_volume_loss() {
         }
         pods.start(pod);
         if pod == 0 {
-            waits_for(&pods, 0, "is a member of a cluster");
-            refuses_init(&pods, 0, 400, "already initialized");
+            await_waiting_reason(&pods, 0, "is a member of a cluster");
+            assert_init_rejected(&pods, 0, 400, "already initialized");
         }
         pods.publish_all();
         until("the pod is ready", || pods.passes(pod, "readinessProbe"));
     }
-    assert_eq!(whole(&pods, root, &first[..1])[1..], first[1..], "the empty pod replaced the lost member");
+    assert_eq!(await_healthy(&pods, root, &first[..1])[1..], first[1..], "the empty pod replaced the lost member");
     read_through_the_service(&pods, &ca, root);
     // The audit log of a joined node began while it was waiting to join.
     succeeds(&pods.exec(0, root, &["audit", "verify", "/var/lib/keyward/data/audit"]));
@@ -84,12 +84,12 @@ fn sealed_pods_are_reachable_and_a_wrong_cluster_secret_is_rejected() {
     pods.configure = |text| text.replace("[seal]\n", "[seal]\nkind = \"shamir\"\npeer_unseal = true\n");
     PODS.into_iter().for_each(|pod| pods.start(pod));
     pods.publish_all();
-    waits_for(&pods, 1, "run `keyward operator init`");
-    let made = pods.exec(1, "", &["operator", "init", "-key-shares=1", "-key-threshold=1", "-format=json"]);
-    let made: Value = serde_json::from_str(&succeeds(&made)).unwrap();
-    let (root, share) = (made["root_token"].as_str().unwrap(), json!({ "key": made["keys"][0] }));
-    waits_for(&pods, 0, "unseal its members");
-    refuses_init(&pods, 0, 400, "already initialized");
+    await_waiting_reason(&pods, 1, "run `keyward operator init`");
+    let init = pods.exec(1, "", &["operator", "init", "-key-shares=1", "-key-threshold=1", "-format=json"]);
+    let init: Value = serde_json::from_str(&succeeds(&init)).unwrap();
+    let (root, share) = (init["root_token"].as_str().unwrap(), json!({ "key": init["keys"][0] }));
+    await_waiting_reason(&pods, 0, "unseal its members");
+    assert_init_rejected(&pods, 0, 400, "already initialized");
     assert!(pods.passes(1, "livenessProbe") && !pods.passes(1, "readinessProbe"));
 
     // A pod with a listed peer name but a different cluster secret.
@@ -99,15 +99,15 @@ fn sealed_pods_are_reachable_and_a_wrong_cluster_secret_is_rejected() {
     pods.publish_all();
     assert_eq!(call(&pods, 1, Method::PUT, "sys/unseal", "", &share).1["sealed"], false);
     until("the leader tried", || pods.log(1).contains("does not have the same cluster.secret_file"));
-    waits_for(&pods, 2, "does not have the same cluster.secret_file");
-    refuses_init(&pods, 2, 503, "does not have the same cluster.secret_file");
+    await_waiting_reason(&pods, 2, "does not have the same cluster.secret_file");
+    assert_init_rejected(&pods, 2, 503, "does not have the same cluster.secret_file");
     until("a member unseals the new one", || pods.passes(0, "readinessProbe"));
     assert_eq!(list(&get(&pods, 1, "sys/cluster/members", root)["data"]["members"]).count(), 2);
     pods.delete(2);
     pods.secret[1].1 = key(2);
     pods.start(2);
     pods.publish_all();
-    whole(&pods, root, &[]);
+    await_healthy(&pods, root, &[]);
 
     assert_eq!(sealed_since(&pods, 0), 0);
     let now = || get(&pods, 0, "sys/health", "")["server_time_utc"].as_i64().unwrap();
@@ -115,8 +115,8 @@ fn sealed_pods_are_reachable_and_a_wrong_cluster_secret_is_rejected() {
     succeeds(&pods.exec(0, root, &["operator", "seal"]));
     let since = sealed_since(&pods, 0);
     assert!((before..=now()).contains(&since), "{since}");
-    let told = keyward_model::Timestamp(0).plus_seconds(since).rfc3339();
-    assert!(String::from_utf8_lossy(&pods.exec(0, "", &["status"]).stdout).contains(&told));
+    let reported = keyward_model::Timestamp(0).plus_seconds(since).rfc3339();
+    assert!(String::from_utf8_lossy(&pods.exec(0, "", &["status"]).stdout).contains(&reported));
     assert!(pods.passes(0, "livenessProbe") && !pods.passes(0, "readinessProbe"));
     assert!(call(&pods, 0, Method::PUT, "sys/unseal", "", &share).1["keyward_sealed_since"].is_null());
     until("it is ready again", || pods.passes(0, "readinessProbe"));
@@ -127,9 +127,9 @@ fn recovers_from_one_volume_or_a_backup() {
     let Some(mut pods) = Kubelet::new() else { return };
     PODS.into_iter().for_each(|pod| pods.start(pod));
     pods.publish_all();
-    waits_for(&pods, 0, "run `keyward operator init`");
+    await_waiting_reason(&pods, 0, "run `keyward operator init`");
     let root = &succeeds(&pods.exec(0, "", &["operator", "init", "-field=root_token"])).trim().to_owned();
-    let first = whole(&pods, root, &[]);
+    let first = await_healthy(&pods, root, &[]);
     let backup = pods.http.get(url(&pods, 0, "sys/storage/raft/snapshot")).header("X-Vault-Token", root).send();
     let backup = backup.unwrap().error_for_status().unwrap().bytes().unwrap();
     let restore =
@@ -141,24 +141,24 @@ fn recovers_from_one_volume_or_a_backup() {
         pods.start(pod);
     }
     pods.publish_all();
-    waits_for(&pods, 0, "keyward operator recover");
-    refuses_init(&pods, 0, 400, "already initialized");
+    await_waiting_reason(&pods, 0, "keyward operator recover");
+    assert_init_rejected(&pods, 0, 400, "already initialized");
     assert!(restore(&pods, 0).text().unwrap().contains("already initialized"));
     pods.delete(2);
     pods.publish(&[(0, 0), (1, 1)]);
-    refuses_init(&pods, 0, 503, "does not answer");
+    assert_init_rejected(&pods, 0, 503, "does not answer");
     pods.publish(&[]);
     let recover = ["keyward", "operator", "recover", "--data=/var/lib/keyward/data", "--force", "--yes"];
     succeeds(&pods.run_instead(2, &recover));
     pods.start(2);
     pods.publish_all();
-    assert_eq!(whole(&pods, root, &first[..2])[2], first[2]);
+    assert_eq!(await_healthy(&pods, root, &first[..2])[2], first[2]);
 
     drop(pods);
     let Some(mut pods) = Kubelet::new() else { return };
     PODS.into_iter().for_each(|pod| pods.start(pod));
     pods.publish_all();
-    waits_for(&pods, 1, "all peers are empty");
+    await_waiting_reason(&pods, 1, "all peers are empty");
     restore(&pods, 1).error_for_status().unwrap();
     PODS.into_iter().for_each(|pod| until("the pod is ready", || pods.passes(pod, "readinessProbe")));
     assert_eq!(get(&pods, 0, "auth/token/lookup-self", root)["data"]["policies"], json!(["root"]));
@@ -166,14 +166,14 @@ fn recovers_from_one_volume_or_a_backup() {
 
 /// Waits until all pods are ready voters of one cluster and none of `lost` is a member. Returns the member ids in pod
 /// order.
-fn whole(pods: &Kubelet, root: &str, lost: &[Value]) -> Vec<Value> {
+fn await_healthy(pods: &Kubelet, root: &str, lost: &[Value]) -> Vec<Value> {
     let mut members = Vec::new();
     until("three pods vote", || {
-        let told = get(pods, 1, "sys/cluster/members", root);
-        members = list(&told["data"]["members"]).cloned().collect();
+        let reported = get(pods, 1, "sys/cluster/members", root);
+        members = list(&reported["data"]["members"]).cloned().collect();
         members.len() == 3
             && members.iter().all(|member| member["role"] == "voter" && !lost.contains(&member["id"]))
-            && told["data"]["can_be_lost"] == 1
+            && reported["data"]["can_be_lost"] == 1
             && PODS.iter().all(|pod| pods.passes(*pod, "readinessProbe"))
     });
     let ids = PODS.map(|pod| get(pods, pod, "sys/health", "")["cluster_id"].clone());
@@ -202,27 +202,27 @@ fn sealed_since(pods: &Kubelet, pod: usize) -> i64 {
     page.lines().find_map(|line| line.strip_prefix("keyward_sealed_since_seconds ")).unwrap().parse().unwrap()
 }
 
-fn refuses_init(pods: &Kubelet, pod: usize, status: u16, why: &str) {
+fn assert_init_rejected(pods: &Kubelet, pod: usize, status: u16, message: &str) {
     let by_shares = get(pods, pod, "sys/seal-status", "")["type"] == "shamir";
     let body = if by_shares { json!({ "secret_shares": 1, "secret_threshold": 1 }) } else { json!({}) };
-    let answer = call(pods, pod, Method::PUT, "sys/init", "", &body);
-    assert!(answer.0 == status && answer.1.to_string().contains(why), "{answer:?}");
+    let response = call(pods, pod, Method::PUT, "sys/init", "", &body);
+    assert!(response.0 == status && response.1.to_string().contains(message), "{response:?}");
 }
 
-fn waits_for(pods: &Kubelet, pod: usize, what: &str) {
+fn await_waiting_reason(pods: &Kubelet, pod: usize, what: &str) {
     until(what, || {
-        get(pods, pod, "sys/seal-status", "")["keyward_waiting"].as_str().is_some_and(|told| told.contains(what))
+        get(pods, pod, "sys/seal-status", "")["keyward_waiting"].as_str().is_some_and(|reported| reported.contains(what))
     });
 }
 
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let look = || {
-        is_so().then_some(()).or_else(|| {
+fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let poll = || {
+        condition().then_some(()).or_else(|| {
             suite::rest(Duration::from_millis(100)); // each poll costs a TLS handshake
             None
         })
     };
-    eprintln!("{what}: after {:.1?}", suite::wait_for(what, Duration::from_secs(90), look).1);
+    eprintln!("{what}: after {:.1?}", suite::wait_for(what, Duration::from_secs(90), poll).1);
 }
 
 fn url(pods: &Kubelet, pod: usize, path: &str) -> String {
@@ -236,8 +236,8 @@ fn get(pods: &Kubelet, pod: usize, path: &str, token: &str) -> Value {
 /// Returns the status and body. The status is 0 if the pod does not respond.
 fn call(pods: &Kubelet, pod: usize, method: Method, path: &str, token: &str, body: &Value) -> (u16, Value) {
     let request = pods.http.request(method, url(pods, pod, path)).header("X-Vault-Token", token);
-    let answer = if body.is_null() { request } else { request.json(body) }.send();
-    answer.map_or((0, Value::Null), |answer| (answer.status().as_u16(), answer.json().unwrap_or_default()))
+    let response = if body.is_null() { request } else { request.json(body) }.send();
+    response.map_or((0, Value::Null), |response| (response.status().as_u16(), response.json().unwrap_or_default()))
 }
 
 fn succeeds(output: &Output) -> String {

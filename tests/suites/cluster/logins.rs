@@ -8,9 +8,9 @@ use keyward_tests::cluster::Cluster;
 use serde_json::json;
 
 /// Number of successful logins required, per client and after the kill where the leader is killed.
-const ENOUGH: usize = 5;
+const LOGINS_MIN: usize = 5;
 /// Timeout for a login while there is no leader.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts three nodes and creates a user. Returns the cluster and the leader's index.
 fn with_a_user() -> (Cluster, usize) {
@@ -22,19 +22,19 @@ fn with_a_user() -> (Cluster, usize) {
     (cluster, leader)
 }
 
-fn log_in(at: &mut Client, password: &str) -> std::io::Result<(u16, String)> {
-    let answer = at.try_call("POST", "auth/userpass/login/ann", &[], Some(&json!({ "password": password })))?;
-    let token = if answer.status == 200 { answer.json()["auth"]["client_token"].clone() } else { json!("") };
-    Ok((answer.status, token.as_str().unwrap_or_default().to_owned()))
+fn log_in(client: &mut Client, password: &str) -> std::io::Result<(u16, String)> {
+    let response = client.try_call("POST", "auth/userpass/login/ann", &[], Some(&json!({ "password": password })))?;
+    let token = if response.status == 200 { response.json()["auth"]["client_token"].clone() } else { json!("") };
+    Ok((response.status, token.as_str().unwrap_or_default().to_owned()))
 }
 
 #[test]
 fn login_on_any_node_applies_to_all() {
     let (cluster, leader) = with_a_user();
     let follower = cluster.others(&[leader])[0];
-    let mut here = cluster.client(follower).without_token();
-    for _ in 0..ENOUGH {
-        let (status, token) = log_in(&mut here, "right").unwrap();
+    let mut client = cluster.client(follower).without_token();
+    for _ in 0..LOGINS_MIN {
+        let (status, token) = log_in(&mut client, "right").unwrap();
         assert_eq!(status, 200);
         for node in 0..3 {
             cluster.client(node).with_token(&token).get("auth/token/lookup-self").expect(200);
@@ -52,7 +52,7 @@ fn login_during_leader_failure_gives_a_valid_token_or_none() {
     let others = cluster.others(&[leader]);
     let dead = AtomicBool::new(false);
     let clients: Vec<Client> =
-        others.iter().map(|node| cluster.client(*node).without_token().with_patience(PATIENCE)).collect();
+        others.iter().map(|node| cluster.client(*node).without_token().with_timeout(LOGIN_TIMEOUT)).collect();
     let tokens: Vec<String> = std::thread::scope(|scope| {
         let threads: Vec<_> = clients
             .into_iter()
@@ -60,7 +60,7 @@ fn login_during_leader_failure_gives_a_valid_token_or_none() {
                 let dead = &dead;
                 scope.spawn(move || {
                     let (mut tokens, mut after) = (Vec::new(), 0);
-                    while after < ENOUGH {
+                    while after < LOGINS_MIN {
                         match log_in(&mut client, "right").unwrap() {
                             (200, token) => {
                                 after += usize::from(dead.load(Ordering::SeqCst));
@@ -77,7 +77,7 @@ fn login_during_leader_failure_gives_a_valid_token_or_none() {
         dead.store(true, Ordering::SeqCst);
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
-    assert!(tokens.len() >= 2 * ENOUGH);
+    assert!(tokens.len() >= 2 * LOGINS_MIN);
     for token in tokens {
         for node in &others {
             cluster.client(*node).with_token(&token).get("auth/token/lookup-self").expect(200);

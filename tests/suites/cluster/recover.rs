@@ -22,9 +22,9 @@ fn recover(data: &Path, more: &[&str]) -> Output {
 
 /// Asserts that the command failed with `message` on stderr.
 #[track_caller]
-fn assert_refused(output: &Output, why: &str) {
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && said.contains(why), "{}\n{said}", output.status);
+fn assert_refused(output: &Output, message: &str) {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && stderr.contains(message), "{}\n{stderr}", output.status);
 }
 
 fn cluster_id(cluster: &Cluster, node: usize) -> String {
@@ -38,7 +38,7 @@ fn survivor_keeps_its_data_and_rejects_former_members() {
         let path = format!("secret/data/kept{number}");
         cluster.client(number % 3).put(&path, &json!({"data": {"number": number}})).expect(200);
     }
-    cluster.agree(&ALL);
+    cluster.await_applied(&ALL);
     let leader = cluster.await_leader(&ALL).0;
     let [survivor, lost] = cluster.others(&[leader])[..] else { panic!("two followers") };
     let before = cluster_id(&cluster, survivor);
@@ -56,12 +56,12 @@ fn survivor_keeps_its_data_and_rejects_former_members() {
     cluster.kill(lost);
     std::fs::remove_dir_all(&cluster.nodes[lost].data).unwrap();
 
-    let looked = recover(&data, &["--check", "-format=json"]);
-    assert!(looked.status.success(), "{}", String::from_utf8_lossy(&looked.stderr));
-    let known: Value = serde_json::from_slice(&looked.stdout).unwrap();
-    let last = known["last_index"].as_u64().unwrap();
-    assert!(last >= WRITES as u64 && known["left_out"].as_array().unwrap().len() == 2, "{known}");
-    assert!(known["left_out"][0]["now"] == "does not answer", "{known}");
+    let checked = recover(&data, &["--check", "-format=json"]);
+    assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
+    let report: Value = serde_json::from_slice(&checked.stdout).unwrap();
+    let last = report["last_index"].as_u64().unwrap();
+    assert!(last >= WRITES as u64 && report["left_out"].as_array().unwrap().len() == 2, "{report}");
+    assert!(report["left_out"][0]["now"] == "does not answer", "{report}");
     assert_refused(&recover(&data, &[]), "not confirmed");
     let done = recover(&data, &["--yes"]);
     eprintln!("{}{}", String::from_utf8_lossy(&done.stderr), String::from_utf8_lossy(&done.stdout));
@@ -69,15 +69,15 @@ fn survivor_keeps_its_data_and_rejects_former_members() {
 
     cluster.restart(survivor);
     let (id, _) = cluster.wait("the node serves reads", || {
-        let answer = cluster.client(survivor).get("secret/data/kept0");
-        (answer.status == 200).then(|| cluster_id(&cluster, survivor))
+        let response = cluster.client(survivor).get("secret/data/kept0");
+        (response.status == 200).then(|| cluster_id(&cluster, survivor))
     });
     assert_ne!(id, before, "recovery assigns a new cluster id");
     for number in 0..WRITES {
         let read = cluster.client(survivor).get(&format!("secret/data/kept{number}")).expect(200).json();
         assert_eq!(read["data"]["data"]["number"], json!(number));
     }
-    let found = audited(&data);
+    let found = audited_changes(&data);
     assert!(found.iter().any(|object| object.contains(&format!("alone from entry {last} "))), "{found:?}");
 
     // A former member restarts with its data. It is rejected and logs the reason.
@@ -110,8 +110,8 @@ fn survivor_keeps_its_data_and_rejects_former_members() {
 
 #[test]
 fn a_node_without_a_cluster_has_nothing_to_recover() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     assert_refused(&recover(&data, &["--yes"]), "there is no node here");
     assert!(!data.exists());
     let mut server = Server::durable(&data);
@@ -126,11 +126,11 @@ fn a_node_without_a_cluster_has_nothing_to_recover() {
 }
 
 /// Verifies the audit log and returns the changed objects that it records.
-fn audited(data: &Path) -> Vec<String> {
-    let folder = data.join("audit");
-    let verified = Command::new(binary()).args(["audit", "verify"]).arg(&folder).output().unwrap();
+fn audited_changes(data: &Path) -> Vec<String> {
+    let dir = data.join("audit");
+    let verified = Command::new(binary()).args(["audit", "verify"]).arg(&dir).output().unwrap();
     assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stdout));
-    let files = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+    let files = std::fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
     let files = files.filter(|path| path.extension().is_some_and(|ending| ending == "jsonl"));
     let records = files.flat_map(|path| {
         let lines = suite::read(&path);

@@ -17,8 +17,8 @@ const WRITERS: usize = 9;
 const KILLS: usize = 3;
 
 fn write(client: &mut Client, path: &str, id: &str, body: &Value) -> std::io::Result<(u16, Value)> {
-    let answer = client.try_call("POST", path, &[("Idempotency-Key", id)], Some(body))?;
-    Ok((answer.status, answer.json()))
+    let response = client.try_call("POST", path, &[("Idempotency-Key", id)], Some(body))?;
+    Ok((response.status, response.json()))
 }
 
 #[test]
@@ -34,21 +34,21 @@ fn retry_is_deduplicated_when_the_leader_dies_before_responding() {
     let request = format!(
         "POST /v1/secret/data/app HTTP/1.1\r\nHost: {host}\r\nX-Vault-Token: {root}\r\nIdempotency-Key: once\r\nContent-Length: {length}\r\n\r\n{text}"
     );
-    let mut deaf = TcpStream::connect(&host).unwrap();
-    deaf.write_all(request.as_bytes()).unwrap();
-    let mut there = cluster.client(other);
-    cluster.wait("the write to be done", || (there.get("secret/data/app").status == 200).then_some(()));
+    let mut unread_stream = TcpStream::connect(&host).unwrap();
+    unread_stream.write_all(request.as_bytes()).unwrap();
+    let mut client = cluster.client(other);
+    cluster.wait("the write to be done", || (client.get("secret/data/app").status == 200).then_some(()));
     cluster.kill(leader);
-    drop(deaf);
+    drop(unread_stream);
 
     for _ in 0..2 {
-        let (status, answer) = write(&mut there, "secret/data/app", "once", &body).unwrap();
-        assert_eq!((status, &answer["data"]["version"]), (200, &json!(1)), "{answer}");
+        let (status, response) = write(&mut client, "secret/data/app", "once", &body).unwrap();
+        assert_eq!((status, &response["data"]["version"]), (200, &json!(1)), "{response}");
     }
-    let (status, answer) = write(&mut there, "secret/data/app", "once", &json!({"data": {"k": "w"}})).unwrap();
-    assert_eq!(status, 422, "{answer}");
-    let (_, answer) = write(&mut there, "secret/data/app", "twice", &body).unwrap();
-    assert_eq!(answer["data"]["version"], 2, "another id is another write");
+    let (status, response) = write(&mut client, "secret/data/app", "once", &json!({"data": {"k": "w"}})).unwrap();
+    assert_eq!(status, 422, "{response}");
+    let (_, response) = write(&mut client, "secret/data/app", "twice", &body).unwrap();
+    assert_eq!(response["data"]["version"], 2, "another id is another write");
     cluster.restart(leader);
     cluster.settle();
 }
@@ -56,14 +56,14 @@ fn retry_is_deduplicated_when_the_leader_dies_before_responding() {
 #[test]
 fn no_version_is_lost_or_duplicated_when_leaders_die() {
     let mut cluster = Cluster::start(3);
-    let (stop, again, unknown, written) =
+    let (stop, retries, unknown, written) =
         (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
     let addresses: Vec<String> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
     let root = cluster.root.clone();
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             let (addresses, root) = (&addresses, &root);
-            let (stop, again, unknown, written) = (&stop, &again, &unknown, &written);
+            let (stop, retries, unknown, written) = (&stop, &retries, &unknown, &written);
             scope.spawn(move || {
                 let mut at = writer;
                 for number in 1u64.. {
@@ -74,16 +74,16 @@ fn no_version_is_lost_or_duplicated_when_leaders_die() {
                     let version = loop {
                         let mut client = Client::new(&addresses[at % 3], root);
                         match write(&mut client, &format!("secret/data/w{writer}"), &id, &body) {
-                            Ok((200, answer)) => break answer["data"]["version"].clone(),
-                            Ok((503, answer)) => {
+                            Ok((200, response)) => break response["data"]["version"].clone(),
+                            Ok((503, response)) => {
                                 unknown
-                                    .fetch_add(u64::from(answer.to_string().contains("not known")), Ordering::Relaxed);
+                                    .fetch_add(u64::from(response.to_string().contains("not known")), Ordering::Relaxed);
                             }
                             Ok(other) => panic!("{other:?}"),
                             // The node was killed, possibly with the write in flight.
                             Err(_) => at += 1,
                         }
-                        again.fetch_add(1, Ordering::Relaxed);
+                        retries.fetch_add(1, Ordering::Relaxed);
                     };
                     assert_eq!(version, number, "writer {writer}: a version is missing or doubled");
                     written.fetch_add(1, Ordering::Relaxed);
@@ -105,13 +105,13 @@ fn no_version_is_lost_or_duplicated_when_leaders_die() {
         progress(&cluster);
         stop.store(true, Ordering::Relaxed);
     });
-    let (again, unknown) = (again.into_inner(), unknown.into_inner());
+    let (retries, unknown) = (retries.into_inner(), unknown.into_inner());
     let repeated = repeated(&cluster);
     eprintln!(
-        "repeats: {} writes, {again} retried, {repeated} of them already applied, {unknown} with unknown outcome",
+        "repeats: {} writes, {retries} retried, {repeated} of them already applied, {unknown} with unknown outcome",
         written.into_inner()
     );
-    assert!(again > 0, "no write was retried: the kills did not hit any");
+    assert!(retries > 0, "no write was retried: the kills did not hit any");
 }
 
 /// Counts the writes served from a stored response, according to the audit logs of all nodes.
@@ -131,7 +131,7 @@ const BURST: usize = 24;
 
 /// Sends `count` writes with idempotency keys through `node` while `kill` runs. Each must succeed exactly once without
 /// a client retry. Returns how many were sent before the kill and completed after it.
-fn pass_on(cluster: &mut Cluster, node: usize, round: &str, count: usize, kill: impl FnOnce(&mut Cluster)) -> usize {
+fn write_during_kill(cluster: &mut Cluster, node: usize, round: &str, count: usize, kill: impl FnOnce(&mut Cluster)) -> usize {
     let (sent, address, root) = (AtomicU64::new(0), cluster.nodes[node].address.clone(), cluster.root.clone());
     let began = Instant::now();
     let (killed, times) = std::thread::scope(|scope| {
@@ -143,8 +143,8 @@ fn pass_on(cluster: &mut Cluster, node: usize, round: &str, count: usize, kill: 
                     let (id, path) = (format!("{round}-{number}"), format!("secret/data/{round}/w{number}"));
                     let start = began.elapsed();
                     sent.fetch_add(1, Ordering::SeqCst);
-                    let (status, answer) = write(&mut client, &path, &id, &json!({"data": {"n": number}})).unwrap();
-                    assert_eq!((status, &answer["data"]["version"]), (200, &json!(1)), "{answer}");
+                    let (status, response) = write(&mut client, &path, &id, &json!({"data": {"n": number}})).unwrap();
+                    assert_eq!((status, &response["data"]["version"]), (200, &json!(1)), "{response}");
                     (start, began.elapsed())
                 })
             })
@@ -156,8 +156,8 @@ fn pass_on(cluster: &mut Cluster, node: usize, round: &str, count: usize, kill: 
     });
     let late = times.iter().filter(|(start, end)| *start < killed && killed < *end).count();
     for number in 0..count {
-        let answer = cluster.client(node).get(&format!("secret/metadata/{round}/w{number}")).expect(200).json();
-        assert_eq!(answer["data"]["versions"].as_object().unwrap().len(), 1, "{answer}");
+        let response = cluster.client(node).get(&format!("secret/metadata/{round}/w{number}")).expect(200).json();
+        assert_eq!(response["data"]["versions"].as_object().unwrap().len(), 1, "{response}");
     }
     late
 }
@@ -169,7 +169,7 @@ fn follower_retries_forwarded_write_with_the_next_leader() {
     let leader = cluster.await_leader(&ALL).0;
     let other = cluster.others(&[leader])[0];
     cluster.pause(leader);
-    let late = pass_on(&mut cluster, other, "still", BURST, |cluster| {
+    let late = write_during_kill(&mut cluster, other, "still", BURST, |cluster| {
         suite::rest(Duration::from_millis(100));
         cluster.kill(leader);
     });
@@ -181,7 +181,7 @@ fn follower_retries_forwarded_write_with_the_next_leader() {
     for round in 0..ROUNDS {
         let leader = cluster.await_leader(&ALL).0;
         let other = cluster.others(&[leader])[0];
-        late += pass_on(&mut cluster, other, &format!("round{round}"), BURST, |cluster| {
+        late += write_during_kill(&mut cluster, other, &format!("round{round}"), BURST, |cluster| {
             suite::rest(Duration::from_millis(2 * round));
             cluster.kill(leader);
         });

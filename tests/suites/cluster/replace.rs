@@ -2,7 +2,7 @@
 
 use keyward_tests::cluster::Cluster;
 use keyward_tests::load::{self, Load, Targets};
-use keyward_tests::suite::Chance;
+use keyward_tests::suite::SeededRng;
 use serde_json::{Value, json};
 
 const ALL: [usize; 3] = [0, 1, 2];
@@ -26,8 +26,8 @@ fn replaces_a_lost_node_at_the_same_address() {
     assert_eq!(refused.status, 400, "{}", refused.text());
     // By its name, as an operator would.
     let token = cluster.join_token(rest[0], &json!({"replace": format!("node{lost}")}));
-    let mut chance = Chance::announced("replace, lost");
-    let load = Load::new("replace", &mut chance);
+    let mut rng = SeededRng::from_env("replace, lost");
+    let load = Load::new("replace", &mut rng);
     let targets = Targets::new(&cluster, &rest);
     let (mut run, ()) = load::run(&targets, &load, |watch| {
         watch.progress(50);
@@ -40,9 +40,9 @@ fn replaces_a_lost_node_at_the_same_address() {
         cluster.settle();
         watch.progress(50);
     });
-    assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
-    run.look(&cluster, &ALL);
-    run.judge("replace", 100);
+    assert_eq!(run.failure_count(), 0, "{:?}", run.failures);
+    run.read_final_state(&cluster, &ALL);
+    run.check_history("replace", 100);
     // The cluster tolerates the loss of a node again.
     let leader = cluster.await_leader(&ALL).0;
     let other = cluster.others(&[leader, lost])[0];
@@ -61,8 +61,8 @@ fn replacement_of_a_running_node_survives_leader_failure() {
     let new = cluster.add();
     cluster.join(new, &token).unwrap();
     let again = cluster.add();
-    let said = cluster.join(again, second["data"]["join_token"].as_str().unwrap()).expect_err("a second successor");
-    assert!(said.contains("is already replacing this member"), "{said}");
+    let output = cluster.join(again, second["data"]["join_token"].as_str().unwrap()).expect_err("a second successor");
+    assert!(output.contains("is already replacing this member"), "{output}");
     cluster.nodes.pop();
     cluster.kill(leader);
     let (_, election) = cluster.await_leader(&cluster.others(&[leader]));
@@ -72,8 +72,8 @@ fn replacement_of_a_running_node_survives_leader_failure() {
         let known = |id: &str| members.iter().any(|member| member["id"] == id);
         (members.len() == 3 && !known(&id)).then_some(())
     });
-    let said = cluster.await_end(old);
-    assert!(said.contains("removed"), "{said}");
+    let output = cluster.await_exit(old);
+    assert!(output.contains("removed"), "{output}");
     cluster.restart(leader);
     cluster.settle();
     cluster.client(new).put("secret/data/after", &json!({"data": {"x": 1}})).expect(200);

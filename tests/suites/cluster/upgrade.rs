@@ -5,15 +5,15 @@ use std::path::Path;
 
 use keyward_node::build::FORMAT;
 use keyward_tests::cluster::Cluster;
-use keyward_tests::load::{self, Load, Targets, Watch};
+use keyward_tests::load::{self, Load, Targets, LoadHandle};
 use keyward_tests::prerequisite;
 use keyward_tests::server::binary;
-use keyward_tests::suite::Chance;
+use keyward_tests::suite::SeededRng;
 use serde_json::{Value, json};
 
 const ALL: [usize; 3] = [0, 1, 2];
 /// Operations that must succeed before and after each step.
-const ENOUGH: u64 = 60;
+const OPERATIONS_MIN: u64 = 60;
 
 #[test]
 fn rolling_upgrade_and_rollback_from_format_1_fail_no_request() {
@@ -29,69 +29,69 @@ fn rolling_upgrade_and_rollback_from_format_5_fail_no_request() {
 fn upgrade_from(format: u32) {
     let Some(older) = prerequisite::older_release(format) else { return };
     let mut cluster = Cluster::of_release(&older, 3);
-    let mut chance = Chance::announced("upgrade");
+    let mut rng = SeededRng::from_env("upgrade");
     let name = format!("upgrade-from-{format}");
-    let load = Load::new(&name, &mut chance);
+    let load = Load::new(&name, &mut rng);
     let targets = Targets::new(&cluster, &ALL);
     let (mut run, ()) = load::run(&targets, &load, |watch| {
         for release in [binary(), &older, binary()] {
             let leader = cluster.await_leader(&ALL).0;
             for node in cluster.others(&[leader]).into_iter().chain([leader]) {
-                exchange(&mut cluster, node, release, &targets, watch);
+                switch_release(&mut cluster, node, release, &targets, watch);
             }
         }
     });
-    assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
+    assert_eq!(run.failure_count(), 0, "{:?}", run.failures);
     cluster.settle();
-    run.look(&cluster, &ALL);
-    run.judge(&name, 2 * ENOUGH as usize);
+    run.read_final_state(&cluster, &ALL);
+    run.check_history(&name, 2 * OPERATIONS_MIN as usize);
 
     // The format in use is still that of the older release.
     let formats = |in_use: u32, known: u32| json!({"in_use": in_use, "known_by_all": known});
-    cluster.wait("all nodes report the new format", || (told(&cluster)? == formats(format, FORMAT)).then_some(()));
+    cluster.wait("all nodes report the new format", || (reported_formats(&cluster)? == formats(format, FORMAT)).then_some(()));
     if format == FORMAT {
         // There is no newer format to enable, so the older release cannot be locked out.
         return;
     }
     // Roll back one follower; the leader stays on the new release.
-    let back = cluster.others(&[cluster.await_leader(&ALL).0])[0];
-    cluster.stop(back);
-    cluster.nodes[back].binary.clone_from(&older);
-    cluster.restart(back);
+    let rolled_back = cluster.others(&[cluster.await_leader(&ALL).0])[0];
+    cluster.stop(rolled_back);
+    cluster.nodes[rolled_back].binary.clone_from(&older);
+    cluster.restart(rolled_back);
     cluster.settle();
-    cluster.wait("the leader sees the rollback", || (told(&cluster)? == formats(format, format)).then_some(()));
+    cluster.wait("the leader sees the rollback", || (reported_formats(&cluster)? == formats(format, format)).then_some(()));
     let upgrade = |cluster: &Cluster| {
         let leader = cluster.await_leader(&ALL).0;
         cluster.client(leader).post("sys/cluster/formats", &json!({}))
     };
     let refused = upgrade(&cluster).expect(400).text();
-    assert!(refused.contains(&format!("not every member knows: `node{back}`\\n")), "{refused}");
-    assert_eq!(told(&cluster), Some(formats(format, format)));
+    assert!(refused.contains(&format!("not every member knows: `node{rolled_back}`\\n")), "{refused}");
+    assert_eq!(reported_formats(&cluster), Some(formats(format, format)));
 
-    cluster.stop(back);
-    binary().clone_into(&mut cluster.nodes[back].binary);
-    cluster.restart(back);
+    cluster.stop(rolled_back);
+    binary().clone_into(&mut cluster.nodes[rolled_back].binary);
+    cluster.restart(rolled_back);
     cluster.settle();
     cluster
-        .wait("all nodes support the new format again", || (told(&cluster)? == formats(format, FORMAT)).then_some(()));
+        .wait("all nodes support the new format again", || (reported_formats(&cluster)? == formats(format, FORMAT)).then_some(()));
     upgrade(&cluster).expect(204);
     upgrade(&cluster).expect(204);
-    assert_eq!(told(&cluster), Some(formats(FORMAT, FORMAT)));
+    assert_eq!(reported_formats(&cluster), Some(formats(FORMAT, FORMAT)));
 
     // From now on the older release can neither restart as a member nor join.
-    cluster.agree(&ALL);
-    cluster.stop(back);
-    cluster.nodes[back].binary.clone_from(&older);
-    let said = cluster.try_restart(back).unwrap_err();
-    assert!(said.contains("start the newer keyward that wrote it"), "{said}");
-    binary().clone_into(&mut cluster.nodes[back].binary);
-    cluster.restart(back);
+    cluster.await_applied(&ALL);
+    cluster.stop(rolled_back);
+    cluster.nodes[rolled_back].binary.clone_from(&older);
+    let output = cluster.try_restart(rolled_back).unwrap_err();
+    assert!(output.contains("start the newer keyward that wrote it"), "{output}");
+    binary().clone_into(&mut cluster.nodes[rolled_back].binary);
+    cluster.restart(rolled_back);
     cluster.settle();
     let token = cluster.join_token(0, &json!({}));
     let joiner = cluster.add();
     cluster.nodes[joiner].binary.clone_from(&older);
-    let said = cluster.join(joiner, &token).unwrap_err();
-    assert!(said.contains(&format!("format {FORMAT}, which this node's release of keyward does not know")), "{said}");
+    let output = cluster.join(joiner, &token).unwrap_err();
+    assert!(output.contains(&format!("format {FORMAT}, which this node's release of keyward does not know")), "{output}");
     // The failed join did not consume the token.
     binary().clone_into(&mut cluster.nodes[joiner].binary);
     cluster.join(joiner, &token).unwrap();
@@ -99,20 +99,20 @@ fn upgrade_from(format: u32) {
 }
 
 /// Returns the format status reported by the leader.
-fn told(cluster: &Cluster) -> Option<Value> {
+fn reported_formats(cluster: &Cluster) -> Option<Value> {
     let leader = cluster.leader_among(&cluster.awake())?;
-    Some(cluster.ask(leader, "sys/cluster/members")?["data"]["formats"].clone())
+    Some(cluster.query(leader, "sys/cluster/members")?["data"]["formats"].clone())
 }
 
 /// Restarts a node with another release, as an operator would.
-fn exchange(cluster: &mut Cluster, node: usize, release: &Path, targets: &Targets, watch: &Watch) {
+fn switch_release(cluster: &mut Cluster, node: usize, release: &Path, targets: &Targets, watch: &LoadHandle) {
     targets.set(cluster, &cluster.others(&[node]));
-    watch.progress(ENOUGH);
+    watch.progress(OPERATIONS_MIN);
     cluster.stop(node);
-    watch.progress(ENOUGH);
+    watch.progress(OPERATIONS_MIN);
     release.clone_into(&mut cluster.nodes[node].binary);
     cluster.restart(node);
     cluster.settle();
     targets.set(cluster, &ALL);
-    watch.progress(ENOUGH);
+    watch.progress(OPERATIONS_MIN);
 }

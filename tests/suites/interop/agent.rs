@@ -40,19 +40,19 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap().to_owned()
 }
 
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    suite::wait_for(what, WAIT_MAX, || holds().then_some(()));
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    suite::wait_for(what, WAIT_MAX, || condition().then_some(()));
 }
 
 /// A process in its own temporary directory, with its output in the file `log`.
 struct Process {
-    folder: TempDir,
+    directory: TempDir,
     child: Option<Child>,
 }
 
 impl Process {
     fn with(files: &[(&str, &str)]) -> Self {
-        let process = Self { folder: tempfile::tempdir().unwrap(), child: None };
+        let process = Self { directory: tempfile::tempdir().unwrap(), child: None };
         files.iter().for_each(|(name, content)| process.write(name, content));
         process
     }
@@ -71,13 +71,13 @@ impl Process {
 
     fn command(&self, program: &Path, arguments: &[&str]) -> Command {
         let mut command = Command::new(program);
-        command.args(arguments).current_dir(&self.folder).stdin(Stdio::null()).env_clear();
-        command.env("HOME", self.folder.path()).env("PATH", std::env::var_os("PATH").unwrap()).env("STAGE", "prod");
+        command.args(arguments).current_dir(&self.directory).stdin(Stdio::null()).env_clear();
+        command.env("HOME", self.directory.path()).env("PATH", std::env::var_os("PATH").unwrap()).env("STAGE", "prod");
         command
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn write(&self, name: &str, content: &str) {
@@ -111,7 +111,7 @@ impl Process {
         assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
     }
 
-    fn ends_with(&mut self, code: i32) {
+    fn expect_exit(&mut self, code: i32) {
         let status = suite::try_wait(WAIT_MAX, || self.child.as_mut().unwrap().try_wait().unwrap());
         assert_eq!(status.and_then(|(status, _)| status.code()), Some(code), "{}", self.read("log"));
     }

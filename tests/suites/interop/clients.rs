@@ -25,8 +25,8 @@ fn hvac_with_external_store() {
     let Some(python) = python() else { return };
     let (store, server) = (Server::dev(), Server::dev());
     server.client().delete("sys/mounts/secret").expect(204);
-    let elsewhere = json!({ "address": store.address, "mount": "secret", "token": ROOT });
-    server.client().post("sys/mounts/secret", &json!({ "type": "openbao", "store": elsewhere })).expect(204);
+    let store_config = json!({ "address": store.address, "mount": "secret", "token": ROOT });
+    server.client().post("sys/mounts/secret", &json!({ "type": "openbao", "store": store_config })).expect(204);
     run_against(&server, Command::new(python).arg("-B").arg(suite::data("clients/hvac_flow.py")));
     store.client().get("secret/data/hvac/folder/leaf").expect(200);
 }
@@ -35,7 +35,7 @@ fn hvac_with_external_store() {
 #[test]
 fn hvac_suite() {
     let Some(mut command) = python().map(Command::new) else { return };
-    starts_its_servers(command.arg("-B").arg(suite::data("clients/hvac_suite/run.py")).arg(suite::cache_dir("hvac")));
+    run_with_own_servers(command.arg("-B").arg(suite::data("clients/hvac_suite/run.py")).arg(suite::cache_dir("hvac")));
 }
 
 #[test]
@@ -71,13 +71,13 @@ fn terraform() {
 #[test]
 fn node_vault() {
     let Some(npm) = prerequisite::program("npm") else { return };
-    let folder = suite::scratch_dir("node");
+    let directory = suite::scratch_dir("node");
     for name in ["package.json", "package-lock.json", "flow.js"] {
-        std::fs::copy(suite::data("clients/node").join(name), folder.join(name)).unwrap();
+        std::fs::copy(suite::data("clients/node").join(name), directory.join(name)).unwrap();
     }
     let install = ["ci", "--ignore-scripts", "--prefer-offline", "--no-audit", "--no-fund", "--no-update-notifier"];
-    if prerequisite::require("npm", succeed(Command::new(npm).args(install).current_dir(&folder))).is_some() {
-        run(Command::new("node").arg(folder.join("flow.js")));
+    if prerequisite::require("npm", succeed(Command::new(npm).args(install).current_dir(&directory))).is_some() {
+        run(Command::new("node").arg(directory.join("flow.js")));
     }
 }
 
@@ -99,29 +99,29 @@ fn go() {
 fn vault_agent_logs_in_anew() {
     let Some(vault) = prerequisite::program("vault") else { return };
     let server = Server::dev();
-    let folder = tempfile::tempdir().unwrap();
-    let file = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let file = |name: &str| directory.path().join(name);
     let policy = "path \"secret/data/app\" { capabilities = [\"read\"] }";
     server.client().put("sys/policies/acl/app", &json!({"policy": policy})).expect(204);
-    let leave_token = || {
-        let made = server.client().post("auth/token/create", &json!({"policies": ["app"]})).expect(200).json();
-        let token = made["auth"]["client_token"].as_str().unwrap().to_owned();
+    let write_token = || {
+        let created = server.client().post("auth/token/create", &json!({"policies": ["app"]})).expect(200).json();
+        let token = created["auth"]["client_token"].as_str().unwrap().to_owned();
         std::fs::write(file("token"), &token).unwrap();
         token
     };
-    let say = |word: &str| {
+    let set_word = |word: &str| {
         server.client().put("secret/data/app", &json!({"data": {"word": word}})).expect(200);
     };
     let method = format!("method \"token_file\" {{ config = {{ token_file_path = {:?} }} }}", file("token"));
     std::fs::write(file("agent.hcl"), agent_config(&server, &method, &file("word"))).unwrap();
 
-    let token = leave_token();
-    say("one");
-    let _agent = Agent::start(&vault, folder.path());
+    let token = write_token();
+    set_word("one");
+    let _agent = Agent::start(&vault, directory.path());
     await_word(&file("word"), "one");
-    leave_token();
+    write_token();
     server.client().post("auth/token/revoke", &json!({"token": token})).expect(204);
-    say("two");
+    set_word("two");
     await_word(&file("word"), "two");
 }
 
@@ -131,17 +131,17 @@ fn vault_agent_logs_in_by_approle() {
     let Some(vault) = prerequisite::program("vault") else { return };
     let server = Server::dev();
     let mut root = server.client();
-    let folder = tempfile::tempdir().unwrap();
-    let file = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let file = |name: &str| directory.path().join(name);
     let policy = "path \"secret/data/app\" { capabilities = [\"read\"] }";
     root.put("sys/policies/acl/app", &json!({"policy": policy})).expect(204);
     root.put("secret/data/app", &json!({"data": {"word": "one"}})).expect(200);
     root.post("sys/auth/approle", &json!({"type": "approle"})).expect(204);
     root.post("auth/approle/role/app", &json!({"token_policies": "app", "role_id": "app-id"})).expect(204);
     let wrap = [("X-Vault-Wrap-TTL", "5m")];
-    let made = root.call_with("POST", "auth/approle/role/app/secret-id", &wrap, Some(&json!({}))).expect(200).json();
+    let created = root.call_with("POST", "auth/approle/role/app/secret-id", &wrap, Some(&json!({}))).expect(200).json();
     std::fs::write(file("role"), "app-id").unwrap();
-    std::fs::write(file("secret"), made["wrap_info"]["token"].as_str().unwrap()).unwrap();
+    std::fs::write(file("secret"), created["wrap_info"]["token"].as_str().unwrap()).unwrap();
     let method = format!(
         "method \"approle\" {{ config = {{ role_id_file_path = {:?}, secret_id_file_path = {:?},
          secret_id_response_wrapping_path = \"auth/approle/role/app/secret-id\" }} }}",
@@ -149,7 +149,7 @@ fn vault_agent_logs_in_by_approle() {
         file("secret"),
     );
     std::fs::write(file("agent.hcl"), agent_config(&server, &method, &file("word"))).unwrap();
-    let _agent = Agent::start(&vault, folder.path());
+    let _agent = Agent::start(&vault, directory.path());
     await_word(&file("word"), "one");
     root.put("secret/data/app", &json!({"data": {"word": "two"}})).expect(200);
     await_word(&file("word"), "two");
@@ -180,10 +180,10 @@ template {{
 struct Agent(Child);
 
 impl Agent {
-    fn start(vault: &Path, folder: &Path) -> Self {
-        let log = File::create(folder.join("log")).unwrap();
+    fn start(vault: &Path, directory: &Path) -> Self {
+        let log = File::create(directory.join("log")).unwrap();
         let mut command = Command::new(vault);
-        command.args(["agent", "-config"]).arg(folder.join("agent.hcl")).env("HOME", folder);
+        command.args(["agent", "-config"]).arg(directory.join("agent.hcl")).env("HOME", directory);
         command.env_remove("VAULT_ADDR").env_remove("VAULT_TOKEN").env_remove("VAULT_NAMESPACE");
         Self(command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
     }
@@ -207,20 +207,20 @@ fn run_against(server: &Server, client: &mut Command) {
         client.env_remove(name);
     }
     let output = client.output().unwrap_or_else(|error| panic!("{client:?}: {error}"));
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{client:?} failed:\n{said}");
-    assert!(said.contains("passed, 0 failed"), "{client:?} did not finish:\n{said}");
-    eprintln!("{said}");
+    let printed = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{client:?} failed:\n{printed}");
+    assert!(printed.contains("passed, 0 failed"), "{client:?} did not finish:\n{printed}");
+    eprintln!("{printed}");
 }
 
 /// Runs one Python test module from a subdirectory of `tests/clients`, with the login harness on `PYTHONPATH`.
-fn unittest(folder: &str, module: &str) {
+fn unittest(directory: &str, module: &str) {
     let Some(mut command) = python().map(Command::new) else { return };
-    command.args(["-B", "-m", "unittest", module]).current_dir(suite::data("clients").join(folder));
-    starts_its_servers(command.env("PYTHONPATH", suite::data("clients/logins")));
+    command.args(["-B", "-m", "unittest", module]).current_dir(suite::data("clients").join(directory));
+    run_with_own_servers(command.env("PYTHONPATH", suite::data("clients/logins")));
 }
 
-fn starts_its_servers(tests: &mut Command) {
+fn run_with_own_servers(tests: &mut Command) {
     let output = tests.env("KEYWARD_BIN", binary()).output().unwrap();
     eprintln!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{tests:?} failed");

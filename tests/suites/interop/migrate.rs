@@ -22,7 +22,7 @@ const MIGRATION: &str = "sys/mounts/legacy/migration";
 #[test]
 fn migrates_from_openbao_and_back() {
     let store = Server::dev();
-    moves_in("openbao", &mut store.client(), &json!({ "address": store.address, "mount": "secret", "token": ROOT }));
+    migrate_and_roll_back("openbao", &mut store.client(), &json!({ "address": store.address, "mount": "secret", "token": ROOT }));
 }
 
 #[test]
@@ -32,22 +32,22 @@ fn migrates_from_hashicorp_vault_and_back() {
     client.post("sys/mounts/secret", &json!({ "type": "kv-v2" })).expect(204);
     let upgraded = || (client.get("secret/config").status == 200).then_some(());
     suite::wait_for("Vault's KV engine is ready", STEP_MAX, upgraded);
-    let place = json!({ "address": store.address, "mount": "secret", "token": store.root });
-    moves_in("hashicorp", &mut client, &place);
+    let store_config = json!({ "address": store.address, "mount": "secret", "token": store.root });
+    migrate_and_roll_back("hashicorp", &mut client, &store_config);
 }
 
-fn moves_in(kind: &str, store: &mut Client, place: &Value) {
+fn migrate_and_roll_back(kind: &str, store: &mut Client, store_config: &Value) {
     for number in 0..SECRETS {
         for version in 1..=2 {
             write(store, &format!("secret/data/app/{number}"), &format!("{number} {version}")).expect(200);
         }
     }
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
     let mut keyward = Server::durable(&data);
     let root = keyward.initialise();
     let mut client = keyward.client().with_token(&root);
-    client.post("sys/mounts/legacy", &json!({ "type": kind, "store": place })).expect(204);
+    client.post("sys/mounts/legacy", &json!({ "type": kind, "store": store_config })).expect(204);
 
     begin(&mut client, "copy");
     let cut = || Some(state(&mut client)).filter(|state| state["secrets"].as_u64() > Some(0));
@@ -56,14 +56,14 @@ fn moves_in(kind: &str, store: &mut Client, place: &Value) {
     keyward.kill();
     let keyward = Server::durable(&data);
     let mut client = keyward.client().with_token(&root);
-    let copied = done(&mut client);
+    let copied = await_step(&mut client);
     assert_eq!((&copied["state"], &copied["secrets"]), (&json!("copied"), &json!(SECRETS)), "{copied}");
     begin(&mut client, "verify");
-    assert_eq!(done(&mut client)["notes"], json!([]));
+    assert_eq!(await_step(&mut client)["notes"], json!([]));
 
     let writer = Writer::start(client.with_token(&root));
     begin(&mut client, "switch");
-    let switched = done(&mut client);
+    let switched = await_step(&mut client);
     assert_eq!((&switched["state"], &switched["here"]), (&json!("switched"), &json!(true)), "{switched}");
     let written = writer.stop();
     assert!(written.values().sum::<u64>() > 0);
@@ -79,7 +79,7 @@ fn moves_in(kind: &str, store: &mut Client, place: &Value) {
 
     write(&mut client, "legacy/data/app/7", "7 3").expect(200);
     begin(&mut client, "back");
-    let back = done(&mut client);
+    let back = await_step(&mut client);
     assert_eq!(
         (&back["state"], &back["here"], &back["notes"]),
         (&json!("copied"), &json!(false), &json!([])),
@@ -92,7 +92,7 @@ fn moves_in(kind: &str, store: &mut Client, place: &Value) {
         assert_eq!(there["data"]["metadata"]["version"], version, "{path}");
     }
     begin(&mut client, "cancel");
-    assert_eq!(done(&mut client)["state"], "none");
+    assert_eq!(await_step(&mut client)["state"], "none");
 }
 
 fn write(client: &mut Client, path: &str, value: &str) -> keyward_tests::client::Response {
@@ -108,10 +108,10 @@ fn state(client: &mut Client) -> Value {
 }
 
 /// Waits for the running step to finish and returns the migration state.
-fn done(client: &mut Client) -> Value {
-    let is_work = |state: &Value| state["state"].as_str().is_some_and(|state| state.ends_with("ing"));
-    let look = || Some(state(client)).filter(|state| !is_work(state));
-    suite::wait_for("the step is done", STEP_MAX, look).0
+fn await_step(client: &mut Client) -> Value {
+    let is_running = |state: &Value| state["state"].as_str().is_some_and(|state| state.ends_with("ing"));
+    let poll = || Some(state(client)).filter(|state| !is_running(state));
+    suite::wait_for("the step is done", STEP_MAX, poll).0
 }
 
 /// Background thread that writes secrets to the mount sequentially until stopped.
@@ -133,9 +133,9 @@ impl Writer {
                 let path = format!("legacy/data/hot/{number}");
                 let version = written.entry(path.clone()).or_insert(0);
                 let value = (*version + 1).to_string();
-                let answer = write(&mut client, &path, &value).expect(200).json();
+                let response = write(&mut client, &path, &value).expect(200).json();
                 *version += 1;
-                assert_eq!(answer["data"]["version"], *version, "{path}");
+                assert_eq!(response["data"]["version"], *version, "{path}");
             }
             written
         });

@@ -18,21 +18,21 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 #[test]
 fn new_server_replaces_vault_and_clients_continue_working() {
     let Some(mut vault) = Vault::raft() else { return };
-    let held = filled::fill(&vault);
-    let (snapshot, keys, folder) = (vault.snapshot(), vault.keys[1..].join("\n"), tempfile::tempdir().unwrap());
-    let mut keyward = Server::durable(folder.path());
+    let fixture = filled::fill(&vault);
+    let (snapshot, keys, directory) = (vault.snapshot(), vault.keys[1..].join("\n"), tempfile::tempdir().unwrap());
+    let mut keyward = Server::durable(directory.path());
     let at = keyward.client();
 
     open(&keyward.address, &at, &snapshot, &keys, &[]).fails("second factor (second)");
     let plan = open(&keyward.address, &at, &snapshot, &keys, &["-without-mfa", "-dry-run"]).succeeds();
-    for said in [
+    for expected in [
         "HashiCorp Vault 2.",
         "no pki engine",
         "deploy: leases of ssh/creds/once",
         "imported only with -root-tokens",
         "batch tokens",
     ] {
-        assert!(plan.out.contains(said), "{said}: {}", plan.out);
+        assert!(plan.out.contains(expected), "{expected}: {}", plan.out);
     }
     assert_eq!(keyward.seal_status()["initialized"], false);
     let opened = open(&keyward.address, &at, &snapshot, &keys, &["-without-mfa", "-format=json"]).succeeds();
@@ -78,24 +78,24 @@ fn new_server_replaces_vault_and_clients_continue_working() {
     ] {
         let (there, here) = (theirs.get(path), root.get(path));
         assert_eq!(there.status, here.status, "{path}: {}", here.text());
-        agree(path, &there.json()["data"], &here.json()["data"]);
+        assert_same(path, &there.json()["data"], &here.json()["data"]);
     }
     let tokens = [
-        &held.token,
-        &held.child,
-        &held.counted,
-        &held.periodic,
-        &held.approle_token,
-        &held.user_token,
-        &held.jwt_token,
+        &fixture.token,
+        &fixture.child,
+        &fixture.counted,
+        &fixture.periodic,
+        &fixture.approle_token,
+        &fixture.user_token,
+        &fixture.jwt_token,
     ];
     for token in tokens {
-        let look =
+        let lookup =
             |client: &mut Client| client.post("auth/token/lookup", &json!({ "token": token })).expect(200).json();
-        let (mut there, here) = (look(&mut theirs), look(&mut root));
+        let (mut there, here) = (lookup(&mut theirs), lookup(&mut root));
         // The root token is not imported, so its children become orphans.
-        there["data"]["orphan"] = (token != &held.child).into();
-        agree("a token", &there["data"], &here["data"]);
+        there["data"]["orphan"] = (token != &fixture.child).into();
+        assert_same("a token", &there["data"], &here["data"]);
     }
 
     // Restart Keyward at Vault's address.
@@ -104,28 +104,28 @@ fn new_server_replaces_vault_and_clients_continue_working() {
     assert!(vault.keys.iter().chain(tokens).all(|secret| !log.contains(secret)));
     keyward.stop();
     let listen = vault.address.trim_start_matches("http://");
-    let _keyward = Server::start(&["--data", &folder.path().to_string_lossy(), "--listen", listen, "--plain"]);
-    let (mut root, nobody) = (vault.client().with_token(root.token()), vault.client().without_token());
-    let reads = |token: &str| nobody.with_token(token).get("secret/data/app/db").status;
+    let _keyward = Server::start(&["--data", &directory.path().to_string_lossy(), "--listen", listen, "--plain"]);
+    let (mut root, anonymous) = (vault.client().with_token(root.token()), vault.client().without_token());
+    let reads = |token: &str| anonymous.with_token(token).get("secret/data/app/db").status;
     let log_in = |path: &str, body: Value| {
-        nobody.without_token().post(path, &body).expect(200).json()["auth"]["client_token"].as_str().unwrap().to_owned()
+        anonymous.without_token().post(path, &body).expect(200).json()["auth"]["client_token"].as_str().unwrap().to_owned()
     };
-    for token in [&held.token, &held.periodic, &held.approle_token, &held.user_token, &held.jwt_token] {
+    for token in [&fixture.token, &fixture.periodic, &fixture.approle_token, &fixture.user_token, &fixture.jwt_token] {
         assert_eq!(reads(token), 200);
-        nobody.with_token(token).post("auth/token/renew-self", &json!({})).expect(200);
+        anonymous.with_token(token).post("auth/token/renew-self", &json!({})).expect(200);
     }
-    assert_eq!([(); 3].map(|()| reads(&held.counted)), [200, 200, 403]);
-    assert_eq!([&held.revoked, &held.batch, &held.wrapping, &vault.root].map(|token| reads(token)), [403; 4]);
-    let approle = json!({ "role_id": held.role_id, "secret_id": held.secret_id });
+    assert_eq!([(); 3].map(|()| reads(&fixture.counted)), [200, 200, 403]);
+    assert_eq!([&fixture.revoked, &fixture.batch, &fixture.wrapping, &vault.root].map(|token| reads(token)), [403; 4]);
+    let approle = json!({ "role_id": fixture.role_id, "secret_id": fixture.secret_id });
     assert_eq!([(); 4].map(|()| reads(&log_in("auth/approle/login", approle.clone()))), [200; 4]);
-    nobody.without_token().post("auth/approle/login", &approle).expect(400);
+    anonymous.without_token().post("auth/approle/login", &approle).expect(400);
     let fresh = root.post("auth/approle/role/web/secret-id", &json!({})).expect(200).json()["data"]["secret_id"].take();
-    log_in("auth/approle/login", json!({ "role_id": held.role_id, "secret_id": fresh }));
+    log_in("auth/approle/login", json!({ "role_id": fixture.role_id, "secret_id": fresh }));
     assert_eq!([(); 2].map(|()| reads(&log_in("auth/people/login/ann", json!({ "password": PASSWORD })))), [200; 2]);
-    assert_eq!(reads(&log_in("auth/jwt/login", json!({ "jwt": held.jwt }))), 200);
-    assert_eq!(reads(&held.child), 200);
-    root.post("auth/token/revoke", &json!({ "token": held.token })).expect(204);
-    assert_eq!(reads(&held.child), 403);
+    assert_eq!(reads(&log_in("auth/jwt/login", json!({ "jwt": fixture.jwt }))), 200);
+    assert_eq!(reads(&fixture.child), 200);
+    root.post("auth/token/revoke", &json!({ "token": fixture.token })).expect(204);
+    assert_eq!(reads(&fixture.child), 403);
     root.post("secret/undelete/app/db", &json!({ "versions": [2] })).expect(204);
     assert_eq!(root.get("secret/data/app/db?version=2").json()["data"]["data"]["password"], "db-2");
     assert_eq!(root.post("secret/data/app/db", &json!({ "data": {} })).json()["data"]["version"], 4);
@@ -134,7 +134,7 @@ fn new_server_replaces_vault_and_clients_continue_working() {
     let again = open(&vault.address, &root, &snapshot, &keys, &["-without-mfa", "-format=json"]).succeeds().json();
     assert!(again["counts"].as_object().unwrap().values().all(|row| row["new"] == 0 && row["updated"] == 0), "{again}");
     assert_eq!(again["counts"]["userpass_users"]["same"], 2);
-    assert_eq!([&held.token, &held.counted].map(|token| reads(token)), [403; 2]);
+    assert_eq!([&fixture.token, &fixture.counted].map(|token| reads(token)), [403; 2]);
 }
 
 #[test]
@@ -155,8 +155,8 @@ fn templated_policies_decide_as_they_did_in_vault() {
         // Vault checks the size of alias metadata only at the first login.
         let [_, token] = [1, 600].map(|length| {
             let metadata = json!({ "metadata": json!({ "project": project, "long": "x".repeat(length) }).to_string() });
-            let made = theirs.post(&format!("auth/approle/role/{role}/secret-id"), &metadata).expect(200).json();
-            let login = json!({ "role_id": role, "secret_id": made["data"]["secret_id"] });
+            let created = theirs.post(&format!("auth/approle/role/{role}/secret-id"), &metadata).expect(200).json();
+            let login = json!({ "role_id": role, "secret_id": created["data"]["secret_id"] });
             theirs.without_token().post("auth/approle/login", &login).expect(200).json()["auth"]["client_token"].take()
         });
         token
@@ -321,22 +321,22 @@ fn imports_a_data_directory_and_resumes_after_a_kill() {
     large.iter().for_each(|value| write(&mut theirs, "secret/data/large", value));
     vault.stop();
 
-    let folder = tempfile::tempdir().unwrap();
-    let keyward = Server::durable(folder.path());
-    let nobody = keyward.client();
-    open(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &["-field=complete"]).fails("operator init");
+    let directory = tempfile::tempdir().unwrap();
+    let keyward = Server::durable(directory.path());
+    let anonymous = keyward.client();
+    open(&keyward.address, &anonymous, &vault.data(), &vault.keys[0], &["-field=complete"]).fails("operator init");
     // The root token is printed before the secrets are imported, so a kill does not lose it.
-    let mut cut = begin(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &["-format=json"]);
+    let mut cut = spawn_open(&keyward.address, &anonymous, &vault.data(), &vault.keys[0], &["-format=json"]);
     let mut lines = BufReader::new(cut.stdout.take().unwrap()).lines().map(Result::unwrap);
     let root = lines.find(|line| line.contains("root_token") || line.contains("complete")).unwrap();
     assert!(root.contains("root_token"), "the keys must be printed before the result");
-    let mut ours = nobody.with_token(root.split('"').nth(3).unwrap());
+    let mut ours = anonymous.with_token(root.split('"').nth(3).unwrap());
     suite::wait_for("some secrets are imported", WAIT_MAX, || {
         (ours.list("secret/metadata/many").status == 200).then_some(())
     });
     cut.kill().unwrap();
     cut.wait().unwrap();
-    open(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &[]).fails("its output has the root token");
+    open(&keyward.address, &anonymous, &vault.data(), &vault.keys[0], &[]).fails("its output has the root token");
     open(&keyward.address, &ours, &vault.data(), &vault.keys[0], &["-field=count"]).fails("nothing was changed");
     let report = open(&keyward.address, &ours, &vault.data(), &vault.keys[0], &["-format=json"]).succeeds().json();
     assert_eq!(report["counts"]["kv2_secrets"]["there"], SECRETS + 1);
@@ -353,7 +353,7 @@ fn transit_seal_opens_and_bad_input_changes_nothing() {
     let vault = Vault::sealed_by(&transit);
     kv2(&mut vault.client(), "old");
     write(&mut vault.client(), "old/data/a", "sealed");
-    let (keyward, folder) = (Server::dev(), tempfile::tempdir().unwrap());
+    let (keyward, directory) = (Server::dev(), tempfile::tempdir().unwrap());
     let (address, mut ours) = (&keyward.address, keyward.client());
     let before = ours.get("sys/mounts").json()["data"].take();
 
@@ -364,8 +364,8 @@ fn transit_seal_opens_and_bad_input_changes_nothing() {
     for (content, cause) in
         [(&bytes[..bytes.len() / 2], "truncated"), (&changed, "changed or damaged"), (b"hello", "not a Vault")]
     {
-        std::fs::write(folder.path().join("bad"), content).unwrap();
-        open(address, &ours, &folder.path().join("bad"), &keys.join("\n"), &[]).fails(cause);
+        std::fs::write(directory.path().join("bad"), content).unwrap();
+        open(address, &ours, &directory.path().join("bad"), &keys.join("\n"), &[]).fails(cause);
     }
     for (given, cause) in [
         ([&*keys[0], ""], "too few unseal keys"),
@@ -383,13 +383,13 @@ fn transit_seal_opens_and_bad_input_changes_nothing() {
     assert_eq!(read(&mut ours, "old/data/a"), "sealed");
 }
 
-struct Ran {
+struct RunOutput {
     code: Option<i32>,
     out: String,
     err: String,
 }
 
-impl Ran {
+impl RunOutput {
     fn succeeds(self) -> Self {
         assert_eq!(self.code, Some(0), "{}{}", self.out, self.err);
         self
@@ -406,7 +406,7 @@ impl Ran {
 }
 
 /// Starts the command with the token of `client`, and `input` on its standard input.
-fn begin(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str]) -> Child {
+fn spawn_open(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str]) -> Child {
     let mut command = Command::new(server::binary());
     command
         .env_clear()
@@ -419,10 +419,10 @@ fn begin(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str
     child
 }
 
-fn open(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str]) -> Ran {
-    let output = begin(address, client, file, input, flags).wait_with_output().unwrap();
+fn open(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str]) -> RunOutput {
+    let output = spawn_open(address, client, file, input, flags).wait_with_output().unwrap();
     let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-    Ran { code: output.status.code(), out, err }
+    RunOutput { code: output.status.code(), out, err }
 }
 
 /// The names in the remarks of one kind, sorted.
@@ -435,19 +435,19 @@ fn remarks(report: &Value, kind: &str) -> Vec<String> {
 }
 
 /// Asserts that the fields present in both responses are equal. Null, an empty list and an empty object count as equal.
-fn agree(path: &str, there: &Value, here: &Value) {
-    const OTHER: [&str; 5] = ["ttl", "client_id", "last_update_time", "modify_index", "mount_type"];
-    let is_nothing = |value: &Value| [Value::Null, json!([]), json!({})].contains(value);
+fn assert_same(path: &str, there: &Value, here: &Value) {
+    const IGNORED: [&str; 5] = ["ttl", "client_id", "last_update_time", "modify_index", "mount_type"];
+    let is_empty = |value: &Value| [Value::Null, json!([]), json!({})].contains(value);
     match (there, here) {
-        _ if is_nothing(there) && is_nothing(here) => {}
+        _ if is_empty(there) && is_empty(here) => {}
         (Value::Object(there), Value::Object(here)) => {
             let shared: Vec<_> =
                 there.iter().filter_map(|(name, there)| Some((name, there, here.get(name)?))).collect();
             assert!(!shared.is_empty(), "{path}: {there:?} {here:?}");
             // Keyward reports a deprecated role setting only under its replacement's name.
-            let counts = |name: &str| !OTHER.contains(&name) && !here.contains_key(&format!("token_{name}"));
+            let counts = |name: &str| !IGNORED.contains(&name) && !here.contains_key(&format!("token_{name}"));
             for (name, there, here) in shared.into_iter().filter(|(name, ..)| counts(name)) {
-                agree(&format!("{path} {name}"), there, here);
+                assert_same(&format!("{path} {name}"), there, here);
             }
         }
         (Value::Array(there), Value::Array(here)) if there.len() == here.len() => {
@@ -455,7 +455,7 @@ fn agree(path: &str, there: &Value, here: &Value) {
             for list in [&mut there, &mut here] {
                 list.sort_by_key(|item| item.as_str().map(str::to_owned));
             }
-            there.iter().zip(&here).for_each(|(there, here)| agree(path, there, here));
+            there.iter().zip(&here).for_each(|(there, here)| assert_same(path, there, here));
         }
         _ => assert_eq!(there, here, "{path}"),
     }

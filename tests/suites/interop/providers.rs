@@ -102,20 +102,20 @@ fn plain() -> Vec<Exchange> {
 /// Runs the exchanges against a mount and returns the mismatches.
 fn differences(client: &mut Client, mount: &str, exchanges: &[Exchange]) -> Vec<String> {
     let mut found = Vec::new();
-    for (verb, path, body, status, says) in exchanges {
-        let told = format!("{verb} {mount}/{path}");
+    for (verb, path, body, status, expected) in exchanges {
+        let description = format!("{verb} {mount}/{path}");
         let path = format!("{mount}/{}", path.replace(' ', "%20"));
         let merge = [("Content-Type", "application/merge-patch+json")];
         let headers: &[_] = if *verb == "PATCH" { &merge } else { &[] };
-        let answer = client.call_with(verb, &path, headers, Some(body).filter(|body| !body.is_null()));
-        if answer.status != *status {
-            found.push(format!("{told}: {} instead of {status}: {}", answer.status, answer.text()));
+        let response = client.call_with(verb, &path, headers, Some(body).filter(|body| !body.is_null()));
+        if response.status != *status {
+            found.push(format!("{description}: {} instead of {status}: {}", response.status, response.text()));
             continue;
         }
-        for (place, value) in says {
-            let said = answer.json().pointer(place).cloned().unwrap_or_default();
-            if said != *value {
-                found.push(format!("{told}: {place} is {said}, not {value}"));
+        for (pointer, value) in expected {
+            let actual = response.json().pointer(pointer).cloned().unwrap_or_default();
+            if actual != *value {
+                found.push(format!("{description}: {pointer} is {actual}, not {value}"));
             }
         }
     }
@@ -124,18 +124,18 @@ fn differences(client: &mut Client, mount: &str, exchanges: &[Exchange]) -> Vec<
 
 /// Starts a server that may read files from a temporary directory. Returns the server, its client and the directory.
 fn keyward() -> (Server, Client, TempDir) {
-    let folder = tempfile::tempdir().unwrap();
-    let files = folder.path().join("files");
+    let directory = tempfile::tempdir().unwrap();
+    let files = directory.path().join("files");
     fs::create_dir_all(files.join("run/app")).unwrap();
     fs::write(files.join("run/app/seed"), "hunter2\n").unwrap();
     fs::write(files.join("secrets.yaml"), "app/seed:\n  value: hunter2\n").unwrap();
-    let config = folder.path().join("keyward.toml");
+    let config = directory.path().join("keyward.toml");
     fs::write(&config, format!("[enforcement]\nyaml_vault_path = {files:?}\nfile_mount_path = {files:?}\n")).unwrap();
-    let (config, data) = (config.to_string_lossy(), folder.path().join("data"));
+    let (config, data) = (config.to_string_lossy(), directory.path().join("data"));
     let server =
         Server::start(&["--config", &config, "--data", &data.to_string_lossy(), "--listen", "127.0.0.1:0", "--plain"]);
     let client = server.client().with_token(&server.initialise());
-    (server, client, folder)
+    (server, client, directory)
 }
 
 /// Creates an AppRole for Keyward in a store, with access to these mounts only.
@@ -146,15 +146,15 @@ fn role(mut store: Client, mounts: &[&str]) -> Value {
     store.post("sys/auth/approle", &json!({ "type": "approle" })).expect(204);
     store.post("auth/approle/role/keyward", &json!({ "token_policies": "keyward", "token_ttl": "1h" })).expect(204);
     let role_id = store.get("auth/approle/role/keyward/role-id").expect(200).json()["data"]["role_id"].clone();
-    let made = store.post("auth/approle/role/keyward/secret-id", &json!({})).expect(200).json();
-    json!({ "role_id": role_id, "secret_id": made["data"]["secret_id"] })
+    let created = store.post("auth/approle/role/keyward/secret-id", &json!({})).expect(200).json();
+    json!({ "role_id": role_id, "secret_id": created["data"]["secret_id"] })
 }
 
 /// Enables a mount backed by a KV engine of an external store.
-fn enable(client: &mut Client, kind: &str, mount: &str, address: &str, there: &str, login: &Value) {
+fn enable(client: &mut Client, kind: &str, mount: &str, address: &str, remote_mount: &str, login: &Value) {
     let mut store = login.clone();
     store["address"] = json!(address);
-    store["mount"] = json!(there);
+    store["mount"] = json!(remote_mount);
     client.post(&format!("sys/mounts/{mount}"), &json!({ "type": kind, "store": store })).expect(204);
 }
 
@@ -196,9 +196,9 @@ fn every_provider_meets_the_contract() {
     for (mount, scheme) in [&versioned[..], &[("yaml", "yaml"), ("file", "file")]].concat() {
         found.extend(differences(&mut client, mount, &reads()));
         let uri = json!({ "uri": format!("{scheme}://{mount}/app/seed#value") });
-        let answer = client.post("secrets/read", &uri);
-        if answer.status != 200 || answer.json()["data"] != json!({ "value": "hunter2" }) {
-            found.push(format!("{uri}: {} {}", answer.status, answer.text()));
+        let response = client.post("secrets/read", &uri);
+        if response.status != 200 || response.json()["data"] != json!({ "value": "hunter2" }) {
+            found.push(format!("{uri}: {} {}", response.status, response.text()));
         }
     }
     for (mount, _) in versioned {
@@ -219,11 +219,11 @@ fn every_provider_meets_the_contract() {
 
 /// Sends a request and asserts that the response arrives within [`ERROR_WITHIN`].
 #[track_caller]
-fn in_time(ask: impl FnOnce() -> Response) -> Response {
-    let begun = Instant::now();
-    let answer = ask();
-    assert!(begun.elapsed() < ERROR_WITHIN, "{:?}: {}", begun.elapsed(), answer.text());
-    answer
+fn in_time(request: impl FnOnce() -> Response) -> Response {
+    let started = Instant::now();
+    let response = request();
+    assert!(started.elapsed() < ERROR_WITHIN, "{:?}: {}", started.elapsed(), response.text());
+    response
 }
 
 #[test]
@@ -237,8 +237,8 @@ fn store_failure_is_reported_promptly_and_spares_other_mounts() {
     client.post("secret/data/own", &json!({ "data": { "a": "b" } })).expect(200);
     let read = |client: &mut Client| in_time(|| client.get("legacy/data/app/seed"));
     let fails = |client: &mut Client, why: &str| {
-        let answer = read(client).expect(503);
-        assert!(answer.text().contains(why), "{why}: {}", answer.text());
+        let response = read(client).expect(503);
+        assert!(response.text().contains(why), "{why}: {}", response.text());
         server.client().get("secret/data/own").expect(200);
     };
     let recovers = |client: &mut Client| {
@@ -262,7 +262,7 @@ fn store_failure_is_reported_promptly_and_spares_other_mounts() {
     std::thread::scope(|scope| {
         let mut other = server.client();
         let waiting = scope.spawn(move || in_time(|| other.get("legacy/data/app/seed")));
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut slowest = Duration::ZERO;
         while !waiting.is_finished() {
             let sent = Instant::now();
@@ -270,10 +270,10 @@ fn store_failure_is_reported_promptly_and_spares_other_mounts() {
             slowest = slowest.max(sent.elapsed());
         }
         // A read that queued behind the frozen store would take about as long as the request to the store.
-        assert!(slowest < begun.elapsed() / 2, "a read of another mount took {slowest:?} of {:?}", begun.elapsed());
-        assert!(begun.elapsed() > Duration::from_secs(1), "the request reached the store");
-        let answer = waiting.join().unwrap().expect(503);
-        assert!(answer.text().contains("did not answer in time"), "{}", answer.text());
+        assert!(slowest < started.elapsed() / 2, "a read of another mount took {slowest:?} of {:?}", started.elapsed());
+        assert!(started.elapsed() > Duration::from_secs(1), "the request reached the store");
+        let response = waiting.join().unwrap().expect(503);
+        assert!(response.text().contains("did not answer in time"), "{}", response.text());
     });
     vault.freeze(false);
     recovers(&mut client);
@@ -282,8 +282,8 @@ fn store_failure_is_reported_promptly_and_spares_other_mounts() {
     let mut root = vault.client();
     for accessor in root.list("auth/token/accessors").expect(200).json()["data"]["keys"].as_array().unwrap() {
         let accessor = json!({ "accessor": accessor });
-        let told = root.post("auth/token/lookup-accessor", &accessor).json();
-        if told["data"]["path"] == "auth/approle/login" {
+        let description = root.post("auth/token/lookup-accessor", &accessor).json();
+        if description["data"]["path"] == "auth/approle/login" {
             root.post("auth/token/revoke-accessor", &accessor).expect(204);
         }
     }

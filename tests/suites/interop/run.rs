@@ -25,7 +25,7 @@ fn a_program_gets_its_secrets_and_not_the_token() {
         "\u{feff}# app\r\nDB_*=secret/db\r\nOLD=secret/db#password?version=1\r\nM=no/such#k\r\nM=one/mail#url\r\n";
     let script = r#"echo "$DB_PASSWORD|$DB_READ_PORT|$OLD|$M|$KEYWARD_TOKEN|$$"; exit 7"#;
     let mut run = Run::start(&server, ROOT, mappings, &[], script);
-    assert_eq!((run.end(), run.output()), (7, format!("a b\n'c|5432|old|smtp||{}\n", run.process.id())));
+    assert_eq!((run.wait_exit(), run.output()), (7, format!("a b\n'c|5432|old|smtp||{}\n", run.process.id())));
 }
 
 #[test]
@@ -41,8 +41,8 @@ fn the_program_does_not_start_without_all_its_secrets() {
         ("*=secret/db", 1, "would set `LD_PRELOAD`"),
     ] {
         let mut run = Run::start(&server, ROOT, mappings, &[], "echo started");
-        let (ended, output) = (run.end(), run.output());
-        assert!(ended == code && output.contains(message), "{mappings}: {ended} {output}");
+        let (exit_code, output) = (run.wait_exit(), run.output());
+        assert!(exit_code == code && output.contains(message), "{mappings}: {exit_code} {output}");
         assert!(!output.contains("started") && !output.contains("hunter2"), "{output}");
     }
 }
@@ -69,7 +69,7 @@ fn a_new_value_restarts_the_program_and_a_missing_one_does_not() {
     let token = server.client().with_token(token).get("auth/token/lookup-self").json();
     assert!(token["data"]["last_renewal_time"].is_number(), "{token}");
     run.terminate();
-    assert_eq!((run.end(), run.output().matches("restarting").count()), (3, 1));
+    assert_eq!((run.wait_exit(), run.output().matches("restarting").count()), (3, 1));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_file_is_replaced_and_the_program_signalled() {
     let path = run.output().split(' ').next().unwrap().to_owned();
     assert!(fs::write(&path, "other").is_err(), "the file is read-only");
     run.terminate();
-    assert_eq!(run.end(), 128 + 15);
+    assert_eq!(run.wait_exit(), 128 + 15);
     assert!(!fs::exists(path).unwrap());
 }
 
@@ -95,23 +95,23 @@ fn put(server: &Server, path: &str, data: &Value) {
 /// `keyward run` with a shell script, in a directory whose `keyward.env` holds the mappings.
 struct Run {
     process: Child,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Run {
     fn start(server: &Server, token: &str, mappings: &str, flags: &[&str], script: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("keyward.env"), mappings).unwrap();
-        let output = File::create(folder.path().join("output")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("keyward.env"), mappings).unwrap();
+        let output = File::create(directory.path().join("output")).unwrap();
         let mut command = Command::new(binary());
-        command.arg("run").args(flags).args(["--", "sh", "-c", script]).current_dir(&folder).process_group(0);
-        command.env("KEYWARD_ADDR", &server.address).env("KEYWARD_TOKEN", token).env("HOME", folder.path());
+        command.arg("run").args(flags).args(["--", "sh", "-c", script]).current_dir(&directory).process_group(0);
+        command.env("KEYWARD_ADDR", &server.address).env("KEYWARD_TOKEN", token).env("HOME", directory.path());
         command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
-        Self { process: command.spawn().unwrap(), folder }
+        Self { process: command.spawn().unwrap(), directory }
     }
 
     fn output(&self) -> String {
-        suite::read(self.folder.path().join("output"))
+        suite::read(self.directory.path().join("output"))
     }
 
     fn wait(&self, text: &str) {
@@ -125,7 +125,7 @@ impl Run {
         }
     }
 
-    fn end(&mut self) -> i32 {
+    fn wait_exit(&mut self) -> i32 {
         suite::wait_for("the command exits", WAIT_MAX, || self.process.try_wait().unwrap()).0.code().unwrap()
     }
 }

@@ -19,21 +19,21 @@ const START_MAX: Duration = Duration::from_secs(60);
 #[test]
 fn openbao_behind_the_same_paths() {
     let store = Server::dev();
-    in_front_of("openbao", &store.address, &mut store.client());
+    exercise_store("openbao", &store.address, &mut store.client());
 }
 
 #[test]
 fn hashicorp_vault_behind_the_same_paths() {
     let Some(program) = prerequisite::program("vault") else { return };
     let store = Vault::start(&program);
-    in_front_of("hashicorp", &store.address, &mut Client::new(&store.address, ROOT));
+    exercise_store("hashicorp", &store.address, &mut Client::new(&store.address, ROOT));
 }
 
 #[test]
 fn every_cluster_node_queries_the_store() {
     let (store, cluster) = (Server::dev(), Cluster::start(3));
-    let elsewhere = json!({ "address": store.address, "mount": "secret", "token": ROOT });
-    cluster.client(0).post("sys/mounts/legacy", &json!({ "type": "openbao", "store": elsewhere })).expect(204);
+    let store_config = json!({ "address": store.address, "mount": "secret", "token": ROOT });
+    cluster.client(0).post("sys/mounts/legacy", &json!({ "type": "openbao", "store": store_config })).expect(204);
     for node in 0..3 {
         let mut client = cluster.client(node);
         let written = client.put("legacy/data/a", &json!({ "data": { "node": node }, "options": { "cas": node } }));
@@ -50,9 +50,9 @@ fn every_cluster_node_queries_the_store() {
 }
 
 /// Runs a typical workflow against a mount backed by an external store.
-fn in_front_of(kind: &str, address: &str, store: &mut Client) {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+fn exercise_store(kind: &str, address: &str, store: &mut Client) {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
     let keyward = Server::durable(&data);
     let root = keyward.initialise();
     for value in ["one", "two"] {
@@ -60,10 +60,10 @@ fn in_front_of(kind: &str, address: &str, store: &mut Client) {
         store.put("secret/data/app/db", &data).expect(200);
     }
     let (role, secret) = role_at(store);
-    let asks = |program: &Path, words: &[&str], input: &str| {
-        command(program, &keyward.address, &root, folder.path(), words, input)
+    let run_program = |program: &Path, words: &[&str], input: &str| {
+        command(program, &keyward.address, &root, directory.path(), words, input)
     };
-    let run = |words: &[&str], input: &str| asks(binary(), words, input);
+    let run = |words: &[&str], input: &str| run_program(binary(), words, input);
 
     let flags = ["-store-mount=secret", &format!("-store={address}"), &format!("-role-id={role}"), "-secret-id=-"];
     let enable = |input: &str| run(&[&["secrets", "enable", "-path=legacy", kind][..], &flags].concat(), input);
@@ -80,8 +80,8 @@ fn in_front_of(kind: &str, address: &str, store: &mut Client) {
     run(&["kv", "patch", "legacy/app/db", "user=bob"], "").unwrap();
     if let Some(vault) = prerequisite::program("vault") {
         let read = ["kv", "get", "-field=password", "legacy/app/db"];
-        assert_eq!(asks(&vault, &read, "").unwrap().trim(), "three");
-        let list = asks(&vault, &["kv", "list", "legacy/app"], "").unwrap();
+        assert_eq!(run_program(&vault, &read, "").unwrap().trim(), "three");
+        let list = run_program(&vault, &["kv", "list", "legacy/app"], "").unwrap();
         assert!(list.contains("db"), "{list}");
     }
     let there = store.get("secret/data/app/db").expect(200).json();
@@ -95,8 +95,8 @@ fn in_front_of(kind: &str, address: &str, store: &mut Client) {
     assert!(why.contains("allow") || why.contains("may"), "{why}");
 
     let mut client = keyward.client().with_token(&root);
-    let asked = json!({ "uri": format!("{kind}+kv2://legacy/app/db") });
-    let key = client.post("audit/resolve", &asked).expect(200).json()["data"]["refs"][0].clone();
+    let request = json!({ "uri": format!("{kind}+kv2://legacy/app/db") });
+    let key = client.post("audit/resolve", &request).expect(200).json()["data"]["refs"][0].clone();
     let records = records(&data.join("audit"));
     let about: Vec<_> = records.iter().filter(|record| record["resource_ref"] == key).collect();
     for event in ["SECRET_PERMIT", "VERSION_CREATED", "GRANT_USED"] {
@@ -116,13 +116,13 @@ fn role_at(store: &mut Client) -> (String, String) {
     store.post("auth/approle/role/keyward", &json!({ "token_policies": "keyward", "token_ttl": "1h" })).expect(204);
     let role = store.get("auth/approle/role/keyward/role-id").expect(200).json();
     let secret = store.post("auth/approle/role/keyward/secret-id", &json!({})).expect(200).json();
-    let text = |told: &Value, name: &str| told["data"][name].as_str().unwrap().to_owned();
+    let text = |body: &Value, name: &str| body["data"][name].as_str().unwrap().to_owned();
     (text(&role, "role_id"), text(&secret, "secret_id"))
 }
 
 /// Reads the audit records in a directory.
-fn records(folder: &Path) -> Vec<Value> {
-    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+fn records(directory: &Path) -> Vec<Value> {
+    let files = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     let texts = files.filter(|file| file.extension().is_some_and(|end| end == "jsonl")).map(suite::read);
     texts.flat_map(|text| text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect::<Vec<_>>()).collect()
 }
@@ -172,8 +172,8 @@ impl Vault {
             _port: port,
         };
         let client = Client::new(&vault.address, ROOT);
-        let answers = || client.with_token(ROOT).try_call("GET", "secret/config", &[], None).ok();
-        suite::wait_for("Vault responds", START_MAX, || answers().filter(|answer| answer.status == 200));
+        let probe = || client.with_token(ROOT).try_call("GET", "secret/config", &[], None).ok();
+        suite::wait_for("Vault responds", START_MAX, || probe().filter(|response| response.status == 200));
         vault
     }
 }

@@ -59,7 +59,7 @@ fn rejects_configuration_that_cannot_be_honoured_safely() {
     let mut shell = Shell::new("vault");
     shell.write("vault.db", "");
     let tls = |setting| format!("storage \"inmem\" {{}}\n{}", LISTENER.replace("tls_disable = 1", setting));
-    for (config, wanted) in [
+    for (config, expected) in [
         (format!("{LISTENER}storage \"raft\" {{ path = \".\" }}"), "holds data of Vault"),
         (format!("{LISTENER}storage \"consul\" {{}}"), "`consul` is not supported"),
         (format!("{LISTENER}storage \"inmem\" {{}}\nseal \"awskms\" {{}}"), "`awskms` is not supported"),
@@ -71,7 +71,7 @@ fn rejects_configuration_that_cannot_be_honoured_safely() {
     ] {
         shell.write("c.hcl", &config);
         let log = shell.serve("-config=c.hcl").unwrap_err();
-        assert!(log.contains(wanted), "{config}: {log}");
+        assert!(log.contains(expected), "{config}: {log}");
     }
 }
 
@@ -117,8 +117,8 @@ impl Shell {
     }
 
     fn field(&self, line: &str, pointer: &str) -> String {
-        let answer: Value = serde_json::from_str(&self.run(&format!("{line} -format=json"))).unwrap();
-        answer.pointer(pointer).and_then(Value::as_str).unwrap_or_else(|| panic!("{answer}")).to_owned()
+        let response: Value = serde_json::from_str(&self.run(&format!("{line} -format=json"))).unwrap();
+        response.pointer(pointer).and_then(Value::as_str).unwrap_or_else(|| panic!("{response}")).to_owned()
     }
 
     /// Replaces the running server with a new one and returns its output, as an error if it exits.
@@ -127,11 +127,11 @@ impl Shell {
         let log = File::create(self.home.path().join("log")).unwrap();
         self.server =
             self.command(&format!("server {flags}")).stdout(log.try_clone().unwrap()).stderr(log).spawn().ok();
-        let look = || match (self.server.as_mut().unwrap().try_wait().unwrap(), self.read("log")) {
+        let poll = || match (self.server.as_mut().unwrap().try_wait().unwrap(), self.read("log")) {
             (Some(_), log) => Some(Err(log)),
             (None, log) => log.contains("server started!").then_some(Ok(log)),
         };
-        let log = wait_for("the server starts or exits", Duration::from_secs(60), look).0?;
+        let log = wait_for("the server starts or exits", Duration::from_secs(60), poll).0?;
         self.address = log.lines().find_map(|line| line.strip_prefix("Api Address: ")).unwrap().to_owned();
         Ok(log)
     }

@@ -31,55 +31,55 @@ impl Vault {
 
     #[track_caller]
     fn json(&self, server: &Server, arguments: &[&str]) -> Value {
-        let said = self.run(server, "", arguments).unwrap_or_else(|error| panic!("vault {arguments:?}: {error}"));
-        serde_json::from_str(&said).unwrap_or_else(|_| panic!("vault {arguments:?}: {said}"))
+        let stdout = self.run(server, "", arguments).unwrap_or_else(|error| panic!("vault {arguments:?}: {error}"));
+        serde_json::from_str(&stdout).unwrap_or_else(|_| panic!("vault {arguments:?}: {stdout}"))
     }
 
     /// Replaces the shares by two new ones, with verification.
     fn rekey(&self, server: &Server, token: &str, target: &str, old: &[String]) -> Vec<String> {
         let step = |more: &[&str]| -> Value {
-            let said = self.run(server, token, &[&["operator", "rekey", "-format=json", target], more].concat());
-            serde_json::from_str(&said.unwrap()).unwrap_or_default()
+            let stdout = self.run(server, token, &[&["operator", "rekey", "-format=json", target], more].concat());
+            serde_json::from_str(&stdout.unwrap()).unwrap_or_default()
         };
-        let mut answer = step(&["-init", "-verify", "-key-shares=2", "-key-threshold=2"]);
+        let mut response = step(&["-init", "-verify", "-key-shares=2", "-key-threshold=2"]);
         for key in old {
-            answer = step(&["-nonce", answer["nonce"].as_str().unwrap(), key]);
+            response = step(&["-nonce", response["nonce"].as_str().unwrap(), key]);
         }
-        let new = texts(&answer["keys_base64"]);
+        let new = texts(&response["keys_base64"]);
         for key in &new {
-            step(&["-verify", "-nonce", answer["verification_nonce"].as_str().unwrap(), key]);
+            step(&["-verify", "-nonce", response["verification_nonce"].as_str().unwrap(), key]);
         }
         new
     }
 
     /// Initialises a new server, rekeys it, revokes its root token and generates another with the new keys.
-    fn live_through(&self, data: &Path, more: &[&str], keys: impl FnOnce(&Value) -> Vec<String>) {
-        let folder = data.to_string_lossy();
-        let server = Server::start(&[&["--data", &*folder, "--listen", "127.0.0.1:0", "--plain"], more].concat());
-        let made = self.json(&server, &["operator", "init", "-format=json"]);
-        for share in made["unseal_keys_b64"].as_array().unwrap().iter().take(3) {
+    fn run_workflow(&self, data: &Path, more: &[&str], keys: impl FnOnce(&Value) -> Vec<String>) {
+        let directory = data.to_string_lossy();
+        let server = Server::start(&[&["--data", &*directory, "--listen", "127.0.0.1:0", "--plain"], more].concat());
+        let initialized = self.json(&server, &["operator", "init", "-format=json"]);
+        for share in initialized["unseal_keys_b64"].as_array().unwrap().iter().take(3) {
             self.json(&server, &["operator", "unseal", "-format=json", share.as_str().unwrap()]);
         }
-        let root = made["root_token"].as_str().unwrap();
+        let root = initialized["root_token"].as_str().unwrap();
         let target = if more.is_empty() { "-target=recovery" } else { "-target=barrier" };
-        let keys = self.rekey(&server, root, target, &keys(&made));
+        let keys = self.rekey(&server, root, target, &keys(&initialized));
         self.run(&server, root, &["token", "revoke", "-self"]).unwrap();
         self.run(&server, root, &["token", "lookup"]).unwrap_err();
 
         let otp = self.run(&server, "", &["operator", "generate-root", "-generate-otp"]).unwrap();
         self.json(&server, &["operator", "generate-root", "-init", "-format=json", &format!("-otp={otp}")]);
         self.run(&server, "", &["operator", "generate-root", "-cancel"]).unwrap();
-        let begun = self.json(&server, &["operator", "generate-root", "-init", "-format=json"]);
-        let nonce = format!("-nonce={}", begun["nonce"].as_str().unwrap());
-        let mut given = Value::Null;
+        let attempt = self.json(&server, &["operator", "generate-root", "-init", "-format=json"]);
+        let nonce = format!("-nonce={}", attempt["nonce"].as_str().unwrap());
+        let mut progress = Value::Null;
         for key in keys {
-            given = self.json(&server, &["operator", "generate-root", "-format=json", &nonce, &key]);
+            progress = self.json(&server, &["operator", "generate-root", "-format=json", &nonce, &key]);
         }
-        assert_eq!(given["complete"], true, "{given}");
+        assert_eq!(progress["complete"], true, "{progress}");
         let status = self.json(&server, &["operator", "generate-root", "-status", "-format=json"]);
         assert_eq!(status["started"], false, "{status}");
-        let encoded = format!("-decode={}", given["encoded_token"].as_str().unwrap());
-        let otp = format!("-otp={}", begun["otp"].as_str().unwrap());
+        let encoded = format!("-decode={}", progress["encoded_token"].as_str().unwrap());
+        let otp = format!("-otp={}", attempt["otp"].as_str().unwrap());
         let token = self.run(&server, "", &["operator", "generate-root", &encoded, &otp]).unwrap();
         self.run(&server, &token, &["secrets", "enable", "-path=secret", "kv-v2"]).unwrap();
     }
@@ -93,12 +93,12 @@ fn texts(list: &Value) -> Vec<String> {
 fn operator_workflow_with_auto_unseal() {
     let Some(vault) = Vault::find() else { return };
     let data = tempfile::tempdir().unwrap();
-    vault.live_through(data.path(), &[], |made| texts(&made["recovery_keys_b64"]));
+    vault.run_workflow(data.path(), &[], |initialized| texts(&initialized["recovery_keys_b64"]));
 }
 
 #[test]
 fn operator_workflow_with_shamir_seal() {
     let Some(vault) = Vault::find() else { return };
     let data = tempfile::tempdir().unwrap();
-    vault.live_through(data.path(), &["--seal", "shamir"], |made| texts(&made["unseal_keys_b64"]));
+    vault.run_workflow(data.path(), &["--seal", "shamir"], |initialized| texts(&initialized["unseal_keys_b64"]));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keyward_model::{Clock, ManualClock, Secret, SecretBytes, Timestamp};
 use keyward_providers::Fault;
-use keyward_providers::kv::{Change, Which};
+use keyward_providers::kv::{Change, WhichVersion};
 use keyward_providers::vault::{Engine, Login, Settings, Vault};
 use keyward_tests::prerequisite;
 use keyward_tests::reservation::Port;
@@ -51,14 +51,14 @@ impl Server {
     async fn try_admin(&self, method: &str, path: &str, body: &Value) -> reqwest::Result<(u16, Value)> {
         let url = format!("{}/v1/{path}", self.address);
         let request = self.http.request(method.parse().unwrap(), url).header("x-vault-token", "root");
-        let answer = request.json(body).send().await?;
-        Ok((answer.status().as_u16(), answer.json().await.unwrap_or_default()))
+        let response = request.json(body).send().await?;
+        Ok((response.status().as_u16(), response.json().await.unwrap_or_default()))
     }
 
     async fn admin(&self, method: &str, path: &str, body: Value) -> Value {
-        let (status, answer) = self.try_admin(method, path, &body).await.unwrap();
-        assert!(status < 300, "{method} {path}: {status} {answer}");
-        answer
+        let (status, response) = self.try_admin(method, path, &body).await.unwrap();
+        assert!(status < 300, "{method} {path}: {status} {response}");
+        response
     }
 
     fn client(&self, mount: &str, login: Login) -> Vault {
@@ -89,8 +89,8 @@ impl Server {
         let mut found = Vec::new();
         let accessors = self.admin("LIST", "auth/token/accessors", Value::Null).await;
         for accessor in accessors["data"]["keys"].as_array().unwrap() {
-            let told = self.admin("POST", "auth/token/lookup-accessor", json!({ "accessor": accessor })).await;
-            if told["data"]["path"] == "auth/approle/login" {
+            let lookup = self.admin("POST", "auth/token/lookup-accessor", json!({ "accessor": accessor })).await;
+            if lookup["data"]["path"] == "auth/approle/login" {
                 found.push(accessor.as_str().unwrap().to_owned());
             }
         }
@@ -114,9 +114,9 @@ fn entries(text: &str) -> SecretBytes {
 async fn kv2_supports_every_operation() {
     let Some(server) = Server::start().await else { return };
     let store = server.client("secret", root());
-    assert_eq!(store.ask_engine().await, Ok(Engine::V2));
+    assert_eq!(store.detect_engine().await, Ok(Engine::V2));
     let path = "app/a b/100% ü?#&";
-    assert_eq!(store.read(path, Which::Current).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.read(path, WhichVersion::Current).await.unwrap_err(), Fault::Absent);
     assert_eq!(store.metadata(path).await.unwrap_err(), Fault::Absent);
     assert_eq!(store.list("app").await.unwrap_err(), Fault::Absent);
 
@@ -131,27 +131,27 @@ async fn kv2_supports_every_operation() {
     let patch = Change::Patch { data: &entries(r#"{"password":"<&>"}"#), cas: Some(2) };
     assert_eq!(store.change(path, patch).await.unwrap().version, Some(3));
 
-    let first = store.read(path, Which::Version(1)).await.unwrap();
+    let first = store.read(path, WhichVersion::Version(1)).await.unwrap();
     assert_eq!(first.data.expose(), br#"{"n":1,"user":"ann"}"#);
-    let current = store.read(path, Which::Current).await.unwrap();
-    let said: Value = serde_json::from_slice(current.data.expose()).unwrap();
-    assert_eq!((said, current.version.unwrap().number), (json!({ "user": "bob", "password": "<&>" }), 3));
-    assert_eq!(store.read(path, Which::Version(4)).await.unwrap_err(), Fault::Absent);
+    let current = store.read(path, WhichVersion::Current).await.unwrap();
+    let actual: Value = serde_json::from_slice(current.data.expose()).unwrap();
+    assert_eq!((actual, current.version.unwrap().number), (json!({ "user": "bob", "password": "<&>" }), 3));
+    assert_eq!(store.read(path, WhichVersion::Version(4)).await.unwrap_err(), Fault::Absent);
 
     store.change(path, Change::Delete(None)).await.unwrap();
-    assert!(matches!(store.read(path, Which::Current).await, Err(Fault::Deleted(Some(_)))));
+    assert!(matches!(store.read(path, WhichVersion::Current).await, Err(Fault::Deleted(Some(_)))));
     store.change(path, Change::Undelete(&[3])).await.unwrap();
     store.change(path, Change::Delete(Some(&[1, 3]))).await.unwrap();
     store.change(path, Change::Undelete(&[3])).await.unwrap();
     store.change(path, Change::Destroy(&[2])).await.unwrap();
-    assert!(matches!(store.read(path, Which::Version(1)).await, Err(Fault::Deleted(Some(_)))));
-    assert!(matches!(store.read(path, Which::Version(2)).await, Err(Fault::Destroyed(Some(_)))));
-    store.read(path, Which::Version(3)).await.unwrap();
+    assert!(matches!(store.read(path, WhichVersion::Version(1)).await, Err(Fault::Deleted(Some(_)))));
+    assert!(matches!(store.read(path, WhichVersion::Version(2)).await, Err(Fault::Destroyed(Some(_)))));
+    store.read(path, WhichVersion::Version(3)).await.unwrap();
 
     let settings = r#"{"custom_metadata":{"owner":"ann"},"max_versions":7,"delete_version_after":"90s"}"#;
-    store.change(path, Change::Describe { settings, patch: false }).await.unwrap();
+    store.change(path, Change::UpdateMetadata { settings, patch: false }).await.unwrap();
     let settings = r#"{"custom_metadata":{"team":"db"}}"#;
-    store.change(path, Change::Describe { settings, patch: true }).await.unwrap();
+    store.change(path, Change::UpdateMetadata { settings, patch: true }).await.unwrap();
     let known = store.metadata(path).await.unwrap();
     assert_eq!((known.current, known.max_versions, known.delete_version_after), (3, 7, 90));
     assert_eq!(known.custom, [("owner", "ann"), ("team", "db")].map(|(k, v)| (k.into(), v.into())).into());
@@ -163,7 +163,7 @@ async fn kv2_supports_every_operation() {
     assert_eq!(store.list("app/").await.unwrap(), ["a b/"]);
     assert_eq!(store.list("app/a b").await.unwrap(), ["100% ü?#&"]);
     store.change(path, Change::Remove).await.unwrap();
-    assert_eq!(store.read(path, Which::Current).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.read(path, WhichVersion::Current).await.unwrap_err(), Fault::Absent);
     assert_eq!(store.change(path, Change::Patch { data: &entries("{}"), cas: None }).await, Err(Fault::Absent));
 }
 
@@ -173,18 +173,18 @@ async fn kv1_stores_a_single_value() {
     server.admin("POST", "sys/mounts/old/kv", json!({ "type": "kv" })).await;
     server.admin("POST", "sys/mounts/transit", json!({ "type": "transit" })).await;
     let store = server.client("old/kv", root());
-    assert_eq!(store.ask_engine().await, Ok(Engine::V1));
+    assert_eq!(store.detect_engine().await, Ok(Engine::V1));
     for other in ["none", "old/kv/deeper", "transit"] {
-        let fault = server.client(other, root()).ask_engine().await.unwrap_err();
+        let fault = server.client(other, root()).detect_engine().await.unwrap_err();
         assert!(matches!(fault, Fault::Invalid(_) | Fault::Forbidden(_)), "{other}: {fault}");
     }
     let text = r#"{"big":123456789012345678901234567890,"one":1.0}"#;
-    assert_eq!(store.read("a/b", Which::Current).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.read("a/b", WhichVersion::Current).await.unwrap_err(), Fault::Absent);
     store.change("a/b", Change::Write { data: &entries(text), cas: None }).await.unwrap();
-    let found = store.read("a/b", Which::Current).await.unwrap();
+    let found = store.read("a/b", WhichVersion::Current).await.unwrap();
     assert_eq!((found.data.expose().as_slice(), found.version), (text.as_bytes(), None));
     assert_eq!(store.list("").await.unwrap(), ["a/"]);
-    assert!(matches!(store.read("a/b", Which::Version(1)).await, Err(Fault::Unsupported(_))));
+    assert!(matches!(store.read("a/b", WhichVersion::Version(1)).await, Err(Fault::Unsupported(_))));
     assert!(matches!(store.metadata("a/b").await, Err(Fault::Unsupported(_))));
     store.change("a/b", Change::Delete(None)).await.unwrap();
     assert_eq!(store.list("").await.unwrap_err(), Fault::Absent);
@@ -197,7 +197,7 @@ async fn concurrent_requests_share_one_login_and_one_relogin() {
     let reads = |path: &'static str| {
         let reads = (0..20).map(|_| {
             let store = store.clone();
-            tokio::spawn(async move { store.read(path, Which::Current).await.unwrap_err() })
+            tokio::spawn(async move { store.read(path, WhichVersion::Current).await.unwrap_err() })
         });
         let reads: Vec<_> = reads.collect();
         async {

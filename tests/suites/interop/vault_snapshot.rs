@@ -8,7 +8,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use keyward_model::{Secret, SecretBytes, Timestamp};
 use keyward_snapshot::{
-    Actor, Definition, Error, Foreign, Items, Lockout, Mount, Product, Seal, Sealed, Snapshot, Token,
+    Actor, Definition, Error, UnsupportedInput, Items, Lockout, Mount, Product, Seal, Sealed, Snapshot, Token,
 };
 use keyward_tests::client::Client;
 use keyward_tests::hashicorp::Vault;
@@ -28,9 +28,9 @@ fn snapshot_matches_the_api() {
     assert_eq!(sealed.seal(), &Seal::Shamir { shares: 3, threshold: 2 });
     let snapshot = sealed.unseal(&keys(&vault.keys[1..])).unwrap();
 
-    let (about, health) = (snapshot.about(), api.get("sys/health").json());
+    let (about, health) = (snapshot.info(), api.get("sys/health").json());
     assert_eq!(about.product, Product::Vault);
-    agree(
+    assert_same(
         &json!({ "version": about.version, "cluster_name": about.cluster_name, "cluster_id": about.cluster_id }),
         &health,
     );
@@ -44,20 +44,20 @@ fn snapshot_matches_the_api() {
     tokens(&snapshot, api, &filled);
     credentials(&snapshot, api, &filled);
     identities(&snapshot, api);
-    definitions_make_the_same(&snapshot, api);
+    definitions_round_trip(&snapshot, api);
     bad_keys(&sealed, &vault.keys);
     bad_files(&std::fs::read(&file).unwrap());
-    assert!(matches!(Sealed::open(&vault.data()), Err(Error::Foreign(Foreign::RaftFolder))));
-    assert!(matches!(Sealed::open(&vault.data().join("vault.db")), Err(Error::Foreign(Foreign::Database))));
+    assert!(matches!(Sealed::open(&vault.data()), Err(Error::UnsupportedInput(UnsupportedInput::RaftDirectory))));
+    assert!(matches!(Sealed::open(&vault.data().join("vault.db")), Err(Error::UnsupportedInput(UnsupportedInput::Database))));
 }
 
 #[test]
 fn opens_a_data_directory_and_a_transit_seal() {
-    let Some(mut keeper) = Vault::start() else { return };
-    let vault = Vault::sealed_by(&keeper);
+    let Some(mut transit) = Vault::start() else { return };
+    let vault = Vault::sealed_by(&transit);
     // `a.b` and `a0` sort on either side of the folder `a/` by path, but differently by file name.
     let names = ["a", "a.b", "a/_b/c", "a0"];
-    for server in [&keeper, &vault] {
+    for server in [&transit, &vault] {
         server.client().post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
         names
             .iter()
@@ -73,23 +73,23 @@ fn opens_a_data_directory_and_a_transit_seal() {
 
     let sealed = Sealed::open(&vault.snapshot()).unwrap();
     let Seal::Transit { ciphertext } = sealed.seal() else { panic!("{:?}", sealed.seal()) };
-    let answer =
-        keeper.client().post(&format!("transit/decrypt/{}", Vault::TRANSIT_KEY), &json!({ "ciphertext": ciphertext }));
-    let plaintext = Secret::new(answer.expect(200).json()["data"]["plaintext"].as_str().unwrap().to_owned());
+    let response =
+        transit.client().post(&format!("transit/decrypt/{}", Vault::TRANSIT_KEY), &json!({ "ciphertext": ciphertext }));
+    let plaintext = Secret::new(response.expect(200).json()["data"]["plaintext"].as_str().unwrap().to_owned());
     has_all(&sealed.unseal_unwrapped(&plaintext).unwrap());
     assert!(matches!(sealed.unseal(&keys(&vault.keys)), Err(Error::TransitSeal)));
     let other = STANDARD.encode(json!([STANDARD.encode([1; 32])]).to_string());
     assert!(matches!(sealed.unseal_unwrapped(&Secret::new(other)), Err(Error::WrongUnwrappedKey)));
 
-    keeper.stop();
-    let folder = Sealed::open(&keeper.data()).unwrap();
-    assert_eq!((folder.seal(), folder.raft_index()), (&Seal::Shamir { shares: 1, threshold: 1 }, None));
-    assert!((folder.taken().unwrap().seconds() - sealed.taken().unwrap().seconds()).abs() < 600);
-    assert!(matches!(folder.unseal_unwrapped(&plaintext), Err(Error::NotTransit)));
-    has_all(&folder.unseal(&keys(&keeper.keys)).unwrap());
-    assert!(matches!(Sealed::open(&keeper.data().join("core")), Err(Error::Foreign(Foreign::Folder))));
-    std::fs::write(keeper.data().join("core/_mounts"), "{\"Value\":\"AAAA").unwrap();
-    assert!(matches!(Sealed::open(&keeper.data()), Err(Error::Entry { path, .. }) if path == "core/mounts"));
+    transit.stop();
+    let directory = Sealed::open(&transit.data()).unwrap();
+    assert_eq!((directory.seal(), directory.raft_index()), (&Seal::Shamir { shares: 1, threshold: 1 }, None));
+    assert!((directory.taken().unwrap().seconds() - sealed.taken().unwrap().seconds()).abs() < 600);
+    assert!(matches!(directory.unseal_unwrapped(&plaintext), Err(Error::NotTransit)));
+    has_all(&directory.unseal(&keys(&transit.keys)).unwrap());
+    assert!(matches!(Sealed::open(&transit.data().join("core")), Err(Error::UnsupportedInput(UnsupportedInput::Directory))));
+    std::fs::write(transit.data().join("core/_mounts"), "{\"Value\":\"AAAA").unwrap();
+    assert!(matches!(Sealed::open(&transit.data()), Err(Error::Entry { path, .. }) if path == "core/mounts"));
 }
 
 /// Snapshots of other releases and products, which cannot be generated here. `KEYWARD_SNAPSHOTS` names a directory of
@@ -99,11 +99,11 @@ fn sample_snapshots_match_expectations() {
     let Some(samples) = std::env::var_os("KEYWARD_SNAPSHOTS") else {
         return prerequisite::skip("snapshot-samples", "KEYWARD_SNAPSHOTS is not set");
     };
-    for folder in std::fs::read_dir(samples).unwrap().map(|entry| entry.unwrap().path()) {
-        let text = |name| std::fs::read_to_string(folder.join(name)).unwrap();
+    for directory in std::fs::read_dir(samples).unwrap().map(|entry| entry.unwrap().path()) {
+        let text = |name| std::fs::read_to_string(directory.join(name)).unwrap();
         let expected: Value = serde_json::from_str(&text("expected.json")).unwrap();
         let shares = keys(&text("unseal-keys.txt").lines().collect::<Vec<_>>());
-        let snapshot = Sealed::open(&folder.join("vault.snap")).unwrap().unseal(&shares).unwrap();
+        let snapshot = Sealed::open(&directory.join("vault.snap")).unwrap().unseal(&shares).unwrap();
         let mut found = json!({ "kv1": {}, "kv2": {} });
         for mount in snapshot.mounts().iter().filter(|mount| mount.kv_version().is_some()) {
             let name = |path| format!("{}|{path}", mount.path.trim_end_matches('/'));
@@ -116,7 +116,7 @@ fn sample_snapshots_match_expectations() {
             for it in all(snapshot.kv2_secrets(mount)) {
                 let versions = it.versions.iter().map(|version| {
                     let deleted =
-                        version.deletion.is_some_and(|at| at <= snapshot.about().taken.unwrap().plus_seconds(1));
+                        version.deletion.is_some_and(|at| at <= snapshot.info().taken.unwrap().plus_seconds(1));
                     let value =
                         version.value.as_ref().map(|value| if deleted { json!("deleted") } else { object(value) });
                     (version.number.to_string(), value.unwrap_or(json!("destroyed")))
@@ -125,9 +125,9 @@ fn sample_snapshots_match_expectations() {
                 found["kv2"][name(it.path)] = json!({ "versions": versions.collect::<Value>(), "current": it.current_version, "custom_metadata": custom });
             }
         }
-        assert!(found["kv1"] == expected["kv1"] && found["kv2"] == expected["kv2"], "{}", folder.display());
+        assert!(found["kv1"] == expected["kv1"] && found["kv2"] == expected["kv2"], "{}", directory.display());
         let policies: Value = all(snapshot.policies()).into_iter().map(|policy| (policy.name, policy.text)).collect();
-        agree(&expected["policy"], &policies);
+        assert_same(&expected["policy"], &policies);
         let tokens = all(snapshot.tokens());
         let is_stored = |held: &Value| {
             let held = held.as_str().unwrap();
@@ -144,7 +144,7 @@ fn sample_snapshots_match_expectations() {
         let people = snapshot.auth_mounts().iter().find(|mount| mount.kind == "userpass").unwrap();
         assert!(all(snapshot.users(people))[0].bcrypt.expose().starts_with("$2a$"));
         assert!(!all(snapshot.entities()).is_empty() && !all(snapshot.groups()).is_empty());
-        println!("{:?}", snapshot.about());
+        println!("{:?}", snapshot.info());
     }
 }
 
@@ -181,8 +181,8 @@ fn rare_settings(vault: &Vault) {
 
 fn mounts(snapshot: &Snapshot, api: &mut Client) {
     for (table, mounts) in [("sys/mounts", snapshot.mounts()), ("sys/auth", snapshot.auth_mounts())] {
-        let told = data(api, table);
-        assert_eq!(mounts.len(), told.as_object().unwrap().len());
+        let from_api = data(api, table);
+        assert_eq!(mounts.len(), from_api.as_object().unwrap().len());
         for it @ Mount { config, .. } in mounts {
             let read = json!({
                 "type": it.kind, "description": it.description, "uuid": it.uuid, "accessor": it.accessor, "options": it.options, "local": it.local,
@@ -191,10 +191,10 @@ fn mounts(snapshot: &Snapshot, api: &mut Client) {
                     "audit_non_hmac_request_keys": config.audit_non_hmac_request_keys, "token_type": config.token_type.replace("default", ""),
                 },
             });
-            let mut told = told[&it.path].clone();
-            told["config"]["token_type"] =
-                told["config"]["token_type"].as_str().unwrap_or_default().replace("default", "").into();
-            agree(&read, &told);
+            let mut from_api = from_api[&it.path].clone();
+            from_api["config"]["token_type"] =
+                from_api["config"]["token_type"].as_str().unwrap_or_default().replace("default", "").into();
+            assert_same(&read, &from_api);
         }
     }
     let lockout = Lockout { threshold: 7, duration: 600, counter_reset: 300, disabled: false };
@@ -219,24 +219,24 @@ fn secrets(snapshot: &Snapshot, api: &mut Client) {
         assert_eq!((secrets.len(), snapshot.kv2_count(mount).unwrap()), (count, count as u64));
         for it in secrets {
             let path = utf8_percent_encode(&it.path, NON_ALPHANUMERIC).to_string().replace("%2F", "/");
-            let told = data(api, &format!("{}metadata/{path}", mount.path));
+            let from_api = data(api, &format!("{}metadata/{path}", mount.path));
             let read = json!({
                 "current_version": it.current_version, "oldest_version": it.oldest_version, "created_time": time(it.created),
                 "updated_time": time(it.updated), "max_versions": it.max_versions, "cas_required": it.cas_required,
                 "custom_metadata": it.custom_metadata, "last_updated_by": who(&it.last_updated_by),
             });
-            agree(&read, &told);
+            assert_same(&read, &from_api);
             assert_eq!(it.delete_version_after, if it.path == "app/few" { 1_800_000 } else { 0 });
-            assert_eq!(it.versions.len(), told["versions"].as_object().unwrap().len());
+            assert_eq!(it.versions.len(), from_api["versions"].as_object().unwrap().len());
             for version in &it.versions {
                 let read = json!({
                     "created_time": time(version.created), "deletion_time": time(version.deletion), "destroyed": version.destroyed,
                     "created_by": who(&version.created_by), "deleted_by": who(&version.deleted_by),
                 });
-                agree(&read, &told["versions"][version.number.to_string()]);
+                assert_same(&read, &from_api["versions"][version.number.to_string()]);
                 write(api, &format!("{}undelete/{path}", mount.path), &json!({ "versions": [version.number] }));
-                let told = api.get(&format!("{}data/{path}?version={}", mount.path, version.number)).json();
-                assert_eq!(json!(version.value.as_ref().map(object)), told["data"]["data"]);
+                let from_api = api.get(&format!("{}data/{path}?version={}", mount.path, version.number)).json();
+                assert_eq!(json!(version.value.as_ref().map(object)), from_api["data"]["data"]);
             }
         }
     }
@@ -274,10 +274,10 @@ fn tokens(snapshot: &Snapshot, api: &mut Client, filled: &Filled) {
             "policies": it.policies, "path": it.path, "display_name": it.display_name, "meta": it.meta, "num_uses": it.num_uses,
             "creation_time": it.created.seconds(), "creation_ttl": it.ttl, "explicit_max_ttl": it.explicit_max_ttl, "period": it.period,
             "role": it.role, "entity_id": it.entity_id, "bound_cidrs": it.bound_cidrs, "orphan": it.parent.is_none(), "accessor": it.accessor,
-            "expire_time": time(lease.and_then(|lease| lease.end)), "issue_time": time(lease.and_then(|lease| lease.issued)),
+            "expire_time": time(lease.and_then(|lease| lease.expires)), "issue_time": time(lease.and_then(|lease| lease.issued)),
             "last_renewal": time(lease.and_then(|lease| lease.last_renewal)), "renewable": lease.map(|lease| lease.renewable),
         });
-        agree(&read, &api.post("auth/token/lookup", &json!({ "token": it.id.expose() })).expect(200).json()["data"]);
+        assert_same(&read, &api.post("auth/token/lookup", &json!({ "token": it.id.expose() })).expect(200).json()["data"]);
         assert!(!it.revoked && !format!("{it:?}").contains(it.id.expose()));
     }
     // The long form is a version, the HMAC, and a message with the stored form.
@@ -308,8 +308,8 @@ fn tokens(snapshot: &Snapshot, api: &mut Client, filled: &Filled) {
     assert_eq!(lease(find(&filled.jwt_token)).group_aliases, ["builders"]);
 
     let [lease] = exactly(snapshot.leases());
-    let told = api.post("sys/leases/lookup", &json!({ "lease_id": filled.lease_id })).json();
-    agree(&json!({ "id": lease.id, "expire_time": time(lease.end) }), &told["data"]);
+    let from_api = api.post("sys/leases/lookup", &json!({ "lease_id": filled.lease_id })).json();
+    assert_same(&json!({ "id": lease.id, "expire_time": time(lease.expires) }), &from_api["data"]);
     assert_eq!(lease.account.as_deref(), Some("deploy"));
 }
 
@@ -324,10 +324,10 @@ fn credentials(snapshot: &Snapshot, api: &mut Client, filled: &Filled) {
     );
     let read = json!({
         "secret_id_accessor": id.accessor, "secret_id_num_uses": id.num_uses, "secret_id_ttl": id.ttl, "creation_time": time(id.created),
-        "last_updated_time": time(id.updated), "expiration_time": time(id.end), "metadata": id.metadata, "cidr_list": id.cidr_list,
+        "last_updated_time": time(id.updated), "expiration_time": time(id.expires), "metadata": id.metadata, "cidr_list": id.cidr_list,
         "token_bound_cidrs": id.token_bound_cidrs,
     });
-    agree(
+    assert_same(
         &read,
         &api.post("auth/approle/role/web/secret-id/lookup", &json!({ "secret_id": filled.secret_id })).json()["data"],
     );
@@ -354,11 +354,11 @@ fn identities(snapshot: &Snapshot, api: &mut Client) {
     let entities = all(snapshot.entities());
     assert_eq!(entities.len(), 5);
     for it in entities {
-        let told = data(api, &format!("identity/entity/id/{}", it.id));
+        let from_api = data(api, &format!("identity/entity/id/{}", it.id));
         let read = json!({ "name": it.name, "metadata": it.metadata, "policies": it.policies, "disabled": it.disabled, "creation_time": time(it.created) });
-        agree(&read, &told);
-        assert_eq!(it.aliases.len(), told["aliases"].as_array().unwrap().len(), "{}", it.name);
-        it.aliases.iter().for_each(|one| agree(&alias(one), &told["aliases"][0]));
+        assert_same(&read, &from_api);
+        assert_eq!(it.aliases.len(), from_api["aliases"].as_array().unwrap().len(), "{}", it.name);
+        it.aliases.iter().for_each(|one| assert_same(&alias(one), &from_api["aliases"][0]));
     }
     for it in exactly::<_, 3>(snapshot.groups()) {
         let read = json!({
@@ -366,12 +366,12 @@ fn identities(snapshot: &Snapshot, api: &mut Client) {
             "parent_group_ids": it.parent_group_ids, "member_entity_ids": it.member_entity_ids, "alias": it.alias.as_ref().map(alias),
             "creation_time": time(it.created), "last_update_time": time(it.updated),
         });
-        agree(&read, &data(api, &format!("identity/group/id/{}", it.id)));
+        assert_same(&read, &data(api, &format!("identity/group/id/{}", it.id)));
     }
 }
 
 /// Each definition, written to a new mount or under a new name, reads back the same as the original.
-fn definitions_make_the_same(snapshot: &Snapshot, api: &mut Client) {
+fn definitions_round_trip(snapshot: &Snapshot, api: &mut Client) {
     let mut count = 0;
     for mount in snapshot.auth_mounts() {
         let definitions: Vec<Definition> = match &*mount.kind {
@@ -389,14 +389,14 @@ fn definitions_make_the_same(snapshot: &Snapshot, api: &mut Client) {
             if mount.kind == "userpass" {
                 body["password"] = PASSWORD.into();
             }
-            let answer = write(api, &copy, &body);
-            assert!(!answer.contains("unrecognized"), "{original}: {answer}");
+            let response = write(api, &copy, &body);
+            assert!(!response.contains("unrecognized"), "{original}: {response}");
             let [original, copy] = [original, copy].map(|path| {
-                let mut told = data(api, &path);
+                let mut from_api = data(api, &path);
                 let deprecated =
                     ["name", "policies", "ttl", "max_ttl", "period", "num_uses", "bound_cidrs", "bound_cidr_list"];
-                told.as_object_mut().unwrap().retain(|name, value| !deprecated.contains(&&**name) && !is_empty(value));
-                told
+                from_api.as_object_mut().unwrap().retain(|name, value| !deprecated.contains(&&**name) && !is_empty(value));
+                from_api
             });
             assert_eq!(original, copy, "{}{path}", mount.path);
             count += 1;
@@ -429,35 +429,35 @@ fn bad_keys(sealed: &Sealed, good: &[String]) {
 fn bad_files(file: &[u8]) {
     let read = |bytes: &[u8]| Sealed::read(bytes, Path::new("vault.snap"));
     for length in [2, 20, 300, file.len() / 2, file.len() - 100, file.len() - 1] {
-        assert!(matches!(read(&file[..length]), Err(Error::Cut)), "{length}: {:?}", read(&file[..length]));
+        assert!(matches!(read(&file[..length]), Err(Error::Truncated)), "{length}: {:?}", read(&file[..length]));
     }
     for at in (1..=16).map(|part| file.len() / 16 * part - 1) {
         let mut changed = file.to_vec();
         changed[at] ^= 0x10;
-        assert!(matches!(read(&changed), Err(Error::Changed(_) | Error::Cut)), "{at}: {:?}", read(&changed));
+        assert!(matches!(read(&changed), Err(Error::Corrupt(_) | Error::Truncated)), "{at}: {:?}", read(&changed));
     }
     // In an uncompressed archive, only SHA256SUMS reveals a change.
     let mut tar = Vec::new();
     std::io::copy(&mut flate2::read::GzDecoder::new(file), &mut tar).unwrap();
     read(&tar).unwrap();
-    assert!(matches!(read(&tar[..tar.len() / 2]), Err(Error::Cut)));
+    assert!(matches!(read(&tar[..tar.len() / 2]), Err(Error::Truncated)));
     let last_of_state = 3 * 512 + archive::members(file)[1].1.len() - 1;
     tar[last_of_state] ^= 1;
-    assert!(matches!(read(&tar), Err(Error::Changed("state.bin does not match SHA256SUMS"))));
+    assert!(matches!(read(&tar), Err(Error::Corrupt("state.bin does not match SHA256SUMS"))));
 }
 
 /// Asserts that every field read from the snapshot matches the API response, which omits some empty fields.
 #[track_caller]
-fn agree(read: &Value, told: &Value) {
+fn assert_same(read: &Value, from_api: &Value) {
     for (name, value) in read.as_object().unwrap() {
-        let other = &told[name];
+        let other = &from_api[name];
         let as_time = |value: &Value| value.as_str().and_then(Timestamp::parse_rfc3339);
         if value.is_object() && !is_empty(value) {
-            agree(value, other);
+            assert_same(value, other);
         } else if !(is_empty(value) && is_empty(other))
             && (as_time(value).is_none() || as_time(value) != as_time(other))
         {
-            assert_eq!(value, other, "{name} of {told}");
+            assert_eq!(value, other, "{name} of {from_api}");
         }
     }
 }
@@ -500,7 +500,7 @@ fn data(api: &mut Client, path: &str) -> Value {
 }
 
 fn write(api: &mut Client, path: &str, body: &Value) -> String {
-    let answer = api.post(path, body);
-    assert!(answer.status < 300, "{path}: {}", answer.text());
-    answer.text().to_string()
+    let response = api.post(path, body);
+    assert!(response.status < 300, "{path}: {}", response.text());
+    response.text().to_string()
 }

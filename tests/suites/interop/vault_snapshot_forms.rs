@@ -7,7 +7,7 @@ use std::path::Path;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use keyward_model::Timestamp;
-use keyward_snapshot::{Definition, Error, Foreign, PolicyKind, Product, Sealed};
+use keyward_snapshot::{Definition, Error, UnsupportedInput, PolicyKind, Product, Sealed};
 use keyward_tests::archive;
 use keyward_tests::hashicorp::forged::{Forged, field, file_of};
 use serde_json::{Value, json};
@@ -25,11 +25,11 @@ fn openbao_has_an_entry_for_each_mount() {
     // Field 400 is true.
     forged.put("logical/kv2/in/config", &[0x80, 0x19, 1]);
     let snapshot = forged.open().unwrap();
-    assert_eq!((snapshot.about().product, snapshot.about().version.as_deref()), (Product::OpenBao, Some("2.10.0")));
+    assert_eq!((snapshot.info().product, snapshot.info().version.as_deref()), (Product::OpenBao, Some("2.10.0")));
     let paths: Vec<_> = snapshot.mounts().iter().chain(snapshot.auth_mounts()).map(|mount| &mount.path).collect();
     assert_eq!(paths, ["cubbyhole/", "kv2/", "pki/", "system/", "approle/", "token/"]);
     assert!(snapshot.kv2_config(&snapshot.mounts()[1]).unwrap().metadata_cas_required);
-    assert_eq!(snapshot.policies().next().unwrap().unwrap().end, Some(Timestamp(1_000_000_000)));
+    assert_eq!(snapshot.policies().next().unwrap().unwrap().expires, Some(Timestamp(1_000_000_000)));
 }
 
 #[test]
@@ -95,24 +95,24 @@ fn template_settings_follow_the_product_and_its_version() {
 fn foreign_files_are_identified() {
     let tar = |name: &str, content: &str| archive::pack(&[(name.to_owned(), content.into())]);
     for (file, is) in [
-        (Vec::new(), Foreign::Empty),
-        (b"{\"errors\":[\"permission denied\"]}".to_vec(), Foreign::File),
-        (gzip(Vec::new(), &[b'x'; 2000]), Foreign::File),
-        (tar("notes.txt", "a"), Foreign::File),
-        (tar("meta.json", "{\"keyward_backup\":1}"), Foreign::KeywardBackup),
-        (file_of(b"\x81\xa9LastIndex\x10".to_vec()), Foreign::Consul),
-        (file_of(Vec::new()), Foreign::File),
+        (Vec::new(), UnsupportedInput::Empty),
+        (b"{\"errors\":[\"permission denied\"]}".to_vec(), UnsupportedInput::File),
+        (gzip(Vec::new(), &[b'x'; 2000]), UnsupportedInput::File),
+        (tar("notes.txt", "a"), UnsupportedInput::File),
+        (tar("meta.json", "{\"keyward_backup\":1}"), UnsupportedInput::KeywardBackup),
+        (file_of(b"\x81\xa9LastIndex\x10".to_vec()), UnsupportedInput::Consul),
+        (file_of(Vec::new()), UnsupportedInput::File),
     ] {
-        assert!(matches!(read(&file), Error::Foreign(found) if found == is), "{is:?}: {}", read(&file));
+        assert!(matches!(read(&file), Error::UnsupportedInput(found) if found == is), "{is:?}: {}", read(&file));
     }
     assert!(matches!(Sealed::open(Path::new("no/such.snap")), Err(Error::Read { .. })));
 }
 
 #[test]
 fn rejects_bad_lengths_and_entry_order() {
-    assert!(matches!(read(&file_of(vec![0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 0])), Error::Changed(_)));
+    assert!(matches!(read(&file_of(vec![0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 0])), Error::Corrupt(_)));
     let state = Forged::new(&[], &[]).state();
-    assert!(matches!(read(&file_of(state.repeat(2))), Error::Changed("its entries are not in order")));
+    assert!(matches!(read(&file_of(state.repeat(2))), Error::Corrupt("its entries are not in order")));
 }
 
 #[test]

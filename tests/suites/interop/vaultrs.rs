@@ -25,7 +25,7 @@ fn secret(pass: &str) -> Secret {
 }
 
 #[track_caller]
-fn refused<T: Debug>(result: Result<T, ClientError>, status: u16) {
+fn assert_rejected<T: Debug>(result: Result<T, ClientError>, status: u16) {
     match result {
         Err(ClientError::APIError { code, .. }) if code == status => {}
         other => panic!("expected {status}, got {other:?}"),
@@ -37,10 +37,10 @@ async fn kv_version_2() {
     let server = Server::dev();
     let root = client(&server, ROOT);
     let (mount, path) = ("secret", "rust/app");
-    let made =
+    let created =
         kv2::set_with_options(&root, mount, path, &secret("p1"), SetSecretRequestOptions { cas: 0 }).await.unwrap();
-    assert_eq!(made.version, 1);
-    refused(kv2::set_with_options(&root, mount, path, &secret("p"), SetSecretRequestOptions { cas: 0 }).await, 400);
+    assert_eq!(created.version, 1);
+    assert_rejected(kv2::set_with_options(&root, mount, path, &secret("p"), SetSecretRequestOptions { cas: 0 }).await, 400);
     assert_eq!(kv2::set(&root, mount, path, &secret("p2")).await.unwrap().version, 2);
     assert_eq!(kv2::read::<Secret>(&root, mount, path).await.unwrap(), secret("p2"));
     assert_eq!(kv2::read_version::<Secret>(&root, mount, path, 1).await.unwrap(), secret("p1"));
@@ -60,7 +60,7 @@ async fn kv_version_2() {
     assert!(metadata.versions["1"].destroyed && !metadata.versions["2"].deletion_time.is_empty());
     assert_eq!(kv2::list(&root, mount, "rust").await.unwrap(), ["app"]);
     kv2::delete_metadata(&root, mount, path).await.unwrap();
-    refused(kv2::read_metadata(&root, mount, path).await, 404);
+    assert_rejected(kv2::read_metadata(&root, mount, path).await, 404);
 }
 
 #[tokio::test]
@@ -88,21 +88,21 @@ async fn tokens_and_policies() {
     assert!(sys::policy::list(&root).await.unwrap().policies.contains(&"mine".to_owned()));
     kv2::set(&root, "secret", "mine", &secret("p")).await.unwrap();
 
-    let mut wish = CreateTokenRequest::builder();
-    wish.policies(vec!["mine".to_owned()]).ttl("1h");
-    let made = token::new(&root, Some(&mut wish)).await.unwrap();
+    let mut params = CreateTokenRequest::builder();
+    params.policies(vec!["mine".to_owned()]).ttl("1h");
+    let created = token::new(&root, Some(&mut params)).await.unwrap();
     assert_eq!(
-        (made.policies, made.lease_duration, made.renewable),
+        (created.policies, created.lease_duration, created.renewable),
         (vec!["default".into(), "mine".into()], 3600, true)
     );
-    let limited = client(&server, &made.client_token);
+    let limited = client(&server, &created.client_token);
     assert_eq!(kv2::read::<Secret>(&limited, "secret", "mine").await.unwrap(), secret("p"));
-    refused(kv2::read::<Secret>(&limited, "secret", "other").await, 403);
+    assert_rejected(kv2::read::<Secret>(&limited, "secret", "other").await, 403);
     assert_eq!(token::lookup_self(&limited).await.unwrap().policies, ["default", "mine"]);
-    assert_eq!(token::lookup_accessor(&root, &made.accessor).await.unwrap().id, "");
-    assert_eq!(token::renew_self(&limited, Some("10m")).await.unwrap().client_token, made.client_token);
-    token::revoke_accessor(&root, &made.accessor).await.unwrap();
-    refused(token::lookup_self(&limited).await, 403);
+    assert_eq!(token::lookup_accessor(&root, &created.accessor).await.unwrap().id, "");
+    assert_eq!(token::renew_self(&limited, Some("10m")).await.unwrap().client_token, created.client_token);
+    token::revoke_accessor(&root, &created.accessor).await.unwrap();
+    assert_rejected(token::lookup_self(&limited).await, 403);
     sys::policy::delete(&root, "mine").await.unwrap();
 }
 
@@ -116,7 +116,7 @@ async fn wrapping() {
     wrapped.lookup(&root).await.unwrap();
     let opened = wrapped.unwrap(&root).await.unwrap();
     assert_eq!(serde_json::from_value::<Secret>(opened.data).unwrap(), secret("4711"));
-    refused(wrapped.unwrap(&root).await, 400);
+    assert_rejected(wrapped.unwrap(&root).await, 400);
     let mounts = ListMountsRequest::builder().build().unwrap().wrap(&root).await.unwrap();
     assert!(mounts.unwrap(&root).await.unwrap().contains_key("secret/"));
 }
@@ -129,5 +129,5 @@ async fn status() {
     assert!(sys::health(&root).await.unwrap().initialized);
     sys::seal(&root).await.unwrap();
     assert!(matches!(sys::status(&root).await.unwrap(), ServerStatus::SEALED));
-    refused(kv2::read::<Secret>(&root, "secret", "any").await, 503);
+    assert_rejected(kv2::read::<Secret>(&root, "secret", "any").await, 503);
 }

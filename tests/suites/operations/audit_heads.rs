@@ -24,12 +24,12 @@ fn audit(cluster: &Cluster, node: usize, arguments: &[&str]) -> Output {
 }
 
 /// Runs `keyward audit verify` on the audit directories. Returns the exit code and the report.
-fn verify(folders: &[PathBuf], heads: &Path) -> (Option<i32>, Value) {
+fn verify(dirs: &[PathBuf], heads: &Path) -> (Option<i32>, Value) {
     let mut command = Command::new(binary());
-    let output = command.args(["audit", "verify", "--heads"]).arg(heads).args(folders).env_clear().output().unwrap();
+    let output = command.args(["audit", "verify", "--heads"]).arg(heads).args(dirs).env_clear().output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    (output.status.code(), serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}{told}")))
+    let reported = String::from_utf8_lossy(&output.stderr).into_owned();
+    (output.status.code(), serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}{reported}")))
 }
 
 /// Returns a report's first finding: the stream's directory, `seq`, kind and file.
@@ -60,8 +60,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn newest(folder: &Path) -> PathBuf {
-    let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn newest(dir: &Path) -> PathBuf {
+    let files = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|end| end == "jsonl")).max().unwrap()
 }
 
@@ -77,8 +77,8 @@ fn detects_tampering_with_any_nodes_audit_files() {
     // Every node's head is replicated to all nodes.
     cluster.wait("the heads of all nodes", || {
         let all = ALL.iter().all(|node| {
-            let told = cluster.client(*node).get("sys/audit-heads").expect(200).json();
-            let heads = told["data"]["heads"].as_array().unwrap().clone();
+            let reported = cluster.client(*node).get("sys/audit-heads").expect(200).json();
+            let heads = reported["data"]["heads"].as_array().unwrap().clone();
             heads.len() == 3 && heads.iter().all(|head| head["seq"].as_u64() > Some(20) && head["name"].is_string())
         });
         all.then_some(())
@@ -102,45 +102,45 @@ fn detects_tampering_with_any_nodes_audit_files() {
     }
 
     for node in ALL {
-        let place = |name: &str| -> Vec<PathBuf> {
-            let folders =
+        let copy_all = |name: &str| -> Vec<PathBuf> {
+            let dirs =
                 ALL.iter().map(|other| cluster.folder().join(format!("{name}{node}")).join(other.to_string()));
-            let folders: Vec<PathBuf> = folders.collect();
-            ALL.iter().for_each(|other| copy(&cluster.nodes[*other].data.join("audit"), &folders[*other]));
-            folders
+            let dirs: Vec<PathBuf> = dirs.collect();
+            ALL.iter().for_each(|other| copy(&cluster.nodes[*other].data.join("audit"), &dirs[*other]));
+            dirs
         };
-        let folders = place("whole");
-        let (code, report) = verify(&folders, &heads);
+        let dirs = copy_all("whole");
+        let (code, report) = verify(&dirs, &heads);
         assert_eq!((code, report["streams"].as_array().unwrap().len()), (Some(0), 3), "{report:#}");
 
         // Edit one field of one record.
-        let folders = place("edited");
-        let file = newest(&folders[node]);
+        let dirs = copy_all("edited");
+        let file = newest(&dirs[node]);
         let text = std::fs::read_to_string(&file).unwrap();
         let lines: Vec<&str> = text.split_inclusive('\n').collect();
         let at = lines.iter().position(|line| line.contains("\"outcome\":\"success\"")).unwrap();
         let mut edited: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
         edited[at] = edited[at].replace("\"outcome\":\"success\"", "\"outcome\":\"deny\"");
         std::fs::write(&file, edited.concat()).unwrap();
-        let (code, report) = verify(&folders, &heads);
-        let (folder, seq, kind, named) = finding(&report);
+        let (code, report) = verify(&dirs, &heads);
+        let (dir, seq, kind, named) = finding(&report);
         assert_eq!((code, kind.as_str(), seq), (Some(1), "hash_mismatch", at as u64 + 1), "{report:#}");
-        assert_eq!((PathBuf::from(folder), PathBuf::from(named)), (folders[node].clone(), file));
+        assert_eq!((PathBuf::from(dir), PathBuf::from(named)), (dirs[node].clone(), file));
 
         // Truncate at a record boundary.
-        let folders = place("cut");
-        let file = newest(&folders[node]);
+        let dirs = copy_all("cut");
+        let file = newest(&dirs[node]);
         std::fs::write(&file, lines[..15].concat()).unwrap();
-        let (code, report) = verify(&folders, &heads);
-        let (folder, seq, kind, _) = finding(&report);
+        let (code, report) = verify(&dirs, &heads);
+        let (dir, seq, kind, _) = finding(&report);
         assert_eq!((code, kind.as_str(), seq), (Some(1), "gap", 16), "{report:#}");
-        assert_eq!(PathBuf::from(folder), folders[node]);
+        assert_eq!(PathBuf::from(dir), dirs[node]);
 
         // Delete the whole stream.
-        let folders = place("gone");
-        std::fs::remove_dir_all(&folders[node]).unwrap();
-        std::fs::create_dir(&folders[node]).unwrap();
-        let (code, report) = verify(&folders, &heads);
+        let dirs = copy_all("gone");
+        std::fs::remove_dir_all(&dirs[node]).unwrap();
+        std::fs::create_dir(&dirs[node]).unwrap();
+        let (code, report) = verify(&dirs, &heads);
         assert_eq!((code, finding(&report).2.as_str()), (Some(1), "gap"), "{report:#}");
     }
 }
@@ -148,10 +148,10 @@ fn detects_tampering_with_any_nodes_audit_files() {
 #[test]
 fn node_with_a_truncated_audit_log_refuses_to_run() {
     // Startup may add about six records, so the stream either reaches the stored head again or passes it.
-    [6, 2].into_iter().for_each(does_not_go_on_without);
+    [6, 2].into_iter().for_each(assert_exits_after_truncating);
 }
 
-fn does_not_go_on_without(records: usize) {
+fn assert_exits_after_truncating(records: usize) {
     let mut cluster = Cluster::start(3);
     let leader = cluster.await_leader(&ALL).0;
     let victim = cluster.others(&[leader])[0];
@@ -160,15 +160,15 @@ fn does_not_go_on_without(records: usize) {
     }
     // A clean stop publishes the last head, so there is no need to wait for it.
     cluster.stop(victim);
-    let folder = cluster.nodes[victim].data.join("audit");
-    let file = newest(&folder);
+    let dir = cluster.nodes[victim].data.join("audit");
+    let file = newest(&dir);
     let text = std::fs::read_to_string(&file).unwrap();
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     std::fs::write(&file, lines[..lines.len() - records].concat()).unwrap();
     // The node may not have the head yet. It then starts, and exits as soon as the head is replicated to it. Its new
     // records may have passed that head by then, and must not replace it.
-    let told = cluster.try_restart(victim).map_or_else(|told| told, |()| cluster.await_end(victim));
-    assert!(told.contains("its end was cut off") && told.contains("incarnation"), "{told}");
+    let reported = cluster.try_restart(victim).map_or_else(|reported| reported, |()| cluster.await_exit(victim));
+    assert!(reported.contains("its end was cut off") && reported.contains("incarnation"), "{reported}");
 
     // With its files restored, the node starts normally.
     std::fs::write(&file, &text).unwrap();
@@ -183,8 +183,8 @@ fn detects_a_forked_audit_log() {
     let node = 1;
     cluster.client(node).post("secret/data/app", &json!({"data": {"n": 1}})).expect(200);
     cluster.stop(node);
-    let (data, twin) = (cluster.nodes[node].data.clone(), cluster.folder().join("twin"));
-    copy(&data.join("audit"), &twin);
+    let (data, fork) = (cluster.nodes[node].data.clone(), cluster.folder().join("twin"));
+    copy(&data.join("audit"), &fork);
     cluster.restart(node);
     cluster.settle();
     cluster.client(node).get("secret/data/app").expect(200);
@@ -198,7 +198,7 @@ fn detects_a_forked_audit_log() {
         key: AuditKey::from_seed(&Secret::new(seed.try_into().unwrap())).unwrap(),
     };
     let id = Id::from_uuid(identity["node"].as_str().unwrap()).unwrap();
-    let journal = Journal::open(&twin, id, 1, options).unwrap();
+    let journal = Journal::open(&fork, id, 1, options).unwrap();
     let common = journal.head().0;
     let mut batch = journal.batch();
     for number in 0..100 {
@@ -209,10 +209,10 @@ fn detects_a_forked_audit_log() {
     journal.last_checkpoint(Timestamp(1_900_000_000_000_000_000)).unwrap();
     drop(journal);
 
-    let nobody = cluster.folder().join("none");
-    std::fs::write(&nobody, "").unwrap();
-    assert_eq!(verify(std::slice::from_ref(&twin), &nobody).0, Some(0), "the fork is valid on its own");
-    let (code, report) = verify(&[data.join("audit"), twin.clone()], &nobody);
+    let no_heads = cluster.folder().join("none");
+    std::fs::write(&no_heads, "").unwrap();
+    assert_eq!(verify(std::slice::from_ref(&fork), &no_heads).0, Some(0), "the fork is valid on its own");
+    let (code, report) = verify(&[data.join("audit"), fork.clone()], &no_heads);
     let (_, seq, kind, file) = finding(&report);
     assert_eq!((code, kind.as_str(), seq), (Some(1), "fork", common + 1), "{report:#}");
     assert!(file.starts_with(cluster.folder().to_str().unwrap()), "{file}");
@@ -222,8 +222,8 @@ fn detects_a_forked_audit_log() {
     let mut all: Vec<PathBuf> = [0, 2].iter().map(|other| cluster.nodes[*other].data.join("audit")).collect();
     all.push(data.join("audit"));
     assert_eq!(verify(&all, &heads).0, Some(0));
-    all[2] = twin.clone();
+    all[2] = fork.clone();
     let (code, report) = verify(&all, &heads);
-    let (folder, _, kind, _) = finding(&report);
-    assert_eq!((code, kind.as_str(), PathBuf::from(folder)), (Some(1), "fork", twin), "{report:#}");
+    let (dir, _, kind, _) = finding(&report);
+    assert_eq!((code, kind.as_str(), PathBuf::from(dir)), (Some(1), "fork", fork), "{report:#}");
 }

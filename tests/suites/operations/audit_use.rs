@@ -40,8 +40,8 @@ fn lines(output: &Output) -> Vec<Value> {
 }
 
 fn token(client: &mut Client, name: &str) -> (String, String) {
-    let made = client.post("auth/token/create", &json!({"display_name": name, "policies": ["app"]})).expect(200).json();
-    let text = |field: &str| made["auth"][field].as_str().unwrap().to_owned();
+    let created = client.post("auth/token/create", &json!({"display_name": name, "policies": ["app"]})).expect(200).json();
+    let text = |field: &str| created["auth"][field].as_str().unwrap().to_owned();
     (text("client_token"), text("accessor"))
 }
 
@@ -85,13 +85,13 @@ fn searches_by_secret_and_by_token() {
     assert!(search(ROOT, &["-secret=secret/app", "-until=1h"]).stdout.is_empty());
 
     // A caller that may not resolve names can search only the raw record fields, and gets an explanation.
-    let (nobody, _) = token(&mut root, "nobody");
-    let refused = search(&nobody, &["-secret=secret/app"]);
+    let (unprivileged, _) = token(&mut root, "nobody");
+    let refused = search(&unprivileged, &["-secret=secret/app"]);
     assert!(!refused.status.success());
     assert!(String::from_utf8_lossy(&refused.stderr).contains("`update` on `audit/resolve`"), "{refused:?}");
-    let told = root.get("sys/audit-key").expect(200).json();
-    let folder = told["data"]["folder"].as_str().unwrap().to_owned();
-    let plain = search(&nobody, &["-denied", "-format=json", "-from", &folder]);
+    let reported = root.get("sys/audit-key").expect(200).json();
+    let dir = reported["data"]["folder"].as_str().unwrap().to_owned();
+    let plain = search(&unprivileged, &["-denied", "-format=json", "-from", &dir]);
     assert!(lines(&plain).iter().all(|one| one["resolved"] == json!({})));
     assert!(String::from_utf8_lossy(&plain.stderr).contains("references are shown as they are"));
 
@@ -107,11 +107,11 @@ fn search_merges_the_files_of_all_nodes() {
         cluster.client(node).post("secret/data/app", &json!({"data": {"n": node}})).expect(200);
         cluster.client(node).get("secret/data/app").expect(200);
     }
-    let folders: Vec<String> =
+    let dirs: Vec<String> =
         cluster.nodes.iter().map(|node| node.data.join("audit").to_string_lossy().into_owned()).collect();
     let mut command =
         audit(&cluster.nodes[0].address, &cluster.root, &["search", "-secret=secret/app", "-action=read"]);
-    let found = lines(&command.args(["-format=json", "-from"]).args(&folders).output().unwrap());
+    let found = lines(&command.args(["-format=json", "-from"]).args(&dirs).output().unwrap());
     assert_eq!(found.len(), 3);
     assert!(found.windows(2).all(|pair| pair[0]["ts"].as_str() <= pair[1]["ts"].as_str()));
     let nodes: std::collections::BTreeSet<_> = found.iter().map(|one| one["node"].to_string()).collect();
@@ -120,8 +120,8 @@ fn search_merges_the_files_of_all_nodes() {
 
 #[test]
 fn reports_damaged_and_unreadable_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     let mut server = Server::durable(&data);
     let root = server.initialise();
     Client::new(&server.address, &root).get("sys/mounts").expect(200);
@@ -134,9 +134,9 @@ fn reports_damaged_and_unreadable_files() {
     let from = files.to_string_lossy().into_owned();
     let other = Server::dev();
     let output = audit(&other.address, ROOT, &["search", "-from", &from, "-format=json"]).output().unwrap();
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{told}");
-    assert!(told.contains(&format!("{} at byte 0", file.display())) && told.contains("may be missing"), "{told}");
+    let reported = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{reported}");
+    assert!(reported.contains(&format!("{} at byte 0", file.display())) && reported.contains("may be missing"), "{reported}");
     assert!(!output.stdout.is_empty(), "the search continues past the damage");
 
     fs::set_permissions(&files, fs::Permissions::from_mode(0o000)).unwrap();
@@ -147,8 +147,8 @@ fn reports_damaged_and_unreadable_files() {
 
 #[test]
 fn tail_follows_across_file_rotation() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = configuration(folder.path(), "segment_bytes = 1048576");
+    let dir = tempfile::tempdir().unwrap();
+    let config = configuration(dir.path(), "segment_bytes = 1048576");
     let server = Server::start(&["--config", &config]);
     let root = server.initialise();
     let mut client = Client::new(&server.address, &root);
@@ -163,14 +163,14 @@ fn tail_follows_across_file_rotation() {
             return;
         }
     };
-    let files = || fs::read_dir(folder.path().join("data/audit")).unwrap().count();
+    let files = || fs::read_dir(dir.path().join("data/audit")).unwrap().count();
     let before = files();
     while files() < before + 2 {
         for _ in 0..200 {
             client.get("sys/mounts").expect(200);
         }
-        let told = client.get("sys/mounts").expect(200).json();
-        until(told["request_id"].as_str().unwrap());
+        let reported = client.get("sys/mounts").expect(200).json();
+        until(reported["request_id"].as_str().unwrap());
     }
     tail.kill().unwrap();
     tail.wait().unwrap();
@@ -179,8 +179,8 @@ fn tail_follows_across_file_rotation() {
 }
 
 /// Writes a server configuration into `dir`, with `audit` as its `[audit]` section. Returns its path.
-fn configuration(folder: &Path, audit: &str) -> String {
-    let (path, data) = (folder.join("keyward.toml"), folder.join("data"));
+fn configuration(dir: &Path, audit: &str) -> String {
+    let (path, data) = (dir.join("keyward.toml"), dir.join("data"));
     let listen = "[listen]\naddress = \"127.0.0.1:0\"\ntls = \"plain\"";
     fs::write(&path, format!("data = {data:?}\n{listen}\n[audit]\n{audit}\n")).unwrap();
     path.to_string_lossy().into_owned()
@@ -188,9 +188,9 @@ fn configuration(folder: &Path, audit: &str) -> String {
 
 #[test]
 fn the_plain_stream_has_every_record_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let stream = folder.path().join("audit.jsonl");
-    let config = configuration(folder.path(), &format!("stream = {stream:?}"));
+    let dir = tempfile::tempdir().unwrap();
+    let stream = dir.path().join("audit.jsonl");
+    let config = configuration(dir.path(), &format!("stream = {stream:?}"));
     let mut root = String::new();
     for turn in 0..4 {
         let mut server = Server::start(&["--config", &config]);
@@ -202,7 +202,7 @@ fn the_plain_stream_has_every_record_once() {
             client.get("sys/mounts").expect(200);
         }
         if turn == 1 {
-            fs::rename(&stream, folder.path().join("audit.jsonl.1")).unwrap();
+            fs::rename(&stream, dir.path().join("audit.jsonl.1")).unwrap();
             client.get("sys/mounts").expect(200);
             wait_for("a new file", WAIT_MAX, || stream.exists().then_some(()));
         }
@@ -213,16 +213,16 @@ fn the_plain_stream_has_every_record_once() {
         }
     }
     let read = |path: &Path| fs::read_to_string(path).unwrap();
-    let streamed = read(&folder.path().join("audit.jsonl.1")) + &read(&stream);
-    let files = fs::read_dir(folder.path().join("data/audit")).unwrap().map(|file| file.unwrap().path());
+    let streamed = read(&dir.path().join("audit.jsonl.1")) + &read(&stream);
+    let files = fs::read_dir(dir.path().join("data/audit")).unwrap().map(|file| file.unwrap().path());
     let files = files.filter(|path| path.extension().is_some_and(|end| end == "jsonl"));
     assert!(streamed == files.map(|file| read(&file)).collect::<String>(), "the stream differs from the audit files");
 }
 
 #[test]
 fn stdout_contains_only_audit_records() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = configuration(folder.path(), "stream = \"stdout\"");
+    let dir = tempfile::tempdir().unwrap();
+    let config = configuration(dir.path(), "stream = \"stdout\"");
     let mut command = Command::new(binary());
     command.args(["server", "--config", &config]).env("HOME", suite::scratch_dir("home"));
     let mut server = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

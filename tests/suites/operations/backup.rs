@@ -22,25 +22,25 @@ use tempfile::TempDir;
 /// Runs a command line in `dir`. Returns stdout and stderr combined, on success and on failure.
 fn run(
     program: &Path,
-    folder: &Path,
+    dir: &Path,
     (address, token): (&str, &str),
     line: &str,
     input: &str,
 ) -> Result<String, String> {
     let mut command = Command::new(program);
-    command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).current_dir(folder);
-    command.env("HOME", folder).env("VAULT_ADDR", address).env("VAULT_TOKEN", token).args(line.split_whitespace());
+    command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).current_dir(dir);
+    command.env("HOME", dir).env("VAULT_ADDR", address).env("VAULT_TOKEN", token).args(line.split_whitespace());
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     drop(child.stdin.take().unwrap().write_all(input.as_bytes()));
     let output = child.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    eprintln!("$ {line}\n{said}");
-    if output.status.success() { Ok(said) } else { Err(said) }
+    let cli_output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    eprintln!("$ {line}\n{cli_output}");
+    if output.status.success() { Ok(cli_output) } else { Err(cli_output) }
 }
 
 #[track_caller]
-fn says(said: &str, parts: &[&str]) {
-    assert!(parts.iter().all(|part| said.contains(part)), "{parts:?} in:\n{said}");
+fn assert_contains(cli_output: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| cli_output.contains(part)), "{parts:?} in:\n{cli_output}");
 }
 
 fn put(client: &mut Client, path: &str, value: &str) {
@@ -54,8 +54,8 @@ fn get(client: &mut Client, path: &str) -> Value {
 
 fn token(client: &mut Client, name: &str, policy: &str, kind: &str) -> String {
     client.put(&format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).expect(204);
-    let made = client.post("auth/token/create-orphan", &json!({ "policies": [name], "type": kind })).expect(200).json();
-    made["auth"]["client_token"].as_str().unwrap().to_owned()
+    let created = client.post("auth/token/create-orphan", &json!({ "policies": [name], "type": kind })).expect(200).json();
+    created["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
 fn lines(keys: &Value) -> String {
@@ -65,28 +65,28 @@ fn lines(keys: &Value) -> String {
 /// A single node whose data directory is `name` inside the commands' working directory.
 struct Node<'a> {
     server: Server,
-    folder: &'a Path,
+    dir: &'a Path,
     data: PathBuf,
     token: String,
 }
 
 impl<'a> Node<'a> {
-    fn start(folder: &'a TempDir, name: &str, seal: &str, token: &str) -> Self {
-        let data = folder.path().join(name);
+    fn start(dir: &'a TempDir, name: &str, seal: &str, token: &str) -> Self {
+        let data = dir.path().join(name);
         let server =
             Server::start(&["--data", data.to_str().unwrap(), "--listen", "127.0.0.1:0", "--plain", "--seal", seal]);
-        Self { server, folder: folder.path(), data, token: token.to_owned() }
+        Self { server, dir: dir.path(), data, token: token.to_owned() }
     }
 
     /// Starts, initialises and unseals a node, and writes `secret/kept`. Also returns the init response.
-    fn filled(folder: &'a TempDir, name: &str, seal: &str, init: &Value) -> (Self, Value) {
-        let mut node = Self::start(folder, name, seal, "");
-        let made = node.client().put("sys/init", init).expect(200).json();
-        node.token = made["root_token"].as_str().unwrap().to_owned();
-        node.unseal(&lines(&made["keys"]));
+    fn with_secret(dir: &'a TempDir, name: &str, seal: &str, init: &Value) -> (Self, Value) {
+        let mut node = Self::start(dir, name, seal, "");
+        let created = node.client().put("sys/init", init).expect(200).json();
+        node.token = created["root_token"].as_str().unwrap().to_owned();
+        node.unseal(&lines(&created["keys"]));
         node.keyward("secrets enable -path=secret kv-v2").unwrap();
         put(&mut node.client(), "kept", name);
-        (node, made)
+        (node, created)
     }
 
     fn client(&self) -> Client {
@@ -94,11 +94,11 @@ impl<'a> Node<'a> {
     }
 
     fn keyward(&self, line: &str) -> Result<String, String> {
-        self.typing(line, "")
+        self.keyward_with_input(line, "")
     }
 
-    fn typing(&self, line: &str, input: &str) -> Result<String, String> {
-        run(binary(), self.folder, (&self.server.address, &self.token), line, input)
+    fn keyward_with_input(&self, line: &str, input: &str) -> Result<String, String> {
+        run(binary(), self.dir, (&self.server.address, &self.token), line, input)
     }
 
     fn unseal(&self, keys: &str) {
@@ -111,7 +111,7 @@ impl<'a> Node<'a> {
     }
 
     /// Waits until the node serves requests and returns the value of `secret/kept`.
-    fn kept(&self) -> Value {
+    fn stored_value(&self) -> Value {
         suite::wait_for("the node serves requests", SETTLE_MAX, || {
             (self.client().get("sys/mounts").status != 503).then_some(())
         });
@@ -123,14 +123,14 @@ impl<'a> Node<'a> {
 fn a_cluster_is_backed_up_under_load_lost_and_restored() {
     const WRITERS: usize = 6;
     let mut cluster = Cluster::start(3);
-    let (folder, root) = (cluster.folder().to_owned(), cluster.root.clone());
+    let (dir, root) = (cluster.folder().to_owned(), cluster.root.clone());
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
-    let keyward = |node: usize, token: &str, line: &str| run(binary(), &folder, (&addresses[node], token), line, "");
+    let keyward = |node: usize, token: &str, line: &str| run(binary(), &dir, (&addresses[node], token), line, "");
     let mut step = Instant::now();
     let mut took = |what: &str| eprintln!("{what}: {:.2?}", std::mem::replace(&mut step, Instant::now()).elapsed());
     let value = |writer: usize, number: u64| format!("plain-value-{writer}-{number} ").repeat(500);
-    let right = r#"path "sys/storage/raft/snapshot" { capabilities = ["read"] }"#;
-    let saver = token(&mut cluster.client(0), "plain-name", right, "service");
+    let acl = r#"path "sys/storage/raft/snapshot" { capabilities = ["read"] }"#;
+    let saver = token(&mut cluster.client(0), "plain-name", acl, "service");
     let (old_id, old_join) = (cluster.server(0).seal_status()["cluster_id"].take(), cluster.join_token(0, &json!({})));
 
     let (written, stop) = ([const { AtomicU64::new(0) }; WRITERS], AtomicBool::new(false));
@@ -155,23 +155,23 @@ fn a_cluster_is_backed_up_under_load_lost_and_restored() {
     });
     took("backed up");
     assert_ne!(counts(), acknowledged, "writes continued during the backup");
-    let file = fs::read(folder.join("all.snap")).unwrap();
+    let file = fs::read(dir.join("all.snap")).unwrap();
     assert!(archive::members(&file).len() > 6, "several parts");
     assert!(!file.windows(9).any(|bytes| bytes == b"plain-nam" || bytes == b"plain-val"));
     cluster.client(0).with_token(&saver).get("secret/data/plain-name0/0").expect(403);
-    says(&keyward(0, &saver, "operator raft snapshot restore all.snap").unwrap_err(), &["may not write"]);
-    says(&keyward(0, &root, "operator raft snapshot restore -force all.snap").unwrap_err(), &["one of several"]);
+    assert_contains(&keyward(0, &saver, "operator raft snapshot restore all.snap").unwrap_err(), &["may not write"]);
+    assert_contains(&keyward(0, &root, "operator raft snapshot restore -force all.snap").unwrap_err(), &["one of several"]);
 
-    fs::copy(cluster.nodes[2].data.join("seal/key"), folder.join("safe.key")).unwrap();
+    fs::copy(cluster.nodes[2].data.join("seal/key"), dir.join("safe.key")).unwrap();
     for node in 0..3 {
         cluster.kill(node);
-        fs::rename(&cluster.nodes[node].data, folder.join(format!("lost{node}"))).unwrap();
+        fs::rename(&cluster.nodes[node].data, dir.join(format!("lost{node}"))).unwrap();
     }
     cluster.restart(0);
     took("lost, and an empty node started");
-    says(&keyward(0, "", "operator restore all.snap").unwrap_err(), &["no key is available", "a key file"]);
-    let said = keyward(0, "", "operator restore -key-file=safe.key all.snap").unwrap();
-    says(&said, &["safe.key opens it", "revoked since then work again", "operator resume"]);
+    assert_contains(&keyward(0, "", "operator restore all.snap").unwrap_err(), &["no key is available", "a key file"]);
+    let cli_output = keyward(0, "", "operator restore -key-file=safe.key all.snap").unwrap();
+    assert_contains(&cli_output, &["safe.key opens it", "revoked since then work again", "operator resume"]);
     took("restored");
     assert_ne!(cluster.server(0).seal_status()["cluster_id"], old_id);
     for node in [1, 2] {
@@ -189,25 +189,25 @@ fn a_cluster_is_backed_up_under_load_lost_and_restored() {
         (0..found).for_each(|n| assert_eq!(get(&mut client, &format!("plain-name{writer}/{n}")), value(writer, n)));
     }
     took("read back");
-    says(&keyward(2, &root, "status").unwrap(), &["Paused", "operator resume"]);
-    says(&keyward(2, &saver, "operator resume").unwrap_err(), &["may not write"]);
+    assert_contains(&keyward(2, &root, "status").unwrap(), &["Paused", "operator resume"]);
+    assert_contains(&keyward(2, &saver, "operator resume").unwrap_err(), &["may not write"]);
     keyward(2, &root, "operator resume").unwrap();
-    cluster.agree(&[0, 1, 2]);
+    cluster.await_applied(&[0, 1, 2]);
     assert!(!keyward(1, &root, "status").unwrap().contains("Paused"));
 
     // Destroy a folder, then restore it through a follower.
     let follower = cluster.others(&[cluster.await_leader(&[0, 1, 2]).0])[0];
     let mut client = cluster.client(follower);
     (0..50).for_each(|n| drop(client.delete(&format!("secret/metadata/plain-name0/{n}")).expect(204)));
-    says(&keyward(follower, &root, "operator restore -path=secret/plain-name0 all.snap").unwrap(), &["50 restored"]);
+    assert_contains(&keyward(follower, &root, "operator restore -path=secret/plain-name0 all.snap").unwrap(), &["50 restored"]);
     (0..50).for_each(|n| assert_eq!(get(&mut client, &format!("plain-name0/{n}")), value(0, n)));
     took("a folder destroyed and restored");
 
     cluster.kill(2);
     fs::remove_dir_all(&cluster.nodes[2].data).unwrap();
-    says(&cluster.join(2, &old_join).unwrap_err(), &["cluster"]);
+    assert_contains(&cluster.join(2, &old_join).unwrap_err(), &["cluster"]);
     drop(fs::remove_dir_all(&cluster.nodes[2].data));
-    fs::rename(folder.join("lost2"), &cluster.nodes[2].data).unwrap();
+    fs::rename(dir.join("lost2"), &cluster.nodes[2].data).unwrap();
     cluster.restart(2);
     cluster.wait("an old node is refused", || cluster.server(2).stderr().contains("not of this cluster").then_some(()));
 }
@@ -224,35 +224,35 @@ fn every_seal_opens_its_backup() {
         ),
         ("passphrase", json!({ "passphrase": "four words, one comma" }), "", "the passphrase"),
     ] {
-        let folder = TempDir::new().unwrap();
-        let (old, made) = Node::filled(&folder, "old", seal, &init);
-        let keys = init["passphrase"].as_str().map_or_else(|| lines(&made[field]), str::to_owned);
+        let dir = TempDir::new().unwrap();
+        let (old, created) = Node::with_secret(&dir, "old", seal, &init);
+        let keys = init["passphrase"].as_str().map_or_else(|| lines(&created[field]), str::to_owned);
         old.keyward("operator rotate").unwrap();
         old.keyward("operator raft snapshot save a.snap").unwrap();
 
-        let mut new = Node::start(&folder, "new", seal, &old.token);
-        says(&new.typing("operator restore a.snap", "another").unwrap_err(), &["does not open", needs]);
+        let mut new = Node::start(&dir, "new", seal, &old.token);
+        assert_contains(&new.keyward_with_input("operator restore a.snap", "another").unwrap_err(), &["does not open", needs]);
         // Shares in the form in which they were printed.
         let label = if seal == "passphrase" { "" } else { "Unseal Key 1: " };
         let printed: Vec<_> = keys.lines().map(|line| format!("{label}{line}")).collect();
-        fs::write(folder.path().join("keys"), printed.join("\n")).unwrap();
+        fs::write(dir.path().join("keys"), printed.join("\n")).unwrap();
         new.keyward("operator restore -dry-run -key-file=keys a.snap").unwrap();
         let with = seal.replace("key_file", "recovery");
         old.keyward(&format!("operator seals check -with={with} -key-file=keys")).unwrap();
 
-        new.typing("operator restore a.snap", &keys).unwrap();
+        new.keyward_with_input("operator restore a.snap", &keys).unwrap();
         assert_eq!(get(&mut new.client(), "kept"), "old");
         new.crash();
         assert_eq!(new.server.seal_status()["sealed"], seal != "key_file");
         new.unseal(&keys);
-        assert_eq!(new.kept(), "old");
+        assert_eq!(new.stored_value(), "old");
 
         // Supply the keys later, after a crash between the two phases of the restore.
-        let mut later = Node::start(&folder, "later", seal, &old.token);
-        says(&later.keyward("operator restore -unseal-later a.snap").unwrap(), &["operator unseal"]);
+        let mut later = Node::start(&dir, "later", seal, &old.token);
+        assert_contains(&later.keyward("operator restore -unseal-later a.snap").unwrap(), &["operator unseal"]);
         later.crash();
         later.unseal(&keys);
-        assert_eq!(later.kept(), "old");
+        assert_eq!(later.stored_value(), "old");
         assert_ne!(later.server.seal_status()["cluster_id"], old.server.seal_status()["cluster_id"]);
         later.crash();
         assert_eq!(later.server.seal_status()["sealed"], seal != "key_file");
@@ -261,42 +261,42 @@ fn every_seal_opens_its_backup() {
 
 #[test]
 fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
-    let (folder, shape) = (TempDir::new().unwrap(), json!({ "secret_shares": 1, "secret_threshold": 1 }));
-    let (mut old, made) = Node::filled(&folder, "old", "shamir", &shape);
-    let first = lines(&made["keys"]);
+    let (dir, shape) = (TempDir::new().unwrap(), json!({ "secret_shares": 1, "secret_threshold": 1 }));
+    let (mut old, created) = Node::with_secret(&dir, "old", "shamir", &shape);
+    let first = lines(&created["keys"]);
     // A rekey without verification keeps the previous shares valid for a while, and the backup includes them.
     let nonce = old.client().put("sys/rekey/init", &shape).expect(200).json()["nonce"].take();
     let rekeyed = old.client().put("sys/rekey/update", &json!({ "nonce": nonce, "key": first.trim() })).expect(200);
     let second = lines(&rekeyed.json()["keys"]);
     old.keyward("operator backup rekeyed.snap").unwrap();
-    let unlucky = Node::start(&folder, "unlucky", "shamir", &old.token);
+    let unlucky = Node::start(&dir, "unlucky", "shamir", &old.token);
     unlucky.keyward("operator restore -unseal-later rekeyed.snap").unwrap();
-    unlucky.typing("operator unseal -with=previous", &first).unwrap();
-    assert_eq!(unlucky.kept(), "old");
-    old.typing("operator seals add key_file", &second).unwrap();
+    unlucky.keyward_with_input("operator unseal -with=previous", &first).unwrap();
+    assert_eq!(unlucky.stored_value(), "old");
+    old.keyward_with_input("operator seals add key_file", &second).unwrap();
     let seals = |node: &Node<'_>| node.server.seal_status()["keyward_seals"].take();
     let both = json!(["keyfile", "shamir"]);
     suite::wait_for("the key file is enrolled", SETTLE_MAX, || (seals(&old) == both).then_some(()));
     old.keyward("operator backup both.snap").unwrap();
 
     for (name, flag, typed) in [("by-file", "-key-file=old/seal/key", ""), ("by-share", "", &second)] {
-        let mut new = Node::start(&folder, name, "shamir", &old.token);
-        new.typing("operator restore both.snap", &first).unwrap_err();
-        new.typing(&format!("operator restore {flag} both.snap"), typed).unwrap();
+        let mut new = Node::start(&dir, name, "shamir", &old.token);
+        new.keyward_with_input("operator restore both.snap", &first).unwrap_err();
+        new.keyward_with_input(&format!("operator restore {flag} both.snap"), typed).unwrap();
         new.crash();
-        assert_eq!(new.kept(), "old");
+        assert_eq!(new.stored_value(), "old");
         assert!(seals(&new) == both && new.server.seal_status()["type"] == "shamir");
     }
 
     // Restore in place, on a node that has opened its cluster port.
-    let void = old.keyward("operator join-token").unwrap();
+    let stale_token = old.keyward("operator join-token").unwrap();
     put(&mut old.client(), "kept", "later");
     old.keyward("operator raft snapshot restore rekeyed.snap").unwrap();
-    let late = old.typing("server --join - --data late --listen 127.0.0.1:0 --plain", void.lines().next().unwrap());
-    says(&late.unwrap_err(), &["make a new join token"]);
+    let late = old.keyward_with_input("server --join - --data late --listen 127.0.0.1:0 --plain", stale_token.lines().next().unwrap());
+    assert_contains(&late.unwrap_err(), &["make a new join token"]);
     old.keyward("operator join-token").unwrap();
     old.crash();
-    assert_eq!((old.kept(), seals(&old)), (json!("old"), both));
+    assert_eq!((old.stored_value(), seals(&old)), (json!("old"), both));
     assert!(!old.keyward("operator seals list").unwrap().contains("previous"));
 }
 
@@ -305,14 +305,14 @@ fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
 fn single_node_is_not_mistaken_for_a_cluster_during_a_membership_change() {
     // The change takes only a millisecond or two, so a single attempt would usually miss it.
     for _ in 0..12 {
-        let folder = TempDir::new().unwrap();
-        let (node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+        let dir = TempDir::new().unwrap();
+        let (node, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));
         let (mut operator, mut client, began) = (node.client(), node.client(), Instant::now());
         std::thread::scope(|scope| {
             scope.spawn(|| drop(operator.post("sys/cluster/join-token", &json!({})).expect(200)));
             while !node.server.stderr().contains("the members changed") {
                 assert!(began.elapsed() < SETTLE_MAX);
-                says(&client.post("sys/storage/raft/snapshot", &json!({})).expect(400).text(), &["not a backup"]);
+                assert_contains(&client.post("sys/storage/raft/snapshot", &json!({})).expect(400).text(), &["not a backup"]);
             }
         });
     }
@@ -320,34 +320,34 @@ fn single_node_is_not_mistaken_for_a_cluster_during_a_membership_change() {
 
 #[test]
 fn restore_keeps_or_revokes_tokens_and_pauses_external_stores() {
-    let (folder, store) = (TempDir::new().unwrap(), Server::dev());
-    let (old, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    let (dir, store) = (TempDir::new().unwrap(), Server::dev());
+    let (old, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));
     let mount = json!({ "type": "openbao", "store": { "address": store.address, "mount": "secret", "token": ROOT } });
     old.client().post("sys/mounts/legacy", &mount).expect(204);
-    let right = r#"path "secret/*" { capabilities = ["read"] }"#;
-    let tokens = ["service", "batch"].map(|kind| token(&mut old.client(), "app", right, kind));
+    let acl = r#"path "secret/*" { capabilities = ["read"] }"#;
+    let tokens = ["service", "batch"].map(|kind| token(&mut old.client(), "app", acl, kind));
     let reads = |node: &Node<'_>, token: &str| node.client().with_token(token).get("secret/data/kept").status;
     old.keyward("operator backup a.snap").unwrap();
 
-    let mut new = Node::start(&folder, "new", "key_file", &old.token);
+    let mut new = Node::start(&dir, "new", "key_file", &old.token);
     fs::create_dir_all(new.data.join("seal")).unwrap();
     fs::copy(old.data.join("seal/key"), new.data.join("seal/key")).unwrap();
-    says(&new.keyward("operator restore -dry-run a.snap").unwrap(), &["own key file opens it", "Nothing was changed"]);
+    assert_contains(&new.keyward("operator restore -dry-run a.snap").unwrap(), &["own key file opens it", "Nothing was changed"]);
     new.keyward("operator restore a.snap").unwrap();
     new.crash();
     assert_eq!(tokens.each_ref().map(|token| reads(&new, token)), [200, 200]);
-    says(&new.client().put("legacy/data/a", &json!({ "data": { "v": "x" } })).expect(503).text(), &["operator resume"]);
+    assert_contains(&new.client().put("legacy/data/a", &json!({ "data": { "v": "x" } })).expect(503).text(), &["operator resume"]);
     store.client().get("secret/data/a").expect(404);
     new.keyward("operator resume").unwrap();
     new.client().put("legacy/data/a", &json!({ "data": { "v": "x" } })).expect(200);
 
     // This node already has its own key file. It keeps it, and the old key also opens its backups.
-    let mut clean = Node::start(&folder, "clean", "key_file", "");
+    let mut clean = Node::start(&dir, "clean", "key_file", "");
     fs::create_dir_all(clean.data.join("seal")).unwrap();
     fs::write(clean.data.join("seal/key"), "A".repeat(43) + "=").unwrap();
-    let said = clean.keyward("operator restore -revoke-tokens -key-file=old/seal/key a.snap").unwrap();
-    clean.token = said.split("not shown again: ").nth(1).unwrap().lines().next().unwrap().to_owned();
-    let fresh = token(&mut clean.client(), "app", right, "batch");
+    let cli_output = clean.keyward("operator restore -revoke-tokens -key-file=old/seal/key a.snap").unwrap();
+    clean.token = cli_output.split("not shown again: ").nth(1).unwrap().lines().next().unwrap().to_owned();
+    let fresh = token(&mut clean.client(), "app", acl, "batch");
     for _ in 0..2 {
         assert_eq!(
             [&tokens[0], &tokens[1], &old.token, &fresh].map(|token| reads(&clean, token)),
@@ -361,14 +361,14 @@ fn restore_keeps_or_revokes_tokens_and_pauses_external_stores() {
 
 #[test]
 fn bad_backups_and_a_kill_change_nothing() {
-    let folder = TempDir::new().unwrap();
-    let (old, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    let dir = TempDir::new().unwrap();
+    let (old, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));
     old.keyward("operator backup a.snap").unwrap();
-    let (file, key) = (fs::read(folder.path().join("a.snap")).unwrap(), suite::read(old.data.join("seal/key")));
+    let (file, key) = (fs::read(dir.path().join("a.snap")).unwrap(), suite::read(old.data.join("seal/key")));
     let flipped = |at: usize| [&file[..at], &[file[at] ^ 1], &file[at + 1..]].concat();
     // Skip the 10-byte gzip header, which does not affect the content.
     for at in (10..file.len()).step_by(13).chain(file.len() - 13..file.len()) {
-        assert!(matches!(format::check(&file[..at]), Err(BackupError::Cut(_))), "cut at {at}");
+        assert!(matches!(format::check(&file[..at]), Err(BackupError::Truncated(_))), "cut at {at}");
         assert!(format::check(&flipped(at)[..]).is_err(), "flipped at {at}");
     }
     let changed = |member: usize, change: &dyn Fn(&mut Vec<u8>)| {
@@ -383,8 +383,8 @@ fn bad_backups_and_a_kill_change_nothing() {
             *text = manifest.to_string().into_bytes();
         })
     };
-    let mut new = Node::start(&folder, "new", "key_file", &old.token);
-    for (bad, why) in [
+    let mut new = Node::start(&dir, "new", "key_file", &old.token);
+    for (bad, message) in [
         (file[..file.len() / 2].to_vec(), "cut off"),
         (flipped(file.len() / 3), "damaged"),
         ([&file[..], &file[..]].concat(), "follows its last member"),
@@ -396,18 +396,18 @@ fn bad_backups_and_a_kill_change_nothing() {
         (with("created", 1), "signature"),
         (changed(1, &|part| *part.last_mut().unwrap() ^= 1), "signature"),
     ] {
-        fs::write(folder.path().join("bad.snap"), &bad).unwrap();
-        says(&new.keyward("operator restore -key-file=old/seal/key bad.snap").unwrap_err(), &[why]);
+        fs::write(dir.path().join("bad.snap"), &bad).unwrap();
+        assert_contains(&new.keyward("operator restore -key-file=old/seal/key bad.snap").unwrap_err(), &[message]);
         let sent = new.client().send("POST", "/v1/sys/restore", &[("Keyward-Backup-Key", key.trim())], Some(&bad));
-        says(&sent.unwrap().expect(400).text(), &[why]);
+        assert_contains(&sent.unwrap().expect(400).text(), &[message]);
         for path in ["/v1/sys/storage/raft/snapshot-force", "/v1/sys/restore/secrets?path=secret"] {
             let sent = old.client().send("POST", path, &[("X-Vault-Token", &old.token)], Some(&bad));
-            says(&sent.unwrap().expect(400).text(), &[why]);
+            assert_contains(&sent.unwrap().expect(400).text(), &[message]);
         }
     }
-    says(&new.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["a key file"]);
-    says(&old.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["initialized"]);
-    says(&old.keyward("operator restore a.snap").unwrap_err(), &["operator raft snapshot restore"]);
+    assert_contains(&new.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["a key file"]);
+    assert_contains(&old.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["initialized"]);
+    assert_contains(&old.keyward("operator restore a.snap").unwrap_err(), &["operator raft snapshot restore"]);
     assert!(old.server.seal_status()["paused"].is_null() && !new.data.join("seal/key").exists());
 
     let staged = new.data.join("state/restore");
@@ -424,22 +424,22 @@ fn bad_backups_and_a_kill_change_nothing() {
     new.crash();
     assert!(new.server.seal_status()["initialized"] == false && !staged.exists());
     new.keyward("operator restore -key-file=old/seal/key a.snap").unwrap();
-    assert_eq!(new.kept(), "old");
+    assert_eq!(new.stored_value(), "old");
 }
 
 #[test]
 fn a_kill_while_the_state_is_installed_leaves_all_or_nothing() {
-    let folder = TempDir::new().unwrap();
-    let (old, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    let dir = TempDir::new().unwrap();
+    let (old, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));
     old.keyward("operator backup a.snap").unwrap();
     let line = "operator restore -key-file=old/seal/key a.snap";
     for (round, sign) in
         ["seal/key", "cluster/recovery.json", "state/state-1.db", "state/state.current"].iter().enumerate()
     {
-        let mut new = Node::start(&folder, &format!("new{round}"), "key_file", &old.token);
+        let mut new = Node::start(&dir, &format!("new{round}"), "key_file", &old.token);
         let address = new.server.address.clone();
         std::thread::scope(|scope| {
-            let restoring = scope.spawn(|| run(binary(), folder.path(), (&address, ""), line, ""));
+            let restoring = scope.spawn(|| run(binary(), dir.path(), (&address, ""), line, ""));
             while !new.data.join(sign).exists() && !restoring.is_finished() {
                 std::thread::yield_now();
             }
@@ -448,19 +448,19 @@ fn a_kill_while_the_state_is_installed_leaves_all_or_nothing() {
         if new.server.seal_status()["initialized"] == false {
             new.keyward(line).unwrap();
         }
-        assert_eq!(new.kept(), "old");
+        assert_eq!(new.stored_value(), "old");
         let status = new.server.seal_status();
         assert!(status["paused"] == true && status["cluster_id"] != old.server.seal_status()["cluster_id"]);
         put(&mut new.client(), "kept", "later");
         new.crash();
-        assert_eq!(new.kept(), "later");
+        assert_eq!(new.stored_value(), "later");
     }
 }
 
 #[test]
 fn restores_secrets_as_new_versions_subject_to_policies() {
-    let folder = TempDir::new().unwrap();
-    let (mut node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    let dir = TempDir::new().unwrap();
+    let (mut node, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));
     let mut client = node.client();
     for name in ["app/db", "app/api", "app/same", "app/old", "app/tls/key", "app/hidden", "apple"] {
         put(&mut client, &format!("prod/{name}"), name);
@@ -483,20 +483,20 @@ fn restores_secrets_as_new_versions_subject_to_policies() {
     ["app/api", "app/hidden", "app/new", "apple"]
         .iter()
         .for_each(|name| put(&mut client, &format!("prod/{name}"), "later"));
-    says(&node.keyward("operator restore -dry-run -path=secret/prod/app a.snap").unwrap(), &["4 to restore"]);
-    says(&node.keyward("operator restore -path=secret/none a.snap").unwrap_err(), &["no secret at or below"]);
-    says(&node.keyward("operator restore -path=cubbyhole a.snap").unwrap_err(), &["not below a KV mount"]);
-    says(&node.keyward("operator restore -path=flat a.snap").unwrap_err(), &["1 restored, 1 failed"]);
+    assert_contains(&node.keyward("operator restore -dry-run -path=secret/prod/app a.snap").unwrap(), &["4 to restore"]);
+    assert_contains(&node.keyward("operator restore -path=secret/none a.snap").unwrap_err(), &["no secret at or below"]);
+    assert_contains(&node.keyward("operator restore -path=cubbyhole a.snap").unwrap_err(), &["not below a KV mount"]);
+    assert_contains(&node.keyward("operator restore -path=flat a.snap").unwrap_err(), &["1 restored, 1 failed"]);
     assert_eq!(["flat/a", "flat/b"].map(|path| client.get(path).json()["data"]["v"].take()), ["1", "2"]);
 
-    let right = r#"path "sys/restore/secrets" { capabilities = ["update"] }
+    let acl = r#"path "sys/restore/secrets" { capabilities = ["update"] }
         path "secret/data/prod/*" { capabilities = ["read", "create", "update"] }
         path "secret/data/prod/app/api" { capabilities = ["read"] }
         path "secret/data/prod/app/hidden" { capabilities = ["update"] }"#;
-    let root = std::mem::replace(&mut node.token, token(&mut client, "team", right, "service"));
-    let said = node.keyward("operator restore -path=secret/prod/app a.snap").unwrap_err();
-    says(&said, &["restored as version 2", "2 restored, 1 unchanged, 1 skipped, 2 denied"]);
-    assert!(!said.contains("hidden"));
+    let root = std::mem::replace(&mut node.token, token(&mut client, "team", acl, "service"));
+    let cli_output = node.keyward("operator restore -path=secret/prod/app a.snap").unwrap_err();
+    assert_contains(&cli_output, &["restored as version 2", "2 restored, 1 unchanged, 1 skipped, 2 denied"]);
+    assert!(!cli_output.contains("hidden"));
     let values = ["app/db", "app/tls/key", "app/api", "app/hidden", "app/new", "apple"]
         .map(|name| get(&mut client, &format!("prod/{name}")));
     assert_eq!(values, ["app/db", "app/tls/key", "later", "later", "later", "later"]);
@@ -512,18 +512,18 @@ fn restores_secrets_as_new_versions_subject_to_policies() {
     assert_eq!((count("\"success\""), count("\"deny\"")), (3, 2), "the request, and each secret");
 
     node.token = root;
-    says(&node.keyward("operator restore -path=secret/prod/app/api a.snap").unwrap(), &["as version 3"]);
+    assert_contains(&node.keyward("operator restore -path=secret/prod/app/api a.snap").unwrap(), &["as version 3"]);
     assert_eq!(get(&mut client, "prod/app/api?version=2"), "later");
-    let (other, _) = Node::filled(&folder, "other", "key_file", &json!({}));
-    says(&other.keyward("operator restore -path=secret a.snap").unwrap_err(), &["another cluster"]);
+    let (other, _) = Node::with_secret(&dir, "other", "key_file", &json!({}));
+    assert_contains(&other.keyward("operator restore -path=secret a.snap").unwrap_err(), &["another cluster"]);
     other.keyward("operator restore -path=secret -key-file=old/seal/key a.snap").unwrap();
-    assert_eq!(other.kept(), "old");
+    assert_eq!(other.stored_value(), "old");
 }
 
 #[test]
 fn a_folder_restore_shows_no_more_than_the_kv_routes() {
-    let folder = TempDir::new().unwrap();
-    let (mut node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    let dir = TempDir::new().unwrap();
+    let (mut node, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));
     let mut client = node.client();
     for name in ["prod/a", "prod/b"] {
         put(&mut client, name, "old");
@@ -534,21 +534,21 @@ fn a_folder_restore_shows_no_more_than_the_kv_routes() {
     let limited = |limit: &str| {
         format!("{restore}\npath \"secret/data/prod/a\" {{ capabilities = [\"read\", \"update\"] {limit} }}")
     };
-    let [nobody, current_only, filtered] = [
+    let [no_access, current_only, filtered] = [
         ("nobody", restore.to_owned()),
         ("current-only", limited("denied_parameters = { version = [] }")),
         ("filtered", limited("denied_parameters = { data = [] }")),
     ]
     .map(|(name, policy)| token(&mut client, name, &policy, "service"));
 
-    node.token = nobody;
+    node.token = no_access;
     let [full, empty, unmounted] = ["secret/prod", "secret/none", "none/prod"]
         .map(|path| node.keyward(&format!("operator restore -path={path} a.snap")).unwrap_err());
     assert_eq!((&full, &full), (&empty, &unmounted));
 
     for limited in [current_only, filtered] {
         node.token = limited;
-        says(&node.keyward("operator restore -path=secret/prod a.snap").unwrap_err(), &["1 denied"]);
+        assert_contains(&node.keyward("operator restore -path=secret/prod a.snap").unwrap_err(), &["1 denied"]);
         assert_eq!(get(&mut client, "prod/a"), "new");
     }
 }
@@ -556,24 +556,24 @@ fn a_folder_restore_shows_no_more_than_the_kv_routes() {
 #[test]
 fn vault_saves_and_restores() {
     let Some(program) = prerequisite::program("vault") else { return };
-    let (folder, init) = (TempDir::new().unwrap(), json!({ "secret_shares": 1, "secret_threshold": 1 }));
+    let (dir, init) = (TempDir::new().unwrap(), json!({ "secret_shares": 1, "secret_threshold": 1 }));
     let vault = |node: &Node<'_>, line: &str| {
-        run(&program, folder.path(), (&node.server.address, &node.token), &format!("operator raft snapshot {line}"), "")
+        run(&program, dir.path(), (&node.server.address, &node.token), &format!("operator raft snapshot {line}"), "")
     };
-    let (old, made) = Node::filled(&folder, "old", "shamir", &init);
+    let (old, created) = Node::with_secret(&dir, "old", "shamir", &init);
     vault(&old, "save a.snap").unwrap();
     put(&mut old.client(), "kept", "later");
     vault(&old, "restore a.snap").unwrap();
     assert_eq!(get(&mut old.client(), "kept"), "old");
     put(&mut old.client(), "kept", "later");
 
-    let (mut new, _) = Node::filled(&folder, "new", "shamir", &init);
-    says(&vault(&new, "restore a.snap").unwrap_err(), &["another cluster", "-force"]);
-    assert_eq!(new.kept(), "new");
+    let (mut new, _) = Node::with_secret(&dir, "new", "shamir", &init);
+    assert_contains(&vault(&new, "restore a.snap").unwrap_err(), &["another cluster", "-force"]);
+    assert_eq!(new.stored_value(), "new");
     vault(&new, "restore -force a.snap").unwrap();
-    new.unseal(&lines(&made["keys"]));
+    new.unseal(&lines(&created["keys"]));
     new.token.clone_from(&old.token);
-    assert_eq!(new.kept(), "old");
+    assert_eq!(new.stored_value(), "old");
     new.server.stop();
     new.keyward("audit verify new/audit").unwrap();
 }

@@ -25,67 +25,67 @@ fn diagnoses_each_step_of_a_cluster_failure() {
     let token = cluster.client(leader).post("auth/token/create", &json!({"policies": ["doctor"]})).json();
     let token = token["auth"]["client_token"].as_str().unwrap();
     let until = |cluster: &Cluster, at: usize, wanted: &str| {
-        let ask = || Some(doctor(&cluster.nodes[at].address, token, &[])).filter(|found| found.contains(wanted));
-        cluster.wait(wanted, ask).0
+        let poll = || Some(doctor(&cluster.nodes[at].address, token, &[])).filter(|found| found.contains(wanted));
+        cluster.wait(wanted, poll).0
     };
 
     let found = until(&cluster, one, "ok peers: 3 of 3 voters connected; 1 can be lost");
     assert!(!found.contains("fail ") && !found.contains("warn token"), "{found}");
     for node in ALL {
-        has(&found, &format!("ok clock node{node}:"));
-        has(&found, &format!(" disk node{node}:"));
+        assert_contains(&found, &format!("ok clock node{node}:"));
+        assert_contains(&found, &format!(" disk node{node}:"));
     }
-    has(&found, &format!("format {FORMAT} is in use"));
-    has(&doctor(&cluster.nodes[one].address, "", &[]), "warn token: there is no token");
-    has(&doctor(&cluster.nodes[one].address, "s.wrong", &[]), "warn token: the token is invalid");
+    assert_contains(&found, &format!("format {FORMAT} is in use"));
+    assert_contains(&doctor(&cluster.nodes[one].address, "", &[]), "warn token: there is no token");
+    assert_contains(&doctor(&cluster.nodes[one].address, "s.wrong", &[]), "warn token: the token is invalid");
 
     // Query the sealed node itself; the other nodes are discovered through it.
     cluster.client(one).put("sys/seal", &json!({})).expect(204);
-    has(&until(&cluster, one, &format!("fail seal node{one}: sealed")), &format!("ok seal node{other}:"));
+    assert_contains(&until(&cluster, one, &format!("fail seal node{one}: sealed")), &format!("ok seal node{other}:"));
 
     cluster.kill(one);
-    has(&until(&cluster, other, &format!("fail peers node{one}: does not answer")), "none can be lost");
+    assert_contains(&until(&cluster, other, &format!("fail peers node{one}: does not answer")), "none can be lost");
     until(&cluster, one, "fail server: cannot connect to");
 
     cluster.kill(leader);
-    has(&until(&cluster, other, "fail peers: 1 of 3 voters connected: no quorum"), "fail leader: no node leads");
+    assert_contains(&until(&cluster, other, "fail peers: 1 of 3 voters connected: no quorum"), "fail leader: no node leads");
 }
 
 #[test]
 fn checks_files_even_when_the_server_is_down() {
-    let folder = tempfile::tempdir().unwrap();
-    let [data, key, config] = ["data", "key", "keyward.toml"].map(|name| folder.path().join(name));
+    let dir = tempfile::tempdir().unwrap();
+    let [data, key, config] = ["data", "key", "keyward.toml"].map(|name| dir.path().join(name));
     let settings =
         format!("data = {data:?}\nseal.key_file = {key:?}\nlisten.address = '127.0.0.1:0'\nlisten.tls = 'plain'\n");
     fs::write(&config, &settings).unwrap();
     let flag = format!("-config={}", config.display());
     let mut server = Server::start(&[&flag]);
     let address = server.address.clone();
-    has(&doctor(&address, "", &[&flag]), "fail seal: not initialised");
+    assert_contains(&doctor(&address, "", &[&flag]), "fail seal: not initialised");
     let root = server.initialise();
-    let look = || doctor(&address, &root, &[&flag]);
-    has(&look(), "ok permissions:");
+    let diagnose = || doctor(&address, &root, &[&flag]);
+    assert_contains(&diagnose(), "ok permissions:");
 
     // The server is healthy now but would fail to restart.
-    assert!(!look().contains("wrong key"));
+    assert!(!diagnose().contains("wrong key"));
     fs::write(&key, format!("{}A=\n", "k".repeat(42))).unwrap();
-    has(&look(), "its key file holds a wrong key");
+    assert_contains(&diagnose(), "its key file holds a wrong key");
     fs::remove_file(&key).unwrap();
-    has(&look(), "fail seal: the key file");
+    assert_contains(&diagnose(), "fail seal: the key file");
 
     server.stop();
     fs::write(&key, "no key").unwrap();
     fs::set_permissions(&key, Permissions::from_mode(0o644)).unwrap();
     fs::set_permissions(&data, Permissions::from_mode(0o777)).unwrap();
     fs::remove_dir_all(data.join("log")).unwrap();
-    let found = look();
+    let found = diagnose();
     for wanted in
         ["fail server:", "not a key", "fail permissions: other users", "warn permissions:", "lacks log", " free\n"]
     {
-        has(&found, wanted);
+        assert_contains(&found, wanted);
     }
     fs::write(&config, settings + "listen.adress = 1\n").unwrap();
-    has(&look(), "fail config:");
+    assert_contains(&diagnose(), "fail config:");
     assert_eq!(keyward(&address, "", &["doctor", "-no-such-flag"]).0, 3);
 }
 
@@ -94,7 +94,7 @@ fn filling_disk_warns_before_it_fails() {
     let Some(disk) = Disk::of_mib(512) else { return };
     let server = Server::on_disk(&disk);
     let root = server.initialise();
-    has(&doctor(&server.address, &root, &[]), "warn disk:");
+    assert_contains(&doctor(&server.address, &root, &[]), "warn disk:");
     disk.fill_at_once();
     let is_full = || doctor(&server.address, &root, &[]).contains("fail disk:").then_some(());
     suite::wait_for("a full disk", keyward_tests::cluster::SETTLE_MAX, is_full);
@@ -104,12 +104,12 @@ fn filling_disk_warns_before_it_fails() {
 fn version_and_status_name_the_formats_without_a_token() {
     let server = Server::dev();
     let words = |arguments| keyward(&server.address, "", arguments).1.split_whitespace().collect::<Vec<_>>().join(" ");
-    has(&words(&["version"]), &format!("formats 1 to {FORMAT}"));
-    has(&words(&["status"]), &format!("Data Format In Use {FORMAT} Data Formats Known 1 to {FORMAT}"));
+    assert_contains(&words(&["version"]), &format!("formats 1 to {FORMAT}"));
+    assert_contains(&words(&["status"]), &format!("Data Format In Use {FORMAT} Data Formats Known 1 to {FORMAT}"));
 }
 
 #[track_caller]
-fn has(text: &str, wanted: &str) {
+fn assert_contains(text: &str, wanted: &str) {
     assert!(text.contains(wanted), "`{wanted}` is not in:\n{text}");
 }
 

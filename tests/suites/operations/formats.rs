@@ -9,15 +9,15 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// Fields excluded from the comparison: they depend on the request, the time, usage counts or the server version.
-const PASSING: [&str; 6] = ["request_id", "ttl", "warnings", "encryptions", "num_uses", "running_plugin_version"];
+const VOLATILE_FIELDS: [&str; 6] = ["request_id", "ttl", "warnings", "encryptions", "num_uses", "running_plugin_version"];
 
 /// Asserts that `now` contains everything in `before`. It may have additional fields.
-fn assert_kept(before: &Value, now: &Value, at: &str) {
+fn assert_preserved(before: &Value, now: &Value, at: &str) {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => {
-            for (name, value) in before.iter().filter(|(name, _)| !PASSING.contains(&name.as_str())) {
-                let Some(kept) = now.get(name) else { panic!("{at}: `{name}` is gone") };
-                assert_kept(value, kept, &format!("{at} {name}"));
+            for (name, value) in before.iter().filter(|(name, _)| !VOLATILE_FIELDS.contains(&name.as_str())) {
+                let Some(current) = now.get(name) else { panic!("{at}: `{name}` is gone") };
+                assert_preserved(value, current, &format!("{at} {name}"));
             }
         }
         _ => assert_eq!(before, now, "{at}"),
@@ -25,36 +25,36 @@ fn assert_kept(before: &Value, now: &Value, at: &str) {
 }
 
 /// Replays the requests recorded against the original server and compares the responses.
-fn compare(server: &Server, answers: &[Value]) {
-    for asked in answers {
-        let text = |name: &str| asked[name].as_str().unwrap();
+fn compare(server: &Server, responses: &[Value]) {
+    for exchange in responses {
+        let text = |name: &str| exchange[name].as_str().unwrap();
         let mut client = server.client().with_token(text("token"));
-        let answer = client.call(text("method"), text("path"), None);
-        let now: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-        assert_eq!(u64::from(answer.status), asked["status"], "{}: {now}", text("path"));
-        assert_kept(&serde_json::from_str(text("answer")).unwrap(), &now, text("path"));
+        let response = client.call(text("method"), text("path"), None);
+        let now: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        assert_eq!(u64::from(response.status), exchange["status"], "{}: {now}", text("path"));
+        assert_preserved(&serde_json::from_str(text("answer")).unwrap(), &now, text("path"));
     }
 }
 
 /// Unpacks the data directory of a format, and returns it with the recorded responses.
 fn unpack(format: &Path) -> (TempDir, Value) {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let unpacked =
-        Command::new("tar").arg("-xzf").arg(format.join("data.tar.gz")).arg("-C").arg(folder.path()).status();
+        Command::new("tar").arg("-xzf").arg(format.join("data.tar.gz")).arg("-C").arg(dir.path()).status();
     assert!(unpacked.unwrap().success(), "tar");
-    (folder, serde_json::from_str(&suite::read(format.join("answers.json"))).unwrap())
+    (dir, serde_json::from_str(&suite::read(format.join("answers.json"))).unwrap())
 }
 
-fn opens_whole(format: &Path) {
-    let (folder, known) = unpack(format);
-    let data = folder.path().join("data");
+fn assert_opens_intact(format: &Path) {
+    let (dir, recorded) = unpack(format);
+    let data = dir.path().join("data");
     // The last request unwraps a response, which works only once.
-    let (wrapped, reads) = known["answers"].as_array().unwrap().split_last().unwrap();
+    let (wrapped, reads) = recorded["answers"].as_array().unwrap().split_last().unwrap();
 
     for start in 1..=2 {
         let mut server = Server::durable(&data);
         compare(&server, reads);
-        let mut root = server.client().with_token(known["root_token"].as_str().unwrap());
+        let mut root = server.client().with_token(recorded["root_token"].as_str().unwrap());
         let written = root.post("deep/er/data/new", &json!({"data": {"start": start}}));
         assert_eq!(written.json()["data"]["version"], json!(start), "the server accepts writes");
         if start == 2 {
@@ -69,10 +69,10 @@ fn opens_whole(format: &Path) {
 #[test]
 fn opens_data_written_by_earlier_versions() {
     let formats = suite::root().join("tests/formats");
-    let mut folders: Vec<_> = std::fs::read_dir(formats).unwrap().map(|entry| entry.unwrap().path()).collect();
-    folders.retain(|path| path.is_dir());
-    assert!(!folders.is_empty());
-    folders.iter().for_each(|folder| opens_whole(folder));
+    let mut dirs: Vec<_> = std::fs::read_dir(formats).unwrap().map(|entry| entry.unwrap().path()).collect();
+    dirs.retain(|path| path.is_dir());
+    assert!(!dirs.is_empty());
+    dirs.iter().for_each(|dir| assert_opens_intact(dir));
 }
 
 #[test]
@@ -88,10 +88,10 @@ fn a_release_of_format_5_reopens_data_that_this_one_wrote_to() {
 /// This release and the older release of `format` take turns on one data directory.
 fn alternate_with_older_release(format: u32) {
     let Some(older) = prerequisite::older_release(format) else { return };
-    let (folder, known) = unpack(&suite::data(&format!("formats/{format}")));
-    let data = folder.path().join("data");
-    let reads = known["answers"].as_array().unwrap().split_last().unwrap().1;
-    let root = known["root_token"].as_str().unwrap();
+    let (dir, recorded) = unpack(&suite::data(&format!("formats/{format}")));
+    let data = dir.path().join("data");
+    let reads = recorded["answers"].as_array().unwrap().split_last().unwrap().1;
+    let root = recorded["root_token"].as_str().unwrap();
     for version in 1..=6 {
         let mut server = if version % 2 == 0 { Server::of_release(&older, &data) } else { Server::durable(&data) };
         compare(&server, reads);

@@ -17,7 +17,7 @@ const DISK_MIB: u64 = 16;
 /// The minimum segment size, so that little space is preallocated.
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// Consecutive responses with the same status after which the state counts as stable.
-const SOME: usize = 50;
+const STABLE_RESPONSES: usize = 50;
 /// Number of iterations that is sure to exhaust the preallocated space; each writes two records of at least 500 bytes.
 const TURNS_MAX: u64 = 2 * SEGMENT_BYTES / 1000;
 /// Timeout for making progress.
@@ -25,12 +25,12 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[test]
 fn full_audit_volume_rejects_requests_until_space_is_freed() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
     let audit = data.join("audit");
     fs::create_dir_all(&audit).unwrap();
     let Some(disk) = Disk::at(&audit, DISK_MIB) else { return };
-    let config = folder.path().join("keyward.toml");
+    let config = dir.path().join("keyward.toml");
     let text = format!(
         "data = {data:?}\n[listen]\naddress = \"127.0.0.1:0\"\ntls = \"plain\"\n[audit]\nsegment_bytes = {SEGMENT_BYTES}\n"
     );
@@ -40,7 +40,7 @@ fn full_audit_volume_rejects_requests_until_space_is_freed() {
     let mut client = Client::new(&server.address, &root);
     client.put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
 
-    let mut seen = Seen::default();
+    let mut seen = ResponseLog::default();
     seen.until_all(&mut client, 200);
     for time in 1..=2 {
         disk.fill_at_once();
@@ -85,7 +85,7 @@ fn start(disk: &Disk, config: &Path) -> Server {
 
 /// The responses that a client has received.
 #[derive(Default)]
-struct Seen {
+struct ResponseLog {
     turn: u64,
     /// Request ids of successful responses.
     answered: Vec<String>,
@@ -94,42 +94,42 @@ struct Seen {
     refused: u64,
 }
 
-impl Seen {
+impl ResponseLog {
     /// Writes and reads until [`STABLE_RESPONSES`] consecutive writes and reads return `status`.
     fn until_all(&mut self, client: &mut Client, status: u16) {
         let (mut last, mut turns, mut in_a_row) = (Instant::now(), 0, 0);
-        while in_a_row < SOME {
+        while in_a_row < STABLE_RESPONSES {
             assert!(turns < TURNS_MAX, "{turns} turns, and not all responses are {status}");
             assert!(last.elapsed() < WAIT_MAX, "no {status} within {WAIT_MAX:?}");
             let name = (self.turn % 20).to_string();
             let path = format!("secret/data/{name}");
             self.turn += 1;
             let written = client.put(&path, &json!({"data": {"turn": self.turn}}));
-            if let Some(told) = self.note(&written) {
-                self.written.insert(name.clone(), told["data"]["version"].as_u64().unwrap());
+            if let Some(body) = self.record(&written) {
+                self.written.insert(name.clone(), body["data"]["version"].as_u64().unwrap());
             }
             let read = client.get(&path);
-            if let Some(told) = self.note(&read) {
-                assert_eq!(told["data"]["metadata"]["version"], json!(self.written[&name]));
+            if let Some(body) = self.record(&read) {
+                assert_eq!(body["data"]["metadata"]["version"], json!(self.written[&name]));
             }
-            let as_wished = (written.status, read.status) == (status, status);
-            in_a_row = if as_wished { in_a_row + 1 } else { 0 };
+            let as_expected = (written.status, read.status) == (status, status);
+            in_a_row = if as_expected { in_a_row + 1 } else { 0 };
             // Rejected requests use no space, so they are bounded by time. Successful ones do, and are bounded by
             // count.
             let refused = (written.status, read.status) == (503, 503);
             turns += u64::from(!refused);
-            if as_wished || !refused {
+            if as_expected || !refused {
                 last = Instant::now();
             }
         }
     }
 
-    fn note(&mut self, response: &Response) -> Option<Value> {
+    fn record(&mut self, response: &Response) -> Option<Value> {
         match response.status {
             200 => {
-                let told = response.json();
-                self.answered.push(told["request_id"].as_str().unwrap().to_owned());
-                Some(told)
+                let body = response.json();
+                self.answered.push(body["request_id"].as_str().unwrap().to_owned());
+                Some(body)
             }
             503 => {
                 self.refused += 1;
@@ -142,10 +142,10 @@ impl Seen {
 
 /// Verifies the audit hash chain and returns its records.
 fn verified_records(disk: &Disk) -> Vec<Value> {
-    let output = Command::new(binary()).args(["audit", "verify"]).arg(disk.seen()).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "keyward audit verify: {said}");
-    let files = fs::read_dir(disk.seen()).unwrap().map(|file| file.unwrap().path());
+    let output = Command::new(binary()).args(["audit", "verify"]).arg(disk.outside_path()).output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "keyward audit verify: {report}");
+    let files = fs::read_dir(disk.outside_path()).unwrap().map(|file| file.unwrap().path());
     let segments = files.filter(|path| path.extension().is_some_and(|end| end == "jsonl"));
     let text: String = segments.map(|path| fs::read_to_string(path).unwrap()).collect();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()

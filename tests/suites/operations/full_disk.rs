@@ -19,15 +19,15 @@ const DISK_MIB: u64 = 440;
 /// Number of concurrent writers.
 const WRITERS: usize = 8;
 /// Acknowledged writes to wait for in each phase.
-const SOME: usize = 200;
+const WRITES_PER_PHASE: usize = 200;
 /// Attempts to fill the disk between a write's acknowledgement and its write to the database.
 const ATTEMPTS: usize = 20;
 /// Timeout for each wait.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Time within which an accepted write is acknowledged.
-const SOON: Duration = Duration::from_secs(1);
+const ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a client retries a rejected write.
-const PATIENCE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 #[test]
 fn full_disk_rejects_writes_serves_reads_and_recovers() {
@@ -40,23 +40,23 @@ fn full_disk_rejects_writes_serves_reads_and_recovers() {
 
     // Fill the disk with one large file, as logs or a backup would.
     let mut load = Load::begin(&server, &root, "file");
-    load.acknowledge(SOME);
+    load.acknowledge(WRITES_PER_PHASE);
     disk.fill();
-    refuses(&mut server, &root, &load.acknowledged, 1);
-    heals(&server, &disk, &mut load, 1);
+    assert_rejects_writes(&mut server, &root, &load.acknowledged, 1);
+    assert_recovers(&server, &disk, &mut load, 1);
     known.extend(load.end());
 
     // Fill it abruptly, so that acknowledged writes are in the Raft log but do not fit in the database.
-    let mut load = homeless_load(&server, &disk, &root, "once");
-    refuses(&mut server, &root, &known, 2);
-    present(&server, &root, &load.acknowledged);
-    heals(&server, &disk, &mut load, 2);
+    let mut load = load_with_unapplied_writes(&server, &disk, &root, "once");
+    assert_rejects_writes(&mut server, &root, &known, 2);
+    assert_present(&server, &root, &load.acknowledged);
+    assert_recovers(&server, &disk, &mut load, 2);
     known.extend(load.end());
-    present(&server, &root, &known);
+    assert_present(&server, &root, &known);
 
     // Kill, then stop, the server while the database lacks some acknowledged writes.
     for (name, kill) in [("kill", true), ("stop", false)] {
-        let load = homeless_load(&server, &disk, &root, name);
+        let load = load_with_unapplied_writes(&server, &disk, &root, name);
         if kill {
             server.kill();
         } else {
@@ -67,7 +67,7 @@ fn full_disk_rejects_writes_serves_reads_and_recovers() {
         known.extend(load.end());
         disk.clear(DISK_MIB);
         server = Server::on_disk(&disk);
-        present(&server, &root, &known);
+        assert_present(&server, &root, &known);
         write(&mut Client::new(&server.address, &root), &format!("{name}/after")).unwrap().expect(200);
     }
     eprintln!("full disk: {} acknowledged writes found", known.len());
@@ -77,13 +77,13 @@ fn full_disk_rejects_writes_serves_reads_and_recovers() {
 
 /// Asserts that, with the disk full for the `time`th time, writes get an actionable error, reads succeed and the
 /// process is alive.
-fn refuses(server: &mut Server, root: &str, known: &BTreeSet<String>, time: usize) {
-    await_that("the log says that the disk is full", || said(server, "the disk is full: ") >= time);
+fn assert_rejects_writes(server: &mut Server, root: &str, known: &BTreeSet<String>, time: usize) {
+    wait_until("the log says that the disk is full", || log_matches(server, "the disk is full: ") >= time);
     let mut client = Client::new(&server.address, root);
     let refused = write(&mut client, &format!("refused/{time}")).unwrap().expect(503).text();
     assert!(refused.contains("the disk is full: nothing was written"), "{refused}");
     assert!(refused.contains("writes resume when ") && refused.contains(" MiB are free"), "{refused}");
-    assert!(known.len() >= SOME);
+    assert!(known.len() >= WRITES_PER_PHASE);
     for path in known.iter().take(20) {
         assert_eq!(value_of(&mut client, path), json!(value(path)), "{path}");
     }
@@ -92,27 +92,27 @@ fn refuses(server: &mut Server, root: &str, known: &BTreeSet<String>, time: usiz
 }
 
 /// Frees space and asserts that writes resume without a restart.
-fn heals(server: &Server, disk: &Disk, load: &mut Load, time: usize) {
+fn assert_recovers(server: &Server, disk: &Disk, load: &mut Load, time: usize) {
     disk.clear(DISK_MIB);
-    await_that("the log says that there is space", || said(server, "the disk has space again") >= time);
-    load.acknowledge(SOME);
+    wait_until("the log says that there is space", || log_matches(server, "the disk has space again") >= time);
+    load.acknowledge(WRITES_PER_PHASE);
 }
 
 /// Returns a load on a full disk, with acknowledged writes that do not fit in the database.
-fn homeless_load(server: &Server, disk: &Disk, root: &str, name: &str) -> Load {
-    let wal = disk.seen().join("data/state/state.db-wal");
+fn load_with_unapplied_writes(server: &Server, disk: &Disk, root: &str, name: &str) -> Load {
+    let wal = disk.outside_path().join("data/state/state.db-wal");
     let wal_bytes = || fs::metadata(&wal).unwrap().len();
-    let notices = || [said(server, "the disk is full: "), said(server, "the disk has space again")];
+    let notices = || [log_matches(server, "the disk is full: "), log_matches(server, "the disk has space again")];
     let mut known = BTreeSet::new();
     for attempt in 0..ATTEMPTS {
-        await_that("the write-ahead log is emptied", || wal_bytes() == 0);
+        wait_until("the write-ahead log is emptied", || wal_bytes() == 0);
         let [before, _] = notices();
         disk.fill_at_once();
         // The first writes are accepted because free space has not been checked yet. The write-ahead log would have to
         // grow for them.
         let mut load = Load::begin(server, root, &format!("{name}/{attempt}"));
-        load.acknowledged.extend(load.answers.recv_timeout(SOON));
-        await_that("the log says that the disk is full", || notices()[0] > before);
+        load.acknowledged.extend(load.acks.recv_timeout(ACK_TIMEOUT));
+        wait_until("the log says that the disk is full", || notices()[0] > before);
         load.acknowledge(0);
         let bytes: usize = load.acknowledged.iter().map(|path| value(path).len()).sum();
         if wal_bytes() < bytes as u64 {
@@ -122,7 +122,7 @@ fn homeless_load(server: &Server, disk: &Disk, root: &str, name: &str) -> Load {
         // Free space was checked before the first write, or earlier writes reached the database in between. Retry.
         known.extend(load.end());
         disk.clear(DISK_MIB);
-        await_that("the log says that there is space", || notices()[0] == notices()[1]);
+        wait_until("the log says that there is space", || notices()[0] == notices()[1]);
     }
     panic!("{ATTEMPTS} times nothing was acknowledged that the database had no space for");
 }
@@ -130,7 +130,7 @@ fn homeless_load(server: &Server, disk: &Disk, root: &str, name: &str) -> Load {
 /// Clients that write continuously, each value to its own path.
 struct Load {
     stop: Arc<(Mutex<bool>, Condvar)>,
-    answers: Receiver<String>,
+    acks: Receiver<String>,
     writers: Vec<JoinHandle<()>>,
     /// The paths whose writes were acknowledged.
     acknowledged: BTreeSet<String>,
@@ -139,22 +139,22 @@ struct Load {
 impl Load {
     fn begin(server: &Server, root: &str, name: &str) -> Self {
         let stop = Arc::new((Mutex::new(false), Condvar::new()));
-        let (sender, answers) = mpsc::channel();
+        let (sender, acks) = mpsc::channel();
         let writers = (0..WRITERS).map(|writer| {
             let (mut client, sender, stop) = (Client::new(&server.address, root), sender.clone(), Arc::clone(&stop));
             let folder = format!("{name}/{writer}");
             std::thread::spawn(move || keep_writing(&mut client, &folder, &sender, &stop))
         });
         let writers = writers.collect();
-        Self { stop, answers, writers, acknowledged: BTreeSet::new() }
+        Self { stop, acks, writers, acknowledged: BTreeSet::new() }
     }
 
     /// Waits for `count` more acknowledged writes.
     fn acknowledge(&mut self, count: usize) {
         // Earlier acknowledgements are recorded but do not count towards `count`.
-        self.acknowledged.extend(self.answers.try_iter());
+        self.acknowledged.extend(self.acks.try_iter());
         for _ in 0..count {
-            self.acknowledged.insert(self.answers.recv_timeout(WAIT_MAX).expect("a write is acknowledged"));
+            self.acknowledged.insert(self.acks.recv_timeout(WAIT_MAX).expect("a write is acknowledged"));
         }
     }
 
@@ -165,7 +165,7 @@ impl Load {
         for writer in self.writers.drain(..) {
             writer.join().unwrap();
         }
-        self.acknowledged.extend(self.answers.try_iter());
+        self.acknowledged.extend(self.acks.try_iter());
         self.acknowledged
     }
 }
@@ -181,7 +181,7 @@ fn keep_writing(client: &mut Client, folder: &str, acknowledged: &Sender<String>
                 acknowledged.send(path).ok();
                 Duration::ZERO
             }
-            503 => PATIENCE,
+            503 => RETRY_DELAY,
             _ => panic!("{path}: {}", response.text()),
         };
         let stopped = stop.1.wait_timeout_while(stop.0.lock().unwrap(), pause, |stopped| !*stopped).unwrap();
@@ -208,22 +208,22 @@ fn value_of(client: &mut Client, path: &str) -> Value {
 }
 
 /// Asserts that every acknowledged write is stored exactly once.
-fn present(server: &Server, root: &str, known: &BTreeSet<String>) {
+fn assert_present(server: &Server, root: &str, known: &BTreeSet<String>) {
     let mut client = Client::new(&server.address, root);
     for path in known {
-        let answer = client.get(&format!("secret/data/{path}")).expect(200).json();
-        assert_eq!(answer["data"]["data"]["value"], json!(value(path)), "{path}");
-        assert_eq!(answer["data"]["metadata"]["version"], json!(1), "{path}");
+        let response = client.get(&format!("secret/data/{path}")).expect(200).json();
+        assert_eq!(response["data"]["data"]["value"], json!(value(path)), "{path}");
+        assert_eq!(response["data"]["metadata"]["version"], json!(1), "{path}");
     }
 }
 
 /// Counts the occurrences of `text` in the server's log.
-fn said(server: &Server, text: &str) -> usize {
+fn log_matches(server: &Server, text: &str) -> usize {
     server.stderr().matches(text).count()
 }
 
 /// Polls until `condition` holds.
-fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     while !condition() {
         assert!(began.elapsed() < WAIT_MAX, "{what}: not within {WAIT_MAX:?}");
@@ -233,8 +233,8 @@ fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Asserts that the audit hash chain is intact.
 fn verify_audit(disk: &Disk) {
-    let output = Command::new(binary()).args(["audit", "verify"]).arg(disk.seen().join("data/audit")).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "keyward audit verify: {said}");
-    eprintln!("full disk: keyward audit verify: {said}");
+    let output = Command::new(binary()).args(["audit", "verify"]).arg(disk.outside_path().join("data/audit")).output().unwrap();
+    let log_matches = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "keyward audit verify: {log_matches}");
+    eprintln!("full disk: keyward audit verify: {log_matches}");
 }

@@ -37,8 +37,8 @@ fn prometheus_scrapes_a_cluster() {
     for text in &texts {
         assert!(!text.contains(&token) && !text.contains(&cluster.root), "the metrics contain a token");
     }
-    let stranger = cluster.client(leader).without_token().send("GET", "/metrics", &[], None).unwrap();
-    assert_eq!(stranger.status, 403);
+    let anonymous = cluster.client(leader).without_token().send("GET", "/metrics", &[], None).unwrap();
+    assert_eq!(anonymous.status, 403);
 
     let Some(prometheus) = Prometheus::start(&cluster, &token) else { return };
     check_metrics(&plain);
@@ -109,17 +109,17 @@ fn token(cluster: &Cluster) -> String {
     let mut client = cluster.client(0);
     let policy = "path \"sys/metrics\" { capabilities = [\"read\"] }";
     client.put("sys/policies/acl/metrics", &json!({"policy": policy})).expect(204);
-    let wish = json!({"policies": ["metrics"], "no_default_policy": true});
-    let answer = client.post("auth/token/create", &wish).expect(200).json();
-    answer["auth"]["client_token"].as_str().unwrap().to_owned()
+    let params = json!({"policies": ["metrics"], "no_default_policy": true});
+    let response = client.post("auth/token/create", &params).expect(200).json();
+    response["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
 /// Fetches the Prometheus text format, which is served unless OpenMetrics is requested.
 fn plain(client: &mut Client) -> String {
     let bearer = format!("Bearer {}", client.token());
-    let answer = client.send("GET", "/metrics", &[("Authorization", &bearer)], None).unwrap().expect(200);
-    assert_eq!(answer.header("content-type").unwrap(), "text/plain; version=0.0.4; charset=utf-8");
-    answer.text()
+    let response = client.send("GET", "/metrics", &[("Authorization", &bearer)], None).unwrap().expect(200);
+    assert_eq!(response.header("content-type").unwrap(), "text/plain; version=0.0.4; charset=utf-8");
+    response.text()
 }
 
 /// Fetches OpenMetrics as Prometheus does, and checks that both endpoints return the same metric names.
@@ -128,9 +128,9 @@ fn scrape(client: &mut Client) -> String {
     let accept = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1";
     let mut get = |target| {
         let headers = [("Authorization", bearer.as_str()), ("Accept", accept)];
-        let answer = client.send("GET", target, &headers, None).unwrap().expect(200);
-        assert!(answer.header("content-type").unwrap().starts_with("application/openmetrics-text"));
-        answer.text()
+        let response = client.send("GET", target, &headers, None).unwrap().expect(200);
+        assert!(response.header("content-type").unwrap().starts_with("application/openmetrics-text"));
+        response.text()
     };
     let (short, long) = (get("/metrics"), get("/v1/sys/metrics?format=prometheus"));
     assert_eq!(names(&short), names(&long));
@@ -140,14 +140,14 @@ fn scrape(client: &mut Client) -> String {
 /// Returns the metric names in `text`, each with the suffix that its samples have.
 fn names(text: &str) -> BTreeSet<String> {
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    let is_open = text.ends_with("# EOF\n");
-    let ending = |kind| match kind {
-        _ if !is_open => "",
+    let is_open_metrics = text.ends_with("# EOF\n");
+    let suffix = |kind| match kind {
+        _ if !is_open_metrics => "",
         "counter" => "_total",
         "info" => "_info",
         _ => "",
     };
-    types.map(|(name, kind)| format!("{name}{}", ending(kind))).collect()
+    types.map(|(name, kind)| format!("{name}{}", suffix(kind))).collect()
 }
 
 fn sample(text: &str, name: &str) -> f64 {
@@ -177,7 +177,7 @@ fn yaml(start: &str) -> String {
 struct Prometheus {
     process: Child,
     address: String,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Prometheus {
@@ -186,8 +186,8 @@ impl Prometheus {
         for program in ["prometheus", "promtool"] {
             prerequisite::require("prometheus", prerequisite::find_program(program))?;
         }
-        let folder = tempfile::tempdir().unwrap();
-        let file = |name: &str| folder.path().join(name);
+        let dir = tempfile::tempdir().unwrap();
+        let file = |name: &str| dir.path().join(name);
         std::fs::write(file("token"), token).unwrap();
         std::fs::write(file("rules.yml"), rules()).unwrap();
         promtool(["check", "rules"], &file("rules.yml"));
@@ -207,7 +207,7 @@ impl Prometheus {
             .stderr(log)
             .spawn()
             .unwrap();
-        Some(Self { process, address: format!("http://{address}"), _folder: folder })
+        Some(Self { process, address: format!("http://{address}"), _dir: dir })
     }
 
     fn configuration(cluster: &Cluster, token: &Path, rules: &Path) -> String {
@@ -232,8 +232,8 @@ impl Prometheus {
     fn value(&self, query: &str) -> Option<f64> {
         let query = percent_encoding::utf8_percent_encode(query, percent_encoding::NON_ALPHANUMERIC);
         let target = format!("/api/v1/query?query={query}");
-        let answer = Client::new(&self.address, "").send("GET", &target, &[], None).ok()?;
-        let result: Value = (answer.status == 200).then(|| answer.json())?;
+        let response = Client::new(&self.address, "").send("GET", &target, &[], None).ok()?;
+        let result: Value = (response.status == 200).then(|| response.json())?;
         result["data"]["result"][0]["value"][1].as_str()?.parse().ok()
     }
 
@@ -262,14 +262,14 @@ fn check_metrics(text: &str) {
         .unwrap();
     promtool.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
     let output = promtool.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "promtool check metrics: {said}\n{text}");
+    let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "promtool check metrics: {report}\n{text}");
 }
 
 /// Asserts that a `promtool` command succeeds on a file.
 #[track_caller]
 fn promtool(what: [&str; 2], file: &Path) {
     let output = Command::new("promtool").args(what).arg(file).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "promtool {what:?}: {said}\n{}", suite::read(file));
+    let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "promtool {what:?}: {report}\n{}", suite::read(file));
 }

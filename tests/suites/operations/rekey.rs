@@ -29,33 +29,33 @@ fn texts(list: &Value) -> Vec<String> {
 
 /// Runs a command that generates 2-of-3 shares, and leaves them unverified.
 #[track_caller]
-fn draw_shares(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Vec<String> {
-    let said = operator(cluster, node, &format!("{arguments} -key-shares=3 -key-threshold=2"), keys).unwrap();
-    texts(&serde_json::from_str::<Value>(&said).unwrap()["keys_base64"])
+fn generate_shares(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Vec<String> {
+    let stdout = operator(cluster, node, &format!("{arguments} -key-shares=3 -key-threshold=2"), keys).unwrap();
+    texts(&serde_json::from_str::<Value>(&stdout).unwrap()["keys_base64"])
 }
 
 #[track_caller]
 fn new_shares(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Vec<String> {
-    let shares = draw_shares(cluster, node, arguments, keys);
+    let shares = generate_shares(cluster, node, arguments, keys);
     operator(cluster, node, "rekey -verify", &shares).unwrap();
     shares
 }
 
 /// Starts one unsealed node with this seal. Returns it with its unseal shares and recovery shares.
 fn single(kind: &str, init: &Value) -> (Cluster, Vec<String>, Vec<String>) {
-    let mut cluster = Cluster::unfounded();
+    let mut cluster = Cluster::without_nodes();
     cluster.add();
     cluster.nodes[0].configure(|table| drop(table.insert("seal".to_owned(), toml::toml! { kind = kind }.into())));
     cluster.restart(0);
-    let made = cluster.client(0).without_token().put("sys/init", init).expect(200).json();
-    cluster.root = made["root_token"].as_str().unwrap().to_owned();
-    let shares = texts(&made["keys_base64"]);
-    assert!(opens(&cluster, 0, "unseal", &shares));
-    (cluster, shares, texts(&made["recovery_keys_base64"]))
+    let created = cluster.client(0).without_token().put("sys/init", init).expect(200).json();
+    cluster.root = created["root_token"].as_str().unwrap().to_owned();
+    let shares = texts(&created["keys_base64"]);
+    assert!(try_unseal(&cluster, 0, "unseal", &shares));
+    (cluster, shares, texts(&created["recovery_keys_base64"]))
 }
 
 /// Submits up to two keys and returns whether the node is then unsealed.
-fn opens(cluster: &Cluster, node: usize, command: &str, keys: &[String]) -> bool {
+fn try_unseal(cluster: &Cluster, node: usize, command: &str, keys: &[String]) -> bool {
     for key in keys.chunks(1).take(2) {
         operator(cluster, node, command, key).ok();
     }
@@ -84,34 +84,34 @@ fn key_path(cluster: &Cluster, node: usize) -> PathBuf {
 fn by_api(cluster: &Cluster, node: usize, request: &Value, keys: &[String]) -> Value {
     let mut client = cluster.client(node);
     let nonce = client.put("sys/rekey/init", request).expect(200).json()["nonce"].take();
-    let give =
+    let submit =
         |key: &String| client.put("sys/rekey/update", &json!({"key": key.trim(), "nonce": nonce})).expect(200).json();
-    keys.iter().map(give).find(|answer| answer["complete"] == true).unwrap()
+    keys.iter().map(submit).find(|response| response["complete"] == true).unwrap()
 }
 
 fn await_pending(cluster: &Cluster, node: usize, names: &[&str]) {
-    let pending = || Some(texts(&cluster.ask(node, "sys/seals")?["data"]["pending_key_files"]));
+    let pending = || Some(texts(&cluster.query(node, "sys/seals")?["data"]["pending_key_files"]));
     cluster.wait("key files are enrolled", || pending().filter(|pending| pending == names));
 }
 
 #[test]
 fn new_shares_take_effect_when_they_are_verified() {
     let (mut cluster, old, _) = single("shamir", &json!({"secret_shares": 3, "secret_threshold": 2}));
-    let abandoned = draw_shares(&cluster, 0, "rekey", &old);
+    let abandoned = generate_shares(&cluster, 0, "rekey", &old);
     operator(&cluster, 0, "rekey -verify", &abandoned[..1]).unwrap();
     crash(&mut cluster, 0);
-    assert!(!opens(&cluster, 0, "unseal", &abandoned));
-    assert!(opens(&cluster, 0, "unseal", &old));
+    assert!(!try_unseal(&cluster, 0, "unseal", &abandoned));
+    assert!(try_unseal(&cluster, 0, "unseal", &old));
 
     assert!(operator(&cluster, 0, "rekey", &abandoned).unwrap_err().contains("does not open"));
     assert!(operator(&cluster, 0, "rekey", &old[..1]).unwrap_err().contains("too few keys"));
-    let new = draw_shares(&cluster, 0, "rekey", &old);
+    let new = generate_shares(&cluster, 0, "rekey", &old);
     assert!(operator(&cluster, 0, "rekey -verify", &old).unwrap_err().contains("verification failed"));
     operator(&cluster, 0, "rekey -verify", &new[1..]).unwrap();
     crash(&mut cluster, 0);
     assert_eq!(seals(&cluster, 0), ["shamir"]);
-    assert!(!opens(&cluster, 0, "unseal", &old));
-    assert!(opens(&cluster, 0, "unseal", &new));
+    assert!(!try_unseal(&cluster, 0, "unseal", &old));
+    assert!(try_unseal(&cluster, 0, "unseal", &new));
 }
 
 #[test]
@@ -120,8 +120,8 @@ fn previous_shares_recover_from_a_lost_unverified_rekey_response() {
     let (mut cluster, old, _) = single("shamir", &shape);
     by_api(&cluster, 0, &shape, &old);
     crash(&mut cluster, 0);
-    assert!(!opens(&cluster, 0, "unseal", &old));
-    assert!(opens(&cluster, 0, "unseal -with=previous", &old));
+    assert!(!try_unseal(&cluster, 0, "unseal", &old));
+    assert!(try_unseal(&cluster, 0, "unseal -with=previous", &old));
     assert!(operator(&cluster, 0, "generate-root -with=previous", &old).unwrap_err().contains("not enough"));
     assert!(operator(&cluster, 0, "seals add recovery -with=previous", &old).unwrap_err().contains("only repeat"));
     let new = new_shares(&cluster, 0, "rekey -with=previous", &old);
@@ -144,7 +144,7 @@ fn recovery_shares_replace_the_lost_key_and_root_token_of_every_seal() {
         let (mut cluster, _, recovery) = single(kind, &init);
         fs::remove_file(key_path(&cluster, 0)).ok();
         crash(&mut cluster, 0);
-        assert!(is_sealed(&cluster, 0) && opens(&cluster, 0, "unseal -with=recovery", &recovery), "{kind}");
+        assert!(is_sealed(&cluster, 0) && try_unseal(&cluster, 0, "unseal -with=recovery", &recovery), "{kind}");
         let token = operator(&cluster, 0, "generate-root -with=recovery -field=token", &recovery).unwrap();
         cluster.root = token.trim().trim_matches('"').to_owned();
         let keys = match kind {
@@ -158,7 +158,7 @@ fn recovery_shares_replace_the_lost_key_and_root_token_of_every_seal() {
         };
         await_pending(&cluster, 0, &[]);
         crash(&mut cluster, 0);
-        assert!(opens(&cluster, 0, "unseal", &keys), "{kind}");
+        assert!(try_unseal(&cluster, 0, "unseal", &keys), "{kind}");
     }
 }
 
@@ -170,14 +170,14 @@ fn either_of_two_seals_unseals_and_the_last_cannot_be_removed() {
     crash(&mut cluster, 0);
     assert!(!is_sealed(&cluster, 0));
     operator(&cluster, 0, "seal", NO_KEYS).unwrap();
-    assert!(opens(&cluster, 0, "unseal", &shares));
+    assert!(try_unseal(&cluster, 0, "unseal", &shares));
 
     let refused = operator(&cluster, 0, &format!("seals remove key_file {by_file}"), NO_KEYS).unwrap_err();
     assert!(refused.contains("a seal that stays"), "{refused}");
     operator(&cluster, 0, "seals remove key_file", &shares).unwrap();
     assert!(operator(&cluster, 0, "seals remove shamir", &shares).unwrap_err().contains("add another seal first"));
     crash(&mut cluster, 0);
-    assert!(is_sealed(&cluster, 0) && opens(&cluster, 0, "unseal", &shares));
+    assert!(is_sealed(&cluster, 0) && try_unseal(&cluster, 0, "unseal", &shares));
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn a_node_starts_at_every_step_of_replacing_its_key_file() {
     await_pending(&cluster, 0, &[]);
     assert_eq!((suite::read(&path), &suite::read(&saved)), (new, &old));
     operator(&cluster, 0, "seal", NO_KEYS).unwrap();
-    assert!(!opens(&cluster, 0, "unseal -", &[old]));
+    assert!(!try_unseal(&cluster, 0, "unseal -", &[old]));
     fs::remove_file(saved).unwrap();
     crash(&mut cluster, 0);
     assert!(!is_sealed(&cluster, 0));
@@ -267,18 +267,18 @@ fn three_nodes_change_their_seal_while_one_is_down_or_sealed() {
     cluster.await_leader(&[0, 1]);
     by_api(&cluster, 1, &json!({"seal": "keyfile"}), &before[..1]);
     await_pending(&cluster, 1, &["node2"]);
-    cluster.agree(&[0, 1, 2]);
-    assert!(!opens(&cluster, 2, "unseal -", &before[..1]));
-    assert!(opens(&cluster, 2, "unseal -", &[key(&cluster, 0)]));
+    cluster.await_applied(&[0, 1, 2]);
+    assert!(!try_unseal(&cluster, 2, "unseal -", &before[..1]));
+    assert!(try_unseal(&cluster, 2, "unseal -", &[key(&cluster, 0)]));
     await_pending(&cluster, 1, &[]);
     assert!((0..3).all(|node| !before.contains(&key(&cluster, node))));
 
     // Migrate to shares. The leader dies before the verification, and stays down during the second attempt.
     let (down, _) = cluster.await_leader(&[0, 1, 2]);
     let (up, to_shares) = (cluster.others(&[down]), "rekey -seal=shamir -key-file=node0/data/seal/key");
-    let abandoned = draw_shares(&cluster, up[0], to_shares, NO_KEYS);
+    let abandoned = generate_shares(&cluster, up[0], to_shares, NO_KEYS);
     cluster.kill(down);
-    cluster.agree(&up);
+    cluster.await_applied(&up);
     assert!(operator(&cluster, up[0], "rekey -verify", &abandoned).unwrap_err().contains("no rekey is in progress"));
     let shares = new_shares(&cluster, up[0], to_shares, NO_KEYS);
     (0..3).for_each(|node| fs::remove_dir_all(cluster.nodes[node].data.join("seal")).unwrap());
@@ -288,13 +288,13 @@ fn three_nodes_change_their_seal_while_one_is_down_or_sealed() {
     // Migrate back to key files. The shares stay valid until the sealed node has a key file too.
     by_api(&cluster, up[1], &json!({"seal": "keyfile", "remove": "shamir"}), &shares);
     await_pending(&cluster, up[0], &[&format!("node{down}")]);
-    assert!(is_sealed(&cluster, down) && opens(&cluster, down, "unseal", &shares));
+    assert!(is_sealed(&cluster, down) && try_unseal(&cluster, down, "unseal", &shares));
     cluster
         .wait("the shamir seal is removed", || (0..3).all(|node| seals(&cluster, node) == ["keyfile"]).then_some(()));
     (0..3).for_each(|node| cluster.kill(node));
     (0..3).for_each(|node| cluster.restart(node));
     for node in 0..3 {
-        let (secret, _) = cluster.wait("each node reads", || cluster.ask(node, "secret/data/kept"));
+        let (secret, _) = cluster.wait("each node reads", || cluster.query(node, "secret/data/kept"));
         assert_eq!(secret["data"]["data"]["n"], 1);
     }
 }
@@ -308,6 +308,6 @@ fn the_seal_of_an_older_release_is_changed() {
     crash(&mut cluster, 0);
     let shares = new_shares(&cluster, 0, "rekey -seal=shamir -key-file=node0/data/seal/key", NO_KEYS);
     crash(&mut cluster, 0);
-    assert!(is_sealed(&cluster, 0) && opens(&cluster, 0, "unseal", &shares));
+    assert!(is_sealed(&cluster, 0) && try_unseal(&cluster, 0, "unseal", &shares));
     cluster.client(0).get("secret/data/kept").expect(200);
 }

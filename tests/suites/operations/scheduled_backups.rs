@@ -19,17 +19,17 @@ use tempfile::TempDir;
 
 const WAIT_MAX: Duration = Duration::from_secs(90);
 /// Long enough for a due schedule to have run.
-const TWO_TURNS: Duration = Duration::from_millis(2200);
+const TWO_TICKS: Duration = Duration::from_millis(2200);
 
 #[test]
 fn retention_keeps_other_files_and_a_missing_directory_is_reported() {
-    let place = tempfile::tempdir().unwrap();
-    let (folder, unmounted) = (place.path().join("backups"), place.path().join("unmounted"));
-    let settings = format!("destination = {folder:?}\ninterval_s = 1\nkeep = 2");
+    let location = tempfile::tempdir().unwrap();
+    let (dir, unmounted) = (location.path().join("backups"), location.path().join("unmounted"));
+    let settings = format!("destination = {dir:?}\ninterval_s = 1\nkeep = 2");
     let mut node = Node::start(&settings).initialised();
     node.wait(|status| status["overdue"] == true && fails(status, "the folder does not exist"));
     let shown = node.ok(&["status"]);
-    assert!(shown.contains("OVERDUE") && shown.contains("mount its volume") && !folder.exists(), "{shown}");
+    assert!(shown.contains("OVERDUE") && shown.contains("mount its volume") && !dir.exists(), "{shown}");
     assert!(node.metric("backup_failed_attempts") >= 1.0 && node.metric("backup_overdue") == 1.0);
 
     let own = Id::from_uuid(node.server.seal_status()["cluster_id"].as_str().unwrap()).unwrap();
@@ -41,38 +41,38 @@ fn retention_keeps_other_files_and_a_missing_directory_is_reported() {
         .iter()
         .chain([&format!("{old}.partial"), &old])
         .for_each(|file| fs::write(unmounted.join(file), "x").unwrap());
-    fs::rename(&unmounted, &folder).unwrap();
+    fs::rename(&unmounted, &dir).unwrap();
     node.wait(|status| {
-        let files = files(&folder);
+        let files = files(&dir);
         status["failure"].is_null() && !files.iter().any(|file| file.contains("1970") && !spared.contains(file))
     });
-    node.wait(|_| files(&folder).len() == spared.len() + 2);
+    node.wait(|_| files(&dir).len() == spared.len() + 2);
     node.server.kill();
-    let before = files(&folder);
+    let before = files(&dir);
     assert!(before.is_superset(&spared), "{before:?}");
 
     // A restored copy with the same settings does nothing until it is resumed, and never removes the original's backups.
     let mut copy = Node::start(&settings);
-    let restore = ["operator", "restore", "-key-file", &node.key_file(), folder.to_str().unwrap()];
-    let refusal = copy.refused(&restore);
-    assert!(refusal.contains("backups of several clusters"), "{refusal}");
-    let newest = refusal.lines().find(|line| line.contains(&own.to_uuid())).unwrap().trim();
+    let restore = ["operator", "restore", "-key-file", &node.key_file(), dir.to_str().unwrap()];
+    let error = copy.refused(&restore);
+    assert!(error.contains("backups of several clusters"), "{error}");
+    let newest = error.lines().find(|line| line.contains(&own.to_uuid())).unwrap().trim();
     copy.ok(&[&restore[..4], &[newest]].concat());
     copy.root.clone_from(&node.root);
-    suite::rest(TWO_TURNS);
-    assert_eq!(files(&folder), before);
+    suite::rest(TWO_TICKS);
+    assert_eq!(files(&dir), before);
     copy.ok(&["operator", "resume"]);
     copy.wait(|status| status["last_backup"].is_object());
-    assert!(files(&folder).is_superset(&before) && files(&folder) != before);
+    assert!(files(&dir).is_superset(&before) && files(&dir) != before);
 }
 
 #[test]
 fn a_full_destination_keeps_the_old_backup() {
     let Some(disk) = Disk::of_mib(4) else { return };
-    let node = Node::start(&format!("destination = {:?}\ninterval_s = 1\nkeep = 1", disk.seen())).initialised();
+    let node = Node::start(&format!("destination = {:?}\ninterval_s = 1\nkeep = 1", disk.outside_path())).initialised();
     node.wait(|status| status["last_backup"].is_object());
     node.fill(5);
-    node.wait(|status| fails(status, "No space left") && files(&disk.seen()).len() == 1);
+    node.wait(|status| fails(status, "No space left") && files(&disk.outside_path()).len() == 1);
     node.ok(&["operator", "rehearse", "-key-file", &node.key_file()]);
     disk.clear(32);
     node.wait(|status| status["failure"].is_null());
@@ -81,7 +81,7 @@ fn a_full_destination_keeps_the_old_backup() {
 #[test]
 fn cluster_makes_one_backup_per_period_across_leader_changes() {
     let mut cluster = Cluster::start(3);
-    let status = |cluster: &Cluster, node| cluster.ask(node, "sys/backups/status").unwrap_or_default()["data"].take();
+    let status = |cluster: &Cluster, node| cluster.query(node, "sys/backups/status").unwrap_or_default()["data"].take();
     let leader = cluster.await_leader(&cluster.awake()).0;
     let follower = cluster.others(&[leader])[0];
     let mut command = Command::new(binary());
@@ -89,9 +89,9 @@ fn cluster_makes_one_backup_per_period_across_leader_changes() {
     assert!(command.args(["operator", "backup", "-"]).output().unwrap().status.success());
     cluster.wait("a follower's backup is recorded", || status(&cluster, leader)["last_backup"]["bytes"].as_u64());
 
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let settings: toml::Table =
-        format!("[backup]\ndestination = {:?}\ninterval_s = 604800", folder.path()).parse().unwrap();
+        format!("[backup]\ndestination = {:?}\ninterval_s = 604800", dir.path()).parse().unwrap();
     for node in 0..3 {
         cluster.nodes[node].configure(|table| table.extend(settings.clone()));
         cluster.stop(node);
@@ -100,43 +100,43 @@ fn cluster_makes_one_backup_per_period_across_leader_changes() {
     cluster.wait("the first backup", || status(&cluster, 0)["last_backup"]["location"].as_str().map(drop));
     cluster.kill(cluster.await_leader(&cluster.awake()).0);
     let leader = cluster.await_leader(&cluster.awake()).0;
-    suite::rest(TWO_TURNS);
-    assert_eq!(files(folder.path()).len(), 1);
+    suite::rest(TWO_TICKS);
+    assert_eq!(files(dir.path()).len(), 1);
     assert!(status(&cluster, leader)["schedule"].is_object());
 }
 
 #[test]
 fn stored_but_unrecorded_backup_is_not_repeated() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut node = Node::start("").initialised();
-    let manual = node.ok(&["operator", "backup", "-field=backup", folder.path().to_str().unwrap()]);
+    let manual = node.ok(&["operator", "backup", "-field=backup", dir.path().to_str().unwrap()]);
     let manual = &manual[..manual.find(".snap").unwrap() + 5];
     fs::rename(manual, manual.replace("-manual", "")).unwrap();
     suite::rest(Duration::from_secs(1)); // a new backup would have another name
-    node.restart(&format!("destination = {:?}\ninterval_s = 604800", folder.path()));
+    node.restart(&format!("destination = {:?}\ninterval_s = 604800", dir.path()));
     node.wait(|status| status["schedule"]["next"].as_str().unwrap().ends_with("T00:00:00Z"));
-    assert_eq!(files(folder.path()).len(), 1);
+    assert_eq!(files(dir.path()).len(), 1);
 }
 
 #[test]
 fn rehearsal_records_its_result() {
     let (node, other) = (Node::start("").initialised(), Node::start("").initialised());
-    let folder = tempfile::tempdir().unwrap();
-    let (place, key) = (folder.path().to_str().unwrap(), node.key_file());
-    let rehearse = ["operator", "rehearse", "-key-file", &key, place];
+    let dir = tempfile::tempdir().unwrap();
+    let (location, key) = (dir.path().to_str().unwrap(), node.key_file());
+    let rehearse = ["operator", "rehearse", "-key-file", &key, location];
     assert!(node.refused(&rehearse[..4]).contains("no backup schedule"));
     assert!(node.refused(&rehearse).contains("has no backup"));
     node.fill(1);
-    node.ok(&["operator", "backup", place]);
-    let file = folder.path().join(files(folder.path()).first().unwrap());
+    node.ok(&["operator", "backup", location]);
+    let file = dir.path().join(files(dir.path()).first().unwrap());
     node.wait(|status| status["last_backup"]["bytes"] == file.metadata().unwrap().len());
-    assert!(node.refused(&["operator", "rehearse", place]).contains("no key is available"));
+    assert!(node.refused(&["operator", "rehearse", location]).contains("no key is available"));
     assert!(other.ok(&[&rehearse[..4], &[file.to_str().unwrap()]].concat()).contains("is not recorded"));
     assert!(node.status()["last_rehearsal"].is_null() && other.status()["last_rehearsal"].is_null());
 
-    assert!(node.refused(&["operator", "rehearse", "-key-file", &other.key_file(), place]).contains("does not open"));
+    assert!(node.refused(&["operator", "rehearse", "-key-file", &other.key_file(), location]).contains("does not open"));
     assert_eq!(node.metric("rehearsal_failed"), 1.0);
-    other.ok(&["operator", "backup", place]);
+    other.ok(&["operator", "backup", location]);
     assert!(node.ok(&rehearse).contains("The signed sums match"));
     assert!(node.ok(&["status"]).contains(" entries in ") && node.metric("rehearsal_failed") == 0.0);
 
@@ -145,7 +145,7 @@ fn rehearsal_records_its_result() {
     fs::write(&file, bytes).unwrap();
     assert!(node.refused(&rehearse).contains("damaged"));
     assert!(node.ok(&["status"]).contains("FAILED: the backup is damaged"));
-    assert_eq!(files(node.folder.path()), ["data", "keyward.toml"].map(String::from).into(), "no copy is left");
+    assert_eq!(files(node.dir.path()), ["data", "keyward.toml"].map(String::from).into(), "no copy is left");
     node.client().without_token().post("sys/backups/rehearsal", &json!({})).expect(403);
     node.client().post("sys/backups/rehearsal", &json!({"cluster_id": Id::ZERO.to_uuid()})).expect(400);
 }
@@ -209,12 +209,12 @@ fn schedule_recovers_from_an_s3_outage() {
     assert!(log.contains("the backup schedule failed") && !log.contains(SECRET) && !log.contains("X-Amz"), "{log}");
 }
 
-fn files(folder: &Path) -> BTreeSet<String> {
-    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+fn files(dir: &Path) -> BTreeSet<String> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
-fn fails(status: &Value, why: &str) -> bool {
-    status["failure"]["error"].as_str().is_some_and(|error| error.contains(why))
+fn fails(status: &Value, message: &str) -> bool {
+    status["failure"]["error"].as_str().is_some_and(|error| error.contains(message))
 }
 
 /// A single server and its CLI. Neither inherits AWS environment variables from the host.
@@ -222,23 +222,23 @@ struct Node {
     server: Server,
     root: String,
     variables: Vec<(&'static str, String)>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Node {
     /// Starts a server with `settings` as its `[backup]` section.
     fn start(settings: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        Self { server: Self::launch(folder.path(), settings), root: String::new(), variables: Vec::new(), folder }
+        let dir = tempfile::tempdir().unwrap();
+        Self { server: Self::launch(dir.path(), settings), root: String::new(), variables: Vec::new(), dir }
     }
 
     fn restart(&mut self, settings: &str) {
         self.server.stop();
-        self.server = Self::launch(self.folder.path(), settings);
+        self.server = Self::launch(self.dir.path(), settings);
     }
 
-    fn launch(folder: &Path, settings: &str) -> Server {
-        let (data, config) = (folder.join("data"), folder.join("keyward.toml"));
+    fn launch(dir: &Path, settings: &str) -> Server {
+        let (data, config) = (dir.join("data"), dir.join("keyward.toml"));
         let listen = "[listen]\naddress = \"127.0.0.1:0\"\ntls = \"plain\"";
         fs::write(&config, format!("data = {data:?}\n{listen}\n[backup]\n{settings}")).unwrap();
         Server::launch(Command::new(binary()).env_clear().args(["server", "-config"]).arg(config)).unwrap()
@@ -250,11 +250,11 @@ impl Node {
     }
 
     fn config(&self) -> PathBuf {
-        self.folder.path().join("keyward.toml")
+        self.dir.path().join("keyward.toml")
     }
 
     fn key_file(&self) -> String {
-        self.folder.path().join("data/seal/key").display().to_string()
+        self.dir.path().join("data/seal/key").display().to_string()
     }
 
     fn client(&self) -> Client {
@@ -274,8 +274,8 @@ impl Node {
     }
 
     #[track_caller]
-    fn wait(&self, holds: impl Fn(&Value) -> bool) {
-        assert!(suite::try_wait(WAIT_MAX, || holds(&self.status()).then_some(())).is_some(), "{}", self.status());
+    fn wait(&self, condition: impl Fn(&Value) -> bool) {
+        assert!(suite::try_wait(WAIT_MAX, || condition(&self.status()).then_some(())).is_some(), "{}", self.status());
     }
 
     fn metric(&self, name: &str) -> f64 {
@@ -296,7 +296,7 @@ impl Node {
     #[track_caller]
     fn command(&self, arguments: &[&str], succeeds: bool) -> String {
         let mut command = Command::new(binary());
-        command.args(arguments).env_clear().envs(self.variables.clone()).env("TMPDIR", self.folder.path());
+        command.args(arguments).env_clear().envs(self.variables.clone()).env("TMPDIR", self.dir.path());
         command.env("KEYWARD_ADDR", &self.server.address).env("KEYWARD_TOKEN", &self.root);
         let output = command.stdin(Stdio::null()).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();

@@ -11,13 +11,13 @@ const ALL: [usize; 3] = [0, 1, 2];
 const PASSPHRASE: &str = "correct horse battery staple";
 
 /// Starts three nodes with this seal and unseals the first. Returns the cluster and the unseal keys.
-fn founded(kind: &str, init: &Value, help: bool) -> (Cluster, Vec<String>) {
-    let mut cluster = Cluster::unfounded();
-    let founder = add(&mut cluster, kind, help);
+fn start_cluster(kind: &str, init: &Value, peer_unseal: bool) -> (Cluster, Vec<String>) {
+    let mut cluster = Cluster::without_nodes();
+    let founder = add(&mut cluster, kind, peer_unseal);
     cluster.restart(founder);
-    let answer = cluster.client(founder).without_token().put("sys/init", init).expect(200).json();
-    cluster.root = answer["root_token"].as_str().unwrap().to_owned();
-    let shares = answer["keys_base64"].as_array().cloned().unwrap_or_default();
+    let response = cluster.client(founder).without_token().put("sys/init", init).expect(200).json();
+    cluster.root = response["root_token"].as_str().unwrap().to_owned();
+    let shares = response["keys_base64"].as_array().cloned().unwrap_or_default();
     let mut keys: Vec<String> = shares.iter().map(|share| share.as_str().unwrap().to_owned()).collect();
     if keys.is_empty() {
         keys.push(PASSPHRASE.to_owned());
@@ -27,24 +27,24 @@ fn founded(kind: &str, init: &Value, help: bool) -> (Cluster, Vec<String>) {
     cluster.client(founder).put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
     for _ in 1..ALL.len() {
         let token = cluster.join_token(founder, &json!({}));
-        let joiner = add(&mut cluster, kind, help);
+        let joiner = add(&mut cluster, kind, peer_unseal);
         cluster.join(joiner, &token).unwrap();
     }
     (cluster, keys)
 }
 
-fn add(cluster: &mut Cluster, kind: &str, help: bool) -> usize {
+fn add(cluster: &mut Cluster, kind: &str, peer_unseal: bool) -> usize {
     let node = cluster.add();
     cluster.nodes[node].configure(|table| drop(table.insert("seal".to_owned(), toml::toml! { kind = kind }.into())));
-    set_help(cluster, node, help);
+    set_peer_unseal(cluster, node, peer_unseal);
     node
 }
 
 /// Sets `peer_unseal`, which lets a node unseal its peers and be unsealed by them. Takes effect at its next start.
-fn set_help(cluster: &Cluster, node: usize, help: bool) {
+fn set_peer_unseal(cluster: &Cluster, node: usize, peer_unseal: bool) {
     cluster.nodes[node].configure(|table| {
         let seal = table["seal"].as_table_mut().unwrap();
-        seal.insert("peer_unseal".to_owned(), help.into());
+        seal.insert("peer_unseal".to_owned(), peer_unseal.into());
     });
 }
 
@@ -54,8 +54,8 @@ fn unseal(cluster: &Cluster, node: usize, keys: &[String]) {
         return; // already unsealed by init
     }
     for key in keys.iter().take(2) {
-        let answer = cluster.client(node).without_token().put("sys/unseal", &json!({ "key": key })).expect(200).json();
-        if answer["sealed"] == json!(false) {
+        let response = cluster.client(node).without_token().put("sys/unseal", &json!({ "key": key })).expect(200).json();
+        if response["sealed"] == json!(false) {
             return;
         }
     }
@@ -68,27 +68,27 @@ fn write(cluster: &Cluster, node: usize, number: u64) {
 
 #[track_caller]
 fn assert_read(cluster: &Cluster, node: usize, number: u64) {
-    let answer = cluster.client(node).get(&format!("secret/data/n{number}")).expect(200).json();
-    assert_eq!(answer["data"]["data"]["n"], json!(number), "node {node}");
+    let response = cluster.client(node).get(&format!("secret/data/n{number}")).expect(200).json();
+    assert_eq!(response["data"]["data"]["n"], json!(number), "node {node}");
 }
 
 /// Asserts that the node is sealed and serves only its health status.
 #[track_caller]
-fn assert_silent(cluster: &Cluster, node: usize) {
+fn assert_sealed(cluster: &Cluster, node: usize) {
     let health = cluster.client(node).get("sys/health");
     assert_eq!(health.status, 503, "{}", health.text());
     assert!(health.json()["sealed"] == json!(true) && health.json()["initialized"] == json!(true), "{}", health.text());
     for path in ["secret/data/n1", "sys/mounts", "sys/cluster/members", "auth/token/lookup-self"] {
-        let answer = cluster.client(node).get(path);
+        let response = cluster.client(node).get(path);
         assert!(
-            answer.status == 503 && answer.text().contains("sealed"),
+            response.status == 503 && response.text().contains("sealed"),
             "{path}: {} {}",
-            answer.status,
-            answer.text()
+            response.status,
+            response.text()
         );
     }
-    let answer = cluster.client(node).put("secret/data/n1", &json!({"data": {}}));
-    assert_eq!(answer.status, 503, "{}", answer.text());
+    let response = cluster.client(node).put("secret/data/n1", &json!({"data": {}}));
+    assert_eq!(response.status, 503, "{}", response.text());
 }
 
 /// Returns each node's `candidacy` (readiness to become leader), as reported by the first node.
@@ -99,17 +99,17 @@ fn candidacies(cluster: &Cluster) -> [Value; 3] {
 }
 
 fn can_be_lost(cluster: &Cluster) -> Option<u64> {
-    cluster.ask(0, "sys/cluster/members")?["data"]["can_be_lost"].as_u64()
+    cluster.query(0, "sys/cluster/members")?["data"]["can_be_lost"].as_u64()
 }
 
-fn live_through(kind: &str, init: &Value) {
-    let (mut cluster, keys) = founded(kind, init, false);
+fn check_manual_unseal(kind: &str, init: &Value) {
+    let (mut cluster, keys) = start_cluster(kind, init, false);
     // Sealed nodes replicate the log and vote.
     cluster.settle();
     write(&cluster, 0, 1);
-    cluster.agree(&ALL);
-    assert_silent(&cluster, 1);
-    assert_silent(&cluster, 2);
+    cluster.await_applied(&ALL);
+    assert_sealed(&cluster, 1);
+    assert_sealed(&cluster, 2);
     assert_eq!(candidacies(&cluster), [json!("willing"), json!("barred"), json!("barred")]);
     assert_eq!(can_be_lost(&cluster), Some(0), "all three nodes are up, but only one can be leader");
     cluster.kill(2);
@@ -123,7 +123,7 @@ fn live_through(kind: &str, init: &Value) {
     // Each node is unsealed separately; unsealing one does not unseal the next.
     unseal(&cluster, 1, &keys);
     assert_read(&cluster, 1, 2);
-    assert_silent(&cluster, 2);
+    assert_sealed(&cluster, 2);
     unseal(&cluster, 2, &keys);
     assert_read(&cluster, 2, 2);
     cluster.wait("one may be lost", || (can_be_lost(&cluster) == Some(1)).then_some(()));
@@ -136,25 +136,25 @@ fn live_through(kind: &str, init: &Value) {
     cluster.settle();
     ALL.into_iter().for_each(|node| cluster.kill(node));
     ALL.into_iter().for_each(|node| cluster.restart(node));
-    ALL.into_iter().for_each(|node| assert_silent(&cluster, node));
+    ALL.into_iter().for_each(|node| assert_sealed(&cluster, node));
     assert_eq!(cluster.leader_among(&ALL), None);
     unseal(&cluster, 1, &keys);
     assert_eq!(cluster.await_leader(&ALL).0, 1);
     assert_read(&cluster, 1, 3);
     write(&cluster, 1, 4);
-    cluster.agree(&ALL);
+    cluster.await_applied(&ALL);
     unseal(&cluster, 0, &keys);
     assert_read(&cluster, 0, 4);
 }
 
 #[test]
 fn a_cluster_is_unsealed_by_shares_node_by_node() {
-    live_through("shamir", &json!({"secret_shares": 3, "secret_threshold": 2}));
+    check_manual_unseal("shamir", &json!({"secret_shares": 3, "secret_threshold": 2}));
 }
 
 #[test]
 fn a_cluster_is_unsealed_by_a_passphrase_node_by_node() {
-    live_through("passphrase", &json!({ "passphrase": PASSPHRASE }));
+    check_manual_unseal("passphrase", &json!({ "passphrase": PASSPHRASE }));
 }
 
 #[test]
@@ -179,14 +179,14 @@ fn key_file_generates_a_root_token_on_any_node() {
     let follower = cluster.others(&[leader])[0];
     let at = |node: usize| cluster.client(node).without_token();
     let otp = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
-    let begun = at(follower).put("sys/generate-root/attempt", &json!({ "otp": otp })).expect(200).json();
+    let attempt = at(follower).put("sys/generate-root/attempt", &json!({ "otp": otp })).expect(200).json();
     for node in [leader, follower] {
-        let told = at(node).get("sys/generate-root/attempt").expect(200).json();
-        assert_eq!((&told["started"], &told["nonce"]), (&json!(true), &begun["nonce"]), "node {node}");
+        let reported = at(node).get("sys/generate-root/attempt").expect(200).json();
+        assert_eq!((&reported["started"], &reported["nonce"]), (&json!(true), &attempt["nonce"]), "node {node}");
     }
     // A follower's key file works as well as the leader's.
     let key = suite::read(cluster.nodes[follower].data.join("seal/key"));
-    let given = json!({ "key": key.trim(), "nonce": begun["nonce"] });
+    let given = json!({ "key": key.trim(), "nonce": attempt["nonce"] });
     let done = at(follower).put("sys/generate-root/update", &given).expect(200).json();
     assert_eq!(done["complete"], json!(true), "{done}");
 }
@@ -194,8 +194,8 @@ fn key_file_generates_a_root_token_on_any_node() {
 const SHARES: &str = r#"{"secret_shares": 3, "secret_threshold": 2}"#;
 
 /// Starts three unsealed nodes with a Shamir seal and peer unseal enabled.
-fn helpful() -> (Cluster, Vec<String>) {
-    let (cluster, keys) = founded("shamir", &serde_json::from_str(SHARES).unwrap(), true);
+fn start_with_peer_unseal() -> (Cluster, Vec<String>) {
+    let (cluster, keys) = start_cluster("shamir", &serde_json::from_str(SHARES).unwrap(), true);
     cluster.settle();
     ALL.into_iter().for_each(|node| await_unsealed(&cluster, node));
     (cluster, keys)
@@ -215,7 +215,7 @@ fn await_unsealed(cluster: &Cluster, node: usize) {
 fn assert_stays_sealed(cluster: &Cluster, node: usize) {
     cluster.settle();
     suite::rest(Duration::from_secs(3));
-    assert_silent(cluster, node);
+    assert_sealed(cluster, node);
 }
 
 /// Returns a node's audit records so far.
@@ -232,7 +232,7 @@ fn records(cluster: &Cluster, node: usize) -> Vec<Value> {
 }
 
 /// Returns the peer unseal requests in all nodes' audit logs: responding node, requester id and outcome.
-fn givings(cluster: &Cluster) -> Vec<(usize, Value, Value)> {
+fn peer_unseal_requests(cluster: &Cluster) -> Vec<(usize, Value, Value)> {
     let of = |node: usize| {
         let given = records(cluster, node).into_iter().filter(|record| record["action"] == json!("unseal_member"));
         given.map(move |record| (node, record["subject"]["id"].clone(), record["outcome"].clone())).collect::<Vec<_>>()
@@ -248,24 +248,24 @@ fn id(cluster: &Cluster, at: usize, node: usize) -> Value {
 
 #[test]
 fn members_unseal_each_other_with_peer_unseal_enabled() {
-    let (mut cluster, keys) = helpful();
+    let (mut cluster, keys) = start_with_peer_unseal();
     assert_eq!(seal_status(&cluster, 0)["keyward_peer_unseal"], json!("on"));
     write(&cluster, 0, 1);
     // The other two nodes got no shares. Each received the root key once, which both sides audited.
     let ids = ALL.map(|node| id(&cluster, 0, node));
     for node in [1, 2] {
-        let given: Vec<_> = givings(&cluster).into_iter().filter(|(_, asker, _)| *asker == ids[node]).collect();
+        let given: Vec<_> = peer_unseal_requests(&cluster).into_iter().filter(|(_, requester, _)| *requester == ids[node]).collect();
         assert!(
-            matches!(&given[..], [(giver, _, outcome)] if *giver != node && *outcome == json!("success")),
+            matches!(&given[..], [(responder, _, outcome)] if *responder != node && *outcome == json!("success")),
             "{given:?}"
         );
         let opened = records(&cluster, node).into_iter().filter(|record| record["event"] == json!("SYS_UNSEAL"));
         let opened: Vec<_> = opened.collect();
         assert_eq!(opened.len(), 1, "{opened:?}");
         assert_eq!(opened[0]["subject"], json!({"id": ids[given[0].0], "type": "node"}), "{opened:?}");
-        let told =
+        let reported =
             records(&cluster, node).into_iter().filter(|record| record["change"]["object"] == json!("peer unseal"));
-        assert_eq!(told.count(), 1, "the peer unseal setting is audited once per start");
+        assert_eq!(reported.count(), 1, "the peer unseal setting is audited once per start");
     }
     // The same happens after a restart, of a follower or of the leader.
     for node in [2, cluster.await_leader(&ALL).0] {
@@ -279,7 +279,7 @@ fn members_unseal_each_other_with_peer_unseal_enabled() {
     ALL.into_iter().for_each(|node| cluster.kill(node));
     ALL.into_iter().for_each(|node| cluster.restart(node));
     suite::rest(Duration::from_secs(2));
-    ALL.into_iter().for_each(|node| assert_silent(&cluster, node));
+    ALL.into_iter().for_each(|node| assert_sealed(&cluster, node));
     assert_eq!(seal_status(&cluster, 1)["keyward_peer_unseal"], json!("asking"));
     unseal(&cluster, 1, &keys);
     ALL.into_iter().for_each(|node| await_unsealed(&cluster, node));
@@ -289,7 +289,7 @@ fn members_unseal_each_other_with_peer_unseal_enabled() {
 
 #[test]
 fn passphrase_is_needed_only_once_with_peer_unseal() {
-    let (mut cluster, _) = founded("passphrase", &json!({ "passphrase": PASSPHRASE }), true);
+    let (mut cluster, _) = start_cluster("passphrase", &json!({ "passphrase": PASSPHRASE }), true);
     cluster.settle();
     ALL.into_iter().for_each(|node| await_unsealed(&cluster, node));
     write(&cluster, 0, 1);
@@ -302,10 +302,10 @@ fn passphrase_is_needed_only_once_with_peer_unseal() {
 
 #[test]
 fn peer_unseal_must_be_enabled_on_both_sides() {
-    let (mut cluster, keys) = helpful();
+    let (mut cluster, keys) = start_with_peer_unseal();
     // Peer unseal is enabled on the sealed node but not on the others.
     for node in [0, 1] {
-        set_help(&cluster, node, false);
+        set_peer_unseal(&cluster, node, false);
         cluster.stop(node);
         cluster.restart(node);
         unseal(&cluster, node, &keys);
@@ -314,48 +314,48 @@ fn peer_unseal_must_be_enabled_on_both_sides() {
     let id = id(&cluster, 0, 2);
     let denied = |cluster: &Cluster| {
         let refused =
-            |(giver, asker, outcome): &(usize, Value, Value)| *giver != 2 && *asker == id && *outcome == json!("deny");
-        givings(cluster).iter().filter(|giving| refused(giving)).count()
+            |(responder, requester, outcome): &(usize, Value, Value)| *responder != 2 && *requester == id && *outcome == json!("deny");
+        peer_unseal_requests(cluster).iter().filter(|request| refused(request)).count()
     };
     cluster.kill(2);
     cluster.restart(2);
     cluster.wait("both peers deny the request", || (denied(&cluster) >= 2).then_some(()));
-    let (said, _) = cluster.wait("the node logs the reason", || {
-        let said = cluster.server(2).stderr();
-        said.contains("not enabled here").then_some(said)
+    let (stderr, _) = cluster.wait("the node logs the reason", || {
+        let stderr = cluster.server(2).stderr();
+        stderr.contains("not enabled here").then_some(stderr)
     });
-    assert!(!said.contains("panicked"), "{said}");
-    assert_silent(&cluster, 2);
+    assert!(!stderr.contains("panicked"), "{stderr}");
+    assert_sealed(&cluster, 2);
     assert!(seal_status(&cluster, 0).get("keyward_peer_unseal").is_none());
 
     // Peer unseal is enabled on the others but not on the sealed node.
-    set_help(&cluster, 2, false);
+    set_peer_unseal(&cluster, 2, false);
     cluster.stop(2);
     for node in [0, 1] {
-        set_help(&cluster, node, true);
+        set_peer_unseal(&cluster, node, true);
         cluster.stop(node);
         cluster.restart(node);
         unseal(&cluster, node, &keys);
     }
     // The others may unseal each other, so count only this node's requests.
-    let asked = |cluster: &Cluster| givings(cluster).iter().filter(|(_, asker, _)| *asker == id).count();
-    let before = asked(&cluster);
+    let request_count = |cluster: &Cluster| peer_unseal_requests(cluster).iter().filter(|(_, requester, _)| *requester == id).count();
+    let before = request_count(&cluster);
     cluster.restart(2);
     assert_stays_sealed(&cluster, 2);
-    assert_eq!(asked(&cluster), before);
+    assert_eq!(request_count(&cluster), before);
     unseal(&cluster, 2, &keys);
     cluster.settle();
 }
 
 #[test]
 fn manually_sealed_node_needs_a_manual_unseal() {
-    let (mut cluster, keys) = helpful();
+    let (mut cluster, keys) = start_with_peer_unseal();
     write(&cluster, 0, 1);
     let follower = cluster.others(&[cluster.await_leader(&ALL).0])[0];
     cluster.client(follower).call("PUT", "sys/seal", None).expect(204);
     assert_stays_sealed(&cluster, follower);
-    let said = cluster.server(follower).stderr();
-    assert!(said.contains("an operator sealed this node"), "{said}");
+    let stderr = cluster.server(follower).stderr();
+    assert!(stderr.contains("an operator sealed this node"), "{stderr}");
     assert_eq!(seal_status(&cluster, follower)["keyward_peer_unseal"], json!("held"));
     // Restarts do not lift a manual seal either.
     cluster.kill(follower);
@@ -372,18 +372,18 @@ fn manually_sealed_node_needs_a_manual_unseal() {
 
 #[test]
 fn a_member_that_was_removed_is_not_unsealed() {
-    let (mut cluster, _) = helpful();
+    let (mut cluster, _) = start_with_peer_unseal();
     let leader = cluster.await_leader(&ALL).0;
-    let gone = cluster.others(&[leader])[0];
-    let id = id(&cluster, leader, gone);
-    cluster.kill(gone);
+    let removed = cluster.others(&[leader])[0];
+    let id = id(&cluster, leader, removed);
+    cluster.kill(removed);
     cluster.client(leader).delete(&format!("sys/cluster/members/{}", id.as_str().unwrap())).expect(204);
-    let before = givings(&cluster).len();
-    let said = match cluster.try_restart(gone) {
-        Err(said) => said,
-        Ok(()) => cluster.await_end(gone),
+    let before = peer_unseal_requests(&cluster).len();
+    let stderr = match cluster.try_restart(removed) {
+        Err(stderr) => stderr,
+        Ok(()) => cluster.await_exit(removed),
     };
-    assert!(said.contains("was removed from the cluster"), "{said}");
-    let given = givings(&cluster).split_off(before);
+    assert!(stderr.contains("was removed from the cluster"), "{stderr}");
+    let given = peer_unseal_requests(&cluster).split_off(before);
     assert!(given.iter().all(|(.., outcome)| *outcome != json!("success")), "{given:?}");
 }

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keyward_audit::search::{Filter, Note};
-use keyward_core::audit::token_name::SessionName;
+use keyward_core::audit::token_name::TokenAuditId;
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_wire::duration;
 use names::Names;
 use serde_json::Value;
 
-use super::{Session, TAMPERED, place};
+use super::{Session, TAMPERED, location};
 use crate::error::CliError;
 use crate::output::Format;
 
@@ -78,18 +78,18 @@ pub(super) fn run(session: &mut Session, arguments: &Search) -> Result<(), CliEr
     for secret in &arguments.secret {
         resources.extend(names.references(session, secret)?);
     }
-    let folders = place::folders(session, &arguments.from)?;
-    place::check(&folders)?;
+    let folders = location::folders(session, &arguments.from)?;
+    location::check(&folders)?;
     let filter = Filter {
         resources,
-        tokens: arguments.token_accessor.iter().map(|accessor| SessionName::of(accessor).hex).collect(),
+        tokens: arguments.token_accessor.iter().map(|accessor| TokenAuditId::of(accessor).hex).collect(),
         since: arguments.since,
         until: arguments.until,
         actions: arguments.action.clone(),
         events: arguments.event.iter().map(|event| event.to_uppercase()).collect(),
         denied: arguments.denied,
     };
-    let failed = |error| place::unreadable(&folders, &error);
+    let failed = |error| location::unreadable(&folders, &error);
     let mut search = keyward_audit::search::Search::begin(&folders, filter).map_err(failed)?;
     if search.is_empty() {
         return Err(CliError::Local("there is no audit file in these folders".into()));
@@ -116,7 +116,7 @@ pub(super) fn run(session: &mut Session, arguments: &Search) -> Result<(), CliEr
         }
         if records.len() == ROWS || ended {
             session.output.progress("");
-            names.learn(session, &records);
+            names.resolve(session, &records);
             let text = match session.output.format() {
                 Format::Table => table.lines(&records, &names),
                 Format::Json | Format::Yaml => records.iter().map(|record| row::json(record, &names)).collect(),

@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use keyward_audit::follow::{Follower, Next, streams};
 
-use super::{Session, place};
+use super::{Session, location};
 use crate::error::CliError;
 
 /// The polling interval for new records.
-const EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The approximate number of bytes per write.
-const PIECE_BYTES: usize = 64 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 
 /// Arguments of `audit tail`.
 #[derive(Args, Debug)]
@@ -43,9 +43,9 @@ pub(crate) struct Tail {
 /// The files cannot be found or read, or the output not written.
 pub(super) fn run(session: &mut Session, arguments: &Tail) -> Result<(), CliError> {
     let named: Vec<PathBuf> = arguments.from.iter().cloned().collect();
-    let folders = place::folders(session, &named)?;
-    place::check(&folders)?;
-    let failed = |error| place::unreadable(&folders, &error);
+    let folders = location::folders(session, &named)?;
+    location::check(&folders)?;
+    let failed = |error| location::unreadable(&folders, &error);
     let Some(folder) = folders.first() else { return Ok(()) };
     let stream = match &arguments.stream {
         Some(stream) => stream.clone(),
@@ -71,7 +71,7 @@ pub(super) fn run(session: &mut Session, arguments: &Tail) -> Result<(), CliErro
             }
             Next::Nothing => ended = true,
         }
-        if (ended || text.len() >= PIECE_BYTES) && !text.is_empty() {
+        if (ended || text.len() >= BATCH_BYTES) && !text.is_empty() {
             session.output.text(&text)?;
             text.clear();
         }
@@ -79,14 +79,14 @@ pub(super) fn run(session: &mut Session, arguments: &Tail) -> Result<(), CliErro
             return Ok(());
         }
         if ended {
-            rest();
+            wait_for_records();
         }
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "the files must be polled")]
-fn rest() {
-    std::thread::sleep(EVERY);
+fn wait_for_records() {
+    std::thread::sleep(POLL_INTERVAL);
 }
 
 /// Returns the newest stream. Fails if the streams belong to several nodes.

@@ -2,7 +2,7 @@
 
 mod change;
 
-mod look;
+mod view;
 
 use clap::Subcommand;
 
@@ -13,9 +13,9 @@ use crate::error::CliError;
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// List the active documents, the drafts or the versions
-    List(look::List),
+    List(view::List),
     /// Show a document's text
-    Read(look::Read),
+    Read(view::Read),
     /// Validate a file and show its effect without applying it
     Check(change::Check),
     /// Activate a file, after showing the permissions gained and lost
@@ -31,8 +31,8 @@ pub(crate) enum Command {
 /// Runs an `authz policy` subcommand.
 pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
-        Command::List(arguments) => look::list(session, arguments),
-        Command::Read(arguments) => look::read(session, arguments),
+        Command::List(arguments) => view::list(session, arguments),
+        Command::Read(arguments) => view::read(session, arguments),
         Command::Check(arguments) => change::check(session, arguments),
         Command::Write(arguments) => change::write(session, arguments),
         Command::Delete(arguments) => change::delete(session, arguments),

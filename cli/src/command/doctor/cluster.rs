@@ -13,7 +13,7 @@ use crate::error::CliError;
 const LAG_MAX: u64 = 10_000;
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
-    unanswered(survey, report);
+    failed_requests(survey, report);
     seals(survey, report);
     leader(survey, report);
     if !survey.members().is_empty() {
@@ -30,7 +30,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         report.warn(Check::Server, "restored from a backup, and still paused", why, fix).see("backup-and-recovery");
     }
     let reason = match () {
-        () if !survey.nodes.iter().any(Node::answers) => "no connection to the server",
+        () if !survey.nodes.iter().any(Node::is_reachable) => "no connection to the server",
         () if !survey.nodes.iter().any(Node::is_unsealed) => "the server is sealed",
         () if report.has(Check::Token) => "no token that may read them",
         () if !survey.nodes.iter().any(Node::knows_leader) => "no node leads",
@@ -43,18 +43,18 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
 }
 
 /// Reports failed requests: a monitor with an expired token must not report a healthy cluster.
-fn unanswered(survey: &Survey, report: &mut Report) {
-    let of_nodes = survey.nodes.iter().filter(|node| node.answers());
+fn failed_requests(survey: &Survey, report: &mut Report) {
+    let of_nodes = survey.nodes.iter().filter(|node| node.is_reachable());
     let of_nodes = of_nodes.filter_map(|node| Some((node.name.as_deref(), node.error.as_ref()?)));
     let mut denied = BTreeSet::new();
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     for (name, error) in of_nodes.chain(survey.errors.iter().map(|error| (None, error))) {
         match error {
             CliError::Refused(refusal) if matches!(refusal.status, 401 | 403) => {
                 denied.insert(refusal.path.as_str());
             }
             _ if is_audit_failure(error) && report.has(Check::Disk) => {}
-            _ if told.insert((name, split(error).0)) => {
+            _ if reported.insert((name, split(error).0)) => {
                 let why = "the node reports its status, but fails other requests; its disk may hang";
                 report.fail(Check::Server, &split(error).0, why, LOG).on(name).see("incidents/README");
             }
@@ -98,7 +98,7 @@ fn seals(survey: &Survey, report: &mut Report) {
 
 fn leader(survey: &Survey, report: &mut Report) {
     let mut lost = survey.nodes.iter().filter(|node| node.is_unsealed() && !node.knows_leader());
-    let Some(knowing) = survey.nodes.iter().find(|node| node.knows_leader()) else {
+    let Some(informed) = survey.nodes.iter().find(|node| node.knows_leader()) else {
         if lost.next().is_some() {
             let fix = "keyward operator members    # start or unseal those that cannot lead";
             report.fail(Check::Leader, "no node leads", "reads and writes get 503", fix).see("incidents/no-leader");
@@ -106,12 +106,12 @@ fn leader(survey: &Survey, report: &mut Report) {
         return;
     };
     let named = survey.members().iter().find(|member| member.leader).map(|member| survey.name(member));
-    let leader = named.as_deref().or(knowing.leader.leader_address.as_deref()).unwrap_or_default();
+    let leader = named.as_deref().or(informed.leader.leader_address.as_deref()).unwrap_or_default();
     if survey.nodes.iter().any(Node::is_unsealed) {
         report.ok(Check::Leader, &format!("{leader} leads"));
     }
     for node in lost {
-        let fix = format!("keyward doctor -address={}", knowing.address);
+        let fix = format!("keyward doctor -address={}", informed.address);
         let why = "it is cut off from the other nodes, and its clients get 503";
         report.fail(Check::Leader, "knows no leader", why, &fix).on(node.name.as_deref()).see("incidents/no-leader");
     }
@@ -127,7 +127,7 @@ fn peer(survey: &Survey, member: &Member, report: &mut Report) {
     let name = survey.name(member);
     let node = survey.nodes.iter().find(|node| node.name.as_ref() == Some(&name));
 
-    let (role, runs) = (member.role.as_deref().unwrap_or_default(), node.is_some_and(Node::answers));
+    let (role, runs) = (member.role.as_deref().unwrap_or_default(), node.is_some_and(Node::is_reachable));
     let finding = if role != "voter" {
         let fix = format!("keyward operator members    # if it stays so: keyward operator remove {name}");
         report

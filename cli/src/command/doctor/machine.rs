@@ -116,7 +116,7 @@ impl Machine {
                 report.fail(Check::Seal, &what, why, &put_back).see("incidents/sealed");
             }
         }
-        if files::open_to_others(&path).is_some() {
+        if files::permission_warning(&path).is_some() {
             let what = format!("other users can read or change the key file {shown}");
             report.fail(
                 Check::Permissions,

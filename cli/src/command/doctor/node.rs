@@ -1,6 +1,6 @@
 //! Checks of one node: connection, seal, clock, disk, data, certificates.
 
-use keyward_node::files::Space;
+use keyward_node::files::DiskSpace;
 use keyward_sdk::Fault;
 use keyward_server::boot::RESERVE_BYTES;
 
@@ -27,7 +27,7 @@ const DISK_FIX: &str =
 pub(super) fn check(node: &Node, report: &mut Report) {
     connection(node, report);
     clock(node, report);
-    if node.answers() {
+    if node.is_reachable() {
         seal(node, report);
         disk(node, report);
         data(node, report);
@@ -37,7 +37,7 @@ pub(super) fn check(node: &Node, report: &mut Report) {
 
 fn connection(node: &Node, report: &mut Report) {
     let name = node.name.as_deref();
-    let Some(error) = node.error.as_ref().filter(|_| !node.answers()) else {
+    let Some(error) = node.error.as_ref().filter(|_| !node.is_reachable()) else {
         let what = if name.is_some() { "reachable".to_owned() } else { format!("reachable at {}", node.address) };
         report.ok(Check::Server, &what).on(name);
         return;
@@ -112,7 +112,7 @@ fn clock(node: &Node, report: &mut Report) {
 }
 
 /// Checks the free space of a data directory. `is_full` is the server's own verdict, if available.
-pub(super) fn space(space: Space, is_full: Option<bool>, report: &mut Report) -> &mut Finding {
+pub(super) fn space(space: DiskSpace, is_full: Option<bool>, report: &mut Report) -> &mut Finding {
     let what = format!("{} of {} free", size(space.free), size(space.size));
     let why = format!("a node takes no writes below {}, and no reads when nothing is left", size(RESERVE_BYTES));
     if is_full.unwrap_or(space.free < RESERVE_BYTES) {
@@ -134,7 +134,7 @@ fn disk(node: &Node, report: &mut Report) {
     let name = node.name.as_deref();
     let is_full = node.metric("disk_full").map(|full| full > 0.0);
     if let Some((free, size)) = node.metric("disk_free_bytes").zip(node.metric("disk_size_bytes")) {
-        space(Space { free: free as u64, size: size as u64 }, is_full, report).on(name);
+        space(DiskSpace { free: free as u64, size: size as u64 }, is_full, report).on(name);
     } else if is_full == Some(true) {
         report.fail(Check::Disk, "full", "the node takes no writes", DISK_FIX).on(name).see("incidents/full-disk");
     }

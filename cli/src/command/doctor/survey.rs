@@ -55,8 +55,8 @@ pub(super) struct Node {
 
 impl Survey {
     /// Queries the client's server and all members that it lists.
-    pub(super) fn take(client: &Client) -> Self {
-        let entry = Node { is_entry: true, ..Node::ask(client) };
+    pub(super) fn collect(client: &Client) -> Self {
+        let entry = Node { is_entry: true, ..Node::query(client) };
         let has_token = client.target().token.is_some();
         let mut survey = Self { seal: entry.seal.clone(), has_token, ..Self::default() };
         // A node that is sealed or cannot write its audit trail still reports the leader.
@@ -70,7 +70,7 @@ impl Survey {
                 survey.seals = survey.data(source, "sys/seals").unwrap_or_default();
             }
         }
-        survey.nodes = if survey.members().len() > 1 { survey.ask_members(client, entry) } else { vec![entry] };
+        survey.nodes = if survey.members().len() > 1 { survey.query_members(client, entry) } else { vec![entry] };
         survey
     }
 
@@ -97,13 +97,13 @@ impl Survey {
     }
 
     /// Queries all members concurrently, so that unreachable ones cost a single timeout.
-    fn ask_members(&self, client: &Client, entry: Node) -> Vec<Node> {
+    fn query_members(&self, client: &Client, entry: Node) -> Vec<Node> {
         let members = self.members();
         let ask = |member: &Member| {
             let address = member.api_address.as_deref()?;
             // A shared address belongs to a load balancer, so any member might respond.
             let is_own = members.iter().filter(|other| other.api_address == member.api_address).count() == 1;
-            let node = Node::ask(&peer(client, address).filter(|_| is_own)?);
+            let node = Node::query(&peer(client, address).filter(|_| is_own)?);
             Some(Node { name: Some(self.name(member)), is_entry: node.address == entry.address, ..node })
         };
         let mut nodes: Vec<Node> = std::thread::scope(|scope| {
@@ -111,8 +111,8 @@ impl Survey {
             asking.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
         });
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
-        let all_answer = nodes.iter().filter(|node| node.answers()).count() == members.len();
-        if !all_answer && !nodes.iter().any(|node| node.is_entry) {
+        let all_reachable = nodes.iter().filter(|node| node.is_reachable()).count() == members.len();
+        if !all_reachable && !nodes.iter().any(|node| node.is_entry) {
             nodes.insert(0, Node { name: Some(entry.address.clone()), ..entry });
         }
         nodes
@@ -126,7 +126,7 @@ impl Survey {
 }
 
 impl Node {
-    fn ask(client: &Client) -> Self {
+    fn query(client: &Client) -> Self {
         let address = client.target().address.value.trim_end_matches('/').to_owned();
         let mut node = Self { address, now_s: SystemClock.now().seconds(), ..Self::default() };
         match get::<SealStatus>(client, "sys/seal-status") {
@@ -137,7 +137,7 @@ impl Node {
         if node.fault() == Some(&Fault::Expired) {
             node.ahead_s = unverified(client).as_ref().and_then(clock);
         }
-        if node.answers() {
+        if node.is_reachable() {
             node.ahead_s = clock(client);
             node.leader = get(client, "sys/leader").unwrap_or_default();
             match get(client, "sys/metrics") {
@@ -148,7 +148,7 @@ impl Node {
         node
     }
 
-    pub(super) fn answers(&self) -> bool {
+    pub(super) fn is_reachable(&self) -> bool {
         self.seal.sealed.is_some()
     }
 
@@ -199,7 +199,7 @@ fn clock(client: &Client) -> Option<i64> {
 /// certificate that is out of date often means a wrong clock.
 fn unverified(client: &Client) -> Option<Client> {
     let (address, timeout) = (client.target().address.clone(), client.target().timeout);
-    let trust = Trust::Anyone;
+    let trust = Trust::SkipVerify;
     Client::new(Target { address, trust, identity: None, token: None, namespace: None, wrap_ttl: None, timeout }).ok()
 }
 

@@ -8,7 +8,7 @@ use super::survey::{Node, Survey, may_follow};
 
 fn verdict(survey: &Survey, check: Check) -> Status {
     let mut report = Report::default();
-    super::judge(survey, &mut report);
+    super::check_survey(survey, &mut report);
     report.findings.iter().filter(|finding| finding.check == check).map(|finding| finding.status).max().unwrap()
 }
 

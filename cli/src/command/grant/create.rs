@@ -12,8 +12,8 @@ use keyward_model::{Secret, SecretUri, Timestamp};
 use keyward_sdk::{DpopSigner, Refusal};
 use serde_json::{Map, Value, json};
 
-use super::kept::{Folder, Kept};
-use super::{Purpose, now, seconds, secret, words};
+use super::store::{GrantStore, StoredGrant};
+use super::{Purpose, now, seconds, secret, display};
 use crate::command::Session;
 use crate::error::{CliError, server_hints};
 use crate::output::{Format, Sink, cell, duration, text_cell};
@@ -57,14 +57,14 @@ enum Uses {
 
 fn uses(text: &str) -> Result<Uses, String> {
     match text {
-        words::UNLIMITED | "0" => Ok(Uses::Unlimited),
+        display::UNLIMITED | "0" => Ok(Uses::Unlimited),
         number => number.parse().map(Uses::AtMost).map_err(|_| "a number, or `unlimited`".to_owned()),
     }
 }
 
 impl Create {
     /// The parameters shared by all grants of the request.
-    fn wishes(&self) -> Map<String, Value> {
+    fn common_params(&self) -> Map<String, Value> {
         let mut body = Map::new();
         if let Some(purpose) = &self.purpose.purpose {
             body.insert("purpose".into(), purpose.as_str().into());
@@ -85,20 +85,20 @@ impl Create {
 pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliError> {
     let uris = arguments.names.iter().map(|name| arguments.parts.uri(name)).collect::<Result<Vec<_>, _>>()?;
     let handles = Handles::of(session, arguments.show_handle)?;
-    let sender = arguments.bind.then(DpopSigner::fresh).transpose()?.map(Arc::new);
-    let client = session.client()?.plain().proving(sender.clone());
+    let sender = arguments.bind.then(DpopSigner::generate).transpose()?.map(Arc::new);
+    let client = session.client()?.plain().with_dpop(sender.clone());
     let uris = uris
         .into_iter()
         .zip(&arguments.names)
-        .map(|(uri, name)| secret::read(&secret::placed(&client, name, uri.to_string())).unwrap_or(uri));
+        .map(|(uri, name)| secret::read(&secret::with_mount_scheme(&client, name, uri.to_string())).unwrap_or(uri));
     let uris: Vec<_> = uris.collect();
     for uri in uris.iter().filter(|uri| uri.path().starts_with("data/")) {
         let hint = "is taken literally; secret names omit the `data/` of Vault's API paths";
         session.output.hint(&format!("note: `{}` {hint}", secret::name(uri)));
     }
-    let asked = now();
-    let mut body = arguments.wishes();
-    let answer = if let [uri] = uris.as_slice() {
+    let requested_at = now();
+    let mut body = arguments.common_params();
+    let response = if let [uri] = uris.as_slice() {
         body.insert("uri".into(), uri.to_string().into());
         body.insert("action".into(), arguments.action.as_str().into());
         client.post("grants", &Value::Object(body)).map_err(|error| refused(error.into(), &uris, &arguments.action))?
@@ -109,11 +109,11 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
             .post("grants/batch", &Value::Object(body))
             .map_err(|error| refused(error.into(), &uris, &arguments.action))?
     };
-    let grants = answer.decode::<GrantBatch>().grants.unwrap_or_else(|| vec![answer.decode()]);
-    let keep = |grant| keep(grant, client.base().as_str(), arguments.ttl, asked, sender.as_deref());
+    let grants = response.decode::<GrantBatch>().grants.unwrap_or_else(|| vec![response.decode()]);
+    let keep = |grant| keep(grant, client.base().as_str(), arguments.ttl, requested_at, sender.as_deref());
     let kept = grants.iter().filter_map(keep).collect();
     handles.keep(session, kept)?;
-    show(session, &handles, answer.body, &grants)?;
+    show(session, &handles, response.body, &grants)?;
     if let (Some(Uses::AtMost(wanted)), Some(given)) = (arguments.uses, grants.first().and_then(|grant| grant.max_uses))
         && given < wanted
     {
@@ -127,11 +127,11 @@ pub(super) fn keep(
     grant: &Grant,
     address: &str,
     ttl_s: Option<u64>,
-    asked: Timestamp,
+    requested_at: Timestamp,
     sender: Option<&DpopSigner>,
-) -> Option<Kept> {
+) -> Option<StoredGrant> {
     let ttl = grant.ttl_seconds.and_then(|seconds| i64::try_from(seconds).ok())?;
-    Some(Kept {
+    Some(StoredGrant {
         address: address.to_owned(),
         uri: grant.uri.clone()?,
         action: grant.action.clone()?,
@@ -142,13 +142,13 @@ pub(super) fn keep(
         max_uses: grant.max_uses,
         left: grant.uses_remaining,
         ttl_s,
-        ends: asked.plus_seconds(ttl),
+        ends: requested_at.plus_seconds(ttl),
     })
 }
 
 /// The destination of new handles: they are stored, and printed only into a pipe or on request.
 pub(super) struct Handles {
-    folder: Result<Folder, CliError>,
+    folder: Result<GrantStore, CliError>,
     shown: bool,
 }
 
@@ -165,10 +165,10 @@ impl Handles {
             let hint = "a handle is shown on a terminal only with -show-handle";
             return Err(CliError::Usage(format!("{hint}; `keyward grant read` finds it automatically")));
         }
-        let folder = if session.global.only_shows() {
-            Folder::of(&session.env)
+        let folder = if session.global.is_dry_run() {
+            GrantStore::of(&session.env)
         } else {
-            Folder::of(&session.env).and_then(|folder| folder.prepare().map(|()| folder))
+            GrantStore::of(&session.env).and_then(|folder| folder.prepare().map(|()| folder))
         };
         match folder {
             Err(error) if !shown => Err(error),
@@ -180,7 +180,7 @@ impl Handles {
     ///
     /// # Errors
     /// They can be neither stored nor printed, so they would be unusable.
-    pub(super) fn keep(&self, session: &mut Session, grants: Vec<Kept>) -> Result<(), CliError> {
+    pub(super) fn keep(&self, session: &mut Session, grants: Vec<StoredGrant>) -> Result<(), CliError> {
         let kept = match &self.folder {
             Ok(folder) => folder.change(now(), |all| all.extend(grants)),
             Err(error) => Err(CliError::Local(error.explain().trim_start_matches("error: ").trim_end().to_owned())),
@@ -196,29 +196,29 @@ impl Handles {
 }
 
 /// Prints the grants of a response.
-pub(super) fn show(session: &mut Session, handles: &Handles, answer: Value, grants: &[Grant]) -> Result<(), CliError> {
-    let [grant] = grants else { return show_several(session, handles, answer, grants) };
+pub(super) fn show(session: &mut Session, handles: &Handles, response: Value, grants: &[Grant]) -> Result<(), CliError> {
+    let [grant] = grants else { return show_several(session, handles, response, grants) };
     let mut facts = facts(grant);
     let ttl = grant.ttl_seconds.unwrap_or_default();
-    facts.push(("ends", format!("{}, in {}", words::moment(grant.expires_at.as_deref()), duration(ttl))));
+    facts.push(("ends", format!("{}, in {}", display::moment(grant.expires_at.as_deref()), duration(ttl))));
     if handles.shown
         && let Some(handle) = &grant.handle
     {
         facts.push(("handle", handle.expose().to_owned()));
     }
-    session.output.facts(&without_handles(handles, answer), &facts)?;
-    if is_for_people(session) && grant.action.as_deref() == Some("read") {
+    session.output.facts(&without_handles(handles, response), &facts)?;
+    if is_table_output(session) && grant.action.as_deref() == Some("read") {
         let name = secret::known(grant.uri.as_deref().unwrap_or_default());
         session.output.hint(&format!("use it: `keyward grant read {name}`"));
     }
     Ok(())
 }
 
-fn show_several(session: &mut Session, handles: &Handles, answer: Value, grants: &[Grant]) -> Result<(), CliError> {
-    if let Some(field) = session.output.field().filter(|field| answer.get(field).is_none()).map(str::to_owned) {
+fn show_several(session: &mut Session, handles: &Handles, response: Value, grants: &[Grant]) -> Result<(), CliError> {
+    if let Some(field) = session.output.field().filter(|field| response.get(field).is_none()).map(str::to_owned) {
         // `-field` may name any member that the server sent.
         let values: Vec<_> =
-            answer["grants"].as_array().into_iter().flatten().map(|grant| cell(&grant[&field])).collect();
+            response["grants"].as_array().into_iter().flatten().map(|grant| cell(&grant[&field])).collect();
         return session.output.text(&(values.join("\n") + "\n"));
     }
     let mut headers = vec!["Grant", "Secret", "Uses", "Ends"];
@@ -228,15 +228,15 @@ fn show_several(session: &mut Session, handles: &Handles, answer: Value, grants:
         let mut row = vec![
             text_cell(grant.grant_id.as_deref()),
             name,
-            words::uses(grant.max_uses),
-            words::moment(grant.expires_at.as_deref()),
+            display::uses(grant.max_uses),
+            display::moment(grant.expires_at.as_deref()),
         ];
         row.extend(handles.shown.then(|| text_cell(grant.handle.as_ref().map(Hidden::expose))));
         row
     };
     let rows: Vec<_> = grants.iter().map(row).collect();
-    session.output.rows(&without_handles(handles, answer), &headers, &rows)?;
-    if is_for_people(session) {
+    session.output.rows(&without_handles(handles, response), &headers, &rows)?;
+    if is_table_output(session) {
         session.output.hint("use them: `keyward grant read NAME`");
     }
     Ok(())
@@ -250,29 +250,29 @@ pub(super) fn facts(grant: &Grant) -> Vec<(&'static str, String)> {
         ("secret", grant.uri.as_deref().map(secret::known)),
         ("action", text(&grant.action).filter(|action| action != "read")),
         ("purpose", text(&grant.purpose)),
-        ("uses", Some(words::uses(grant.max_uses))),
+        ("uses", Some(display::uses(grant.max_uses))),
         ("bound to", grant.cnf.jkt.as_ref().map(|thumbprint| format!("the key {thumbprint}"))),
         ("bound to", grant.cnf.certificate.as_ref().map(|thumbprint| format!("the certificate {thumbprint}"))),
     ];
     facts.into_iter().filter_map(|(name, fact)| Some((name, fact?))).collect()
 }
 
-fn is_for_people(session: &Session) -> bool {
+fn is_table_output(session: &Session) -> bool {
     session.output.format() == Format::Table && session.output.field().is_none()
 }
 
-fn without_handles(handles: &Handles, mut answer: Value) -> Value {
+fn without_handles(handles: &Handles, mut response: Value) -> Value {
     if !handles.shown {
-        let several = answer
+        let several = response
             .get_mut("grants")
             .and_then(Value::as_array_mut)
             .into_iter()
             .flatten()
             .filter_map(Value::as_object_mut);
         several.for_each(|grant| drop(grant.remove("handle")));
-        answer.as_object_mut().map(|grant| grant.remove("handle"));
+        response.as_object_mut().map(|grant| grant.remove("handle"));
     }
-    answer
+    response
 }
 
 /// Names the secrets for which a grant was denied.

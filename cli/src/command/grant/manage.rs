@@ -9,8 +9,8 @@ use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
 use super::create::{self, Handles};
-use super::kept::{Folder, Kept, newest};
-use super::{now, secret, words};
+use super::store::{GrantStore, StoredGrant, newest};
+use super::{now, secret, display};
 use crate::command::Session;
 use crate::error::CliError;
 
@@ -31,7 +31,7 @@ pub(crate) struct List {
 
 /// A grant.
 #[derive(Args, Debug)]
-pub(crate) struct Which {
+pub(crate) struct GrantRef {
     #[command(flatten)]
     parts: secret::Parts,
     /// Its id (`gr_…`), or the secret that it is for
@@ -87,8 +87,8 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
         let grant: Grant = decode(grant);
         let text = |text: &Option<String>| printable(text.as_deref().unwrap_or("-"));
         let name = secret::known(grant.uri.as_deref().unwrap_or_default());
-        let uses = grant.max_uses.map_or_else(|| words::UNLIMITED.to_owned(), |max| format!("{} of {max}", grant.uses));
-        let expires = words::moment(grant.expires_at.as_deref());
+        let uses = grant.max_uses.map_or_else(|| display::UNLIMITED.to_owned(), |max| format!("{} of {max}", grant.uses));
+        let expires = display::moment(grant.expires_at.as_deref());
         let mut row = vec![text(&grant.grant_id), name, text(&grant.purpose), uses, expires, text(&grant.state)];
         row.extend(arguments.all.then(|| text(&grant.subject)));
         row
@@ -121,45 +121,45 @@ fn fetch(client: &Client, prefix: Option<&str>, all: bool) -> Result<Vec<Value>,
 }
 
 /// `grant show`.
-pub(super) fn show(session: &mut Session, which: &Which) -> Result<(), CliError> {
+pub(super) fn show(session: &mut Session, which: &GrantRef) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let id = which.id(session, &client)?;
-    let answer = client.get(&format!("grants/{id}"), &[]).map_err(|error| unknown(error.into(), &id))?;
-    let Some(answer) = answer else { return Err(absent(&id)) };
-    let grant: Grant = answer.decode();
+    let response = client.get(&format!("grants/{id}"), &[]).map_err(|error| unknown(error.into(), &id))?;
+    let Some(response) = response else { return Err(absent(&id)) };
+    let grant: Grant = response.decode();
     let mut facts = create::facts(&grant);
     let left = grant.uses_remaining.filter(|_| grant.max_uses.is_some());
     facts.extend(left.map(|left| ("left", left.to_string())));
-    facts.push(("ends", words::moment(grant.expires_at.as_deref())));
+    facts.push(("ends", display::moment(grant.expires_at.as_deref())));
     for (name, text) in [("state", &grant.state), ("subject", &grant.subject)] {
         facts.extend(text.as_deref().map(|text| (name, printable(text))));
     }
-    session.output.facts(&answer.body, &facts)
+    session.output.facts(&response.body, &facts)
 }
 
 /// `grant renew`.
-pub(super) fn renew(session: &mut Session, which: &Which) -> Result<(), CliError> {
+pub(super) fn renew(session: &mut Session, which: &GrantRef) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let handles = Handles::of(session, false)?;
     let id = which.id(session, &client)?;
-    let old = Folder::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
+    let old = GrantStore::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
     let old = newest(old, now(), |kept| kept.grant_id == id);
-    let sender = old.as_ref().map_or(Ok(None), Kept::sender)?;
-    let asked = now();
-    let client = client.proving(sender.clone());
-    let answer =
+    let sender = old.as_ref().map_or(Ok(None), StoredGrant::sender)?;
+    let requested_at = now();
+    let client = client.with_dpop(sender.clone());
+    let response =
         client.post(&format!("grants/{id}/renew"), &json!({})).map_err(|error| match CliError::from(error) {
             CliError::Refused(refusal) if refusal.is("GRANT_NOT_RENEWABLE") => {
-                let again = old.as_ref().and_then(|kept| Some(words::again(kept, &secret::read(&kept.uri)?)));
+                let again = old.as_ref().and_then(|kept| Some(display::again(kept, &secret::read(&kept.uri)?)));
                 let again = again.unwrap_or_else(|| "keyward grant create NAME".to_owned());
                 CliError::Absent(format!("the grant `{id}` cannot be renewed"), Some(format!("a new one: `{again}`")))
             }
             other => unknown(other, &id),
         })?;
-    let grant: Grant = answer.decode();
-    let kept = create::keep(&grant, client.base().as_str(), None, asked, sender.as_deref());
+    let grant: Grant = response.decode();
+    let kept = create::keep(&grant, client.base().as_str(), None, requested_at, sender.as_deref());
     handles.keep(session, kept.into_iter().collect())?;
-    create::show(session, &handles, answer.body, &[grant])
+    create::show(session, &handles, response.body, &[grant])
 }
 
 /// `grant revoke`.
@@ -168,7 +168,7 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     let selector = arguments.selector(&client)?;
     if let Some(grant) = &arguments.grant {
         let is_id = grant.starts_with(ID);
-        let ids = if is_id { vec![grant.clone()] } else { ours(&client, &arguments.parts.uri_at(&client, grant)?)? };
+        let ids = if is_id { vec![grant.clone()] } else { own_grant_ids(&client, &arguments.parts.uri_at(&client, grant)?)? };
         for id in &ids {
             let path = format!("grants/{id}");
             client.send(Method::Delete, &path, &[], None).map_err(|error| unknown(error.into(), id))?;
@@ -184,11 +184,11 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     if let Some(reason) = &arguments.reason {
         body["reason"] = reason.as_str().into();
     }
-    let answer = client.post("grants/revoke", &body)?;
+    let response = client.post("grants/revoke", &body)?;
     if arguments.all {
         forget(session, |kept| kept.address == client.base().as_str());
     }
-    done(session, answer.decode::<Revoked>().revoked)
+    done(session, response.decode::<Revoked>().revoked)
 }
 
 impl Revoke {
@@ -208,20 +208,20 @@ impl Revoke {
     }
 }
 
-impl Which {
+impl GrantRef {
     /// The grant ID; for a secret name, that of its newest grant.
     fn id(&self, session: &Session, client: &Client) -> Result<String, CliError> {
         if self.grant.starts_with(ID) {
             return Ok(self.grant.clone());
         }
         let uri = self.parts.uri_at(client, &self.grant)?;
-        let kept = Folder::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
+        let kept = GrantStore::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
         let text = uri.to_string();
-        let fits = |kept: &Kept| kept.address == client.base().as_str() && kept.uri == text;
+        let fits = |kept: &StoredGrant| kept.address == client.base().as_str() && kept.uri == text;
         if let Some(kept) = newest(kept, now(), fits) {
             return Ok(kept.grant_id);
         }
-        ours(client, &uri)?.pop().ok_or_else(|| {
+        own_grant_ids(client, &uri)?.pop().ok_or_else(|| {
             let hint = format!("get one: `keyward grant create {}`", secret::words(&uri));
             CliError::Absent(format!("there is no grant for `{}`", secret::name(&uri)), Some(hint))
         })
@@ -229,7 +229,7 @@ impl Which {
 }
 
 /// The IDs of the caller's grants for a secret that are neither revoked nor expired.
-fn ours(client: &Client, uri: &SecretUri) -> Result<Vec<String>, CliError> {
+fn own_grant_ids(client: &Client, uri: &SecretUri) -> Result<Vec<String>, CliError> {
     let text = uri.to_string();
     let grants = fetch(client, Some(&text), false)?;
     Ok(grants
@@ -246,8 +246,8 @@ fn active(grant: Grant) -> Option<String> {
 }
 
 /// Removes matching grants from the local file.
-fn forget(session: &Session, is_over: impl Fn(&Kept) -> bool) {
-    let Ok(folder) = Folder::of(&session.env) else { return };
+fn forget(session: &Session, is_over: impl Fn(&StoredGrant) -> bool) {
+    let Ok(folder) = GrantStore::of(&session.env) else { return };
     if folder.read().is_ok_and(|grants| grants.iter().any(&is_over)) {
         folder.change(now(), |grants| grants.retain(|kept| !is_over(kept))).ok();
     }

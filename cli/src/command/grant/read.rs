@@ -7,8 +7,8 @@ use keyward_model::{Secret, SecretUri, Timestamp};
 use keyward_sdk::{Fault, Refusal};
 use serde_json::{Value, json};
 
-use super::kept::{Folder, Kept, newest};
-use super::{Purpose, now, secret, words};
+use super::store::{GrantStore, StoredGrant, newest};
+use super::{Purpose, now, secret, display};
 use crate::command::Session;
 use crate::error::{CliError, lower, server_hints};
 use crate::input;
@@ -36,7 +36,7 @@ pub(crate) struct Read {
 struct Permit {
     handle: Secret<String>,
     /// The stored grant, if it was requested on this machine.
-    kept: Option<Kept>,
+    kept: Option<StoredGrant>,
 }
 
 /// Reads the secret, shows it, and says how many uses are left.
@@ -57,14 +57,14 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     if let Some(purpose) = &arguments.purpose.purpose {
         body["purpose"] = purpose.as_str().into();
     }
-    let sender = permit.kept.as_ref().map_or(Ok(None), Kept::sender)?;
-    let answer = client.proving(sender).using(&permit.handle)?.post("secrets/read", &body);
-    let answer = answer.map_err(CliError::from).and_then(|answer| match answer.decode::<GrantedRead>() {
-        read if read.data.is_some() => Ok((read, answer.body)),
+    let sender = permit.kept.as_ref().map_or(Ok(None), StoredGrant::sender)?;
+    let response = client.with_dpop(sender).with_grant(&permit.handle)?.post("secrets/read", &body);
+    let response = response.map_err(CliError::from).and_then(|response| match response.decode::<GrantedRead>() {
+        read if read.data.is_some() => Ok((read, response.body)),
         _ => Err(CliError::Unexpected("it has no value".into())),
     });
-    let (read, body) = match answer {
-        Ok(answer) => answer,
+    let (read, body) = match response {
+        Ok(response) => response,
         Err(error) => {
             remember(session, &permit, State::of(&error));
             return Err(explain(error, &uri, permit.kept.as_ref()));
@@ -77,7 +77,7 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     let ends = permit.kept.as_ref().map(|kept| kept.ends);
     let ends = ends.or_else(|| grant.expires_at.as_deref().and_then(Timestamp::parse_rfc3339)).unwrap_or_default();
     let seconds = u64::try_from(ends.0.saturating_sub(now().0)).unwrap_or_default() / 1_000_000_000;
-    session.output.hint(&words::remaining(left, grant.max_uses, seconds));
+    session.output.hint(&display::remaining(left, grant.max_uses, seconds));
     shown
 }
 
@@ -85,7 +85,7 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
 /// server is not queried, so that the use is the only request.
 fn as_granted(session: &Session, uri: SecretUri, name: &str) -> SecretUri {
     let below = |uri: &SecretUri| uri.base().split_once("://").map(|(_, below)| below.to_owned());
-    let grants = Folder::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
+    let grants = GrantStore::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
     let mut granted = grants.iter().rev().filter_map(|kept| secret::read(&kept.uri));
     let found = granted.find(|granted| !name.contains("://") && below(granted) == below(&uri));
     let text = uri.to_string();
@@ -95,18 +95,18 @@ fn as_granted(session: &Session, uri: SecretUri, name: &str) -> SecretUri {
 
 /// Finds the grant to use.
 fn permit(session: &mut Session, arguments: &Read, uri: &SecretUri, address: &str) -> Result<Permit, CliError> {
-    let grants = Folder::of(&session.env).and_then(|folder| folder.read());
+    let grants = GrantStore::of(&session.env).and_then(|folder| folder.read());
     if let Some(word) = &arguments.grant {
         let handle = if word == "-" { input::secret("grant's handle")?.to_string() } else { word.trim().to_owned() };
         if word != "-" {
-            session.exposed(&["-grant".to_owned()], "`-grant=-` reads it from standard input");
+            session.warn_exposed(&["-grant".to_owned()], "`-grant=-` reads it from standard input");
         }
         let kept = newest(grants.unwrap_or_default(), now(), |kept| *kept.handle.expose() == handle);
         return Ok(Permit { handle: Secret::new(handle), kept });
     }
     let (wanted, purpose) = (uri.to_string(), arguments.purpose.purpose.as_deref());
-    let is_read = |kept: &Kept| kept.address == address && kept.action == "read";
-    let is_for = |kept: &Kept| purpose.is_none() || purpose == kept.purpose.as_deref();
+    let is_read = |kept: &StoredGrant| kept.address == address && kept.action == "read";
+    let is_for = |kept: &StoredGrant| purpose.is_none() || purpose == kept.purpose.as_deref();
     let grants = grants?;
     if !grants.iter().any(|kept| is_read(kept) && is_for(kept) && kept.uri == wanted) {
         return Err(none(&grants, uri, purpose, is_read));
@@ -117,8 +117,8 @@ fn permit(session: &mut Session, arguments: &Read, uri: &SecretUri, address: &st
 }
 
 /// The error for a missing grant; mentions a near match.
-fn none(grants: &[Kept], uri: &SecretUri, purpose: Option<&str>, is_read: impl Fn(&Kept) -> bool) -> CliError {
-    let same_secret = |kept: &&Kept| secret::read(&kept.uri).is_some_and(|known| known.base() == uri.base());
+fn none(grants: &[StoredGrant], uri: &SecretUri, purpose: Option<&str>, is_read: impl Fn(&StoredGrant) -> bool) -> CliError {
+    let same_secret = |kept: &&StoredGrant| secret::read(&kept.uri).is_some_and(|known| known.base() == uri.base());
     let near = grants.iter().rev().find(|kept| is_read(kept) && same_secret(kept));
     let elsewhere = grants.iter().rev().find(|kept| kept.uri == uri.to_string());
     let mut hints = Vec::new();
@@ -138,10 +138,10 @@ fn none(grants: &[Kept], uri: &SecretUri, purpose: Option<&str>, is_read: impl F
     )
 }
 
-fn show(session: &mut Session, read: &GrantedRead, answer: &Value, uri: &SecretUri) -> Result<(), CliError> {
-    let data = &answer["data"];
+fn show(session: &mut Session, read: &GrantedRead, response: &Value, uri: &SecretUri) -> Result<(), CliError> {
+    let data = &response["data"];
     if let Some(field) = session.output.field().map(str::to_owned) {
-        if let Some(value) = data.get(&field).or_else(|| answer.get(&field)) {
+        if let Some(value) = data.get(&field).or_else(|| response.get(&field)) {
             return session.output.document(&json!({ field: value }));
         }
         let names: Vec<_> = data.as_object().into_iter().flatten().map(|(name, _)| printable(name)).collect();
@@ -149,7 +149,7 @@ fn show(session: &mut Session, read: &GrantedRead, answer: &Value, uri: &SecretU
         return Err(CliError::Usage(message));
     }
     if session.output.format() != Format::Table {
-        return session.output.document(answer);
+        return session.output.document(response);
     }
     session.output.document(data)?;
     let created = read.created.as_ref().map(|created| format!(", written {created}")).unwrap_or_default();
@@ -181,24 +181,24 @@ impl State {
 /// Updates the stored grant. Write errors are ignored, because the server's count is authoritative.
 fn remember(session: &Session, permit: &Permit, state: State) {
     let Some(id) = permit.kept.as_ref().map(|kept| &kept.grant_id).filter(|_| state != State::Unknown) else { return };
-    let change = |grants: &mut Vec<Kept>| match state {
+    let change = |grants: &mut Vec<StoredGrant>| match state {
         State::Left(left) => grants.iter_mut().filter(|kept| kept.grant_id == *id).for_each(|kept| kept.left = left),
         State::Over | State::Unknown => grants.retain(|kept| kept.grant_id != *id),
     };
-    Folder::of(&session.env).and_then(|folder| folder.change(now(), change)).ok();
+    GrantStore::of(&session.env).and_then(|folder| folder.change(now(), change)).ok();
 }
 
 /// Explains why the read failed, whether a use was consumed, and what to do next.
-fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
+fn explain(error: CliError, uri: &SecretUri, kept: Option<&StoredGrant>) -> CliError {
     let name = secret::name(uri);
     let again =
-        kept.map_or_else(|| format!("keyward grant create {}", secret::words(uri)), |kept| words::again(kept, uri));
+        kept.map_or_else(|| format!("keyward grant create {}", secret::words(uri)), |kept| display::again(kept, uri));
     let again = format!("a new one: `{again}`");
-    let told = |what: String, hint: String| CliError::Absent(format!("{what}; nothing was read"), Some(hint));
+    let failed = |what: String, hint: String| CliError::Absent(format!("{what}; nothing was read"), Some(hint));
     let lost = || {
         let left = kept.map(|kept| format!("how many uses are left: `keyward grant show {}`\n", kept.grant_id));
         let what = format!("the response was lost and may have consumed a use of the grant for `{name}`");
-        told(what, format!("{}to take another use, run the command again", left.unwrap_or_default()))
+        failed(what, format!("{}to take another use, run the command again", left.unwrap_or_default()))
     };
     let refusal = match error {
         CliError::Refused(refusal) => refusal,
@@ -209,7 +209,7 @@ fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
         }
         other => return other,
     };
-    let grant = |what: &str| told(format!("the grant for `{name}` {what}"), again.clone());
+    let grant = |what: &str| failed(format!("the grant for `{name}` {what}"), again.clone());
     match refusal.details.code.as_deref().unwrap_or_default() {
         "GRANT_EXHAUSTED" => {
             let count = kept.and_then(|kept| kept.max_uses).map(|max| format!(" ({max} of {max})")).unwrap_or_default();
@@ -220,7 +220,7 @@ fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
         "GRANT_NOT_FOUND" => grant("is not known to the server, or no longer"),
         "GRANT_SUBJECT_MISMATCH" => grant("belongs to another subject: log in as the subject that requested it"),
         "GRANT_MISMATCH" => grant("is for another secret, part of it, version or purpose"),
-        "GRANT_SUSPENDED" => told(
+        "GRANT_SUSPENDED" => failed(
             format!("the grant for `{name}` is suspended until the server can decide again"),
             "try again in a moment".into(),
         ),
@@ -234,7 +234,7 @@ fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
                 Some(path) => format!("the name is without `data/`: `{}/{path}`", uri.mount()),
                 None => format!("see what is there: `keyward kv metadata get {}`", quoted(&name)),
             };
-            told(format!("`{name}`: {what}"), hint)
+            failed(format!("`{name}`: {what}"), hint)
         }
         _ => CliError::Refused(refusal),
     }

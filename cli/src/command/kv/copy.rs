@@ -27,12 +27,12 @@ pub(crate) struct Copy {
     #[arg(long)]
     all_versions: bool,
     #[command(flatten)]
-    way: Way,
+    way: Transfer,
 }
 
 /// The source and destination.
 #[derive(Args, Debug)]
-pub(crate) struct Way {
+pub(crate) struct Transfer {
     /// All secrets below a folder or mount
     #[arg(long, short)]
     recursive: bool,
@@ -49,58 +49,58 @@ pub(crate) struct Way {
 pub(super) fn copy(session: &mut Session, arguments: &Copy) -> Result<(), CliError> {
     let all = arguments.all_versions;
     let more = json!({ "op": "copy", "all_versions": all, "custom_metadata": all });
-    go(session, &arguments.way, &Deed { operation: more, did: "copied", to_do: "copy" })
+    run(session, &arguments.way, &Operation { operation: more, did: "copied", to_do: "copy" })
 }
 
 /// `kv move`.
-pub(super) fn shift(session: &mut Session, arguments: &Way) -> Result<(), CliError> {
-    go(session, arguments, &Deed { operation: json!({ "op": "move" }), did: "moved", to_do: "move" })
+pub(super) fn move_secrets(session: &mut Session, arguments: &Transfer) -> Result<(), CliError> {
+    run(session, arguments, &Operation { operation: json!({ "op": "move" }), did: "moved", to_do: "move" })
 }
 
 /// The operation to apply to each secret, with its verbs for messages.
-struct Deed {
+struct Operation {
     operation: Value,
     did: &'static str,
     to_do: &'static str,
 }
 
-impl Deed {
-    fn of(&self, way: &Way, from: &str, to: &str) -> Value {
+impl Operation {
+    fn of(&self, transfer: &Transfer, from: &str, to: &str) -> Value {
         let mut operation = self.operation.clone();
         (operation["from"], operation["to"]) = (from.into(), to.into());
-        if way.overwrite {
+        if transfer.overwrite {
             operation["expected_version"] = Value::Null;
         }
         operation
     }
 }
 
-fn go(session: &mut Session, way: &Way, deed: &Deed) -> Result<(), CliError> {
+fn run(session: &mut Session, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {
     let client = session.client()?;
-    if way.recursive { folder(session, &client, way, deed) } else { one(session, &client, way, deed) }
+    if transfer.recursive { folder(session, &client, transfer, action) } else { one(session, &client, transfer, action) }
 }
 
-fn one(session: &mut Session, client: &Client, way: &Way, deed: &Deed) -> Result<(), CliError> {
+fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {
     let at = |name: &str| Parts::default().uri_at(client, name);
-    let (from, to) = (at(&way.from)?, at(&way.to)?);
-    let operation = deed.of(way, &from.to_string(), &to.to_string());
+    let (from, to) = (at(&transfer.from)?, at(&transfer.to)?);
+    let operation = action.of(transfer, &from.to_string(), &to.to_string());
     let answer = client.post("bulk", &json!({ "operations": [operation] }))?;
     let raw = answer.decode::<BulkResponse>().results.into_iter().next().unwrap_or_default();
     let result: &OperationResult = &decode(&raw);
-    let (from, to) = (trim(&way.from), trim(&way.to));
+    let (from, to) = (trim(&transfer.from), trim(&transfer.to));
     if !result.is_done() {
         let hint = match result.code.as_deref() {
-            Some("SECRET_NOT_FOUND") => Some(format!("for a folder: keyward kv {} -r {from} {to}", deed.to_do)),
+            Some("SECRET_NOT_FOUND") => Some(format!("for a folder: keyward kv {} -r {from} {to}", action.to_do)),
             Some("SECRET_VERSION_DELETED") => Some(format!("keyward kv undelete brings versions of {from} back")),
             _ => None,
         };
-        return Err(CliError::Absent(format!("{from} was not {}: {}", deed.did, why(result)), hint));
+        return Err(CliError::Absent(format!("{from} was not {}: {}", action.did, why(result)), hint));
     }
     let already = if result.unchanged { "; it was there already" } else { "" };
     if session.output.field().is_some() || session.output.format() != crate::output::Format::Table {
         return session.output.document(&raw);
     }
-    session.output.say(&format!("{} {from} to {to}{already}", deed.did))
+    session.output.say(&format!("{} {from} to {to}{already}", action.did))
 }
 
 /// Describes why an operation failed.
@@ -126,25 +126,25 @@ struct Report {
     failed: Vec<(String, OperationResult)>,
 }
 
-fn folder(session: &mut Session, client: &Client, way: &Way, deed: &Deed) -> Result<(), CliError> {
+fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {
     let at = |name: &str| secret::folder_or_one_at(client, &format!("{}/", name.trim_end_matches('/')));
-    let (from, to) = (at(&way.from)?, at(&way.to)?);
+    let (from, to) = (at(&transfer.from)?, at(&transfer.to)?);
     if to.starts_with(&from) {
-        return Err(CliError::Usage(format!("{} is in {}: choose another destination", way.to, way.from)));
+        return Err(CliError::Usage(format!("{} is in {}: choose another destination", transfer.to, transfer.from)));
     }
     let (mut report, mut after) = (Report::default(), None::<String>);
     loop {
-        let mut sought = json!({ "prefix": from, "limit": BATCH });
+        let mut query = json!({ "prefix": from, "limit": BATCH });
         if let Some(after) = after {
-            sought["after"] = after.into();
+            query["after"] = after.into();
         }
-        let page: SearchPage = client.post("secrets/search", &sought)?.decode();
+        let page: SearchPage = client.post("secrets/search", &query)?.decode();
         let (mut names, mut operations) = (Vec::new(), Vec::new());
         for found in page.secrets {
             let name = found.path;
             match found.uri.as_deref().and_then(|uri| Some((uri, uri.strip_prefix(&from)?))) {
                 Some((uri, rest)) => {
-                    operations.push(deed.of(way, uri, &format!("{to}{rest}")));
+                    operations.push(action.of(transfer, uri, &format!("{to}{rest}")));
                     names.push(name);
                 }
                 None => {
@@ -160,14 +160,14 @@ fn folder(session: &mut Session, client: &Client, way: &Way, deed: &Deed) -> Res
             names.into_iter().zip(results).for_each(|(name, result)| report.add(name, decode(&result)));
         }
         let total = report.total();
-        session.output.progress(&format!("{total} secrets, the last ones of {}", trim(&way.from)));
+        session.output.progress(&format!("{total} secrets, the last ones of {}", trim(&transfer.from)));
         after = page.next;
         if after.is_none() {
             break;
         }
     }
     session.output.progress("");
-    report.tell(session, way, deed)
+    report.print(session, transfer, action)
 }
 
 impl Report {
@@ -184,8 +184,8 @@ impl Report {
         self.done + self.unchanged + self.deleted + self.failed.len()
     }
 
-    fn tell(self, session: &mut Session, way: &Way, deed: &Deed) -> Result<(), CliError> {
-        let (from, to) = (trim(&way.from), trim(&way.to));
+    fn print(self, session: &mut Session, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {
+        let (from, to) = (trim(&transfer.from), trim(&transfer.to));
         if self.total() == 0 {
             return Err(CliError::Absent(format!("there are no secrets below `{from}/` that you may list"), None));
         }
@@ -195,8 +195,8 @@ impl Report {
             .map(|(name, result)| json!({ "path": name, "code": result.code, "reason": why(result) }))
             .collect();
         let document =
-            json!({ deed.did: self.done, "unchanged": self.unchanged, "deleted": self.deleted, "failed": failed });
-        let mut facts = vec![(deed.did, format!("{} from {from}/ to {to}/", self.done))];
+            json!({ action.did: self.done, "unchanged": self.unchanged, "deleted": self.deleted, "failed": failed });
+        let mut facts = vec![(action.did, format!("{} from {from}/ to {to}/", self.done))];
         if self.unchanged > 0 {
             facts.push(("unchanged", format!("{} that were there with the same value", self.unchanged)));
         }

@@ -27,29 +27,29 @@ pub(crate) struct Search {
 /// `kv search`.
 pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), CliError> {
     let client = session.client()?;
-    let mut sought = json!({});
+    let mut query = json!({});
     if let Some(word) = arguments.word.as_ref().filter(|word| !word.is_empty()) {
-        sought["name"] = word.as_str().into();
+        query["name"] = word.as_str().into();
     }
     if !arguments.label.is_empty() {
-        sought["label"] = Value::Object(input::labels(&arguments.label)?);
+        query["label"] = Value::Object(input::labels(&arguments.label)?);
     }
     if let Some(prefix) = &arguments.prefix {
-        sought["prefix"] = secret::folder_or_one_at(&client, &format!("{}/", prefix.trim_end_matches('/')))?.into();
+        query["prefix"] = secret::folder_or_one_at(&client, &format!("{}/", prefix.trim_end_matches('/')))?.into();
     }
-    if sought == json!({}) {
+    if query == json!({}) {
         return Err(CliError::Usage("specify a search: a word, a -label, or a mount after an empty word".into()));
     }
     let mut paths = Vec::new();
     loop {
-        let page: SearchPage = client.post("secrets/search", &sought)?.decode();
+        let page: SearchPage = client.post("secrets/search", &query)?.decode();
         paths.extend(page.secrets.into_iter().map(|found| found.path));
         for mount in &page.unavailable {
             session.output.hint(&format!("{} could not be searched: its store is not responding", printable(mount)));
         }
         session.output.progress(&format!("{} found", paths.len()));
         let Some(next) = page.next else { break };
-        sought["after"] = next.into();
+        query["after"] = next.into();
     }
     session.output.progress("");
     if paths.is_empty() {

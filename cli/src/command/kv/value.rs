@@ -52,7 +52,7 @@ pub(crate) struct Patch {
     cas: Option<u64>,
     /// `patch` merges on the server; `rw` reads, merges locally and writes [default: `patch`, falling back to `rw`]
     #[arg(long, value_enum)]
-    method: Option<How>,
+    method: Option<PatchMethod>,
     /// Key to remove; may be repeated
     #[arg(long, value_name = "MEMBER")]
     remove_data: Vec<String>,
@@ -62,7 +62,7 @@ pub(crate) struct Patch {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum How {
+enum PatchMethod {
     Patch,
     Rw,
 }
@@ -78,16 +78,16 @@ impl Get {
 /// `kv put`.
 pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError> {
     let given = input::members(&arguments.data)?;
-    session.exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
+    session.warn_exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
     let client = session.client()?;
     let mut place = arguments.name.locate(&client)?;
     if arguments.cas.is_some() {
         place = place.versioned()?;
     }
     let options = Some(WriteOptions { cas: arguments.cas });
-    let answer = kv::write(&client, place.engine, &place.value(), &SecretData::new(given.members), options)?;
+    let response = kv::write(&client, place.engine, &place.value(), &SecretData::new(given.members), options)?;
     empty(session, &given.empty);
-    written(session, &place, &answer.body)
+    written(session, &place, &response.body)
 }
 
 /// `kv get`.
@@ -102,10 +102,10 @@ pub(super) fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
         .collect();
-    let Some(answer) = client.get(&place.value(), &query)? else {
+    let Some(response) = client.get(&place.value(), &query)? else {
         return Err(place.absent(arguments.which().as_deref()).into());
     };
-    let body = answer.body;
+    let body = response.body;
     if session.output.wrapped(&body)? {
         return Ok(());
     }
@@ -129,14 +129,14 @@ pub(super) fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError
 /// `kv patch`.
 pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliError> {
     let given = input::members(&arguments.data)?;
-    session.exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
+    session.warn_exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
     let client = session.client()?;
     let place = arguments.name.locate(&client)?.versioned()?;
     let mut changes = given.members;
     changes.extend(arguments.remove_data.iter().map(|member| (member.clone(), Value::Null)));
     let body = match arguments.method {
-        Some(How::Rw) => read_then_write(&client, &place, changes, arguments.cas)?,
-        method => match merge_there(&client, &place, &changes, arguments.cas) {
+        Some(PatchMethod::Rw) => read_then_write(&client, &place, changes, arguments.cas)?,
+        method => match patch_on_server(&client, &place, &changes, arguments.cas) {
             Err(CliError::Refused(Refusal { status: 403 | 405, .. })) if method.is_none() => {
                 read_then_write(&client, &place, changes, arguments.cas)?
             }
@@ -154,7 +154,7 @@ fn empty(session: &mut Session, names: &[String]) {
     }
 }
 
-fn merge_there(
+fn patch_on_server(
     client: &Client,
     place: &SecretPath,
     changes: &Map<String, Value>,
@@ -162,7 +162,7 @@ fn merge_there(
 ) -> Result<Value, CliError> {
     let body = json!({"data": changes, "options": options(cas)});
     match client.send(Method::Patch, &place.value(), &[], Some(&body))? {
-        Some(answer) if answer.status < 300 => Ok(answer.body),
+        Some(response) if response.status < 300 => Ok(response.body),
         _ => Err(nothing_to_patch(place)),
     }
 }
@@ -178,7 +178,7 @@ fn read_then_write(
     let (Some(data), Some(version)) = (current.data, current.metadata.version) else {
         return Err(nothing_to_patch(place));
     };
-    let mut data = input::kept(data.expose().clone());
+    let mut data = input::redact_in_dry_run(data.expose().clone());
     for (name, value) in changes {
         if value.is_null() {
             data.remove(&name);

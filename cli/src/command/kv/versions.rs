@@ -24,7 +24,7 @@ pub(crate) struct Delete {
 
 /// Versions of one secret.
 #[derive(Args, Debug)]
-pub(crate) struct Several {
+pub(crate) struct VersionList {
     #[command(flatten)]
     name: Name,
     /// Comma-separated versions
@@ -58,13 +58,13 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), Cl
 }
 
 /// `kv undelete`.
-pub(super) fn undelete(session: &mut Session, arguments: &Several) -> Result<(), CliError> {
+pub(super) fn undelete(session: &mut Session, arguments: &VersionList) -> Result<(), CliError> {
     let client = session.client()?;
     post(session, &client, &arguments.name, &arguments.versions, "undelete", "undeleted")
 }
 
 /// `kv destroy`.
-pub(super) fn destroy(session: &mut Session, arguments: &Several) -> Result<(), CliError> {
+pub(super) fn destroy(session: &mut Session, arguments: &VersionList) -> Result<(), CliError> {
     let client = session.client()?;
     post(session, &client, &arguments.name, &arguments.versions, "destroy", "permanently destroyed")
 }
@@ -112,7 +112,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
         let undo = format!("first: `keyward kv undelete -versions={wanted} {}`", place.name());
         return Err(gone("is deleted", Some(undo)));
     };
-    let body = json!({"data": input::kept(data.expose().clone()), "options": {"cas": cas}});
+    let body = json!({"data": input::redact_in_dry_run(data.expose().clone()), "options": {"cas": cas}});
     let answer = client.put(&place.value(), &body)?;
     written(session, &place, &answer.body)
 }

@@ -49,8 +49,8 @@ pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) 
         option("callbackport", &listener.local_addr().map_err(failed)?.port().to_string())
     );
     let (flow, nonce) = (format!("auth/{}/oidc", attempt.mount), Id::random(&OsEntropy).to_uuid());
-    let asked = json!({ "role": option("role", ""), "redirect_uri": redirect_uri, "client_nonce": nonce });
-    let answer = client.plain().put(&format!("{flow}/auth_url"), &asked)?;
+    let auth_request = json!({ "role": option("role", ""), "redirect_uri": redirect_uri, "client_nonce": nonce });
+    let answer = client.plain().put(&format!("{flow}/auth_url"), &auth_request)?;
     let url = answer.data::<OidcAuthUrl>().and_then(|data| Url::parse(&data.auth_url?).ok());
     // The desktop would pass any other scheme to an arbitrary program.
     let url = url.filter(|url| matches!(url.scheme(), "https" | "http")).ok_or_else(|| {
@@ -63,13 +63,13 @@ pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) 
     }
     let state = query(&url).remove("state").unwrap_or_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-    let came = runtime.block_on(async { tokio::time::timeout(WAIT_MAX, redirect(listener, &state)).await });
-    let came = came.map_err(|_| CliError::Absent("the browser did not come back within 5 minutes".into(), None))?;
-    let came = came.map_err(failed)?;
-    let Some(code) = came.get("code") else {
-        let said = |name: &str| came.get(name).map(|text| printable(text));
-        let text = format!("the provider refused the login: {}", said("error").unwrap_or_default());
-        return Err(CliError::Absent(text, said("error_description")));
+    let callback = runtime.block_on(async { tokio::time::timeout(WAIT_MAX, redirect(listener, &state)).await });
+    let callback = callback.map_err(|_| CliError::Absent("the browser did not come back within 5 minutes".into(), None))?;
+    let callback = callback.map_err(failed)?;
+    let Some(code) = callback.get("code") else {
+        let parameter = |name: &str| callback.get(name).map(|text| printable(text));
+        let text = format!("the provider refused the login: {}", parameter("error").unwrap_or_default());
+        return Err(CliError::Absent(text, parameter("error_description")));
     };
     let answer =
         client.get(&format!("{flow}/callback"), &[("state", &state), ("code", code), ("client_nonce", &nonce)])?;

@@ -81,7 +81,7 @@ impl Method {
         let given = input::members(words)?;
         let mut members = given.members;
         let inner = text(&mut members, "mount")?;
-        let mount = auth::place(path.or(inner.as_deref()).unwrap_or(name))?.to_owned();
+        let mount = auth::mount_path(path.or(inner.as_deref()).unwrap_or(name))?.to_owned();
         if name == "kubernetes" && !members.contains_key("role") {
             return Err(CliError::Usage("`role` is missing: keyward login -method=kubernetes role=…".into()));
         }
@@ -91,9 +91,9 @@ impl Method {
         if takes.contains(&"jwt") {
             let in_view = given.exposed.iter().any(|name| name == "jwt");
             if in_view {
-                session.exposed(&["jwt".to_owned()], "give it as jwt=@FILE or jwt=-");
+                session.warn_exposed(&["jwt".to_owned()], "give it as jwt=@FILE or jwt=-");
             }
-            let is_sent = !session.global.only_shows();
+            let is_sent = !session.global.is_dry_run();
             let no_pod = |why| CliError::Local(format!("{why}; outside a pod, give the token as jwt=@FILE"));
             let token = match text(&mut members, "jwt")? {
                 Some(token) if in_view || is_sent => token,

@@ -56,7 +56,7 @@ const BY_PASSWORD: [&str; 3] = ["ldap", "okta", "radius"];
 const OTHERS: [&str; 5] = ["alicloud", "aws", "azure", "gcp", "github"];
 
 /// A nonexistent user name, used to probe whether the method is mounted.
-const NOBODY: &str = "nobody-at-all";
+const PROBE_USER: &str = "nobody-at-all";
 
 /// A login, ready to be sent.
 pub(super) struct Attempt {
@@ -98,7 +98,7 @@ fn named(name: &str) -> Option<&'static Method> {
 }
 
 /// Suggests the missing `-method` flag when the arguments name a method or its parameter.
-pub(super) fn meant(words: &[String]) -> Option<String> {
+pub(super) fn suggest_method(words: &[String]) -> Option<String> {
     if let Some(method) = issued::METHODS.iter().find(|method| words.iter().any(|word| word == method.name)) {
         return Some(format!("-method={}", method.name));
     }
@@ -127,7 +127,7 @@ pub(super) fn attempt(
     }
     let mut members = input::members(words)?.members;
     members.values_mut().for_each(without_line_end);
-    let mount = auth::place(path.unwrap_or(&name))?.to_owned();
+    let mount = auth::mount_path(path.unwrap_or(&name))?.to_owned();
     let path = format!("auth/{mount}/login");
     Ok(Attempt { method: name, mount, who: None, probe: path.clone(), path, body: Value::Object(members) })
 }
@@ -145,17 +145,17 @@ fn by_name(
     let mut members = given.members;
     // `vault` also accepts the path as a parameter.
     let inner = text(&mut members, "mount")?;
-    let mount = auth::place(path.or(inner.as_deref()).unwrap_or(&name))?.to_owned();
+    let mount = auth::mount_path(path.or(inner.as_deref()).unwrap_or(&name))?.to_owned();
     let caller = text(&mut members, who)?.map(|caller| pasted(&caller).to_owned()).unwrap_or_default();
     if caller.is_empty() {
         return Err(CliError::Usage(format!("`{who}` is missing: keyward login -method={name} {who}=…")));
     }
     let in_view = given.exposed.iter().any(|name| name == secret);
     if in_view {
-        session.exposed(&[secret.to_owned()], "omit it to be prompted");
+        session.warn_exposed(&[secret.to_owned()], "omit it to be prompted");
     }
     let key = match text(&mut members, secret)? {
-        Some(key) if in_view || !session.global.only_shows() => key,
+        Some(key) if in_view || !session.global.is_dry_run() => key,
         _ => input::hidden(secret)?.to_string(),
     };
     if name == method.name {
@@ -170,7 +170,7 @@ fn by_name(
             return Err(CliError::Usage(format!("nothing was given for the {secret}")));
         }
         members.insert(secret.into(), password.into());
-        (format!("{login}/{caller}"), format!("{login}/{NOBODY}"))
+        (format!("{login}/{caller}"), format!("{login}/{PROBE_USER}"))
     } else {
         members.insert(who.into(), caller.as_str().into());
         // A role may not require a secret ID.

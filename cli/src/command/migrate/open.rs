@@ -70,7 +70,7 @@ pub(crate) struct Open {
 /// # Errors
 /// The file or the keys are wrong, a request fails, an item changed on both sides, or the result differs from the plan.
 pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
-    if session.global.only_shows() {
+    if session.global.is_dry_run() {
         return Err(CliError::Usage("this command sends many requests; -dry-run shows what they would do".into()));
     }
     let client = session.client()?.plain();
@@ -104,7 +104,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     }
     session.output.check_field(&planned.document(&snapshot, false))?;
     let question = if is_new { "Initialise the server, and open it there? [y/N]" } else { "Open it here? [y/N]" };
-    if !open.yes && planned.changes_anything() && input::is_attended() && !input::says_yes(question)? {
+    if !open.yes && planned.changes_anything() && input::is_interactive() && !input::says_yes(question)? {
         return Err(CliError::Usage("nothing was changed".into()));
     }
 
@@ -142,7 +142,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
 
 /// Asks for another name, if a user is at the terminal.
 fn ask_name(conflict: &str) -> Result<String, CliError> {
-    if input::is_attended() { input::line(&format!("{conflict}\nanother name")) } else { Ok(String::new()) }
+    if input::is_interactive() { input::line(&format!("{conflict}\nanother name")) } else { Ok(String::new()) }
 }
 
 impl Reporter for Session {

@@ -68,7 +68,7 @@ pub(crate) fn inspect(session: &mut Session, arguments: &Inspect) -> Result<(), 
     let summary = check(&arguments.file)?;
     show(session, &arguments.file.to_string_lossy(), &summary)?;
     let Some(key_file) = &arguments.key_file else { return Ok(()) };
-    keys::ask(&summary.manifest, Some(key_file))?;
+    keys::read_keys(&summary.manifest, Some(key_file))?;
     session.output.say(&format!("\n{} opens it", key_file.display()))
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn download(client: &Client, out: &mut dyn Write) -> Result<Summary, 
         return Err(CliError::Local(format!("cannot write the backup: {error}")));
     }
     checked.map_err(|error| match error {
-        BackupError::Io(_) | BackupError::Cut(_) => {
+        BackupError::Io(_) | BackupError::Truncated(_) => {
             CliError::Server("the backup was interrupted; if the server cancelled it, its log says why".into())
         }
         error => CliError::Server(error.to_string()),
@@ -136,7 +136,7 @@ pub(crate) fn show(session: &mut Session, name: &str, summary: &Summary) -> Resu
         ("Cluster ID", format!("{}, at entry {}", manifest.cluster.to_uuid(), manifest.index)),
         ("Secrets", format!("{secrets} with {versions} versions, {entries} unversioned entries")),
         ("Access", format!("{mounts} mounts, {policies} policies, {tokens} tokens")),
-        ("Opened By", manifest.opened_by()),
+        ("Opened By", manifest.required_keys()),
     ];
     session.output.facts(&document(name, summary), &facts)
 }
@@ -152,7 +152,7 @@ pub(crate) fn document(name: &str, Summary { manifest, totals, bytes }: &Summary
         "cluster_id": manifest.cluster.to_uuid(),
         "index": manifest.index,
         "totals": totals,
-        "opened_by": manifest.opened_by(),
+        "opened_by": manifest.required_keys(),
     })
 }
 

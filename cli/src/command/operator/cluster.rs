@@ -56,20 +56,20 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
             body.insert(name.into(), value.as_str().into());
         }
     }
-    let answer = session.client()?.post("sys/cluster/join-token", &Value::Object(body))?;
-    if session.output.wrapped(&answer.body)? {
+    let response = session.client()?.post("sys/cluster/join-token", &Value::Object(body))?;
+    if session.output.wrapped(&response.body)? {
         return Ok(());
     }
-    session.output.warnings(&answer.body);
-    let (token, data) = super::split_data::<api::JoinToken>(answer);
+    session.output.warnings(&response.body);
+    let (token, data) = super::split_data::<api::JoinToken>(response);
     if session.output.format() != Format::Table || session.output.field().is_some() {
         return session.output.document(&data);
     }
     session.output.text(&format!("{}\n", cell_of(&token.join_token)))?;
-    let whom = token.name.as_ref().map_or_else(|| "one node".to_owned(), |name| format!("the node `{name}`"));
+    let admitted = token.name.as_ref().map_or_else(|| "one node".to_owned(), |name| format!("the node `{name}`"));
     let name = token.name.as_ref().map(|name| format!("--name {name} ")).unwrap_or_default();
     session.output.hint(&format!(
-        "\nIt admits {whom}, once, until {}. On the new machine, with an empty data directory:\n\
+        "\nIt admits {admitted}, once, until {}. On the new machine, with an empty data directory:\n\
          \x20 keyward server --join - {name}--listen HOST:8200      # asks for the token\n\
          HOST is that machine's own address, where the other nodes reach it.\n\
          Anyone with this token can join the cluster: treat it like a password.",
@@ -87,8 +87,8 @@ pub(crate) fn members(session: &mut Session) -> Result<(), CliError> {
         return Err(CliError::Absent("this server does not report cluster members".into(), None));
     };
     session.output.rows(&document, HEADERS, &rows(&data))?;
-    remark(session, &data);
-    formats::remark(&mut session.output, &data);
+    warn_of_problems(session, &data);
+    formats::hint_at_upgrade(&mut session.output, &data);
     if let Some(phase) = data.authority_rotation.as_deref().filter(|phase| *phase != "settled") {
         session.output.hint(&format!("the node CA is being rotated: {phase}"));
     }
@@ -96,7 +96,7 @@ pub(crate) fn members(session: &mut Session) -> Result<(), CliError> {
 }
 
 /// Warns if there is no leader or a member cannot become leader.
-pub(crate) fn remark(session: &mut Session, data: &Members) {
+pub(crate) fn warn_of_problems(session: &mut Session, data: &Members) {
     if data.leader.is_none() {
         session.output.hint("no node leads: writes fail, and the members' lag is unknown");
     }

@@ -30,7 +30,7 @@ pub(crate) struct Formats {
 pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliError> {
     let client = session.client()?.plain();
     if arguments.upgrade {
-        let asks = !arguments.yes && !session.global.only_shows() && input::is_attended();
+        let asks = !arguments.yes && !session.global.is_dry_run() && input::is_interactive();
         let question = "no node can go back to an older release afterwards. To continue, type `upgrade`";
         if asks && !input::agreed(question, "upgrade")? {
             return Err(CliError::Usage("nothing was changed; --yes switches without asking".into()));
@@ -57,12 +57,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliE
         session.output.text(&format!("Format {} of the data is in use.\n\n", cell_of(&formats.in_use)))?;
     }
     session.output.rows(&document, &["Name", "Version", "Knows Format"], &rows)?;
-    remark(&mut session.output, &data);
+    hint_at_upgrade(&mut session.output, &data);
     Ok(())
 }
 
 /// Prints a hint if every member supports a newer format than the one in use.
-pub(crate) fn remark(output: &mut Output, data: &Members) {
+pub(crate) fn hint_at_upgrade(output: &mut Output, data: &Members) {
     if let Some(formats) = &data.formats
         && let (Some(in_use), Some(known)) = (formats.in_use, formats.known_by_all)
         && in_use < known

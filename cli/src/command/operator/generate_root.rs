@@ -70,7 +70,7 @@ pub(crate) struct GenerateRoot {
 
 impl GenerateRoot {
     /// Adds the chosen seal to the request that begins a generation.
-    fn naming_seal(&self, mut body: Value) -> Value {
+    fn add_seal(&self, mut body: Value) -> Value {
         if let Some(seal) = self.with {
             body["with"] = seal.name().into();
         }
@@ -89,7 +89,7 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
             input::secret("encoded token")?
         } else {
             // Only the two together are sensitive.
-            session.exposed(&["the encoded token".to_owned(), "its one-time password".to_owned()], "give -decode=-");
+            session.warn_exposed(&["the encoded token".to_owned(), "its one-time password".to_owned()], "give -decode=-");
             Zeroizing::new(encoded.clone())
         };
         let token = decode(&encoded, arguments.otp.as_deref().unwrap_or_default())?;
@@ -113,8 +113,8 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
     }
     if arguments.init {
         let body = arguments.otp.as_ref().map_or_else(|| json!({}), |otp| json!({ "otp": otp }));
-        let begun = client.put(ATTEMPT, &arguments.naming_seal(body))?;
-        show(session, &begun)?;
+        let attempt = client.put(ATTEMPT, &arguments.add_seal(body))?;
+        show(session, &attempt)?;
         session.output.hint(
             "\nEach holder gives a share: keyward operator generate-root -nonce=NONCE -\n\
              The last one is shown the encoded token; decode it with: keyward operator generate-root -decode=- -otp=OTP",
@@ -125,7 +125,7 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
         let share = match arguments.share.as_deref() {
             None | Some("-") => input::secret("share")?,
             Some(share) => {
-                session.exposed(&["the share".to_owned()], "give `-` in its place");
+                session.warn_exposed(&["the share".to_owned()], "give `-` in its place");
                 Zeroizing::new(share.trim().to_owned())
             }
         };
@@ -134,7 +134,7 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
     if arguments.share.is_some() {
         return Err(CliError::Usage("a share needs the -nonce of its generation; -status shows it".into()));
     }
-    guide(session, &client, arguments)
+    run_all_steps(session, &client, arguments)
 }
 
 fn status(client: &Client) -> Result<Response, CliError> {
@@ -143,7 +143,7 @@ fn status(client: &Client) -> Result<Response, CliError> {
 }
 
 /// Runs all steps at one terminal.
-fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Result<(), CliError> {
+fn run_all_steps(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Result<(), CliError> {
     let status: RootGeneration = status(client)?.decode();
     let what = arguments.with.map(Seal::key).or(status.keyward_key.as_deref()).unwrap_or("share").to_owned();
     if status.started == Some(true) {
@@ -170,9 +170,9 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
         Some(input::document("-")?)
     };
     let mut lines = given.as_deref().map(|text| text.lines().filter(|line| !line.trim().is_empty()));
-    let begun: RootGeneration = client.put(ATTEMPT, &arguments.naming_seal(json!({})))?.decode();
-    let otp = Secret::new(cell_of(&begun.otp));
-    let required = begun.required.unwrap_or(1);
+    let attempt: RootGeneration = client.put(ATTEMPT, &arguments.add_seal(json!({})))?.decode();
+    let otp = Secret::new(cell_of(&attempt.otp));
+    let required = attempt.required.unwrap_or(1);
     let mut progress = 0;
     loop {
         let key = match &mut lines {
@@ -181,10 +181,10 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
                 CliError::Usage(format!("not enough keys: expected {what}, {required} of them, one per line"))
             }),
         };
-        let given = key.and_then(|key| Ok(client.put(UPDATE, &json!({"key": key.as_str(), "nonce": begun.nonce}))?));
+        let given = key.and_then(|key| Ok(client.put(UPDATE, &json!({"key": key.as_str(), "nonce": attempt.nonce}))?));
         match given.map(|response| response.decode::<RootGeneration>()) {
-            Ok(answer) if answer.complete == Some(true) => {
-                let token = decode(&cell_of(&answer.encoded_token), otp.expose())?;
+            Ok(status_now) if status_now.complete == Some(true) => {
+                let token = decode(&cell_of(&status_now.encoded_token), otp.expose())?;
                 show_token(session, &token)?;
                 session.output.hint(
                     "\nThis token has full access, never expires, and is not shown again.\n\
@@ -192,7 +192,7 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
                 );
                 return Ok(());
             }
-            Ok(answer) => progress = answer.progress.unwrap_or(progress),
+            Ok(status_now) => progress = status_now.progress.unwrap_or(progress),
             // The server cannot tell which of several shares was wrong.
             Err(CliError::Refused(refusal)) if at_terminal && lines.is_none() && refusal.status == 400 => {
                 session.output.hint(CliError::Refused(refusal).explain().trim_end());

@@ -62,8 +62,8 @@ fn status(session: &mut Session) -> Result<(), CliError> {
 /// The keys of a server that was just initialised.
 pub(crate) struct NewKeys {
     client: Client,
-    asked: InitRequest,
-    made: InitKeys,
+    request: InitRequest,
+    keys_created: InitKeys,
 }
 
 impl NewKeys {
@@ -78,12 +78,12 @@ impl NewKeys {
         let made: InitKeys = response.decode();
         let lost = |error| not_shown(&asked, error);
         if session.output.format() == Format::Table {
-            session.output.text(&format!("{}\n", shown(&made))).map_err(lost)?;
+            session.output.text(&format!("{}\n", format_keys(&made))).map_err(lost)?;
             session.output.hint("Store these keys: they are not shown again.");
         } else {
             session.output.begin_document("init", &response.body).map_err(lost)?;
         }
-        Ok(Self { client, asked, made })
+        Ok(Self { client, request: asked, keys_created: made })
     }
 
     /// Unseals the server and returns the root token.
@@ -91,7 +91,7 @@ impl NewKeys {
     /// # Errors
     /// A request fails.
     pub(crate) fn unseal(&self) -> Result<Secret<String>, CliError> {
-        let Self { client, asked, made } = self;
+        let Self { client, request: asked, keys_created: made } = self;
         let mut keys = made.keys_base64.iter().chain(&asked.passphrase);
         while super::seal_status(client)?.sealed == Some(true)
             && let Some(key) = keys.next()
@@ -123,7 +123,7 @@ fn make_keys(client: &Client, arguments: &Init) -> Result<(InitRequest, Response
 }
 
 /// Formats the shares and the root token as text.
-fn shown(keys: &InitKeys) -> String {
+fn format_keys(keys: &InitKeys) -> String {
     let mut text = String::new();
     for (list, label) in [(&keys.keys_base64, "Unseal Key"), (&keys.recovery_keys_base64, "Recovery Key")] {
         for (index, share) in list.iter().enumerate() {
@@ -136,15 +136,15 @@ fn shown(keys: &InitKeys) -> String {
 fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
     let mut like =
         json!({ "root_token": "", "keys": [], "keys_base64": [], "recovery_keys": [], "recovery_keys_base64": [] });
-    add_names_of_vault(&mut like, &InitKeys::default(), &InitRequest::default());
+    add_vault_fields(&mut like, &InitKeys::default(), &InitRequest::default());
     session.output.check_field(&like)?;
     let (asked, mut answer) = make_keys(&session.client_with(None)?, arguments)?;
     let keys: InitKeys = answer.decode();
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        add_names_of_vault(&mut answer.body, &keys, &asked);
+        add_vault_fields(&mut answer.body, &keys, &asked);
         return session.output.document(&answer.body).map_err(|error| not_shown(&asked, error));
     }
-    session.output.text(&shown(&keys)).map_err(|error| not_shown(&asked, error))?;
+    session.output.text(&format_keys(&keys)).map_err(|error| not_shown(&asked, error))?;
     if keys.keys_base64.is_empty() {
         session.output.hint("\nThe root token is not shown again. Next: keyward login");
     } else {
@@ -168,12 +168,12 @@ fn not_shown(asked: &InitRequest, error: CliError) -> CliError {
         CliError::Output(error) => error.kind().to_string(),
         other => other.explain().trim_start_matches("error: ").trim_end().to_owned(),
     };
-    let way_out = match asked.secret_shares {
+    let remedy = match asked.secret_shares {
         Some(_) => "it cannot be unsealed; it holds no data yet: stop it, empty its data directory, and begin again",
         None => "its key file or passphrase gives another root token: `keyward operator generate-root`",
     };
     CliError::Server(format!(
-        "the server is initialised, but its keys and its root token could not be written: {why}\n{way_out}"
+        "the server is initialised, but its keys and its root token could not be written: {why}\n{remedy}"
     ))
 }
 
@@ -196,7 +196,7 @@ impl Init {
 }
 
 /// Adds the fields of `vault operator init -format=json`, for scripts that read them.
-fn add_names_of_vault(answer: &mut Value, keys: &InitKeys, asked: &InitRequest) {
+fn add_vault_fields(answer: &mut Value, keys: &InitKeys, asked: &InitRequest) {
     let added = json!({
         "unseal_keys_b64": keys.keys_base64,
         "unseal_keys_hex": keys.keys,

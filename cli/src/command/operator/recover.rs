@@ -11,7 +11,7 @@ use keyward_api::status::LeaderStatus;
 use keyward_model::{OsEntropy, SystemClock, Timestamp};
 use keyward_sdk::{Client, Error, Fault, Setting, Target, Trust};
 use keyward_server::boot::BootError;
-use keyward_server::boot::recovery::{Other, Role, Stopped};
+use keyward_server::boot::recovery::{OtherMember, Role, StoppedNode};
 use reqwest::Url;
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ use crate::error::CliError;
 use crate::input;
 
 /// The timeout for probing another node's API or node port.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `operator recover`. The node's server must be stopped.
 #[derive(Args, Debug)]
@@ -47,13 +47,13 @@ pub(crate) struct Recover {
 
 /// The result of probing another member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Seen {
+enum ProbeResult {
     /// Nothing listens at its addresses.
-    Silent,
+    Down,
     /// Its address is unknown or cannot be probed from here, so it may be running.
-    Unasked,
+    Unknown,
     /// It is running, but reports no leader.
-    Answers,
+    Running,
     /// It is the leader or follows one.
     HasLeader,
 }
@@ -65,12 +65,12 @@ enum Seen {
 pub(crate) fn run(session: &mut Session, arguments: &Recover) -> Result<(), CliError> {
     let failed = |error: BootError| CliError::Server(error.to_string());
     let config = server::configuration(arguments.config.as_deref(), arguments.data.clone())?;
-    let stopped = Stopped::open(&config, Arc::new(OsEntropy)).map_err(failed)?;
-    let others: Vec<(Other, Seen)> = stopped
+    let stopped = StoppedNode::open(&config, Arc::new(OsEntropy)).map_err(failed)?;
+    let others: Vec<(OtherMember, ProbeResult)> = stopped
         .others()
         .into_iter()
         .map(|other| {
-            let seen = ask(other.row.as_ref().map(|row| row.api_address.as_str()), other.address.as_deref());
+            let seen = probe(other.row.as_ref().map(|row| row.api_address.as_str()), other.address.as_deref());
             (other, seen)
         })
         .collect();
@@ -103,11 +103,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Recover) -> Result<(), CliE
 
 /// Asks a member's API for the leader, and probes its node port if the API does not respond. The peer is not
 /// authenticated: its response can only prevent a recovery.
-fn ask(api: Option<&str>, node: Option<&str>) -> Seen {
-    let Some(node) = node else { return Seen::Unasked };
-    match api.map_or(Seen::Unasked, |api| ask_api(reached_at(api, node))) {
-        Seen::Silent | Seen::Unasked => knock(node),
-        said => said,
+fn probe(api: Option<&str>, node: Option<&str>) -> ProbeResult {
+    let Some(node) = node else { return ProbeResult::Unknown };
+    match api.map_or(ProbeResult::Unknown, |api| probe_api(reached_at(api, node))) {
+        ProbeResult::Down | ProbeResult::Unknown => probe_port(node),
+        result => result,
     }
 }
 
@@ -126,38 +126,38 @@ fn reached_at(api: &str, node: &str) -> String {
     url.into()
 }
 
-fn ask_api(address: String) -> Seen {
+fn probe_api(address: String) -> ProbeResult {
     let client = Client::new(Target {
         address: Setting { value: address, origin: "the state of this node".into() },
-        trust: Trust::Anyone,
+        trust: Trust::SkipVerify,
         identity: None,
         token: None,
         namespace: None,
         wrap_ttl: None,
-        timeout: PATIENCE,
+        timeout: PROBE_TIMEOUT,
     });
     match client.and_then(|client| client.get("sys/leader", &[])) {
-        Ok(Some(answer)) if answer.decode::<LeaderStatus>().has_leader() => Seen::HasLeader,
+        Ok(Some(response)) if response.decode::<LeaderStatus>().has_leader() => ProbeResult::HasLeader,
         Err(Error::Unreachable(why)) => match why.fault {
-            Fault::ConnectionRefused | Fault::Timeout | Fault::NoRoute => Seen::Silent,
-            Fault::UnknownHost => Seen::Unasked,
-            _ => Seen::Answers,
+            Fault::ConnectionRefused | Fault::Timeout | Fault::NoRoute => ProbeResult::Down,
+            Fault::UnknownHost => ProbeResult::Unknown,
+            _ => ProbeResult::Running,
         },
-        Err(Error::Invalid(_) | Error::Local(_)) => Seen::Unasked,
+        Err(Error::Invalid(_) | Error::Local(_)) => ProbeResult::Unknown,
         // Any response, even an invalid one, shows that the member is running.
-        Ok(_) | Err(_) => Seen::Answers,
+        Ok(_) | Err(_) => ProbeResult::Running,
     }
 }
 
 /// Checks whether a node port accepts connections.
-fn knock(address: &str) -> Seen {
-    let Ok(found) = address.to_socket_addrs() else { return Seen::Unasked };
-    let mut seen = Seen::Unasked;
+fn probe_port(address: &str) -> ProbeResult {
+    let Ok(found) = address.to_socket_addrs() else { return ProbeResult::Unknown };
+    let mut seen = ProbeResult::Unknown;
     for address in found {
-        match TcpStream::connect_timeout(&address, PATIENCE).map_err(|error| error.kind()) {
-            Ok(_) => return Seen::Answers,
+        match TcpStream::connect_timeout(&address, PROBE_TIMEOUT).map_err(|error| error.kind()) {
+            Ok(_) => return ProbeResult::Running,
             Err(io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable) => {
-                seen = Seen::Silent;
+                seen = ProbeResult::Down;
             }
             Err(_) => {}
         }
@@ -166,16 +166,16 @@ fn knock(address: &str) -> Seen {
 }
 
 /// The reason not to recover, if there is one.
-fn objection(stopped: &Stopped, others: &[(Other, Seen)]) -> Option<String> {
-    let name = |other: &Other| other.row.as_ref().map_or_else(|| number(other), |row| row.name.clone());
-    if let Some((other, _)) = others.iter().find(|(_, seen)| *seen == Seen::HasLeader) {
+fn objection(stopped: &StoppedNode, others: &[(OtherMember, ProbeResult)]) -> Option<String> {
+    let name = |other: &OtherMember| other.row.as_ref().map_or_else(|| number(other), |row| row.name.clone());
+    if let Some((other, _)) = others.iter().find(|(_, seen)| *seen == ProbeResult::HasLeader) {
         return Some(format!(
             "{} answers and has a leader: the cluster is working; just start this node or let it rejoin",
             name(other)
         ));
     }
     let is_voter = |role: Option<Role>| role == Some(Role::Voter);
-    let answering = others.iter().filter(|(other, seen)| *seen == Seen::Answers && is_voter(other.role));
+    let answering = others.iter().filter(|(other, seen)| *seen == ProbeResult::Running && is_voter(other.role));
     let able = answering.count() + usize::from(is_voter(stopped.role()));
     if able > stopped.voters() / 2 {
         return Some(format!(
@@ -183,7 +183,7 @@ fn objection(stopped: &Stopped, others: &[(Other, Seen)]) -> Option<String> {
             stopped.voters()
         ));
     }
-    others.iter().find(|(_, seen)| *seen == Seen::Unasked).map(|(other, _)| {
+    others.iter().find(|(_, seen)| *seen == ProbeResult::Unknown).map(|(other, _)| {
         format!(
             "{} could not be asked at {} and may well run: find out whether it does",
             name(other),
@@ -192,15 +192,15 @@ fn objection(stopped: &Stopped, others: &[(Other, Seen)]) -> Option<String> {
     })
 }
 
-fn show(session: &mut Session, stopped: &Stopped, others: &[(Other, Seen)]) -> Result<(), CliError> {
+fn show(session: &mut Session, stopped: &StoppedNode, others: &[(OtherMember, ProbeResult)]) -> Result<(), CliError> {
     let remains = stopped.remains();
     let shown = |value: Option<u64>| value.map_or_else(|| "none".to_owned(), |value| value.to_string());
     let (index, term) = (remains.last.map(|last| last.index), remains.last.map(|last| last.term));
     let seen = |seen| match seen {
-        Seen::Silent => "does not answer",
-        Seen::Unasked => "could not be asked",
-        Seen::Answers => "answers, and knows no leader",
-        Seen::HasLeader => "answers, and has a leader",
+        ProbeResult::Down => "does not answer",
+        ProbeResult::Unknown => "could not be asked",
+        ProbeResult::Running => "answers, and knows no leader",
+        ProbeResult::HasLeader => "answers, and has a leader",
     };
     let left_out: Vec<Value> = others
         .iter()
@@ -249,7 +249,7 @@ fn show(session: &mut Session, stopped: &Stopped, others: &[(Other, Seen)]) -> R
     Ok(())
 }
 
-fn number(other: &Other) -> String {
+fn number(other: &OtherMember) -> String {
     format!("{:016x}", other.number)
 }
 
@@ -275,28 +275,28 @@ mod tests {
 
     #[test]
     fn open_node_port_counts_as_running() {
-        let ((listener, node), (gone, nobody)) = (port(), port());
+        let ((listener, node), (gone, closed)) = (port(), port());
         drop(gone);
-        let api = format!("http://{nobody}");
-        assert_eq!(ask(Some(&api), Some(&node)), Seen::Answers, "its API listens elsewhere");
-        assert_eq!(ask(None, Some(&node)), Seen::Answers, "it has no row yet");
+        let api = format!("http://{closed}");
+        assert_eq!(probe(Some(&api), Some(&node)), ProbeResult::Running, "its API listens elsewhere");
+        assert_eq!(probe(None, Some(&node)), ProbeResult::Running, "it has no row yet");
         drop(listener);
-        assert_eq!(ask(Some(&api), Some(&node)), Seen::Silent);
-        assert_eq!(ask(Some("http://[::1"), Some(&node)), Seen::Silent, "its node port is closed");
-        assert_eq!(ask(Some(&api), None), Seen::Unasked);
-        assert_eq!(ask(Some(&api), Some("no-such-host.invalid:8201")), Seen::Unasked);
+        assert_eq!(probe(Some(&api), Some(&node)), ProbeResult::Down);
+        assert_eq!(probe(Some("http://[::1"), Some(&node)), ProbeResult::Down, "its node port is closed");
+        assert_eq!(probe(Some(&api), None), ProbeResult::Unknown);
+        assert_eq!(probe(Some(&api), Some("no-such-host.invalid:8201")), ProbeResult::Unknown);
     }
 
     #[test]
     fn invalid_api_response_counts_as_running() {
-        let ((listener, address), (gone, nobody)) = (port(), port());
+        let ((listener, address), (gone, closed)) = (port(), port());
         drop(gone);
         let speaking = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             assert!(io::Read::read(&mut stream, &mut [0; 1024]).unwrap() > 0);
             io::Write::write_all(&mut stream, b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhm").unwrap();
         });
-        assert_eq!(ask(Some(&format!("http://{address}")), Some(&nobody)), Seen::Answers);
+        assert_eq!(probe(Some(&format!("http://{address}")), Some(&closed)), ProbeResult::Running);
         speaking.join().unwrap();
     }
 

@@ -77,7 +77,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
                 .output
                 .hint(&format!("Using the key file {path}. To try other keys: -key-file=FILE, or -key-file=-"));
         }
-        let keys = keys::ask(&manifest, arguments.key_file.as_deref().or(own_key.as_deref()));
+        let keys = keys::read_keys(&manifest, arguments.key_file.as_deref().or(own_key.as_deref()));
         began += asked.elapsed();
         format::rehearse(file, folder.path(), &manifest.root_key(&keys?).map_err(failed)?).map_err(failed)
     });

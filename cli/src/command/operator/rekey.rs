@@ -151,10 +151,10 @@ impl NewKeys {
 
     fn passphrase(&self) -> Result<Zeroizing<String>, CliError> {
         const NAME: &str = "new passphrase";
-        match (input::stand_in(NAME), &self.new_passphrase_file) {
+        match (input::placeholder(NAME), &self.new_passphrase_file) {
             (Some(name), _) => Ok(name),
             (None, Some(file)) => Ok(Zeroizing::new(input::document(file)?.trim().to_owned())),
-            (None, None) if input::is_attended() => input::new_secret(NAME),
+            (None, None) if input::is_interactive() => input::new_secret(NAME),
             (None, None) => Err(CliError::Usage("without a terminal, give -new-passphrase-file=FILE".into())),
         }
     }

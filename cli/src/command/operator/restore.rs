@@ -67,7 +67,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     let began = Instant::now();
     let fetched = arguments.settings.fetch(&session.client_with(None)?.plain(), &arguments.file)?;
     let file = fetched.path.as_path();
-    let summary = introduce(session, &fetched.name, file)?;
+    let summary = verify_and_show(session, &fetched.name, file)?;
     if let Some(path) = &arguments.path {
         return secrets::run(session, arguments, file, &summary.manifest, path);
     }
@@ -76,8 +76,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     let (keys, source): (Vec<SecretBytes>, String) = match arguments.key_file.as_deref() {
         None if has_key => (Vec::new(), "The node's own key file opens it.".into()),
         None if arguments.unseal_later => (Vec::new(), "No key is available: the node will be sealed.".into()),
-        None => (keys::ask(&summary.manifest, None)?, "The given key opens it.".into()),
-        Some(key_file) => (keys::ask(&summary.manifest, Some(key_file))?, format!("{} opens it.", key_file.display())),
+        None => (keys::read_keys(&summary.manifest, None)?, "The given key opens it.".into()),
+        Some(key_file) => (keys::read_keys(&summary.manifest, Some(key_file))?, format!("{} opens it.", key_file.display())),
     };
     session.output.say(&source)?;
     let mut document = backup::document(&fetched.name, &summary);
@@ -110,9 +110,9 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
             "this node is not initialised, and need not be: use `keyward operator restore`".into(),
         ));
     }
-    introduce(session, &arguments.file.to_string_lossy(), &arguments.file)?;
+    verify_and_show(session, &arguments.file.to_string_lossy(), &arguments.file)?;
     client.upload(&format!("{SNAPSHOT}{}", if arguments.force { "-force" } else { "" }), &[], &arguments.file, &[])?;
-    let status = client.get("sys/seal-status", &[])?.map_or(Value::Null, |answer| answer.body);
+    let status = client.get("sys/seal-status", &[])?.map_or(Value::Null, |response| response.body);
     conclude(session, &status, &report(&keyward_api::decode(&status), false, began))
 }
 
@@ -127,14 +127,14 @@ pub(crate) fn resume(session: &mut Session) -> Result<(), CliError> {
 }
 
 /// Verifies the backup and, in table format, prints its summary.
-fn introduce(session: &mut Session, name: &str, file: &Path) -> Result<Summary, CliError> {
+fn verify_and_show(session: &mut Session, name: &str, file: &Path) -> Result<Summary, CliError> {
     if name == "-" || file.metadata().is_ok_and(|found| !found.is_file()) {
         return Err(CliError::Usage(format!(
             "`{name}` is not a regular file; a backup is checked first and then read again"
         )));
     }
     let summary = backup::check(file)?;
-    if is_for_people(session) {
+    if is_table(session) {
         backup::show(session, name, &summary)?;
         session.output.text("\n")?;
     }
@@ -169,9 +169,9 @@ fn report(done: &Restored, revoked: bool, began: Instant) -> String {
 }
 
 fn conclude(session: &mut Session, document: &Value, text: &str) -> Result<(), CliError> {
-    if is_for_people(session) { session.output.say(text) } else { session.output.document(document) }
+    if is_table(session) { session.output.say(text) } else { session.output.document(document) }
 }
 
-fn is_for_people(session: &Session) -> bool {
+fn is_table(session: &Session) -> bool {
     session.output.format() == Format::Table && session.output.field().is_none()
 }

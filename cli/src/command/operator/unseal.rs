@@ -42,7 +42,7 @@ pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), Cl
         _ if arguments.reset => json!({"reset": true}),
         Some("-") => json!({"key": input::secret(PROMPT)?.as_str()}),
         Some(share) => {
-            session.exposed(&["the key share".to_owned()], "leave it out and it is asked for");
+            session.warn_exposed(&["the key share".to_owned()], "leave it out and it is asked for");
             json!({"key": share.trim()})
         }
         None if arguments.with == Some(Seal::KeyFile) => json!({"key": key_file(session, &client, None)?.as_str()}),
@@ -52,8 +52,8 @@ pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), Cl
     if let Some(seal) = arguments.with {
         body["with"] = seal.name().into();
     }
-    let answer = client.put("sys/unseal", &body)?;
-    status::show(session, &answer.body, &Value::Null)
+    let response = client.put("sys/unseal", &body)?;
+    status::show(session, &response.body, &Value::Null)
 }
 
 const PROMPT: &str = "unseal key or passphrase";
@@ -86,7 +86,7 @@ pub(super) fn key_file(
     client: &Client,
     given: Option<&Path>,
 ) -> Result<Zeroizing<String>, CliError> {
-    if let Some(name) = input::stand_in("key file") {
+    if let Some(name) = input::placeholder("key file") {
         return Ok(name);
     }
     let local = session.env.local_server_at(client.base()).filter(|_| given.is_none()).unwrap_or_default();

@@ -13,7 +13,7 @@ use crate::output::text_cell;
 
 /// The location of an external store and the server's credentials for it.
 #[derive(Args, Debug)]
-pub(crate) struct Elsewhere {
+pub(crate) struct StoreFlags {
     /// For `openbao` and `hashicorp`: the URL of the store. For `yaml` and `file`: a path below the directory set in
     /// the server's configuration
     #[arg(long, value_name = "URL")]
@@ -48,12 +48,12 @@ pub(crate) struct Elsewhere {
 )]
 pub(crate) struct Store {
     #[command(flatten)]
-    elsewhere: Elsewhere,
+    elsewhere: StoreFlags,
     /// The mount
     path: String,
 }
 
-impl Elsewhere {
+impl StoreFlags {
     /// The `store` field of a request for a mount of this type; `None` if no flag sets it.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use self::settings::Settings;
-use super::{DEV_FOLDER, dev_client, dev_config, memory_folder, say, sweep_left_over, until_stopped};
+use super::{DEV_FOLDER, dev_client, dev_config, memory_folder, say, remove_stale_dev_data, until_stopped};
 use crate::env::{Environment, LocalServer};
 use crate::error::CliError;
 use crate::output::quoted;
@@ -98,7 +98,7 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
     } else {
         settings.translate(environment, in_memory)?
     };
-    settings.warn_of_the_rest();
+    settings.warn_of_unused();
 
     let dev = is_dev.then(|| Dev { root_token: choose(&arguments.dev_root_token_id, "DEV_ROOT_TOKEN_ID") });
     let running = boot::start(config, dev.as_ref()).map_err(|error| CliError::Server(error.to_string()))?;
@@ -136,7 +136,7 @@ fn socket(text: &str) -> Result<std::net::SocketAddr, CliError> {
 
 /// Creates a temporary data directory.
 fn scratch(is_dev: bool) -> Result<TempDir, CliError> {
-    sweep_left_over();
+    remove_stale_dev_data();
     let fits = is_dev || files::space(Path::new("/dev/shm")).is_ok_and(|space| space.free >= MEMORY_BYTES_MIN);
     let folder = if fits { memory_folder() } else { TempDir::with_prefix(DEV_FOLDER) };
     folder.map_err(|error| CliError::Server(format!("cannot create a data directory: {error}")))

@@ -4,7 +4,7 @@
 use keyward_model::text::printable;
 use keyward_sdk::{Refusal, TokenSent};
 
-use super::stale;
+use super::invalid_token;
 
 /// The server's hint, and the command that explains a denial.
 pub(crate) fn server_hints(refusal: &Refusal) -> Vec<String> {
@@ -21,7 +21,7 @@ pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)
         ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::Yes(origin)) => {
             let token =
                 origin.as_ref().map_or_else(|| "the token".to_owned(), |origin| format!("the token from {origin}"));
-            stale(&token, origin.as_deref(), &refusal.path)
+            invalid_token(&token, origin.as_deref(), &refusal.path)
         }
         ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::No) => {
             let hint = "log in: `keyward login`, or set KEYWARD_TOKEN";
@@ -67,7 +67,7 @@ mod tests {
     use crate::error::CliError;
 
     fn explained(status: u16, body: &Value, token: TokenSent) -> String {
-        let (errors, details) = (messages(body), Box::new(ErrorDetails::of_problem(body).unwrap()));
+        let (errors, details) = (messages(body), Box::new(ErrorDetails::from_problem(body).unwrap()));
         let (method, path) = ("POST", "grants".to_owned());
         CliError::Refused(Refusal { status, method, path, errors, token, location: None, details }).explain()
     }
@@ -89,6 +89,6 @@ mod tests {
             let text = explained(status, &problem(code), token);
             assert!(text.contains(needle), "{code}: {text}");
         }
-        assert_eq!(ErrorDetails::of_problem(&json!({"errors": ["x"]})), None);
+        assert_eq!(ErrorDetails::from_problem(&json!({"errors": ["x"]})), None);
     }
 }

@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 
 #[derive(Default)]
 struct State {
-    answers: BTreeMap<String, (u16, Value)>,
+    responses: BTreeMap<String, (u16, Value)>,
     otherwise: Option<(u16, Value)>,
-    fields: Vec<(&'static str, &'static str)>,
+    headers: Vec<(&'static str, &'static str)>,
     seen: Vec<(String, HeaderMap, Bytes)>,
 }
 
@@ -55,13 +55,13 @@ impl Responder {
 
     /// Registers the response to `METHOD /path?query`. Null means an empty body.
     pub(crate) fn on(self, request: &str, status: u16, body: Value) -> Self {
-        self.state.lock().unwrap().answers.insert(request.to_owned(), (status, body));
+        self.state.lock().unwrap().responses.insert(request.to_owned(), (status, body));
         self
     }
 
     /// Adds a header to every response.
-    pub(crate) fn with_field(self, name: &'static str, value: &'static str) -> Self {
-        self.state.lock().unwrap().fields.push((name, value));
+    pub(crate) fn with_header(self, name: &'static str, value: &'static str) -> Self {
+        self.state.lock().unwrap().headers.push((name, value));
         self
     }
 
@@ -72,8 +72,8 @@ impl Responder {
     }
 
     /// Counts the requests whose request line starts with `prefix`.
-    pub(crate) fn count(&self, beginning: &str) -> usize {
-        self.state.lock().unwrap().seen.iter().filter(|(line, ..)| line.starts_with(beginning)).count()
+    pub(crate) fn count(&self, prefix: &str) -> usize {
+        self.state.lock().unwrap().seen.iter().filter(|(line, ..)| line.starts_with(prefix)).count()
     }
 
     pub(crate) fn address(&self) -> String {
@@ -111,8 +111,8 @@ impl Responder {
     /// A header of every matching request, in order of arrival.
     pub(crate) fn headers_of(&self, request: &str, name: &str) -> Vec<Option<String>> {
         let state = self.state.lock().unwrap();
-        let such = state.seen.iter().filter(|(seen, ..)| seen == request);
-        such.map(|(_, headers, _)| headers.get(name).map(|value| value.to_str().unwrap().to_owned())).collect()
+        let matching = state.seen.iter().filter(|(seen, ..)| seen == request);
+        matching.map(|(_, headers, _)| headers.get(name).map(|value| value.to_str().unwrap().to_owned())).collect()
     }
 
     /// A header of the latest request.
@@ -133,25 +133,25 @@ async fn serve(listener: tokio::net::TcpListener, state: Arc<Mutex<State>>) {
     while let Ok((stream, _)) = listener.accept().await {
         let state = Arc::clone(&state);
         tokio::spawn(async move {
-            let service = service_fn(move |request| answer(request, Arc::clone(&state)));
+            let service = service_fn(move |request| mock_response(request, Arc::clone(&state)));
             // Some tests disconnect mid-request or speak TLS, so errors are expected.
             hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await.ok();
         });
     }
 }
 
-async fn answer(request: Request<Incoming>, state: Arc<Mutex<State>>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn mock_response(request: Request<Incoming>, state: Arc<Mutex<State>>) -> Result<Response<Full<Bytes>>, Infallible> {
     let line = format!("{} {}", request.method(), request.uri());
     let (head, body) = request.into_parts();
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let mut state = state.lock().unwrap();
     let missing = (599, json!({"errors": [format!("no response is registered for {line}")]}));
-    let laid_out = state.answers.get(&line).or(state.otherwise.as_ref()).cloned();
-    let (status, answer) = laid_out.unwrap_or(missing);
+    let registered = state.responses.get(&line).or(state.otherwise.as_ref()).cloned();
+    let (status, answer) = registered.unwrap_or(missing);
     state.seen.push((line, head.headers, body));
     let text = if answer.is_null() { String::new() } else { answer.to_string() };
     let response = Response::builder().status(status).header("content-type", "application/json");
-    let response = state.fields.iter().fold(response, |response, (name, value)| response.header(*name, *value));
+    let response = state.headers.iter().fold(response, |response, (name, value)| response.header(*name, *value));
     Ok(response.body(Full::from(text)).unwrap())
 }
 

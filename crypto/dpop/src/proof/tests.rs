@@ -37,7 +37,7 @@ fn encoded(part: &Value) -> String {
 }
 
 /// Builds a valid proof with the overrides in `header` and `claims`, signed by `sign`. `null` removes a member.
-fn made(header: Value, claims: Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
+fn build_proof(header: Value, claims: Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
     let merge = |mut whole: Value, change: Value| {
         let members = whole.as_object_mut().unwrap();
         for (name, value) in change.as_object().unwrap() {
@@ -48,26 +48,26 @@ fn made(header: Value, claims: Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String
     };
     let header = merge(json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {}}), header);
     let good = json!({
-        "jti": "0123456789abcdef", "htm": "GET", "htu": URL, "iat": NOW.seconds(), "ath": hashed(TOKEN), "nonce": "n",
+        "jti": "0123456789abcdef", "htm": "GET", "htu": URL, "iat": NOW.seconds(), "ath": sha256_base64url(TOKEN), "nonce": "n",
     });
     let signed = format!("{}.{}", encoded(&header), encoded(&merge(good, claims)));
     format!("{signed}.{}", URL_SAFE_NO_PAD.encode(sign(signed.as_bytes())))
 }
 
-fn of_ed25519() -> (Value, Ed25519KeyPair) {
+fn ed25519_key() -> (Value, Ed25519KeyPair) {
     let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
     let x = URL_SAFE_NO_PAD.encode(pair.public_key());
     (json!({"kty": "OKP", "crv": "Ed25519", "x": x}), pair)
 }
 
 /// Verifies an Ed25519 proof with these overrides.
-fn changed(header: &Value, claims: Value) -> Result<Proof, Failure> {
-    let (jwk, pair) = of_ed25519();
+fn check_with(header: &Value, claims: Value) -> Result<Proof, Failure> {
+    let (jwk, pair) = ed25519_key();
     let mut whole = json!({"alg": "Ed25519", "jwk": jwk});
     for (name, value) in header.as_object().unwrap() {
         whole[name] = value.clone();
     }
-    check(&made(whole, claims, |signed| pair.sign(signed).as_ref().to_vec()))
+    check(&build_proof(whole, claims, |signed| pair.sign(signed).as_ref().to_vec()))
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn rfc_example_fails_only_for_its_missing_nonce() {
     assert_eq!(verify(PUBLISHED.as_bytes(), &expected, now), Err(Failure::NoNonce));
     let other = PUBLISHED.replace("AJpLjA", "AJpLjg");
     assert_eq!(verify(other.as_bytes(), &expected, now), Err(Failure::Signature));
-    assert_eq!(hashed(PUBLISHED_TOKEN), "fUHyO2r2Z3DZ53EsNrWBb0xWXoaNy59IiKCAqksmQEo");
+    assert_eq!(sha256_base64url(PUBLISHED_TOKEN), "fUHyO2r2Z3DZ53EsNrWBb0xWXoaNy59IiKCAqksmQEo");
 }
 
 #[test]
@@ -98,16 +98,16 @@ fn thumbprints_match_rfc_examples() {
 
 #[test]
 fn key_must_match_algorithm() {
-    let (jwk, pair) = of_ed25519();
+    let (jwk, pair) = ed25519_key();
     let sign = |signed: &[u8]| pair.sign(signed).as_ref().to_vec();
     for alg in ["Ed25519", "EdDSA"] {
-        assert!(check(&made(json!({"alg": alg, "jwk": jwk}), json!({}), sign)).is_ok(), "{alg}");
+        assert!(check(&build_proof(json!({"alg": alg, "jwk": jwk}), json!({}), sign)).is_ok(), "{alg}");
     }
     for alg in ["ES256", "ES384", "PS256"] {
-        assert_eq!(check(&made(json!({"alg": alg, "jwk": jwk}), json!({}), sign)), Err(Failure::Key), "{alg}");
+        assert_eq!(check(&build_proof(json!({"alg": alg, "jwk": jwk}), json!({}), sign)), Err(Failure::Key), "{alg}");
     }
     for alg in [json!("none"), json!("HS256"), json!("RS256"), json!("ES512"), json!("es256"), json!(1), json!(null)] {
-        let proof = made(json!({"alg": alg, "jwk": jwk}), json!({}), sign);
+        let proof = build_proof(json!({"alg": alg, "jwk": jwk}), json!({}), sign);
         assert_eq!(check(&proof), Err(Failure::Algorithm), "{alg}");
     }
 
@@ -116,7 +116,7 @@ fn key_must_match_algorithm() {
     let (x, y) = (URL_SAFE_NO_PAD.encode(&point[1..49]), URL_SAFE_NO_PAD.encode(&point[49..]));
     let header = json!({"alg": "ES384", "jwk": {"kty": "EC", "crv": "P-384", "x": x, "y": y}});
     let sign = |signed: &[u8]| pair.sign(&SystemRandom::new(), signed).unwrap().as_ref().to_vec();
-    assert!(check(&made(header, json!({}), sign)).is_ok());
+    assert!(check(&build_proof(header, json!({}), sign)).is_ok());
 
     let pair = RsaKeyPair::generate(aws_lc_rs::rsa::KeySize::Rsa2048).unwrap();
     let (n, e) = (pair.public_key().modulus(), pair.public_key().exponent());
@@ -127,19 +127,19 @@ fn key_must_match_algorithm() {
         pair.sign(&RSA_PSS_SHA256, &SystemRandom::new(), signed, &mut signature).unwrap();
         signature
     };
-    assert!(check(&made(numbers(n, e), json!({}), sign)).is_ok());
+    assert!(check(&build_proof(numbers(n, e), json!({}), sign)).is_ok());
     for (n, e) in [(&[&[0], n].concat()[..], e), (n, &[0, 1, 0, 1]), (n, &[3]), (n, &[1, 0, 0]), (&n[1..], e), (n, &[])]
     {
-        assert_eq!(check(&made(numbers(n, e), json!({}), sign)), Err(Failure::Key), "{e:?}");
+        assert_eq!(check(&build_proof(numbers(n, e), json!({}), sign)), Err(Failure::Key), "{e:?}");
     }
 }
 
 #[test]
 fn headers_are_read_strictly() {
     let with = |jwk: Value| {
-        let mut whole = of_ed25519().0;
+        let mut whole = ed25519_key().0;
         whole.as_object_mut().unwrap().extend(jwk.as_object().unwrap().clone());
-        changed(&json!({"jwk": whole}), json!({})).err()
+        check_with(&json!({"jwk": whole}), json!({})).err()
     };
     for name in ["d", "p", "q", "dp", "dq", "qi", "oth", "k"] {
         assert_eq!(with(json!({name: "x"})), Some(Failure::Key), "{name}");
@@ -159,7 +159,7 @@ fn headers_are_read_strictly() {
         (json!({"jwk": "x"}), Some(Failure::Key)),
         (json!({"kid": "a", "jku": "https://a", "x5u": "https://a", "x5c": []}), None),
     ] {
-        assert_eq!(changed(&header, json!({})).err(), failure, "{header}");
+        assert_eq!(check_with(&header, json!({})).err(), failure, "{header}");
     }
 }
 
@@ -185,16 +185,16 @@ fn claims_are_checked_in_their_order() {
         (json!({"htm": "get"}), Some(Failure::Method)),
         (json!({"htu": "https://keyward.example/v1/secret/data/b"}), Some(Failure::Address)),
         (json!({"htu": "/v1/secret/data/app"}), Some(Failure::Address)),
-        (json!({"ath": hashed("other")}), Some(Failure::Token)),
+        (json!({"ath": sha256_base64url("other")}), Some(Failure::Token)),
         (json!({"nonce": null}), Some(Failure::NoNonce)),
         (json!({"nonce": null, "iat": 0}), Some(Failure::NoNonce)),
         (json!({"iat": second - 300}), None),
-        (json!({"iat": second - 301}), Some(Failure::Moment)),
+        (json!({"iat": second - 301}), Some(Failure::IssuedAt)),
         (json!({"iat": second + 60}), None),
-        (json!({"iat": second + 61}), Some(Failure::Moment)),
-        (json!({"iat": i64::MAX}), Some(Failure::Moment)),
+        (json!({"iat": second + 61}), Some(Failure::IssuedAt)),
+        (json!({"iat": i64::MAX}), Some(Failure::IssuedAt)),
     ] {
-        assert_eq!(changed(&json!({}), claims.clone()).err(), failure, "{claims}");
+        assert_eq!(check_with(&json!({}), claims.clone()).err(), failure, "{claims}");
     }
 }
 
@@ -230,7 +230,7 @@ fn bound_token_requires_its_key() {
         verify(proof.as_bytes(), &Expected { method: "GET", url: &url, token: TOKEN, jkt: Some(jkt) }, NOW).map(drop)
     };
     assert_eq!(with(key.thumbprint()), Ok(()));
-    assert_eq!(with(hashed("other").as_str()), Err(Failure::OtherKey));
+    assert_eq!(with(sha256_base64url("other").as_str()), Err(Failure::KeyMismatch));
 }
 
 #[test]
@@ -274,9 +274,9 @@ proptest! {
     fn rejects_any_changed_byte(at in any::<prop::sample::Index>(), octet in any::<u8>()) {
         let proof = key().prove("GET", URL, TOKEN, Some("n"), NOW, &SeededEntropy::new(2)).unwrap();
         let mut bytes = proof.into_bytes();
-        let place = at.get_mut(&mut bytes);
-        prop_assume!(*place != octet);
-        *place = octet;
+        let byte = at.get_mut(&mut bytes);
+        prop_assume!(*byte != octet);
+        *byte = octet;
         let url = Url::parse(URL).unwrap();
         let expected = Expected { method: "GET", url: &url, token: TOKEN, jkt: None };
         prop_assert!(verify(&bytes, &expected, NOW).is_err());

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use cedar_policy::pst::{BinaryOp, UnaryOp};
 use keyward_model::{Fraction, Timestamp};
 
-use super::expr::{Tree, among, binary, context, if_known, joined, number, of, resource, text, unary, within};
+use super::expr::{Tree, set_contains, binary, context, if_present, joined, number, of, resource, text, unary, in_ranges};
 use super::node::{Member, Node, Value};
 use super::reader::{Reader, find};
 
@@ -44,11 +44,11 @@ const SAFEGUARDS: &[&str] = &[
 /// The clauses of `conditions`.
 pub(super) fn read(reader: &mut Reader<'_>, node: &Node, forbids: bool) -> Vec<Tree> {
     let Some(members) = reader.members(node, "`conditions`", NAMES) else { return Vec::new() };
-    let ends = (find(members, "notBefore").and_then(moment), find(members, "notAfter"));
+    let ends = (find(members, "notBefore").and_then(timestamp), find(members, "notAfter"));
     if let (Some(from), Some(node)) = ends
-        && moment(node).is_some_and(|to| to <= from)
+        && timestamp(node).is_some_and(|to| to <= from)
     {
-        reader.wrong::<()>(node.at, "`notAfter` must be later than `notBefore`");
+        reader.error::<()>(node.at, "`notAfter` must be later than `notBefore`");
     }
     let mut clauses = Vec::new();
     for name in NAMES {
@@ -56,7 +56,7 @@ pub(super) fn read(reader: &mut Reader<'_>, node: &Node, forbids: bool) -> Vec<T
         if forbids && SAFEGUARDS.contains(name) {
             let text =
                 format!("`{name}` is not allowed on a `deny`: it would deny the requests that have this safeguard");
-            reader.wrong::<()>(member.at, text);
+            reader.error::<()>(member.at, text);
         } else {
             clauses.extend(clause(reader, member, forbids));
         }
@@ -77,16 +77,16 @@ fn clause(reader: &mut Reader<'_>, member: &Member, forbids: bool) -> Option<Tre
             if let Some((at, other)) = purposes.iter().find(|(_, purpose)| !is_purpose(purpose)) {
                 let text =
                     format!("`{other}` is not a valid purpose: use 2 to 64 of a-z, 0-9 and -, beginning with a letter");
-                return reader.wrong(*at, text);
+                return reader.error(*at, text);
             }
             one_of(reader, member, "purpose", forbids)
         }
-        "mfa" => match (reader.yes(node, name)?, forbids) {
+        "mfa" => match (reader.boolean(node, name)?, forbids) {
             (true, false) => Some(context("mfa")),
             (false, true) => Some(unary(UnaryOp::Not, context("mfa"))),
             (false, false) => None,
             (true, true) => {
-                reader.wrong(member.at, "`mfa` true on a `deny` would deny the callers that have a second factor")
+                reader.error(member.at, "`mfa` true on a `deny` would deny the callers that have a second factor")
             }
         },
         "mfaMaxAgeSeconds" => {
@@ -95,18 +95,18 @@ fn clause(reader: &mut Reader<'_>, member: &Member, forbids: bool) -> Option<Tre
             Some(binary(context("mfa"), BinaryOp::And, recent))
         }
         "ticketRequired" => {
-            reader.yes(node, name)?.then(|| if_known("ticket", of(context("ticket"), "verified"), forbids))
+            reader.boolean(node, name)?.then(|| if_present("ticket", of(context("ticket"), "verified"), forbids))
         }
-        "versionPinned" => reader.yes(node, name)?.then(|| context("version_pinned")),
+        "versionPinned" => reader.boolean(node, name)?.then(|| context("version_pinned")),
         "sourceIp" => {
             let ranges = reader.texts(node, name)?;
             if let Some((at, range)) = ranges.iter().find(|(_, range)| !is_range(range)) {
-                return reader.wrong(
+                return reader.error(
                     *at,
                     format!("`{range}` is not a valid network: write it as `10.0.0.0/8` or `2001:db8::/32`"),
                 );
             }
-            Some(if_known("source_ip", within(&ranges)?, forbids))
+            Some(if_present("source_ip", in_ranges(&ranges)?, forbids))
         }
         "senderBinding" => {
             let bound = of(context("sender"), "bound");
@@ -116,7 +116,7 @@ fn clause(reader: &mut Reader<'_>, member: &Member, forbids: bool) -> Option<Tre
                     let same = binary(of(context("sender"), "method"), BinaryOp::Eq, text(method));
                     Some(binary(bound, BinaryOp::And, same))
                 }
-                _ => reader.wrong(node.at, "`senderBinding`: expected `any`, `dpop` or `mtls`"),
+                _ => reader.error(node.at, "`senderBinding`: expected `any`, `dpop` or `mtls`"),
             }
         }
         "notBefore" => Some(binary(context("now"), BinaryOp::GreaterEq, datetime(reader, member)?)),
@@ -130,12 +130,12 @@ fn clause(reader: &mut Reader<'_>, member: &Member, forbids: bool) -> Option<Tre
         "approvals" => {
             let least = reader.number(node, name, 1..=10)?;
             let test = binary(of(context("emergency"), "approvals"), BinaryOp::GreaterEq, number(least));
-            Some(if_known("emergency", test, forbids))
+            Some(if_present("emergency", test, forbids))
         }
         "maxDurationMinutes" => {
             let most = reader.number(node, name, 1..=60)?;
             let test = binary(of(context("emergency"), "duration_minutes"), BinaryOp::LessEq, number(most));
-            Some(if_known("emergency", test, forbids))
+            Some(if_present("emergency", test, forbids))
         }
         _ => None,
     }
@@ -144,8 +144,8 @@ fn clause(reader: &mut Reader<'_>, member: &Member, forbids: bool) -> Option<Tre
 /// `[…].contains(context.<attribute>)`
 fn one_of(reader: &mut Reader<'_>, member: &Member, attribute: &str, forbids: bool) -> Option<Tree> {
     let values = reader.texts(&member.node, &member.name)?;
-    let test = among(values.iter().map(|(_, value)| text(value)), context(attribute));
-    Some(if_known(attribute, test, forbids))
+    let test = set_contains(values.iter().map(|(_, value)| text(value)), context(attribute));
+    Some(if_present(attribute, test, forbids))
 }
 
 fn is_purpose(text: &str) -> bool {
@@ -164,16 +164,16 @@ fn is_range(text: &str) -> bool {
     address.to_canonical() == address && prefix.is_none_or(fits)
 }
 
-fn moment(node: &Node) -> Option<Timestamp> {
+fn timestamp(node: &Node) -> Option<Timestamp> {
     let Value::Text(text) = &node.value else { return None };
     Timestamp::parse_rfc3339(text)
 }
 
 /// `datetime("2026-01-01T00:00:00Z")`
 fn datetime(reader: &mut Reader<'_>, member: &Member) -> Option<Tree> {
-    let Some(moment) = moment(&member.node) else {
+    let Some(moment) = timestamp(&member.node) else {
         return reader
-            .wrong(member.node.at, format!("`{}`: expected a timestamp such as `2026-01-01T00:00:00Z`", member.name));
+            .error(member.node.at, format!("`{}`: expected a timestamp such as `2026-01-01T00:00:00Z`", member.name));
     };
     let whole = Timestamp(moment.seconds().saturating_mul(1_000_000_000));
     let mut written = Vec::new();
@@ -186,20 +186,20 @@ fn time_of_day(reader: &mut Reader<'_>, node: &Node) -> Option<Tree> {
     let members = reader.members(node, "`timeOfDay`", &["start", "end"])?;
     let mut minutes = |name: &str| {
         let Some(node) = find(members, name) else {
-            return reader.wrong(node.at, format!("`timeOfDay` has no `{name}`"));
+            return reader.error(node.at, format!("`timeOfDay` has no `{name}`"));
         };
         let text = reader.text(node, name)?;
         let parts = text.split_once(':').filter(|(hours, minutes)| hours.len() == 2 && minutes.len() == 2);
         let parts = parts.and_then(|(hours, minutes)| Some((hours.parse::<u16>().ok()?, minutes.parse::<u16>().ok()?)));
         match parts {
             Some((hours, minutes)) if hours < 24 && minutes < 60 => Some(hours * 60 + minutes),
-            _ => reader.wrong(node.at, format!("`{name}`: expected a time from `00:00` to `23:59`")),
+            _ => reader.error(node.at, format!("`{name}`: expected a time from `00:00` to `23:59`")),
         }
     };
     let (start, end) = (minutes("start"), minutes("end"));
     let (start, end) = (start?, end?);
     if start == end {
-        return reader.wrong(node.at, "`timeOfDay` has the same start and end: omit it for the whole day");
+        return reader.error(node.at, "`timeOfDay` has the same start and end: omit it for the whole day");
     }
     let compare = |op, minutes: u16| {
         let written = match (minutes / 60, minutes % 60) {
@@ -221,19 +221,19 @@ fn destination(reader: &mut Reader<'_>, node: &Node, forbids: bool) -> Option<Tr
         let Some(node) = find(members, name) else { continue };
         let values = reader.texts(node, name)?;
         if let Some((at, host)) = values.iter().find(|(_, value)| attribute == "host" && !is_host(value)) {
-            return reader.wrong(*at, format!("`{host}` is not an exact host name in lower case"));
+            return reader.error(*at, format!("`{host}` is not an exact host name in lower case"));
         }
-        tests.push(among(values.iter().map(|(_, value)| text(value)), of(context("destination"), attribute)));
+        tests.push(set_contains(values.iter().map(|(_, value)| text(value)), of(context("destination"), attribute)));
     }
     if let Some(node) = find(members, "ports") {
         let ports = reader.list(node, "ports")?;
         let ports: Vec<_> = ports.iter().map(|port| reader.number(port, "ports", 1..=65_535)).collect();
         let ports: Vec<_> = ports.into_iter().collect::<Option<_>>()?;
-        tests.push(among(ports.into_iter().map(number), of(context("destination"), "port")));
+        tests.push(set_contains(ports.into_iter().map(number), of(context("destination"), "port")));
     }
     match joined(BinaryOp::And, tests) {
-        Some(test) => Some(if_known("destination", test, forbids)),
-        None => reader.wrong(node.at, "`destination` is empty: name `hosts`, `ports` or `connectors`"),
+        Some(test) => Some(if_present("destination", test, forbids)),
+        None => reader.error(node.at, "`destination` is empty: name `hosts`, `ports` or `connectors`"),
     }
 }
 

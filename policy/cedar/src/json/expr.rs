@@ -50,12 +50,12 @@ pub(super) fn joined(op: BinaryOp, trees: impl IntoIterator<Item = Tree>) -> Opt
 }
 
 /// `[…].contains(<value>)`
-pub(super) fn among(values: impl IntoIterator<Item = Tree>, value: Tree) -> Tree {
+pub(super) fn set_contains(values: impl IntoIterator<Item = Tree>, value: Tree) -> Tree {
     binary(Arc::new(Expr::Set(values.into_iter().collect())), BinaryOp::Contains, value)
 }
 
 /// `context.source_ip.isInRange(ip("…"), …)`. One call covers all ranges, because nesting depth is limited.
-pub(super) fn within(ranges: &[(usize, &str)]) -> Option<Tree> {
+pub(super) fn in_ranges(ranges: &[(usize, &str)]) -> Option<Tree> {
     let mut rights = ranges.iter().map(|(_, range)| unary(UnaryOp::Ip, text(range)));
     let (left, first, more) = (context("source_ip"), rights.next()?, rights.collect::<Vec<_>>());
     if more.is_empty() {
@@ -66,7 +66,7 @@ pub(super) fn within(ranges: &[(usize, &str)]) -> Option<Tree> {
 }
 
 /// Evaluates `test` if the attribute is present. If it is absent, a permit does not apply and a forbid does.
-pub(super) fn if_known(attribute: &str, test: Tree, forbids: bool) -> Tree {
+pub(super) fn if_present(attribute: &str, test: Tree, forbids: bool) -> Tree {
     if !forbids {
         return binary(has(attribute), BinaryOp::And, test);
     }

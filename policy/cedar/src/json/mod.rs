@@ -18,16 +18,16 @@ use cedar_policy::{EntityId, EntityTypeName, EntityUid, Policy};
 
 use crate::Action;
 use crate::annotations::{TTL_S_MAX, USES_MAX, revalidate};
-use crate::cedar_text::{Spot, finish, validate};
-use crate::document::{Draft, Expansion, Placed, Site};
-use crate::ground::{Ground, Kind};
-use crate::rule::{GUARD, Scope, Side};
+use crate::cedar_text::{PolicyOrigin, finish, validate};
+use crate::document::{Draft, Expansion, LocatedRule, CompileContext};
+use crate::builtin::{BuiltinSchema, Kind};
+use crate::rule::{GUARD_PREFIX, Scope, EntityConstraint};
 use crate::source::Source;
 
-use expr::{Tree, if_known};
+use expr::{Tree, if_present};
 use node::{Node, Value};
 use reader::{Reader, find};
-use scope::{Where, Who};
+use scope::{ResourceScope, PrincipalScope};
 
 const MEMBERS: &[&str] = &[
     "id",
@@ -44,12 +44,12 @@ const MEMBERS: &[&str] = &[
 /// Maximum number of Cedar policies that one JSON policy may expand to.
 const PRODUCT_MAX: usize = 1000;
 
-pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Draft {
+pub(crate) fn read(builtin: &BuiltinSchema, source: &Source<'_>, compile_context: &CompileContext<'_>) -> Draft {
     let mut draft = Draft::default();
     let top = match node::read(source) {
         Ok(top) => top,
         Err(fault) => {
-            draft.faults.push(fault);
+            draft.errors.push(fault);
             return draft;
         }
     };
@@ -59,26 +59,26 @@ pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Dra
             break;
         }
         let mut reader = Reader::new(source);
-        let policy = policy(&mut reader, ground, site, node, &mut draft);
+        let policy = policy(&mut reader, builtin, compile_context, node, &mut draft);
         let id = id_of(node).map(str::to_owned);
         let line = source.position(node.at).0;
         if let Some(id) = id
             && let Some(first) = seen.insert(id.clone(), line)
         {
-            reader.wrong::<()>(node.at, format!("the id `{id}` is already used at line {first}"));
+            reader.error::<()>(node.at, format!("the id `{id}` is already used at line {first}"));
         }
-        let is_sound = reader.faults.is_empty();
-        draft.faults.append(&mut reader.faults);
+        let is_valid = reader.errors.is_empty();
+        draft.errors.append(&mut reader.errors);
         let mut validated = HashSet::new();
-        for (policy, shape) in policy.into_iter().flatten().filter(|_| is_sound) {
-            let spot = Spot { source, start: node.at };
+        for (policy, shape) in policy.into_iter().flatten().filter(|_| is_valid) {
+            let origin = PolicyOrigin { source, start: node.at };
             let (line, column) = source.position(node.at);
             if validated.insert(shape) {
-                validate(ground, &policy, &spot, &mut draft);
+                validate(builtin, &policy, &origin, &mut draft);
             }
-            if let Some(rule) = finish(ground, policy, &spot, &mut draft) {
-                spot.lint(&rule, site, &mut draft.warnings);
-                draft.rules.push(Placed { rule: Arc::new(rule), line, column });
+            if let Some(rule) = finish(builtin, policy, &origin, &mut draft) {
+                origin.lint(&rule, compile_context, &mut draft.warnings);
+                draft.rules.push(LocatedRule { rule: Arc::new(rule), line, column });
             }
         }
     }
@@ -103,22 +103,22 @@ pub(crate) fn expansion(source: &Source<'_>) -> Expansion {
 /// shape have the same result.
 #[derive(PartialEq, Eq, Hash)]
 struct Shape {
-    principal: Side,
-    resource: Side,
+    principal: EntityConstraint,
+    resource: EntityConstraint,
     key: Option<String>,
 }
 
 impl Shape {
-    fn of(ground: &Ground, policy: &Policy, key: Option<String>) -> Self {
+    fn of(builtin: &BuiltinSchema, policy: &Policy, key: Option<String>) -> Self {
         // IDs matter only if they are not ASCII: the validator warns about confusable characters in them.
-        let anonymous = |side: Side| {
+        let anonymous = |side: EntityConstraint| {
             let entity = side.entity.map(|entity| match entity.id().unescaped().is_ascii() {
                 true => EntityUid::from_type_name_and_id(entity.type_name().clone(), EntityId::new("")),
                 false => entity,
             });
-            Side { entity, ..side }
+            EntityConstraint { entity, ..side }
         };
-        let Scope { principal, resource, .. } = Scope::of(ground, policy);
+        let Scope { principal, resource, .. } = Scope::of(builtin, policy);
         Self { principal: anonymous(principal), resource: anonymous(resource), key }
     }
 }
@@ -134,8 +134,8 @@ fn id_of(node: &Node) -> Option<&str> {
 /// Expands one JSON policy into Cedar policies. On `None`, the error is recorded in the reader.
 fn policy(
     reader: &mut Reader<'_>,
-    ground: &Ground,
-    site: &Site<'_>,
+    builtin: &BuiltinSchema,
+    compile_context: &CompileContext<'_>,
     node: &Node,
     draft: &mut Draft,
 ) -> Option<Vec<(Policy, Shape)>> {
@@ -143,12 +143,12 @@ fn policy(
     let mut needed = |names: &[&str]| {
         let found: Vec<_> = members.iter().filter(|member| names.contains(&&*member.name)).collect();
         match found[..] {
-            [] => reader.wrong(node.at, format!("the policy has no `{}`", names[0])),
+            [] => reader.error(node.at, format!("the policy has no `{}`", names[0])),
             [member] => Some(&member.node),
             // The reader has already reported the duplicate member.
             [first, second, ..] if first.name == second.name => None,
             [_, second, ..] => {
-                reader.wrong(second.at, format!("`{}` and `{}` are both set: use only one", names[0], names[1]))
+                reader.error(second.at, format!("`{}` and `{}` are both set: use only one", names[0], names[1]))
             }
         }
     };
@@ -162,22 +162,22 @@ fn policy(
             Some(id)
         } else {
             reader
-                .wrong(node.at, format!("`{id}`: an id is 1 to 63 of a-z, 0-9 and -, and does not begin with `guard`"))
+                .error(node.at, format!("`{id}`: an id is 1 to 63 of a-z, 0-9 and -, and does not begin with `guard`"))
         }
     });
     let forbids = effect.and_then(|node| match reader.text(node, "effect")? {
         "allow" => Some(false),
         "deny" => Some(true),
-        _ => reader.wrong(node.at, "`effect`: expected `allow` or `deny`"),
+        _ => reader.error(node.at, "`effect`: expected `allow` or `deny`"),
     });
     // The remaining checks depend on the effect. If it is invalid, use the stricter checks of a permit.
     let denies = forbids.unwrap_or(false);
     let principals = all(principals.and_then(|node| reader.texts(node, "principals")), |given| {
-        scope::principal(reader, site, given, denies)
+        scope::principal(reader, compile_context, given, denies)
     });
-    let readings = &mut draft.readings;
+    let resolved_resources = &mut draft.resolved_resources;
     let resources = all(resources.and_then(|node| reader.texts(node, "resources")), |given| {
-        scope::resource(reader, site, given, readings)
+        scope::resource(reader, compile_context, given, resolved_resources)
     });
     let given_actions = actions.and_then(|node| reader.texts(node, "actions"));
     let actions = all(given_actions.clone(), |given| scope::actions(reader, given, denies));
@@ -186,7 +186,7 @@ fn policy(
     for name in ["grant", "obligations"] {
         let Some(node) = find(members, name) else { continue };
         if denies {
-            reader.wrong::<()>(node.at, format!("`{name}` is not allowed on a `deny`, which grants nothing"));
+            reader.error::<()>(node.at, format!("`{name}` is not allowed on a `deny`, which grants nothing"));
         } else if name == "grant" {
             grant(reader, node, &mut annotations);
         } else {
@@ -196,14 +196,14 @@ fn policy(
 
     let (id, principals, resources, actions) = (id?, principals?, resources?, actions?);
     let reads_secret = clauses.iter().any(|clause| clause.to_string().contains("resource."));
-    for ((at, given), (named, itself)) in given_actions?.iter().zip(&actions) {
-        let named = named.first().filter(|_| *itself);
-        if let Some(other) = named.and_then(|action| misfit(ground, *action, &principals, &resources, reads_secret)) {
-            reader.wrong::<()>(*at, format!("`{given}` can never apply to `{other}`"));
+    for ((at, given), (named, is_explicit)) in given_actions?.iter().zip(&actions) {
+        let named = named.first().filter(|_| *is_explicit);
+        if let Some(other) = named.and_then(|action| first_inapplicable(builtin, *action, &principals, &resources, reads_secret)) {
+            reader.error::<()>(*at, format!("`{given}` can never apply to `{other}`"));
         }
     }
     if principals.len() * resources.len() > PRODUCT_MAX {
-        return reader.wrong(
+        return reader.error(
             node.at,
             format!("more than {PRODUCT_MAX} pairs of principals and resources: use groups or folders"),
         );
@@ -216,25 +216,25 @@ fn policy(
     }
     let listed: Option<Vec<_>> = listed.iter().map(|action| scope::entity(Kind::Action, action.name())).collect();
     let action = ActionConstraint::In(listed?);
-    annotations.insert("source".to_owned(), SmolStr::new(format!("json:{id}@{}", site.revision)));
+    annotations.insert("source".to_owned(), SmolStr::new(format!("json:{id}@{}", compile_context.revision)));
 
-    let pairs = principals.iter().flat_map(|who| resources.iter().map(move |place| (who, place)));
-    let made = pairs.enumerate().map(|(n, (who, place))| {
+    let pairs = principals.iter().flat_map(|principal| resources.iter().map(move |resource| (principal, resource)));
+    let policies = pairs.enumerate().map(|(n, (principal, resource))| {
         let id = format!("{id}#{n}");
         let effect = if denies { pst::Effect::Forbid } else { pst::Effect::Permit };
-        let scope = if reads_secret { secrets_only(place.scope.clone())? } else { place.scope.clone() };
+        let scope = if reads_secret { secrets_only(resource.scope.clone())? } else { resource.scope.clone() };
         let mut annotations = annotations.clone();
         annotations.insert("id".to_owned(), SmolStr::new(&id));
-        let key = place.key.as_deref().map(|key| of_key(key, denies));
+        let key = resource.key.as_deref().map(|key| of_key(key, denies));
         let clauses = key.into_iter().chain(clauses.iter().cloned()).map(Clause::When);
-        let template = pst::Template::new(&*id, effect, who.scope.clone(), action.clone(), scope);
+        let template = pst::Template::new(&*id, effect, principal.scope.clone(), action.clone(), scope);
         let template = template.with_annotations(annotations).try_with_clauses(clauses).ok()?;
         let policy = Policy::from_pst(pst::Policy::Static(template.try_into().ok()?)).ok()?;
-        let shape = Shape::of(ground, &policy, place.key.clone());
+        let shape = Shape::of(builtin, &policy, resource.key.clone());
         Some((policy, shape))
     });
-    let made: Option<Vec<_>> = made.collect();
-    made.or_else(|| reader.wrong(node.at, "this policy cannot be converted to Cedar"))
+    let policies: Option<Vec<_>> = policies.collect();
+    policies.or_else(|| reader.error(node.at, "this policy cannot be converted to Cedar"))
 }
 
 /// Reads every item, so that all errors are reported. Returns `None` if any item fails.
@@ -245,13 +245,13 @@ fn all<T, R>(given: Option<Vec<T>>, read: impl FnMut(T) -> Option<R>) -> Option<
 
 fn is_id(id: &str) -> bool {
     let plain = id.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    plain && (1..=63).contains(&id.len()) && !id.starts_with('-') && !id.starts_with(GUARD.trim_end_matches('.'))
+    plain && (1..=63).contains(&id.len()) && !id.starts_with('-') && !id.starts_with(GUARD_PREFIX.trim_end_matches('.'))
 }
 
 /// `context.key == "…"`. A forbid also matches requests for the whole secret.
 fn of_key(key: &str, forbids: bool) -> Tree {
     let same = expr::binary(expr::context("key"), pst::BinaryOp::Eq, expr::text(key));
-    if_known("key", same, forbids)
+    if_present("key", same, forbids)
 }
 
 /// Adds `resource is Secret` to a scope, as required by conditions that read a secret's attributes.
@@ -263,23 +263,23 @@ fn secrets_only(scope: ResourceConstraint) -> Option<ResourceConstraint> {
 }
 
 /// Returns the first principal or resource to which the schema does not allow this action to apply.
-fn misfit<'a>(
-    ground: &Ground,
+fn first_inapplicable<'a>(
+    builtin: &BuiltinSchema,
     action: Action,
-    who: &'a [Who],
-    places: &'a [Where],
+    principal: &'a [PrincipalScope],
+    resource_scopes: &'a [ResourceScope],
     secrets_only: bool,
 ) -> Option<&'a str> {
-    let action = ground.entity(Kind::Action, action.name());
-    let schema = ground.schema();
+    let action = builtin.entity(Kind::Action, action.name());
+    let schema = builtin.schema();
     let principals: Vec<_> = schema.principals_for_action(&action).into_iter().flatten().collect();
     let resources: Vec<_> = schema.resources_for_action(&action).into_iter().flatten().collect();
-    let takes = |types: &[&EntityTypeName], kind: &Kind| types.contains(&ground.type_name(*kind));
-    let has_place = |place: &&Where| {
-        place.kinds.iter().any(|kind| takes(&resources, kind) && (!secrets_only || *kind == Kind::Secret))
+    let takes = |types: &[&EntityTypeName], kind: &Kind| types.contains(&builtin.type_name(*kind));
+    let accepts_resource = |resource: &&ResourceScope| {
+        resource.kinds.iter().any(|kind| takes(&resources, kind) && (!secrets_only || *kind == Kind::Secret))
     };
-    let who = who.iter().find(|who| !who.kinds.iter().any(|kind| takes(&principals, kind))).map(|who| &*who.given);
-    who.or_else(|| places.iter().find(|place| !has_place(place)).map(|place| &*place.given))
+    let principal = principal.iter().find(|principal| !principal.kinds.iter().any(|kind| takes(&principals, kind))).map(|principal| &*principal.given);
+    principal.or_else(|| resource_scopes.iter().find(|resource| !accepts_resource(resource)).map(|resource| &*resource.given))
 }
 
 /// `{"ttlSeconds":300,"maxUses":5,"revalidate":"on_change","renewable":false}`
@@ -292,10 +292,10 @@ fn grant(reader: &mut Reader<'_>, node: &Node, annotations: &mut BTreeMap<String
         let read = match name {
             "ttlSeconds" => reader.number(node, name, 1..=TTL_S_MAX.into()).map(|s| ("ttl_seconds", s.to_string())),
             "maxUses" => reader.number(node, name, 1..=USES_MAX.into()).map(|uses| ("max_uses", uses.to_string())),
-            "renewable" => reader.yes(node, name).map(|yes| (name, yes.to_string())),
+            "renewable" => reader.boolean(node, name).map(|yes| (name, yes.to_string())),
             "revalidate" => reader.text(node, name).and_then(|when| match revalidate(when) {
                 Ok(_) => Some((name, when.to_owned())),
-                Err(expected) => reader.wrong(node.at, format!("`revalidate`: expected {expected}")),
+                Err(expected) => reader.error(node.at, format!("`revalidate`: expected {expected}")),
             }),
             _ => None,
         };
@@ -310,11 +310,11 @@ fn obligations(reader: &mut Reader<'_>, node: &Node, annotations: &mut BTreeMap<
         let kind = find(members, "type").and_then(|kind| reader.text(kind, "type"));
         let properties = find(members, "properties").filter(|node| matches!(node.value, Value::Object(_)));
         if kind.is_none() || properties.is_none() {
-            reader.wrong::<()>(node.at, "an obligation needs a `type` and a `properties` object");
+            reader.error::<()>(node.at, "an obligation needs a `type` and a `properties` object");
         }
         match node.to_json() {
             Some(value) => drop(annotations.insert(format!("obligation_{n}"), SmolStr::new(canonical(&value)))),
-            None => reader.wrong(node.at, "numbers in `properties` must be integers").unwrap_or_default(),
+            None => reader.error(node.at, "numbers in `properties` must be integers").unwrap_or_default(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::Fault;
+use crate::RuleDiagnostic;
 use crate::source::Source;
 
 /// Maximum nesting depth.
@@ -59,37 +59,37 @@ impl Node {
 }
 
 /// Parses a text that holds one JSON value.
-pub(crate) fn read(source: &Source<'_>) -> Result<Node, Fault> {
+pub(crate) fn read(source: &Source<'_>) -> Result<Node, RuleDiagnostic> {
     if source.text.trim().is_empty() {
-        return Err(source.fault(0, "the document is empty"));
+        return Err(source.diagnostic(0, "the document is empty"));
     }
     // Members are skipped here, not parsed, so that deep nesting uses no stack.
     let raw = serde_json::from_str(source.text).map_err(|error| wrong(source, 0, &error))?;
     node(source, raw, 0)
 }
 
-fn node(source: &Source<'_>, raw: &RawValue, depth: usize) -> Result<Node, Fault> {
+fn node(source: &Source<'_>, raw: &RawValue, depth: usize) -> Result<Node, RuleDiagnostic> {
     let text = raw.get();
     let at = text.as_ptr() as usize - source.text.as_ptr() as usize;
     if depth > DEPTH_MAX {
-        return Err(source.fault(at, format!("nested deeper than {DEPTH_MAX} levels")));
+        return Err(source.diagnostic(at, format!("nested deeper than {DEPTH_MAX} levels")));
     }
-    let wrong = |error: serde_json::Error| wrong(source, at, &error);
+    let syntax_error = |error: serde_json::Error| wrong(source, at, &error);
     let value = match text.as_bytes().first() {
         Some(b'{') => {
-            let pairs = serde_json::Deserializer::from_str(text).deserialize_map(Pairs).map_err(wrong)?;
+            let pairs = serde_json::Deserializer::from_str(text).deserialize_map(Pairs).map_err(syntax_error)?;
             let member = |(name, value): (&RawValue, &RawValue)| {
                 let at = name.get().as_ptr() as usize - source.text.as_ptr() as usize;
                 let name = serde_json::from_str(name.get()).map_err(|error| self::wrong(source, at, &error))?;
                 Ok(Member { name, at, node: node(source, value, depth + 1)? })
             };
-            Value::Object(pairs.into_iter().map(member).collect::<Result<_, Fault>>()?)
+            Value::Object(pairs.into_iter().map(member).collect::<Result<_, RuleDiagnostic>>()?)
         }
         Some(b'[') => {
-            let items = serde_json::Deserializer::from_str(text).deserialize_seq(Items).map_err(wrong)?;
+            let items = serde_json::Deserializer::from_str(text).deserialize_seq(Items).map_err(syntax_error)?;
             Value::List(items.into_iter().map(|item| node(source, item, depth + 1)).collect::<Result<_, _>>()?)
         }
-        Some(b'"') => Value::Text(serde_json::from_str(text).map_err(wrong)?),
+        Some(b'"') => Value::Text(serde_json::from_str(text).map_err(syntax_error)?),
         Some(b't') => Value::Bool(true),
         Some(b'f') => Value::Bool(false),
         Some(b'n') => Value::Null,
@@ -99,7 +99,7 @@ fn node(source: &Source<'_>, raw: &RawValue, depth: usize) -> Result<Node, Fault
 }
 
 /// Converts a syntax error in the value that begins at byte `from`.
-fn wrong(source: &Source<'_>, from: usize, error: &serde_json::Error) -> Fault {
+fn wrong(source: &Source<'_>, from: usize, error: &serde_json::Error) -> RuleDiagnostic {
     let text = error.to_string();
     let text = text.split(" at line ").next().unwrap_or_default().replace("EOF while parsing", "the text ends inside");
     let rest = source.text.get(from..).unwrap_or_default();
@@ -108,9 +108,9 @@ fn wrong(source: &Source<'_>, from: usize, error: &serde_json::Error) -> Fault {
     let byte = (0..=byte).rev().find(|byte| source.text.is_char_boundary(*byte)).unwrap_or(0);
     let (before, after) = source.text.split_at(byte);
     if before.trim_end().ends_with(',') && after.starts_with(['}', ']']) {
-        return source.fault(before.trim_end().len() - 1, "trailing comma: delete it");
+        return source.diagnostic(before.trim_end().len() - 1, "trailing comma: delete it");
     }
-    source.misspelt(byte, text)
+    source.syntax_error(byte, text)
 }
 
 struct Pairs;

@@ -1,28 +1,28 @@
 //! Extracts typed values from JSON nodes and collects errors.
 
 use super::node::{Member, Node, Value};
-use crate::Fault;
-use crate::document::FAULTS_MAX;
+use crate::RuleDiagnostic;
+use crate::document::ERRORS_MAX;
 use crate::source::Source;
 
 /// The source text and the errors found so far.
 pub(super) struct Reader<'a> {
     source: &'a Source<'a>,
-    pub(super) faults: Vec<Fault>,
+    pub(super) errors: Vec<RuleDiagnostic>,
 }
 
 /// A string and its byte offset.
-pub(super) type Placed<'n> = (usize, &'n str);
+pub(super) type LocatedStr<'n> = (usize, &'n str);
 
 impl<'a> Reader<'a> {
     pub(super) fn new(source: &'a Source<'a>) -> Self {
-        Self { source, faults: Vec::new() }
+        Self { source, errors: Vec::new() }
     }
 
     /// Records an error and returns `None`.
-    pub(super) fn wrong<T>(&mut self, at: usize, text: impl Into<String>) -> Option<T> {
-        if self.faults.len() < FAULTS_MAX {
-            self.faults.push(self.source.fault(at, text));
+    pub(super) fn error<T>(&mut self, at: usize, text: impl Into<String>) -> Option<T> {
+        if self.errors.len() < ERRORS_MAX {
+            self.errors.push(self.source.diagnostic(at, text));
         }
         None
     }
@@ -30,18 +30,18 @@ impl<'a> Reader<'a> {
     /// Returns the members of an object, and records an error for each one that is duplicated or not in `known`.
     pub(super) fn members<'n>(&mut self, node: &'n Node, what: &str, known: &[&str]) -> Option<&'n [Member]> {
         let Value::Object(members) = &node.value else {
-            return self.wrong(node.at, format!("{what}: expected an object `{{…}}`"));
+            return self.error(node.at, format!("{what}: expected an object `{{…}}`"));
         };
         for (n, member) in members.iter().enumerate() {
             // The search for duplicates is quadratic, and further errors would not be reported.
-            if self.faults.len() >= FAULTS_MAX {
+            if self.errors.len() >= ERRORS_MAX {
                 break;
             }
             if !known.contains(&&*member.name) {
                 let text = format!("`{}` is unknown here: the valid names are {}", member.name, listed(known));
-                self.wrong::<()>(member.at, text);
+                self.error::<()>(member.at, text);
             } else if members[..n].iter().any(|other| other.name == member.name) {
-                self.wrong::<()>(member.at, format!("`{}` is set twice", member.name));
+                self.error::<()>(member.at, format!("`{}` is set twice", member.name));
             }
         }
         Some(members)
@@ -49,22 +49,22 @@ impl<'a> Reader<'a> {
 
     pub(super) fn text<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n str> {
         match &node.value {
-            Value::Text(text) if text.is_empty() => self.wrong(node.at, format!("`{what}` is empty")),
+            Value::Text(text) if text.is_empty() => self.error(node.at, format!("`{what}` is empty")),
             Value::Text(text) => Some(text),
-            _ => self.wrong(node.at, format!("`{what}`: expected a string")),
+            _ => self.error(node.at, format!("`{what}`: expected a string")),
         }
     }
 
     /// Returns the items of a non-empty list. A single value counts as a list of one.
     pub(super) fn list<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n [Node]> {
         match &node.value {
-            Value::List(items) if items.is_empty() => self.wrong(node.at, format!("`{what}` is an empty list")),
+            Value::List(items) if items.is_empty() => self.error(node.at, format!("`{what}` is an empty list")),
             Value::List(items) => Some(items),
             _ => Some(std::slice::from_ref(node)),
         }
     }
 
-    pub(super) fn texts<'n>(&mut self, node: &'n Node, what: &str) -> Option<Vec<Placed<'n>>> {
+    pub(super) fn texts<'n>(&mut self, node: &'n Node, what: &str) -> Option<Vec<LocatedStr<'n>>> {
         let items = self.list(node, what)?;
         let texts: Vec<_> = items.iter().map(|item| self.text(item, what).map(|text| (item.at, text))).collect();
         texts.into_iter().collect()
@@ -73,14 +73,14 @@ impl<'a> Reader<'a> {
     pub(super) fn number(&mut self, node: &Node, what: &str, range: std::ops::RangeInclusive<i64>) -> Option<i64> {
         match node.value {
             Value::Number(Some(number)) if range.contains(&number) => Some(number),
-            _ => self.wrong(node.at, format!("`{what}`: expected a number from {} to {}", range.start(), range.end())),
+            _ => self.error(node.at, format!("`{what}`: expected a number from {} to {}", range.start(), range.end())),
         }
     }
 
-    pub(super) fn yes(&mut self, node: &Node, what: &str) -> Option<bool> {
+    pub(super) fn boolean(&mut self, node: &Node, what: &str) -> Option<bool> {
         match node.value {
             Value::Bool(yes) => Some(yes),
-            _ => self.wrong(node.at, format!("`{what}`: expected true or false, without quotes")),
+            _ => self.error(node.at, format!("`{what}`: expected true or false, without quotes")),
         }
     }
 }

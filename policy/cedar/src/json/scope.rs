@@ -3,10 +3,10 @@
 use cedar_policy::pst::{self, EntityOrSlot, PrincipalConstraint, ResourceConstraint, SmolStr};
 use keyward_model::secret_uri::{Form, SecretUri, unescape};
 
-use super::reader::{Placed, Reader};
+use super::reader::{LocatedStr, Reader};
 use crate::Action;
-use crate::document::{Reading, Site};
-use crate::ground::Kind;
+use crate::document::{ResolvedResource, CompileContext};
+use crate::builtin::Kind;
 
 /// The mount for paths that do not name one.
 const DEFAULT_MOUNT: &str = "secret";
@@ -20,67 +20,67 @@ pub(super) fn entity(of: Kind, id: &str) -> Option<pst::EntityUID> {
 }
 
 /// One of `principals`: its scope, and the types that can match it.
-pub(super) struct Who {
+pub(super) struct PrincipalScope {
     pub(super) given: String,
     pub(super) scope: PrincipalConstraint,
     pub(super) kinds: &'static [Kind],
 }
 
-const ANYBODY: &[Kind] = &[Kind::User, Kind::Workload];
+const ALL_PRINCIPAL_KINDS: &[Kind] = &[Kind::User, Kind::Workload];
 
 pub(super) fn principal(
     reader: &mut Reader<'_>,
-    site: &Site<'_>,
-    (at, given): Placed<'_>,
+    compile_context: &CompileContext<'_>,
+    (at, given): LocatedStr<'_>,
     forbids: bool,
-) -> Option<Who> {
+) -> Option<PrincipalScope> {
     if given == "*" {
         return if forbids {
-            Some(Who { given: given.to_owned(), scope: PrincipalConstraint::Any, kinds: ANYBODY })
+            Some(PrincipalScope { given: given.to_owned(), scope: PrincipalConstraint::Any, kinds: ALL_PRINCIPAL_KINDS })
         } else {
-            reader.wrong(at, "`*` (all principals) is only allowed on a `deny`: use a `group:` or `policy:`")
+            reader.error(at, "`*` (all principals) is only allowed on a `deny`: use a `group:` or `policy:`")
         };
     }
     let (form, name) = given.split_once(':').unwrap_or((given, ""));
-    let named = |name: &str, kind| entity(kind, &format!("{}|{name}", site.tenant)).map(EntityOrSlot::Entity);
+    let named = |name: &str, kind| entity(kind, &format!("{}|{name}", compile_context.tenant)).map(EntityOrSlot::Entity);
     let is = |name, kind, kinds| {
-        Some(Who { given: given.to_owned(), scope: PrincipalConstraint::Eq(named(name, kind)?), kinds })
+        Some(PrincipalScope { given: given.to_owned(), scope: PrincipalConstraint::Eq(named(name, kind)?), kinds })
     };
     let inside = |name, kind, kinds| {
-        Some(Who { given: given.to_owned(), scope: PrincipalConstraint::In(named(name, kind)?), kinds })
+        Some(PrincipalScope { given: given.to_owned(), scope: PrincipalConstraint::In(named(name, kind)?), kinds })
     };
     match form {
-        _ if name.is_empty() => reader.wrong(at, format!("`{given}` is not a valid principal: {FORMS}")),
+        _ if name.is_empty() => reader.error(at, format!("`{given}` is not a valid principal: {FORMS}")),
         "service"
             if name.split_once(':').is_none_or(|(environment, name)| environment.is_empty() || name.is_empty()) =>
         {
-            reader.wrong(at, format!("`{given}`: expected `service:<environment>:<name>`"))
+            reader.error(at, format!("`{given}`: expected `service:<environment>:<name>`"))
         }
         "service" | "token" => is(given, Kind::Workload, &[Kind::Workload]),
         "workload" => is(name, Kind::Workload, &[Kind::Workload]),
         "user" => is(name, Kind::User, &[Kind::User]),
-        "group" => inside(name, Kind::Group, ANYBODY),
-        "policy" => inside(given, Kind::Group, ANYBODY),
-        "team" => inside(name, Kind::Team, ANYBODY),
+        "group" => inside(name, Kind::Group, ALL_PRINCIPAL_KINDS),
+        "policy" => inside(given, Kind::Group, ALL_PRINCIPAL_KINDS),
+        "team" => inside(name, Kind::Team, ALL_PRINCIPAL_KINDS),
         "env" => inside(name, Kind::Environment, &[Kind::Workload]),
         "spiffe" => reader
-            .wrong(at, format!("no workload is registered as `{given}`: name it as `service:<environment>:<name>`")),
-        _ => reader.wrong(at, format!("`{given}` is not a valid principal: {FORMS}")),
+            .error(at, format!("no workload is registered as `{given}`: name it as `service:<environment>:<name>`")),
+        _ => reader.error(at, format!("`{given}` is not a valid principal: {FORMS}")),
     }
 }
 
 const FORMS: &str = "the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`";
 
 /// Returns the actions that one entry of `actions` expands to, and whether it names a single action explicitly.
-pub(super) fn actions(reader: &mut Reader<'_>, (at, given): Placed<'_>, forbids: bool) -> Option<(Vec<Action>, bool)> {
+pub(super) fn actions(reader: &mut Reader<'_>, (at, given): LocatedStr<'_>, forbids: bool) -> Option<(Vec<Action>, bool)> {
     let on_secrets =
         |action: &Action| !action.is_about_rules() && !matches!(action, Action::AuditRead | Action::AuditResolve);
     let Some(name) = given.strip_prefix("secrets:") else {
-        return reader.wrong(at, format!("`{given}`: expected `secrets:` and an action, such as `secrets:read`"));
+        return reader.error(at, format!("`{given}`: expected `secrets:` and an action, such as `secrets:read`"));
     };
     match name {
         "*" if forbids => Some((Action::ALL.iter().copied().filter(on_secrets).collect(), false)),
-        "*" => reader.wrong(at, "`secrets:*` is only allowed on a `deny`: list the actions that are needed"),
+        "*" => reader.error(at, "`secrets:*` is only allowed on a `deny`: list the actions that are needed"),
         "read-break-glass" => Some((vec![Action::BreakGlass], true)),
         "metadata" => Some((vec![Action::ReadMetadata, Action::List], false)),
         "lease" => Some((vec![Action::IssueLease, Action::RenewLease, Action::RevokeLease], false)),
@@ -92,14 +92,14 @@ pub(super) fn actions(reader: &mut Reader<'_>, (at, given): Placed<'_>, forbids:
                     .filter(|action| on_secrets(action))
                     .map(|action| action.name().replace('_', "-"));
                 let names: Vec<_> = names.collect();
-                reader.wrong(at, format!("`{given}` is unknown: expected `secrets:` and one of {}", names.join(", ")))
+                reader.error(at, format!("`{given}` is unknown: expected `secrets:` and one of {}", names.join(", ")))
             }
         },
     }
 }
 
 /// One of `resources`: its scope, the types that can match it, and the key that it selects.
-pub(super) struct Where {
+pub(super) struct ResourceScope {
     pub(super) given: String,
     pub(super) scope: ResourceConstraint,
     pub(super) kinds: &'static [Kind],
@@ -108,40 +108,40 @@ pub(super) struct Where {
 
 pub(super) fn resource(
     reader: &mut Reader<'_>,
-    site: &Site<'_>,
-    (at, given): Placed<'_>,
-    readings: &mut Vec<Reading>,
-) -> Option<Where> {
+    compile_context: &CompileContext<'_>,
+    (at, given): LocatedStr<'_>,
+    resolved_resources: &mut Vec<ResolvedResource>,
+) -> Option<ResourceScope> {
     let inside = |kind, id: &str| entity(kind, id).map(|entity| ResourceConstraint::In(EntityOrSlot::Entity(entity)));
     if given == "*" {
-        readings.push(Reading { given: given.to_owned(), read_as: "every secret, folder and mount".to_owned() });
-        let scope = inside(Kind::Tenant, site.tenant)?;
-        return Some(Where {
+        resolved_resources.push(ResolvedResource { given: given.to_owned(), read_as: "every secret, folder and mount".to_owned() });
+        let scope = inside(Kind::Tenant, compile_context.tenant)?;
+        return Some(ResourceScope {
             given: given.to_owned(),
             scope,
             kinds: &[Kind::Secret, Kind::Folder, Kind::Mount],
             key: None,
         });
     }
-    let expanded = expand(reader, site, (at, given))?;
+    let expanded = expand(reader, compile_context, (at, given))?;
     let form = if expanded.ends_with("/*") { Form::Pattern } else { Form::Secret };
     if let Some(folder) = given.strip_suffix('/') {
-        return reader.wrong(at, format!("`{given}` is a folder: write `{folder}/*` for its contents"));
+        return reader.error(at, format!("`{given}` is a folder: write `{folder}/*` for its contents"));
     }
     let uri = match SecretUri::parse(&expanded, form) {
         Ok(uri) if uri.selector().is_none() => uri,
         Ok(_) => {
             return reader
-                .wrong(at, format!("`{given}`: a policy applies to all versions; see `aliases` and `versionPinned`"));
+                .error(at, format!("`{given}`: a policy applies to all versions; see `aliases` and `versionPinned`"));
         }
-        Err(error) => return reader.wrong(at, format!("`{given}`, read as `{expanded}`: {error}")),
+        Err(error) => return reader.error(at, format!("`{given}`, read as `{expanded}`: {error}")),
     };
-    readings.push(Reading { given: given.to_owned(), read_as: uri.to_string() });
-    let id = format!("{}|{}", site.tenant, uri.base());
+    resolved_resources.push(ResolvedResource { given: given.to_owned(), read_as: uri.to_string() });
+    let id = format!("{}|{}", compile_context.tenant, uri.base());
     let key = uri.key().and_then(unescape);
     let Some(folder) = id.strip_suffix('*').filter(|_| uri.is_wildcard()) else {
         let secret = EntityOrSlot::Entity(entity(Kind::Secret, &id)?);
-        return Some(Where {
+        return Some(ResourceScope {
             given: given.to_owned(),
             scope: ResourceConstraint::Eq(secret),
             kinds: &[Kind::Secret],
@@ -150,9 +150,9 @@ pub(super) fn resource(
     };
     if uri.path().is_empty() {
         let kinds = &[Kind::Secret, Kind::Folder, Kind::Mount];
-        return Some(Where { given: given.to_owned(), scope: inside(Kind::Mount, folder)?, kinds, key });
+        return Some(ResourceScope { given: given.to_owned(), scope: inside(Kind::Mount, folder)?, kinds, key });
     }
-    Some(Where {
+    Some(ResourceScope {
         given: given.to_owned(),
         scope: inside(Kind::Folder, folder)?,
         kinds: &[Kind::Secret, Kind::Folder],
@@ -162,21 +162,21 @@ pub(super) fn resource(
 
 /// Expands a path to a URI. The first segment is the mount, as on the command line; if there is no such mount, the path
 /// is in the default mount.
-fn expand(reader: &mut Reader<'_>, site: &Site<'_>, (at, given): Placed<'_>) -> Option<String> {
+fn expand(reader: &mut Reader<'_>, compile_context: &CompileContext<'_>, (at, given): LocatedStr<'_>) -> Option<String> {
     if given.contains("://") {
         return Some(given.to_owned());
     }
     let first = given.split(['/', '#']).next().unwrap_or_default();
-    if let Some(scheme) = (site.scheme_of)(first) {
+    if let Some(scheme) = (compile_context.scheme_of)(first) {
         return Some(format!("{scheme}://{given}"));
     }
-    match (site.scheme_of)(DEFAULT_MOUNT) {
+    match (compile_context.scheme_of)(DEFAULT_MOUNT) {
         Some(scheme) => Some(format!("{scheme}://{DEFAULT_MOUNT}/{given}")),
         None => {
             let text = format!(
                 "`{given}`: there is no mount `{first}` and no default mount `{DEFAULT_MOUNT}`: begin the path with a mount"
             );
-            reader.wrong(at, text)
+            reader.error(at, text)
         }
     }
 }

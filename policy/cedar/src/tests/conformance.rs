@@ -2,16 +2,16 @@
 
 use serde_json::{Value, json};
 
-use super::{EXAMPLES, home, rules};
+use super::{EXAMPLES, tenant_state, rules};
 use crate::{
-    Action, Ask, Attributes, Circumstances, Destination, Directory, Effect, Home, Place, Principal, PrincipalKind,
-    Question, Resource, RuleSet, Sender,
+    Action, RuleRequest, Attributes, RuleContext, Destination, Directory, Effect, TenantState, SecretLocation, Principal, PrincipalKind,
+    JsonRequest, Resource, RuleSet, Sender,
 };
 use keyward_model::Timestamp;
 
 /// A change to the default request context.
 #[derive(Clone, Copy)]
-enum But {
+enum Override {
     Cluster(&'static str),
     NoCluster,
     Unbound,
@@ -24,7 +24,7 @@ enum But {
     To(&'static str, u16),
     Purpose(&'static str),
     NoPurpose,
-    NothingSaid,
+    NoOptionalContext,
     At(&'static str),
     From(&'static str),
     NoSource,
@@ -34,7 +34,7 @@ enum But {
     /// Context overrides as JSON; `null` removes a member.
     Json(&'static str),
 }
-use But::*;
+use Override::*;
 
 const PAYMENTS: &str = "payments-api-read#0";
 const EGRESS: &str = "payments-egress#0";
@@ -47,15 +47,15 @@ const MFA: &str = "guard.human_plaintext_needs_mfa";
 const ISOLATION: &str = "guard.tenant_isolation";
 
 const ALLOW: Effect = Effect::Permit;
-const DENY: Effect = Effect::Silent;
+const DENY: Effect = Effect::NotApplicable;
 const FORBID: Effect = Effect::Forbid;
 const SCHEMA: Effect = Effect::Schema;
 const ERROR: Effect = Effect::PolicyError;
 
 /// Number, principal, action, resource, overrides, expected effect and determining rule.
-type Row = (u8, &'static str, &'static str, &'static str, &'static [But], Effect, &'static str);
+type Row = (u8, &'static str, &'static str, &'static str, &'static [Override], Effect, &'static str);
 
-const GLASS: But = Emergency(30, 1, 30);
+const GLASS: Override = Emergency(30, 1, 30);
 /// A clause that fails with an integer overflow.
 const FAILS: &str = "when { context.mfa_age_s + 9223372036854775807 > 0 }";
 
@@ -89,7 +89,7 @@ const ROWS: &[Row] = &[
     (26, "payments-api", "break_glass", "stripe", &[], SCHEMA, ""),
     (27, "payments-api", "read", "none", &[], ALLOW, PAYMENTS),
     (28, "payments-api", "read", "none", &[Unbound], FORBID, BINDING),
-    (29, "payments-api", "read", "stripe", &[NothingSaid], ALLOW, PAYMENTS),
+    (29, "payments-api", "read", "stripe", &[NoOptionalContext], ALLOW, PAYMENTS),
     (30, "payments-api", "use", "stripe", &[To("api.stripe.com", 443), NoPurpose], DENY, ""),
     (31, "payments-api", "use", "stripe", &[To("api.stripe.com", 8443)], DENY, ""),
     (32, "payments-api", "use", "stripe", &[To("api.stripe.com", 443), Unbound], FORBID, BINDING),
@@ -132,13 +132,13 @@ const ROWS: &[Row] = &[
 
 #[test]
 fn decisions_match_conformance_table() {
-    let sets = [rules(home("acme"), &[EXAMPLES]), rules(home("globex"), &[])];
-    let suspended = rules(Home { suspended: true, ..home("acme") }, &[EXAMPLES]);
-    let mut wrong = Vec::new();
+    let sets = [rules(tenant_state("acme"), &[EXAMPLES]), rules(tenant_state("globex"), &[])];
+    let suspended = rules(TenantState { suspended: true, ..tenant_state("acme") }, &[EXAMPLES]);
+    let mut mismatches = Vec::new();
     for row in ROWS {
         let (number, who, action, what, changes, effect, determining) = *row;
         let extra = changes.iter().find_map(|change| if let Rule(scope) = change { Some(*scope) } else { None });
-        let extra = extra.map(|scope| rules(home("acme"), &[EXAMPLES, &format!("@id(\"extra\") {scope} {FAILS};")]));
+        let extra = extra.map(|scope| rules(tenant_state("acme"), &[EXAMPLES, &format!("@id(\"extra\") {scope} {FAILS};")]));
         let set = match extra {
             Some(ref set) => set,
             None if changes.iter().any(|change| matches!(change, Suspended)) => &suspended,
@@ -146,47 +146,47 @@ fn decisions_match_conformance_table() {
         };
         let decision = match changes.iter().find_map(|change| if let Json(text) = change { Some(*text) } else { None })
         {
-            Some(text) => set.decide_question(&question(who, action, what, text), &People),
+            Some(text) => set.decide_json(&json_request(who, action, what, text), &TestDirectory),
             None => typed(set, who, action, what, changes),
         };
         let ids: Vec<&str> = decision.determining.iter().map(|id| &**id).collect();
         if (decision.effect, ids.join(" ")) != (effect, determining.to_owned()) {
-            wrong.push(format!("{number}: {who} {action} {what}: {decision:?}"));
+            mismatches.push(format!("{number}: {who} {action} {what}: {decision:?}"));
         }
     }
-    assert!(ROWS.len() == 67 && wrong.is_empty(), "{wrong:#?}");
+    assert!(ROWS.len() == 67 && mismatches.is_empty(), "{mismatches:#?}");
 }
 
 #[test]
 fn json_request_is_decided_like_typed_request() {
-    let set = rules(home("acme"), &[EXAMPLES]);
+    let set = rules(tenant_state("acme"), &[EXAMPLES]);
     for (context, effect) in
         [("{}", ALLOW), (r#"{"source_cluster":"dev"}"#, DENY), (r#"{"source_ip":"10.0.0.0/8"}"#, SCHEMA)]
     {
-        let decision = set.decide_question(&question("payments-api", "read", "stripe", context), &People);
+        let decision = set.decide_json(&json_request("payments-api", "read", "stripe", context), &TestDirectory);
         assert_eq!(decision.effect, effect, "{context}");
     }
 }
 
-fn typed(set: &RuleSet, who: &str, action: &str, what: &str, changes: &[But]) -> crate::Decision {
-    let mut known = usual();
+fn typed(set: &RuleSet, who: &str, action: &str, what: &str, changes: &[Override]) -> crate::Decision {
+    let mut context = default_context();
     for change in changes {
         match *change {
-            Cluster(name) => known.source_cluster = Some(name),
-            NoCluster => known.source_cluster = None,
-            Unbound => known.sender = Sender::Unbound,
-            Mfa(age) => known.mfa_age_s = Some(age),
-            Ticket(verified) => known.ticket = Some(crate::Ticket { id: "OPS-1", verified }),
+            Cluster(name) => context.source_cluster = Some(name),
+            NoCluster => context.source_cluster = None,
+            Unbound => context.sender = Sender::Unbound,
+            Mfa(age) => context.mfa_age_s = Some(age),
+            Ticket(verified) => context.ticket = Some(crate::Ticket { id: "OPS-1", verified }),
             Emergency(reason_len, approvals, duration_minutes) => {
-                known.emergency = Some(crate::Emergency { reason_len, approvals, duration_minutes });
+                context.emergency = Some(crate::Emergency { reason_len, approvals, duration_minutes });
             }
-            To(host, port) => known.destination = Some(Destination { connector: "http", host, port }),
-            Purpose(name) => known.purpose = Some(name),
-            NoPurpose => known.purpose = None,
-            NothingSaid => (known.purpose, known.channel, known.source_ip) = (None, None, None),
-            At(time) => known.now = Timestamp::parse_rfc3339(time).unwrap(),
-            From(address) => known.source_ip = Some(address.parse().unwrap()),
-            NoSource => known.source_ip = None,
+            To(host, port) => context.destination = Some(Destination { connector: "http", host, port }),
+            Purpose(name) => context.purpose = Some(name),
+            NoPurpose => context.purpose = None,
+            NoOptionalContext => (context.purpose, context.channel, context.source_ip) = (None, None, None),
+            At(time) => context.now = Timestamp::parse_rfc3339(time).unwrap(),
+            From(address) => context.source_ip = Some(address.parse().unwrap()),
+            NoSource => context.source_ip = None,
             Suspended | Rule(_) | Json(_) => {}
         }
     }
@@ -194,28 +194,28 @@ fn typed(set: &RuleSet, who: &str, action: &str, what: &str, changes: &[But]) ->
     if what == "rules of globex" {
         principal.tenant = Some("acme".to_owned());
     }
-    let known_of = People.secret(place(what));
+    let attributes = TestDirectory.secret(location(what));
     let resource = match what {
-        "folder" => Resource::Folder(place(what)),
+        "folder" => Resource::Folder(location(what)),
         "rules of globex" => Resource::PolicySet,
-        _ => Resource::Secret(place(what), &known_of),
+        _ => Resource::Secret(location(what), &attributes),
     };
     let action = Action::named(action).unwrap();
-    set.decide(&Ask { principal: &principal, action, resource, circumstances: &known })
+    set.decide(&RuleRequest { principal: &principal, action, resource, context: &context })
 }
 
-fn usual() -> Circumstances<'static> {
-    Circumstances {
+fn default_context() -> RuleContext<'static> {
+    RuleContext {
         purpose: Some("charge-capture"),
         channel: Some("api"),
         source_ip: Some("10.2.4.17".parse().unwrap()),
         source_cluster: Some("prod-us-east-1"),
         sender: Sender::Dpop,
-        ..Circumstances::at(Timestamp::parse_rfc3339("2026-11-22T10:00:00Z").unwrap())
+        ..RuleContext::at(Timestamp::parse_rfc3339("2026-11-22T10:00:00Z").unwrap())
     }
 }
 
-fn question(who: &str, action: &str, what: &str, changes: &str) -> Question {
+fn json_request(who: &str, action: &str, what: &str, changes: &str) -> JsonRequest {
     let mut context = json!({
         "now": "2026-11-22T10:00:00Z", "purpose": "charge-capture", "channel": "api", "mfa": false, "mfa_age_s": 999_999,
         "source_ip": "10.2.4.17", "source_cluster": "prod-us-east-1", "sender": {"method": "dpop", "bound": true},
@@ -226,7 +226,7 @@ fn question(who: &str, action: &str, what: &str, changes: &str) -> Question {
         context[name] = value.clone();
     }
     context.as_object_mut().unwrap().retain(|_, value| !value.is_null());
-    let uri = format!("keyward+kv2://secret/{}", place(what).path);
+    let uri = format!("keyward+kv2://secret/{}", location(what).path);
     let question = json!({
         "subject": {"type": "workload", "id": format!("service:prod:{who}")}, "action": {"name": action},
         "resource": {"type": "secret", "id": uri}, "context": context,
@@ -234,7 +234,7 @@ fn question(who: &str, action: &str, what: &str, changes: &str) -> Question {
     serde_json::from_value(question).unwrap()
 }
 
-fn place(what: &str) -> Place<'static> {
+fn location(what: &str) -> SecretLocation<'static> {
     let path = match what {
         "stripe" => "prod/payments/stripe-api-key",
         "hsm" => "prod/payments/hsm",
@@ -242,19 +242,19 @@ fn place(what: &str) -> Place<'static> {
         "folder" => "prod/payments",
         _ => "prod/payments/none",
     };
-    Place { scheme: "keyward+kv2", mount: "secret", path }
+    SecretLocation { scheme: "keyward+kv2", mount: "secret", path }
 }
 
-struct People;
+struct TestDirectory;
 
-impl Directory for People {
+impl Directory for TestDirectory {
     fn principal(&self, _: PrincipalKind, name: &str) -> Option<Principal> {
         person(name.rsplit(':').next()?)
     }
 
-    fn secret(&self, place: Place<'_>) -> Attributes {
+    fn secret(&self, location: SecretLocation<'_>) -> Attributes {
         let payments = Some("payments".to_owned());
-        match place.path {
+        match location.path {
             "prod/payments/stripe-api-key" => {
                 Attributes { classification: 3, owner_team: payments, ..Attributes::DEFAULT }
             }

@@ -5,7 +5,7 @@ use cedar_policy::pst;
 use super::{EXAMPLES, cedar, read};
 use crate::DOCUMENT_BYTES_MAX;
 use crate::Language::{Cedar, Json};
-use crate::document::FAULTS_MAX;
+use crate::document::ERRORS_MAX;
 
 const PAYMENTS: &str = r#"{"id":"payments-api-read","effect":"allow","principal":"service:prod:payments-api",
  "actions":["secrets:read"],"resources":["prod/payments/*"],
@@ -22,7 +22,7 @@ fn json_example_compiles_to_first_cedar_example() {
 }
 
 /// A text and its expected errors: line, column and message prefix.
-type Wrong<'a> = (crate::Language, &'a str, &'a [(u32, u32, &'a str)]);
+type ErrorCase<'a> = (crate::Language, &'a str, &'a [(u32, u32, &'a str)]);
 
 #[test]
 fn errors_report_position_and_cause() {
@@ -41,7 +41,7 @@ fn errors_report_position_and_cause() {
     let dots = format!("@id(\"a\") permit (principal, action, resource) when {{ context{} }};", ".a".repeat(400_000));
     let lists = "[".repeat(1_000_000);
     let objects = r#"{"a":"#.repeat(200_000);
-    let cases: &[Wrong<'_>] = &[
+    let cases: &[ErrorCase<'_>] = &[
         (Cedar, "@id(\"a\")\r\npermit (principal, action, resourc);", &[(2, 28, "found an invalid variable")]),
         (Cedar, "permit (principal, action, resource);", &[(1, 1, "the policy has no name")]),
         (Cedar, "@id(“a”) permit (principal, action, resource);", &[(1, 5, "`“` is a curly quote")]),
@@ -101,8 +101,8 @@ fn errors_report_position_and_cause() {
     let mut seen = Vec::new();
     for (language, text, expected) in cases {
         let start = std::time::Instant::now();
-        let faults = read(*language, text).err().unwrap_or_default();
-        let found: Vec<_> = faults.iter().map(|fault| (fault.line, fault.column, &*fault.text)).collect();
+        let errors = read(*language, text).err().unwrap_or_default();
+        let found: Vec<_> = errors.iter().map(|fault| (fault.line, fault.column, &*fault.text)).collect();
         let same = found.len() == expected.len()
             && found.iter().zip(*expected).all(|(found, expected)| {
                 (found.0, found.1) == (expected.0, expected.1) && found.2.starts_with(expected.2)
@@ -154,8 +154,8 @@ fn large_documents_are_rejected_with_bounded_errors() {
     let members = format!("{{{}\"id\":1}}", "\"a\":1,".repeat(140_000));
     let space = format!("{}x", "\u{a0}\n".repeat(300_000));
     for (language, text) in [(Cedar, &rules), (Json, &members), (Cedar, &space), (Json, &space)] {
-        let faults = read(language, text).unwrap_err();
-        assert!((1..=FAULTS_MAX + 10).contains(&faults.len()), "{} faults", faults.len());
+        let errors = read(language, text).unwrap_err();
+        assert!((1..=ERRORS_MAX + 10).contains(&errors.len()), "{} faults", errors.len());
     }
     assert!(read(Cedar, &" ".repeat(DOCUMENT_BYTES_MAX + 1)).unwrap_err()[0].text.contains("is too large"));
 }

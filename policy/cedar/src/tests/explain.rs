@@ -3,25 +3,25 @@
 use keyward_model::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::{home, read, rules};
+use super::{tenant_state, read, rules};
 use crate::{
-    Action, Ask, Attributes, Circumstances, Effect, Explanation, Home, Language, Place, Principal, PrincipalKind,
+    Action, RuleRequest, Attributes, RuleContext, Effect, Explanation, TenantState, Language, SecretLocation, Principal, PrincipalKind,
     Resource, RuleSet,
 };
 
 fn explain(set: &RuleSet, action: Action, attributes: &Attributes, changes: &Value) -> Explanation {
     let principal = Principal { kind: PrincipalKind::User, name: "alice".to_owned(), ..Principal::default() };
-    let known = Circumstances::at(Timestamp::parse_rfc3339("2026-11-22T10:00:00Z").unwrap());
-    let resource = Resource::Secret(Place { scheme: "keyward+kv2", mount: "secret", path: "app/db" }, attributes);
-    let ask = Ask { principal: &principal, action, resource, circumstances: &known };
-    set.explain(&ask, changes.as_object().unwrap_or(&Map::new()))
+    let context = RuleContext::at(Timestamp::parse_rfc3339("2026-11-22T10:00:00Z").unwrap());
+    let resource = Resource::Secret(SecretLocation { scheme: "keyward+kv2", mount: "secret", path: "app/db" }, attributes);
+    let request = RuleRequest { principal: &principal, action, resource, context: &context };
+    set.explain(&request, changes.as_object().unwrap_or(&Map::new()))
 }
 
 fn with(conditions: &str) -> RuleSet {
     let text = format!(
         r#"{{"id":"p","effect":"allow","principal":"user:alice","actions":["secrets:read"],"resources":["app/*"],"conditions":{conditions}}}"#
     );
-    RuleSet::new(Home { strict: false, ..home("acme") }, &[read(Language::Json, &text).unwrap()])
+    RuleSet::new(TenantState { strict: false, ..tenant_state("acme") }, &[read(Language::Json, &text).unwrap()])
 }
 
 /// An unmet condition, its expected description and the expected hint.
@@ -59,15 +59,15 @@ const CONDITIONS: &[(&str, &str, &str)] = &[
 
 #[test]
 fn describes_unmet_conditions() {
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (conditions, words, hint) in CONDITIONS {
         let found = explain(&with(conditions), Action::Read, &Attributes::DEFAULT, &Value::Null);
-        assert_eq!((found.decision.effect, found.near_misses.len()), (Effect::Silent, 1), "{conditions}");
+        assert_eq!((found.decision.effect, found.near_misses.len()), (Effect::NotApplicable, 1), "{conditions}");
         if (&*found.needs.join("; "), found.hint.name()) != (*words, *hint) {
-            wrong.push(format!("{conditions}: {:?} {}", found.needs, found.hint.name()));
+            mismatches.push(format!("{conditions}: {:?} {}", found.needs, found.hint.name()));
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn near_miss_reports_clauses_and_observed_values() {
     assert_eq!((found.decision.effect, found.near_misses.len(), found.needs.len()), (Effect::Permit, 0, 0));
     let found = explain(&with("{}"), Action::Read, &Attributes::DEFAULT, &json!({"porpoise": "charge"}));
     assert_eq!(found.decision.effect, Effect::Schema);
-    assert!(found.misfit.is_some_and(|text| text.contains("porpoise")));
+    assert!(found.schema_error.is_some_and(|text| text.contains("porpoise")));
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn describes_conditions_written_in_cedar() {
         when { context.now >= datetime("2027-01-01T00:00:00Z") && context.now.toTime() >= duration("8h") }
         when { principal in Keyward::Group::"acme|ops" }
         unless { context.mfa_age_s > 7 };"#;
-    let set = rules(Home { strict: false, ..home("acme") }, &[rule]);
+    let set = rules(TenantState { strict: false, ..tenant_state("acme") }, &[rule]);
     let wants = explain(&set, Action::Read, &Attributes::DEFAULT, &Value::Null).needs;
     let expected = [
         "the purpose `charge`",
@@ -126,7 +126,7 @@ fn describes_guard_requirements() {
         (Action::Use, &Attributes::DEFAULT, &Value::Null, "a destination", "not_permitted"),
     ];
     for (action, attributes, changes, words, hint) in cases {
-        let found = explain(&rules(home("acme"), &[]), *action, attributes, changes);
+        let found = explain(&rules(tenant_state("acme"), &[]), *action, attributes, changes);
         assert_eq!((&*found.needs.join("; "), found.hint.name()), (*words, *hint), "{action:?} {attributes:?}");
     }
 }
@@ -134,7 +134,7 @@ fn describes_guard_requirements() {
 #[test]
 fn lists_permits_for_any_principal() {
     let set = rules(
-        home("acme"),
+        tenant_state("acme"),
         &[
             r#"@id("b") permit (principal == Keyward::User::"acme|alice", action == Keyward::Action::"read",
                 resource in Keyward::Mount::"acme|keyward+kv2://secret/") when { context has purpose };"#,
@@ -144,9 +144,9 @@ fn lists_permits_for_any_principal() {
         ],
     );
     let about = |action, mount| {
-        let place = Place { scheme: "keyward+kv2", mount, path: "app/db" };
-        let found = set.permits(action, Resource::Secret(place, &Attributes::DEFAULT));
-        found.into_iter().map(|(id, whom)| format!("{id}: {whom}")).collect::<Vec<_>>()
+        let location = SecretLocation { scheme: "keyward+kv2", mount, path: "app/db" };
+        let found = set.permits(action, Resource::Secret(location, &Attributes::DEFAULT));
+        found.into_iter().map(|(id, principals)| format!("{id}: {principals}")).collect::<Vec<_>>()
     };
     assert_eq!(about(Action::Read, "secret"), ["a: any workload", "b: user alice"]);
     assert_eq!(about(Action::Write, "secret"), ["a: any workload", "c: group policy:ci"]);

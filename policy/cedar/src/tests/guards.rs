@@ -2,19 +2,19 @@
 
 use keyward_model::Timestamp;
 
-use super::{home, rules};
+use super::{tenant_state, rules};
 use crate::{
-    Action, Ask, Attributes, Circumstances, Effect, Home, Place, Principal, PrincipalKind, Resource, Sender,
-    guards_met_by_plain_read,
+    Action, RuleRequest, Attributes, RuleContext, Effect, TenantState, SecretLocation, Principal, PrincipalKind, Resource, Sender,
+    guard_denying_plain_read,
 };
 
-const PLACE: Place<'_> = Place { scheme: "keyward+kv2", mount: "secret", path: "app" };
+const LOCATION: SecretLocation<'_> = SecretLocation { scheme: "keyward+kv2", mount: "secret", path: "app" };
 
 #[test]
 fn plain_read_shortcut_matches_guards() {
-    let set = rules(Home { strict: false, ..home("acme") }, &[]);
-    assert!(set.is_silent() && set.is_empty());
-    let mut asked = 0;
+    let set = rules(TenantState { strict: false, ..tenant_state("acme") }, &[]);
+    assert!(set.has_only_default_guards() && set.is_empty());
+    let mut checked = 0;
     for n in 0..5 * 64 {
         let bit = |at: u32| (n / 5) >> at & 1 == 1;
         let attributes = Attributes {
@@ -25,39 +25,39 @@ fn plain_read_shortcut_matches_guards() {
         };
         let kind = if bit(3) { PrincipalKind::User } else { PrincipalKind::Workload };
         let principal = Principal { kind, name: "ci".to_owned(), ..Principal::default() };
-        let known = Circumstances {
+        let context = RuleContext {
             mfa_age_s: bit(4).then_some(60),
             sender: if bit(5) { Sender::Dpop } else { Sender::Unbound },
-            ..Circumstances::at(Timestamp(0))
+            ..RuleContext::at(Timestamp(0))
         };
-        let resource = Resource::Secret(PLACE, &attributes);
+        let resource = Resource::Secret(LOCATION, &attributes);
         let decision =
-            set.decide(&Ask { principal: &principal, action: Action::Read, resource, circumstances: &known });
-        let met = decision.determining.first().map(|id| &**id);
-        assert_eq!(met, guards_met_by_plain_read(&attributes), "{attributes:?} {known:?}");
-        assert_eq!(decision.effect, if met.is_some() { Effect::Forbid } else { Effect::Silent });
-        asked += 1;
+            set.decide(&RuleRequest { principal: &principal, action: Action::Read, resource, context: &context });
+        let denying_guard = decision.determining.first().map(|id| &**id);
+        assert_eq!(denying_guard, guard_denying_plain_read(&attributes), "{attributes:?} {context:?}");
+        assert_eq!(decision.effect, if denying_guard.is_some() { Effect::Forbid } else { Effect::NotApplicable });
+        checked += 1;
     }
-    assert_eq!(asked, 320);
+    assert_eq!(checked, 320);
 }
 
 #[test]
 fn strict_guards_only_report_when_not_strict() {
     let attributes = Attributes { classification: 3, ..Attributes::DEFAULT };
     let principal = Principal { kind: PrincipalKind::User, name: "alice".to_owned(), ..Principal::default() };
-    let known = Circumstances::at(Timestamp(0));
-    let resource = Resource::Secret(PLACE, &attributes);
+    let context = RuleContext::at(Timestamp(0));
+    let resource = Resource::Secret(LOCATION, &attributes);
     let cases: &[(Action, &[&str])] = &[
         (Action::Read, &["guard.human_plaintext_needs_mfa", "guard.restricted_needs_binding"]),
         (Action::Destroy, &["guard.destroy_needs_ticket"]),
         (Action::Write, &[]),
     ];
     for (action, would_deny) in cases {
-        let ask = Ask { principal: &principal, action: *action, resource, circumstances: &known };
-        let lenient = rules(Home { strict: false, ..home("acme") }, &[]).decide(&ask);
-        assert_eq!(lenient.effect, Effect::Silent);
+        let request = RuleRequest { principal: &principal, action: *action, resource, context: &context };
+        let lenient = rules(TenantState { strict: false, ..tenant_state("acme") }, &[]).decide(&request);
+        assert_eq!(lenient.effect, Effect::NotApplicable);
         assert_eq!(lenient.would_deny.iter().map(|id| &**id).collect::<Vec<_>>(), *would_deny, "{action:?}");
-        let strict = rules(home("acme"), &[]).decide(&ask);
+        let strict = rules(tenant_state("acme"), &[]).decide(&request);
         assert_eq!((strict.determining, strict.would_deny), (lenient.would_deny, Vec::new()), "{action:?}");
     }
 }
@@ -70,16 +70,16 @@ fn tenant_rules_cannot_block_rule_management() {
         @id("fails-too") forbid (principal, action, resource) when { context.mfa_age_s + 9223372036854775807 > 0 };
     "#;
     let set =
-        rules(home("acme"), &[lockout, r#"@id("may") permit (principal, action, resource is Keyward::PolicySet);"#]);
+        rules(tenant_state("acme"), &[lockout, r#"@id("may") permit (principal, action, resource is Keyward::PolicySet);"#]);
     let principal = Principal { name: "ops".to_owned(), ..Principal::default() };
-    let known = Circumstances::at(Timestamp(0));
+    let context = RuleContext::at(Timestamp(0));
     for action in [Action::PolicyRead, Action::PolicyWrite, Action::PolicyApprove, Action::PolicyActivate] {
-        let ask = Ask { principal: &principal, action, resource: Resource::PolicySet, circumstances: &known };
-        assert_eq!(set.decide(&ask).effect, Effect::Permit, "{action:?}");
+        let request = RuleRequest { principal: &principal, action, resource: Resource::PolicySet, context: &context };
+        assert_eq!(set.decide(&request).effect, Effect::Permit, "{action:?}");
     }
-    let ask =
-        Ask { principal: &principal, action: Action::AuditRead, resource: Resource::AuditLog, circumstances: &known };
-    let decision = set.decide(&ask);
+    let request =
+        RuleRequest { principal: &principal, action: Action::AuditRead, resource: Resource::AuditLog, context: &context };
+    let decision = set.decide(&request);
     assert_eq!(decision.effect, Effect::PolicyError);
     assert_eq!(decision.errors.iter().map(|id| &**id).collect::<Vec<_>>(), ["fails", "fails-too"]);
 }

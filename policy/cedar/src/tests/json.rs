@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::read;
-use crate::{Compiled, Fault, Language};
+use crate::{Compiled, RuleDiagnostic, Language};
 
 /// Compiles a policy on one secret, with these members overriding the defaults; `null` removes one.
-fn policy(members: &Value) -> Result<std::sync::Arc<Compiled>, Vec<Fault>> {
+fn policy(members: &Value) -> Result<std::sync::Arc<Compiled>, Vec<RuleDiagnostic>> {
     let mut policy = json!({
         "id": "p", "effect": "allow", "principal": "user:alice", "actions": ["secrets:read"], "resources": ["app/db"],
     });
@@ -18,7 +18,7 @@ fn policy(members: &Value) -> Result<std::sync::Arc<Compiled>, Vec<Fault>> {
 }
 
 /// Returns the Cedar policies without annotations, one per line.
-fn written(members: &Value) -> String {
+fn to_cedar_text(members: &Value) -> String {
     let document = match policy(members) {
         Ok(document) => document,
         Err(faults) => return faults.iter().map(|fault| fault.text.clone()).collect::<Vec<_>>().join("; "),
@@ -33,7 +33,7 @@ fn written(members: &Value) -> String {
 
 fn clauses(effect: &str, conditions: &str) -> String {
     let conditions: Value = serde_json::from_str(conditions).unwrap();
-    let text = written(&json!({"effect": effect, "conditions": conditions}));
+    let text = to_cedar_text(&json!({"effect": effect, "conditions": conditions}));
     text.split_once(") ").map_or(text.as_str(), |(_, clauses)| clauses).trim_end_matches(';').to_owned()
 }
 
@@ -158,14 +158,14 @@ const CONDITIONS: &[(&str, &str, &str)] = &[
 
 #[test]
 fn conditions_have_one_clause_each() {
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (conditions, on_allow, on_deny) in CONDITIONS {
         let found = (clauses("allow", conditions), clauses("deny", conditions));
         if found != ((*on_allow).to_owned(), (*on_deny).to_owned()) {
-            wrong.push(format!("    (r#\"{conditions}\"#, r#\"{}\"#, r#\"{}\"#),", found.0, found.1));
+            mismatches.push(format!("    (r#\"{conditions}\"#, r#\"{}\"#, r#\"{}\"#),", found.0, found.1));
         }
     }
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "\n{}", mismatches.join("\n"));
 }
 
 /// Members of a policy, and the expected Cedar text or error.
@@ -341,12 +341,12 @@ permit( principal == User::"acme|b", action in [Action::"read"], resource == Sec
 
 #[test]
 fn policies_compile_to_expected_cedar_or_error() {
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (members, expected) in POLICIES {
-        let found = written(&serde_json::from_str(members).unwrap());
+        let found = to_cedar_text(&serde_json::from_str(members).unwrap());
         if found != *expected {
-            wrong.push(format!("    (r#\"{members}\"#, r#\"{found}\"#),"));
+            mismatches.push(format!("    (r#\"{members}\"#, r#\"{found}\"#),"));
         }
     }
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "\n{}", mismatches.join("\n"));
 }

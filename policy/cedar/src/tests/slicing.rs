@@ -6,18 +6,18 @@ use cedar_policy::{Authorizer, Decision as Answer, Entities, PolicySet};
 use keyward_model::{Entropy, SeededEntropy, Timestamp};
 use serde_json::Map;
 
-use super::{home, read};
-use crate::case::Case;
-use crate::ground::{ground, guards};
+use super::{tenant_state, read};
+use crate::input::CedarInput;
+use crate::builtin::{builtin_schema, guards};
 use crate::{
-    Action, Ask, Attributes, Circumstances, Compiled, Effect, Language, Place, Principal, PrincipalKind, Resource,
+    Action, RuleRequest, Attributes, RuleContext, Compiled, Effect, Language, SecretLocation, Principal, PrincipalKind, Resource,
     RuleSet, Sender,
 };
 
 const SETS: usize = 40;
 const RULES: usize = 25;
 /// Requests per rule set, drawn from `CASES` generated ones.
-const QUESTIONS: usize = 260;
+const REQUESTS: usize = 260;
 const CASES: usize = 2000;
 
 const PRINCIPALS: &[&str] = &[
@@ -66,7 +66,7 @@ const CONDITIONS: &[&str] = &[
     "when { context.mfa && context.mfa_age_s + 9223372036854775807 > 0 }",
 ];
 const PATHS: &[&str] = &["prod/x", "prod/deep/x", "dev/x", "prod", "prod/deep", ""];
-const ASKED: &[Action] = &[
+const REQUEST_ACTIONS: &[Action] = &[
     Action::Read,
     Action::Write,
     Action::List,
@@ -77,13 +77,13 @@ const ASKED: &[Action] = &[
     Action::BreakGlass,
 ];
 
-struct Dice(SeededEntropy);
+struct Rng(SeededEntropy);
 
-impl Dice {
-    fn below(&self, sides: usize) -> usize {
+impl Rng {
+    fn below(&self, bound: usize) -> usize {
         let mut bytes = [0; 8];
         self.0.fill(&mut bytes);
-        usize::try_from(u64::from_le_bytes(bytes) % sides as u64).unwrap()
+        usize::try_from(u64::from_le_bytes(bytes) % bound as u64).unwrap()
     }
 
     fn one<T: Copy>(&self, of: &[T]) -> T {
@@ -97,23 +97,23 @@ impl Dice {
 
 #[test]
 fn indexed_decisions_match_full_evaluation() {
-    let dice = Dice(SeededEntropy::new(17));
-    let cases: Vec<_> = (0..CASES).filter_map(|_| question(&dice)).collect();
+    let rng = Rng(SeededEntropy::new(17));
+    let cases: Vec<_> = (0..CASES).filter_map(|_| random_request(&rng)).collect();
     for case in cases.iter().step_by(20) {
-        let entities = Entities::from_entities(case.entities.iter().cloned(), Some(ground().unwrap().schema()));
+        let entities = Entities::from_entities(case.entities.iter().cloned(), Some(builtin_schema().unwrap().schema()));
         assert!(entities.is_ok(), "{:?} do not fit the schema", case.entities);
     }
     let (mut asked, mut seen) = (0, [0; 4]);
     for _ in 0..SETS {
-        let documents: Vec<_> = (0..RULES).filter_map(|n| rule(&dice, n)).collect();
+        let documents: Vec<_> = (0..RULES).filter_map(|n| rule(&rng, n)).collect();
         assert!(documents.len() > RULES / 2, "most combinations can apply");
-        let set = RuleSet::new(home("acme"), &documents);
+        let set = RuleSet::new(tenant_state("acme"), &documents);
         let own = documents.iter().flat_map(|document| &document.rules).map(|placed| &placed.rule);
         let all = own.chain(guards().unwrap()).map(|rule| rule.policy().unwrap().clone());
         let all = PolicySet::from_policies(all).unwrap();
-        for _ in 0..QUESTIONS {
-            let case = &cases[dice.below(cases.len())];
-            let decision = set.judge(case);
+        for _ in 0..REQUESTS {
+            let case = &cases[rng.below(cases.len())];
+            let decision = set.evaluate(case);
             let whole = Authorizer::new().is_authorized(&case.request, &all, &case.entities);
             let ids = |ids: &mut dyn Iterator<Item = String>| {
                 let mut ids: Vec<_> = ids.collect();
@@ -127,7 +127,7 @@ fn indexed_decisions_match_full_evaluation() {
             let effect = match whole.decision() {
                 _ if !errors.is_empty() => Effect::PolicyError,
                 Answer::Allow => Effect::Permit,
-                Answer::Deny if reasons.is_empty() => Effect::Silent,
+                Answer::Deny if reasons.is_empty() => Effect::NotApplicable,
                 Answer::Deny => Effect::Forbid,
             };
             if effect == Effect::PolicyError && whole.decision() == Answer::Allow {
@@ -146,35 +146,35 @@ fn indexed_decisions_match_full_evaluation() {
     assert!(asked >= 10_000 && seen.iter().all(|times| *times > 100), "{asked} requests, by effect {seen:?}");
 }
 
-fn rule(dice: &Dice, n: usize) -> Option<Arc<Compiled>> {
-    let effect = dice.one(&["permit", "permit", "forbid"]);
-    let scope = [dice.one(PRINCIPALS), dice.one(ACTIONS), dice.one(RESOURCES)].join(", ");
-    let text = format!("@id(\"r{n}\") {effect} ({scope}) {};", dice.one(CONDITIONS));
+fn rule(rng: &Rng, n: usize) -> Option<Arc<Compiled>> {
+    let effect = rng.one(&["permit", "permit", "forbid"]);
+    let scope = [rng.one(PRINCIPALS), rng.one(ACTIONS), rng.one(RESOURCES)].join(", ");
+    let text = format!("@id(\"r{n}\") {effect} ({scope}) {};", rng.one(CONDITIONS));
     read(Language::Cedar, &text).ok()
 }
 
 /// Generates a request, or `None` if it does not match the schema.
-fn question(dice: &Dice) -> Option<Case> {
+fn random_request(rng: &Rng) -> Option<CedarInput> {
     let principal = Principal {
-        kind: dice.one(&[PrincipalKind::User, PrincipalKind::Workload]),
-        name: dice.one(&["a", "b", "c"]).to_owned(),
-        groups: dice.some(&["g", "h"]),
-        teams: dice.some(&["t"]),
-        environment: dice.one(&[None, Some("prod"), Some("dev")]).map(str::to_owned),
-        disabled: dice.below(20) == 0,
+        kind: rng.one(&[PrincipalKind::User, PrincipalKind::Workload]),
+        name: rng.one(&["a", "b", "c"]).to_owned(),
+        groups: rng.some(&["g", "h"]),
+        teams: rng.some(&["t"]),
+        environment: rng.one(&[None, Some("prod"), Some("dev")]).map(str::to_owned),
+        disabled: rng.below(20) == 0,
         ..Principal::default()
     };
-    let attributes = Attributes { egress_only: dice.below(8) == 0, ..Attributes::DEFAULT };
-    let place = Place { scheme: "keyward+kv2", mount: "secret", path: dice.one(PATHS) };
-    let action = dice.one(ASKED);
-    let on_folder = action == Action::List || place.path.is_empty() || dice.below(8) == 0;
+    let attributes = Attributes { egress_only: rng.below(8) == 0, ..Attributes::DEFAULT };
+    let place = SecretLocation { scheme: "keyward+kv2", mount: "secret", path: rng.one(PATHS) };
+    let action = rng.one(REQUEST_ACTIONS);
+    let on_folder = action == Action::List || place.path.is_empty() || rng.below(8) == 0;
     let resource = if on_folder { Resource::Folder(place) } else { Resource::Secret(place, &attributes) };
-    let circumstances = Circumstances {
-        purpose: dice.one(&[None, Some("p")]),
-        mfa_age_s: dice.one(&[None, Some(60), Some(60)]),
-        sender: dice.one(&[Sender::Unbound, Sender::Dpop]),
-        ..Circumstances::at(Timestamp(0))
+    let circumstances = RuleContext {
+        purpose: rng.one(&[None, Some("p")]),
+        mfa_age_s: rng.one(&[None, Some(60), Some(60)]),
+        sender: rng.one(&[Sender::Unbound, Sender::Dpop]),
+        ..RuleContext::at(Timestamp(0))
     };
-    let ask = Ask { principal: &principal, action, resource, circumstances: &circumstances };
-    Case::of(&home("acme"), &ask, &Map::new()).ok()
+    let ask = RuleRequest { principal: &principal, action, resource, context: &circumstances };
+    CedarInput::of(&tenant_state("acme"), &ask, &Map::new()).ok()
 }

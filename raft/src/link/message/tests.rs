@@ -37,8 +37,8 @@ fn append_request_round_trips() {
             leader_commit: None,
         };
         let body = Bytes::from(encode_append(&request, true));
-        let (read, leads) = decode_append(&body).unwrap();
-        assert!(leads);
+        let (read, is_leader) = decode_append(&body).unwrap();
+        assert!(is_leader);
         assert_eq!((read.vote, read.prev_log_id, read.leader_commit), (request.vote, request.prev_log_id, None));
         assert_eq!(read.entries, entries);
         for cut in 0..body.len() {
@@ -66,19 +66,19 @@ fn rejects_non_consecutive_entries() {
 fn other_messages_round_trip() {
     let (vote, last) = (Vote::new_committed(7, 8), Some(log_id(1, 2, 3)));
     for (response, appended) in [
-        (AppendEntriesResponse::Success, Appended::All),
-        (AppendEntriesResponse::PartialSuccess(last), Appended::UpTo(last)),
-        (AppendEntriesResponse::PartialSuccess(None), Appended::UpTo(None)),
-        (AppendEntriesResponse::Conflict, Appended::Conflict),
-        (AppendEntriesResponse::HigherVote(vote), Appended::HigherVote(vote)),
+        (AppendEntriesResponse::Success, AppendResult::All),
+        (AppendEntriesResponse::PartialSuccess(last), AppendResult::UpTo(last)),
+        (AppendEntriesResponse::PartialSuccess(None), AppendResult::UpTo(None)),
+        (AppendEntriesResponse::Conflict, AppendResult::Conflict),
+        (AppendEntriesResponse::HigherVote(vote), AppendResult::HigherVote(vote)),
     ] {
-        check(appended, &encode_appended(&response), decode_appended);
+        check(appended, &encode_append_response(&response), decode_append_response);
     }
     let mut request = VoteRequest::new(Vote::new(7, 8), None);
     request.leadership_transfer = true;
     check(request.clone(), &encode_vote(&request), decode_vote);
     let voted = VoteResponse::new(vote, last, false);
-    check(voted.clone(), &encode_voted(&voted), decode_voted);
+    check(voted.clone(), &encode_vote_response(&voted), decode_vote_response);
     let transfer = TransferLeaderRequest::new(vote, 9, last);
     check(transfer.clone(), &encode_transfer(&transfer), decode_transfer);
     for response in [
@@ -87,7 +87,7 @@ fn other_messages_round_trip() {
         Some(Err(TransferLeaderError::LogNotFlushed { expected: last, actual: None })),
         None,
     ] {
-        check(response.clone(), &encode_transferred(response.as_ref()), decode_transferred);
+        check(response.clone(), &encode_transfer_response(response.as_ref()), decode_transfer_response);
     }
     for point in [Ok(5), Err(ReadError::NoLeader), Err(ReadError::Timeout)] {
         check(point, &encode_read_point(point), decode_read_point);
@@ -96,22 +96,22 @@ fn other_messages_round_trip() {
         check(sums.clone(), &encode_sums(&sums), decode_sums);
     }
     for differs in [None, Some(4)] {
-        check(differs, &encode_differs(differs), decode_differs);
+        check(differs, &encode_mismatch(differs), decode_mismatch);
     }
     let offer = Offer { vote, bytes: 5, hash: [6; 32] };
     check(offer, &offer.encode(), Offer::decode);
-    for bid in [Bid::From(7), Bid::HigherVote(vote)] {
-        check(bid, &bid.encode(), Bid::decode);
+    for offer_response in [OfferResponse::From(7), OfferResponse::HigherVote(vote)] {
+        check(offer_response, &offer_response.encode(), OfferResponse::decode);
     }
-    for installed in [Installed::Yes(vote), Installed::Broken] {
-        check(installed, &installed.encode(), Installed::decode);
+    for installed in [InstallResult::Done(vote), InstallResult::Corrupt] {
+        check(installed, &installed.encode(), InstallResult::decode);
     }
-    for lane in [Lane::Log, Lane::Beat, Lane::Snapshot] {
+    for lane in [Lane::Log, Lane::Heartbeat, Lane::Snapshot] {
         let hello = Hello { versions: (1, 2), lane, from: 3, to: 4, member_since: 5 };
         assert_eq!(Hello::decode(&hello.encode()), Some(hello));
     }
-    for welcome in [Welcome::Yes(1), Welcome::OtherVersion, Welcome::OtherNode, Welcome::NotMember, Welcome::Removed] {
-        assert_eq!(Welcome::decode(&welcome.encode()), Some(welcome));
+    for hello_response in [HelloResponse::Accepted(1), HelloResponse::VersionMismatch, HelloResponse::NodeMismatch, HelloResponse::NotMember, HelloResponse::Removed] {
+        assert_eq!(HelloResponse::decode(&hello_response.encode()), Some(hello_response));
     }
     let chunk = encode_chunk(9, b"part");
     assert_eq!(decode_chunk(&chunk.clone().into()), Some((9, Bytes::from_static(b"part"))));
@@ -124,10 +124,10 @@ proptest! {
     #[test]
     fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
         let bytes = Bytes::from(bytes);
-        drop((decode_append(&bytes), decode_appended(&bytes), decode_vote(&bytes), decode_voted(&bytes)));
-        drop((decode_transfer(&bytes), decode_transferred(&bytes), decode_sums(&bytes), decode_chunk(&bytes)));
-        drop((decode_append(&bytes), decode_read_point(&bytes), decode_differs(&bytes), Hello::decode(&bytes)));
-        drop((decode_append(&bytes), Offer::decode(&bytes), Bid::decode(&bytes), Installed::decode(&bytes)));
-        drop((decode_append(&bytes), Welcome::decode(&bytes)));
+        drop((decode_append(&bytes), decode_append_response(&bytes), decode_vote(&bytes), decode_vote_response(&bytes)));
+        drop((decode_transfer(&bytes), decode_transfer_response(&bytes), decode_sums(&bytes), decode_chunk(&bytes)));
+        drop((decode_append(&bytes), decode_read_point(&bytes), decode_mismatch(&bytes), Hello::decode(&bytes)));
+        drop((decode_append(&bytes), Offer::decode(&bytes), OfferResponse::decode(&bytes), InstallResult::decode(&bytes)));
+        drop((decode_append(&bytes), HelloResponse::decode(&bytes)));
     }
 }

@@ -45,12 +45,12 @@ impl Disk {
     }
 
     /// Whether a write is waiting.
-    pub fn is_waited_for(&self) -> bool {
+    pub fn has_waiting_write(&self) -> bool {
         self.0.0.lock().unwrap().waiting > 0
     }
 
     /// Waits while this kind of write is blocked, then for the append delay if `is_append`.
-    fn pass(&self, is_append: bool) {
+    fn wait_at_gate(&self, is_append: bool) {
         let (gate, changed) = &*self.0;
         let mut gate = gate.lock().unwrap();
         gate.waiting += 1;
@@ -67,7 +67,7 @@ impl Fs for Disk {
     }
 
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(Held { file: OsFs.open(path, how)?, disk: self.clone() }))
+        Ok(Arc::new(GatedFile { file: OsFs.open(path, how)?, disk: self.clone() }))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -91,14 +91,14 @@ impl Fs for Disk {
     }
 }
 
-struct Held {
+struct GatedFile {
     file: Arc<dyn File>,
     disk: Disk,
 }
 
-impl File for Held {
+impl File for GatedFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.disk.pass(false);
+        self.disk.wait_at_gate(false);
         self.file.write_at(offset, bytes)
     }
 
@@ -107,7 +107,7 @@ impl File for Held {
     }
 
     fn append(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.disk.pass(true);
+        self.disk.wait_at_gate(true);
         self.file.append(offset, bytes)
     }
 

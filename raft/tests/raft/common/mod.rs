@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 
 use keyward_model::{Change, Command, Id, ManualClock, Outcome, Row, SeededEntropy, StateSum, Table, Timestamp};
 use keyward_raft::fs::OsFs;
-use keyward_raft::{Fresh, Observer, Options, Timing, log};
+use keyward_raft::{InitMode, Observer, Options, Timing, log};
 use keyward_storage::{Position, Reader, Store, row_digest};
 
 /// Node options with small segments, so that the log rolls over.
@@ -20,14 +20,14 @@ pub fn options(dir: &Path) -> Options {
     Options {
         dir: dir.join("log"),
         node_id: 7,
-        fresh: Fresh::Found,
+        init_mode: InitMode::Bootstrap,
         fs: Arc::new(OsFs),
         entropy: Arc::new(SeededEntropy::new(3)),
         clock: Arc::new(ManualClock::new(Timestamp(0))),
         log: log::Options { segment_bytes: 128 << 10, ..log::Options::default() },
         log_bytes_max: 256 << 10,
         timing: Timing::default(),
-        dialer: Arc::new(keyward_raft::link::Nobody),
+        dialer: Arc::new(keyward_raft::link::NoopDialer),
         address: String::new(),
     }
 }
@@ -102,9 +102,9 @@ pub fn forge(folder: &Path) {
 
 /// An observer that records applied entries.
 #[derive(Default)]
-pub struct Seen(Mutex<Vec<(Position, Vec<Outcome>)>>);
+pub struct RecordingObserver(Mutex<Vec<(Position, Vec<Outcome>)>>);
 
-impl Seen {
+impl RecordingObserver {
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
@@ -117,7 +117,7 @@ impl Seen {
     }
 }
 
-impl Observer for Seen {
+impl Observer for RecordingObserver {
     fn applied(&self, position: Position, commands: &[(Command, Outcome)]) {
         self.0.lock().unwrap().push((position, commands.iter().map(|(_, outcome)| *outcome).collect()));
     }

@@ -10,9 +10,9 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use keyward_model::{Command, ManualClock, Outcome, SeededEntropy, Timestamp};
-use keyward_raft::link::Dialing;
+use keyward_raft::link::DialFuture;
 use keyward_raft::{
-    Candidacy, Connection, Dialer, Fresh, Leadership, Node, Observer, Options, Role, SubmitError, Timing, log,
+    Candidacy, Connection, Dialer, InitMode, Leadership, Node, Observer, Options, Role, SubmitError, Timing, log,
 };
 use keyward_storage::{Position, Store};
 use tempfile::TempDir;
@@ -39,7 +39,7 @@ pub struct Net {
     /// Bytes left in each direction before the connection breaks.
     fuse: Mutex<BTreeMap<(u64, u64), Fuse>>,
     /// The largest write allowed in each direction; larger writes block.
-    narrow: Mutex<BTreeMap<(u64, u64), usize>>,
+    limit_writes: Mutex<BTreeMap<(u64, u64), usize>>,
     /// Addresses of nodes that moved.
     moved: Mutex<BTreeMap<u64, String>>,
     pub bytes: AtomicU64,
@@ -97,20 +97,20 @@ impl Net {
     }
 
     /// Blocks writes larger than `bytes` from `from` to `to`, so heartbeats pass but catch-up batches do not.
-    pub fn narrow(&self, from: u64, to: u64, bytes: usize) {
-        self.narrow.lock().unwrap().insert((from, to), bytes);
+    pub fn limit_writes(&self, from: u64, to: u64, bytes: usize) {
+        self.limit_writes.lock().unwrap().insert((from, to), bytes);
     }
 
     /// Removes the write size limit from `from` to `to`, for new connections.
-    pub fn widen(&self, from: u64, to: u64) {
-        self.narrow.lock().unwrap().remove(&(from, to));
+    pub fn unlimit_writes(&self, from: u64, to: u64) {
+        self.limit_writes.lock().unwrap().remove(&(from, to));
     }
 
     fn holds(&self, from: u64, to: u64, bytes: usize) -> bool {
-        self.narrow.lock().unwrap().get(&(from, to)).is_some_and(|most| bytes > *most)
+        self.limit_writes.lock().unwrap().get(&(from, to)).is_some_and(|most| bytes > *most)
     }
 
-    fn burns(&self, from: u64, to: u64, bytes: usize) -> bool {
+    fn spend_fuse(&self, from: u64, to: u64, bytes: usize) -> bool {
         let mut fuse = self.fuse.lock().unwrap();
         let Some(Fuse { left, refuses }) = fuse.get_mut(&(from, to)) else { return false };
         *left = left.saturating_sub(bytes as u64);
@@ -126,10 +126,10 @@ impl Net {
 }
 
 /// The dialer of one node.
-struct From(u64, Arc<Net>);
+struct NodeDialer(u64, Arc<Net>);
 
-impl Dialer for From {
-    fn dial<'a>(&'a self, node: u64, address: &'a str) -> Dialing<'a> {
+impl Dialer for NodeDialer {
+    fn dial<'a>(&'a self, node: u64, address: &'a str) -> DialFuture<'a> {
         Box::pin(async move {
             let net = &self.1;
             net.dials.fetch_add(1, Ordering::Relaxed);
@@ -142,15 +142,15 @@ impl Dialer for From {
             let there = net.nodes.lock().unwrap().get(&node).and_then(Weak::upgrade);
             let there = there.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused))?;
             let (near, far) = duplex(64 << 10);
-            there.accept(self.0, Box::new(Cable::new(far, node, self.0, net)));
-            let near: Box<dyn Connection> = Box::new(Cable::new(near, self.0, node, net));
+            there.accept(self.0, Box::new(SimulatedConnection::new(far, node, self.0, net)));
+            let near: Box<dyn Connection> = Box::new(SimulatedConnection::new(near, self.0, node, net));
             Ok(near)
         })
     }
 }
 
 /// One end of a connection.
-struct Cable {
+struct SimulatedConnection {
     stream: DuplexStream,
     from: u64,
     to: u64,
@@ -158,7 +158,7 @@ struct Cable {
     net: Arc<Net>,
 }
 
-impl Cable {
+impl SimulatedConnection {
     fn new(stream: DuplexStream, from: u64, to: u64, net: &Arc<Net>) -> Self {
         Self { stream, from, to, cuts: net.cuts(from, to), net: Arc::clone(net) }
     }
@@ -168,13 +168,13 @@ impl Cable {
     }
 }
 
-impl AsyncRead for Cable {
+impl AsyncRead for SimulatedConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.is_dead() { Poll::Pending } else { Pin::new(&mut self.stream).poll_read(cx, buf) }
     }
 }
 
-impl AsyncWrite for Cable {
+impl AsyncWrite for SimulatedConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if self.is_dead() || self.net.holds(self.from, self.to, bytes.len()) {
             return Poll::Pending;
@@ -184,7 +184,7 @@ impl AsyncWrite for Cable {
         }
         let written = std::task::ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.net.bytes.fetch_add(written as u64, Ordering::Relaxed);
-        if self.net.burns(self.from, self.to, written) {
+        if self.net.spend_fuse(self.from, self.to, written) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         Poll::Ready(Ok(written))
@@ -201,20 +201,20 @@ impl AsyncWrite for Cable {
 
 /// An observer that counts notifications and can inject faults.
 #[derive(Default)]
-pub struct Told {
+pub struct TestObserver {
     pub replaced: AtomicUsize,
     /// The index of the last applied entry.
     pub applied: AtomicU64,
     /// The delay per applied entry, in milliseconds.
     pub slow_ms: AtomicU64,
     /// Whether to block log purging.
-    pub keeps: AtomicBool,
+    pub blocks_purge: AtomicBool,
     /// Whether to report no space for more entries.
     pub full: AtomicBool,
     pub failures: Mutex<Vec<String>>,
 }
 
-impl Observer for Told {
+impl Observer for TestObserver {
     #[allow(clippy::disallowed_methods, reason = "simulates a slow observer")]
     fn applied(&self, position: Position, _commands: &[(Command, Outcome)]) {
         std::thread::sleep(Duration::from_millis(self.slow_ms.load(Ordering::SeqCst)));
@@ -226,7 +226,7 @@ impl Observer for Told {
     }
 
     fn before_purge(&self) -> io::Result<()> {
-        if self.keeps.load(Ordering::SeqCst) { Err(io::Error::other("not yet")) } else { Ok(()) }
+        if self.blocks_purge.load(Ordering::SeqCst) { Err(io::Error::other("not yet")) } else { Ok(()) }
     }
 
     fn replaced(&self, _store: &Store) {
@@ -244,7 +244,7 @@ pub struct Running {
     pub store: Store,
     /// The disk that holds the log.
     pub disk: Disk,
-    pub told: Arc<Told>,
+    pub observer: Arc<TestObserver>,
 }
 
 /// The nodes and their data directories.
@@ -300,22 +300,22 @@ impl Cluster {
     }
 
     pub fn start(&mut self, id: u64) {
-        self.start_told(id, Told::default());
+        self.start_with_observer(id, TestObserver::default());
     }
 
     /// Starts `id` with the given observer.
-    pub fn start_told(&mut self, id: u64, told: Told) {
-        self.begin(id, told);
+    pub fn start_with_observer(&mut self, id: u64, told: TestObserver) {
+        self.start_passive(id, told);
         self.node(id).campaign(Candidacy::Willing);
     }
 
     /// Starts `id` without allowing it to campaign.
-    pub fn begin(&mut self, id: u64, told: Told) {
+    pub fn start_passive(&mut self, id: u64, told: TestObserver) {
         let (folder, disk) = (self.folder(id), Disk::default());
         let options = Options {
             dir: folder.join("log"),
             node_id: id,
-            fresh: if id == self.founder { Fresh::Found } else { Fresh::Join },
+            init_mode: if id == self.founder { InitMode::Bootstrap } else { InitMode::Join },
             fs: Arc::new(disk.clone()),
             entropy: Arc::new(SeededEntropy::new(id)),
             clock: self.clock.clone(),
@@ -328,7 +328,7 @@ impl Cluster {
             },
             log_bytes_max: self.log_bytes_max,
             timing: TIMING,
-            dialer: Arc::new(From(id, Arc::clone(&self.net))),
+            dialer: Arc::new(NodeDialer(id, Arc::clone(&self.net))),
             address: self.net.address(id),
         };
         let store = Store::open(&folder.join("state"), &keyward_storage::Options::default()).unwrap();
@@ -336,7 +336,7 @@ impl Cluster {
         let node = Node::start(options, store.clone(), Arc::clone(&told) as Arc<dyn Observer>).unwrap();
         let node = Arc::new(node);
         self.net.nodes.lock().unwrap().insert(id, Arc::downgrade(&node));
-        self.running.insert(id, Running { node, store, disk, told });
+        self.running.insert(id, Running { node, store, disk, observer: told });
     }
 
     /// Stops `id` as if its process had been killed.
@@ -364,9 +364,9 @@ impl Cluster {
     }
 
     /// Returns the leader that a majority follows, if any.
-    pub fn leads(&self) -> Option<u64> {
+    pub fn current_leader(&self) -> Option<u64> {
         let views: Vec<Leadership> = self.running.values().map(|running| *running.node.leadership().borrow()).collect();
-        let leaders = self.running.iter().filter(|(_, running)| running.node.leads());
+        let leaders = self.running.iter().filter(|(_, running)| running.node.is_leader());
         let followed =
             |id: u64, term: u64| views.iter().filter(|view| view.leader == Some(id) && view.term == term).count();
         let (id, _) = leaders
@@ -377,12 +377,12 @@ impl Cluster {
     }
 
     pub async fn leader(&self) -> u64 {
-        eventually("a leader", || self.leads()).await
+        eventually("a leader", || self.current_leader()).await
     }
 
     /// Writes one row through the current leader and returns its number once acknowledged.
     pub async fn write(&self) -> u64 {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
             assert!(Instant::now() < until, "nothing could be written: {}", self.show());
             let leader = self.leader().await;
@@ -433,7 +433,7 @@ impl Cluster {
     }
 
     /// Waits until every running node has all rows up to `last`, and asserts that none has diverged.
-    pub async fn agree(&self, last: u64) {
+    pub async fn assert_converged(&self, last: u64) {
         for (id, running) in &self.running {
             let reader = running.store.reader().unwrap();
             eventually(&format!("node {id} has row {last}: {}", self.show()), || {
@@ -441,12 +441,12 @@ impl Cluster {
             })
             .await;
             assert!(rows(&reader) > last);
-            assert_eq!(*running.told.failures.lock().unwrap(), Vec::<String>::new());
+            assert_eq!(*running.observer.failures.lock().unwrap(), Vec::<String>::new());
         }
     }
 
     /// Sends a handshake to `node` on a connection from `peer`, and returns the first byte of the response body.
-    pub async fn greet(&self, node: u64, peer: u64, (from, to, since): (u64, u64, u64)) -> Option<u8> {
+    pub async fn handshake(&self, node: u64, peer: u64, (from, to, since): (u64, u64, u64)) -> Option<u8> {
         let (mut near, far) = duplex(4096);
         self.node(node).accept(peer, Box::new(far));
         let mut body = b"keyward\0".to_vec();
@@ -473,13 +473,13 @@ impl Drop for Cluster {
     }
 }
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Polls until the closure returns `Some`; panics on timeout.
-pub async fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + PATIENCE;
+pub async fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let until = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         assert!(Instant::now() < until, "timed out waiting until: {what}");

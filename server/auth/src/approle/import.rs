@@ -4,7 +4,7 @@
 use keyward_api::import::content::ROLE_KEY;
 use keyward_api::import::{Hidden, content};
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{At, Given, Importer, Prepared, state_of, unknown_form, waits};
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, state_of, unknown_format, missing_dependency};
 use keyward_model::{Id, SecretBytes};
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
@@ -16,40 +16,40 @@ use crate::text::check_name;
 
 pub(super) const IMPORTERS: &[Importer] = &[
     Importer {
-        below: "role/",
+        prefix: "role/",
         object: "imported roles",
-        look: |draft, at| rows::role(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
+        read_state: |draft, at| rows::role(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
         prepare: role,
         remove: |draft, at| match rows::role(draft, at.mount.id, at.name)? {
             Some(role) => rows::remove_role(draft, at.mount.id, &role),
             None => Ok(()),
         },
         keeps_removals: false,
-        tell: None,
+        audit: None,
     },
     Importer {
-        below: "secret-id/",
+        prefix: "secret-id/",
         object: "imported secret ids",
-        look: look_at_secret_id,
+        read_state: secret_id_state,
         prepare: secret_id,
         remove: |draft, at| match find(draft, at)? {
             Some((key, secret)) => rows::remove_secret_id(draft, at.mount.id, &key, &secret),
             None => Ok(()),
         },
         keeps_removals: false,
-        tell: None,
+        audit: None,
     },
 ];
 
 /// Imports a role. A different HMAC key makes it a new role, which invalidates the old role's secret IDs.
-fn role<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+fn role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
     let (params, note) = given.params(&[&role::fields()[..], &[Field::text(ROLE_KEY)]].concat())?;
     let mut role = Role::new(at.name, Id::random(at.worker.app.barrier.entropy()), String::new());
     role.update(&params, true)?;
     role.hmac_key = params.string(ROLE_KEY)?.map(Hidden::new);
     if role.role_id.is_empty() || role.hmac_key.is_none() {
-        return Err(unknown_form());
+        return Err(unknown_format());
     }
     let put = move |draft: &mut Draft<'_>| match rows::role(draft, at.mount.id, at.name)? {
         Some(before) if before.hmac_key == role.hmac_key => {
@@ -64,12 +64,12 @@ fn role<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
 }
 
 /// Splits an item name into role name and accessor.
-fn parts(at: At<'_>) -> Result<(&str, &str), Refusal> {
-    at.name.split_once('/').ok_or_else(unknown_form)
+fn parts(at: ImportTarget<'_>) -> Result<(&str, &str), Refusal> {
+    at.name.split_once('/').ok_or_else(unknown_format)
 }
 
 /// Finds an imported secret ID. Rows of a deleted role remain until they are reaped and are treated as absent.
-fn find(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<(Key, SecretId)>, Refusal> {
+fn find(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<Option<(Key, SecretId)>, Refusal> {
     let (role, accessor) = parts(at)?;
     let Some((key, owner)) = rows::by_accessor(draft, at.mount.id, accessor)? else { return Ok(None) };
     if rows::role(draft, at.mount.id, role)?.is_none_or(|role| role.id != owner) {
@@ -78,16 +78,16 @@ fn find(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<(Key, SecretId)>, Re
     Ok(rows::secret_id(draft, &key)?.map(|secret| (key, secret)))
 }
 
-fn look_at_secret_id(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
+fn secret_id_state(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<Option<SecretBytes>, Refusal> {
     find(draft, at)?.map(|(_, secret)| state_of(&secret)).transpose()
 }
 
 /// Imports a secret ID. If it is in use on both servers, the lower number of remaining uses wins.
-fn secret_id<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
-    let (given, (role, accessor)): (content::SecretId, _) = (given.read()?, parts(at)?);
+fn secret_id<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (given, (role, accessor)): (content::SecretId, _) = (given.parse()?, parts(at)?);
     let content::SecretId { role_key, hmac, created, updated, expires, ttl_s, uses, .. } = given;
     if uses < 0 {
-        return Err(unknown_form());
+        return Err(unknown_format());
     }
     let secret = SecretId {
         digest: Digest::RoleKey,
@@ -103,13 +103,13 @@ fn secret_id<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> 
     };
     let put = move |draft: &mut Draft<'_>| {
         let role = rows::role(draft, at.mount.id, role)?.filter(|role| role.hmac_key.as_ref() == Some(&role_key));
-        let role = role.ok_or(waits("its role has not been imported"))?;
+        let role = role.ok_or(missing_dependency("its role has not been imported"))?;
         let (key, mut secret) = (rows::digest_key(draft.keyring(), role.id, hmac.expose()), secret.clone());
-        if let Some(here) = rows::secret_id(draft, &key)? {
-            if here.uses > 0 && secret.uses > 0 {
-                secret.uses = secret.uses.min(here.uses);
+        if let Some(existing) = rows::secret_id(draft, &key)? {
+            if existing.uses > 0 && secret.uses > 0 {
+                secret.uses = secret.uses.min(existing.uses);
             }
-            rows::remove_secret_id(draft, at.mount.id, &key, &here)?;
+            rows::remove_secret_id(draft, at.mount.id, &key, &existing)?;
         }
         rows::put_secret_id(draft, at.mount.id, role.id, &key, &secret)
     };

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::{Claim, Logins, Settings, Who, lockout};
+use keyward_core::pipeline::login::{Claim, Logins, Settings, LoginIdentity, lockout};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Secret, SecretBytes, Table, Timestamp};
@@ -20,13 +20,13 @@ use keyward_wire::fields::Field;
 use keyward_wire::gotext;
 
 use super::role::Role;
-use super::rows::{self, Key, Rows, Seen};
-use super::secret_id::{Left, SecretId, admit_by_role};
+use super::rows::{self, Key, Rows, ReaderRows};
+use super::secret_id::{UseOutcome, SecretId, check_role_source};
 
 const FIELDS: [Field; 2] = [Field::text("role_id"), Field::text("secret_id")];
 
 /// The credentials that a client presents, and its address.
-struct Given {
+struct LoginRequest {
     role_id: String,
     /// May be empty if the role does not require one.
     secret_id: Secret<String>,
@@ -34,10 +34,10 @@ struct Given {
 }
 
 /// The authenticated role, and the secret ID if the role requires one.
-type Found = (Role, Option<(Key, SecretId)>);
+type Authenticated = (Role, Option<(Key, SecretId)>);
 
 /// Cached rows of verified credentials, valid for one table generation.
-struct Proven {
+struct CachedLogin {
     generation: u64,
     role: Role,
     key: Key,
@@ -47,29 +47,29 @@ struct Proven {
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     context.params.check(&FIELDS)?;
     let text = |field| context.params.string(field).map(|text| text.unwrap_or_default().trim().to_owned());
-    let given =
-        Given { role_id: text("role_id")?, secret_id: Secret::new(text("secret_id")?), source: context.request.source };
-    if given.role_id.is_empty() {
+    let request =
+        LoginRequest { role_id: text("role_id")?, secret_id: Secret::new(text("secret_id")?), source: context.request.source };
+    if request.role_id.is_empty() {
         return Err(Refusal::malformed("missing role_id"));
     }
     let mount = context.mount()?;
     let barrier = &context.worker.app.barrier;
     // Read the generation first, so that a concurrent change makes the result look stale, never falsely current.
-    let (generation, now) = (barrier.generations().of(Table::Credentials), barrier.judged_at());
-    let proof = async { recall(context.worker, mount.id, &given, generation, now) };
-    let mut found = Some(lockout::guard(context, &given.role_id, proof).await?);
+    let (generation, now) = (barrier.generations().of(Table::Credentials), barrier.effective_now());
+    let proof = async { check_cached(context.worker, mount.id, &request, generation, now) };
+    let mut found = Some(lockout::guard(context, &request.role_id, proof).await?);
     Ok(Claim::new(move |draft| {
         let now = draft.now();
-        let holds = |(_, secret): &Found| {
-            draft.stands(Table::Credentials, generation)
+        let is_current = |(_, secret): &Authenticated| {
+            draft.is_unchanged_since(Table::Credentials, generation)
                 && secret.as_ref().is_none_or(|(_, secret)| !secret.is_expired(now))
         };
-        let (role, secret) = match found.take().filter(holds) {
+        let (role, secret) = match found.take().filter(is_current) {
             Some(found) => found,
-            None => check(draft, mount.id, &given, now)?,
+            None => check(draft, mount.id, &request, now)?,
         };
         let used = secret.map(|(key, secret)| take_use(draft, mount.id, role.id, &key, secret)).transpose()?;
-        Ok(who(mount, role, used))
+        Ok(login_identity(mount, role, used))
     }))
 }
 
@@ -79,7 +79,7 @@ pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Con
     let role = rows::role(draft, mount.id, name)?;
     let settings = |role: Role| role.token.with_policies_of(token);
     role.map(settings).ok_or_else(|| {
-        Refusal::Unnamed(
+        Refusal::MalformedAs500(
             format!("failed to renew entry: role {} does not exist during renewal", gotext::quote(name)).into(),
         )
     })
@@ -87,67 +87,67 @@ pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Con
 
 /// Runs [`check`] against this thread's reader, unless the credentials were verified in this generation and are still
 /// valid. Invalid credentials always get the full check.
-fn recall(worker: &Worker, mount: Id, given: &Given, generation: u64, now: Timestamp) -> Result<Found, Refusal> {
-    let (mut rows, copies) = (Seen::by(worker)?, &worker.app.state::<Logins>().proven);
-    let (role_id, secret_id) = (given.role_id.as_bytes(), given.secret_id.expose().as_bytes());
+fn check_cached(worker: &Worker, mount: Id, request: &LoginRequest, generation: u64, now: Timestamp) -> Result<Authenticated, Refusal> {
+    let (mut rows, cache) = (ReaderRows::new(worker)?, &worker.app.state::<Logins>().verified);
+    let (role_id, secret_id) = (request.role_id.as_bytes(), request.secret_id.expose().as_bytes());
     let text = [b"approle login ", &mount.0[..], &role_id.len().to_be_bytes(), role_id, secret_id].concat();
     let hash = rows.keyring().token_hash(SecretBytes::new(text).expose());
-    let (kept, of_copies) = copies.get(&hash);
-    if let Some(Proven { generation: of_rows, role, key, secret }) =
-        kept.as_deref().and_then(|kept| kept.downcast_ref())
-        && *of_rows == generation
+    let (cached, cache_generation) = cache.get(&hash);
+    if let Some(CachedLogin { generation: cached_generation, role, key, secret }) =
+        cached.as_deref().and_then(|cached| cached.downcast_ref())
+        && *cached_generation == generation
         && !secret.is_expired(now)
-        && secret.admit(given.source).and_then(|()| admit_by_role(role, given.source)).is_ok()
+        && secret.check_source(request.source).and_then(|()| check_role_source(role, request.source)).is_ok()
     {
         return Ok((role.clone(), Some((*key, secret.clone()))));
     }
-    let found = check(&mut rows, mount, given, now)?;
+    let found = check(&mut rows, mount, request, now)?;
     if let (role, Some((key, secret @ SecretId { uses: 0, .. }))) = &found {
-        let proven = Proven { generation, role: role.clone(), key: *key, secret: secret.clone() };
-        copies.put(hash, Arc::new(Box::new(proven)), of_copies);
+        let proven = CachedLogin { generation, role: role.clone(), key: *key, secret: secret.clone() };
+        cache.put(hash, Arc::new(Box::new(proven)), cache_generation);
     }
     Ok(found)
 }
 
 /// Verifies the credentials. An unknown role ID takes as much work as a known one and gives the same error.
-fn check(rows: &mut impl Rows, mount: Id, given: &Given, now: Timestamp) -> Result<Found, Refusal> {
+fn check(rows: &mut impl Rows, mount: Id, request: &LoginRequest, now: Timestamp) -> Result<Authenticated, Refusal> {
     let wrong = Refusal::LoginFailed("invalid role or secret ID");
-    let role = rows::role_by_id(rows, mount, &given.role_id)?;
+    let role = rows::role_by_id(rows, mount, &request.role_id)?;
     if role.is_none() {
-        rows::look_at_another(rows, mount)?;
+        rows::dummy_lookup(rows, mount)?;
     }
     if let Some(role) = role.as_ref().filter(|role| !role.bind_secret_id) {
-        admit_by_role(role, given.source)?;
+        check_role_source(role, request.source)?;
         return Ok((role.clone(), None));
     }
-    if given.secret_id.expose().is_empty() {
+    if request.secret_id.expose().is_empty() {
         return Err(Refusal::malformed("missing secret_id"));
     }
-    let key = rows::secret_id_key(rows.keyring(), role.as_ref(), given.secret_id.expose());
+    let key = rows::secret_id_key(rows.keyring(), role.as_ref(), request.secret_id.expose());
     let secret = rows::secret_id(rows, &key)?.filter(|secret| !secret.is_expired(now));
     let (Some(role), Some(secret)) = (role, secret) else { return Err(wrong) };
-    secret.admit(given.source)?;
-    admit_by_role(&role, given.source)?;
+    secret.check_source(request.source)?;
+    check_role_source(&role, request.source)?;
     Ok((role, Some((key, secret))))
 }
 
 fn take_use(draft: &mut Draft<'_>, mount: Id, role: Id, key: &Key, mut secret: SecretId) -> Result<SecretId, Refusal> {
     match secret.take_use(draft.now()) {
-        Left::Same => {}
-        Left::Less => rows::put_secret_id(draft, mount, role, key, &secret)?,
-        Left::Nothing => rows::remove_secret_id(draft, mount, key, &secret)?,
+        UseOutcome::Unlimited => {}
+        UseOutcome::Decremented => rows::put_secret_id(draft, mount, role, key, &secret)?,
+        UseOutcome::Exhausted => rows::remove_secret_id(draft, mount, key, &secret)?,
     }
     Ok(secret)
 }
 
-fn who(mount: &Mount, role: Role, secret: Option<SecretId>) -> Who {
+fn login_identity(mount: &Mount, role: Role, secret: Option<SecretId>) -> LoginIdentity {
     let Role { name, role_id, token: mut settings, .. } = role;
     let mut metadata = secret.as_ref().map(|secret| secret.metadata.clone()).unwrap_or_default();
     metadata.insert("role_name".to_owned(), name);
     if let Some(secret) = secret.filter(|secret| !secret.token_bound_cidrs.is_empty()) {
         settings.bound_cidrs = secret.token_bound_cidrs;
     }
-    Who {
+    LoginIdentity {
         alias: role_id,
         display_name: mount.display_name(),
         metadata,

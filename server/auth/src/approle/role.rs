@@ -25,7 +25,7 @@ const OWN_FIELDS: [Field; 10] = [
 ];
 
 /// Legacy aliases of token settings, without the `token_` prefix.
-const OLD_NAMES: &[&str] = &["period", "policies"];
+const LEGACY_NAMES: &[&str] = &["period", "policies"];
 
 /// A stored role.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ impl Role {
             }
             self.local_secret_ids = local;
         }
-        let warnings = self.token.update(params, OLD_NAMES)?;
+        let warnings = self.token.update(params, LEGACY_NAMES)?;
         if let Some(role_id) = params.string("role_id")? {
             let role_id = role_id.trim(); // login trims it too
             if role_id.is_empty() {
@@ -112,7 +112,7 @@ impl Role {
         let is_bound =
             self.bind_secret_id || !self.secret_id_networks().is_empty() || !self.token.bound_cidrs.is_empty();
         if !is_bound {
-            return Err(Refusal::Unnamed("at least one constraint should be enabled on the role".into()));
+            return Err(Refusal::MalformedAs500("at least one constraint should be enabled on the role".into()));
         }
         Ok(warnings)
     }
@@ -123,8 +123,8 @@ impl Role {
     }
 
     /// Returns the data of a read response. The role ID has its own endpoint.
-    pub(super) fn shown(&self) -> Map<String, Value> {
-        let mut shown = self.token.shown();
+    pub(super) fn to_response(&self) -> Map<String, Value> {
+        let mut shown = self.token.to_json();
         for (name, value) in [
             ("bind_secret_id", json!(self.bind_secret_id)),
             ("local_secret_ids", json!(self.local_secret_ids)),
@@ -155,7 +155,7 @@ fn networks(params: &Params<'_>, field: &str) -> Result<Option<Option<Vec<String
 /// [`Refusal::Unnamed`] with Vault's message.
 pub(super) fn check_networks(given: &[String]) -> Result<(), Refusal> {
     let why = given.iter().find_map(|text| Cidr::parse_network(text).err());
-    why.map_or(Ok(()), |why| Err(Refusal::Unnamed(format!("failed to validate CIDR blocks: {why}").into())))
+    why.map_or(Ok(()), |why| Err(Refusal::MalformedAs500(format!("failed to validate CIDR blocks: {why}").into())))
 }
 
 #[cfg(test)]

@@ -4,123 +4,123 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
-use keyward_core::pipeline::login::{Holder, one_name};
+use keyward_core::pipeline::login::{Account, canonical_name};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Check, Field, Input, Params};
 use keyward_wire::json::{Limits, Object, write_string};
 use serde_json::{Value, json};
 
 use super::role::{self, Role};
-use super::rows::{self, Seen};
+use super::rows::{self, ReaderRows};
 
 const NAME: Field = Field::captured("role_name");
 const ROLE_ID: Field = Field::text("role_id");
-const OVER_MOUNT: &str = "token_max_ttl is greater than the backend mount's maximum TTL value; issued tokens' max TTL value \
+const MAX_TTL_WARNING: &str = "token_max_ttl is greater than the backend mount's maximum TTL value; issued tokens' max TTL value \
                           will be truncated";
 
 pub(super) fn exists(worker: &Worker, _: &Session, mount: &Mount, name: &str) -> Result<bool, Refusal> {
-    Ok(rows::role(&mut Seen::by(worker)?, mount.id, &name.to_ascii_lowercase())?.is_some())
+    Ok(rows::role(&mut ReaderRows::new(worker)?, mount.id, &name.to_ascii_lowercase())?.is_some())
 }
 
-pub(super) fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&listing::FIELDS)?;
     let names = listing::page(context, rows::role_names(context.worker, context.mount()?.id)?)?;
     if names.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &listing::FIELDS))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": names })), &listing::FIELDS))
 }
 
 /// Looks up the role named in the path with this thread's reader.
 pub(super) fn find(context: &Context<'_>, name: &str) -> Result<Option<Role>, Refusal> {
-    rows::role(&mut Seen::by(context.worker)?, context.mount()?.id, &one_name(context, name)?)
+    rows::role(&mut ReaderRows::new(context.worker)?, context.mount()?.id, &canonical_name(context, name)?)
 }
 
 /// Looks up a role for queries about what its tokens may do.
-pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
-    let role = rows::role(&mut Seen::by(worker)?, mount.id, &name.to_ascii_lowercase())?;
-    Ok(role.map(|role| Holder {
+pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Account>, Refusal> {
+    let role = rows::role(&mut ReaderRows::new(worker)?, mount.id, &name.to_ascii_lowercase())?;
+    Ok(role.map(|role| Account {
         alias: role.role_id,
         metadata: [("role_name".to_owned(), role.name)].into(),
         settings: role.token,
     }))
 }
 
-pub(super) fn read(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let fields = role::fields();
     context.params.check(&fields)?;
     let role = find(context, name)?.ok_or(Refusal::Absent)?;
-    Ok(context.with_parameter_warnings(Answer::data(&Value::Object(role.shown())), &fields))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&Value::Object(role.to_response())), &fields))
 }
 
-pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let fields = role::fields();
     context.params.check(&fields)?;
-    let answer = change(context, name, context.params, true).await?;
+    let answer = update_role(context, name, context.params, true).await?;
     Ok(context.with_parameter_warnings(answer, &fields))
 }
 
 /// Applies `params` to a role. A missing role is created only if `create` is set.
-pub(super) async fn change(
+pub(super) async fn update_role(
     context: &Context<'_>,
     name: &str,
     params: &Params<'_>,
-    make: bool,
-) -> Result<Answer, Refusal> {
-    let (mount, name) = (context.mount()?, one_name(context, name)?);
+    create: bool,
+) -> Result<ApiResponse, Refusal> {
+    let (mount, name) = (context.mount()?, canonical_name(context, name)?);
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
                 let before = rows::role(draft, mount.id, &name)?;
-                if before.is_none() && !make {
+                if before.is_none() && !create {
                     return Err(Refusal::UnsupportedPath);
                 }
                 let fresh = || Role::new(&name, Id::random(draft.entropy()), Id::random(draft.entropy()).to_uuid());
                 let mut role = before.clone().unwrap_or_else(fresh);
                 let mut warnings = role.update(params, before.is_none())?;
                 if role.token.max_ttl_s > mount.max_lease() {
-                    warnings.push(OVER_MOUNT.to_owned());
+                    warnings.push(MAX_TTL_WARNING.to_owned());
                 }
                 rows::put_role(draft, mount.id, &role, before.as_ref())?;
                 Ok(warnings)
             },
-            |warnings| Ok(Answer::warned(warnings)),
+            |warnings| Ok(ApiResponse::with_warnings(warnings)),
         )
         .await
 }
 
 /// Deletes a role and its secret IDs. A missing role is not an error.
-pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let (mount, name) = (context.mount()?.id, one_name(context, name)?);
+pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (mount, name) = (context.mount()?.id, canonical_name(context, name)?);
     context
-        .write_answer(
+        .write_with_response(
             |draft| match rows::role(draft, mount, &name)? {
                 Some(role) => rows::remove_role(draft, mount, &role),
                 None => Ok(()),
             },
-            |()| Ok(Answer::no_content()),
+            |()| Ok(ApiResponse::no_content()),
         )
         .await
 }
 
-pub(super) fn read_role_id(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) fn read_role_id(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let role = find(context, name)?.ok_or(Refusal::Absent)?;
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "role_id": role.role_id })), &[NAME, ROLE_ID]))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "role_id": role.role_id })), &[NAME, ROLE_ID]))
 }
 
-pub(super) async fn write_role_id(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) async fn write_role_id(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     if context.params.string("role_id")?.is_none_or(|role_id| role_id.is_empty()) {
         return Err(Refusal::malformed("missing role_id"));
     }
-    let body = only(context.params, &["role_id"]);
-    change(context, name, &parameters(&body)?, false).await
+    let body = body_with_only(context.params, &["role_id"]);
+    update_role(context, name, &parse_params(&body)?, false).await
 }
 
 /// Builds a JSON body that contains only the named parameters, unmodified.
-pub(super) fn only(params: &Params<'_>, names: &[&str]) -> String {
+pub(super) fn body_with_only(params: &Params<'_>, names: &[&str]) -> String {
     let mut body = vec![b'{'];
     for name in names {
         let Some(input) = params.get(name) else { continue };
@@ -139,7 +139,7 @@ pub(super) fn only(params: &Params<'_>, names: &[&str]) -> String {
     String::from_utf8(body).unwrap_or_default()
 }
 
-pub(super) fn parameters(body: &str) -> Result<Params<'_>, Refusal> {
+pub(super) fn parse_params(body: &str) -> Result<Params<'_>, Refusal> {
     let body =
         Object::parse(body.as_bytes(), &Limits::DEFAULT).map_err(|error| Refusal::malformed(error.to_string()))?;
     Ok(Params::from_body(body, Check::Handler))

@@ -41,22 +41,22 @@ pub(super) trait Rows {
 }
 
 /// [`Rows`] backed by this thread's reader.
-pub(super) struct Seen<'a> {
+pub(super) struct ReaderRows<'a> {
     worker: &'a Worker,
     keys: Arc<Keys>,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> ReaderRows<'a> {
     /// Creates a view on the worker's reader.
     ///
     /// # Errors
     /// The barrier is sealed.
-    pub(super) fn by(worker: &'a Worker) -> Result<Self, Refusal> {
+    pub(super) fn new(worker: &'a Worker) -> Result<Self, Refusal> {
         Ok(Self { worker, keys: worker.app.barrier.keyring()? })
     }
 }
 
-impl Rows for Seen<'_> {
+impl Rows for ReaderRows<'_> {
     fn keyring(&self) -> &Keyring {
         &self.keys
     }
@@ -104,7 +104,7 @@ pub(super) fn role_by_id(rows: &mut impl Rows, mount: Id, role_id: &str) -> Resu
 ///
 /// # Errors
 /// The row cannot be read.
-pub(super) fn look_at_another(rows: &mut impl Rows, mount: Id) -> Result<(), Refusal> {
+pub(super) fn dummy_lookup(rows: &mut impl Rows, mount: Id) -> Result<(), Refusal> {
     if let Some(row) = rows.get(Table::Mounts, &mounts::key_of(mount))? {
         std::hint::black_box(mounts::decode(row.body.expose())?);
     }
@@ -123,17 +123,17 @@ pub(super) fn put_role(draft: &mut Draft<'_>, mount: Id, role: &Role, before: Op
         }
         let key = role_id_key(draft.keyring(), mount, &role.role_id);
         if draft.exists(Table::Credentials, &key)? {
-            return Err(Refusal::Unnamed("role_id already in use".into()));
+            return Err(Refusal::MalformedAs500("role_id already in use".into()));
         }
-        draft.put(Table::Credentials, &key, within(&mount.0, None), &role.id.0)?;
+        draft.put(Table::Credentials, &key, owned_by(&mount.0, None), &role.id.0)?;
     }
     if before.is_none() {
-        let (names, place) = (names(mount), place(&role.name));
-        names.add_folders(draft, &place)?;
-        let key = names.key(draft.keyring(), &place);
+        let (names, path) = (names(mount), place(&role.name));
+        names.add_folders(draft, &path)?;
+        let key = names.key(draft.keyring(), &path);
         draft.put(Table::Entries, &key, Columns::default(), &role.id.0)?;
     }
-    Ok(draft.put(Table::Credentials, &role.id.0, within(&mount.0, None), &encode(role)?)?)
+    Ok(draft.put(Table::Credentials, &role.id.0, owned_by(&mount.0, None), &encode(role)?)?)
 }
 
 /// Removes a role. Its secret IDs become invalid immediately and are reaped later.
@@ -141,13 +141,13 @@ pub(super) fn put_role(draft: &mut Draft<'_>, mount: Id, role: &Role, before: Op
 /// # Errors
 /// A row cannot be read.
 pub(super) fn remove_role(draft: &mut Draft<'_>, mount: Id, role: &Role) -> Result<(), Refusal> {
-    let (names, place) = (names(mount), place(&role.name));
-    let name = names.key(draft.keyring(), &place);
+    let (names, path) = (names(mount), place(&role.name));
+    let name = names.key(draft.keyring(), &path);
     draft.remove(Table::Entries, &name)?;
-    names.remove_empty_folders(draft, &place)?;
+    names.remove_empty_folders(draft, &path)?;
     let role_id = role_id_key(draft.keyring(), mount, &role.role_id);
     draft.remove(Table::Credentials, &role_id)?;
-    credentials::end(draft, role.id)
+    credentials::expire(draft, role.id)
 }
 
 /// The names of all roles, in order.
@@ -207,9 +207,9 @@ pub(super) fn put_secret_id(
 ) -> Result<(), Refusal> {
     let accessor = accessor_key(draft.keyring(), mount, &secret.accessor);
     if !draft.exists(Table::Credentials, &accessor)? {
-        draft.put(Table::Credentials, &accessor, within(key, None), &role.0)?;
+        draft.put(Table::Credentials, &accessor, owned_by(key, None), &role.0)?;
     }
-    Ok(draft.put(Table::Credentials, key, within(&role.0, secret.expires.map(|end| end.0)), &encode(secret)?)?)
+    Ok(draft.put(Table::Credentials, key, owned_by(&role.0, secret.expires.map(|end| end.0)), &encode(secret)?)?)
 }
 
 /// Removes a secret id.
@@ -228,7 +228,7 @@ pub(super) fn remove_secret_id(draft: &mut Draft<'_>, mount: Id, key: &Key, secr
 /// A row cannot be read.
 pub(super) fn accessors(worker: &Worker, role: Id) -> Result<Vec<String>, Refusal> {
     let keys = worker.app.barrier.keyring()?;
-    let now = worker.app.barrier.judged_at();
+    let now = worker.app.barrier.effective_now();
     let (mut accessors, mut after) = (Vec::new(), None::<Vec<u8>>);
     loop {
         let page = worker.reader().group(Table::Credentials, &role.0, after.as_deref(), PAGE_ROWS).map_err(storage)?;
@@ -261,7 +261,7 @@ fn accessor_key(keyring: &Keyring, mount: Id, accessor: &str) -> Key {
     keyring.accessor_hash(&[b"approle accessor ", &mount.0[..], accessor.as_bytes()].concat())
 }
 
-fn within(owner: &[u8], due: Option<i64>) -> Columns {
+fn owned_by(owner: &[u8], due: Option<i64>) -> Columns {
     Columns { group: owner.to_vec(), due, head: None }
 }
 

@@ -62,13 +62,13 @@ pub(super) enum Digest {
 
 /// The effect of a login on a secret ID's remaining uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Left {
+pub(super) enum UseOutcome {
     /// Uses are unlimited, so nothing changes.
-    Same,
+    Unlimited,
     /// One use was consumed and at least one remains.
-    Less,
+    Decremented,
     /// The last use was consumed.
-    Nothing,
+    Exhausted,
 }
 
 impl SecretId {
@@ -76,7 +76,7 @@ impl SecretId {
     ///
     /// # Errors
     /// A parameter is invalid or exceeds the role's limits.
-    pub(super) fn asked(
+    pub(super) fn from_params(
         params: &Params<'_>,
         role: &Role,
         accessor: String,
@@ -90,10 +90,10 @@ impl SecretId {
         check_networks(&cidr_list)?;
         check_within(role.secret_id_networks(), &cidr_list)?;
         let token_bound_cidrs = params.strings("token_bound_cidrs")?.unwrap_or_default();
-        let token_bound_cidrs = settings::read_networks(&token_bound_cidrs)?;
+        let token_bound_cidrs = settings::parse_networks(&token_bound_cidrs)?;
         check_within(&role.token.bound_cidrs, &token_bound_cidrs)?;
         let metadata = params.string("metadata")?.map_or_else(|| Ok(BTreeMap::new()), |text| read_metadata(&text))?;
-        let uses = within(
+        let uses = within_limit(
             params.int("num_uses")?,
             role.secret_id_uses,
             "num_uses cannot be higher than the role's secret_id_num_uses",
@@ -101,7 +101,7 @@ impl SecretId {
         if uses < 0 {
             return Err(Refusal::malformed("num_uses cannot be negative"));
         }
-        let ttl_s = within(
+        let ttl_s = within_limit(
             params.duration("ttl")?,
             role.secret_id_ttl_s,
             "ttl cannot be longer than the role's secret_id_ttl",
@@ -127,21 +127,21 @@ impl SecretId {
     }
 
     /// Consumes one use for a login.
-    pub(super) fn take_use(&mut self, now: Timestamp) -> Left {
+    pub(super) fn take_use(&mut self, now: Timestamp) -> UseOutcome {
         match self.uses {
-            0 => return Left::Same,
-            1 => return Left::Nothing,
+            0 => return UseOutcome::Unlimited,
+            1 => return UseOutcome::Exhausted,
             _ => self.uses -= 1,
         }
         self.updated = now;
-        Left::Less
+        UseOutcome::Decremented
     }
 
     /// Checks that it may be used from `source`.
     ///
     /// # Errors
     /// [`Refusal::Malformed`] with Vault's message, which differs if uses are limited.
-    pub(super) fn admit(&self, source: IpAddr) -> Result<(), Refusal> {
+    pub(super) fn check_source(&self, source: IpAddr) -> Result<(), Refusal> {
         if is_within(&self.cidr_list, source) {
             return Ok(());
         }
@@ -154,7 +154,7 @@ impl SecretId {
     }
 
     /// Returns the data of the create response, the only one that contains the secret ID.
-    pub(super) fn handed_out(&self, secret_id: &str) -> Value {
+    pub(super) fn to_create_response(&self, secret_id: &str) -> Value {
         json!({
             "secret_id": secret_id,
             "secret_id_accessor": self.accessor,
@@ -164,7 +164,7 @@ impl SecretId {
     }
 
     /// Returns the data of a lookup response.
-    pub(super) fn shown(&self) -> Value {
+    pub(super) fn to_response(&self) -> Value {
         json!({
             "cidr_list": self.cidr_list,
             "creation_time": self.created.rfc3339(),
@@ -183,7 +183,7 @@ impl SecretId {
 ///
 /// # Errors
 /// [`Refusal::Malformed`] with Vault's message.
-pub(super) fn admit_by_role(role: &Role, source: IpAddr) -> Result<(), Refusal> {
+pub(super) fn check_role_source(role: &Role, source: IpAddr) -> Result<(), Refusal> {
     if is_within(role.secret_id_networks(), source) {
         return Ok(());
     }
@@ -197,10 +197,10 @@ fn is_within(networks: &[String], source: IpAddr) -> bool {
 }
 
 /// Checks a requested value against the role's limit (0 for unlimited). Defaults to the limit.
-fn within(asked: Option<i64>, limit: i64, refusal: &'static str) -> Result<i64, Refusal> {
+fn within_limit(asked: Option<i64>, limit: i64, message: &'static str) -> Result<i64, Refusal> {
     match asked {
         None => Ok(limit),
-        Some(asked) if limit > 0 && (asked == 0 || asked > limit) => Err(Refusal::malformed(refusal)),
+        Some(asked) if limit > 0 && (asked == 0 || asked > limit) => Err(Refusal::malformed(message)),
         Some(asked) => Ok(asked),
     }
 }
@@ -212,7 +212,7 @@ fn check_within(outer: &[String], inner: &[String]) -> Result<(), Refusal> {
         return Ok(());
     }
     let list = |texts: &[String]| texts.iter().map(|text| quote(text)).collect::<Vec<_>>().join(" ");
-    Err(Refusal::Unnamed(
+    Err(Refusal::MalformedAs500(
         format!(
             "failed to verify subset relationship between CIDR blocks on the role [{}] and CIDR blocks on the secret ID [{}]: \
              %!w(<nil>)",

@@ -4,16 +4,16 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::credentials;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
-use keyward_core::pipeline::login::one_name;
+use keyward_core::pipeline::login::canonical_name;
 use keyward_model::{Id, Secret};
-use keyward_wire::answer::{Answer, Form};
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::fields::Field;
 use keyward_wire::{go_json, gotext};
 use serde_json::json;
 
 use super::role::Role;
 use super::roles::find;
-use super::rows::{self, Key, Rows as _, Seen};
+use super::rows::{self, Key, Rows as _, ReaderRows};
 use super::secret_id::{FIELDS, SecretId};
 
 const NAME: Field = Field::captured("role_name");
@@ -21,32 +21,32 @@ const SECRET_ID: Field = Field::text("secret_id");
 const ACCESSOR: Field = Field::text("secret_id_accessor");
 
 /// Creates a random secret ID.
-pub(super) async fn create(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
-    let drawn = Secret::new(Id::random(context.worker.app.barrier.entropy()).to_uuid());
-    issue(context, name, &drawn, &FIELDS).await
+    let generated = Secret::new(Id::random(context.worker.app.barrier.entropy()).to_uuid());
+    issue(context, name, &generated, &FIELDS).await
 }
 
 /// Creates a secret ID chosen by the caller.
-pub(super) async fn create_custom(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) async fn create_custom(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let fields = [&FIELDS[..], &[SECRET_ID]].concat();
     context.params.check(&fields)?;
-    issue(context, name, &given(context, "secret_id")?, &fields).await
+    issue(context, name, &required_param(context, "secret_id")?, &fields).await
 }
 
-async fn issue(context: &Context<'_>, name: &str, text: &Secret<String>, fields: &[Field]) -> Result<Answer, Refusal> {
-    let (mount, name) = (context.mount()?, one_name(context, name)?);
+async fn issue(context: &Context<'_>, name: &str, text: &Secret<String>, fields: &[Field]) -> Result<ApiResponse, Refusal> {
+    let (mount, name) = (context.mount()?, canonical_name(context, name)?);
     let accessor = Id::random(context.worker.app.barrier.entropy()).to_uuid();
     let secret = context
         .write(|draft| {
             let role =
                 rows::role(draft, mount.id, &name)?.ok_or_else(|| Refusal::AbsentBecause(no_role(&name).into()))?;
             let now = draft.now();
-            let secret = SecretId::asked(context.params, &role, accessor.clone(), mount.max_lease(), now)?;
+            let secret = SecretId::from_params(context.params, &role, accessor.clone(), mount.max_lease(), now)?;
             let key = rows::secret_id_key(draft.keyring(), Some(&role), text.expose());
             if let Some(before) = rows::secret_id(draft, &key)? {
                 if !before.is_expired(now) {
-                    return Err(Refusal::Unnamed("failed to store secret_id: SecretID is already registered".into()));
+                    return Err(Refusal::MalformedAs500("failed to store secret_id: SecretID is already registered".into()));
                 }
                 rows::remove_secret_id(draft, mount.id, &key, &before)?;
             }
@@ -54,15 +54,15 @@ async fn issue(context: &Context<'_>, name: &str, text: &Secret<String>, fields:
             Ok(secret)
         })
         .await?;
-    let mut answer = Answer::data(&secret.handed_out(text.expose()));
-    if let Form::Envelope(envelope) = &mut answer.form {
+    let mut answer = ApiResponse::data(&secret.to_create_response(text.expose()));
+    if let ResponseBody::Envelope(envelope) = &mut answer.form {
         envelope.accessor = Some(accessor);
     }
     Ok(context.with_parameter_warnings(answer, fields))
 }
 
 /// Lists the accessors of a role's secret IDs.
-pub(super) fn list(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) fn list(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let fields = [&listing::FIELDS[..], &[NAME]].concat();
     context.params.check(&fields)?;
     let role = find(context, name)?.ok_or_else(|| Refusal::malformed(no_role(&name.to_ascii_lowercase())))?;
@@ -70,41 +70,41 @@ pub(super) fn list(context: &Context<'_>, name: &str) -> Result<Answer, Refusal>
     if accessors.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": accessors })), &fields))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": accessors })), &fields))
 }
 
-pub(super) fn look_up(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let text = given(context, "secret_id")?;
+pub(super) fn look_up(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let text = required_param(context, "secret_id")?;
     let role = role(context, name)?;
-    let mut rows = Seen::by(context.worker)?;
+    let mut rows = ReaderRows::new(context.worker)?;
     let key = rows::secret_id_key(rows.keyring(), Some(&role), text.expose());
-    Ok(shown(context, rows::secret_id(&mut rows, &key)?, SECRET_ID))
+    Ok(lookup_response(context, rows::secret_id(&mut rows, &key)?, SECRET_ID))
 }
 
-pub(super) fn look_up_accessor(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let accessor = given(context, "secret_id_accessor")?;
+pub(super) fn look_up_accessor(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let accessor = required_param(context, "secret_id_accessor")?;
     let role = role(context, name)?;
-    let mut rows = Seen::by(context.worker)?;
+    let mut rows = ReaderRows::new(context.worker)?;
     match rows::by_accessor(&mut rows, context.mount()?.id, accessor.expose())? {
-        None => Ok(Answer::raw(404, go_json::to_vec(&json!({ "error": no_accessor(accessor.expose()) })))),
-        Some((_, owner)) if owner != role.id => Ok(Answer::no_content()),
-        Some((key, _)) => Ok(shown(context, rows::secret_id(&mut rows, &key)?, ACCESSOR)),
+        None => Ok(ApiResponse::raw(404, go_json::to_vec(&json!({ "error": no_accessor(accessor.expose()) })))),
+        Some((_, owner)) if owner != role.id => Ok(ApiResponse::no_content()),
+        Some((key, _)) => Ok(lookup_response(context, rows::secret_id(&mut rows, &key)?, ACCESSOR)),
     }
 }
 
 /// Destroys a secret ID. A missing one is not an error.
-pub(super) async fn destroy(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let text = given(context, "secret_id")?;
+pub(super) async fn destroy(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let text = required_param(context, "secret_id")?;
     let role = role(context, name)?;
     let key = rows::secret_id_key(&*context.keys()?, Some(&role), text.expose());
     remove(context, &key).await
 }
 
 /// Destroys the secret id that an accessor names.
-pub(super) async fn destroy_by_accessor(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let accessor = given(context, "secret_id_accessor")?;
+pub(super) async fn destroy_by_accessor(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let accessor = required_param(context, "secret_id_accessor")?;
     let role = role(context, name)?;
-    let found = rows::by_accessor(&mut Seen::by(context.worker)?, context.mount()?.id, accessor.expose())?;
+    let found = rows::by_accessor(&mut ReaderRows::new(context.worker)?, context.mount()?.id, accessor.expose())?;
     match found.filter(|(_, owner)| *owner == role.id) {
         Some((key, _)) => remove(context, &key).await,
         None => Err(Refusal::AbsentBecause(no_accessor(accessor.expose()).into())),
@@ -112,9 +112,9 @@ pub(super) async fn destroy_by_accessor(context: &Context<'_>, name: &str) -> Re
 }
 
 /// Removes expired secret IDs before responding. The response is Vault's, although Vault only starts the cleanup.
-pub(super) async fn tidy(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn tidy(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     while credentials::reap(context.worker, credentials::REAP_ROWS_MAX).await? > 0 {}
-    let mut answer = Answer::warned(vec![
+    let mut answer = ApiResponse::with_warnings(vec![
         "Tidy operation successfully started. Any information from the operation will be printed to OpenBao's server logs."
             .into(),
     ]);
@@ -122,36 +122,36 @@ pub(super) async fn tidy(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(answer, &[]))
 }
 
-async fn remove(context: &Context<'_>, key: &Key) -> Result<Answer, Refusal> {
+async fn remove(context: &Context<'_>, key: &Key) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
     context
-        .write_answer(
+        .write_with_response(
             |draft| match rows::secret_id(draft, key)? {
                 Some(secret) => rows::remove_secret_id(draft, mount, key, &secret),
                 None => Ok(()),
             },
-            |()| Ok(Answer::no_content()),
+            |()| Ok(ApiResponse::no_content()),
         )
         .await
 }
 
 /// Builds a lookup response. An expired secret ID is treated as missing.
-fn shown(context: &Context<'_>, secret: Option<SecretId>, field: Field) -> Answer {
-    let now = context.worker.app.barrier.judged_at();
+fn lookup_response(context: &Context<'_>, secret: Option<SecretId>, field: Field) -> ApiResponse {
+    let now = context.worker.app.barrier.effective_now();
     match secret.filter(|secret| !secret.is_expired(now)) {
-        Some(secret) => context.with_parameter_warnings(Answer::data(&secret.shown()), &[NAME, field]),
-        None => Answer::no_content(),
+        Some(secret) => context.with_parameter_warnings(ApiResponse::data(&secret.to_response()), &[NAME, field]),
+        None => ApiResponse::no_content(),
     }
 }
 
 /// Returns a required parameter, trimmed.
-fn given(context: &Context<'_>, field: &str) -> Result<Secret<String>, Refusal> {
+fn required_param(context: &Context<'_>, field: &str) -> Result<Secret<String>, Refusal> {
     let text = context.params.string(field)?.map(|text| Secret::new(text.trim().to_owned()));
     text.filter(|text| !text.expose().is_empty()).ok_or_else(|| Refusal::malformed(format!("missing {field}")))
 }
 
 fn role(context: &Context<'_>, name: &str) -> Result<Role, Refusal> {
-    find(context, name)?.ok_or_else(|| Refusal::Unnamed(no_role(&name.to_ascii_lowercase()).into()))
+    find(context, name)?.ok_or_else(|| Refusal::MalformedAs500(no_role(&name.to_ascii_lowercase()).into()))
 }
 
 fn no_role(name: &str) -> String {

@@ -2,12 +2,12 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint};
 use keyward_policy::Operation;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
-use super::roles::{change, find, only, parameters};
+use super::roles::{update_role, find, body_with_only, parse_params};
 use super::{READS, WRITES, role};
 
 /// Defines a read, a write and a reset endpoint for each setting.
@@ -55,8 +55,8 @@ endpoints! {
 /// Read-only: the setting is fixed when the role is created.
 pub(super) const LOCAL_SECRET_IDS: Endpoint = Endpoint {
     name: "approle.role.local-secret-ids.read",
-    at: "role/*/local-secret-ids",
-    act: Act::Now(|context, role| read(context, role, &Setting::new(&["local_secret_ids"], "{}"))),
+    pattern: "role/*/local-secret-ids",
+    handler: Handler::Sync(|context, role| read(context, role, &Setting::new(&["local_secret_ids"], "{}"))),
     ..READS
 };
 
@@ -87,23 +87,23 @@ struct Setting {
     /// The name reported as missing if no parameter is given; `None` if such a write is a no-op.
     missing: Option<&'static str>,
     /// The request body that restores the default.
-    unset: &'static str,
+    default_body: &'static str,
     /// Warning added to every read.
     warning: Option<&'static str>,
 }
 
 impl Setting {
-    const fn new(names: &'static [&'static str], unset: &'static str) -> Self {
-        Self { names, missing: Some(names[0]), unset, warning: None }
+    const fn new(names: &'static [&'static str], default_body: &'static str) -> Self {
+        Self { names, missing: Some(names[0]), default_body, warning: None }
     }
 }
 
 /// Reads one setting, also under its legacy name if it was set by that name.
-fn read(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, Refusal> {
-    let mut shown = find(context, name)?.ok_or(Refusal::Absent)?.shown();
+fn read(context: &Context<'_>, name: &str, setting: &Setting) -> Result<ApiResponse, Refusal> {
+    let mut all_settings = find(context, name)?.ok_or(Refusal::Absent)?.to_response();
     let mut data = Map::new();
     for (at, name) in setting.names.iter().enumerate() {
-        match shown.remove(*name) {
+        match all_settings.remove(*name) {
             // This endpoint returns null for an empty CIDR list.
             Some(value) if value == json!([]) && name.ends_with("_cidrs") => data.insert((*name).into(), Value::Null),
             Some(value) => data.insert((*name).into(), value),
@@ -111,30 +111,30 @@ fn read(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, 
             None => None,
         };
     }
-    let mut answer = Answer::data(&Value::Object(data));
+    let mut answer = ApiResponse::data(&Value::Object(data));
     setting.warning.into_iter().for_each(|warning| answer.warn(warning.to_owned()));
     Ok(context.with_parameter_warnings(answer, &role::fields()))
 }
 
 /// Writes one setting and ignores other parameters.
-async fn write(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, name: &str, setting: &Setting) -> Result<ApiResponse, Refusal> {
     if setting.names.iter().all(|name| context.params.get(name).is_none())
         && let Some(missing) = setting.missing
     {
         return Err(Refusal::malformed(format!("missing {missing}")));
     }
-    let body = only(context.params, setting.names);
-    match change(context, name, &parameters(&body)?, false).await {
+    let body = body_with_only(context.params, setting.names);
+    match update_role(context, name, &parse_params(&body)?, false).await {
         // On this endpoint an invalid CIDR block is a client error, as in Vault.
-        Err(Refusal::Unnamed(text)) if text.contains("CIDR") => Err(Refusal::Malformed(text)),
+        Err(Refusal::MalformedAs500(text)) if text.contains("CIDR") => Err(Refusal::Malformed(text)),
         changed => changed,
     }
 }
 
 /// Resets one setting to its default. A missing role is not an error.
-async fn reset(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, Refusal> {
-    match change(context, name, &parameters(setting.unset)?, false).await {
-        Err(Refusal::UnsupportedPath) => Ok(Answer::no_content()),
+async fn reset(context: &Context<'_>, name: &str, setting: &Setting) -> Result<ApiResponse, Refusal> {
+    match update_role(context, name, &parse_params(setting.default_body)?, false).await {
+        Err(Refusal::UnsupportedPath) => Ok(ApiResponse::no_content()),
         changed => changed,
     }
 }

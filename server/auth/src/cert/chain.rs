@@ -7,7 +7,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use webpki::{EndEntityCert, Error, KeyUsage};
 use x509_parser::prelude::X509Certificate;
 
-use super::crl::Revoked;
+use super::crl::RevocationLists;
 use super::leaf::{self, Leaf};
 use super::role::Role;
 use crate::text::quoted;
@@ -16,17 +16,17 @@ use keyward_node::tls::client::CHAIN_LENGTH_MAX;
 use keyward_node::tls::client::ClientCertificate;
 
 /// A client's chain whose leaf is within its validity period and in which no certificate is revoked.
-pub(super) struct Presented<'a> {
+pub(super) struct PresentedChain<'a> {
     pub(super) leaf: Leaf<'a>,
     chain: &'a ClientCertificate,
-    revoked: &'a Revoked,
+    revoked: &'a RevocationLists,
     now: Timestamp,
 }
 
-impl<'a> Presented<'a> {
+impl<'a> PresentedChain<'a> {
     pub(super) fn new(
         chain: Option<&'a ClientCertificate>,
-        revoked: &'a Revoked,
+        revoked: &'a RevocationLists,
         now: Timestamp,
     ) -> Result<Self, String> {
         let chain = chain.ok_or_else(|| {
@@ -68,7 +68,7 @@ impl<'a> Presented<'a> {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(why)) => cause = Some(why),
                 Err(Error::UnknownIssuer) => {}
-                Err(error) => cause = cause.or_else(|| Some(explained(&error))),
+                Err(error) => cause = cause.or_else(|| Some(describe_error(&error))),
             }
         }
         Err(cause.unwrap_or_else(|| {
@@ -101,7 +101,7 @@ impl<'a> Presented<'a> {
     }
 }
 
-fn explained(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     match error {
         Error::UnsupportedCertVersion => {
             "the certificate is X.509 version 1; issue it with extendedKeyUsage=clientAuth".into()

@@ -2,9 +2,9 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::{At, Given, Prepared};
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Prepared};
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -37,21 +37,21 @@ pub(super) fn current(context: &Context<'_>) -> Result<Config, Refusal> {
     Ok(entries::config::<Config>(context)?.map(|config| **config).unwrap_or_default())
 }
 
-pub(super) fn read(context: &Context<'_>) -> Result<Answer, Refusal> {
-    Ok(Answer::data(&json!(current(context)?)))
+pub(super) fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    Ok(ApiResponse::data(&json!(current(context)?)))
 }
 
-pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (params, mount) = (context.params, context.mount()?.id);
     let decide = |draft: &mut Draft<'_>| {
         let mut config: Config = entries::get(draft, mount, entries::CONFIG)?.unwrap_or_default();
         config.update(params)?;
         entries::put(draft, mount, entries::CONFIG, &config)
     };
-    context.write_answer(decide, |()| Ok(Answer::no_content())).await
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }
 
-pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     let mut config = Config::default();
     config.update(&given.params(&[])?.0)?;
     prepared(at, config, None)

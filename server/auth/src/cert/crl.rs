@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{At, Given, Prepared};
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Prepared};
 use keyward_core::pipeline::login::parsed::Parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
@@ -27,7 +27,7 @@ pub(super) struct Crl {
 }
 
 /// All CRLs of a mount, by name.
-pub(super) struct Revoked(Vec<(String, Arc<Parsed<Crl>>)>);
+pub(super) struct RevocationLists(Vec<(String, Arc<Parsed<Crl>>)>);
 
 impl Entry for Crl {
     const FOLDER: &'static str = "crls";
@@ -51,7 +51,7 @@ impl Entry for Crl {
         Ok(Vec::new())
     }
 
-    fn shown(&self) -> Value {
+    fn to_response(&self) -> Value {
         let serials: Map<_, _> = self.serials.iter().map(|serial| (serial.clone(), json!({}))).collect();
         json!({ "cdp": null, "serials": serials })
     }
@@ -61,7 +61,7 @@ impl Entry for Crl {
     }
 }
 
-impl Revoked {
+impl RevocationLists {
     pub(super) fn of(worker: &Worker, mount: &Mount) -> Result<Self, Refusal> {
         let mut lists = Vec::new();
         for name in entries::names::<Crl>(worker, mount)? {
@@ -85,7 +85,7 @@ impl Revoked {
 }
 
 /// Imports a CRL from Vault, which stores only its serial numbers.
-pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
-    let serials = given.read::<String>()?.split_whitespace().map(str::to_owned).collect();
+pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let serials = given.parse::<String>()?.split_whitespace().map(str::to_owned).collect();
     prepared(at, Crl { serials }, None)
 }

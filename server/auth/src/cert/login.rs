@@ -8,44 +8,44 @@ use keyward_core::identity::subjects::asserted::Asserted;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::parsed::Parsed;
-use keyward_core::pipeline::login::{Claim, Settings, Who, causes};
+use keyward_core::pipeline::login::{Claim, Settings, LoginIdentity, causes};
 use keyward_core::tables::mounts::Mount;
 use keyward_state::Draft;
 
-use super::chain::Presented;
+use super::chain::PresentedChain;
 use super::config::{self, Config};
-use super::crl::Revoked;
+use super::crl::RevocationLists;
 use super::role::Role;
 use crate::entries;
 use crate::text::{given, quoted};
 
 /// The error for every invalid certificate or role.
-const WRONG: Refusal = Refusal::LoginFailed("invalid certificate or no client certificate supplied");
+const INVALID_CERTIFICATE: Refusal = Refusal::LoginFailed("invalid certificate or no client certificate supplied");
 /// Token metadata key that holds the role name.
-const ROLE: &str = "cert_name";
+const ROLE_METADATA_KEY: &str = "cert_name";
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let (worker, mount) = (context.worker, context.mount()?);
-    let revoked = Revoked::of(worker, mount)?;
-    let presented = Presented::new(context.request.certificate.as_deref(), &revoked, worker.app.barrier.now())
-        .map_err(|cause| causes::refuse(context, WRONG, &cause))?;
-    let (name, role) = choose(context, &presented).await?;
+    let revoked = RevocationLists::of(worker, mount)?;
+    let presented = PresentedChain::new(context.request.certificate.as_deref(), &revoked, worker.app.barrier.now())
+        .map_err(|cause| causes::reject(context, INVALID_CERTIFICATE, &cause))?;
+    let (name, role) = select_role(context, &presented).await?;
     entries::check_source(context, &name, &role.token)?;
     let leaf = &presented.leaf;
-    let alias = leaf.alias().ok_or_else(|| causes::refuse(context, WRONG, "the certificate has no name"))?.clone();
+    let alias = leaf.alias().ok_or_else(|| causes::reject(context, INVALID_CERTIFICATE, "the certificate has no name"))?.clone();
     let mut metadata = leaf.metadata();
-    metadata.insert(ROLE.to_owned(), name);
+    metadata.insert(ROLE_METADATA_KEY.to_owned(), name);
     for oid in role.allowed_metadata_extensions.iter().flatten() {
         metadata.extend(leaf.extension(oid).map(|value| (oid.replace('.', "-"), value)));
     }
-    let of_alias =
+    let alias_metadata =
         if config::current(context)?.enable_identity_alias_metadata { metadata.clone() } else { BTreeMap::new() };
-    let who = Who {
+    let who = LoginIdentity {
         alias,
         display_name: format!("{}-{}", mount.display_name(), role.display_name),
         metadata,
         settings: role.token.clone(),
-        asserted: Some(Asserted { metadata: of_alias, groups: Vec::new() }),
+        asserted: Some(Asserted { metadata: alias_metadata, groups: Vec::new() }),
         metadata_on_alias: false,
     };
     Ok(Claim::new(move |draft| role.confirm(draft).map(|()| who.clone())))
@@ -53,28 +53,28 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
 
 /// Selects the role named in the request, or else the first match: roles that pin this certificate first, then in name
 /// order.
-async fn choose(context: &Context<'_>, presented: &Presented<'_>) -> Result<(String, Arc<Parsed<Role>>), Refusal> {
+async fn select_role(context: &Context<'_>, presented: &PresentedChain<'_>) -> Result<(String, Arc<Parsed<Role>>), Refusal> {
     let (worker, mount, named) =
         (context.worker, context.mount()?, given(context.params, "name")?.to_ascii_lowercase());
     let names = if named.is_empty() { entries::names::<Role>(worker, mount)? } else { vec![named] };
-    let (mut roles, mut refused) = (Vec::new(), Vec::new());
+    let (mut roles, mut rejections) = (Vec::new(), Vec::new());
     for name in names {
         match entries::find::<Role>(worker, mount, &name)? {
             Some(role) => roles.push((name, role)),
-            None => refused.push(format!("role {}: it does not exist", quoted(&name))),
+            None => rejections.push(format!("role {}: it does not exist", quoted(&name))),
         }
     }
     roles.sort_by_key(|(_, role)| !presented.is_pinned_by(role));
     for (name, role) in roles {
         match presented.check(&role) {
             Ok(()) => return Ok((name, role)),
-            Err(cause) => refused.push(format!("role {}: {cause}", quoted(&name))),
+            Err(cause) => rejections.push(format!("role {}: {cause}", quoted(&name))),
         }
         // Each role may need signature checks, and other requests share this thread.
         tokio::task::yield_now().await;
     }
-    let cause = if refused.is_empty() { "the mount has no roles".to_owned() } else { refused.join("; ") };
-    Err(causes::refuse(context, WRONG, &cause))
+    let cause = if rejections.is_empty() { "the mount has no roles".to_owned() } else { rejections.join("; ") };
+    Err(causes::reject(context, INVALID_CERTIFICATE, &cause))
 }
 
 /// Checks the certificate for a renewal and returns the role's current token settings.
@@ -84,15 +84,15 @@ pub(super) fn renew(
     token: &Token,
     context: &Context<'_>,
 ) -> Result<Settings, Refusal> {
-    let role: Role = entries::role_of(draft, mount, token, ROLE)?;
+    let role: Role = entries::role_of(draft, mount, token, ROLE_METADATA_KEY)?;
     let config: Config = entries::get(draft, mount.id, entries::CONFIG)?.unwrap_or_default();
-    let (revoked, metadata) = (Revoked::of(context.worker, mount)?, token.meta.clone().unwrap_or_default());
+    let (revoked, metadata) = (RevocationLists::of(context.worker, mount)?, token.meta.clone().unwrap_or_default());
     let refuse = |cause: &str| Refusal::MalformedList(format!("failed to renew entry: {cause}").into());
     if metadata.get("serial_number").is_some_and(|serial| revoked.list_with(serial).is_some()) {
         return Err(refuse("the certificate of this token is revoked"));
     }
     if !config.disable_binding {
-        let presented = Presented::new(context.request.certificate.as_deref(), &revoked, draft.now())
+        let presented = PresentedChain::new(context.request.certificate.as_deref(), &revoked, draft.now())
             .map_err(|cause| refuse(&cause))?;
         if presented.leaf.metadata().iter().any(|(key, value)| metadata.get(key) != Some(value)) {
             return Err(refuse("the client certificate is not the one that logged in"));

@@ -90,7 +90,7 @@ impl Entry for Role {
         Ok(warnings)
     }
 
-    fn shown(&self) -> Value {
+    fn to_response(&self) -> Value {
         let constant = json!({
             "ocsp_ca_certificates": "",
             "ocsp_enabled": false,
@@ -98,7 +98,7 @@ impl Entry for Role {
             "ocsp_query_all_servers": false,
             "ocsp_servers_override": null,
         });
-        entries::role_shown(self, constant)
+        entries::role_response(self, constant)
     }
 }
 

@@ -1,18 +1,18 @@
 //! `entity-alias`: the names of entities in auth methods.
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::admit::free_name;
-use keyward_core::identity::subjects::records::{Alias, Entity, Place};
+use keyward_core::identity::subjects::admit::unused_name;
+use keyward_core::identity::subjects::records::{Alias, Entity, AliasName};
 use keyward_core::identity::subjects::{change, rows};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint};
 use keyward_model::Id;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use serde_json::json;
 
-use super::{DELETE, LIST, changes, list, place, reads, shown, text};
+use super::{DELETE, LIST, changes, list, alias_location, reads, response, text};
 
 const FIELDS: [Field; 5] = [
     Field::text("id"),
@@ -28,29 +28,29 @@ const NOT_NAMED: Refusal =
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.entity-alias.write",
-        at: "entity-alias",
-        act: Act::Later(|context, _| Box::pin(async { write(context, text(context, "id")?).await })),
+        pattern: "entity-alias",
+        handler: Handler::Async(|context, _| Box::pin(async { write(context, text(context, "id")?).await })),
         ..WRITE
     },
     Endpoint {
         name: "identity.entity-alias.ids",
-        at: "entity-alias/id/",
+        pattern: "entity-alias/id/",
         verbs: LIST,
-        act: Act::Now(|context, _| list::by_id(context, rows::ALIASES, shown::alias_by_id)),
+        handler: Handler::Sync(|context, _| list::by_id(context, rows::ALIASES, response::alias_by_id)),
         ..READ
     },
-    Endpoint { name: "identity.entity-alias.read", at: "entity-alias/id/*", act: Act::Now(read), ..READ },
+    Endpoint { name: "identity.entity-alias.read", pattern: "entity-alias/id/*", handler: Handler::Sync(read), ..READ },
     Endpoint {
         name: "identity.entity-alias.id.write",
-        at: "entity-alias/id/*",
-        act: Act::Later(|context, id| Box::pin(write(context, Some(id.into())))),
+        pattern: "entity-alias/id/*",
+        handler: Handler::Async(|context, id| Box::pin(write(context, Some(id.into())))),
         ..WRITE
     },
     Endpoint {
         name: "identity.entity-alias.delete",
-        at: "entity-alias/id/*",
+        pattern: "entity-alias/id/*",
         verbs: DELETE,
-        act: Act::Later(|context, id| Box::pin(delete(context, id))),
+        handler: Handler::Async(|context, id| Box::pin(delete(context, id))),
         ..WRITE
     },
 ];
@@ -58,28 +58,28 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
 const READ: Endpoint = reads("entity-alias");
 const WRITE: Endpoint = changes("entity-alias");
 
-fn read(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+fn read(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let keys = context.keys()?;
-    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
+    let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let alias = Id::from_uuid(id).map_or(Ok(None), |id| rows::alias(rows, id))?.ok_or(Refusal::Absent)?;
-    let data = shown::alias(&context.worker.tables()?.mounts, &alias);
-    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+    let data = response::alias(&context.worker.tables()?.mounts, &alias);
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 
 /// Creates an alias, or updates the one with this ID or with this mount and name.
-async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, id: Option<String>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
-    let place = place(context)?;
-    if id.is_none() && place.is_none() {
+    let location = alias_location(context)?;
+    if id.is_none() && location.is_none() {
         return Err(NOT_NAMED);
     }
     let entity = text(context, "canonical_id")?;
     let custom_metadata = context.params.pairs("custom_metadata")?;
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
-                let mut alias = wanted(draft, id.as_deref(), place.as_ref(), entity.as_deref())?;
+                let mut alias = resolve_alias(draft, id.as_deref(), location.as_ref(), entity.as_deref())?;
                 if let Some(custom_metadata) = &custom_metadata {
                     alias.custom_metadata.clone_from(custom_metadata);
                 }
@@ -89,25 +89,25 @@ async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refu
             },
             |alias| {
                 let data = json!({ "canonical_id": alias.entity.to_uuid(), "id": alias.id.to_uuid() });
-                Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+                Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
             },
         )
         .await
 }
 
 /// Finds or creates the alias that a request names, and sets the requested mount, name and entity.
-fn wanted(
+fn resolve_alias(
     draft: &mut Draft<'_>,
     id: Option<&str>,
-    place: Option<&Place>,
+    location: Option<&AliasName>,
     entity: Option<&str>,
 ) -> Result<Alias, Refusal> {
-    let known = match (id, place) {
+    let existing = match (id, location) {
         (Some(id), _) => {
-            let known = Id::from_uuid(id).map_or(Ok(None), |id| rows::alias(draft, id))?;
-            Some(known.ok_or(Refusal::malformed("invalid alias ID"))?)
+            let existing = Id::from_uuid(id).map_or(Ok(None), |id| rows::alias(draft, id))?;
+            Some(existing.ok_or(Refusal::malformed("invalid alias ID"))?)
         }
-        (None, Some(place)) => rows::alias_at(draft, place)?,
+        (None, Some(location)) => rows::alias_at(draft, location)?,
         (None, None) => None,
     };
     let entity = match entity {
@@ -118,30 +118,30 @@ fn wanted(
         None => None,
     };
     let now = draft.now();
-    if let Some(mut alias) = known {
+    if let Some(mut alias) = existing {
         alias.entity = entity.unwrap_or(alias.entity);
-        if let Some(place) = place {
-            alias.place = place.clone();
+        if let Some(location) = location {
+            alias.place = location.clone();
         }
         return Ok(alias);
     }
-    let place = place.ok_or(NOT_NAMED)?.clone();
+    let location = location.ok_or(NOT_NAMED)?.clone();
     let entity = match entity {
         Some(entity) => entity,
         None => {
-            let entity = Entity::new(free_name(draft)?, now, draft.entropy());
+            let entity = Entity::new(unused_name(draft)?, now, draft.entropy());
             change::put_entity(draft, &entity)?;
             entity.id
         }
     };
-    Ok(Alias::new(entity, place, now, draft.entropy()))
+    Ok(Alias::new(entity, location, now, draft.entropy()))
 }
 
-async fn delete(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
-    let Some(id) = Id::from_uuid(id) else { return Ok(Answer::no_content()) };
+async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    let Some(id) = Id::from_uuid(id) else { return Ok(ApiResponse::no_content()) };
     let remove = |draft: &mut Draft<'_>| match rows::alias(draft, id)? {
         Some(alias) => change::remove_alias(draft, &alias),
         None => Ok(()),
     };
-    context.write_answer(remove, |()| Ok(Answer::no_content())).await
+    context.write_with_response(remove, |()| Ok(ApiResponse::no_content())).await
 }

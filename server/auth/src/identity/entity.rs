@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::admit::free_name;
+use keyward_core::identity::subjects::admit::unused_name;
 use keyward_core::identity::subjects::records::Entity;
-use keyward_core::identity::subjects::{change, rows, rules};
+use keyward_core::identity::subjects::{change, rows, validation};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint};
 use keyward_model::Id;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use serde_json::json;
 
-use super::{DELETE, LIST, changes, ids, list, reads, shown, text};
+use super::{DELETE, LIST, changes, ids, list, reads, response, text};
 
 const FIELDS: [Field; 5] = [
     Field::text("id"),
@@ -27,70 +27,70 @@ const FIELDS: [Field; 5] = [
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.entity.write",
-        at: "entity",
-        act: Act::Later(|context, _| {
+        pattern: "entity",
+        handler: Handler::Async(|context, _| {
             Box::pin(async { write(context, text(context, "id")?, text(context, "name")?).await })
         }),
         ..WRITE
     },
     Endpoint {
         name: "identity.entity.batch-delete",
-        at: "entity/batch-delete",
-        act: Act::Later(|context, _| Box::pin(delete_some(context))),
+        pattern: "entity/batch-delete",
+        handler: Handler::Async(|context, _| Box::pin(batch_delete(context))),
         ..WRITE
     },
     Endpoint {
         name: "identity.entity.ids",
-        at: "entity/id/",
+        pattern: "entity/id/",
         verbs: LIST,
-        act: Act::Now(|context, _| list::by_id(context, rows::ENTITIES, shown::entity_by_id)),
+        handler: Handler::Sync(|context, _| list::by_id(context, rows::ENTITIES, response::entity_by_id)),
         ..READ
     },
     Endpoint {
         name: "identity.entity.id.read",
-        at: "entity/id/*",
-        act: Act::Now(|context, id| read(context, Key::Id(id))),
+        pattern: "entity/id/*",
+        handler: Handler::Sync(|context, id| read(context, Key::Id(id))),
         ..READ
     },
     Endpoint {
         name: "identity.entity.id.write",
-        at: "entity/id/*",
-        act: Act::Later(|context, id| {
+        pattern: "entity/id/*",
+        handler: Handler::Async(|context, id| {
             Box::pin(async { write(context, Some(id.into()), text(context, "name")?).await })
         }),
         ..WRITE
     },
     Endpoint {
         name: "identity.entity.id.delete",
-        at: "entity/id/*",
+        pattern: "entity/id/*",
         verbs: DELETE,
-        act: Act::Later(|context, id| Box::pin(delete(context, Key::Id(id)))),
+        handler: Handler::Async(|context, id| Box::pin(delete(context, Key::Id(id)))),
         ..WRITE
     },
     Endpoint {
         name: "identity.entity.names",
-        at: "entity/name/",
+        pattern: "entity/name/",
         verbs: LIST,
-        act: Act::Now(|context, _| list::by_name(context, rows::ENTITY_NAMES, shown::entity_by_name)),
+        handler: Handler::Sync(|context, _| list::by_name(context, rows::ENTITY_NAMES, response::entity_by_name)),
         ..READ
     },
     Endpoint {
         name: "identity.entity.name.read",
-        at: "entity/name/*",
-        act: Act::Now(|context, name| read(context, Key::Name(name))),
+        pattern: "entity/name/*",
+        handler: Handler::Sync(|context, name| read(context, Key::Name(name))),
         ..READ
     },
     Endpoint {
         name: "identity.entity.name.write",
-        at: "entity/name/*",
-        act: Act::Later(|context, name| Box::pin(write(context, None, Some(name.into())))),
+        pattern: "entity/name/*",
+        handler: Handler::Async(|context, name| Box::pin(write(context, None, Some(name.into())))),
         ..WRITE
     },
     Endpoint {
         name: "identity.entity.name.delete",
-        at: "entity/name/*",
+        pattern: "entity/name/*",
         verbs: DELETE,
-        act: Act::Later(|context, name| Box::pin(delete(context, Key::Name(name)))),
+        handler: Handler::Async(|context, name| Box::pin(delete(context, Key::Name(name)))),
         ..WRITE
     },
 ];
@@ -115,33 +115,33 @@ impl Key<'_> {
 }
 
 /// The fields that a request sets. Absent fields are left unchanged.
-struct Wish {
+struct EntityParams {
     metadata: Option<BTreeMap<String, String>>,
     policies: Option<Vec<String>>,
     disabled: Option<bool>,
 }
 
-fn read(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
+fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let keys = context.keys()?;
-    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
+    let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let entity = key.find(rows)?.ok_or(Refusal::Absent)?;
-    let data = shown::entity(rows, &context.worker.tables()?.mounts, &entity)?;
-    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+    let data = response::entity(rows, &context.worker.tables()?.mounts, &entity)?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 
 /// Creates an entity, or updates the one with this ID or name.
-async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
-    let wish = Wish {
+    let params = EntityParams {
         metadata: context.params.pairs("metadata")?,
-        policies: context.params.strings("policies")?.map(|given| rules::policies(&given)).transpose()?,
+        policies: context.params.strings("policies")?.map(|given| validation::policies(&given)).transpose()?,
         disabled: context.params.bool("disabled")?,
     };
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
-                let known = match (&id, &name) {
+                let existing = match (&id, &name) {
                     (Some(id), _) => {
                         let absent = || Refusal::malformed("entity not found from id");
                         let mut entity = Key::Id(id).find(draft)?.ok_or_else(absent)?;
@@ -153,50 +153,50 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                     (None, Some(name)) => Key::Name(name).find(draft)?,
                     (None, None) => None,
                 };
-                let (is_new, now) = (known.is_none(), draft.now());
-                let mut entity = match (known, &name) {
-                    (Some(known), _) => known,
+                let (is_new, now) = (existing.is_none(), draft.now());
+                let mut entity = match (existing, &name) {
+                    (Some(existing), _) => existing,
                     (None, Some(name)) => Entity::new(name.clone(), now, draft.entropy()),
-                    (None, None) => Entity::new(free_name(draft)?, now, draft.entropy()),
+                    (None, None) => Entity::new(unused_name(draft)?, now, draft.entropy()),
                 };
-                if let Some(metadata) = &wish.metadata {
+                if let Some(metadata) = &params.metadata {
                     entity.metadata.clone_from(metadata);
                 }
-                if let Some(policies) = &wish.policies {
+                if let Some(policies) = &params.policies {
                     entity.policies.clone_from(policies);
                 }
-                entity.disabled = wish.disabled.unwrap_or(entity.disabled);
+                entity.disabled = params.disabled.unwrap_or(entity.disabled);
                 entity.updated = now;
                 change::put_entity(draft, &entity)?;
                 Ok(is_new.then_some(entity))
             },
-            |made| {
-                let Some(made) = made else { return Ok(Answer::no_content()) };
-                let data = json!({ "aliases": null, "id": made.id.to_uuid(), "name": made.name });
-                Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+            |created| {
+                let Some(created) = created else { return Ok(ApiResponse::no_content()) };
+                let data = json!({ "aliases": null, "id": created.id.to_uuid(), "name": created.name });
+                Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
             },
         )
         .await
 }
 
-async fn delete(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
+async fn delete(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     let remove = |draft: &mut keyward_state::Draft<'_>| match key.find(draft)? {
         Some(entity) => change::remove_entity(draft, entity.id),
         None => Ok(()),
     };
-    context.write_answer(remove, |()| Ok(Answer::no_content())).await
+    context.write_with_response(remove, |()| Ok(ApiResponse::no_content())).await
 }
 
-async fn delete_some(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn batch_delete(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&[Field::texts("entity_ids")])?;
     let ids = ids(context, "entity_ids", "entity")?.unwrap_or_default();
     if ids.is_empty() {
         return Err(Refusal::malformed("missing entity ids to delete"));
     }
     context
-        .write_answer(
+        .write_with_response(
             |draft| ids.iter().try_for_each(|id| change::remove_entity(draft, *id)),
-            |()| Ok(Answer::no_content()),
+            |()| Ok(ApiResponse::no_content()),
         )
         .await
 }

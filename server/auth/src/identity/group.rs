@@ -2,16 +2,16 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::{Group, GroupKind};
-use keyward_core::identity::subjects::{change, rows, rules};
+use keyward_core::identity::subjects::{change, rows, validation};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint};
 use keyward_model::Id;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use serde_json::json;
 
-use super::{DELETE, LIST, changes, ids, list, reads, shown, text};
+use super::{DELETE, LIST, changes, ids, list, reads, response, text};
 
 const FIELDS: [Field; 7] = [
     Field::text("id"),
@@ -27,64 +27,64 @@ const FIELDS: [Field; 7] = [
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.group.write",
-        at: "group",
-        act: Act::Later(|context, _| {
+        pattern: "group",
+        handler: Handler::Async(|context, _| {
             Box::pin(async { write(context, text(context, "id")?, text(context, "name")?).await })
         }),
         ..WRITE
     },
     Endpoint {
         name: "identity.group.ids",
-        at: "group/id/",
+        pattern: "group/id/",
         verbs: LIST,
-        act: Act::Now(|context, _| list::by_id(context, rows::GROUPS, shown::group_by_id)),
+        handler: Handler::Sync(|context, _| list::by_id(context, rows::GROUPS, response::group_by_id)),
         ..READ
     },
     Endpoint {
         name: "identity.group.id.read",
-        at: "group/id/*",
-        act: Act::Now(|context, id| read(context, Key::Id(id))),
+        pattern: "group/id/*",
+        handler: Handler::Sync(|context, id| read(context, Key::Id(id))),
         ..READ
     },
     Endpoint {
         name: "identity.group.id.write",
-        at: "group/id/*",
-        act: Act::Later(|context, id| {
+        pattern: "group/id/*",
+        handler: Handler::Async(|context, id| {
             Box::pin(async { write(context, Some(id.into()), text(context, "name")?).await })
         }),
         ..WRITE
     },
     Endpoint {
         name: "identity.group.id.delete",
-        at: "group/id/*",
+        pattern: "group/id/*",
         verbs: DELETE,
-        act: Act::Later(|context, id| Box::pin(delete(context, Key::Id(id)))),
+        handler: Handler::Async(|context, id| Box::pin(delete(context, Key::Id(id)))),
         ..WRITE
     },
     Endpoint {
         name: "identity.group.names",
-        at: "group/name/",
+        pattern: "group/name/",
         verbs: LIST,
-        act: Act::Now(|context, _| list::by_name(context, rows::GROUP_NAMES, shown::group_by_name)),
+        handler: Handler::Sync(|context, _| list::by_name(context, rows::GROUP_NAMES, response::group_by_name)),
         ..READ
     },
     Endpoint {
         name: "identity.group.name.read",
-        at: "group/name/*",
-        act: Act::Now(|context, name| read(context, Key::Name(name))),
+        pattern: "group/name/*",
+        handler: Handler::Sync(|context, name| read(context, Key::Name(name))),
         ..READ
     },
     Endpoint {
         name: "identity.group.name.write",
-        at: "group/name/*",
-        act: Act::Later(|context, name| Box::pin(write(context, None, Some(name.into())))),
+        pattern: "group/name/*",
+        handler: Handler::Async(|context, name| Box::pin(write(context, None, Some(name.into())))),
         ..WRITE
     },
     Endpoint {
         name: "identity.group.name.delete",
-        at: "group/name/*",
+        pattern: "group/name/*",
         verbs: DELETE,
-        act: Act::Later(|context, name| Box::pin(delete(context, Key::Name(name)))),
+        handler: Handler::Async(|context, name| Box::pin(delete(context, Key::Name(name)))),
         ..WRITE
     },
 ];
@@ -108,17 +108,17 @@ impl Key<'_> {
     }
 }
 
-fn read(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
+fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let keys = context.keys()?;
-    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
+    let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let group = key.find(rows)?.ok_or(Refusal::Absent)?;
-    let data = shown::group(rows, &context.worker.tables()?.mounts, &group)?;
-    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+    let data = response::group(rows, &context.worker.tables()?.mounts, &group)?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 
 /// Creates a group, or updates the one with this ID or name. Absent fields are left unchanged.
-async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let kind = match text(context, "type")? {
         None => None,
@@ -128,13 +128,13 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
         }
     };
     let metadata = context.params.pairs("metadata")?;
-    let policies = context.params.strings("policies")?.map(|given| rules::policies(&given)).transpose()?;
+    let policies = context.params.strings("policies")?.map(|given| validation::policies(&given)).transpose()?;
     let entities = ids(context, "member_entity_ids", "entity")?;
     let groups = ids(context, "member_group_ids", "group")?;
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
-                let (mut group, is_new) = wanted(draft, id.as_deref(), name.as_deref(), kind)?;
+                let (mut group, is_new) = resolve_group(draft, id.as_deref(), name.as_deref(), kind)?;
                 if let Some(metadata) = &metadata {
                     group.metadata.clone_from(metadata);
                 }
@@ -151,23 +151,23 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                 }
                 Ok(is_new.then_some(group))
             },
-            |made| {
-                let Some(made) = made else { return Ok(Answer::no_content()) };
-                let data = json!({ "id": made.id.to_uuid(), "name": made.name });
-                Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+            |created| {
+                let Some(created) = created else { return Ok(ApiResponse::no_content()) };
+                let data = json!({ "id": created.id.to_uuid(), "name": created.name });
+                Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
             },
         )
         .await
 }
 
 /// Finds or creates the group that a request names, with the requested name and type. Also returns whether it is new.
-fn wanted(
+fn resolve_group(
     draft: &mut Draft<'_>,
     id: Option<&str>,
     name: Option<&str>,
     kind: Option<GroupKind>,
 ) -> Result<(Group, bool), Refusal> {
-    let known = match (id, name) {
+    let existing = match (id, name) {
         (Some(id), name) => {
             let mut group = Key::Id(id).find(draft)?.ok_or(Refusal::malformed("group not found from id"))?;
             if let Some(name) = name {
@@ -178,10 +178,10 @@ fn wanted(
         (None, Some(name)) => Key::Name(name).find(draft)?,
         (None, None) => None,
     };
-    let Some(group) = known else {
+    let Some(group) = existing else {
         let name = match name {
             Some(name) => name.to_owned(),
-            None => free_name(draft)?,
+            None => generate_name(draft)?,
         };
         let kind = kind.unwrap_or(GroupKind::Internal);
         return Ok((Group::new(name, kind, draft.now(), draft.entropy()), true));
@@ -193,21 +193,21 @@ fn wanted(
 }
 
 /// Generates an unused name for a group created without one.
-pub(super) fn free_name(draft: &mut Draft<'_>) -> Result<String, Refusal> {
+pub(super) fn generate_name(draft: &mut Draft<'_>) -> Result<String, Refusal> {
     loop {
-        let mut drawn = [0; 4];
-        draft.entropy().fill(&mut drawn);
-        let name = format!("group_{}", hex::encode(drawn));
+        let mut suffix = [0; 4];
+        draft.entropy().fill(&mut suffix);
+        let name = format!("group_{}", hex::encode(suffix));
         if rows::group_named(draft, &name)?.is_none() {
             return Ok(name);
         }
     }
 }
 
-async fn delete(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
+async fn delete(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     let remove = |draft: &mut Draft<'_>| match key.find(draft)? {
         Some(group) => change::remove_group(draft, group.id),
         None => Ok(()),
     };
-    context.write_answer(remove, |()| Ok(Answer::no_content())).await
+    context.write_with_response(remove, |()| Ok(ApiResponse::no_content())).await
 }

@@ -1,18 +1,18 @@
 //! `group-alias`: the names of external groups in auth methods.
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::records::{Group, GroupAlias, GroupKind, Place};
+use keyward_core::identity::subjects::records::{Group, GroupAlias, GroupKind, AliasName};
 use keyward_core::identity::subjects::{change, rows};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint};
 use keyward_model::Id;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use serde_json::json;
 
-use super::group::free_name;
-use super::{DELETE, LIST, changes, list, place, reads, shown, text};
+use super::group::generate_name;
+use super::{DELETE, LIST, changes, list, alias_location, reads, response, text};
 
 const FIELDS: [Field; 4] =
     [Field::text("id"), Field::text("name"), Field::text("canonical_id"), Field::text("mount_accessor")];
@@ -21,29 +21,29 @@ const FIELDS: [Field; 4] =
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.group-alias.write",
-        at: "group-alias",
-        act: Act::Later(|context, _| Box::pin(async { write(context, text(context, "id")?).await })),
+        pattern: "group-alias",
+        handler: Handler::Async(|context, _| Box::pin(async { write(context, text(context, "id")?).await })),
         ..WRITE
     },
     Endpoint {
         name: "identity.group-alias.ids",
-        at: "group-alias/id/",
+        pattern: "group-alias/id/",
         verbs: LIST,
-        act: Act::Now(|context, _| list::by_id(context, rows::GROUP_ALIASES, shown::group_alias_by_id)),
+        handler: Handler::Sync(|context, _| list::by_id(context, rows::GROUP_ALIASES, response::group_alias_by_id)),
         ..READ
     },
-    Endpoint { name: "identity.group-alias.read", at: "group-alias/id/*", act: Act::Now(read), ..READ },
+    Endpoint { name: "identity.group-alias.read", pattern: "group-alias/id/*", handler: Handler::Sync(read), ..READ },
     Endpoint {
         name: "identity.group-alias.id.write",
-        at: "group-alias/id/*",
-        act: Act::Later(|context, id| Box::pin(write(context, Some(id.into())))),
+        pattern: "group-alias/id/*",
+        handler: Handler::Async(|context, id| Box::pin(write(context, Some(id.into())))),
         ..WRITE
     },
     Endpoint {
         name: "identity.group-alias.delete",
-        at: "group-alias/id/*",
+        pattern: "group-alias/id/*",
         verbs: DELETE,
-        act: Act::Later(|context, id| Box::pin(delete(context, id))),
+        handler: Handler::Async(|context, id| Box::pin(delete(context, id))),
         ..WRITE
     },
 ];
@@ -57,24 +57,24 @@ fn find(rows: &mut impl rows::Rows, id: &str) -> Result<Option<(Group, GroupAlia
     Ok(group.and_then(|group| group.alias.clone().map(|alias| (group, alias))))
 }
 
-fn read(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+fn read(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let keys = context.keys()?;
-    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
+    let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let (group, alias) = find(rows, id)?.ok_or(Refusal::Absent)?;
-    let data = shown::group_alias(&context.worker.tables()?.mounts, group.id, &alias);
-    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+    let data = response::group_alias(&context.worker.tables()?.mounts, group.id, &alias);
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 
 /// Sets the alias of an external group, replacing any previous one. A new alias without a group gets a new group.
-async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, id: Option<String>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
-    let place = place(context)?.ok_or(Refusal::malformed("'mount_accessor' and 'name' must be provided"))?;
+    let location = alias_location(context)?.ok_or(Refusal::malformed("'mount_accessor' and 'name' must be provided"))?;
     let group = text(context, "canonical_id")?;
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
-                let (mut group, alias) = wanted(draft, id.as_deref(), group.as_deref(), &place)?;
+                let (mut group, alias) = resolve_alias(draft, id.as_deref(), group.as_deref(), &location)?;
                 let done = (group.id, alias.id);
                 group.alias = Some(alias);
                 change::put_group(draft, &group)?;
@@ -82,50 +82,50 @@ async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refu
             },
             |(group, alias)| {
                 let data = json!({ "canonical_id": group.to_uuid(), "id": alias.to_uuid() });
-                Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+                Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
             },
         )
         .await
 }
 
 /// Resolves the target group and its alias, detaching the alias from another group if necessary.
-fn wanted(
+fn resolve_alias(
     draft: &mut Draft<'_>,
     id: Option<&str>,
     group: Option<&str>,
-    place: &Place,
+    location: &AliasName,
 ) -> Result<(Group, GroupAlias), Refusal> {
     let now = draft.now();
-    let known = match id {
+    let existing = match id {
         Some(id) => Some(find(draft, id)?.ok_or(Refusal::malformed("invalid alias ID"))?),
         None => {
-            let group = rows::group_at(draft, place.mount, &place.name)?;
+            let group = rows::group_at(draft, location.mount, &location.name)?;
             group.and_then(|group| group.alias.clone().map(|alias| (group, alias)))
         }
     };
-    let group = match (group, &known) {
+    let group = match (group, &existing) {
         (Some(id), _) => {
             let group = Id::from_uuid(id).map_or(Ok(None), |id| rows::group(draft, id))?;
             group.ok_or(Refusal::malformed("invalid canonical ID"))?
         }
         (None, Some((group, _))) => group.clone(),
-        (None, None) => Group::new(free_name(draft)?, GroupKind::External, now, draft.entropy()),
+        (None, None) => Group::new(generate_name(draft)?, GroupKind::External, now, draft.entropy()),
     };
     if group.kind == GroupKind::Internal {
         return Err(Refusal::malformed("alias can't be set on an internal group"));
     }
-    let Some((mut before, alias)) = known else {
-        let alias = GroupAlias { id: Id::random(draft.entropy()), place: place.clone(), created: now, updated: now };
+    let Some((mut before, alias)) = existing else {
+        let alias = GroupAlias { id: Id::random(draft.entropy()), place: location.clone(), created: now, updated: now };
         return Ok((group, alias));
     };
     if before.id != group.id {
         before.alias = None;
         change::put_group(draft, &before)?;
     }
-    Ok((group, GroupAlias { place: place.clone(), updated: now, ..alias }))
+    Ok((group, GroupAlias { place: location.clone(), updated: now, ..alias }))
 }
 
-async fn delete(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let remove = |draft: &mut Draft<'_>| match find(draft, id)? {
         Some((mut group, _)) => {
             group.alias = None;
@@ -133,5 +133,5 @@ async fn delete(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
         }
         None => Ok(()),
     };
-    context.write_answer(remove, |()| Ok(Answer::no_content())).await
+    context.write_with_response(remove, |()| Ok(ApiResponse::no_content())).await
 }

@@ -2,7 +2,7 @@
 
 use keyward_core::authorization::rights::Rights;
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::rows::{Seen, key};
+use keyward_core::identity::subjects::rows::{StateView, key};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::listing::FIELDS;
@@ -11,20 +11,20 @@ use keyward_model::{Id, Table};
 use keyward_state::draft::open;
 use keyward_state::error::{integrity, storage};
 use keyward_state::keys::Keys;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 /// Number of rows read per batch.
-const ROWS_PER_LOOK: usize = 256;
+const ROWS_PER_BATCH: usize = 256;
 
 /// Returns the list key and `key_info` of the item with this ID, or `None` if it no longer exists.
-type Describe = fn(&mut Seen<'_>, &MountTable, Id) -> Result<Option<(String, Value)>, Refusal>;
+type Describe = fn(&mut StateView<'_>, &MountTable, Id) -> Result<Option<(String, Value)>, Refusal>;
 
 /// Lists the items stored by ID under `of`, in ID order. Reads only the requested page.
 ///
 /// # Errors
 /// The list is empty.
-pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result<Answer, Refusal> {
+pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let mut after = match context.params.string("after")?.filter(|after| !after.is_empty()) {
         None => None,
@@ -35,9 +35,9 @@ pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result
     };
     let keys = context.keys()?;
     let mut page = Page::new(context, &keys, describe)?;
-    while page.has_room() {
-        let wanted = ROWS_PER_LOOK.min(page.room);
-        let rows = context.reader().children(Table::Subjects, &of.0, after.as_deref(), wanted).map_err(storage)?;
+    while page.has_capacity() {
+        let batch_size = ROWS_PER_BATCH.min(page.remaining);
+        let rows = context.reader().children(Table::Subjects, &of.0, after.as_deref(), batch_size).map_err(storage)?;
         for row in &rows {
             if let Some(id) = row.key.get(of.0.len()..).and_then(<[u8]>::first_chunk) {
                 page.add(Id(*id))?;
@@ -46,14 +46,14 @@ pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result
         let Some(last) = rows.into_iter().next_back() else { break };
         after = Some(last.key);
     }
-    page.answer()
+    page.into_response()
 }
 
 /// Lists the items stored by name under `of`, ordered by lower-case name.
 ///
 /// # Errors
 /// The list is empty.
-pub(super) fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Result<Answer, Refusal> {
+pub(super) fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let after = context.params.string("after")?.unwrap_or_default().to_ascii_lowercase().into_bytes();
     let keys = context.keys()?;
@@ -67,14 +67,14 @@ pub(super) fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Resu
     named.sort_unstable_by(|a, b| a.0.cmp(&b.0));
     let mut page = Page::new(context, &keys, describe)?;
     for (_, row) in named {
-        if !page.has_room() {
+        if !page.has_capacity() {
             break;
         }
         if let Some(id) = open(&keys, Table::Subjects, &row)?.body.expose().first_chunk() {
             page.add(Id(*id))?;
         }
     }
-    page.answer()
+    page.into_response()
 }
 
 /// Builder for one page of a list.
@@ -83,7 +83,7 @@ struct Page<'a> {
     keys: &'a Keys,
     describe: Describe,
     /// Number of names that may still be added.
-    room: usize,
+    remaining: usize,
     /// Set if the policy filters the listed keys.
     rights: Option<Rights<'a>>,
     names: Vec<String>,
@@ -93,32 +93,32 @@ struct Page<'a> {
 impl<'a> Page<'a> {
     fn new(context: &'a Context<'a>, keys: &'a Keys, describe: Describe) -> Result<Self, Refusal> {
         let rights = context.permit.keys_filter().map(|_| context.rights()).transpose()?;
-        let room = listing::limit(context)?.unwrap_or(usize::MAX);
-        Ok(Self { context, keys, describe, room, rights, names: Vec::new(), info: Map::new() })
+        let remaining = listing::limit(context)?.unwrap_or(usize::MAX);
+        Ok(Self { context, keys, describe, remaining, rights, names: Vec::new(), info: Map::new() })
     }
 
-    fn has_room(&self) -> bool {
-        self.room > 0
+    fn has_capacity(&self) -> bool {
+        self.remaining > 0
     }
 
     fn add(&mut self, id: Id) -> Result<(), Refusal> {
         let tables = self.context.worker.tables()?;
-        let rows = &mut Seen { keyring: self.keys, reader: self.context.reader() };
-        let Some((name, known)) = (self.describe)(rows, &tables.mounts, id)? else { return Ok(()) };
+        let rows = &mut StateView { keyring: self.keys, reader: self.context.reader() };
+        let Some((name, key_info)) = (self.describe)(rows, &tables.mounts, id)? else { return Ok(()) };
         let hidden = self.rights.as_ref().zip(self.context.permit.keys_filter());
-        if hidden.is_none_or(|(rights, filter)| rights.show(filter, &self.context.request.path, &name)) {
-            self.info.insert(name.clone(), known);
+        if hidden.is_none_or(|(rights, filter)| rights.is_key_visible(filter, &self.context.request.path, &name)) {
+            self.info.insert(name.clone(), key_info);
             self.names.push(name);
-            self.room = self.room.saturating_sub(1);
+            self.remaining = self.remaining.saturating_sub(1);
         }
         Ok(())
     }
 
-    fn answer(self) -> Result<Answer, Refusal> {
+    fn into_response(self) -> Result<ApiResponse, Refusal> {
         if self.names.is_empty() {
             return Err(Refusal::Absent);
         }
         let data = json!({ "key_info": self.info, "keys": self.names });
-        Ok(self.context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+        Ok(self.context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
     }
 }

@@ -4,13 +4,13 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows;
 use keyward_core::identity::subjects::rows::Rows;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint};
 use keyward_model::Id;
 use keyward_policy::Operation;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 
-use super::{reads, shown, text};
+use super::{reads, response, text};
 
 const FIELDS: [Field; 5] = [
     Field::text("name"),
@@ -24,44 +24,44 @@ const FIELDS: [Field; 5] = [
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.lookup.entity",
-        at: "lookup/entity",
+        pattern: "lookup/entity",
         verbs: &[Operation::Update],
-        act: Act::Now(|context, _| entity(context)),
+        handler: Handler::Sync(|context, _| entity(context)),
         ..reads("entity")
     },
     Endpoint {
         name: "identity.lookup.group",
-        at: "lookup/group",
+        pattern: "lookup/group",
         verbs: &[Operation::Update],
-        act: Act::Now(|context, _| group(context)),
+        handler: Handler::Sync(|context, _| group(context)),
         ..reads("group")
     },
 ];
 
 /// The criterion of a lookup.
-enum By {
+enum LookupKey {
     Name(String),
     Id(Option<Id>),
     Alias(Option<Id>),
-    Place(Option<Id>, String),
+    AliasName(Option<Id>, String),
 }
 
-fn by(context: &Context<'_>) -> Result<By, Refusal> {
+fn lookup_key(context: &Context<'_>) -> Result<LookupKey, Refusal> {
     context.params.check(&FIELDS)?;
     if let Some(id) = text(context, "id")? {
-        return Ok(By::Id(Id::from_uuid(&id)));
+        return Ok(LookupKey::Id(Id::from_uuid(&id)));
     }
     if let Some(name) = text(context, "name")? {
-        return Ok(By::Name(name));
+        return Ok(LookupKey::Name(name));
     }
     if let Some(id) = text(context, "alias_id")? {
-        return Ok(By::Alias(Id::from_uuid(&id)));
+        return Ok(LookupKey::Alias(Id::from_uuid(&id)));
     }
     match (text(context, "alias_name")?, text(context, "alias_mount_accessor")?) {
         (Some(name), Some(accessor)) => {
             let tables = context.worker.tables()?;
             let mount = tables.mounts.iter().find(|mount| mount.accessor == accessor);
-            Ok(By::Place(mount.map(|mount| mount.id), name))
+            Ok(LookupKey::AliasName(mount.map(|mount| mount.id), name))
         }
         (None, None) => Err(Refusal::malformed("query parameter not supplied")),
         _ => Err(Refusal::malformed("both 'alias_name' and 'alias_mount_accessor' needs to be set")),
@@ -69,7 +69,7 @@ fn by(context: &Context<'_>) -> Result<By, Refusal> {
 }
 
 /// Calls `find` with the ID, or returns `None` if there is no ID.
-fn found<R: Rows, T>(
+fn find_by_id<R: Rows, T>(
     rows: &mut R,
     id: Option<Id>,
     find: impl FnOnce(&mut R, Id) -> Result<Option<T>, Refusal>,
@@ -77,36 +77,36 @@ fn found<R: Rows, T>(
     id.map_or(Ok(None), |id| find(rows, id))
 }
 
-fn entity(context: &Context<'_>) -> Result<Answer, Refusal> {
+fn entity(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
-    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
-    let entity = match by(context)? {
-        By::Name(name) => rows::entity_named(rows, &name)?,
-        By::Id(id) => found(rows, id, rows::entity)?,
-        By::Alias(id) => {
-            let alias = found(rows, id, rows::alias)?;
-            found(rows, alias.map(|alias| alias.entity), rows::entity)?
+    let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
+    let entity = match lookup_key(context)? {
+        LookupKey::Name(name) => rows::entity_named(rows, &name)?,
+        LookupKey::Id(id) => find_by_id(rows, id, rows::entity)?,
+        LookupKey::Alias(id) => {
+            let alias = find_by_id(rows, id, rows::alias)?;
+            find_by_id(rows, alias.map(|alias| alias.entity), rows::entity)?
         }
-        By::Place(mount, name) => {
-            let id = found(rows, mount, |rows, mount| rows::entity_at(rows, mount, &name))?;
-            found(rows, id, rows::entity)?
+        LookupKey::AliasName(mount, name) => {
+            let id = find_by_id(rows, mount, |rows, mount| rows::entity_at(rows, mount, &name))?;
+            find_by_id(rows, id, rows::entity)?
         }
     };
-    let Some(entity) = entity else { return Ok(Answer::no_content()) };
-    let data = shown::entity(rows, &context.worker.tables()?.mounts, &entity)?;
-    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+    let Some(entity) = entity else { return Ok(ApiResponse::no_content()) };
+    let data = response::entity(rows, &context.worker.tables()?.mounts, &entity)?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 
-fn group(context: &Context<'_>) -> Result<Answer, Refusal> {
+fn group(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
-    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
-    let group = match by(context)? {
-        By::Name(name) => rows::group_named(rows, &name)?,
-        By::Id(id) => found(rows, id, rows::group)?,
-        By::Alias(id) => found(rows, id, rows::group_with_alias)?,
-        By::Place(mount, name) => found(rows, mount, |rows, mount| rows::group_at(rows, mount, &name))?,
+    let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
+    let group = match lookup_key(context)? {
+        LookupKey::Name(name) => rows::group_named(rows, &name)?,
+        LookupKey::Id(id) => find_by_id(rows, id, rows::group)?,
+        LookupKey::Alias(id) => find_by_id(rows, id, rows::group_with_alias)?,
+        LookupKey::AliasName(mount, name) => find_by_id(rows, mount, |rows, mount| rows::group_at(rows, mount, &name))?,
     };
-    let Some(group) = group else { return Ok(Answer::no_content()) };
-    let data = shown::group(rows, &context.worker.tables()?.mounts, &group)?;
-    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+    let Some(group) = group else { return Ok(ApiResponse::no_content()) };
+    let data = response::group(rows, &context.worker.tables()?.mounts, &group)?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }

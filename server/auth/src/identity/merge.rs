@@ -3,8 +3,8 @@
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::{change, rows};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint};
-use keyward_wire::answer::Answer;
+use keyward_core::pipeline::endpoint::{Handler, Endpoint};
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 
 use super::{changes, ids, text};
@@ -19,12 +19,12 @@ const FIELDS: [Field; 4] = [
 /// The merge endpoint.
 pub(super) const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "identity.entity.merge",
-    at: "entity/merge",
-    act: Act::Later(|context, _| Box::pin(merge(context))),
+    pattern: "entity/merge",
+    handler: Handler::Async(|context, _| Box::pin(merge(context))),
     ..changes("entity")
 }];
 
-async fn merge(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn merge(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let mut from = ids(context, "from_entity_ids", "entity")?.unwrap_or_default();
     from.sort_unstable();
@@ -38,7 +38,7 @@ async fn merge(context: &Context<'_>) -> Result<Answer, Refusal> {
     }
     let keep = ids(context, "conflicting_alias_ids_to_keep", "alias")?.unwrap_or_default();
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
                 let target = keyward_model::Id::from_uuid(&to).map_or(Ok(None), |id| rows::entity(draft, id))?;
                 let target = target.ok_or(Refusal::malformed("entity id to merge to is invalid"))?;
@@ -49,7 +49,7 @@ async fn merge(context: &Context<'_>) -> Result<Answer, Refusal> {
                 }
                 change::merge_entities(draft, target, &sources, &keep)
             },
-            |()| Ok(Answer::no_content()),
+            |()| Ok(ApiResponse::no_content()),
         )
         .await
 }

@@ -16,7 +16,7 @@ const FRESH_S: i64 = 300;
 /// Seconds for which cached keys remain usable while the issuer is unavailable.
 const USABLE_S: i64 = 24 * 3600;
 /// Minimum seconds between fetches, regardless of how many tokens name an unknown key.
-const PAUSE_S: i64 = 5;
+const FETCH_INTERVAL_MIN_S: i64 = 5;
 /// How long a login waits for fresh keys when stale ones are available.
 const STALE_WAIT: Duration = Duration::from_secs(1);
 
@@ -29,7 +29,7 @@ pub(crate) struct Document<T> {
 type Fetching<T> = Pin<Box<dyn Future<Output = Result<Document<T>, String>>>>;
 
 /// The cached keys of one issuer, shared by all threads.
-pub(crate) struct Published<T> {
+pub(crate) struct PublishedKeys<T> {
     trust: Arc<Trust>,
     fetch: Box<dyn Fn(Arc<Trust>) -> Fetching<T> + Send + Sync>,
     state: watch::Sender<State<T>>,
@@ -37,21 +37,21 @@ pub(crate) struct Published<T> {
 
 struct State<T> {
     /// The last successful result and its time in Unix seconds.
-    known: Option<(Arc<Document<T>>, i64)>,
+    cached: Option<(Arc<Document<T>>, i64)>,
     /// When the last fetch ended.
-    tried_s: Option<i64>,
+    last_fetch_s: Option<i64>,
     /// The error of the last fetch, if it failed.
     failure: Option<String>,
     running: bool,
 }
 
-impl<T: 'static> Published<T> {
+impl<T: 'static> PublishedKeys<T> {
     /// Creates an empty cache. Keys are fetched on first use.
     pub(crate) fn new<F>(trust: Trust, fetch: impl Fn(Arc<Trust>) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Document<T>, String>> + 'static,
     {
-        let state = watch::Sender::new(State { known: None, tried_s: None, failure: None, running: false });
+        let state = watch::Sender::new(State { cached: None, last_fetch_s: None, failure: None, running: false });
         Self { trust: Arc::new(trust), fetch: Box::new(move |trust| Box::pin(fetch(trust))), state }
     }
 
@@ -74,22 +74,22 @@ impl<T: 'static> Published<T> {
 
     /// Verifies a signature. If the cached keys reject it, fetches them again, since the issuer may have rotated them.
     pub(crate) async fn verify(&self, token: &Jwt<'_>) -> Result<(Claims, Arc<Document<T>>), String> {
-        let known = self.current().await?;
-        let cause = match known.keys.verify(token) {
-            Ok(claims) => return Ok((claims, known)),
+        let cached = self.current().await?;
+        let cause = match cached.keys.verify(token) {
+            Ok(claims) => return Ok((claims, cached)),
             Err(cause) => cause,
         };
         self.start_fetch();
         self.wait(remote::TIMEOUT).await;
         match (self.younger_than(USABLE_S), self.failure()) {
-            (Some(newer), _) if !Arc::ptr_eq(&newer, &known) => Ok((newer.keys.verify(token)?, newer)),
+            (Some(newer), _) if !Arc::ptr_eq(&newer, &cached) => Ok((newer.keys.verify(token)?, newer)),
             (_, Some(why)) => Err(format!("{cause}, and newer keys cannot be fetched: {why}")),
             (_, None) => Err(cause),
         }
     }
 
     fn younger_than(&self, seconds: i64) -> Option<Arc<Document<T>>> {
-        let (document, at_s) = self.state.borrow().known.clone()?;
+        let (document, at_s) = self.state.borrow().cached.clone()?;
         ((self.trust.now_s() - at_s).abs() < seconds).then_some(document)
     }
 
@@ -101,7 +101,7 @@ impl<T: 'static> Published<T> {
     fn start_fetch(&self) {
         let now_s = self.trust.now_s();
         let is_due = self.state.send_if_modified(|state| {
-            let is_due = !state.running && state.tried_s.is_none_or(|at_s| (now_s - at_s).abs() >= PAUSE_S);
+            let is_due = !state.running && state.last_fetch_s.is_none_or(|at_s| (now_s - at_s).abs() >= FETCH_INTERVAL_MIN_S);
             state.running |= is_due;
             is_due
         });
@@ -117,8 +117,8 @@ impl<T: 'static> Published<T> {
                 tracing::warn!(%error, "the keys of an issuer cannot be fetched");
             }
             state.send_modify(|state| {
-                let known = fetched.ok().map(|document| (Arc::new(document), now_s)).or(state.known.take());
-                *state = State { known, tried_s: Some(now_s), failure, running: false };
+                let cached = fetched.ok().map(|document| (Arc::new(document), now_s)).or(state.cached.take());
+                *state = State { cached, last_fetch_s: Some(now_s), failure, running: false };
             });
         }));
     }
@@ -141,7 +141,7 @@ mod tests {
     async fn keys_are_refreshed_and_stay_usable_for_a_day_of_outage() {
         let (clock, fetches) = (Arc::new(ManualClock::new(Timestamp(0))), Arc::new(AtomicU32::new(0)));
         let counted = Arc::clone(&fetches);
-        let published = Published::new(Trust::at(Arc::<ManualClock>::clone(&clock)), move |_| {
+        let published = PublishedKeys::new(Trust::at(Arc::<ManualClock>::clone(&clock)), move |_| {
             let issuer = counted.fetch_add(1, Ordering::SeqCst) + 1;
             async move {
                 if issuer > 2 { Err("down".into()) } else { Ok(Document { keys: KeySet::from_pem(&[])?, issuer }) }
@@ -157,10 +157,10 @@ mod tests {
             (1, None, 4),
         ];
         let run = async {
-            for (seconds, answer, count) in steps {
+            for (seconds, expected, count) in steps {
                 clock.advance(seconds);
                 let (first, second) = tokio::join!(published.current(), published.current());
-                assert_eq!([first, second].map(|found| found.ok().map(|found| found.issuer)), [answer; 2]);
+                assert_eq!([first, second].map(|found| found.ok().map(|found| found.issuer)), [expected; 2]);
                 assert_eq!(fetches.load(Ordering::SeqCst), count);
             }
         };

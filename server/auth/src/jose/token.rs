@@ -93,7 +93,7 @@ impl Claims {
     }
 
     /// Adds the members of `more` that are not already present.
-    pub fn complete(&mut self, more: Value) {
+    pub fn add_missing(&mut self, more: Value) {
         if let (Value::Object(own), Value::Object(more)) = (&mut self.0, more) {
             for (name, value) in more {
                 own.entry(name).or_insert(value);
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn token_is_valid_only_within_its_time_claims() {
         let (usual, exact) = (Leeway::default(), Leeway { clock_skew: -1, ..Leeway::default() });
-        for (claims, leeway, holds) in [
+        for (claims, leeway, is_valid) in [
             (json!({}), usual, false),
             (json!({"iat": 1, "exp": 941}), usual, true),
             (json!({"iat": 1, "exp": 940}), usual, false),
@@ -211,7 +211,7 @@ mod tests {
             (json!({"iat": 1e300}), usual, false),
         ] {
             let outcome = Claims(claims.clone()).check_times(Timestamp(0).plus_seconds(1000), leeway);
-            assert_eq!(outcome.is_ok(), holds, "{claims}: {outcome:?}");
+            assert_eq!(outcome.is_ok(), is_valid, "{claims}: {outcome:?}");
         }
     }
 }

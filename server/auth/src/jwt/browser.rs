@@ -9,7 +9,7 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Claim, causes};
 use keyward_model::{Secret, SecretBytes};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use url::{Url, form_urlencoded};
@@ -29,7 +29,7 @@ const NO_CLIENT: &str = "OIDC login is not configured for this mount";
 /// Allowed skew of the provider's clock for `auth_time`, in seconds.
 const AUTH_TIME_SKEW_S: i64 = 60;
 
-pub(super) async fn auth_url(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn auth_url(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let config = login::config(context)?;
     if config.public.oidc_client_id.is_empty() {
         return Err(Refusal::malformed(NO_CLIENT));
@@ -42,14 +42,14 @@ pub(super) async fn auth_url(context: &Context<'_>) -> Result<Answer, Refusal> {
     }
     if !role.allowed_redirect_uris.iter().flatten().any(|allowed| is_same_redirect(allowed, &redirect_uri)) {
         let cause = format!("role {}: {} is not in allowed_redirect_uris", quoted(&name), quoted(&redirect_uri));
-        causes::note(context, &cause);
+        causes::record(context, &cause);
         // Vault's clients expect an empty URL here.
-        let mut answer = Answer::data(&json!({ "auth_url": "" }));
-        answer.warn(cause);
-        return Ok(answer);
+        let mut response = ApiResponse::data(&json!({ "auth_url": "" }));
+        response.warn(cause);
+        return Ok(response);
     }
     let down = Refusal::Unavailable("the OIDC provider is not available; the server's log has the cause".into());
-    let document = discovered(context, &config).await.map_err(|cause| causes::refuse(context, down, &cause))?;
+    let document = discovered(context, &config).await.map_err(|cause| causes::reject(context, down, &cause))?;
     let mut url = document.issuer.provider.as_ref().ok_or(Refusal::malformed(NO_CLIENT))?.authorization.clone();
     let state = State::begin(context, &config.public, name, redirect_uri)?;
     let scopes = role.oidc_scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
@@ -58,28 +58,28 @@ pub(super) async fn auth_url(context: &Context<'_>) -> Result<Answer, Refusal> {
         .append_pair("code_challenge", &URL_SAFE_NO_PAD.encode(Sha256::digest(state.verifier.expose())))
         .append_pair("code_challenge_method", "S256")
         .append_pair("nonce", &state.nonce)
-        .append_pair("redirect_uri", &state.facts.redirect_uri)
+        .append_pair("redirect_uri", &state.payload.redirect_uri)
         .append_pair("response_type", "code")
         .append_pair("scope", &std::iter::once("openid").chain(scopes).collect::<Vec<_>>().join(" "))
         .append_pair("state", &state.text)
         .extend_pairs((role.max_age > 0).then(|| ("max_age", role.max_age.to_string())));
-    Ok(Answer::data(&json!({ "auth_url": url.as_str() })))
+    Ok(ApiResponse::data(&json!({ "auth_url": url.as_str() })))
 }
 
 pub(super) async fn callback<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let config = login::config(context)?;
     let state = State::resume(context, &config.public)?.ok_or_else(|| {
-        let answer = Refusal::LoginFailed("Vault login failed. Expired or missing OAuth state.");
-        causes::refuse(context, answer, "the state is unknown or has expired, or the client_nonce differs")
+        let response = Refusal::LoginFailed("Vault login failed. Expired or missing OAuth state.");
+        causes::reject(context, response, "the state is unknown or has expired, or the client_nonce differs")
     })?;
-    let (name, code) = (&state.facts.role, credential(context.params, "code")?);
+    let (name, code) = (&state.payload.role, credential(context.params, "code")?);
     let role = login::role(context, name)?;
     if code.expose().is_empty() {
         let error = quoted(&given(context.params, "error")?);
         return Err(login::refuse(context, name, &format!("the provider sent no code; its error is {error}")));
     }
     let claims = claims(context, &config, &role, &state, code.expose()).await;
-    login::admit(context, config, name, role, &claims.map_err(|cause| login::refuse(context, name, &cause))?)
+    login::authorize(context, config, name, role, &claims.map_err(|cause| login::refuse(context, name, &cause))?)
 }
 
 async fn discovered(context: &Context<'_>, config: &Config) -> Result<Arc<Document<Issuer>>, String> {
@@ -110,13 +110,13 @@ async fn claims(
     if claims.text("nonce")? != Some(&state.nonce) {
         return Err("the nonce of the ID token does not match this login".into());
     }
-    let earliest = state.facts.begun_s - role.max_age - AUTH_TIME_SKEW_S;
+    let earliest = state.payload.begun_s - role.max_age - AUTH_TIME_SKEW_S;
     if role.max_age > 0 && claims.time("auth_time")?.is_none_or(|at| at < earliest) {
         return Err("claim \"auth_time\" is missing or older than max_age".into());
     }
     if let (Some(userinfo), Some(access_token)) = (&provider.userinfo, tokens["access_token"].as_str()) {
         match userinfo.get("", Some(&bearer(access_token))).await {
-            Ok(more) if more.get("sub") == claims.get("sub") => claims.complete(more),
+            Ok(more) if more.get("sub") == claims.get("sub") => claims.add_missing(more),
             Ok(_) => return Err("the UserInfo endpoint returned a different subject than the ID token".into()),
             // Some providers reject their own access tokens here. The login still fails if the role needs one of these
             // claims.
@@ -134,7 +134,7 @@ async fn exchange(provider: &Provider, config: &Config, state: &State, code: &st
             .append_pair("grant_type", "authorization_code")
             .append_pair("code", code)
             .append_pair("code_verifier", state.verifier.expose())
-            .append_pair("redirect_uri", &state.facts.redirect_uri)
+            .append_pair("redirect_uri", &state.payload.redirect_uri)
             .extend_pairs(more)
             .finish();
         Some(("application/x-www-form-urlencoded", SecretBytes::new(form.into_bytes())))
@@ -151,12 +151,12 @@ async fn exchange(provider: &Provider, config: &Config, state: &State, code: &st
 }
 
 /// Redirect URIs match exactly, except for the port of one on loopback (RFC 8252, 7.3).
-fn is_same_redirect(allowed: &str, asked: &str) -> bool {
+fn is_same_redirect(allowed: &str, requested: &str) -> bool {
     let without_port = |text: &str| {
         // Accept only normalised URLs: the provider may parse other forms differently.
         let mut url = Url::parse(text).ok().filter(|url| url.as_str() == text)?;
         url.set_port(None).ok()?;
         matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")).then_some(url)
     };
-    allowed == asked || without_port(allowed).is_some_and(|allowed| Some(allowed) == without_port(asked))
+    allowed == requested || without_port(allowed).is_some_and(|allowed| Some(allowed) == without_port(requested))
 }

@@ -5,11 +5,11 @@ use std::sync::OnceLock;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::{At, Given, Prepared};
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Prepared};
 use keyward_model::Secret;
 use keyward_peers::secret_text;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ const FIELDS: [Field; 16] = [
 /// The configuration of a mount.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Config {
-    pub(super) public: Public,
+    pub(super) public: PublicConfig,
     #[serde(with = "secret_text")]
     pub(super) client_secret: Secret<String>,
     #[serde(skip)]
@@ -52,7 +52,7 @@ pub(super) struct Config {
 
 /// The settings that a read returns. Fields are named after the API parameters.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Public {
+pub(super) struct PublicConfig {
     pub(super) bound_issuer: String,
     pub(super) default_role: String,
     pub(super) jwks_ca_pem: String,
@@ -74,9 +74,9 @@ impl Config {
         self.keys.get_or_init(|| Keys::of(&context.worker.app, &self.public)).as_ref().map_err(String::clone)
     }
 
-    fn given(params: &Params<'_>) -> Result<Self, Refusal> {
+    fn from_params(params: &Params<'_>) -> Result<Self, Refusal> {
         let list = |name| params.strings(name).map(Option::unwrap_or_default);
-        let public = Public {
+        let public = PublicConfig {
             bound_issuer: given(params, "bound_issuer")?,
             default_role: given(params, "default_role")?.to_ascii_lowercase(),
             jwks_ca_pem: given(params, "jwks_ca_pem")?,
@@ -102,14 +102,14 @@ impl Config {
     }
 
     /// Returns the reason why the issuer's keys are currently unavailable, if they are.
-    async fn trouble(&self, context: &Context<'_>) -> Result<Option<String>, Refusal> {
+    async fn key_error(&self, context: &Context<'_>) -> Result<Option<String>, Refusal> {
         let Keys::Published(published) = self.keys(context).map_err(Refusal::malformed)? else { return Ok(None) };
         let what = if self.public.jwks_url.is_empty() { "oidc discovery" } else { "jwks" };
         Ok(published.current().await.err().map(|why| format!("error checking {what} URL: {why}")))
     }
 }
 
-impl Public {
+impl PublicConfig {
     fn check(&self, has_secret: bool) -> Result<(), Refusal> {
         let unset =
             [self.jwt_validation_pubkeys.is_empty(), self.jwks_url.is_empty(), self.oidc_discovery_url.is_empty()];
@@ -143,25 +143,25 @@ impl Public {
     }
 }
 
-pub(super) async fn read(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let config = entries::config::<Config>(context)?.ok_or(Refusal::Absent)?;
-    let trouble = config.trouble(context).await?;
-    let mut shown = json!(config.public);
-    shown["override_allowed_server_names"] = json!([]);
-    shown["provider_config"] = json!({});
-    shown["status"] = json!(if trouble.is_none() { "valid" } else { "invalid" });
-    let mut answer = Answer::data(&shown);
-    trouble.into_iter().for_each(|warning| answer.warn(warning));
-    Ok(answer)
+    let key_error = config.key_error(context).await?;
+    let mut data = json!(config.public);
+    data["override_allowed_server_names"] = json!([]);
+    data["provider_config"] = json!({});
+    data["status"] = json!(if key_error.is_none() { "valid" } else { "invalid" });
+    let mut response = ApiResponse::data(&data);
+    key_error.into_iter().for_each(|warning| response.warn(warning));
+    Ok(response)
 }
 
-pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (params, mount) = (context.params, context.mount()?.id);
     params.check(&FIELDS)?;
-    let mut config = Config::given(params)?;
-    let warnings = match config.trouble(context).await? {
-        Some(trouble) if params.bool("skip_jwks_validation")? != Some(true) => return Err(Refusal::malformed(trouble)),
-        trouble => Vec::from_iter(trouble),
+    let mut config = Config::from_params(params)?;
+    let warnings = match config.key_error(context).await? {
+        Some(key_error) if params.bool("skip_jwks_validation")? != Some(true) => return Err(Refusal::malformed(key_error)),
+        key_error => Vec::from_iter(key_error),
     };
     let decide = |draft: &mut Draft<'_>| {
         let before =
@@ -170,13 +170,13 @@ pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
         entries::put(draft, mount, entries::CONFIG, &config)
     };
     context
-        .write_answer(decide, |()| Ok(context.with_parameter_warnings(Answer::warned(warnings.clone()), &FIELDS)))
+        .write_with_response(decide, |()| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings.clone()), &FIELDS)))
         .await
 }
 
-pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     let (params, note) = given.params(&FIELDS)?;
-    let mut config = Config::given(&params)?;
+    let mut config = Config::from_params(&params)?;
     config.public.namespace_in_state = params.bool("namespace_in_state")?.unwrap_or(true);
     prepared(at, config, note)
 }

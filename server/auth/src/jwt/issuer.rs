@@ -7,8 +7,8 @@ use keyward_core::runtime::app::App;
 use serde_json::Value;
 use url::Url;
 
-use super::config::{Config, Public};
-use crate::jose::published::{Document, Published};
+use super::config::{Config, PublicConfig};
+use crate::jose::published::{Document, PublishedKeys};
 use crate::jose::{Claims, Jwt, KeySet};
 use crate::remote::{Remote, Trust};
 use crate::text::quoted;
@@ -18,7 +18,7 @@ pub(super) const WELL_KNOWN: &str = "/.well-known/openid-configuration";
 
 pub(super) enum Keys {
     Static(KeySet),
-    Published(Published<Issuer>),
+    Published(PublishedKeys<Issuer>),
 }
 
 /// Issuer metadata from discovery; empty for a plain JWK set.
@@ -38,17 +38,17 @@ pub(super) struct Provider {
 }
 
 impl Keys {
-    pub(super) fn of(app: &App, config: &Public) -> Result<Self, String> {
+    pub(super) fn of(app: &App, config: &PublicConfig) -> Result<Self, String> {
         if !config.jwks_url.is_empty() {
             let (trust, url) = (Trust::new(app, &config.jwks_ca_pem), config.jwks_url.clone());
-            return Ok(Self::Published(Published::new(trust, move |trust| {
+            return Ok(Self::Published(PublishedKeys::new(trust, move |trust| {
                 fetch(trust, url.clone(), Issuer::default())
             })));
         }
         if !config.oidc_discovery_url.is_empty() {
             let (trust, url) = (Trust::new(app, &config.oidc_discovery_ca_pem), config.oidc_discovery_url.clone());
             let is_client = !config.oidc_client_id.is_empty();
-            return Ok(Self::Published(Published::new(trust, move |trust| discover(trust, url.clone(), is_client))));
+            return Ok(Self::Published(PublishedKeys::new(trust, move |trust| discover(trust, url.clone(), is_client))));
         }
         let keys = KeySet::from_pem(&config.jwt_validation_pubkeys);
         keys.map(Self::Static).map_err(|why| format!("error parsing public key: {why}"))
@@ -57,7 +57,7 @@ impl Keys {
 
 /// Verifies that the mount's issuer signed a token, and returns its claims.
 pub(super) async fn verify(context: &Context<'_>, config: &Config, token: &str) -> Result<Claims, String> {
-    let (token, Public { bound_issuer, jwt_supported_algs: algorithms, .. }) = (Jwt::parse(token)?, &config.public);
+    let (token, PublicConfig { bound_issuer, jwt_supported_algs: algorithms, .. }) = (Jwt::parse(token)?, &config.public);
     if !algorithms.is_empty() && !algorithms.iter().any(|name| name == token.algorithm()) {
         return Err(format!("the algorithm {} is not in jwt_supported_algs", token.algorithm()));
     }

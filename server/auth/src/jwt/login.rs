@@ -7,7 +7,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::Asserted;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::parsed::Parsed;
-use keyward_core::pipeline::login::{Claim, Who, causes};
+use keyward_core::pipeline::login::{Claim, LoginIdentity, causes};
 use keyward_wire::fields::Field;
 use serde_json::Value;
 
@@ -19,7 +19,7 @@ use crate::jose::{Claims, Leeway};
 use crate::text::{credential, given, glob, quoted};
 
 /// The error for every invalid token or role.
-const WRONG: Refusal = Refusal::LoginFailed(
+const INVALID_TOKEN: Refusal = Refusal::LoginFailed(
     "error validating token: the token or the role is not accepted; the server's log has the cause",
 );
 /// Maximum number of groups in a token. Each is looked up while other writes wait.
@@ -32,19 +32,19 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     if token.expose().is_empty() {
         return Err(Refusal::malformed("missing token"));
     }
-    let wrong = |cause: String| refuse(context, &name, &cause);
+    let reject = |cause: String| refuse(context, &name, &cause);
     // Verify the signature first, so that the work is the same whether or not the role exists.
-    let claims = issuer::verify(context, &config, token.expose()).await.map_err(wrong)?;
+    let claims = issuer::verify(context, &config, token.expose()).await.map_err(reject)?;
     let role = role(context, &name)?;
     if role.role_type != Kind::Jwt {
-        return Err(wrong("it is for the browser flow; set role_type=jwt".into()));
+        return Err(reject("it is for the browser flow; set role_type=jwt".into()));
     }
     if role.audiences().is_empty()
-        && let Some(found) = claims.texts("aud").map_err(wrong)?.filter(|found| !found.is_empty())
+        && let Some(found) = claims.texts("aud").map_err(reject)?.filter(|found| !found.is_empty())
     {
-        return Err(wrong(format!("claim \"aud\" is {}, and the role has no bound_audiences", quoted(&found))));
+        return Err(reject(format!("claim \"aud\" is {}, and the role has no bound_audiences", quoted(&found))));
     }
-    admit(context, config, &name, role, &claims)
+    authorize(context, config, &name, role, &claims)
 }
 
 pub(super) fn config(context: &Context<'_>) -> Result<Arc<Parsed<Config>>, Refusal> {
@@ -63,21 +63,21 @@ pub(super) fn role(context: &Context<'_>, name: &str) -> Result<Arc<Parsed<Role>
 }
 
 pub(super) fn refuse(context: &Context<'_>, role: &str, cause: &str) -> Refusal {
-    causes::refuse(context, WRONG, &format!("role {}: {cause}", quoted(role)))
+    causes::reject(context, INVALID_TOKEN, &format!("role {}: {cause}", quoted(role)))
 }
 
 /// Checks verified claims against a role and builds the login result.
-pub(super) fn admit<'a>(
+pub(super) fn authorize<'a>(
     context: &Context<'_>,
     config: Arc<Parsed<Config>>,
     name: &str,
     role: Arc<Parsed<Role>>,
     claims: &Claims,
 ) -> Result<Claim<'a>, Refusal> {
-    let judged = check_bounds(context, &role, claims).and_then(|()| caller(name, &role, claims));
-    let (alias, asserted) = judged.map_err(|cause| refuse(context, name, &cause))?;
+    let checked = check_bounds(context, &role, claims).and_then(|()| identity_from_claims(name, &role, claims));
+    let (alias, asserted) = checked.map_err(|cause| refuse(context, name, &cause))?;
     entries::check_source(context, name, &role.token)?;
-    let who = Who {
+    let who = LoginIdentity {
         display_name: format!("{}-{alias}", context.mount()?.display_name()),
         alias,
         metadata: asserted.metadata.clone(),
@@ -119,7 +119,7 @@ fn check_bounds(context: &Context<'_>, role: &Role, claims: &Claims) -> Result<(
 }
 
 /// Extracts the client's alias, metadata and groups from the claims.
-fn caller(name: &str, role: &Role, claims: &Claims) -> Result<(String, Asserted), String> {
+fn identity_from_claims(name: &str, role: &Role, claims: &Claims) -> Result<(String, Asserted), String> {
     let user = if role.user_claim_json_pointer { claims.get(&role.user_claim) } else { claims.named(&role.user_claim) };
     let alias = user.and_then(Value::as_str).filter(|alias| !alias.is_empty()).ok_or_else(|| {
         format!("the user claim {} is {}, expected a string that is not empty", quoted(&role.user_claim), quoted(&user))

@@ -130,14 +130,14 @@ impl Entry for Role {
         Ok(warnings)
     }
 
-    fn shown(&self) -> Value {
+    fn to_response(&self) -> Value {
         let constant = json!({
             "callback_mode": "client",
             "oauth2_metadata": null,
             "oidc_disable_confirmation": false,
             "token_policies_template_claims": false,
         });
-        entries::role_shown(self, constant)
+        entries::role_response(self, constant)
     }
 }
 

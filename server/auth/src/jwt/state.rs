@@ -14,15 +14,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use subtle::ConstantTimeEq as _;
 
-use super::config::Public;
+use super::config::PublicConfig;
 use crate::text::given;
 
 /// Seconds that a user has to log in at the provider.
-const LIFE_S: i64 = 600;
+const STATE_TTL_S: i64 = 600;
 
 /// A browser login in progress.
 pub(super) struct State {
-    pub(super) facts: Facts,
+    pub(super) payload: StatePayload,
     /// The encoded form that passes through the browser.
     pub(super) text: String,
     pub(super) nonce: String,
@@ -30,7 +30,7 @@ pub(super) struct State {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Facts {
+pub(super) struct StatePayload {
     random: Id,
     pub(super) begun_s: i64,
     pub(super) role: String,
@@ -42,36 +42,36 @@ pub(super) struct Facts {
 impl State {
     pub(super) fn begin(
         context: &Context<'_>,
-        config: &Public,
+        config: &PublicConfig,
         role: String,
         redirect_uri: String,
     ) -> Result<Self, Refusal> {
         let barrier = &context.worker.app.barrier;
         let (random, begun_s) = (Id::random(barrier.entropy()), barrier.now().seconds());
         let has_client_nonce = !given(context.params, "client_nonce")?.is_empty();
-        Self::of(context, config, Facts { random, begun_s, role, redirect_uri, has_client_nonce })
+        Self::of(context, config, StatePayload { random, begun_s, role, redirect_uri, has_client_nonce })
     }
 
     /// Verifies the request's `state`. Returns `None` if it has expired or belongs to another mount, provider or
     /// client.
-    pub(super) fn resume(context: &Context<'_>, config: &Public) -> Result<Option<Self>, Refusal> {
+    pub(super) fn resume(context: &Context<'_>, config: &PublicConfig) -> Result<Option<Self>, Refusal> {
         let text = given(context.params, "state")?;
-        let bytes = text.split_once('.').and_then(|(facts, _)| URL_SAFE_NO_PAD.decode(facts).ok());
-        let Some(facts) = bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()) else { return Ok(None) };
-        let state = Self::of(context, config, facts)?;
-        let is_ours = bool::from(state.text.as_bytes().ct_eq(text.as_bytes()));
-        Ok((is_ours && context.worker.app.barrier.now().seconds() < state.facts.begun_s + LIFE_S).then_some(state))
+        let bytes = text.split_once('.').and_then(|(payload, _)| URL_SAFE_NO_PAD.decode(payload).ok());
+        let Some(payload) = bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()) else { return Ok(None) };
+        let state = Self::of(context, config, payload)?;
+        let is_authentic = bool::from(state.text.as_bytes().ct_eq(text.as_bytes()));
+        Ok((is_authentic && context.worker.app.barrier.now().seconds() < state.payload.begun_s + STATE_TTL_S).then_some(state))
     }
 
-    fn of(context: &Context<'_>, config: &Public, facts: Facts) -> Result<Self, Refusal> {
-        let bytes = postcard::to_stdvec(&facts).map_err(|error| Refusal::internal(error.to_string()))?;
+    fn of(context: &Context<'_>, config: &PublicConfig, payload: StatePayload) -> Result<Self, Refusal> {
+        let bytes = postcard::to_stdvec(&payload).map_err(|error| Refusal::internal(error.to_string()))?;
         let (encoded, keys, mount) = (URL_SAFE_NO_PAD.encode(bytes), context.keys()?, context.mount()?.id.to_uuid());
-        let client_nonce = facts.has_client_nonce.then_some(given(context.params, "client_nonce")?);
+        let client_nonce = payload.has_client_nonce.then_some(given(context.params, "client_nonce")?);
         let covered = json!([mount, config.oidc_discovery_url, config.oidc_client_id, client_nonce, encoded]);
         // The keyed token hash is an HMAC. No token begins with a NUL, since no header can carry one.
         let mac = |purpose: &str| URL_SAFE_NO_PAD.encode(token::key_of(&keys, &format!("\0oidc {purpose} {covered}")));
         Ok(Self {
-            facts,
+            payload,
             text: format!("{encoded}.{}", mac("state")),
             nonce: mac("nonce"),
             verifier: Secret::new(mac("verifier")),

@@ -10,7 +10,7 @@ use super::config::Config;
 use super::pod;
 use crate::jose::KeySet;
 use crate::jose::published::Document;
-use crate::jose::published::Published;
+use crate::jose::published::PublishedKeys;
 use crate::remote::Remote;
 use crate::remote::Trust;
 use crate::remote::bearer;
@@ -23,7 +23,7 @@ pub(super) struct Cluster {
     /// The configured keys, if there are any.
     pub(super) keys: Option<KeySet>,
     /// The keys that the API server publishes, and its issuer name.
-    pub(super) published: Published<String>,
+    pub(super) published: PublishedKeys<String>,
     reviews: Remote,
     namespaces: Remote,
     reviewer: Arc<Reviewer>,
@@ -66,7 +66,7 @@ impl Cluster {
             reviews: trust.remote(&format!("{url}/apis/authentication.k8s.io/v1/tokenreviews"))?,
             namespaces: trust.remote(&format!("{url}/api/v1/namespaces/"))?,
             reviewer: Arc::clone(&reviewer),
-            published: Published::new(trust, move |trust| discover(trust, url.clone(), Arc::clone(&reviewer))),
+            published: PublishedKeys::new(trust, move |trust| discover(trust, url.clone(), Arc::clone(&reviewer))),
         })
     }
 
@@ -79,13 +79,13 @@ impl Cluster {
         let authorization = self.reviewer.authorization()?.unwrap_or_else(|| bearer(token));
         let reply = self.reviews.send("", Some(&authorization), Some(body)).await?;
         if matches!(reply.status.as_u16(), 401 | 403) {
-            let whose = match *self.reviewer {
+            let token_source = match *self.reviewer {
                 Reviewer::Configured(_) => "token_reviewer_jwt",
                 Reviewer::Pod => "the token of Keyward's pod",
                 Reviewer::Caller => "without token_reviewer_jwt, the caller's token",
             };
             return Err(format!(
-                "the API server returned {} for the TokenReview: {whose} must be valid there and have the cluster role \
+                "the API server returned {} for the TokenReview: {token_source} must be valid there and have the cluster role \
                  system:auth-delegator",
                 reply.status
             ));
@@ -96,7 +96,7 @@ impl Cluster {
             return Err(format!("the API server does not accept the token: {}", quoted(error)));
         }
         let mut confirmed = status["audiences"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        if !audiences.is_empty() && !confirmed.any(|audience| audiences.iter().any(|asked| asked == audience)) {
+        if !audiences.is_empty() && !confirmed.any(|audience| audiences.iter().any(|requested| requested == audience)) {
             return Err(format!("the API server confirms none of the audiences {}", quoted(audiences)));
         }
         Ok(status["user"].clone())

@@ -5,10 +5,10 @@ use std::sync::OnceLock;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::{At, Given, Prepared};
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Prepared};
 use keyward_model::Secret;
 use keyward_peers::secret_text;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, Params};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -36,7 +36,7 @@ const FIELDS: [Field; 9] = [
 /// The configuration of a mount.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Config {
-    pub(super) public: Public,
+    pub(super) public: PublicConfig,
     #[serde(with = "secret_text")]
     pub(super) reviewer: Secret<String>,
     #[serde(skip)]
@@ -45,7 +45,7 @@ pub(super) struct Config {
 
 /// The settings that a read returns. Fields are named after the API parameters.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Public {
+pub(super) struct PublicConfig {
     kubernetes_host: String,
     kubernetes_ca_cert: String,
     pub(super) pem_keys: Vec<String>,
@@ -67,12 +67,12 @@ impl Config {
         Ok(self.cluster.get_or_init(|| cluster))
     }
 
-    fn given(params: &Params<'_>) -> Result<Self, Refusal> {
+    fn from_params(params: &Params<'_>) -> Result<Self, Refusal> {
         let flag = |name| params.bool(name).map(Option::unwrap_or_default);
         if flag("use_annotations_as_alias_metadata")? {
             return Err(unsupported("use_annotations_as_alias_metadata", "use the custom metadata of the alias"));
         }
-        let public = Public {
+        let public = PublicConfig {
             kubernetes_host: given(params, "kubernetes_host")?,
             kubernetes_ca_cert: given(params, "kubernetes_ca_cert")?,
             pem_keys: params.strings("pem_keys")?.unwrap_or_default(),
@@ -103,7 +103,7 @@ impl Config {
     }
 }
 
-impl Public {
+impl PublicConfig {
     /// The API server's URL, without a trailing slash.
     pub(super) fn url(&self) -> String {
         let host = self.kubernetes_host.trim().trim_end_matches('/');
@@ -122,26 +122,26 @@ impl Public {
     }
 }
 
-pub(super) fn read(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let config = entries::config::<Config>(context)?.ok_or(Refusal::Absent)?;
-    let mut shown = json!(config.public);
-    shown["token_reviewer_jwt_set"] = json!(!config.reviewer.expose().is_empty());
-    Ok(Answer::data(&shown))
+    let mut data = json!(config.public);
+    data["token_reviewer_jwt_set"] = json!(!config.reviewer.expose().is_empty());
+    Ok(ApiResponse::data(&data))
 }
 
-pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
-    let (config, mount) = (Config::given(context.params)?, context.mount()?.id);
+    let (config, mount) = (Config::from_params(context.params)?, context.mount()?.id);
     config.check(context).await.map_err(Refusal::malformed)?;
     context
-        .write_answer(|draft| entries::put(draft, mount, entries::CONFIG, &config), |()| Ok(Answer::no_content()))
+        .write_with_response(|draft| entries::put(draft, mount, entries::CONFIG, &config), |()| Ok(ApiResponse::no_content()))
         .await
 }
 
-pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     let (params, note) = given.params(&FIELDS)?;
-    let config = Config::given(&params)?;
-    let lacking =
+    let config = Config::from_params(&params)?;
+    let missing_ca =
         config.public.authority().err().map(|why| format!("logins fail until the configuration is rewritten: {why}"));
-    prepared(at, config, lacking.or(note))
+    prepared(at, config, missing_ca.or(note))
 }

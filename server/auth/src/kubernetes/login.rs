@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::Asserted;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::{Claim, Who, causes};
+use keyward_core::pipeline::login::{Claim, LoginIdentity, causes};
 use keyward_wire::fields::Field;
 
 use super::api::Cluster;
-use super::config::{Config, Public};
+use super::config::{Config, PublicConfig};
 use super::role::{AliasSource, Role};
 use crate::entries;
 use crate::entries::DENIED;
@@ -35,14 +35,14 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     if name.is_empty() || token.expose().is_empty() {
         return Err(Refusal::malformed(if name.is_empty() { "missing role" } else { "missing jwt" }));
     }
-    let refuse = |answer, cause: &str| causes::refuse(context, answer, &format!("role {}: {cause}", quoted(&name)));
+    let refuse = |error, cause: &str| causes::reject(context, error, &format!("role {}: {cause}", quoted(&name)));
     let role = entries::find::<Role>(context.worker, mount, &name)?.ok_or_else(|| {
         refuse(Refusal::malformed(format!("invalid role name {}", quoted(&name))), "it does not exist")
     })?;
     entries::check_source(context, &name, &role.token)?;
     let config =
-        entries::config::<Config>(context)?.ok_or(Refusal::Unnamed("could not load backend configuration".into()))?;
-    let account = judge(context, &config, &role, token.expose()).await.map_err(|cause| refuse(DENIED, &cause))?;
+        entries::config::<Config>(context)?.ok_or(Refusal::MalformedAs500("could not load backend configuration".into()))?;
+    let account = authenticate(context, &config, &role, token.expose()).await.map_err(|cause| refuse(DENIED, &cause))?;
     let alias = match role.alias_name_source {
         AliasSource::Uid => account.uid.clone(),
         AliasSource::Name => format!("{}/{}", account.namespace, account.name),
@@ -56,7 +56,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     ]);
     let asserted = Some(Asserted { metadata: metadata.clone(), groups: Vec::new() });
     metadata.insert("role".to_owned(), name);
-    let who = Who { alias, display_name, metadata, settings: role.token.clone(), asserted, metadata_on_alias: false };
+    let who = LoginIdentity { alias, display_name, metadata, settings: role.token.clone(), asserted, metadata_on_alias: false };
     Ok(Claim::new(move |draft| {
         config.confirm(draft)?;
         role.confirm(draft)?;
@@ -65,7 +65,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
 }
 
 /// Authenticates a token for a role. All local checks run before the API server is contacted.
-async fn judge(context: &Context<'_>, config: &Config, role: &Role, token: &str) -> Result<Account, String> {
+async fn authenticate(context: &Context<'_>, config: &Config, role: &Role, token: &str) -> Result<Account, String> {
     let (cluster, is_local) = (config.cluster(context)?, config.public.local_validation);
     let claims = claims(cluster, &config.public, &Jwt::parse(token)?).await?;
     if claims.time("exp")?.is_some() {
@@ -117,7 +117,7 @@ async fn judge(context: &Context<'_>, config: &Config, role: &Role, token: &str)
 }
 
 /// The claims, verified unless a TokenReview follows.
-async fn claims(cluster: &Cluster, config: &Public, token: &Jwt<'_>) -> Result<Claims, String> {
+async fn claims(cluster: &Cluster, config: &PublicConfig, token: &Jwt<'_>) -> Result<Claims, String> {
     let claims = match &cluster.keys {
         Some(keys) => keys.verify(token)?,
         None if config.local_validation => {

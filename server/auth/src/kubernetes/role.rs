@@ -81,8 +81,8 @@ impl Entry for Role {
         Ok(warnings)
     }
 
-    fn shown(&self) -> Value {
-        entries::role_shown(self, Value::Null)
+    fn to_response(&self) -> Value {
+        entries::role_response(self, Value::Null)
     }
 }
 

@@ -7,14 +7,14 @@ use std::fmt::Write as _;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::admit::admit;
 use keyward_core::identity::token;
-use keyward_core::identity::token::issue::Wish;
-use keyward_core::identity::token::ttl::{Bounds, SECOND};
+use keyward_core::identity::token::issue::TokenParams;
+use keyward_core::identity::token::ttl::{TtlLimits, SECOND};
 use keyward_core::identity::token::{Token, TokenKind, batch, issue, ttl};
 use keyward_core::pipeline::context::Context;
 use keyward_model::Secret;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, Input, Params};
 use keyward_wire::json::{Kind, Raw};
 use keyward_wire::{duration, gotext};
@@ -43,7 +43,7 @@ const WEAK_ID: &str = "Supplying a custom ID for the token uses the weaker SHA1 
 
 /// How the new token's parent is chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Line<'a> {
+pub(super) enum Parentage<'a> {
     /// A child of the caller's token, unless `no_parent` is set.
     Child,
     /// No parent.
@@ -53,8 +53,8 @@ pub(super) enum Line<'a> {
 }
 
 /// The parsed request parameters, not yet validated.
-struct Call {
-    chosen: Option<Secret<String>>,
+struct CreateRequest {
+    custom_id: Option<Secret<String>>,
     display_name: String,
     entity_alias: String,
     explicit_max_ttl: String,
@@ -72,22 +72,22 @@ struct Call {
 
 /// The requested lifetimes in nanoseconds; 0 if unset.
 #[derive(Clone, Copy)]
-struct Lives {
+struct Lifetimes {
     explicit_max: i64,
     period: i64,
     ttl: i64,
 }
 
 /// Creates a child or orphan token, within the limits of the role if one is named.
-pub(super) async fn create(context: &Context<'_>, line: Line<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> Result<ApiResponse, Refusal> {
     // The default role adds no restrictions.
-    let role = match line {
-        Line::Role(name) => {
+    let role = match parentage {
+        Parentage::Role(name) => {
             roles::load(context, name)?.ok_or_else(|| Refusal::malformed(format!("unknown role {name}")))?
         }
-        Line::Child | Line::Orphan => Role::default(),
+        Parentage::Child | Parentage::Orphan => Role::default(),
     };
-    let call = Call::read(context.params)?;
+    let request = CreateRequest::read(context.params)?;
     let session = context.session()?;
     let parent = &session.token;
     let sudo = context.permit.sudo();
@@ -98,84 +98,84 @@ pub(super) async fn create(context: &Context<'_>, line: Line<'_>) -> Result<Answ
         (_, ..0) => return Err(no_parent), // this request consumed its last use
         (_, 1..) => return Err(Refusal::malformed("restricted use token cannot generate child tokens")),
     }
-    let kind = call.check(role.kind(&call.kind), sudo, line)?;
-    if !call.entity_alias.is_empty() && !role.allows_alias(&call.entity_alias.to_ascii_lowercase()) {
+    let kind = request.check(role.kind(&request.kind), sudo, parentage)?;
+    if !request.entity_alias.is_empty() && !role.allows_alias(&request.entity_alias.to_ascii_lowercase()) {
         return Err(Refusal::malformed("invalid 'entity_alias' value"));
     }
-    let policies = call.policies(&role, &parent.policies, sudo).map_err(Refusal::Malformed)?;
-    let orphan = match line {
-        Line::Role(_) => role.orphan,
-        Line::Orphan => true,
-        Line::Child if call.no_parent && !sudo => {
+    let policies = request.policies(&role, &parent.policies, sudo).map_err(Refusal::Malformed)?;
+    let orphan = match parentage {
+        Parentage::Role(_) => role.orphan,
+        Parentage::Orphan => true,
+        Parentage::Child if request.no_parent && !sudo => {
             return Err(Refusal::malformed("root or sudo privileges required to create orphan token"));
         }
-        Line::Child => call.no_parent,
+        Parentage::Child => request.no_parent,
     };
-    let lives = call.lives(sudo)?;
+    let lifetimes = request.lifetimes(sudo)?;
 
     let mount = context.mount()?;
     let mut warnings = Vec::new();
-    let bounds = Bounds {
+    let bounds = TtlLimits {
         default: mount.default_lease().saturating_mul(SECOND),
         max: mount.max_lease().saturating_mul(SECOND),
-        explicit_max: role.explicit_max(lives.explicit_max, |text| warnings.push(text)),
-        period: role.period(lives.period, |text| warnings.push(text)),
+        explicit_max: role.explicit_max(lifetimes.explicit_max, |text| warnings.push(text)),
+        period: role.period(lifetimes.period, |text| warnings.push(text)),
     };
-    let uses = lesser(call.uses, role.uses);
+    let uses = lesser(request.uses, role.uses);
     let path = if role.path_suffix.is_empty() { "" } else { "/" };
     let path = format!("{}{path}{}", context.request.path, role.path_suffix);
     let entropy = context.worker.app.barrier.entropy();
-    let wanted = Token {
-        display_name: issue::display_name(&call.display_name),
-        meta: call.meta.clone(),
+    let template = Token {
+        display_name: issue::display_name(&request.display_name),
+        meta: request.meta.clone(),
         orphan,
-        explicit_max_ttl_s: ttl::seconds_up(lives.explicit_max),
-        period_s: ttl::seconds_up(lives.period),
+        explicit_max_ttl_s: ttl::seconds_up(lifetimes.explicit_max),
+        period_s: ttl::seconds_up(lifetimes.period),
         uses,
         uses_made: uses,
-        renewable: call.renewable && role.renewable,
+        renewable: request.renewable && role.renewable,
         // Orphans inherit them too, or a token could escape its CIDR bounds by creating one.
         bound_cidrs: if role.bound_cidrs.is_empty() { parent.bound_cidrs.clone() } else { role.bound_cidrs },
-        role: if let Line::Role(name) = line { Some(name.to_owned()) } else { None },
+        role: if let Parentage::Role(name) = parentage { Some(name.to_owned()) } else { None },
         entity: parent.entity.filter(|_| !orphan),
         ..Token::new(kind, &path, policies, context.request.received, entropy)
     };
-    context.note(|facts| facts.set(EventKind::TokenIssued, "create", "token"));
+    context.update_audit(|audit| audit.set(EventKind::TokenIssued, "create", "token"));
     let (fresh, text, warning) = context
         .write(|draft| {
             let now = draft.now();
             let parent = token::get(draft, &session.key)?.filter(|(parent, _)| !parent.is_expired(now));
             let Some((parent, _)) = parent else { return Err(no_parent.clone()) };
-            let mut fresh = wanted.clone();
-            if !call.entity_alias.is_empty() {
-                fresh.entity = Some(admit(draft, mount, &call.entity_alias)?.0);
+            let mut fresh = template.clone();
+            if !request.entity_alias.is_empty() {
+                fresh.entity = Some(admit(draft, mount, &request.entity_alias)?.0);
             }
-            let warning = fresh.begin(&bounds, lives.ttl, now)?;
+            let warning = fresh.start_lease(&bounds, lifetimes.ttl, now)?;
             if fresh.expires.is_none() && parent.expires.is_some() {
                 return Err(Refusal::malformed("expiring root tokens cannot create non-expiring root tokens"));
             }
-            let above: &[u8] = if orphan { b"" } else { &session.key };
+            let parent_key: &[u8] = if orphan { b"" } else { &session.key };
             let text = match kind {
-                TokenKind::Batch => batch::issue(draft, &mut fresh, above)?,
-                TokenKind::Service | TokenKind::Wrapping => call.store(draft, &fresh, above)?,
+                TokenKind::Batch => batch::issue(draft, &mut fresh, parent_key)?,
+                TokenKind::Service | TokenKind::Wrapping => request.store(draft, &fresh, parent_key)?,
             };
             Ok((fresh, text, warning))
         })
         .await?;
 
-    let mut answer = context.worker.shown(&fresh, text.expose(), fresh.creation_ttl_s)?;
-    let (known, now) = (context.worker.tables()?, context.worker.app.barrier.judged_at());
-    let stands = |name: &str| known.policies.get(name).is_some_and(|policy| !policy.is_expired(now));
-    let ghosts = fresh.policies.iter().filter(|name| *name != "root" && !stands(name));
-    let ghosts = ghosts.map(|name| format!("Policy {} does not exist", gotext::quote(name)));
-    let weak = call.chosen.as_ref().map(|_| WEAK_ID.to_owned());
-    for warning in warnings.into_iter().chain(warning).chain(weak).chain(ghosts) {
-        answer.warn(warning);
+    let mut response = context.worker.auth_response(&fresh, text.expose(), fresh.creation_ttl_s)?;
+    let (tables, now) = (context.worker.tables()?, context.worker.app.barrier.effective_now());
+    let exists = |name: &str| tables.policies.get(name).is_some_and(|policy| !policy.is_expired(now));
+    let missing = fresh.policies.iter().filter(|name| *name != "root" && !exists(name));
+    let missing = missing.map(|name| format!("Policy {} does not exist", gotext::quote(name)));
+    let weak = request.custom_id.as_ref().map(|_| WEAK_ID.to_owned());
+    for warning in warnings.into_iter().chain(warning).chain(weak).chain(missing) {
+        response.warn(warning);
     }
-    Ok(context.with_parameter_warnings(answer, &FIELDS))
+    Ok(context.with_parameter_warnings(response, &FIELDS))
 }
 
-impl Call {
+impl CreateRequest {
     fn read(params: &Params<'_>) -> Result<Self, Refusal> {
         let text = |field| params.string(field).map(|text| text.map(Cow::into_owned).unwrap_or_default());
         let meta = match params.get("meta") {
@@ -183,7 +183,7 @@ impl Call {
             _ => params.pairs("meta")?,
         };
         Ok(Self {
-            chosen: Some(Secret::new(text("id")?)).filter(|id| !id.expose().is_empty()),
+            custom_id: Some(Secret::new(text("id")?)).filter(|id| !id.expose().is_empty()),
             display_name: text("display_name")?,
             entity_alias: text("entity_alias")?,
             explicit_max_ttl: text("explicit_max_ttl")?,
@@ -202,12 +202,12 @@ impl Call {
 
     /// Stores a service token under the caller's custom ID, or a random one.
     fn store(&self, draft: &mut Draft<'_>, token: &Token, parent: &[u8]) -> Result<Secret<String>, Refusal> {
-        let text = match &self.chosen {
-            Some(chosen) => {
-                issue::check_chosen(chosen.expose()).map_err(Refusal::malformed)?;
-                Secret::new(chosen.expose().clone())
+        let text = match &self.custom_id {
+            Some(custom_id) => {
+                issue::check_custom_id(custom_id.expose()).map_err(Refusal::malformed)?;
+                Secret::new(custom_id.expose().clone())
             }
-            None => token::fresh(draft.entropy()),
+            None => token::generate(draft.entropy()),
         };
         let key = token::key_of(draft.keyring(), text.expose());
         if token::get(draft, &key)?.is_some() {
@@ -221,7 +221,7 @@ impl Call {
     fn policies(&self, role: &Role, parent: &[String], sudo: bool) -> Result<Vec<String>, Cow<'static, str>> {
         if !role.decides_policies() {
             let no_default = self.no_default_policy || role.no_default_policy;
-            return issue::policies(&Wish { given: &self.policies, parent, sudo, no_default });
+            return issue::policies(&TokenParams { given: &self.policies, parent, sudo, no_default });
         }
         let policies = role.policies(&self.policies, parent, self.no_default_policy)?;
         issue::check(&policies, parent)?;
@@ -229,7 +229,7 @@ impl Call {
     }
 
     /// Runs the checks that involve neither policies nor lifetimes. Returns the token type that `name` selects.
-    fn check(&self, name: &str, sudo: bool, line: Line<'_>) -> Result<TokenKind, Refusal> {
+    fn check(&self, name: &str, sudo: bool, parentage: Parentage<'_>) -> Result<TokenKind, Refusal> {
         let kind = match name {
             "" | "service" => TokenKind::Service,
             "batch" => TokenKind::Batch,
@@ -241,10 +241,10 @@ impl Call {
         if self.uses < 0 {
             return Err(Refusal::malformed("number of uses cannot be negative"));
         }
-        if !self.entity_alias.is_empty() && !matches!(line, Line::Role(_)) {
+        if !self.entity_alias.is_empty() && !matches!(parentage, Parentage::Role(_)) {
             return Err(Refusal::malformed("'entity_alias' is only allowed in combination with token role"));
         }
-        if self.chosen.is_some() && !sudo {
+        if self.custom_id.is_some() && !sudo {
             return Err(Refusal::malformed("root or sudo privileges required to specify token id"));
         }
         Ok(kind)
@@ -268,14 +268,14 @@ impl Call {
         Ok(())
     }
 
-    fn lives(&self, sudo: bool) -> Result<Lives, Refusal> {
+    fn lifetimes(&self, sudo: bool) -> Result<Lifetimes, Refusal> {
         let explicit_max = nanos("explicit_max_ttl", &self.explicit_max_ttl)?;
         let period = nanos("period", &self.period)?;
         if period > 0 && !sudo {
             return Err(Refusal::malformed("root or sudo privileges required to create periodic token"));
         }
         let ttl = if self.ttl.is_empty() { nanos("lease", &self.lease)? } else { nanos("ttl", &self.ttl)? };
-        Ok(Lives { explicit_max, period, ttl })
+        Ok(Lifetimes { explicit_max, period, ttl })
     }
 }
 
@@ -298,7 +298,7 @@ fn names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
             Kind::Object | Kind::String | Kind::Bool | Kind::Number => vec![raw],
         },
     };
-    let (mut names, mut faults) = (Vec::new(), String::new());
+    let (mut names, mut errors) = (Vec::new(), String::new());
     for (at, item) in items.into_iter().enumerate() {
         match item.kind() {
             Kind::String => names.push(item.string().unwrap_or_default().into_owned()),
@@ -308,15 +308,15 @@ fn names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
             Kind::Array | Kind::Object => {
                 let kind = if item.kind() == Kind::Array { "[]interface {}" } else { "map[string]interface {}" };
                 // Writing to a string cannot fail.
-                let _ = write!(faults, "\n'[{at}]' expected type 'string', got unconvertible type '{kind}'");
+                let _ = write!(errors, "\n'[{at}]' expected type 'string', got unconvertible type '{kind}'");
             }
         }
     }
-    if faults.is_empty() {
+    if errors.is_empty() {
         return Ok(names);
     }
     Err(Refusal::malformed(format!(
-        "Field validation failed: error converting input for field \"policies\": decoding failed due to the following error(s):\n{faults}"
+        "Field validation failed: error converting input for field \"policies\": decoding failed due to the following error(s):\n{errors}"
     )))
 }
 

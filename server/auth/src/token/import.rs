@@ -3,9 +3,9 @@
 use keyward_api::import::content;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
-use keyward_core::identity::token::{Origin, Token, TokenKind, imported};
+use keyward_core::identity::token::{LoginOrigin, Token, TokenKind, imported};
 use keyward_core::pipeline::import::{
-    At, Given, Importer, Prepared, id_of, mount_of, state_of, taken, unknown_form, waits,
+    ImportTarget, ImportInput, Importer, Prepared, parse_id, mount_of, state_of, conflict, unknown_format, missing_dependency,
 };
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::sanitize_policies;
@@ -13,40 +13,40 @@ use keyward_state::Draft;
 
 /// A token, by its accessor.
 pub(super) const TOKEN: Importer = Importer {
-    below: imported::BELOW,
+    prefix: imported::NAME_PREFIX,
     object: "imported tokens",
-    look,
+    read_state,
     prepare,
     remove: |draft, at| find(draft, at.name)?.map_or(Ok(()), |found| token::revoke_tree(draft, &found.key)),
     keeps_removals: true,
-    tell: None,
+    audit: None,
 };
 
 /// A token that is neither revoked nor used up. It may have expired here, since the source may have renewed it.
-struct Found {
+struct StoredToken {
     key: [u8; 32],
     token: Token,
     group: Vec<u8>,
 }
 
-fn find(draft: &mut Draft<'_>, accessor: &str) -> Result<Option<Found>, Refusal> {
+fn find(draft: &mut Draft<'_>, accessor: &str) -> Result<Option<StoredToken>, Refusal> {
     let hash = draft.keyring().accessor_hash(accessor.as_bytes());
     let Some(row) = draft.get(Table::Accessors, &hash)? else { return Ok(None) };
     let key = row.body.expose().as_slice().try_into();
     let key: [u8; 32] = key.map_err(|_| Refusal::internal("an accessor's row does not name a token"))?;
-    let found = token::get(draft, &key)?.filter(|(token, _)| !token.is_withdrawn());
-    Ok(found.map(|(token, group)| Found { key, token, group }))
+    let found = token::get(draft, &key)?.filter(|(token, _)| !token.is_revoked_or_used_up());
+    Ok(found.map(|(token, group)| StoredToken { key, token, group }))
 }
 
-fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
+fn current_state(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<Option<SecretBytes>, Refusal> {
     find(draft, at.name)?.map(|found| state_of(&(found.token, found.group))).transpose()
 }
 
-fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
-    let given: content::Token = given.read()?;
+fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let given: content::Token = given.parse()?;
     let (policies, entropy) = (sanitize_policies(&given.policies, false), at.worker.app.barrier.entropy());
     if at.name.is_empty() || given.id.expose().is_empty() || given.uses < 0 {
-        return Err(unknown_form());
+        return Err(unknown_format());
     }
     let token = Token {
         accessor: at.name.to_owned(),
@@ -62,7 +62,7 @@ fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
         uses: given.uses,
         bound_cidrs: given.bound_cidrs.clone(),
         role: given.role.clone(),
-        entity: given.entity.as_deref().map(id_of).transpose()?,
+        entity: given.entity.as_deref().map(parse_id).transpose()?,
         renewable: given.renewable,
         imported: Some(at.source),
         ..Token::new(TokenKind::Service, &given.path, policies, given.created, entropy)
@@ -74,30 +74,30 @@ fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
 }
 
 /// Stores an imported token. If it is in use on both servers, the later renewal and the lower number of uses win.
-fn put(draft: &mut Draft<'_>, at: At<'_>, given: &content::Token, mut token: Token) -> Result<(), Refusal> {
+fn put(draft: &mut Draft<'_>, at: ImportTarget<'_>, given: &content::Token, mut token: Token) -> Result<(), Refusal> {
     let key = token::key_of(draft.keyring(), given.id.expose());
-    let here = find(draft, at.name)?;
-    let is_own = here.as_ref().map(|here| here.key == key && here.token.imported == token.imported);
+    let existing = find(draft, at.name)?;
+    let is_own = existing.as_ref().map(|existing| existing.key == key && existing.token.imported == token.imported);
     if !is_own.unwrap_or(!draft.exists(Table::Tokens, &key)?) {
-        return Err(taken("another token has the same ID or accessor"));
+        return Err(conflict("another token has the same ID or accessor"));
     }
-    let group = match (&given.login, &given.parent, &here) {
+    let group = match (&given.login, &given.parent, &existing) {
         (Some((mount, alias)), _, _) => {
             let mount = mount_of(draft, at, mount)?.filter(|mount| mount.is_auth());
-            let mount = mount.ok_or(waits("its auth method has not been imported"))?.id;
-            token.login = Some(Origin { mount, alias: alias.clone() });
+            let mount = mount.ok_or(missing_dependency("its auth method has not been imported"))?.id;
+            token.login = Some(LoginOrigin { mount, alias: alias.clone() });
             mount.0.to_vec()
         }
         // A token's parent never changes, so the token tree cannot form a cycle.
-        (None, Some(_), Some(here)) if here.token.login.is_none() => here.group.clone(),
+        (None, Some(_), Some(existing)) if existing.token.login.is_none() => existing.group.clone(),
         (None, Some(parent), None) => {
-            find(draft, parent)?.ok_or(waits("its parent has not been imported"))?.key.to_vec()
+            find(draft, parent)?.ok_or(missing_dependency("its parent has not been imported"))?.key.to_vec()
         }
         (None, _, _) => Vec::new(),
     };
     token.orphan = token.login.is_some() || group.is_empty();
-    if let Some(here) = &here {
-        token = merged(token, &here.token);
+    if let Some(existing) = &existing {
+        token = merged(token, &existing.token);
     }
     token::put(draft, &key, &token, &group)
 }

@@ -7,11 +7,11 @@ use keyward_model::Table;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 
-use crate::token::revoke::Reach;
+use crate::token::revoke::RevokeScope;
 
 /// Keyward-specific header: if `true`, revoking the last root token fails. Vault clients do not send it and are
 /// unaffected.
-pub const SPARE: &str = "x-keyward-spare-last-root";
+pub const SPARE_LAST_ROOT_HEADER: &str = "x-keyward-spare-last-root";
 /// Number of rows read per page.
 const PAGE_ROWS: usize = 1024;
 
@@ -19,10 +19,10 @@ const PAGE_ROWS: usize = 1024;
 ///
 /// # Errors
 /// It is the last root token, or a row cannot be read.
-pub(super) async fn spare(context: &Context<'_>, key: &[u8; 32], reach: Reach) -> Result<(), Refusal> {
+pub(super) async fn check_not_last(context: &Context<'_>, key: &[u8; 32], scope: RevokeScope) -> Result<(), Refusal> {
     let worker = context.worker;
-    let is_asked = context.request.headers.get(SPARE).is_some_and(|value| value == "true");
-    if !is_asked || !worker.session_by_key(key)?.is_some_and(|session| session.token.is_root()) {
+    let is_requested = context.request.headers.get(SPARE_LAST_ROOT_HEADER).is_some_and(|value| value == "true");
+    if !is_requested || !worker.session_by_key(key)?.is_some_and(|session| session.token.is_root()) {
         return Ok(());
     }
     let keys = context.keys()?;
@@ -34,30 +34,30 @@ pub(super) async fn spare(context: &Context<'_>, key: &[u8; 32], reach: Reach) -
         for row in rows.iter().filter(|row| row.key != key) {
             let opened = open(&keys, Table::Tokens, row)?;
             children += usize::from(opened.group == key);
-            let stays = token::decode(&opened)?.is_root() && stays(context, &row.key, key, reach)?;
-            if stays {
+            let survives = token::decode(&opened)?.is_root() && stays(context, &row.key, key, scope)?;
+            if survives {
                 return Ok(());
             }
         }
         tokio::task::yield_now().await;
     }
-    let with_it = match (reach, children) {
-        (Reach::Alone, _) | (_, 0) => String::new(),
+    let children_note = match (scope, children) {
+        (RevokeScope::TokenOnly, _) | (_, 0) => String::new(),
         (_, 1) => "; its child token would also be revoked".to_owned(),
         (_, many) => format!("; its {many} child tokens would also be revoked"),
     };
-    Err(Refusal::malformed(format!("this is the last token with the policy root{with_it}")))
+    Err(Refusal::malformed(format!("this is the last token with the policy root{children_note}")))
 }
 
 /// Returns whether the token `other` is valid and survives the revocation of `revoked`.
-fn stays(context: &Context<'_>, other: &[u8], ends: &[u8; 32], reach: Reach) -> Result<bool, Refusal> {
+fn stays(context: &Context<'_>, other: &[u8], revoked: &[u8; 32], scope: RevokeScope) -> Result<bool, Refusal> {
     let session = |key: &[u8]| match <[u8; 32]>::try_from(key) {
         Ok(key) => context.worker.session_by_key(&key),
         Err(_) => Ok(None),
     };
     let Some(mut member) = session(other)? else { return Ok(false) };
-    while reach == Reach::Family && !member.parent.is_empty() {
-        if member.parent == ends {
+    while scope == RevokeScope::Tree && !member.parent.is_empty() {
+        if member.parent == revoked {
             return Ok(false);
         }
         let Some(parent) = session(&member.parent)? else { return Ok(false) };

@@ -10,7 +10,7 @@ use keyward_model::event::EventKind;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use serde_json::{Map, Value, json};
 
@@ -20,37 +20,37 @@ use super::{ACCESSOR, TOKEN, by_accessor, token_parameter};
 const PAGE_ROWS: usize = 1024;
 
 /// Looks up the token in the parameters, or the caller's own if none is given.
-pub(super) fn lookup(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) fn lookup(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let Some(given) = token_parameter(context)? else { return own(context) };
     let key = token::key_of(&*context.keys()?, given.expose());
     let own = context.session()?;
     // A token can look itself up on its last use, when other requests no longer find it.
     let session = if own.key == key { Some(own.clone()) } else { context.worker.session(given.expose())? };
     let session = session.ok_or(Refusal::Forbidden("bad token".into()))?;
-    answer(context, &session.token, given.expose(), &[TOKEN])
+    lookup_response(context, &session.token, given.expose(), &[TOKEN])
 }
 
 /// Looks up the caller's own token, ignoring any `token` parameter.
-pub(super) fn lookup_self(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) fn lookup_self(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     own(context)
 }
 
 /// Looks up a token by accessor. The response omits the token ID.
-pub(super) fn lookup_accessor(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) fn lookup_accessor(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let own = context.session()?;
     // As in `lookup`, a token can look itself up on its last use.
     let given = context.params.string("accessor")?.filter(|given| !given.is_empty()); // a batch token has none
     let is_own = given.is_some_and(|given| given == own.token.accessor);
     let found = if is_own { Some(Arc::clone(own)) } else { by_accessor(context)? };
     let session = found.ok_or(Refusal::MalformedList("invalid accessor".into()))?;
-    answer(context, &session.token, "", &[ACCESSOR])
+    lookup_response(context, &session.token, "", &[ACCESSOR])
 }
 
 /// The accessors of all tokens, in order.
-pub(super) fn accessors(context: &Context<'_>) -> Result<Answer, Refusal> {
-    context.note(|facts| facts.set(EventKind::Listed, "list", "token"));
+pub(super) fn accessors(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.update_audit(|audit| audit.set(EventKind::Listed, "list", "token"));
     let keys = context.keys()?;
-    let now = context.worker.app.barrier.judged_at();
+    let now = context.worker.app.barrier.effective_now();
     let mut accessors = Vec::new();
     let mut after: Option<Vec<u8>> = None;
     loop {
@@ -68,29 +68,29 @@ pub(super) fn accessors(context: &Context<'_>) -> Result<Answer, Refusal> {
     if accessors.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": accessors })), &[]))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": accessors })), &[]))
 }
 
-fn own(context: &Context<'_>) -> Result<Answer, Refusal> {
+fn own(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&[TOKEN])?;
     let session = context.session()?;
-    answer(context, &session.token, context.request.token().unwrap_or_default(), &[TOKEN])
+    lookup_response(context, &session.token, context.request.token().unwrap_or_default(), &[TOKEN])
 }
 
-fn answer(context: &Context<'_>, token: &Token, shown: &str, fields: &[Field]) -> Result<Answer, Refusal> {
-    context.note(|facts| facts.set(EventKind::TokenRead, "read", "token"));
-    let mut data = describe(token, shown, context.worker.app.barrier.judged_at());
+fn lookup_response(context: &Context<'_>, token: &Token, token_id: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
+    context.update_audit(|audit| audit.set(EventKind::TokenRead, "read", "token"));
+    let mut data = describe(token, token_id, context.worker.app.barrier.effective_now());
     if let Some(entity) = token.entity {
         let policies = context.worker.identity_of(entity)?.policies;
         if !policies.is_empty() {
             data["identity_policies"] = policies.into();
         }
     }
-    Ok(context.with_parameter_warnings(Answer::data(&data), fields))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), fields))
 }
 
 /// Builds the data of a lookup response.
-fn describe(token: &Token, shown: &str, now: Timestamp) -> Value {
+fn describe(token: &Token, token_id: &str, now: Timestamp) -> Value {
     let data = json!({
         "accessor": token.accessor,
         "creation_time": token.created.seconds(),
@@ -99,7 +99,7 @@ fn describe(token: &Token, shown: &str, now: Timestamp) -> Value {
         "entity_id": token.entity.map_or_else(String::new, Id::to_uuid),
         "expire_time": token.expires.map(Timestamp::rfc3339),
         "explicit_max_ttl": token.explicit_max_ttl_s,
-        "id": shown,
+        "id": token_id,
         "meta": token.meta,
         "num_uses": token.uses,
         "orphan": token.orphan,
@@ -144,20 +144,20 @@ mod tests {
 
     #[test]
     fn optional_fields_appear_only_when_set() {
-        let born = Timestamp(1_700_000_000_123_456_789);
+        let created = Timestamp(1_700_000_000_123_456_789);
         let policies = vec!["root".into()];
-        let mut token = Token::new(TokenKind::Service, "auth/token/root", policies, born, &SeededEntropy::new(1));
-        let root = describe(&token, "t", born);
+        let mut token = Token::new(TokenKind::Service, "auth/token/root", policies, created, &SeededEntropy::new(1));
+        let root = describe(&token, "t", created);
         assert_eq!((&root["ttl"], &root["expire_time"], &root["meta"]), (&json!(0), &Value::Null, &Value::Null));
         assert_eq!(root["renewable"], json!(false));
         for absent in ["issue_time", "last_renewal", "last_renewal_time", "period"] {
             assert!(root.get(absent).is_none(), "{absent}");
         }
-        token.issued = Some(born);
-        token.renewed = Some(born.plus_seconds(5));
-        token.expires = Some(born.plus_seconds(60));
+        token.issued = Some(created);
+        token.renewed = Some(created.plus_seconds(5));
+        token.expires = Some(created.plus_seconds(60));
         token.period_s = 60;
-        let child = describe(&token, "", born.plus_seconds(10));
+        let child = describe(&token, "", created.plus_seconds(10));
         assert_eq!(child["ttl"], json!(50));
         assert_eq!(child["issue_time"], json!("2023-11-14T22:13:20.123456789Z"));
         assert_eq!(child["last_renewal_time"], json!(1_700_000_005));

@@ -2,14 +2,14 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
-use keyward_core::identity::token::ttl::{Bounds, SECOND};
+use keyward_core::identity::token::ttl::{TtlLimits, SECOND};
 use keyward_core::identity::token::{Token, ttl};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login;
 use keyward_model::Id;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext;
 
@@ -19,104 +19,104 @@ const BATCH: &str = "batch tokens cannot be renewed";
 const INCREMENT: Field = Field::duration("increment");
 
 /// The errors for a token that does not exist or is not renewable.
-struct Texts {
+struct RenewErrors {
     unknown: Refusal,
-    fixed: Refusal,
+    not_renewable: Refusal,
 }
 
 /// Renews the token in the parameters.
-pub(super) async fn renew(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let given = token_parameter(context)?.ok_or(Refusal::malformed("missing token ID"))?;
     refuse_batch(context, given.expose(), BATCH)?;
     let key = token::key_of(&*context.keys()?, given.expose());
     if context.worker.session_by_key(&key)?.is_none() {
         return Err(Refusal::malformed("token not found"));
     }
-    extend(context, &key, given.expose(), &[TOKEN, INCREMENT], &Texts::by_token()).await
+    extend(context, &key, given.expose(), &[TOKEN, INCREMENT], &RenewErrors::by_token()).await
 }
 
 /// Renews the caller's own token, ignoring any `token` parameter.
-pub(super) async fn renew_self(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn renew_self(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&[TOKEN, INCREMENT])?;
     let own = context.request.token().unwrap_or_default();
     refuse_batch(context, own, BATCH)?;
-    extend(context, &context.session()?.key, own, &[TOKEN, INCREMENT], &Texts::by_token()).await
+    extend(context, &context.session()?.key, own, &[TOKEN, INCREMENT], &RenewErrors::by_token()).await
 }
 
 /// Renews a token by accessor. The response omits the token ID.
-pub(super) async fn renew_accessor(context: &Context<'_>) -> Result<Answer, Refusal> {
-    let texts = Texts {
+pub(super) async fn renew_accessor(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let errors = RenewErrors {
         unknown: Refusal::MalformedList("invalid accessor".into()),
-        fixed: Refusal::MalformedList("invalid request".into()),
+        not_renewable: Refusal::MalformedList("invalid request".into()),
     };
-    let session = by_accessor(context)?.ok_or_else(|| texts.unknown.clone())?;
-    extend(context, &session.key, "", &[ACCESSOR, INCREMENT], &texts).await
+    let session = by_accessor(context)?.ok_or_else(|| errors.unknown.clone())?;
+    extend(context, &session.key, "", &[ACCESSOR, INCREMENT], &errors).await
 }
 
-impl Texts {
+impl RenewErrors {
     fn by_token() -> Self {
-        Self { unknown: Refusal::malformed("token not found"), fixed: Refusal::malformed("lease is not renewable") }
+        Self { unknown: Refusal::malformed("token not found"), not_renewable: Refusal::malformed("lease is not renewable") }
     }
 }
 
 async fn extend(
     context: &Context<'_>,
     key: &[u8; 32],
-    shown: &str,
+    token_id: &str,
     fields: &[Field],
-    texts: &Texts,
-) -> Result<Answer, Refusal> {
+    errors: &RenewErrors,
+) -> Result<ApiResponse, Refusal> {
     let increment = context.params.duration("increment")?.unwrap_or(0).saturating_mul(SECOND);
     let mount = context.mount()?;
-    context.note(|facts| facts.set(EventKind::TokenRenewed, "renew", "token"));
+    context.update_audit(|audit| audit.set(EventKind::TokenRenewed, "renew", "token"));
     let (token, warning) = context
         .write(|draft| {
             let now = draft.now();
-            let Some((mut token, parent)) = token::get(draft, key)? else { return Err(texts.unknown.clone()) };
+            let Some((mut token, parent)) = token::get(draft, key)? else { return Err(errors.unknown.clone()) };
             if token.uses < 0 || token.is_expired(now) {
-                return Err(texts.unknown.clone()); // a token on its last use counts as revoked
+                return Err(errors.unknown.clone()); // a token on its last use counts as revoked
             }
             if !token.renewable {
-                return Err(texts.fixed.clone());
+                return Err(errors.not_renewable.clone());
             }
-            let (bounds, usual) = match login::renewal(draft, context, &token)? {
+            let (bounds, default_ttl_s) = match login::renewal_settings(draft, context, &token)? {
                 Some((settings, method)) => (settings.bounds(&method), settings.ttl_s),
                 None => (bounds(&token, mount.default_lease(), mount.max_lease()), token.ttl_s),
             };
             // The explicit max TTL set at creation applies for the token's whole life.
-            let bounds = Bounds { explicit_max: token.explicit_max_ttl_s.saturating_mul(SECOND), ..bounds };
-            let wanted = if increment > 0 { increment } else { usual.saturating_mul(SECOND) };
-            let born = token.issued.unwrap_or(token.created);
-            let bounds = by_role(draft, mount.id, &token, bounds)?;
-            let granted = ttl::grant(&bounds, wanted, born, now)
+            let bounds = TtlLimits { explicit_max: token.explicit_max_ttl_s.saturating_mul(SECOND), ..bounds };
+            let requested = if increment > 0 { increment } else { default_ttl_s.saturating_mul(SECOND) };
+            let issued = token.issued.unwrap_or(token.created);
+            let bounds = apply_role_bounds(draft, mount.id, &token, bounds)?;
+            let granted = ttl::grant(&bounds, requested, issued, now)
                 .ok_or(Refusal::MalformedList("past the max TTL, cannot renew".into()))?;
             token.ttl_s = ttl::seconds(granted.ttl);
-            token.expires = Some(ttl::end(granted.ttl, bounds.explicit_max, born, now));
+            token.expires = Some(ttl::end(granted.ttl, bounds.explicit_max, issued, now));
             token.renewed = Some(now);
             token::put(draft, key, &token, &parent)?;
             Ok((token, granted.warning))
         })
         .await?;
-    let mut answer = context.worker.shown(&token, shown, token.ttl_s)?;
+    let mut response = context.worker.auth_response(&token, token_id, token.ttl_s)?;
     if let Some(warning) = warning {
-        answer.warn(warning);
+        response.warn(warning);
     }
-    Ok(context.with_parameter_warnings(answer, fields))
+    Ok(context.with_parameter_warnings(response, fields))
 }
 
 /// Returns the stricter of the token's own bounds and the current bounds of its role, if it has one.
-fn by_role(draft: &mut Draft<'_>, mount: Id, token: &Token, own: Bounds) -> Result<Bounds, Refusal> {
+fn apply_role_bounds(draft: &mut Draft<'_>, mount: Id, token: &Token, own: TtlLimits) -> Result<TtlLimits, Refusal> {
     let Some(name) = &token.role else { return Ok(own) };
     let role = roles::get(draft, mount, name)?.ok_or_else(|| {
         let why = format!("original token role {} could not be found, not renewing", gotext::quote(name));
         Refusal::MalformedList(format!("failed to renew entry: {why}").into())
     })?;
     let (explicit_max, period) = (role.explicit_max(own.explicit_max, drop), role.period(own.period, drop));
-    Ok(Bounds { explicit_max, period, ..own })
+    Ok(TtlLimits { explicit_max, period, ..own })
 }
 
-fn bounds(token: &Token, default_s: i64, max_s: i64) -> Bounds {
-    Bounds {
+fn bounds(token: &Token, default_s: i64, max_s: i64) -> TtlLimits {
+    TtlLimits {
         default: default_s.saturating_mul(SECOND),
         max: max_s.saturating_mul(SECOND),
         explicit_max: token.explicit_max_ttl_s.saturating_mul(SECOND),

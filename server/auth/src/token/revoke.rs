@@ -6,7 +6,7 @@ use keyward_core::identity::token::reaper;
 use keyward_core::pipeline::context::Context;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 
 use super::{ACCESSOR, by_accessor, last_root, refuse_batch, token_parameter};
 
@@ -14,73 +14,73 @@ const BATCH: &str = "batch tokens cannot be revoked";
 
 /// The scope of a revocation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Reach {
+pub(super) enum RevokeScope {
     /// The token and all its descendants.
-    Family,
+    Tree,
     /// Only the token; its children become orphans.
-    Alone,
+    TokenOnly,
 }
 
 /// Revokes the token in the parameters.
-pub(super) async fn revoke(context: &Context<'_>, reach: Reach) -> Result<Answer, Refusal> {
+pub(super) async fn revoke(context: &Context<'_>, scope: RevokeScope) -> Result<ApiResponse, Refusal> {
     let given = token_parameter(context)?.ok_or(Refusal::malformed("missing token ID"))?;
-    if reach == Reach::Alone && !context.permit.sudo() {
+    if scope == RevokeScope::TokenOnly && !context.permit.sudo() {
         return Err(Refusal::malformed("root or sudo privileges required to revoke and orphan"));
     }
     refuse_batch(context, given.expose(), BATCH)?;
     let key = token::key_of(&*context.keys()?, given.expose());
-    match reach {
-        Reach::Family => end(context, &key).await,
-        Reach::Alone => end_alone(context, &key).await,
+    match scope {
+        RevokeScope::Tree => revoke_tree(context, &key).await,
+        RevokeScope::TokenOnly => revoke_and_orphan(context, &key).await,
     }
 }
 
 /// Revokes the caller's own token, ignoring any `token` parameter.
-pub(super) async fn revoke_self(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn revoke_self(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     refuse_batch(context, context.request.token().unwrap_or_default(), BATCH)?;
-    end(context, &context.session()?.key).await
+    revoke_tree(context, &context.session()?.key).await
 }
 
 /// Revokes a token by accessor.
-pub(super) async fn revoke_accessor(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn revoke_accessor(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let Some(session) = by_accessor(context)? else {
-        let answer = Answer::warned(vec!["No token found with this accessor".into()]);
-        return Ok(context.with_parameter_warnings(answer, &[ACCESSOR]));
+        let response = ApiResponse::with_warnings(vec!["No token found with this accessor".into()]);
+        return Ok(context.with_parameter_warnings(response, &[ACCESSOR]));
     };
-    end(context, &session.key).await
+    revoke_tree(context, &session.key).await
 }
 
 /// Removes expired tokens before responding. The response is Vault's, although Vault only starts the cleanup.
-pub(crate) async fn tidy(context: &Context<'_>) -> Result<Answer, Refusal> {
-    context.note(|facts| facts.set(EventKind::SysConfig, "administer", "token"));
+pub(crate) async fn tidy(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.update_audit(|audit| audit.set(EventKind::SysConfig, "administer", "token"));
     while reaper::reap(context.worker, reaper::REAP_ROWS_MAX).await? > 0 {}
-    let mut answer = Answer::warned(vec![
+    let mut response = ApiResponse::with_warnings(vec![
         "Tidy operation successfully started. Any information from the operation will be printed to OpenBao's server logs."
             .into(),
     ]);
-    answer.status = 202;
-    Ok(context.with_parameter_warnings(answer, &[]))
+    response.status = 202;
+    Ok(context.with_parameter_warnings(response, &[]))
 }
 
-async fn end(context: &Context<'_>, key: &[u8; 32]) -> Result<Answer, Refusal> {
-    context.note(|facts| facts.set(EventKind::TokenRevoked, "revoke", "token"));
-    last_root::spare(context, key, Reach::Family).await?;
-    context.write_answer(|draft| token::revoke_tree(draft, key), |()| Ok(Answer::no_content())).await
+async fn revoke_tree(context: &Context<'_>, key: &[u8; 32]) -> Result<ApiResponse, Refusal> {
+    context.update_audit(|audit| audit.set(EventKind::TokenRevoked, "revoke", "token"));
+    last_root::check_not_last(context, key, RevokeScope::Tree).await?;
+    context.write_with_response(|draft| token::revoke_tree(draft, key), |()| Ok(ApiResponse::no_content())).await
 }
 
 /// Orphans the children, in as many commands as needed, and revokes the token in the last one.
-async fn end_alone(context: &Context<'_>, key: &[u8; 32]) -> Result<Answer, Refusal> {
-    context.note(|facts| facts.set(EventKind::TokenRevoked, "revoke", "token"));
+async fn revoke_and_orphan(context: &Context<'_>, key: &[u8; 32]) -> Result<ApiResponse, Refusal> {
+    context.update_audit(|audit| audit.set(EventKind::TokenRevoked, "revoke", "token"));
     if context.worker.session_by_key(key)?.is_none() {
         return Err(Refusal::malformed("token to revoke not found"));
     }
-    last_root::spare(context, key, Reach::Alone).await?;
-    while !context.write_piece(|draft| token::adopt(draft, key)).await? {}
-    let end = |draft: &mut Draft<'_>| {
-        if !token::adopt(draft, key)? {
+    last_root::check_not_last(context, key, RevokeScope::TokenOnly).await?;
+    while !context.write_step(|draft| token::orphan_children(draft, key)).await? {}
+    let revoke_tree = |draft: &mut Draft<'_>| {
+        if !token::orphan_children(draft, key)? {
             return Err(Refusal::Unavailable("many child tokens were created during the revocation; try again".into()));
         }
         token::revoke_tree(draft, key)
     };
-    context.write_answer(end, |()| Ok(Answer::no_content())).await
+    context.write_with_response(revoke_tree, |()| Ok(ApiResponse::no_content())).await
 }

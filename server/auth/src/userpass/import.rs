@@ -1,7 +1,7 @@
 //! Imports users from Vault, with their bcrypt password hashes.
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{At, Given, Importer, Prepared, state_of};
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, state_of};
 use keyward_crypto::PasswordHash;
 use keyward_model::Table;
 
@@ -11,11 +11,11 @@ use crate::text::check_name;
 
 /// Imports a user by name. The rehash at the first login does not count as a local change.
 pub(super) const USER: Importer = Importer {
-    below: "users/",
+    prefix: "users/",
     object: "imported users",
-    look: |draft, at| {
+    read_state: |draft, at| {
         let found = user::get(draft, at.mount.id, at.name)?;
-        found.map(|user| state_of(&(user.password_mark(), &user.token))).transpose()
+        found.map(|user| state_of(&(user.password_fingerprint(), &user.token))).transpose()
     },
     prepare,
     remove: |draft, at| {
@@ -23,10 +23,10 @@ pub(super) const USER: Importer = Importer {
         Ok(draft.remove(Table::Entries, &key)?)
     },
     keeps_removals: false,
-    tell: None,
+    audit: None,
 };
 
-fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
     let (params, note) = given.params(&users::fields())?;
     let hash = PasswordHash::from_bcrypt(&params.string("password_hash")?.unwrap_or_default());

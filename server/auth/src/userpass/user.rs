@@ -2,7 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::{Logins, Settings, turns};
+use keyward_core::pipeline::login::{Logins, Settings, hash_limiter};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::PasswordHash;
 use keyward_crypto::password::BcryptError;
@@ -40,7 +40,7 @@ impl User {
     }
 
     /// Returns a value that changes with the password, but not when an imported hash is rehashed.
-    pub(super) fn password_mark(&self) -> &str {
+    pub(super) fn password_fingerprint(&self) -> &str {
         self.imported.as_deref().unwrap_or(&self.password)
     }
 
@@ -99,7 +99,7 @@ pub(super) fn put(draft: &mut Draft<'_>, mount: Id, name: &str, user: &User) -> 
 ///
 /// # Errors
 /// It is not a string.
-pub(super) fn given(params: &Params<'_>) -> Result<Option<SecretBytes>, Refusal> {
+pub(super) fn password_param(params: &Params<'_>) -> Result<Option<SecretBytes>, Refusal> {
     let given = params.string("password")?.filter(|text| !text.is_empty());
     Ok(given.map(|text| SecretBytes::new(text.into_owned().into_bytes())))
 }
@@ -108,9 +108,9 @@ pub(super) fn given(params: &Params<'_>) -> Result<Option<SecretBytes>, Refusal>
 ///
 /// # Errors
 /// Both are given, or the value is invalid.
-pub(super) async fn hash_given(context: &Context<'_>) -> Result<Option<PasswordHash>, Refusal> {
+pub(super) async fn hash_from_params(context: &Context<'_>) -> Result<Option<PasswordHash>, Refusal> {
     let hash = context.params.string("password_hash")?.filter(|text| !text.is_empty());
-    match (given(context.params)?, hash) {
+    match (password_param(context.params)?, hash) {
         (None, None) => Ok(None),
         (Some(_), Some(_)) => Err(Refusal::malformed("only one of password or password_hash may be provided")),
         (None, Some(hash)) => {
@@ -122,8 +122,8 @@ pub(super) async fn hash_given(context: &Context<'_>) -> Result<Option<PasswordH
         }
         (Some(password), None) => {
             let app = std::sync::Arc::clone(&context.worker.app);
-            let turn = app.state::<Logins>().turns.take(context.request.source).await?;
-            turns::run(&turn, move || PasswordHash::of(&password, app.barrier.entropy())).await.map(Some)
+            let permit = app.state::<Logins>().hash_limiter.acquire(context.request.source).await?;
+            hash_limiter::run(&permit, move || PasswordHash::of(&password, app.barrier.entropy())).await.map(Some)
         }
     }
 }

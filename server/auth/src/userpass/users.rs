@@ -5,11 +5,11 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
-use keyward_core::pipeline::login::{Holder, one_name, settings};
+use keyward_core::pipeline::login::{Account, canonical_name, settings};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Table;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
 
@@ -18,16 +18,16 @@ use super::user::{self, User};
 const NAME: Field = Field::captured("username");
 const PASSWORD: [Field; 2] = [Field::text("password"), Field::text("password_hash")];
 /// Legacy aliases of the token settings that all auth methods now share.
-const OLD: [Field; 4] =
+const LEGACY_FIELDS: [Field; 4] =
     [Field::texts("policies"), Field::duration("ttl"), Field::duration("max_ttl"), Field::texts("bound_cidrs")];
-const OLD_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "bound_cidrs"];
+const LEGACY_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "bound_cidrs"];
 
 const NO_PASSWORD: Refusal =
     Refusal::Malformed(std::borrow::Cow::Borrowed("must provide either password or password_hash"));
-const ABSENT: Refusal = Refusal::Unnamed(std::borrow::Cow::Borrowed("username does not exist"));
+const ABSENT: Refusal = Refusal::MalformedAs500(std::borrow::Cow::Borrowed("username does not exist"));
 
 pub(super) fn fields() -> Vec<Field> {
-    [&[NAME][..], &PASSWORD[..], &settings::FIELDS[..], &OLD[..]].concat()
+    [&[NAME][..], &PASSWORD[..], &settings::FIELDS[..], &LEGACY_FIELDS[..]].concat()
 }
 
 pub(super) fn exists(worker: &Worker, _: &Session, mount: &Mount, name: &str) -> Result<bool, Refusal> {
@@ -40,39 +40,39 @@ pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refus
 }
 
 /// Looks up a user for queries about what the user may do.
-pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
+pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Account>, Refusal> {
     let alias = name.to_ascii_lowercase();
-    Ok(user::find(worker, mount.id, &alias)?.map(|user| Holder {
+    Ok(user::find(worker, mount.id, &alias)?.map(|user| Account {
         metadata: [("username".to_owned(), alias.clone())].into(),
         alias,
         settings: user.token,
     }))
 }
 
-pub(super) fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&listing::FIELDS)?;
     let names = user::names(context.mount()?.id).list(&*context.keys()?, context.reader(), "")?;
     let names = listing::page(context, names)?;
     if names.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &listing::FIELDS))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": names })), &listing::FIELDS))
 }
 
-pub(super) fn read(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let fields = fields();
     context.params.check(&fields)?;
-    let user = user::find(context.worker, context.mount()?.id, &one_name(context, name)?)?.ok_or(Refusal::Absent)?;
-    Ok(context.with_parameter_warnings(Answer::data(&Value::Object(user.token.shown())), &fields))
+    let user = user::find(context.worker, context.mount()?.id, &canonical_name(context, name)?)?.ok_or(Refusal::Absent)?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&Value::Object(user.token.to_json())), &fields))
 }
 
 /// Creates or updates a user. A new user needs a password; absent fields are left unchanged.
-pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let (fields, mount, name) = (fields(), context.mount()?.id, one_name(context, name)?);
+pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (fields, mount, name) = (fields(), context.mount()?.id, canonical_name(context, name)?);
     context.params.check(&fields)?;
-    let hash = user::hash_given(context).await?;
+    let hash = user::hash_from_params(context).await?;
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
                 let mut user = match (user::get(draft, mount, &name)?, &hash) {
                     (None, None) => return Err(NO_PASSWORD),
@@ -83,18 +83,18 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<Answer, R
                         user
                     }
                 };
-                let warnings = user.token.update(context.params, OLD_NAMES)?;
+                let warnings = user.token.update(context.params, LEGACY_NAMES)?;
                 user::put(draft, mount, &name, &user)?;
                 Ok(warnings)
             },
-            |warnings| Ok(context.with_parameter_warnings(Answer::warned(warnings), &fields)),
+            |warnings| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &fields)),
         )
         .await
 }
 
-pub(super) async fn write_password(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) async fn write_password(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&PASSWORD)?;
-    let hash = user::hash_given(context).await?.ok_or(NO_PASSWORD)?;
+    let hash = user::hash_from_params(context).await?.ok_or(NO_PASSWORD)?;
     change(context, name, |user| {
         user.set_password(&hash);
         Ok(())
@@ -103,7 +103,7 @@ pub(super) async fn write_password(context: &Context<'_>, name: &str) -> Result<
 }
 
 /// Updates only the policies and ignores other parameters.
-pub(super) async fn write_policies(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) async fn write_policies(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&[Field::texts("token_policies"), Field::texts("policies")])?;
     change(context, name, |user| user.token.update_policies(context.params)).await
 }
@@ -112,25 +112,25 @@ async fn change(
     context: &Context<'_>,
     name: &str,
     change: impl Fn(&mut User) -> Result<(), Refusal>,
-) -> Result<Answer, Refusal> {
-    let (mount, name) = (context.mount()?.id, one_name(context, name)?);
+) -> Result<ApiResponse, Refusal> {
+    let (mount, name) = (context.mount()?.id, canonical_name(context, name)?);
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
                 let mut user = user::get(draft, mount, &name)?.ok_or(ABSENT)?;
                 change(&mut user)?;
                 user::put(draft, mount, &name, &user)
             },
-            |()| Ok(Answer::no_content()),
+            |()| Ok(ApiResponse::no_content()),
         )
         .await
 }
 
 /// Deletes a user; a missing one is not an error. Existing tokens remain valid but cannot be renewed.
-pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let (names, name) = (user::names(context.mount()?.id), one_name(context, name)?);
+pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (names, name) = (user::names(context.mount()?.id), canonical_name(context, name)?);
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
                 let key = names.key(draft.keyring(), &name);
                 if draft.exists(Table::Entries, &key)? {
@@ -138,7 +138,7 @@ pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, 
                 }
                 Ok(())
             },
-            |()| Ok(Answer::no_content()),
+            |()| Ok(ApiResponse::no_content()),
         )
         .await
 }

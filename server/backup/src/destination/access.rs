@@ -16,15 +16,15 @@ use keyward_node::files;
 const DEFAULT_REGION: &str = "us-east-1";
 
 pub(super) fn read(settings: &Backup) -> io::Result<Access> {
-    let endpoint = settings.s3_endpoint.clone().or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
-    let region = settings.s3_region.clone().or_else(|| variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+    let endpoint = settings.s3_endpoint.clone().or_else(|| env_var(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+    let region = settings.s3_region.clone().or_else(|| env_var(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
     if endpoint.is_none() && region.is_none() {
         return Err(io::Error::other(
             "no S3 store is configured: set backup.s3_region or AWS_REGION for Amazon S3, \
              backup.s3_endpoint or AWS_ENDPOINT_URL for another store",
         ));
     }
-    let ca_file = settings.s3_ca_file.clone().or_else(|| variable(&["AWS_CA_BUNDLE"]).map(PathBuf::from));
+    let ca_file = settings.s3_ca_file.clone().or_else(|| env_var(&["AWS_CA_BUNDLE"]).map(PathBuf::from));
     Ok(Access {
         endpoint,
         region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
@@ -37,14 +37,14 @@ fn credentials(settings: &Backup) -> io::Result<Credentials> {
     if let Some(file) = &settings.s3_credentials_file {
         return from_file(file);
     }
-    let secret = |name| variable(&[name]).map(Secret::new);
-    match (variable(&["AWS_ACCESS_KEY_ID"]), secret("AWS_SECRET_ACCESS_KEY"), secret("AWS_SESSION_TOKEN")) {
+    let secret = |name| env_var(&[name]).map(Secret::new);
+    match (env_var(&["AWS_ACCESS_KEY_ID"]), secret("AWS_SECRET_ACCESS_KEY"), secret("AWS_SESSION_TOKEN")) {
         (Some(id), Some(key), token) => {
             Ok(Credentials::new(&id, key.expose(), token.as_ref().map(|token| token.expose().as_str())))
         }
         (None, None, _) => {
-            let home = || Some(Path::new(&variable(&["HOME"])?).join(".aws/credentials")).filter(|file| file.exists());
-            let file = variable(&["AWS_SHARED_CREDENTIALS_FILE"]).map(PathBuf::from).or_else(home);
+            let home = || Some(Path::new(&env_var(&["HOME"])?).join(".aws/credentials")).filter(|file| file.exists());
+            let file = env_var(&["AWS_SHARED_CREDENTIALS_FILE"]).map(PathBuf::from).or_else(home);
             from_file(&file.ok_or_else(|| {
                 io::Error::other(
                     "there are no credentials: set backup.s3_credentials_file, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
@@ -56,10 +56,10 @@ fn credentials(settings: &Backup) -> io::Result<Credentials> {
 }
 
 fn from_file(file: &Path) -> io::Result<Credentials> {
-    if let Some(warning) = files::open_to_others(file) {
+    if let Some(warning) = files::permission_warning(file) {
         tracing::warn!("{warning}");
     }
-    let (text, profile) = (Secret::new(text(file)?), variable(&["AWS_PROFILE"]));
+    let (text, profile) = (Secret::new(text(file)?), env_var(&["AWS_PROFILE"]));
     Credentials::parse(text.expose(), profile.as_deref().unwrap_or("default"))
         .map_err(|why| io::Error::other(format!("{}: {why}", file.display())))
 }
@@ -69,6 +69,6 @@ fn text(file: &Path) -> io::Result<String> {
 }
 
 /// Returns the first non-empty value among these environment variables.
-fn variable(names: &[&str]) -> Option<String> {
+fn env_var(names: &[&str]) -> Option<String> {
     names.iter().filter_map(|name| Some(std::env::var(name).ok()?.trim().to_owned())).find(|value| !value.is_empty())
 }

@@ -8,29 +8,29 @@ use hyper::body::Frame;
 use keyward_api::backup::MEDIA_TYPE;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
 use keyward_core::runtime::worker::Worker;
-use keyward_wire::answer::{Answer, BoxError, Form};
+use keyward_wire::response::{ApiResponse, BoxError, ResponseBody};
 use tokio::sync::oneshot;
 
 use crate::create;
-use crate::status::Taken;
+use crate::status::CompletedBackup;
 
 /// The backup download endpoint.
 pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.snapshot.read",
-    at: "storage/raft/snapshot",
-    told: Told::system("backup"),
-    act: Act::Now(download),
+    pattern: "storage/raft/snapshot",
+    audit: AuditSpec::system("backup"),
+    handler: Handler::Sync(download),
     ..Endpoint::READ
 }];
 
 /// Streams a backup. A failure after the first byte aborts the connection and leaves the file without its signature.
-fn download(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn download(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     if context.request.wrap_ttl.is_some() {
         return Err(Refusal::malformed("a backup cannot be wrapped"));
     }
-    let start = (create::stream(&context.worker.app)?, note_when_sent(context.worker));
+    let start = (create::stream(&context.worker.app)?, record_when_sent(context.worker));
     let parts = stream::try_unfold(start, |(mut download, sent)| async move {
         if let Some(part) = download.next().await? {
             return Ok::<_, BoxError>(Some((Frame::data(part), (download, sent))));
@@ -38,16 +38,16 @@ fn download(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
         sent.send(download.summary().map_or(0, |summary| summary.bytes)).ok();
         Ok(None)
     });
-    Ok(Answer::new(200, Form::Stream(MEDIA_TYPE, Box::pin(StreamBody::new(parts)))))
+    Ok(ApiResponse::new(200, ResponseBody::Stream(MEDIA_TYPE, Box::pin(StreamBody::new(parts)))))
 }
 
 /// Records a manual backup once its size is sent on the returned channel. The response does not wait for this.
-fn note_when_sent(worker: &Worker) -> oneshot::Sender<u64> {
+fn record_when_sent(worker: &Worker) -> oneshot::Sender<u64> {
     let (sender, receiver) = oneshot::channel();
     let (time, began, worker) = (worker.app.barrier.now(), Instant::now(), worker.handle());
     drop(tokio::task::spawn_local(async move {
         if let (Ok(bytes), Some(worker)) = (receiver.await, worker) {
-            Taken::new(time, bytes, began.elapsed(), None).note_manual(&worker).await;
+            CompletedBackup::new(time, bytes, began.elapsed(), None).record_manual(&worker).await;
         }
     }));
     sender

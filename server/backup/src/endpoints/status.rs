@@ -3,10 +3,10 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Runs, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, RunsOn, AuditSpec};
 use keyward_model::Timestamp;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use crate::status::{BackupStatus, Rehearsal};
@@ -18,30 +18,30 @@ pub const TEXT_CHARS_MAX: usize = 1024;
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.backups.status",
-        at: "backups/status",
-        runs: Runs::LeaderKnowsMost,
-        told: Told::system("backup status"),
-        act: Act::Now(status),
+        pattern: "backups/status",
+        runs_on: RunsOn::PreferLeader,
+        audit: AuditSpec::system("backup status"),
+        handler: Handler::Sync(status),
         ..Endpoint::READ
     },
     Endpoint {
         name: "sys.backups.rehearsal",
-        at: "backups/rehearsal",
-        told: Told::config("backup rehearsal"),
-        act: Act::Later(|context, _| Box::pin(report(context))),
+        pattern: "backups/rehearsal",
+        audit: AuditSpec::config("backup rehearsal"),
+        handler: Handler::Async(|context, _| Box::pin(report(context))),
         ..Endpoint::WRITE
     },
 ];
 
-fn status(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let app = &context.worker.app;
     let (status, settings, now) = (BackupStatus::load(context.reader())?, &app.config.backup, app.barrier.now());
-    let dated = |time: Timestamp, mut facts: Value| {
-        facts["time"] = json!(time.rounded_to_second().rfc3339());
-        facts["age_s"] = json!((now.seconds() - time.seconds()).max(0));
-        facts
+    let with_time = |time: Timestamp, mut fields: Value| {
+        fields["time"] = json!(time.rounded_to_second().rfc3339());
+        fields["age_s"] = json!((now.seconds() - time.seconds()).max(0));
+        fields
     };
-    let answer = Answer::data(&json!({
+    let response = ApiResponse::data(&json!({
         "now": now.rfc3339(),
         "schedule": status.next(settings, now).map(|next| json!({
             "destination": settings.destination,
@@ -50,18 +50,18 @@ fn status(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
             "keep_daily": settings.keep_daily,
             "next": next.rounded_to_second().rfc3339(),
         })),
-        "last_backup": status.last().map(|last| dated(last.time, json!({
+        "last_backup": status.last().map(|last| with_time(last.time, json!({
             "bytes": last.bytes,
             "seconds": last.seconds,
             "scheduled": last.location.is_some(),
             "location": last.location,
         }))),
-        "failure": status.failing(app).map(|failure| dated(failure.time, json!({
+        "failure": status.failing(app).map(|failure| with_time(failure.time, json!({
             "attempts": failure.attempts,
             "error": failure.error,
         }))),
         "overdue": status.is_overdue(app),
-        "last_rehearsal": status.rehearsal.as_ref().map(|last| dated(last.time, json!({
+        "last_rehearsal": status.rehearsal.as_ref().map(|last| with_time(last.time, json!({
             "ok": last.error.is_none(),
             "location": last.location,
             "entries": last.entries,
@@ -69,10 +69,10 @@ fn status(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
             "error": last.error,
         }))),
     }));
-    Ok(context.with_parameter_warnings(answer, &[]))
+    Ok(context.with_parameter_warnings(response, &[]))
 }
 
-async fn report(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn report(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let params = context.params;
     let text = |name: &str| match params.string(name)? {
         Some(text) if text.chars().count() > TEXT_CHARS_MAX || text.contains(char::is_control) => {
@@ -98,5 +98,5 @@ async fn report(context: &Context<'_>) -> Result<Answer, Refusal> {
     let decide = |draft: &mut Draft<'_>| {
         BackupStatus::change(draft, cluster, |status| status.rehearsal = Some(rehearsal.clone()))
     };
-    context.write_answer(decide, |()| Ok(Answer::no_content())).await
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }

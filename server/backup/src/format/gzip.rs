@@ -12,13 +12,13 @@ const LAST_BLOCK: [u8; 5] = [1, 0, 0, 0xff, 0xff];
 
 /// Writer that frames its input as stored blocks. If dropped without [`StoredGzipWriter::finish`], it leaves a
 /// truncated stream.
-pub(super) struct Stored<W> {
+pub(super) struct StoredGzipWriter<W> {
     out: W,
     crc: Crc,
     bytes: u64,
 }
 
-impl<W: Write> Stored<W> {
+impl<W: Write> StoredGzipWriter<W> {
     pub(super) fn new(out: W) -> io::Result<Self> {
         let mut stored = Self { out, crc: Crc::new(), bytes: 0 };
         stored.put(&[&HEADER])?;
@@ -41,7 +41,7 @@ impl<W: Write> Stored<W> {
     }
 }
 
-impl<W: Write> Write for Stored<W> {
+impl<W: Write> Write for StoredGzipWriter<W> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         let length = u16::try_from(data.len()).unwrap_or(u16::MAX);
         let block = &data[..usize::from(length)];

@@ -87,11 +87,11 @@ impl Manifest {
 
     /// The error for keys that do not open this backup.
     pub fn wrong_key(&self) -> BackupError {
-        BackupError::WrongKey(self.opened_by())
+        BackupError::WrongKey(self.required_keys())
     }
 
     /// Describes the keys that open the backup, e.g. `a key file or 3 of 5 recovery shares`.
-    pub fn opened_by(&self) -> String {
+    pub fn required_keys(&self) -> String {
         let mut ways = Vec::new();
         for SealRecord { kind, shares, threshold, recovery, .. } in &self.seals {
             let way = match kind.as_str() {

@@ -78,16 +78,16 @@ fn decompressed<T>(
     let mut magic = Vec::new();
     let done =
         source.by_ref().take(2).read_to_end(&mut magic).map_err(BackupError::from).and_then(|_| match magic[..] {
-            [] => Err(BackupError::Foreign("the file is empty")),
+            [] => Err(BackupError::NotABackup("the file is empty")),
             [0x1f] | [0x1f, 0x8b] => {
                 work(&mut MultiGzDecoder::new(BufReader::with_capacity(BUFFER_BYTES, magic.chain(&mut source))))
             }
-            _ => Err(BackupError::Foreign("it does not begin as a gzip file")),
+            _ => Err(BackupError::NotABackup("it does not begin as a gzip file")),
         });
     match (done, source.failure) {
         (_, Some(failure)) => Err(failure.into()),
         (Err(BackupError::Io(error)), _) if error.kind() == ErrorKind::UnexpectedEof => {
-            Err(BackupError::Cut(source.bytes))
+            Err(BackupError::Truncated(source.bytes))
         }
         // The libraries' messages quote bytes of the file.
         (Err(BackupError::Io(_)), _) => Err(damaged("its gzip or tar framing is invalid")),
@@ -153,12 +153,12 @@ impl<'a, R: Read> Members<'a, R> {
 
     fn manifest(&mut self) -> Result<Manifest, BackupError> {
         if self.next(SMALL_BYTES_MAX)? != MANIFEST {
-            return Err(BackupError::Foreign("its first member is not meta.json"));
+            return Err(BackupError::NotABackup("its first member is not meta.json"));
         }
         let unreadable = |_| damaged("meta.json cannot be read");
         let document: serde_json::Value = serde_json::from_slice(&self.content).map_err(unreadable)?;
         if document.get("ConfigurationIndex").is_some() {
-            return Err(BackupError::Foreign("it is a snapshot of Vault or OpenBao"));
+            return Err(BackupError::NotABackup("it is a snapshot of Vault or OpenBao"));
         }
         let versions = Versions::deserialize(&document).map_err(unreadable)?;
         if versions.keyward_backup > LAYOUT || versions.format > build::FORMAT {

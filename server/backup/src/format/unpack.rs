@@ -52,17 +52,17 @@ impl Unpacked {
         admit: impl FnOnce(&Manifest) -> Result<(), E>,
     ) -> Result<Self, E> {
         let options = Options { writer_cache_kib: CACHE_KIB, reader_cache_kib: CACHE_KIB, ..Options::default() };
-        files::make_folder(folder).map_err(BackupError::from)?;
+        files::create_private_dir(folder).map_err(BackupError::from)?;
         let mut loader = Loader::create(folder, &options).map_err(BackupError::from)?;
         let (summary, signed) = read(source, admit, |item| match item {
-            Item::Row(table, row) => loader.row(table, &row).map_err(refused),
-            Item::Version(id, blob) => loader.version(id, &blob).map_err(refused),
+            Item::Row(table, row) => loader.row(table, &row).map_err(load_error),
+            Item::Version(id, blob) => loader.version(id, &blob).map_err(load_error),
         })?;
         let Manifest { sum, signature, last_version, newest, .. } = &summary.manifest;
         let (sum, signature) = (StateSum::from_bytes(from_hex(sum)?), from_hex(signature)?);
         loader
             .finish(&Meta { applied: None, sum, signature, last_version: *last_version }, *newest)
-            .map_err(refused)?;
+            .map_err(load_error)?;
         Ok(Self { summary, store: Store::open(folder, &options).map_err(BackupError::from)?, signed })
     }
 
@@ -106,7 +106,7 @@ fn from_hex(text: &str) -> Result<[u8; 32], BackupError> {
 }
 
 /// Reports schema violations as a damaged backup.
-fn refused(error: StoreError) -> BackupError {
+fn load_error(error: StoreError) -> BackupError {
     match error {
         StoreError::Corrupt { .. } | StoreError::Unexpected { .. } => damaged("it has a row that violates the schema"),
         other => other.into(),

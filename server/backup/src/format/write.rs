@@ -9,7 +9,7 @@ use keyward_storage::Reader;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
-use super::gzip::Stored;
+use super::gzip::StoredGzipWriter;
 use super::manifest::Tally;
 use super::{BackupError, Item, LAYOUT, MANIFEST, Manifest, SIGNATURE, SUMS, Summary, TOTALS, part_name, sum_line};
 use keyward_node::build;
@@ -45,7 +45,7 @@ pub fn write(
         newest: reader.newest()?,
     };
     let mut archive = Archive {
-        tar: tar::Builder::new(Stored::new(out)?),
+        tar: tar::Builder::new(StoredGzipWriter::new(out)?),
         now,
         sums: String::new(),
         part: Vec::new(),
@@ -55,7 +55,7 @@ pub fn write(
     archive.document(MANIFEST, &manifest)?;
     reader.each_row(|table, row| archive.item(&Item::Row(table, row)))?;
     if archive.tally.sum != meta.sum || !keyring.verify_sum(meta.sum, &meta.signature) {
-        return Err(BackupError::Unsound);
+        return Err(BackupError::StateCorrupt);
     }
     reader.each_version(|id, blob| archive.item(&Item::Version(id, blob)))?;
     archive.end_part()?;
@@ -69,7 +69,7 @@ pub fn write(
 }
 
 struct Archive<W: Write> {
-    tar: tar::Builder<Stored<W>>,
+    tar: tar::Builder<StoredGzipWriter<W>>,
     now: Timestamp,
     sums: String,
     part: Vec<u8>,

@@ -11,14 +11,14 @@ use keyward_crypto::RootKey;
 use keyward_model::Table;
 use keyward_secrets::engines::{kv1, kv2};
 use keyward_secrets::store::{BackupMount, RestoreReport, SecretStore, canonical_folder};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::staging::Staging;
 use crate::format::{BackupError, Manifest, Unpacked};
 
 /// `sys/restore/secrets`.
-pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     super::check_request(context, &["path", "dry_run"])?;
     let path =
         context.params.string("path")?.ok_or_else(|| Refusal::malformed("`path` must name a secret or a folder"))?;
@@ -27,8 +27,8 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
     // A caller with no access to a mount must not learn whether it exists, here or in the backup.
     let first_segment = path.trim_matches('/').split('/').next().unwrap_or_default();
     let mount_path = destination.as_ref().map_or_else(|_| format!("{first_segment}/"), |(mount, _)| mount.path.clone());
-    let may_know = context.rights()?.reach(&mount_path);
-    if may_know && let Err(refusal) = destination {
+    let can_see_mount = context.rights()?.has_access_under(&mount_path);
+    if can_see_mount && let Err(refusal) = destination {
         return Err(refusal);
     }
     let given = super::keys(context)?;
@@ -37,15 +37,15 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
             return Err(Refusal::malformed(format!(
                 "the backup is from another cluster; nothing was changed\n\
                  to restore secrets from it anyway, give {} of that cluster with -key-file",
-                manifest.opened_by()
+                manifest.required_keys()
             )));
         }
         Ok((!given.is_empty()).then(|| manifest.root_key(&given)).transpose()?)
     };
     let open = |app: &App, unpacked: Unpacked, root: Option<RootKey>| {
         // A cluster's root key does not change when its seals do.
-        let present = app.barrier.keyring()?;
-        Ok((unpacked.open(root.as_ref().unwrap_or(&present.root))?, unpacked))
+        let current = app.barrier.keyring()?;
+        Ok((unpacked.open(root.as_ref().unwrap_or(&current.root))?, unpacked))
     };
     let staging = Staging::take(&context.worker.app).await?;
     let (keys, unpacked) = staging.receive(context, admit, open).await?;
@@ -56,32 +56,32 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
     let mounts = MountTable::load(keyring, reader, &context.worker.app)
         .map_err(|_| Refusal::malformed("a row of the backup does not decrypt; use another backup"))?;
     let is_root = context.session()?.token.is_root();
-    let nothing = || {
-        absent(if is_root {
+    let no_secrets = || {
+        not_in_backup(if is_root {
             "no secret at or below this path"
         } else {
             "no secret at or below this path that the token may read"
         })
     };
     let found = destination.and_then(|(mount, top)| Ok((in_backup(&mounts, &mount)?.id, mount, top)));
-    let (id, mount, top) = found.map_err(|refusal| if may_know { refusal } else { nothing() })?;
+    let (id, mount, top) = found.map_err(|refusal| if can_see_mount { refusal } else { no_secrets() })?;
 
-    context.record_first().await?;
+    context.audit_before_effect().await?;
     let backup = BackupMount { reader, keyring, created, id };
     let RestoreReport { counts, secrets } =
         SecretStore::restore(context.authorizer()?, &backup, &mount, (&top, path.ends_with('/')), dry_run).await?;
     if counts.is_empty() {
-        return Err(nothing());
+        return Err(no_secrets());
     }
-    let mut answer =
-        Answer::data(&json!({ "as_of": created.rfc3339(), "dry_run": dry_run, "counts": counts, "secrets": secrets }));
+    let mut response =
+        ApiResponse::data(&json!({ "as_of": created.rfc3339(), "dry_run": dry_run, "counts": counts, "secrets": secrets }));
     if !is_root {
-        answer.warn("secrets to which this token has no right are neither restored nor counted".into());
+        response.warn("secrets to which this token has no right are neither restored nor counted".into());
     }
-    Ok(answer)
+    Ok(response)
 }
 
-fn absent(what: &str) -> Refusal {
+fn not_in_backup(what: &str) -> Refusal {
     Refusal::AbsentBecause(format!("the backup has {what}; nothing was changed").into())
 }
 
@@ -89,8 +89,8 @@ fn absent(what: &str) -> Refusal {
 fn in_backup<'m>(mounts: &'m MountTable, mount: &Mount) -> Result<&'m Mount, Refusal> {
     let earlier = mounts.iter().find(|earlier| earlier.id == mount.id).or_else(|| mounts.get(&mount.path));
     let earlier =
-        earlier.filter(|earlier| table_of(earlier).is_some()).ok_or_else(|| absent("no KV mount at this path"))?;
-    if table_of(earlier) == table_of(mount) { Ok(earlier) } else { Err(absent("another version of KV at this mount")) }
+        earlier.filter(|earlier| table_of(earlier).is_some()).ok_or_else(|| not_in_backup("no KV mount at this path"))?;
+    if table_of(earlier) == table_of(mount) { Ok(earlier) } else { Err(not_in_backup("another version of KV at this mount")) }
 }
 
 /// Resolves `path` to its mount and the relative path, without a trailing slash.

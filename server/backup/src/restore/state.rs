@@ -19,7 +19,7 @@ use keyward_peers::recovery::{Recovery, Restore};
 use keyward_peers::rows;
 use keyward_state::error::storage;
 use keyward_state::seal::{self, KEY_FILE, OpenedKeys, Seals};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::staging::Staging;
@@ -29,7 +29,7 @@ use crate::format::{Manifest, Summary, Unpacked};
 const INDEX_GAP: u64 = 1_000_000;
 /// Timeout and poll interval for waiting until the node serves requests.
 const FINISH_MAX: Duration = Duration::from_secs(600);
-const FINISH_LOOK: Duration = Duration::from_millis(20);
+const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The kind of node that a restore may overwrite.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub enum Target {
 }
 
 /// Keys obtained by opening one of the backup's seals.
-struct Opener {
+struct BackupKeys {
     root: RootKey,
     /// The key that opened the seal, if it came from a node's key file.
     key_file: Option<Secret<[u8; 32]>>,
@@ -60,26 +60,26 @@ struct Prepared {
 
 /// `sys/restore/check`: reports whether this node would accept a backup with this manifest, and whether its key file
 /// opens it.
-pub(super) async fn check(context: &Context<'_>) -> Result<Answer, Refusal> {
-    demand_target(context.worker, Target::Uninitialised)?;
+pub(super) async fn check(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    check_target(context.worker, Target::Uninitialised)?;
     let manifest: Manifest = serde_json::from_slice(&context.request.body)
         .map_err(|_| Refusal::malformed("the body must be the meta.json of a backup"))?;
     let app = Arc::clone(&context.worker.app);
-    let opener = tokio::task::spawn_blocking(move || opener(&app, &manifest, &[])).await;
-    let opener = opener.map_err(|error| Refusal::internal(error.to_string()))??;
-    Ok(Answer::bare(200, &json!({ "key_file_opens": opener.is_some() })))
+    let open_seal = tokio::task::spawn_blocking(move || opener(&app, &manifest, &[])).await;
+    let open_seal = open_seal.map_err(|error| Refusal::internal(error.to_string()))??;
+    Ok(ApiResponse::bare(200, &json!({ "key_file_opens": open_seal.is_some() })))
 }
 
 /// Restores the backup in the request's body.
-pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Answer, Refusal> {
+pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<ApiResponse, Refusal> {
     let (worker, app) = (context.worker, &context.worker.app);
-    demand_target(worker, target)?;
+    check_target(worker, target)?;
     super::check_request(context, &["revoke_tokens", "unseal_later"])?;
     let revoke_tokens = context.params.bool("revoke_tokens")?.unwrap_or(false);
     // Vault's clients send no keys with a forced restore, and unseal afterwards.
     let unseal_later = target == Target::AnyKeys || context.params.bool("unseal_later")?.unwrap_or(false);
     let given = super::keys(context)?;
-    let brings_keys = !given.is_empty();
+    let has_keys = !given.is_empty();
     let admit = move |app: &App, manifest: &Manifest| {
         if target != Target::Uninitialised && app.barrier.keyring()?.domain() == manifest.domain {
             return Ok(None);
@@ -89,7 +89,7 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Ans
         }
         match opener(app, manifest, &given)? {
             None if !unseal_later => Err(manifest.wrong_key().into()),
-            opener => Ok(opener),
+            open_seal => Ok(open_seal),
         }
     };
     let staging = Staging::take(app).await?;
@@ -98,27 +98,27 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Ans
     let restore = Restore { backup: summary.manifest.created, revoke_tokens, sealed: keys.is_none() };
     let cluster = install(context, target, &staging, &summary.manifest, restore, keys).await?;
     if !restore.sealed {
-        until_finished(app).await?;
+        wait_until_finished(app).await?;
     }
     if target != Target::Uninitialised {
-        return Ok(Answer::no_content());
+        return Ok(ApiResponse::no_content());
     }
     let mut body = json!({ "cluster_id": cluster.to_uuid(), "sealed": restore.sealed, "paused": true });
     if other_key_file {
         body["new_key_file"] = json!(app.config.key_file().to_string_lossy());
     }
     // Keys that open a seal would also generate a root token.
-    if revoke_tokens && brings_keys {
-        let root_token = token::fresh(app.barrier.entropy());
-        context.note(|facts| facts.object = Some("root token"));
-        context.write_piece(|draft| token::put_root_token(draft, &root_token, false)).await?;
+    if revoke_tokens && has_keys {
+        let root_token = token::generate(app.barrier.entropy());
+        context.update_audit(|audit| audit.object = Some("root token"));
+        context.write_step(|draft| token::put_root_token(draft, &root_token, false)).await?;
         body["root_token"] = json!(root_token.expose());
     }
-    Ok(Answer::bare(200, &body))
+    Ok(ApiResponse::bare(200, &body))
 }
 
 /// Checks that this node may be restored into.
-pub fn demand_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
+pub fn check_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
     if target == Target::Uninitialised && seal::installation(worker.reader())?.is_some() {
         return Err(Refusal::malformed(
             "this node is already initialized; nothing was changed\n\
@@ -129,15 +129,15 @@ pub fn demand_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
     // `is_alone` is unsuitable: it is false while a single node changes its address. An admitted node has a row before
     // it becomes a member.
     let (node, own) = (worker.app.barrier.node(), worker.app.cluster.number());
-    let others_are_let_in = rows::nodes(worker.reader())?.iter().any(|(number, _)| *number != own);
-    if others_are_let_in || !node.members().iter().map(|member| member.node).eq([own]) {
+    let has_other_nodes = rows::nodes(worker.reader())?.iter().any(|(number, _)| *number != own);
+    if has_other_nodes || !node.members().iter().map(|member| member.node).eq([own]) {
         return Err(Refusal::malformed(
             "this node is one of several, and a whole backup is restored into a single node; nothing was changed\n\
              start a node with an empty data folder, run `keyward operator restore` there, and let new nodes join it; \
              or bring back single secrets with `keyward operator restore -path=PATH`",
         ));
     }
-    if !node.leadership().borrow().leads {
+    if !node.leadership().borrow().is_leader {
         return Err(Refusal::Unavailable("this node is not the leader yet; nothing was changed".into()));
     }
     Ok(())
@@ -147,13 +147,13 @@ fn needs_force(manifest: &Manifest) -> Refusal {
     Refusal::malformed(format!(
         "the backup is from another cluster; nothing was changed\n\
          to replace this node's data and seal by it, restore with -force (snapshot-force); the node then needs {} of that backup",
-        manifest.opened_by()
+        manifest.required_keys()
     ))
 }
 
 /// Opens one of the backup's seals with the `given` keys, which must match. Without any, tries this node's key file.
-fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Option<Opener>, Refusal> {
-    let by_key_files = manifest.seals.iter().any(seal::restore::is_of_a_node);
+fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Option<BackupKeys>, Refusal> {
+    let by_key_files = manifest.seals.iter().any(seal::restore::is_key_file);
     let configured = app.config.seal.kind.name();
     if by_key_files && !manifest.seals.iter().any(|record| record.name().as_str() == configured) {
         return Err(Refusal::malformed(
@@ -162,8 +162,8 @@ fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Optio
     }
     let open = |records: &[_], keys: &[SecretBytes]| {
         let (root, record) = seal::restore::root_key(records, manifest.domain, keys)?;
-        let key = keys.first().filter(|_| seal::restore::is_of_a_node(record));
-        Some(Opener { root, key_file: key.and_then(|key| key.expose().as_slice().try_into().ok()).map(Secret::new) })
+        let key = keys.first().filter(|_| seal::restore::is_key_file(record));
+        Some(BackupKeys { root, key_file: key.and_then(|key| key.expose().as_slice().try_into().ok()).map(Secret::new) })
     };
     let own = if by_key_files { key_file::read(&app.config.key_file()).map_err(unusable)? } else { None };
     if !given.is_empty() {
@@ -174,24 +174,24 @@ fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Optio
 }
 
 /// Verifies the signatures if a key is available, and writes the seals this node will start with into the database.
-fn prepare(app: &App, unpacked: Unpacked, opener: Option<Opener>) -> Result<Prepared, Refusal> {
+fn prepare(app: &App, unpacked: Unpacked, open_seal: Option<BackupKeys>) -> Result<Prepared, Refusal> {
     let (manifest, entropy) = (&unpacked.summary.manifest, app.barrier.entropy());
-    let present = app.barrier.keyring().ok().filter(|keys| keys.domain() == manifest.domain);
-    if let Some(present) = present {
+    let current = app.barrier.keyring().ok().filter(|keys| keys.domain() == manifest.domain);
+    if let Some(current) = current {
         // Keep the current seals: the backup's may have been replaced deliberately, and their keys discarded.
-        let (keys, seals) = (unpacked.open(&present.root)?, Seals::load(&app.store.reader().map_err(storage)?)?);
+        let (keys, seals) = (unpacked.open(&current.root)?, Seals::load(&app.store.reader().map_err(storage)?)?);
         if seals.has_rollout() {
             return Err(Refusal::malformed(
                 "a change of the key file is unfinished; nothing was changed\n\
                  finish it first: `keyward operator seals list` and the server's log say what it waits for",
             ));
         }
-        seal::restore::keep(&unpacked.store, &keys.keyring, &seals)?;
+        seal::restore::carry_over(&unpacked.store, &keys.keyring, &seals)?;
         return Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file: false });
     }
-    let by_key_files = manifest.seals.iter().any(seal::restore::is_of_a_node);
-    let Some(Opener { root, key_file: given }) = opener else {
-        if manifest.seals.iter().all(seal::restore::is_of_a_node) {
+    let by_key_files = manifest.seals.iter().any(seal::restore::is_key_file);
+    let Some(BackupKeys { root, key_file: given }) = open_seal else {
+        if manifest.seals.iter().all(seal::restore::is_key_file) {
             return Err(Refusal::malformed(
                 "only a key file of the cluster that made it opens this backup, and this node has another; nothing was changed\n\
                  start a node with an empty data folder and run `keyward operator restore -key-file=KEY` there",
@@ -209,7 +209,7 @@ fn prepare(app: &App, unpacked: Unpacked, opener: Option<Opener>) -> Result<Prep
         // The operator's saved key must also open later backups.
         let files = [own].into_iter().chain(given.filter(|_| other_key_file));
         let seals =
-            seal::restore::adopted(&manifest.seals, (&root, manifest.domain), app.cluster.node(), files, entropy)?;
+            seal::restore::with_key_files(&manifest.seals, (&root, manifest.domain), app.cluster.node(), files, entropy)?;
         seal::restore::replace(&unpacked.store, &keys.keyring, &seals)?;
     }
     Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file })
@@ -229,12 +229,12 @@ async fn install(
         founding::claim(app).await?;
     }
     // Excludes a concurrent init, unseal, rotation or first join token.
-    let _turns = (app.rotating.lock().await, app.cluster.changing.lock().await);
-    demand_target(context.worker, target)?;
+    let _guards = (app.rotating.lock().await, app.cluster.changing.lock().await);
+    check_target(context.worker, target)?;
     if (target != Target::Uninitialised && app.barrier.is_sealed()) || (target == Target::SameKeys && keys.is_none()) {
         return Err(Refusal::Sealed);
     }
-    context.record_first().await?;
+    context.audit_before_effect().await?;
     let status = app.barrier.node().status();
     let index = status.last_log_index.unwrap_or(0).max(manifest.index.min(u64::MAX >> 2)) + INDEX_GAP;
     let cluster = Id::random(app.barrier.entropy());
@@ -254,7 +254,7 @@ async fn install(
     Ok(cluster)
 }
 
-async fn until_finished(app: &App) -> Result<(), Refusal> {
+async fn wait_until_finished(app: &App) -> Result<(), Refusal> {
     let began = Instant::now();
     app.cluster.nudge();
     while app.cluster.is_recovering() {
@@ -263,7 +263,7 @@ async fn until_finished(app: &App) -> Result<(), Refusal> {
                 "the backup is installed, but the node does not serve yet; see its log".into(),
             ));
         }
-        tokio::time::sleep(FINISH_LOOK).await;
+        tokio::time::sleep(FINISH_POLL_INTERVAL).await;
     }
     Ok(())
 }

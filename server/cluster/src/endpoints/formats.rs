@@ -7,17 +7,17 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_node::build;
 use keyward_peers::rows;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 /// Returns the format in use and the newest format that every member supports.
 ///
 /// # Errors
 /// The node is sealed, or a row cannot be read.
-pub(super) fn told(worker: &Worker) -> Result<Value, Refusal> {
+pub(super) fn status(worker: &Worker) -> Result<Value, Refusal> {
     let rows = rows::nodes(worker.reader())?;
     let others = rows.iter().filter(|(number, _)| *number != worker.app.cluster.number());
-    let known = others.map(|(_, row)| row.knows()).fold(build::FORMAT, u32::min);
+    let known = others.map(|(_, row)| row.supported_format()).fold(build::FORMAT, u32::min);
     Ok(json!({ "in_use": worker.tables()?.format, "known_by_all": known }))
 }
 
@@ -25,6 +25,6 @@ pub(super) fn told(worker: &Worker) -> Result<Value, Refusal> {
 ///
 /// # Errors
 /// [`formats::demand`].
-pub(super) async fn upgrade(context: &Context<'_>) -> Result<Answer, Refusal> {
-    context.write_answer(|draft| formats::demand(draft, build::FORMAT), |()| Ok(Answer::no_content())).await
+pub(super) async fn upgrade(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.write_with_response(|draft| formats::require(draft, build::FORMAT), |()| Ok(ApiResponse::no_content())).await
 }

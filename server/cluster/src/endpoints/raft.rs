@@ -2,44 +2,44 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Runs, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, RunsOn, AuditSpec};
 use keyward_node::build;
 use keyward_peers::rows;
 use keyward_raft::{Candidacy, Member, Role};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::duration;
 use serde_json::{Map, Value, json};
 
-use super::{MEMBER, can_be_lost, hex_number, number, remove};
-use crate::members::{LAG_MAX, SILENT_MS, keeps_up};
+use super::{MEMBER, failure_tolerance, hex_number, number, remove};
+use crate::members::{LAG_MAX, CONTACT_TIMEOUT_MS, keeps_up};
 
 /// The `sys/storage/raft` endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.raft.configuration", at: "storage/raft/configuration", act: Act::Now(configuration), ..READ },
+    Endpoint { name: "sys.raft.configuration", pattern: "storage/raft/configuration", handler: Handler::Sync(configuration), ..READ },
     Endpoint {
         name: "sys.raft.autopilot.state",
-        at: "storage/raft/autopilot/state",
-        act: Act::Later(|context, _| Box::pin(state(context))),
+        pattern: "storage/raft/autopilot/state",
+        handler: Handler::Async(|context, _| Box::pin(state(context))),
         ..READ
     },
     Endpoint {
         name: "sys.raft.autopilot.configuration",
-        at: "storage/raft/autopilot/configuration",
-        act: Act::Now(thresholds),
+        pattern: "storage/raft/autopilot/configuration",
+        handler: Handler::Sync(thresholds),
         ..READ
     },
     Endpoint {
         name: "sys.raft.remove-peer",
-        at: "storage/raft/remove-peer",
-        act: Act::Later(|context, _| Box::pin(remove_peer(context))),
+        pattern: "storage/raft/remove-peer",
+        handler: Handler::Async(|context, _| Box::pin(remove_peer(context))),
         ..MEMBER
     },
 ];
 
-const READ: Endpoint = Endpoint { runs: Runs::LeaderKnowsMost, told: Told::system("cluster member"), ..Endpoint::READ };
+const READ: Endpoint = Endpoint { runs_on: RunsOn::PreferLeader, audit: AuditSpec::system("cluster member"), ..Endpoint::READ };
 
 /// Returns the members by name, or by Raft id where the name is missing or not unique.
-fn named(context: &Context<'_>) -> Result<Vec<(String, Member)>, Refusal> {
+fn members_by_name(context: &Context<'_>) -> Result<Vec<(String, Member)>, Refusal> {
     let (app, rows) = (&context.worker.app, rows::nodes(context.reader())?);
     let name = |node: u64| match rows.iter().find(|(number, _)| *number == node) {
         Some((_, row)) if rows.iter().filter(|(_, other)| other.name == row.name).count() == 1 => row.name.clone(),
@@ -52,9 +52,9 @@ fn named(context: &Context<'_>) -> Result<Vec<(String, Member)>, Refusal> {
     Ok(members)
 }
 
-fn configuration(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn configuration(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let leader = context.worker.app.barrier.node().leadership().borrow().leader;
-    let servers = named(context)?.into_iter().map(|(name, member)| {
+    let servers = members_by_name(context)?.into_iter().map(|(name, member)| {
         json!({
             "node_id": name,
             "address": member.address,
@@ -63,19 +63,19 @@ fn configuration(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
             "voter": member.role == Role::Voter,
         })
     });
-    Ok(Answer::data(&json!({ "config": { "servers": servers.collect::<Value>(), "index": 0 } })))
+    Ok(ApiResponse::data(&json!({ "config": { "servers": servers.collect::<Value>(), "index": 0 } })))
 }
 
 /// A member is healthy if it keeps up and could lead: a sealed one is not.
-async fn state(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn state(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let node = context.worker.app.barrier.node();
-    let said = node.candidacies().await;
+    let candidacies = node.candidacies().await;
     let (leadership, committed) = (*node.leadership().borrow(), node.status().committed.unwrap_or(0));
     let (mut servers, mut voters, mut leader) = (Map::new(), Vec::new(), String::new());
-    for (name, member) in named(context)? {
+    for (name, member) in members_by_name(context)? {
         let (leads, votes) = (leadership.leader == Some(member.node), member.role == Role::Voter);
         let role = if votes { "voter" } else { "non-voter" };
-        let is_fit = !votes || said.get(&member.node) == Some(&Candidacy::Willing);
+        let is_eligible = !votes || candidacies.get(&member.node) == Some(&Candidacy::Willing);
         let server = json!({
             "id": name,
             "name": name,
@@ -84,7 +84,7 @@ async fn state(context: &Context<'_>) -> Result<Answer, Refusal> {
             "last_contact": milliseconds(member.heard_ms.filter(|_| !leads).unwrap_or(0)),
             "last_term": leadership.term,
             "last_index": if leads { committed } else { member.matched.unwrap_or(0) },
-            "healthy": is_fit && (leads || keeps_up(&member, committed)),
+            "healthy": is_eligible && (leads || keeps_up(&member, committed)),
             "status": if leads { "leader" } else { role },
             "version": build::API_VERSION,
             "node_type": "voter",
@@ -95,9 +95,9 @@ async fn state(context: &Context<'_>) -> Result<Answer, Refusal> {
         voters.extend(votes.then(|| name.clone()));
         servers.insert(name, server);
     }
-    Ok(Answer::data(&json!({
+    Ok(ApiResponse::data(&json!({
         "healthy": servers.values().all(|server| server["healthy"] == true),
-        "failure_tolerance": leadership.leader.map_or(0, |_| can_be_lost(&node.members(), &said)),
+        "failure_tolerance": leadership.leader.map_or(0, |_| failure_tolerance(&node.members(), &candidacies)),
         "servers": servers,
         "leader": leader,
         "voters": voters,
@@ -105,11 +105,11 @@ async fn state(context: &Context<'_>) -> Result<Answer, Refusal> {
 }
 
 /// Reports the thresholds for promoting a learner. Unreachable members are never removed automatically.
-fn thresholds(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
-    Ok(Answer::data(&json!({
+fn thresholds(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    Ok(ApiResponse::data(&json!({
         "cleanup_dead_servers": false,
         "dead_server_last_contact_threshold": "0s",
-        "last_contact_threshold": milliseconds(SILENT_MS),
+        "last_contact_threshold": milliseconds(CONTACT_TIMEOUT_MS),
         "max_trailing_logs": LAG_MAX,
         "min_quorum": 0,
         "server_stabilization_time": format!("{}s", context.worker.app.config.cluster.settle_s),
@@ -117,7 +117,7 @@ fn thresholds(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
 }
 
 /// Needs `sudo`, as the same change below `sys/cluster` does.
-async fn remove_peer(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn remove_peer(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if !context.permit.sudo() {
         return Err(Refusal::Denied);
     }

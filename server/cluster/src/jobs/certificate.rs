@@ -2,19 +2,19 @@
 
 use std::rc::Rc;
 
-use keyward_core::runtime::job::{EVERY, On, Stop, repeat};
+use keyward_core::runtime::job::{JOB_INTERVAL, RunsOn, Stop, repeat};
 use keyward_core::runtime::worker::Worker;
 
 /// Interval between checks, in seconds.
-const LOOK_EVERY_S: i64 = 86_400;
+const CHECK_INTERVAL_S: i64 = 86_400;
 
 /// Runs on every node.
 pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
-    let mut seen_s = worker.app.barrier.now().seconds(); // checked at startup
-    repeat(worker, stop, "certificate", (On::EveryNode, EVERY), async |worker| {
+    let mut checked_s = worker.app.barrier.now().seconds(); // checked at startup
+    repeat(worker, stop, "certificate", (RunsOn::EveryNode, JOB_INTERVAL), async |worker| {
         let now_s = worker.app.barrier.now().seconds();
-        let Some(tls) = worker.app.tls.as_ref().filter(|_| is_time(seen_s, now_s)) else { return Ok(()) };
-        seen_s = now_s;
+        let Some(tls) = worker.app.tls.as_ref().filter(|_| is_due(checked_s, now_s)) else { return Ok(()) };
+        checked_s = now_s;
         match tls.renew_if_due(now_s) {
             Ok(true) => tracing::info!("the certificate was renewed"),
             Ok(false) => {}
@@ -26,8 +26,8 @@ pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
 }
 
 /// Whether a check is due. Also true if the clock went back: a certificate issued while it was ahead is not valid yet.
-fn is_time(seen_s: i64, now_s: i64) -> bool {
-    !(0..LOOK_EVERY_S).contains(&(now_s - seen_s))
+fn is_due(checked_s: i64, now_s: i64) -> bool {
+    !(0..CHECK_INTERVAL_S).contains(&(now_s - checked_s))
 }
 
 #[cfg(test)]
@@ -36,6 +36,6 @@ mod tests {
 
     #[test]
     fn the_certificate_is_checked_daily_and_when_the_clock_goes_back() {
-        assert_eq!([-1, 0, 86_399, 86_400].map(|passed_s| is_time(7, 7 + passed_s)), [true, false, false, true]);
+        assert_eq!([-1, 0, 86_399, 86_400].map(|passed_s| is_due(7, 7 + passed_s)), [true, false, false, true]);
     }
 }

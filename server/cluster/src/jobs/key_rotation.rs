@@ -2,9 +2,9 @@
 
 use std::cell::RefCell;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::runtime::keyring::{Rotated, Settings};
+use keyward_core::runtime::keyring::{RotatedKeyring, Settings};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
 
@@ -16,17 +16,17 @@ pub async fn turn(worker: &Worker) -> Result<bool, Refusal> {
     let app = &worker.app;
     let is_due = || {
         let settings = Settings::load(worker.reader())?;
-        Ok::<_, Refusal>(settings.are_due(&*app.barrier.keyring()?, app.barrier.judged_at()))
+        Ok::<_, Refusal>(settings.is_rotation_due(&*app.barrier.keyring()?, app.barrier.effective_now()))
     };
     if !is_due()? {
         return Ok(false);
     }
-    let _turn = app.rotating.lock().await;
+    let _guard = app.rotating.lock().await;
     if !is_due()? {
         return Ok(false); // rotated while waiting for the lock
     }
-    let rotated = Rotated::of(app)?;
-    let mut facts = Facts::of_server(&app.barrier);
+    let rotated = RotatedKeyring::of(app)?;
+    let mut facts = AuditContext::for_server(&app.barrier);
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some("keyring rotation");
     worker.write(&RefCell::new(facts), |draft| rotated.put(app, draft)).await?;

@@ -19,7 +19,7 @@ pub(super) async fn begin(context: &Context<'_>, seals: &Seals, recovery: bool) 
     let barrier = &context.worker.app.barrier;
     let term = barrier.node().settled_term();
     let (set, remove) = if recovery { (Some(SealName::Recovery), None) } else { target(context, seals)? };
-    let with = seal_keys::named(context, "with")?.or_else(|| authority(seals, set, remove)).ok_or(Refusal::Sealed)?;
+    let with = seal_keys::seal_param(context, "with")?.or_else(|| authority(seals, set, remove)).ok_or(Refusal::Sealed)?;
     let shape = shape(context, set)?;
     // Shares that replace another kind of seal are always verified: no previous shares could stand in for them.
     let verified = shape.is_some() && (remove.is_some() || context.params.bool("require_verification")? == Some(true));
@@ -29,10 +29,10 @@ pub(super) async fn begin(context: &Context<'_>, seals: &Seals, recovery: bool) 
     let record = if set == Some(SealName::Passphrase) { Some(passphrase(context).await?) } else { None };
     // Older releases can read new shares or a new passphrase for an existing seal, but no other change.
     if remove.is_some() || set.is_some_and(|name| name == SealName::KeyFile || !seals.has(name)) {
-        context.write_piece(|draft| formats::demand(draft, FORMAT)).await?;
+        context.write_step(|draft| formats::require(draft, FORMAT)).await?;
     }
     let nonce = super::new_nonce(context);
-    Ok(Rekey { change, nonce, shape, record, verification: None, keys: Vec::new(), begun: barrier.now(), term })
+    Ok(Rekey { change, nonce, shape, record, verification: None, keys: Vec::new(), started_at: barrier.now(), term })
 }
 
 /// The seal that authorises a change unless the request names one.
@@ -47,7 +47,7 @@ pub(super) fn authority(seals: &Seals, set: Option<SealName>, remove: Option<Sea
 
 /// The seal to set and the seal to remove. Vault's clients name neither, and mean the unseal shares.
 fn target(context: &Context<'_>, seals: &Seals) -> Result<(Option<SealName>, Option<SealName>), Refusal> {
-    let named = (seal_keys::named(context, "seal")?, seal_keys::named(context, "remove")?);
+    let named = (seal_keys::seal_param(context, "seal")?, seal_keys::seal_param(context, "remove")?);
     match (named, context.params.bool("check")? == Some(true)) {
         ((None, None), true) => Ok(named),
         (_, true) => Err(Refusal::malformed("a check changes nothing: leave `seal` and `remove` out")),
@@ -61,25 +61,25 @@ fn target(context: &Context<'_>, seals: &Seals) -> Result<(Option<SealName>, Opt
 }
 
 fn shape(context: &Context<'_>, set: Option<SealName>) -> Result<Option<(u8, u8)>, Refusal> {
-    let shape = seal_keys::shape(context, "secret_shares", "secret_threshold")?;
+    let shape = seal_keys::share_config(context, "secret_shares", "secret_threshold")?;
     if context.params.bool("backup")? == Some(true) {
         return Err(Refusal::malformed(
             "cannot request a backup of the new keys without providing PGP keys for encryption",
         ));
     }
     match (shape, matches!(set, Some(SealName::Shamir | SealName::Recovery))) {
-        (None, true) => Err(seal_keys::bad_shape("shares must be at least one")),
-        (Some(_), false) => Err(seal_keys::bad_shape("only the seals shamir and recovery have shares")),
+        (None, true) => Err(seal_keys::invalid_config("shares must be at least one")),
+        (Some(_), false) => Err(seal_keys::invalid_config("only the seals shamir and recovery have shares")),
         _ => Ok(shape),
     }
 }
 
 fn node(context: &Context<'_>, set: Option<SealName>, members: &[(Id, String)]) -> Result<Option<Id>, Refusal> {
-    let Some(asked) = context.params.string("node")? else { return Ok(None) };
+    let Some(requested) = context.params.string("node")? else { return Ok(None) };
     if set != Some(SealName::KeyFile) {
         return Err(Refusal::malformed("only key files belong to a node: leave `node` out"));
     }
-    match members.iter().filter(|(id, name)| *name == asked || id.to_uuid() == asked).collect::<Vec<_>>()[..] {
+    match members.iter().filter(|(id, name)| *name == requested || id.to_uuid() == requested).collect::<Vec<_>>()[..] {
         [(id, _)] => Ok(Some(*id)),
         _ => Err(Refusal::malformed("`node` must be the name or id of one member; see `keyward operator members`")),
     }

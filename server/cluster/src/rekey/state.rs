@@ -12,7 +12,7 @@ const LIFETIME_S: i64 = 24 * 3600;
 
 /// Holds the single rekey that can be in progress.
 #[derive(Debug, Default)]
-pub struct Rekeying(Mutex<Option<Rekey>>);
+pub struct RekeyCeremony(Mutex<Option<Rekey>>);
 
 /// A rekey in progress.
 #[derive(Debug)]
@@ -30,19 +30,19 @@ pub struct Rekey {
     /// The keys submitted in the current phase.
     pub keys: Vec<SecretBytes>,
     /// When the rekey started.
-    pub begun: Timestamp,
+    pub started_at: Timestamp,
     /// The Raft term in which it began. In a later one, another leader may have changed the seals.
     pub term: Option<u64>,
 }
 
-impl Rekeying {
+impl RekeyCeremony {
     /// Locks the rekey in progress for one step. A stale rekey is dropped first.
     pub async fn lock(&self, barrier: &Barrier) -> MutexGuard<'_, Option<Rekey>> {
         let mut current = self.0.lock().await;
         current.take_if(|rekey| {
             barrier.is_sealed()
                 || rekey.term != barrier.node().settled_term()
-                || rekey.begun.plus_seconds(LIFETIME_S) <= barrier.now()
+                || rekey.started_at.plus_seconds(LIFETIME_S) <= barrier.now()
         });
         current
     }
@@ -55,7 +55,7 @@ impl Rekeying {
     }
 }
 
-impl NodeState for Rekeying {
+impl NodeState for RekeyCeremony {
     fn new(_: &App) -> Self {
         Self::default()
     }

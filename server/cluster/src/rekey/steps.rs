@@ -9,7 +9,7 @@ use keyward_state::seal::{NewSeal, SealName, SealRecord, Seals};
 use serde_json::{Value, json};
 
 use super::new_nonce;
-use crate::ceremony::{Generating, holds};
+use crate::ceremony::{RootCeremony, contains_share};
 use crate::rekey::state::Rekey;
 use crate::{key_files, seal_keys};
 
@@ -27,14 +27,14 @@ pub(super) async fn authorise(
         ));
     }
     let with = rekey.change.with;
-    let Some(keys) = collect(context, rekey, with, seals.demand(with)?.threshold)? else { return Ok(None) };
+    let Some(keys) = collect(context, rekey, with, seals.require(with)?.threshold)? else { return Ok(None) };
     if with == SealName::Passphrase {
-        app.state::<Generating>().pass(context.request.source)?;
+        app.state::<RootCeremony>().check_rate_limit(context.request.source)?;
     }
     if seal_keys::unlock(seals, with, keys).await?.is_none() {
-        return Err(Refusal::malformed(format!("failed to read root key: {}", seal_keys::WRONG)));
+        return Err(Refusal::malformed(format!("failed to read root key: {}", seal_keys::INVALID_KEY)));
     }
-    let mut told = json!({
+    let mut body = json!({
         "nonce": rekey.nonce,
         "complete": true,
         "keys": [],
@@ -47,14 +47,14 @@ pub(super) async fn authorise(
         let (keys, seal) = (context.keys()?, NewSeal::Shamir { shares, threshold });
         let (record, shares) = seal.wrap(&keys.root, keys.domain(), app.barrier.entropy())?;
         rekey.record = Some(SealRecord { recovery: rekey.change.set == Some(SealName::Recovery), ..record });
-        seal_keys::disclose(&mut told, "keys", &shares);
+        seal_keys::disclose(&mut body, "keys", &shares);
     }
     if rekey.change.verified {
-        told["verification_nonce"] = rekey.verification.insert(new_nonce(context)).as_str().into();
+        body["verification_nonce"] = rekey.verification.insert(new_nonce(context)).as_str().into();
     } else {
         commit(context, current).await?;
     }
-    Ok(Some(told))
+    Ok(Some(body))
 }
 
 /// Reads or restarts the verification, or accepts a new share. The last share commits the change.
@@ -96,12 +96,12 @@ fn collect(
     seal: SealName,
     threshold: u8,
 ) -> Result<Option<Vec<SecretBytes>>, Refusal> {
-    let key = seal_keys::given(context, seal)?;
+    let key = seal_keys::key_param(context, seal)?;
     let (nonce, phase) = rekey.verification.as_ref().map_or((&rekey.nonce, "generation"), |nonce| (nonce, "verify"));
     if context.params.string("nonce")?.unwrap_or_default() != *nonce {
         return Err(Refusal::malformed("incorrect nonce supplied; the nonce is shown by the status of the rekey"));
     }
-    if holds(&rekey.keys, &key) {
+    if contains_share(&rekey.keys, &key) {
         return Err(Refusal::malformed(format!("given key has already been provided during this {phase} operation")));
     }
     rekey.keys.push(key);
@@ -112,7 +112,7 @@ fn collect(
 async fn commit(context: &Context<'_>, current: &mut Option<Rekey>) -> Result<(), Refusal> {
     let Rekey { change, record, .. } = current.take().ok_or_else(|| Refusal::internal("no rekey to commit"))?;
     context
-        .note(|facts| facts.object = Some(if change.set.or(change.remove).is_some() { "seal" } else { "seal check" }));
+        .update_audit(|facts| facts.object = Some(if change.set.or(change.remove).is_some() { "seal" } else { "seal check" }));
     let decide = |draft: &mut Draft<'_>| {
         let members = key_files::members(context.worker, draft)?;
         Ok(Seals::edit(draft, |seals| seals.apply(&change, record.as_ref(), &members))?)

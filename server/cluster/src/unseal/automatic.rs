@@ -99,7 +99,7 @@ pub fn unseal_by_key_file(config: &Config, store: &Store, barrier: &Barrier, nod
 ///
 /// # Errors
 /// The state database cannot be read.
-pub fn kind_in_folder(data: &Path) -> Result<Option<String>, UnsealError> {
+pub fn seal_kind_in_directory(data: &Path) -> Result<Option<String>, UnsealError> {
     let state = data.join("state");
     if !state.exists() {
         return Ok(None);

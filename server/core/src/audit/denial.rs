@@ -6,7 +6,7 @@ use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 
 use crate::error::{Problem, Refusal};
-use crate::request::Face;
+use crate::request::Api;
 /// The outcome of an authorization decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
@@ -24,13 +24,13 @@ pub enum Outcome {
 
 impl Outcome {
     /// Returns the error for this outcome, or `None` if allowed. The Vault API does not distinguish the reasons.
-    pub fn refusal(self, face: Face) -> Option<Refusal> {
+    pub fn refusal(self, face: Api) -> Option<Refusal> {
         match (self, face) {
             (Self::Allowed, _) => None,
-            (Self::Unfulfillable, Face::Native | Face::Translated) => {
+            (Self::Unfulfillable, Api::Native | Api::Translated) => {
                 Some(Refusal::Problem(Problem::OBLIGATION_UNSUPPORTED))
             }
-            (Self::OtherMount, Face::Native | Face::Translated) => {
+            (Self::OtherMount, Api::Native | Api::Translated) => {
                 Some(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH))
             }
             _ => Some(Refusal::Denied),
@@ -39,7 +39,7 @@ impl Outcome {
 }
 
 /// A denied request. `Debug` omits its names and paths.
-pub struct Refused {
+pub struct Denial {
     /// The decision's id.
     pub id: String,
     /// When the request arrived.
@@ -51,11 +51,11 @@ pub struct Refused {
     /// The requested action.
     pub action: Option<&'static str>,
     /// The details; `None` if the resource does not exist, which is never revealed to the caller.
-    pub matter: Option<Matter>,
+    pub details: Option<DenialDetails>,
 }
 
 /// The resource of a denial, and the reasons for it.
-pub struct Matter {
+pub struct DenialDetails {
     /// The secret.
     pub uri: String,
     /// The stated purpose.
@@ -67,16 +67,16 @@ pub struct Matter {
     /// Ids of the rules that forbade it.
     pub determining: Vec<String>,
     /// Rules that nearly permitted it, each with its requirements.
-    pub near: Vec<(String, Vec<String>)>,
+    pub near_misses: Vec<(String, Vec<String>)>,
     /// A hint on how to get access.
     pub hint: Option<String>,
     /// Whether the caller may see the hint, which requires read access to the secret's metadata.
-    pub hinted: bool,
+    pub hint_visible: bool,
     /// The version of the rules.
     pub rules_version: u64,
 }
 
-impl fmt::Debug for Refused {
+impl fmt::Debug for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Denial").field("id", &self.id).finish_non_exhaustive()
     }

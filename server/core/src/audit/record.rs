@@ -12,17 +12,17 @@ use keyward_policy::grant::Grant;
 use keyward_state::keys::Keys;
 use keyward_state::{Barrier, Draft};
 
-use crate::audit::denial::Refused;
+use crate::audit::denial::Denial;
 use crate::audit::references::References;
-use crate::audit::token_name::SessionName;
+use crate::audit::token_name::TokenAuditId;
 use crate::error::Refusal;
 use crate::formats;
 use crate::request::Progress;
-use crate::request::question::{Question, Wanted};
+use crate::request::access::{AccessRequest, ReadTarget};
 
 /// The audit fields of a request, filled in as it is handled. Holds keyed references and constants, never a path.
 #[derive(Debug, Clone)]
-pub struct Facts {
+pub struct AuditContext {
     /// The request's id.
     pub request: Id,
     /// When the request arrived.
@@ -42,7 +42,7 @@ pub struct Facts {
     /// The provider that stores the secret.
     pub provider: &'static str,
     /// The calling token, or the token that a login issued.
-    pub token: Option<Arc<SessionName>>,
+    pub token: Option<Arc<TokenAuditId>>,
     /// Set for a login. Its kind is [`EventKind::AuthSuccess`]; a failure is recorded as `AUTH_FAILURE`.
     pub login: Option<Login>,
     /// The id of the other cluster member, in a request between nodes.
@@ -56,7 +56,7 @@ pub struct Facts {
     /// Kind of the object that an administrative change touches.
     pub object: Option<&'static str>,
     /// Hashes of the object's text, unless that is secret.
-    pub changed: Option<Box<Hashes>>,
+    pub changed: Option<Box<ChangeHashes>>,
     /// The version concerned.
     pub version: Option<u64>,
     /// The alias concerned.
@@ -64,11 +64,11 @@ pub struct Facts {
     /// The current or requested status of the version.
     pub version_status: Option<&'static str>,
     /// The denial, if a policy denied the request.
-    pub refused: Option<Arc<Refused>>,
+    pub denial: Option<Arc<Denial>>,
     /// The denied access, if it differs from that of the request's own path.
-    pub refused_question: Option<Arc<Question<'static>>>,
+    pub denied_access: Option<Arc<AccessRequest<'static>>>,
     /// Further records of the same command.
-    pub others: Others,
+    pub extra_records: ExtraRecords,
 }
 
 /// The audit fields of a login.
@@ -95,9 +95,9 @@ const RECORDS_FORMAT: u32 = 2;
 
 /// Further records of a command, added only by [`AuditContext::add_record`].
 #[derive(Debug, Clone, Default)]
-pub struct Others(pub(super) Vec<Facts>);
+pub struct ExtraRecords(pub(super) Vec<AuditContext>);
 
-impl Facts {
+impl AuditContext {
     /// Creates the context of a request.
     pub fn new(request: Id, at: Timestamp, source: Option<IpAddr>, channel: &'static str) -> Self {
         Self {
@@ -109,7 +109,7 @@ impl Facts {
             action: None,
             channel,
             engine: None,
-            provider: HERE,
+            provider: LOCAL_PROVIDER,
             token: None,
             login: None,
             member: None,
@@ -121,14 +121,14 @@ impl Facts {
             version: None,
             alias: None,
             version_status: None,
-            refused: None,
-            refused_question: None,
-            others: Others::default(),
+            denial: None,
+            denied_access: None,
+            extra_records: ExtraRecords::default(),
         }
     }
 
     /// Creates the context of an operation that the server starts itself.
-    pub fn of_server(barrier: &Barrier) -> Self {
+    pub fn for_server(barrier: &Barrier) -> Self {
         Self::new(Id::random(barrier.entropy()), barrier.now(), None, "system")
     }
 
@@ -140,32 +140,32 @@ impl Facts {
     }
 
     /// Sets the references of the secret.
-    pub fn tell_secret(&mut self, references: References) {
+    pub fn set_secret(&mut self, references: References) {
         (self.resource_ref, self.pointer_ref) = (Some(references.resource), Some(references.pointer));
     }
 
     /// Adds the time since `began` to the provider latency.
-    pub fn tell_latency(&mut self, began: Instant) {
+    pub fn add_provider_latency(&mut self, began: Instant) {
         let took = u64::try_from(began.elapsed().as_micros()).ok();
         let details = self.details.get_or_insert_default();
         details.provider_us = Some(details.provider_us.unwrap_or(0).saturating_add(took.unwrap_or(u64::MAX)));
     }
 
     /// Sets the value being read and the purpose.
-    pub fn tell_wanted(&mut self, keys: &Keys, wanted: &Wanted<'_>) {
-        self.pointer_ref = Some(keys.references.pointer_ref(&wanted.uri));
-        if let Some(purpose) = wanted.purpose {
-            self.tell_purpose(purpose);
+    pub fn set_target(&mut self, keys: &Keys, target: &ReadTarget<'_>) {
+        self.pointer_ref = Some(keys.references.pointer_ref(&target.uri));
+        if let Some(purpose) = target.purpose {
+            self.set_purpose(purpose);
         }
     }
 
     /// Adds the purpose that the caller states.
-    pub fn tell_purpose(&mut self, purpose: &str) {
+    pub fn set_purpose(&mut self, purpose: &str) {
         self.details.get_or_insert_default().purpose_of_use = Some(Cow::Owned(purpose.to_owned()));
     }
 
     /// Sets the decision of the rules.
-    pub fn tell_decision(&mut self, decision: &Decision, version: u64, id: String) {
+    pub fn set_decision(&mut self, decision: &Decision, version: u64, id: String) {
         let details = self.details.get_or_insert_default();
         details.decision_id = Some(Cow::Owned(id));
         details.policy_version = Some(Cow::Owned(format!("pv_{version}")));
@@ -173,13 +173,13 @@ impl Facts {
     }
 
     /// Copies the action, references and details from `other`.
-    pub fn tell_as(&mut self, other: Self) {
+    pub fn copy_resource_from(&mut self, other: Self) {
         let Self { action, resource_ref, pointer_ref, details, .. } = other;
         (self.action, self.resource_ref, self.pointer_ref, self.details) = (action, resource_ref, pointer_ref, details);
     }
 
     /// Sets the fields of a grant.
-    pub fn tell_grant(&mut self, grant: &Grant) {
+    pub fn set_grant(&mut self, grant: &Grant) {
         self.action = Action::named(&grant.action).map(Action::name);
         let details = self.details.get_or_insert_default();
         details.purpose_of_use = grant.purpose.clone().map(Cow::Owned);
@@ -263,10 +263,10 @@ impl Facts {
     ///
     /// # Errors
     /// A member runs a release that reads a single record from a command: see [`formats::demand`].
-    pub fn also(&mut self, draft: &mut Draft<'_>, facts: Self) -> Result<(), Refusal> {
-        formats::demand(draft, RECORDS_FORMAT)?;
+    pub fn add_record(&mut self, draft: &mut Draft<'_>, context: Self) -> Result<(), Refusal> {
+        formats::require(draft, RECORDS_FORMAT)?;
         // A context cloned from this one has a copy of its extra records.
-        self.others.0.push(Self { others: Others::default(), ..facts });
+        self.extra_records.0.push(Self { extra_records: ExtraRecords::default(), ..context });
         Ok(())
     }
 
@@ -274,7 +274,7 @@ impl Facts {
     pub fn intent(&self, entropy: &dyn Entropy, now: Timestamp) -> Vec<u8> {
         let text = self.request.to_uuid();
         let mut carried = keyward_audit::intent(&self.event(&text, entropy, now, EventOutcome::Success, None));
-        for other in &self.others.0 {
+        for other in &self.extra_records.0 {
             carried.push(b'\n');
             carried.append(&mut other.intent(entropy, now));
         }
@@ -285,7 +285,7 @@ impl Facts {
 /// SHA-256 of what a version changed, before and after. Of a single document it is that of its text; of several that of the lines
 /// `<hash>  <name>`, as `sha256sum` prints them. `None` where there was no text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Hashes {
+pub struct ChangeHashes {
     /// Before.
     pub before: Option<[u8; 32]>,
     /// After.
@@ -293,7 +293,7 @@ pub struct Hashes {
 }
 
 /// The provider name of secrets that this server stores.
-pub const HERE: &str = "keyward";
+pub const LOCAL_PROVIDER: &str = "keyward";
 
 #[cfg(test)]
 mod tests;

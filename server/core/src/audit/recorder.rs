@@ -24,25 +24,25 @@ pub struct Receipt(());
 impl Receipt {
     /// The only exception: unauthenticated status that reveals no secret and that load balancers poll every second
     /// (`sys/health`, `sys/seal-status`, `sys/leader`, reading `sys/init` and `sys/generate-root`).
-    pub(crate) fn of_open_status() -> Self {
+    pub(crate) fn for_public_status() -> Self {
         Self(())
     }
 
     /// The intent of a committed command is durable with the command.
-    pub fn of_commit(_: &Committed) -> Self {
+    pub fn from_commit(_: &Committed) -> Self {
         Self(())
     }
 }
 
 /// Approximate limit of records that share one flush. More would only delay the first of them.
-const SHARED_MAX: usize = 32;
+const BATCH_RECORDS_MAX: usize = 32;
 
 /// Appends the records of one worker: all of one event-loop turn with one write and one flush.
 pub struct Recorder {
     journal: Arc<Journal>,
     failure: Arc<Failure>,
     batch: RefCell<Batch>,
-    flight: RefCell<Rc<Flight>>,
+    pending: RefCell<Rc<PendingFlush>>,
     scheduled: Cell<bool>,
     /// Flushes that this worker waits for.
     flushing: Cell<u32>,
@@ -50,7 +50,7 @@ pub struct Recorder {
 
 /// The requests that wait for the same flush.
 #[derive(Default)]
-struct Flight {
+struct PendingFlush {
     done: Cell<Option<bool>>,
     waiting: RefCell<Vec<Waker>>,
 }
@@ -63,7 +63,7 @@ impl Recorder {
             journal,
             failure,
             batch: RefCell::new(journal_batch),
-            flight: RefCell::new(Rc::new(Flight::default())),
+            pending: RefCell::new(Rc::new(PendingFlush::default())),
             scheduled: Cell::new(false),
             flushing: Cell::new(0),
         })
@@ -76,16 +76,16 @@ impl Recorder {
     /// [`Refusal::AuditUnavailable`]: nothing may be released.
     pub fn record(self: &Rc<Self>, event: &Event<'_>) -> impl Future<Output = Result<Receipt, Refusal>> + use<> {
         self.batch.borrow_mut().push(event);
-        let flight = Rc::clone(&self.flight.borrow());
+        let pending = Rc::clone(&self.pending.borrow());
         if !self.scheduled.replace(true) {
             let recorder = Rc::clone(self);
             tokio::task::spawn_local(async move { recorder.flush().await });
         }
-        poll_fn(move |context| match flight.done.get() {
+        poll_fn(move |context| match pending.done.get() {
             Some(true) => Poll::Ready(Ok(Receipt(()))),
             Some(false) => Poll::Ready(Err(Refusal::AuditUnavailable)),
             None => {
-                flight.waiting.borrow_mut().push(context.waker().clone());
+                pending.waiting.borrow_mut().push(context.waker().clone());
                 Poll::Pending
             }
         })
@@ -94,12 +94,12 @@ impl Recorder {
     async fn flush(&self) {
         let mut seen = 0;
         // Keep yielding while each event-loop turn adds records, so that they share the flush.
-        while (seen + 1..SHARED_MAX).contains(&self.batch.borrow().len()) {
+        while (seen + 1..BATCH_RECORDS_MAX).contains(&self.batch.borrow().len()) {
             seen = self.batch.borrow().len();
             tokio::task::yield_now().await;
         }
         self.scheduled.set(false);
-        let flight = self.flight.replace(Rc::default());
+        let pending = self.pending.replace(Rc::default());
         let durable = match self.append().await {
             Ok(()) => true,
             Err(JournalError::Fatal(error)) => {
@@ -111,8 +111,8 @@ impl Recorder {
                 false
             }
         };
-        flight.done.set(Some(durable));
-        for waker in flight.waiting.take() {
+        pending.done.set(Some(durable));
+        for waker in pending.waiting.take() {
             waker.wake();
         }
     }

@@ -41,17 +41,17 @@ pub fn uri(scheme: &str, mount: &str, path: &str) -> String {
 }
 
 /// The URI of a resource in its current spelling, and in that of earlier releases if it differs.
-pub type Forms = (String, Option<String>);
+pub type UriForms = (String, Option<String>);
 
 /// Returns both spellings for `path` below `mount`. Earlier releases did not escape the path.
-pub fn forms(scheme: &str, mount: &str, path: &str) -> Forms {
+pub fn forms(scheme: &str, mount: &str, path: &str) -> UriForms {
     let (now, before) = (uri(scheme, mount, path), [scheme, mount, path].concat());
     let differs = before != now;
     (now, differs.then_some(before))
 }
 
 /// Returns both spellings for user input: a URI (escaped or not, with or without key or version), or a mount and path.
-pub fn forms_of(name: &str) -> Forms {
+pub fn forms_of(name: &str) -> UriForms {
     let Some(scheme) = name.find("://").map(|at| at + 3) else {
         return forms(SECRETS, "", name.trim_start_matches('/'));
     };

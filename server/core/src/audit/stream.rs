@@ -23,17 +23,17 @@ pub use target::STDOUT;
 use target::Target;
 
 /// Interval between polls for new records.
-const EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between saves of the position. After a crash, standard output repeats the records since the last save.
-const KEEP_EVERY: Duration = Duration::from_secs(5);
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between log messages while the stream cannot be written.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long shutdown waits for the stream to catch up.
 const FINISH_MAX: Duration = Duration::from_secs(5);
 /// Approximate bytes per write.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// The file, next to the audit files, that holds the stream's position.
-const PLACE: &str = "stream.place";
+const POSITION_FILE: &str = "stream.place";
 
 /// The plain stream of a node.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ enum Phase {
 
 /// The position of the last streamed record. The streams of one node sort in the order of its incarnations.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-struct Place {
+struct StreamPosition {
     stream: String,
     seq: u64,
 }
@@ -76,8 +76,8 @@ impl AuditStream {
     pub fn start(config: &Config, journal: &Arc<Journal>) -> io::Result<Option<Self>> {
         let Some(path) = &config.audit.stream else { return Ok(None) };
         let shared = Arc::new(Shared::default());
-        let folder = config.data.join("audit");
-        let mut writer = Writer::new(folder, path, Arc::clone(journal), Arc::clone(&shared));
+        let dir = config.data.join("audit");
+        let mut writer = Writer::new(dir, path, Arc::clone(journal), Arc::clone(&shared));
         let thread = std::thread::Builder::new().name("audit-stream".into()).spawn(move || writer.run())?;
         Ok(Some(Self { shared, journal: Arc::clone(journal), thread: Mutex::new(Some(thread)) }))
     }
@@ -122,38 +122,38 @@ impl Shared {
 
 /// The state of the writer thread.
 struct Writer {
-    folder: PathBuf,
+    dir: PathBuf,
     journal: Arc<Journal>,
     shared: Arc<Shared>,
     target: Target,
     /// Created once the position is known.
     follower: Option<Follower>,
-    kept: Option<Place>,
-    kept_at: Instant,
+    saved: Option<StreamPosition>,
+    saved_at: Instant,
     /// Whether the last save succeeded.
-    keeps: bool,
+    last_save_ok: bool,
     /// When a write error was last logged.
-    complained: Option<Instant>,
+    error_logged_at: Option<Instant>,
     /// The last record before this start.
     first_head: u64,
 }
 
 impl Writer {
-    fn new(folder: PathBuf, path: &Path, journal: Arc<Journal>, shared: Arc<Shared>) -> Self {
+    fn new(dir: PathBuf, path: &Path, journal: Arc<Journal>, shared: Arc<Shared>) -> Self {
         let first_head = journal.head().0;
         shared.written.store(first_head, Ordering::Relaxed);
         let now = Instant::now();
         let target = Target::new(path);
         Self {
-            folder,
+            dir,
             journal,
             shared,
             target,
             follower: None,
-            kept: None,
-            kept_at: now,
-            keeps: true,
-            complained: None,
+            saved: None,
+            saved_at: now,
+            last_save_ok: true,
+            error_logged_at: None,
             first_head,
         }
     }
@@ -162,23 +162,23 @@ impl Writer {
         loop {
             // Read the phase first, so that all records from before the shutdown are written.
             let phase = *self.shared.lock();
-            let done = self.turn();
-            self.tell(&done);
+            let done = self.write_available();
+            self.log_result(&done);
             if phase == Phase::Finishing {
-                self.keep();
+                self.save_position();
                 self.shared.set(Phase::Ended);
                 return;
             }
-            if self.kept_at.elapsed() >= KEEP_EVERY {
-                self.keep();
+            if self.saved_at.elapsed() >= SAVE_INTERVAL {
+                self.save_position();
             }
             let phase = self.shared.lock();
-            drop(self.shared.changed.wait_timeout_while(phase, EVERY, |phase| *phase == Phase::Running));
+            drop(self.shared.changed.wait_timeout_while(phase, POLL_INTERVAL, |phase| *phase == Phase::Running));
         }
     }
 
     /// Writes all available records.
-    fn turn(&mut self) -> io::Result<()> {
+    fn write_available(&mut self) -> io::Result<()> {
         self.target.open()?;
         if self.follower.is_none() {
             let follower = self.resume()?;
@@ -198,7 +198,7 @@ impl Writer {
         self.journal.sync().map_err(io::Error::other)?;
         loop {
             let until = if is_current(follower) { head } else { u64::MAX };
-            let nothing = match follower.next(until)? {
+            let at_end = match follower.next(until)? {
                 Next::Record { line, .. } => {
                     self.target.push(line);
                     false
@@ -213,71 +213,71 @@ impl Writer {
                 }
                 Next::Nothing => true,
             };
-            if nothing || self.target.waiting() >= PIECE_BYTES {
+            if at_end || self.target.buffered() >= CHUNK_BYTES {
                 self.target.flush()?;
                 if is_current(follower) {
                     self.shared.written.store(follower.last(), Ordering::Relaxed);
                 }
             }
-            if nothing && is_current(follower) {
+            if at_end && is_current(follower) {
                 return Ok(());
             }
-            if nothing {
+            if at_end {
                 // The stream of the previous incarnation is finished.
-                *follower = Follower::after(&self.folder, self.journal.stream(), 0);
+                *follower = Follower::after(&self.dir, self.journal.stream(), 0);
             }
         }
     }
 
     /// Finds the position to resume at, from the target file or the saved position.
     fn resume(&mut self) -> io::Result<Follower> {
-        let kept: Option<Place> =
-            std::fs::read(self.folder.join(PLACE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
-        let own = |place: &Place| node_of(&place.stream) == node_of(self.journal.stream());
-        let place = self.target.last()?.into_iter().chain(kept).filter(own).max();
-        let mut place = place.unwrap_or_else(|| Place { stream: self.journal.stream().into(), seq: self.first_head });
-        if place.stream == self.journal.stream() && place.seq > self.first_head {
+        let saved: Option<StreamPosition> =
+            std::fs::read(self.dir.join(POSITION_FILE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
+        let own = |position: &StreamPosition| node_of(&position.stream) == node_of(self.journal.stream());
+        let position = self.target.last()?.into_iter().chain(saved).filter(own).max();
+        let mut position = position.unwrap_or_else(|| StreamPosition { stream: self.journal.stream().into(), seq: self.first_head });
+        if position.stream == self.journal.stream() && position.seq > self.first_head {
             tracing::warn!(
-                stream = place.seq,
+                stream = position.seq,
                 audit = self.first_head,
                 "the audit stream has records that the audit does not: is the data directory an older copy?"
             );
-            place.seq = self.first_head;
+            position.seq = self.first_head;
         }
-        Ok(Follower::after(&self.folder, &place.stream, place.seq))
+        Ok(Follower::after(&self.dir, &position.stream, position.seq))
     }
 
     /// Syncs the target, then saves the position.
-    fn keep(&mut self) {
-        self.kept_at = Instant::now();
-        let Some(follower) = self.follower.as_ref().filter(|_| self.target.waiting() == 0) else { return };
-        let place = Place { stream: follower.stream().to_owned(), seq: follower.last() };
-        if self.kept.as_ref() == Some(&place) {
+    fn save_position(&mut self) {
+        self.saved_at = Instant::now();
+        let Some(follower) = self.follower.as_ref().filter(|_| self.target.buffered() == 0) else { return };
+        let position = StreamPosition { stream: follower.stream().to_owned(), seq: follower.last() };
+        if self.saved.as_ref() == Some(&position) {
             return;
         }
-        let kept = self.target.sync().and_then(|()| {
-            let text = serde_json::to_vec(&place).map_err(io::Error::other)?;
-            write_private(&self.folder.join(PLACE), &text)
+        let saved = self.target.sync().and_then(|()| {
+            let text = serde_json::to_vec(&position).map_err(io::Error::other)?;
+            write_private(&self.dir.join(POSITION_FILE), &text)
         });
-        match kept {
-            Ok(()) => (self.kept, self.keeps) = (Some(place), true),
+        match saved {
+            Ok(()) => (self.saved, self.last_save_ok) = (Some(position), true),
             Err(error) => {
-                if std::mem::take(&mut self.keeps) {
+                if std::mem::take(&mut self.last_save_ok) {
                     tracing::warn!(error = %error, "cannot save the position of the audit stream: a crash may repeat records");
                 }
             }
         }
     }
 
-    fn tell(&mut self, done: &io::Result<()>) {
+    fn log_result(&mut self, done: &io::Result<()>) {
         match done {
             Ok(()) => {
-                if self.complained.take().is_some() {
+                if self.error_logged_at.take().is_some() {
                     tracing::info!("the audit stream is written again");
                 }
             }
-            Err(error) if self.complained.is_none_or(|last| last.elapsed() >= COMPLAIN_EVERY) => {
-                self.complained = Some(Instant::now());
+            Err(error) if self.error_logged_at.is_none_or(|last| last.elapsed() >= ERROR_LOG_INTERVAL) => {
+                self.error_logged_at = Some(Instant::now());
                 let behind = self.journal.head().0.saturating_sub(self.shared.written.load(Ordering::Relaxed));
                 tracing::error!(error = %error, behind, "the audit stream cannot be written; requests go on, and it catches up later");
             }

@@ -4,7 +4,7 @@ use sha2::{Digest as _, Sha256};
 /// A token's identifier in audit records: the first half of the SHA-256 of its accessor or, for a batch token, of its
 /// text. Both are random, so neither can be recovered.
 #[derive(Clone, Debug)]
-pub struct SessionName {
+pub struct TokenAuditId {
     /// The first half of the SHA-256 of the accessor.
     pub hash: [u8; 16],
     /// The same in hex.
@@ -17,7 +17,7 @@ pub struct SessionName {
     pub x5t: Option<String>,
 }
 
-impl SessionName {
+impl TokenAuditId {
     /// The name of the token with this accessor, or of the batch token with this text.
     pub fn of(accessor: &str) -> Self {
         let digest = Sha256::digest(accessor.as_bytes());

@@ -11,27 +11,27 @@ mod obligations;
 
 mod principal;
 
-pub mod why;
+pub mod explain;
 
-pub mod refused;
+pub mod denials;
 
 use keyward_cedar::{
-    Action, Attributes, Circumstances, Decision, Effect, Obligation, Place, Principal, Resource, RuleSet, Sender, Terms,
+    Action, Attributes, RuleContext, Decision, Effect, Obligation, SecretLocation, Principal, Resource, RuleSet, Sender, Terms,
 };
 use keyward_model::event::Ulid;
 use keyward_model::secret_uri::{Selector, escape, unescape};
 use keyward_model::{Id, SecretUri, Timestamp};
-use keyward_policy::{Acl, Ask, Operation, Verdict};
+use keyward_policy::{Acl, AclRequest, Operation, Verdict};
 pub(crate) use principal::principal;
 
 use crate::audit::denial::Outcome;
 use crate::error::Refusal;
 use crate::identity::token::Session;
-use crate::request::question::Question;
-use crate::request::{Face, Request};
+use crate::request::access::AccessRequest;
+use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
-use crate::tables::rules::active::Active;
+use crate::tables::rules::active::ActiveRules;
 
 /// The result of an authorization decision.
 #[derive(Clone, Debug)]
@@ -46,11 +46,11 @@ pub struct Ruling {
     request: (Id, Timestamp),
 }
 
-impl Question<'static> {
+impl AccessRequest<'static> {
     /// Builds the question for the secret that a URI names.
-    pub fn of_uri(uri: &SecretUri, action: Action) -> Self {
+    pub fn from_uri(uri: &SecretUri, action: Action) -> Self {
         let (mount, path) = (uri.mount().to_owned(), uri.stored_path());
-        let acl = equivalent(action, &mount, &path);
+        let acl = equivalent_kv_route(action, &mount, &path);
         Self {
             action,
             scheme: Some(uri.scheme().into()),
@@ -65,12 +65,12 @@ impl Question<'static> {
     }
 }
 
-impl<'a> Question<'a> {
+impl<'a> AccessRequest<'a> {
     /// Builds the question for a Vault API path; `None` if the path does not refer to a secret.
-    pub fn at(mounts: &MountTable, operation: Operation, path: &'a str) -> Option<Self> {
-        let (mount, below) = mounts.resolve(path)?;
+    pub fn from_path(mounts: &MountTable, operation: Operation, path: &'a str) -> Option<Self> {
+        let (mount, relative_path) = mounts.resolve(path)?;
         let verb = if operation == Operation::Create { Operation::Update } else { operation };
-        let (action, captured) = mount.engine?.secret_action(below, verb)?;
+        let (action, captured) = mount.engine?.secret_action(relative_path, verb)?;
         Some(Self {
             action,
             scheme: None,
@@ -85,20 +85,20 @@ impl<'a> Question<'a> {
     }
 
     /// Returns the Cedar resource; `None` if no secret can exist at the path, so there is nothing to decide.
-    fn resource<'r>(&self, place: Place<'r>, attributes: &'r Attributes) -> Option<Resource<'r>> {
+    fn resource<'r>(&self, location: SecretLocation<'r>, attributes: &'r Attributes) -> Option<Resource<'r>> {
         let is_folder = self.path.is_empty() || self.path.ends_with('/');
         match self.action {
-            Action::List => Some(Resource::Folder(place)),
+            Action::List => Some(Resource::Folder(location)),
             Action::ReadMetadata | Action::Administer | Action::OwnerUpdate if is_folder => {
-                Some(Resource::Folder(place))
+                Some(Resource::Folder(location))
             }
-            _ => (!place.path.is_empty()).then_some(Resource::Secret(place, attributes)),
+            _ => (!location.path.is_empty()).then_some(Resource::Secret(location, attributes)),
         }
     }
 }
 
 /// Returns the KV version 2 operation and path that are equivalent to an action on a secret.
-fn equivalent(action: Action, mount: &str, path: &str) -> (Operation, String) {
+fn equivalent_kv_route(action: Action, mount: &str, path: &str) -> (Operation, String) {
     let (family, operation) = match action {
         Action::ReadMetadata => ("metadata", Operation::Read),
         Action::List => ("metadata", Operation::List),
@@ -134,8 +134,8 @@ impl Ruling {
     ///
     /// # Errors
     /// The denial, as the native API reports it.
-    pub fn demand(self) -> Result<Self, Refusal> {
-        self.outcome.refusal(Face::Native).map_or(Ok(self), Err)
+    pub fn require_allowed(self) -> Result<Self, Refusal> {
+        self.outcome.refusal(Api::Native).map_or(Ok(self), Err)
     }
 
     /// The limits that rules put on a grant; `None` unless a rule permits the request.
@@ -172,19 +172,19 @@ impl Worker {
     ///
     /// # Errors
     /// The server is sealed, or a row cannot be read. A denial is not an error.
-    pub fn rule(&self, session: &Session, request: &Request, question: &Question<'_>) -> Result<Ruling, Refusal> {
+    pub fn decide_secret(&self, session: &Session, request: &Request, question: &AccessRequest<'_>) -> Result<Ruling, Refusal> {
         let (rights, tables) = (self.rights(session)?, self.tables()?);
         let (operation, path) = (question.acl.0, &*question.acl.1);
-        let verdict = rights.acl(&Ask { operation, path, parameters: Some(question), wrap_ttl: None });
-        let ruled = match rights.others() {
-            _ if question.scheme.as_ref().is_some_and(|named| !tables.mounts.knows(named, &question.mount)) => {
+        let verdict = rights.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None });
+        let evaluated = match rights.rule_evaluator() {
+            _ if question.scheme.as_ref().is_some_and(|named| !tables.mounts.accepts_scheme(named, &question.mount)) => {
                 Some((Outcome::OtherMount, None))
             }
-            Some(others) => Some(others.weigh(&verdict, Some(request), question)?),
+            Some(evaluator) => Some(evaluator.evaluate(&verdict, Some(request), question)?),
             None => None,
         };
         let outcome = if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted };
-        let (outcome, rules) = ruled.unwrap_or((outcome, None));
+        let (outcome, rules) = evaluated.unwrap_or((outcome, None));
         Ok(Ruling {
             outcome,
             rules: rules.map(Box::new),
@@ -196,42 +196,42 @@ impl Worker {
 
 /// Evaluates the Cedar rules and the tenant's allowed mounts for one caller.
 #[derive(Clone, Copy, Debug)]
-pub struct Others<'a> {
+pub struct RuleEvaluator<'a> {
     /// Reads the attributes of secrets and updates the metrics.
     pub worker: &'a Worker,
     /// The mount table.
     pub mounts: &'a MountTable,
     /// The active rules.
-    pub rules: &'a Active,
+    pub rules: &'a ActiveRules,
     /// The caller.
     pub principal: &'a Principal,
     /// The caller's ACL policies.
     pub acl: &'a Acl,
 }
 
-impl Others<'_> {
+impl RuleEvaluator<'_> {
     /// Combines the ACL verdict with the rules and updates the metrics. Returns the outcome, and the decision of the
     /// rules if they were evaluated.
     ///
     /// # Errors
     /// The server is sealed, or the secret's row cannot be read.
-    pub fn weigh(
+    pub fn evaluate(
         &self,
         acl: &Verdict<'_>,
         request: Option<&Request>,
-        question: &Question<'_>,
+        question: &AccessRequest<'_>,
     ) -> Result<(Outcome, Option<Decision>), Refusal> {
-        let (outcome, decision) = self.consider(acl, request, question)?;
+        let (outcome, decision) = self.simulate(acl, request, question)?;
         let counts = &self.worker.app.decisions;
         match outcome {
-            Outcome::Forbidden => counts.forbidden.note(),
-            Outcome::OtherMount => counts.other_mounts.note(),
+            Outcome::Forbidden => counts.forbidden.increment(),
+            Outcome::OtherMount => counts.other_mounts.increment(),
             Outcome::Allowed | Outcome::NotPermitted | Outcome::Unfulfillable => {}
         }
         if let Some(decision) = &decision {
             counts.would_deny.add(decision.would_deny.len());
             if !decision.errors.is_empty() {
-                counts.failed.note();
+                counts.failed.increment();
                 tracing::error!(rules = ?decision.errors, "rule evaluation failed, so the request is denied: fix the rules");
             }
         }
@@ -242,22 +242,22 @@ impl Others<'_> {
     ///
     /// # Errors
     /// See [`RuleEvaluator::evaluate`].
-    pub fn consider(
+    pub fn simulate(
         &self,
         acl: &Verdict<'_>,
         request: Option<&Request>,
-        question: &Question<'_>,
+        question: &AccessRequest<'_>,
     ) -> Result<(Outcome, Option<Decision>), Refusal> {
-        Ok(match self.ask(request, question, |rules, ask| rules.decide(ask))? {
-            Said::Nothing => (of_acl(acl), None),
-            Said::Refused(outcome) => (outcome, None),
-            Said::This(decision) => (self.outcome(acl, &decision, question), Some(decision)),
+        Ok(match self.with_rules(request, question, |rules, query| rules.decide(query))? {
+            RuleVerdict::NotApplicable => (acl_outcome(acl), None),
+            RuleVerdict::Denied(outcome) => (outcome, None),
+            RuleVerdict::Evaluated(decision) => (self.outcome(acl, &decision, question), Some(decision)),
         })
     }
 
     /// Returns the path on which an ACL policy denies the secret's values or metadata, regardless of the request's
     /// route.
-    pub fn denied_route(&self, question: &Question<'_>) -> Option<String> {
+    pub fn denied_route(&self, question: &AccessRequest<'_>) -> Option<String> {
         let families: &[&str] = match question.action {
             _ if question.path.is_empty() && question.action != Action::List => &[],
             Action::ReadMetadata | Action::List | Action::OwnerUpdate => &["metadata"],
@@ -271,13 +271,13 @@ impl Others<'_> {
         let paths = families.iter().map(|family| format!("{}/{family}/{}", question.mount, question.path));
         paths
             .filter(|_| is_versioned)
-            .find(|path| self.acl.decide(&Ask { operation, path, parameters: None, wrap_ttl: None }).denied)
+            .find(|path| self.acl.decide(&AclRequest { operation, path, parameters: None, wrap_ttl: None }).denied)
     }
 
     /// Combines the verdict of the ACL policies with the decision of the rules.
-    fn outcome(&self, acl: &Verdict<'_>, decision: &Decision, question: &Question<'_>) -> Outcome {
+    fn outcome(&self, acl: &Verdict<'_>, decision: &Decision, question: &AccessRequest<'_>) -> Outcome {
         let is_permitted = || decision.effect == Effect::Permit && self.denied_route(question).is_none();
-        if decision.effect.refuses() {
+        if decision.effect.denies() {
             Outcome::Forbidden
         } else if acl.denied || !(acl.allowed || is_permitted()) {
             Outcome::NotPermitted
@@ -289,17 +289,17 @@ impl Others<'_> {
     }
 
     /// Calls `query` with the rule set and the Cedar request, if rules apply.
-    fn ask<T>(
+    fn with_rules<T>(
         &self,
         request: Option<&Request>,
-        question: &Question<'_>,
-        ask: impl FnOnce(&RuleSet, &keyward_cedar::Ask<'_>) -> T,
-    ) -> Result<Said<T>, Refusal> {
+        question: &AccessRequest<'_>,
+        query: impl FnOnce(&RuleSet, &keyward_cedar::RuleRequest<'_>) -> T,
+    ) -> Result<RuleVerdict<T>, Refusal> {
         let app = &self.worker.app;
         if let Some(allowed) = &app.config.enforcement.tenant_allowed_mounts
             && !allowed.iter().any(|name| name.trim_end_matches('/') == question.mount)
         {
-            return Ok(Said::Refused(Outcome::OtherMount));
+            return Ok(RuleVerdict::Denied(Outcome::OtherMount));
         }
         let (mut mount, mut path) = (String::new(), String::new());
         escape(&question.mount, &mut mount);
@@ -307,51 +307,51 @@ impl Others<'_> {
         let mount = mount.replace('/', "%2F");
         let attributes = self.attributes(question)?;
         let scheme = self.mounts.scheme_of(&question.mount);
-        let resource = question.resource(Place { scheme, mount: &mount, path: &path }, &attributes);
-        let Some(resource) = resource else { return Ok(Said::Nothing) };
+        let resource = question.resource(SecretLocation { scheme, mount: &mount, path: &path }, &attributes);
+        let Some(resource) = resource else { return Ok(RuleVerdict::NotApplicable) };
         // Fail closed: a rule document that cannot be read might forbid anything.
-        let Some(rules) = &self.rules.set else { return Ok(Said::Refused(Outcome::Forbidden)) };
-        let circumstances = &circumstances(app.barrier.now(), request, question);
+        let Some(rules) = &self.rules.set else { return Ok(RuleVerdict::Denied(Outcome::Forbidden)) };
+        let rule_context = &circumstances(app.barrier.now(), request, question);
         let (principal, action) = (self.principal, question.action);
-        Ok(Said::This(ask(rules, &keyward_cedar::Ask { principal, action, resource, circumstances })))
+        Ok(RuleVerdict::Evaluated(query(rules, &keyward_cedar::RuleRequest { principal, action, resource, context: rule_context })))
     }
 
-    fn attributes(&self, question: &Question<'_>) -> Result<Attributes, Refusal> {
+    fn attributes(&self, question: &AccessRequest<'_>) -> Result<Attributes, Refusal> {
         let mount = self.mounts.get(&format!("{}/", question.mount));
-        let of = mount.and_then(|mount| Some((mount, mount.engine?.attributes()?)));
-        of.map_or(Ok(Attributes::DEFAULT), |(mount, of)| of(self.worker, mount, &question.path))
+        let attributes_of = mount.and_then(|mount| Some((mount, mount.engine?.attributes()?)));
+        attributes_of.map_or(Ok(Attributes::DEFAULT), |(mount, attributes_of)| attributes_of(self.worker, mount, &question.path))
     }
 }
 
 /// The result of evaluating the rules.
-enum Said<T> {
+enum RuleVerdict<T> {
     /// Rules do not apply to this path.
-    Nothing,
+    NotApplicable,
     /// The request is denied without evaluating them.
-    Refused(Outcome),
+    Denied(Outcome),
     /// The result of the evaluation.
-    This(T),
+    Evaluated(T),
 }
 
-fn of_acl(verdict: &Verdict<'_>) -> Outcome {
+fn acl_outcome(verdict: &Verdict<'_>) -> Outcome {
     if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted }
 }
 
 /// Builds the Cedar context from the time, the request and the selected key and version.
-fn circumstances<'a>(now: Timestamp, request: Option<&'a Request>, question: &'a Question<'_>) -> Circumstances<'a> {
+fn circumstances<'a>(now: Timestamp, request: Option<&'a Request>, question: &'a AccessRequest<'_>) -> RuleContext<'a> {
     let (pinned, alias) = match &question.selector {
         None => (false, Some("current")),
         Some(Selector::Version(_)) => (true, None),
         Some(Selector::Alias(name)) => (false, Some(name.as_str())),
     };
-    Circumstances {
+    RuleContext {
         purpose: question.purpose,
-        channel: request.map(|request| request.face.channel()),
+        channel: request.map(|request| request.api.channel()),
         source_ip: request.map(|request| request.source),
         sender: question.sender,
         key: question.key.as_deref(),
         version_pinned: pinned,
         alias,
-        ..Circumstances::at(now)
+        ..RuleContext::at(now)
     }
 }

@@ -4,23 +4,23 @@ use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
 
 use keyward_cedar::Sender;
-use keyward_policy::{Acl, Ask, Deciding, KeysFilter, Operation, Parameters, Subject, Verdict};
+use keyward_policy::{Acl, AclRequest, DecidingRule, KeysFilter, Operation, Parameters, Subject, Verdict};
 use serde_json::{Map, Value};
 
 use crate::audit::denial::Outcome;
 use crate::authorization::decision;
-use crate::authorization::decision::Others;
+use crate::authorization::decision::RuleEvaluator;
 use crate::error::Refusal;
-use crate::identity::token::{Compiled, Session};
+use crate::identity::token::{CompiledAcl, Session};
 use crate::request::Request;
-use crate::request::question::Question;
+use crate::request::access::AccessRequest;
 use crate::runtime::worker::Worker;
 use crate::tables::{Tables, policies};
 
 /// The rights of a token, computed from its ACL policies, its identity and the rules.
 #[derive(Debug)]
 pub struct Rights<'a> {
-    compiled: Arc<Compiled>,
+    compiled: Arc<CompiledAcl>,
     worker: &'a Worker,
     tables: Arc<Tables>,
     /// The request being authorized, and its sender proof.
@@ -45,35 +45,35 @@ impl Worker {
     /// The server is sealed, or a row cannot be read.
     pub fn rights(&self, session: &Session) -> Result<Rights<'_>, Refusal> {
         let tables = self.tables()?;
-        let now = self.app.barrier.judged_at();
+        let now = self.app.barrier.effective_now();
         let identity = self.identity(session)?;
-        let is_fresh = |compiled: &Arc<Compiled>| {
+        let is_fresh = |compiled: &Arc<CompiledAcl>| {
             compiled.policies == tables.policies_generation
-                && compiled.acl.is_good(now)
+                && compiled.acl.is_valid_at(now)
                 && compiled.identity.as_ref().map(Arc::as_ptr) == identity.as_ref().map(Arc::as_ptr)
         };
         if let Some(compiled) = session.compiled.load_full().filter(is_fresh) {
-            return Ok(Rights::of(compiled, self, session, tables));
+            return Ok(Rights::new(compiled, self, session, tables));
         }
-        let nobody = Subject::default();
-        let (own, given, subject) = match identity.as_deref() {
-            None => (session.token.policies.as_slice(), &[][..], &nobody),
-            Some(identity) if identity.open => {
+        let no_entity = Subject::default();
+        let (token_policies, identity_policies, subject) = match identity.as_deref() {
+            None => (session.token.policies.as_slice(), &[][..], &no_entity),
+            Some(identity) if identity.enabled => {
                 (session.token.policies.as_slice(), identity.policies.as_slice(), &identity.subject)
             }
-            Some(_) => (&[][..], &[][..], &nobody),
+            Some(_) => (&[][..], &[][..], &no_entity),
         };
-        let names: Vec<&str> = own.iter().chain(given).map(String::as_str).collect();
+        let names: Vec<&str> = token_policies.iter().chain(identity_policies).map(String::as_str).collect();
         let acl = policies::compile(&tables.policies, &names, subject, now);
         let compiled =
-            Arc::new(Compiled { acl, policies: tables.policies_generation, identity, principal: OnceLock::new() });
+            Arc::new(CompiledAcl { acl, policies: tables.policies_generation, identity, principal: OnceLock::new() });
         session.compiled.store(Some(Arc::clone(&compiled)));
-        Ok(Rights::of(compiled, self, session, tables))
+        Ok(Rights::new(compiled, self, session, tables))
     }
 }
 
 impl<'a> Rights<'a> {
-    fn of(compiled: Arc<Compiled>, worker: &'a Worker, session: &Session, tables: Arc<Tables>) -> Self {
+    fn new(compiled: Arc<CompiledAcl>, worker: &'a Worker, session: &Session, tables: Arc<Tables>) -> Self {
         if tables.guarded {
             compiled.principal.get_or_init(|| decision::principal(session, compiled.identity.as_deref(), &tables));
         }
@@ -88,36 +88,36 @@ impl<'a> Rights<'a> {
     /// Whether the deciding ACL rule has `deny` or the capability. If such a rule does not allow a request, the denial
     /// is explicit.
     pub fn grants_or_denies(&self, operation: Operation, path: &str) -> bool {
-        self.is_denied(operation, path) || self.deciding(operation, path).is_some_and(|rule| rule.grants)
+        self.is_denied(operation, path) || self.deciding_rule(operation, path).is_some_and(|rule| rule.grants)
     }
 
     /// Returns the [`Extension`] for a path in `aliases/` or `detailed-metadata/`; `None` for any other path.
     pub fn extension<'p>(&self, operation: Operation, path: &'p str) -> Option<Extension<'p>> {
         let family = ["aliases", "detailed-metadata"].into_iter().find(|family| path.contains(family)).and_then(|_| {
-            let (mount, below) = self.tables.mounts.resolve(path).filter(|(mount, _)| mount.has_uris())?;
-            Some((path.get(..mount.path.len())?, below.split_once('/')?))
+            let (mount, relative_path) = self.tables.mounts.resolve(path).filter(|(mount, _)| mount.has_uris())?;
+            Some((path.get(..mount.path.len())?, relative_path.split_once('/')?))
         });
         let (mount, (family, secret)) =
             family.filter(|(_, (family, _))| ["aliases", "detailed-metadata"].contains(family))?;
-        let names_it = |rule: Deciding| {
+        let names_family = |rule: DecidingRule| {
             rule.path
                 .split('/')
                 .nth(mount.matches('/').count())
                 .is_some_and(|segment| segment.trim_end_matches('*') == family)
         };
-        let is_named = self.compiled.acl.is_root() || self.deciding(operation, path).is_some_and(names_it);
+        let is_named = self.compiled.acl.is_root() || self.deciding_rule(operation, path).is_some_and(names_family);
         Some(Extension { mount, secret, is_named })
     }
 
     /// A wildcard allows an [`Extension`] only as far as the secret's standard routes are allowed.
-    fn acl_of_extension<'r>(&'r self, ask: &Ask<'_>, verdict: Verdict<'r>, extension: &Extension<'_>) -> Verdict<'r> {
+    fn extension_verdict<'r>(&'r self, acl_request: &AclRequest<'_>, verdict: Verdict<'r>, extension: &Extension<'_>) -> Verdict<'r> {
         let (acl, Extension { mount, secret, .. }) = (&self.compiled.acl, extension);
         let metadata = format!("{mount}metadata/{secret}");
-        let usual = acl.decide(&Ask { path: &metadata, ..*ask });
-        if ask.operation != Operation::Update {
+        let usual = acl.decide(&AclRequest { path: &metadata, ..*acl_request });
+        if acl_request.operation != Operation::Update {
             return usual;
         }
-        let may_update = |path: &str| acl.deciding(Operation::Update, path).is_some_and(|rule| rule.grants);
+        let may_update = |path: &str| acl.deciding_rule(Operation::Update, path).is_some_and(|rule| rule.grants);
         let allowed = !usual.denied && (may_update(&metadata) || may_update(&format!("{mount}data/{secret}")));
         Verdict { allowed, denied: usual.denied, ..verdict }
     }
@@ -131,7 +131,7 @@ impl<'a> Rights<'a> {
             }
         }
         let probe = Probe(Cell::new(false));
-        self.acl(&Ask { operation, path, parameters: Some(&probe), wrap_ttl: None });
+        self.acl(&AclRequest { operation, path, parameters: Some(&probe), wrap_ttl: None });
         probe.0.get()
     }
 
@@ -142,60 +142,60 @@ impl<'a> Rights<'a> {
 
     /// Whether an ACL policy has `deny` for the operation.
     pub fn is_denied(&self, operation: Operation, path: &str) -> bool {
-        self.acl(&Ask { operation, path, parameters: None, wrap_ttl: None }).denied
+        self.acl(&AclRequest { operation, path, parameters: None, wrap_ttl: None }).denied
     }
 
     /// The ACL verdict for one operation. For secrets, rules apply too: see [`Rights::rule_evaluator`].
-    pub fn acl(&self, ask: &Ask<'_>) -> Verdict<'_> {
-        let verdict = self.compiled.acl.decide(ask);
-        match self.extension(ask.operation, ask.path).filter(|extension| verdict.allowed && !extension.is_named) {
-            Some(extension) => self.acl_of_extension(ask, verdict, &extension),
+    pub fn acl(&self, acl_request: &AclRequest<'_>) -> Verdict<'_> {
+        let verdict = self.compiled.acl.decide(acl_request);
+        match self.extension(acl_request.operation, acl_request.path).filter(|extension| verdict.allowed && !extension.is_named) {
+            Some(extension) => self.extension_verdict(acl_request, verdict, &extension),
             None => verdict,
         }
     }
 
     /// The ACL rule that decides one operation.
-    pub fn deciding(&self, operation: Operation, path: &str) -> Option<Deciding> {
-        self.compiled.acl.deciding(operation, path)
+    pub fn deciding_rule(&self, operation: Operation, path: &str) -> Option<DecidingRule> {
+        self.compiled.acl.deciding_rule(operation, path)
     }
 
     /// The ACL policy line that would allow one operation: see [`Acl::missing_rule`].
-    pub fn missing(&self, ask: &Ask<'_>) -> Option<String> {
-        self.compiled.acl.missing(ask)
+    pub fn missing_rule(&self, acl_request: &AclRequest<'_>) -> Option<String> {
+        self.compiled.acl.missing_rule(acl_request)
     }
 
     /// The evaluator for rules about secrets; `None` if ACL policies decide alone.
-    pub fn others(&self) -> Option<Others<'_>> {
+    pub fn rule_evaluator(&self) -> Option<RuleEvaluator<'_>> {
         let (worker, tables) = (self.worker, Some(&self.tables).filter(|tables| tables.guarded)?);
         let principal = self.compiled.principal.get()?;
-        Some(Others { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl: self.policies() })
+        Some(RuleEvaluator { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl: self.policies() })
     }
 
     /// Decides one operation using both ACL policies and rules.
-    pub fn decide(&self, ask: &Ask<'_>) -> Verdict<'_> {
-        let verdict = self.acl(ask);
-        let Some(others) = self.others() else { return verdict };
-        let Some(question) = Question::at(others.mounts, ask.operation, ask.path) else { return verdict };
+    pub fn decide(&self, acl_request: &AclRequest<'_>) -> Verdict<'_> {
+        let verdict = self.acl(acl_request);
+        let Some(evaluator) = self.rule_evaluator() else { return verdict };
+        let Some(question) = AccessRequest::from_path(evaluator.mounts, acl_request.operation, acl_request.path) else { return verdict };
         let (request, sender) = self.request.unzip();
-        let weighed =
-            others.weigh(&verdict, request, &Question { sender: sender.unwrap_or(Sender::Unbound), ..question });
-        Verdict { allowed: weighed.is_ok_and(|(outcome, _)| outcome == Outcome::Allowed), ..verdict }
+        let evaluated =
+            evaluator.evaluate(&verdict, request, &AccessRequest { sender: sender.unwrap_or(Sender::Unbound), ..question });
+        Verdict { allowed: evaluated.is_ok_and(|(outcome, _)| outcome == Outcome::Allowed), ..verdict }
     }
 
     /// Whether an operation without parameters is permitted.
-    pub fn permit(&self, operation: Operation, path: &str) -> bool {
-        self.decide(&Ask { operation, path, parameters: None, wrap_ttl: None }).allowed
+    pub fn allows(&self, operation: Operation, path: &str) -> bool {
+        self.decide(&AclRequest { operation, path, parameters: None, wrap_ttl: None }).allowed
     }
 
     /// The capabilities on a path.
     pub fn capabilities(&self, path: &str) -> Vec<&'static str> {
         let acl = self.compiled.acl.capabilities(path);
-        let about = self.others().and_then(|others| Question::at(others.mounts, Operation::Read, path));
-        if (about.is_none() && self.extension(Operation::Read, path).is_none()) || acl == ["root"] {
+        let question = self.rule_evaluator().and_then(|evaluator| AccessRequest::from_path(evaluator.mounts, Operation::Read, path));
+        if (question.is_none() && self.extension(Operation::Read, path).is_none()) || acl == ["root"] {
             return acl;
         }
         // Capabilities that correspond to no single operation are passed through.
-        let of = [
+        let operations = [
             ("create", Operation::Create),
             ("delete", Operation::Delete),
             ("list", Operation::List),
@@ -204,23 +204,23 @@ impl<'a> Rights<'a> {
             ("scan", Operation::Scan),
             ("update", Operation::Update),
         ];
-        let kept =
-            acl.iter().copied().filter(|name| !matches!(*name, "deny") && of.iter().all(|(known, _)| known != name));
-        let permitted = of.iter().filter(|(_, operation)| self.permit(*operation, path)).map(|(name, _)| *name);
-        let mut names: Vec<_> = kept.chain(permitted).collect();
+        let unchanged =
+            acl.iter().copied().filter(|name| !matches!(*name, "deny") && operations.iter().all(|(known, _)| known != name));
+        let permitted = operations.iter().filter(|(_, operation)| self.allows(*operation, path)).map(|(name, _)| *name);
+        let mut names: Vec<_> = unchanged.chain(permitted).collect();
         names.sort_unstable();
         if names.is_empty() { vec!["deny"] } else { names }
     }
 
     /// Whether anything is permitted at or below a path.
-    pub fn reach(&self, path: &str) -> bool {
+    pub fn has_access_under(&self, path: &str) -> bool {
         self.compiled.acl.has_access_under(path)
     }
 
     /// Whether a listed name passes the key filter of the rule that allowed the listing.
-    pub fn show(&self, filter: &KeysFilter, folder: &str, name: &str) -> bool {
+    pub fn is_key_visible(&self, filter: &KeysFilter, folder: &str, name: &str) -> bool {
         let operation = if name.ends_with('/') { Operation::List } else { Operation::Read };
-        self.permit(operation, &filter.target(folder, name))
+        self.allows(operation, &filter.target(folder, name))
     }
 
     /// All rules, merged, as `sys/internal/ui/resultant-acl` shows them.

@@ -41,7 +41,7 @@ use keyward_policy::{KeysFilter, Operation};
 pub use self::authorizer::Authorizer;
 pub use self::change::{Change, Lifecycle, Versions};
 pub use self::operation::{KvRequest, KvRoute, List, Read, ReadMetadata, Reason, SecretOperation, VersionSelector};
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::error::Refusal;
 use crate::identity::token::Session;
 use crate::runtime::worker::Worker;
@@ -58,7 +58,7 @@ pub struct Authorization<'a, O> {
     secret_id: Option<Id>,
     operation: O,
     terms: Terms,
-    facts: &'a RefCell<Facts>,
+    audit: &'a RefCell<AuditContext>,
 }
 
 /// The limits attached to a decision.
@@ -69,7 +69,7 @@ pub(crate) struct Terms {
     /// Whether an ACL policy allows the operation.
     pub(crate) by_acl: bool,
     /// `Create` or `Update`, if the caller may do only one of them.
-    pub(crate) only: Option<Operation>,
+    pub(crate) only_operation: Option<Operation>,
     /// See [`Authorization::needs_read`].
     pub(crate) needs_read: bool,
     /// The key filter of a listing, and the listed path that its template refers to.
@@ -118,8 +118,8 @@ impl<'a, O> Authorization<'a, O> {
     }
 
     /// The fields of the operation's audit record.
-    pub fn facts(&self) -> &'a RefCell<Facts> {
-        self.facts
+    pub fn audit(&self) -> &'a RefCell<AuditContext> {
+        self.audit
     }
 
     /// The generation of the mount table in which the mount was found, if that is known.
@@ -137,9 +137,9 @@ impl<'a, O> Authorization<'a, O> {
             Err(refusal) if refusal.is_denial() => (EventOutcome::Deny, Some(refusal.parts().code)),
             Err(refusal) => (EventOutcome::Error, Some(refusal.parts().code)),
         };
-        let recorded = self.worker.record(&self.facts.borrow(), kind, code);
-        let begun = self.facts.borrow().progress.begun;
-        recorded.await.map_err(|refusal| if begun { Refusal::OutcomeUnknown } else { refusal })?;
+        let recorded = self.worker.record(&self.audit.borrow(), kind, code);
+        let started = self.audit.borrow().progress.has_effect;
+        recorded.await.map_err(|refusal| if started { Refusal::OutcomeUnknown } else { refusal })?;
         outcome
     }
 }
@@ -147,12 +147,12 @@ impl<'a, O> Authorization<'a, O> {
 impl Authorization<'_, Change> {
     /// Whether the caller may do only one of `create` and `update`, so that the existence of the secret decides.
     pub fn depends_on_existence(&self) -> bool {
-        self.terms.only.is_some()
+        self.terms.only_operation.is_some()
     }
 
     /// Whether the caller may create the secret, but not change it.
     pub fn is_create_only(&self) -> bool {
-        self.terms.only == Some(Operation::Create)
+        self.terms.only_operation == Some(Operation::Create)
     }
 
     /// Whether the change depends on the caller's right to read the current value.
@@ -166,11 +166,11 @@ impl Authorization<'_, List> {
     ///
     /// # Errors
     /// The server is sealed, or a row cannot be read.
-    pub fn shows(&self, name: &str) -> Result<bool, Refusal> {
+    pub fn is_key_visible(&self, name: &str) -> Result<bool, Refusal> {
         let Some(((filter, listed), authorizer)) = self.terms.keys_filter.as_deref().zip(self.authorizer) else {
             return Ok(true);
         };
-        Ok(authorizer.rights()?.show(filter, listed, name))
+        Ok(authorizer.rights()?.is_key_visible(filter, listed, name))
     }
 
     /// Returns the names that are [visible](Self::is_key_visible).
@@ -181,15 +181,15 @@ impl Authorization<'_, List> {
         if self.terms.keys_filter.is_none() {
             return Ok(names);
         }
-        let mut shown = Vec::with_capacity(names.len());
+        let mut visible = Vec::with_capacity(names.len());
         for name in names {
-            if self.shows(&name)? {
-                shown.push(name);
+            if self.is_key_visible(&name)? {
+                visible.push(name);
             }
             // Rules may be evaluated for each name.
             tokio::task::coop::consume_budget().await;
         }
-        Ok(shown)
+        Ok(visible)
     }
 
     /// Whether an ACL policy allows the listing, and not only a rule.
@@ -249,12 +249,12 @@ impl OperatorAuthorization {
         mount: &'a Arc<Mount>,
         path: &'a str,
         operation: O,
-        facts: &'a RefCell<Facts>,
+        audit: &'a RefCell<AuditContext>,
     ) -> Result<Authorization<'a, O>, Refusal> {
         if mount.id != self.mount {
             return Err(Refusal::internal("an operator's authorization was used for another mount"));
         }
         let (mount, path, terms) = (Cow::Borrowed(mount), Cow::Borrowed(path), Terms::default());
-        Ok(Authorization { worker, authorizer: None, mount, path, secret_id: None, operation, terms, facts })
+        Ok(Authorization { worker, authorizer: None, mount, path, secret_id: None, operation, terms, audit })
     }
 }

@@ -13,8 +13,8 @@ impl Default for Failure {
 
 impl Failure {
     /// Logs the reason and signals the node to stop.
-    pub fn stop(&self, why: &str) {
-        tracing::error!(error = %why, "the node stops: it cannot go on without risking what it acknowledged");
+    pub fn stop(&self, reason: &str) {
+        tracing::error!(error = %reason, "the node stops: it cannot go on without risking what it acknowledged");
         self.0.send_replace(true);
     }
 

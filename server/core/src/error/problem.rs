@@ -28,7 +28,7 @@ macro_rules! problems {
 
 problems! {
     /// The problems that this server returns. All are on the reference page.
-    ANSWERED:
+    IN_USE:
     MALFORMED_JSON, "MALFORMED_JSON", 400, false, "The body is not valid JSON";
     DUPLICATE_JSON_KEY, "DUPLICATE_JSON_KEY", 400, false, "Duplicate key in a JSON object";
     UNKNOWN_FIELD, "UNKNOWN_FIELD", 400, false, "Unknown field or parameter";
@@ -170,7 +170,7 @@ impl Problem {
 
 impl From<UriError> for Problem {
     fn from(error: UriError) -> Self {
-        let all = Self::ANSWERED.iter().chain(Self::RESERVED);
+        let all = Self::IN_USE.iter().chain(Self::RESERVED);
         all.copied().find(|problem| problem.code == error.code()).unwrap_or(Self::MALFORMED_URI)
     }
 }
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn every_problem_is_documented() {
         let page = include_str!("../../../../docs/reference/errors.md");
-        for Problem { code, status, title, retryable } in Problem::ANSWERED {
+        for Problem { code, status, title, retryable } in Problem::IN_USE {
             let again = if *retryable { "yes" } else { "no" };
             let row = format!("| `{code}` | {status} | {again} | {title}. |");
             assert!(page.contains(&row), "docs/reference/errors.md lacks: {row}");
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn problem_codes_are_unique() {
-        let all = || Problem::ANSWERED.iter().chain(Problem::RESERVED);
+        let all = || Problem::IN_USE.iter().chain(Problem::RESERVED);
         let codes: BTreeSet<_> = all().map(|problem| problem.code).collect();
         assert_eq!(codes.len(), all().count());
         for error in UriError::ALL {

@@ -1,14 +1,14 @@
 //! The stored result of a write, returned when the write is repeated with the same idempotency key.
 
 use keyward_model::{Id, Timestamp};
-use keyward_wire::answer::{Answer, Envelope, Form};
+use keyward_wire::response::{ApiResponse, Envelope, ResponseBody};
 use serde::{Deserialize, Serialize};
 /// Size limit of a stored response. Longer ones are not stored.
-const ANSWER_BYTES_MAX: usize = 4096;
+const RESPONSE_BYTES_MAX: usize = 4096;
 
 /// The idempotency record of a completed write.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct Done {
+pub struct CompletedWrite {
     /// SHA-256 of the request.
     pub(crate) digest: [u8; 32],
     /// The request id in its audit record.
@@ -18,31 +18,32 @@ pub struct Done {
     /// The version that it created or affected.
     pub version: Option<u64>,
     /// The response, if it holds no secret.
-    pub(crate) answer: Option<Kept>,
+    #[serde(rename = "answer")]
+    pub(crate) response: Option<StoredResponse>,
 }
 
 /// A stored response. Never contains a secret.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct StoredResponse {
     status: u16,
-    form: KeptForm,
+    form: StoredBody,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-enum KeptForm {
+enum StoredBody {
     Empty,
     Bare(String),
     Envelope { data: Option<String>, warnings: Vec<String>, injected: bool, raw: bool },
 }
 
-impl Done {
+impl CompletedWrite {
     /// Returns the original response, if it was stored.
-    pub fn answer(&self) -> Option<Answer> {
-        self.answer.clone().map(Kept::restored)
+    pub fn response(&self) -> Option<ApiResponse> {
+        self.response.clone().map(StoredResponse::into_response)
     }
 
     /// Returns the error message for a repeated request.
-    pub fn told(&self) -> String {
+    pub fn message(&self) -> String {
         let version = self.version.map(|number| format!(", version {number}")).unwrap_or_default();
         let (at, request) = (self.at.rfc3339(), Id(self.request).to_uuid());
         format!(
@@ -51,14 +52,14 @@ impl Done {
     }
 }
 
-impl Kept {
+impl StoredResponse {
     /// Converts `response`; `None` if it contains a secret or is too long.
-    pub fn of(answer: &Answer) -> Option<Self> {
+    pub fn of(response: &ApiResponse) -> Option<Self> {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
-        let form = match &answer.form {
-            Form::Empty => KeptForm::Empty,
-            Form::Bare(bytes) => KeptForm::Bare(text(bytes)?),
-            Form::Envelope(Envelope {
+        let form = match &response.form {
+            ResponseBody::Empty => StoredBody::Empty,
+            ResponseBody::Bare(bytes) => StoredBody::Bare(text(bytes)?),
+            ResponseBody::Envelope(Envelope {
                 data,
                 auth: None,
                 wrap_info: None,
@@ -72,25 +73,25 @@ impl Kept {
                     Some(data) => Some(text(data)?),
                     None => None,
                 };
-                KeptForm::Envelope { data, warnings: warnings.clone(), injected: *injected, raw: *raw }
+                StoredBody::Envelope { data, warnings: warnings.clone(), injected: *injected, raw: *raw }
             }
             _ => return None,
         };
         let bytes = match &form {
-            KeptForm::Empty => 0,
-            KeptForm::Bare(text) => text.len(),
-            KeptForm::Envelope { data, warnings, .. } => {
+            StoredBody::Empty => 0,
+            StoredBody::Bare(text) => text.len(),
+            StoredBody::Envelope { data, warnings, .. } => {
                 data.as_ref().map_or(0, String::len) + warnings.iter().map(String::len).sum::<usize>()
             }
         };
-        (bytes <= ANSWER_BYTES_MAX).then_some(Self { status: answer.status, form })
+        (bytes <= RESPONSE_BYTES_MAX).then_some(Self { status: response.status, form })
     }
 
-    fn restored(self) -> Answer {
+    fn into_response(self) -> ApiResponse {
         let form = match self.form {
-            KeptForm::Empty => Form::Empty,
-            KeptForm::Bare(text) => Form::Bare(text.into_bytes()),
-            KeptForm::Envelope { data, warnings, injected, raw } => Form::Envelope(Envelope {
+            StoredBody::Empty => ResponseBody::Empty,
+            StoredBody::Bare(text) => ResponseBody::Bare(text.into_bytes()),
+            StoredBody::Envelope { data, warnings, injected, raw } => ResponseBody::Envelope(Envelope {
                 data: data.map(String::into_bytes),
                 warnings,
                 injected,
@@ -98,19 +99,19 @@ impl Kept {
                 ..Envelope::default()
             }),
         };
-        Answer::new(self.status, form)
+        ApiResponse::new(self.status, form)
     }
 }
 
 /// Omits the body.
-impl std::fmt::Debug for Kept {
+impl std::fmt::Debug for StoredResponse {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("StoredResponse").field("status", &self.status).finish_non_exhaustive()
     }
 }
 
 /// Omits the response.
-impl std::fmt::Debug for Done {
+impl std::fmt::Debug for CompletedWrite {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CompletedWrite").field("at", &self.at).field("version", &self.version).finish_non_exhaustive()
     }

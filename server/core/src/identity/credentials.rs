@@ -11,7 +11,7 @@ use keyward_model::{Id, Table};
 use keyward_state::error::storage;
 use keyward_state::{Columns, Draft};
 
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::error::Refusal;
 use crate::runtime::worker::Worker;
 
@@ -23,7 +23,7 @@ pub const REAP_ROWS_MAX: usize = 256;
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn end(draft: &mut Draft<'_>, owner: Id) -> Result<(), Refusal> {
+pub fn expire(draft: &mut Draft<'_>, owner: Id) -> Result<(), Refusal> {
     Ok(draft.put(Table::Credentials, &owner.0, Columns { due: Some(0), ..Columns::default() }, b"")?)
 }
 
@@ -37,22 +37,22 @@ pub async fn reap(worker: &Worker, limit: usize) -> Result<usize, Refusal> {
     if barrier.is_sealed() {
         return Ok(0);
     }
-    let due = worker.reader().due(Table::Credentials, barrier.judged_at().0, limit).map_err(storage)?;
+    let due = worker.reader().due(Table::Credentials, barrier.effective_now().0, limit).map_err(storage)?;
     if due.is_empty() {
         return Ok(0);
     }
-    let mut facts = Facts::of_server(barrier);
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("expired credentials");
+    let mut audit = AuditContext::for_server(barrier);
+    audit.set(EventKind::SysConfig, "administer", "system");
+    audit.object = Some("expired credentials");
     let (removed, _) = worker
-        .write(&RefCell::new(facts), |draft| {
+        .write(&RefCell::new(audit), |draft| {
             let mut left = limit;
             for row in &due {
                 // It may have been rewritten, or removed with its owner, since it was found.
                 let now = draft.now().0;
                 let is_due =
                     draft.get(Table::Credentials, &row.key)?.is_some_and(|row| row.due.is_some_and(|due| due <= now));
-                if is_due && !remove_family(draft, &row.key, &mut left)? {
+                if is_due && !remove_tree(draft, &row.key, &mut left)? {
                     break;
                 }
             }
@@ -64,19 +64,19 @@ pub async fn reap(worker: &Worker, limit: usize) -> Result<usize, Refusal> {
 
 /// Removes a row and its descendants, leaves first, until `left` is used up or the command is full. Decrements `left`
 /// per row, and returns whether the row itself was removed.
-fn remove_family(draft: &mut Draft<'_>, key: &[u8], left: &mut usize) -> Result<bool, Refusal> {
-    let mut family = vec![key.to_vec()];
-    while let Some(key) = family.last() {
-        if *left == 0 || !draft.has_room(0) {
+fn remove_tree(draft: &mut Draft<'_>, key: &[u8], left: &mut usize) -> Result<bool, Refusal> {
+    let mut stack = vec![key.to_vec()];
+    while let Some(key) = stack.last() {
+        if *left == 0 || !draft.has_capacity(0) {
             return Ok(false);
         }
         let members = draft.keys_in_group(Table::Credentials, key, *left)?;
         if members.is_empty() {
             draft.remove(Table::Credentials, key)?;
             *left -= 1;
-            family.pop();
+            stack.pop();
         } else {
-            family.extend(members);
+            stack.extend(members);
         }
     }
     Ok(true)

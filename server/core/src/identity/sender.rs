@@ -13,104 +13,104 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use keyward_dpop::{Expected, Failure, verify};
 use keyward_model::event::EventKind;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 
 pub use self::address::address;
-use self::proofs::NotTaken;
-use crate::audit::record::Facts;
-use crate::audit::token_name::SessionName;
+use self::proofs::ProofRejection;
+use crate::audit::record::AuditContext;
+use crate::audit::token_name::TokenAuditId;
 use crate::error::{Problem, Refusal};
 use crate::identity::sender::proofs::Proofs;
 use crate::request::Request;
-use crate::request::evidence::{Evidence, PROOF, Sender, authorizations};
+use crate::request::evidence::{DpopContext, DPOP_HEADER, Sender, authorizations};
 use crate::runtime::worker::Worker;
 
 /// The response header with the nonce for the next proofs.
 pub const NONCE: HeaderName = HeaderName::from_static("dpop-nonce");
 
-const TOKEN_BESIDE: &str = "with a DPoP proof, the token is sent once, as `Authorization: DPoP <token>`";
-const OTHER_ADDRESS: &str = "this server does not recognise this host and port: they are missing in its \
+const MULTIPLE_TOKENS: &str = "with a DPoP proof, the token is sent once, as `Authorization: DPoP <token>`";
+const UNKNOWN_ADDRESS: &str = "this server does not recognise this host and port: they are missing in its \
                              certificate, and in enforcement.public_base_urls";
 
 /// Verifies the sender of a request with a valid token. A proof is optional, but an invalid one is rejected.
 ///
 /// # Errors
 /// The proof is missing, is for another request, needs a new nonce, or was replayed.
-pub fn prove(worker: &Worker, request: &Request, facts: &RefCell<Facts>) -> Result<Sender, Refusal> {
+pub fn prove(worker: &Worker, request: &Request, audit: &RefCell<AuditContext>) -> Result<Sender, Refusal> {
     let x5t = request.certificate.as_ref().map(|certificate| certificate.thumbprint());
-    let sender = match (&request.evidence, x5t) {
+    let sender = match (&request.dpop, x5t) {
         (None, None) => return Ok(Sender::Unbound),
         (None, Some(x5t)) => Sender::Certificate(x5t.into()),
-        (Some(evidence), _) => evidence.outcome.get_or_init(|| judge(worker, request, evidence, facts)).clone()?,
+        (Some(evidence), _) => evidence.outcome.get_or_init(|| verify_proof(worker, request, evidence, audit)).clone()?,
     };
     // Copy the audit id for this request, so that the token's other requests are unaffected.
-    if let Some(name) = &mut facts.borrow_mut().token {
-        *name = Arc::new(SessionName {
+    if let Some(name) = &mut audit.borrow_mut().token {
+        *name = Arc::new(TokenAuditId {
             jkt: sender.jkt().map(str::to_owned),
             x5t: x5t.map(str::to_owned),
-            ..SessionName::clone(name)
+            ..TokenAuditId::clone(name)
         });
     }
     Ok(sender)
 }
 
-fn judge(worker: &Worker, request: &Request, evidence: &Evidence, facts: &RefCell<Facts>) -> Result<Sender, Refusal> {
+fn verify_proof(worker: &Worker, request: &Request, evidence: &DpopContext, audit: &RefCell<AuditContext>) -> Result<Sender, Refusal> {
     let proofs = worker.app.state::<Proofs>();
-    let refused = |failure: Failure| {
-        proofs.note(failure);
+    let reject = |failure: Failure| {
+        proofs.count_failure(failure);
         tracing::debug!(request.id = %request.id, step = failure.step(), "a DPoP proof was refused");
         match failure {
             Failure::NoNonce => {
                 evidence.next_nonce.get_or_init(|| proofs.nonce());
                 Refusal::Problem(Problem::USE_DPOP_NONCE)
             }
-            Failure::OtherKey => Refusal::Problem(Problem::INVALID_TOKEN),
+            Failure::KeyMismatch => Refusal::Problem(Problem::INVALID_TOKEN),
             _ => Refusal::Problem(Problem::INVALID_DPOP_PROOF),
         }
     };
-    let token = one_token(&request.headers)?;
-    let mut fields = request.headers.get_all(PROOF).iter();
-    let (Some(proof), None) = (fields.next(), fields.next()) else { return Err(refused(Failure::Field)) };
-    let url = evidence.address().ok_or(Refusal::explained(Problem::MISDIRECTED_REQUEST, OTHER_ADDRESS))?;
+    let token = single_token(&request.headers)?;
+    let mut fields = request.headers.get_all(DPOP_HEADER).iter();
+    let (Some(proof), None) = (fields.next(), fields.next()) else { return Err(reject(Failure::Field)) };
+    let url = evidence.address().ok_or(Refusal::explained(Problem::MISDIRECTED_REQUEST, UNKNOWN_ADDRESS))?;
     let expected = Expected { method: evidence.method.as_str(), url, token, jkt: None };
-    let proof = verify(proof.as_bytes(), &expected, request.received).map_err(refused)?;
-    match proofs.take(&proof, request.id) {
-        Ok(is_due) => {
-            if is_due {
+    let proof = verify(proof.as_bytes(), &expected, request.received).map_err(reject)?;
+    match proofs.accept(&proof, request.id) {
+        Ok(needs_nonce) => {
+            if needs_nonce {
                 evidence.next_nonce.get_or_init(|| proofs.nonce());
             }
             Ok(Sender::Key(proof.jkt.into()))
         }
-        Err(NotTaken::Nonce) => Err(refused(Failure::NoNonce)),
-        Err(NotTaken::Again) => {
-            facts.borrow_mut().kind = EventKind::ReplayDetected;
+        Err(ProofRejection::Nonce) => Err(reject(Failure::NoNonce)),
+        Err(ProofRejection::Replayed) => {
+            audit.borrow_mut().kind = EventKind::ReplayDetected;
             Err(Refusal::Problem(Problem::INVALID_DPOP_PROOF))
         }
-        Err(NotTaken::Full) => Err(Refusal::Problem(Problem::REPLAY_STORE_FULL)),
+        Err(ProofRejection::Full) => Err(Refusal::Problem(Problem::REPLAY_STORE_FULL)),
     }
 }
 
 /// Returns the token that a proof applies to. It must be the only one, or the proof would be ambiguous.
-fn one_token(headers: &HeaderMap) -> Result<&str, Refusal> {
+fn single_token(headers: &HeaderMap) -> Result<&str, Refusal> {
     let mut tokens = authorizations(headers);
-    let is_beside = headers.get("x-vault-token").is_some_and(|token| !token.is_empty());
+    let has_vault_token = headers.get("x-vault-token").is_some_and(|token| !token.is_empty());
     match (tokens.next().flatten(), tokens.next()) {
-        (Some(token), None) if !is_beside => Ok(token.trim()),
-        _ => Err(Refusal::explained(Problem::MULTIPLE_AUTH_METHODS, TOKEN_BESIDE)),
+        (Some(token), None) if !has_vault_token => Ok(token.trim()),
+        _ => Err(Refusal::explained(Problem::MULTIPLE_AUTH_METHODS, MULTIPLE_TOKENS)),
     }
 }
 
 /// Adds a nonce to the response if the sender needs one.
-pub fn with_nonce(request: &Request, mut answer: Answer) -> Answer {
-    let nonce = request.evidence.as_ref().and_then(|evidence| evidence.next_nonce.get());
+pub fn with_nonce(request: &Request, mut response: ApiResponse) -> ApiResponse {
+    let nonce = request.dpop.as_ref().and_then(|evidence| evidence.next_nonce.get());
     if let Some(nonce) = nonce.and_then(|nonce| HeaderValue::from_str(nonce).ok()) {
-        answer.headers.push((NONCE, nonce));
+        response.headers.push((NONCE, nonce));
     }
-    answer
+    response
 }
 
 /// Omits the address, which may name a secret.
-impl std::fmt::Debug for Evidence {
+impl std::fmt::Debug for DpopContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Evidence").field("method", &self.method).finish_non_exhaustive()
     }
@@ -144,12 +144,12 @@ mod tests {
             (&[("dpop", "p")], None),
         ] {
             let headers = fields(sent);
-            assert!(Evidence::find(&Method::GET, &headers, || None).is_some(), "{sent:?}");
-            assert_eq!(one_token(&headers).ok(), token, "{sent:?}");
+            assert!(DpopContext::find(&Method::GET, &headers, || None).is_some(), "{sent:?}");
+            assert_eq!(single_token(&headers).ok(), token, "{sent:?}");
         }
         for sent in [&[][..], &[("x-vault-token", "a")], &[("authorization", "Bearer a"), ("authorization", "Basic a")]]
         {
-            assert!(Evidence::find(&Method::GET, &fields(sent), || None).is_none(), "{sent:?}");
+            assert!(DpopContext::find(&Method::GET, &fields(sent), || None).is_none(), "{sent:?}");
         }
     }
 }

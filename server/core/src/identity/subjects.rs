@@ -6,11 +6,11 @@
 
 pub mod records;
 
-pub mod rules;
+pub mod validation;
 
 pub mod rows;
 
-pub mod above;
+pub mod ancestors;
 
 pub mod change;
 

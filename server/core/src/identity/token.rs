@@ -13,7 +13,7 @@ pub mod reaper;
 
 mod revoke;
 
-mod shown;
+mod auth_response;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,13 +26,13 @@ use keyward_model::{Entropy, Id, Secret, Table, Timestamp};
 use keyward_policy::Acl;
 use keyward_state::{Columns, Draft, Opened};
 use keyward_wire::cidr;
-pub use revoke::{adopt, revoke_of_method, revoke_one, revoke_some, revoke_tree};
+pub use revoke::{orphan_children, revoke_by_auth_mount, revoke_one, revoke_some, revoke_tree};
 use serde::{Deserialize, Serialize};
 
-use crate::audit::token_name::SessionName;
+use crate::audit::token_name::TokenAuditId;
 use crate::error::Refusal;
 use crate::identity::subjects::identity::Identity;
-use crate::runtime::copies::Copies;
+use crate::runtime::row_cache::RowCache;
 use crate::runtime::worker::Worker;
 
 /// Length of the random part of a token, an accessor and a lease id.
@@ -103,7 +103,7 @@ pub struct Token {
     pub bound_cidrs: Vec<String>,
     /// The login that created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub login: Option<Origin>,
+    pub login: Option<LoginOrigin>,
     /// The token role that it was created with; checked again on renewal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
@@ -121,7 +121,7 @@ pub struct Token {
 
 /// The login that created a token.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Origin {
+pub struct LoginOrigin {
     /// The mount of the method.
     pub mount: Id,
     /// The caller's alias name at that mount.
@@ -133,7 +133,7 @@ impl Token {
     /// override fields as needed.
     pub fn new(kind: TokenKind, path: &str, policies: Vec<String>, now: Timestamp, entropy: &dyn Entropy) -> Self {
         Self {
-            accessor: fresh_accessor(entropy),
+            accessor: generate_accessor(entropy),
             kind,
             policies,
             path: path.to_owned(),
@@ -175,12 +175,12 @@ impl Token {
     }
 
     /// Whether it was revoked or used up, and its row is still there.
-    pub fn is_withdrawn(&self) -> bool {
+    pub fn is_revoked_or_used_up(&self) -> bool {
         self.expires == Some(Self::REVOKED) || self.uses < 0
     }
 
     /// Whether it may be used from `source`.
-    pub fn admits(&self, source: IpAddr) -> bool {
+    pub fn allows_source(&self, source: IpAddr) -> bool {
         cidr::permits(&self.bound_cidrs, source)
     }
 
@@ -203,13 +203,13 @@ pub struct Session {
     /// Key of the parent's row, empty for none.
     pub parent: Vec<u8>,
     /// Cached compiled policies, with their inputs.
-    pub compiled: ArcSwapOption<Compiled>,
+    pub compiled: ArcSwapOption<CompiledAcl>,
     /// Cached identity, with the generation of the identity store that it was read at.
     pub identity: ArcSwapOption<(u64, Arc<Identity>)>,
     /// The token's identifier in audit records.
-    pub name: Arc<SessionName>,
+    pub audit_id: Arc<TokenAuditId>,
     /// Cached earliest expiry of its ancestors (`None`: never), with the token generation that it was read at.
-    pub family: ArcSwapOption<(u64, Option<Timestamp>)>,
+    pub ancestor_expiry: ArcSwapOption<(u64, Option<Timestamp>)>,
 }
 
 impl Session {
@@ -217,26 +217,26 @@ impl Session {
     pub fn new(key: [u8; 32], token: Token, group: Vec<u8>) -> Self {
         let parent = if token.login.is_some() { Vec::new() } else { group };
         let entity = token.entity.map(Id::to_uuid);
-        let name = Arc::new(SessionName { entity, ..SessionName::of(&token.accessor) });
+        let name = Arc::new(TokenAuditId { entity, ..TokenAuditId::of(&token.accessor) });
         Self {
             key,
             token,
             parent,
             compiled: ArcSwapOption::empty(),
             identity: ArcSwapOption::empty(),
-            name,
-            family: ArcSwapOption::empty(),
+            audit_id: name,
+            ancestor_expiry: ArcSwapOption::empty(),
         }
     }
 
     /// Creates the session of a batch token.
-    pub fn of_batch(key: [u8; 32], token: Token, parent: Vec<u8>, text: &str) -> Self {
-        Self { name: Arc::new(SessionName::of(text)), ..Self::new(key, token, parent) }
+    pub fn for_batch(key: [u8; 32], token: Token, parent: Vec<u8>, text: &str) -> Self {
+        Self { audit_id: Arc::new(TokenAuditId::of(text)), ..Self::new(key, token, parent) }
     }
 }
 
 /// Decrypted tokens by row key.
-pub type Sessions = Copies<Session>;
+pub type Sessions = RowCache<Session>;
 
 /// Reads a token's row.
 ///
@@ -301,17 +301,17 @@ impl Worker {
 
 /// Returns the row key of a token. The short and long forms of an imported token have the same key.
 pub fn key_of(keyring: &Keyring, token: &str) -> [u8; 32] {
-    let long = imported::Long::read(token);
-    keyring.token_hash(long.as_ref().and_then(imported::Long::stored).unwrap_or(token.as_bytes()))
+    let long = imported::LongToken::read(token);
+    keyring.token_hash(long.as_ref().and_then(imported::LongToken::stored).unwrap_or(token.as_bytes()))
 }
 
 /// Generates a service token: `s.` and 24 base-62 characters (142 bits).
-pub fn fresh(entropy: &dyn Entropy) -> Secret<String> {
-    fresh_as("s.", entropy)
+pub fn generate(entropy: &dyn Entropy) -> Secret<String> {
+    generate_with_prefix("s.", entropy)
 }
 
 /// Generates a token with another prefix.
-pub fn fresh_as(prefix: &str, entropy: &dyn Entropy) -> Secret<String> {
+pub fn generate_with_prefix(prefix: &str, entropy: &dyn Entropy) -> Secret<String> {
     let mut text = String::with_capacity(prefix.len() + RANDOM_CHARS);
     text.push_str(prefix);
     push_random(&mut text, RANDOM_CHARS, entropy);
@@ -326,7 +326,7 @@ pub fn random_text(chars: usize, entropy: &dyn Entropy) -> Secret<String> {
 }
 
 /// Generates an accessor: 24 base-62 characters.
-pub fn fresh_accessor(entropy: &dyn Entropy) -> String {
+pub fn generate_accessor(entropy: &dyn Entropy) -> String {
     let mut text = String::new();
     push_random(&mut text, RANDOM_CHARS, entropy);
     text
@@ -368,7 +368,7 @@ pub fn put_root_token(draft: &mut Draft<'_>, text: &Secret<String>, has_lease: b
 
 /// The compiled policies of a token, with their inputs.
 #[derive(Debug)]
-pub struct Compiled {
+pub struct CompiledAcl {
     pub(crate) acl: Acl,
     /// The generation of the policies.
     pub(crate) policies: u64,
@@ -387,11 +387,11 @@ mod tests {
     #[test]
     fn tokens_have_vaults_shape() {
         let entropy = SeededEntropy::new(1);
-        let token = fresh(&entropy);
+        let token = generate(&entropy);
         assert_eq!(token.expose().len(), 26);
         assert!(token.expose().starts_with("s."));
         assert!(token.expose()[2..].bytes().all(|b| b.is_ascii_alphanumeric()));
-        assert_ne!(fresh(&entropy).expose(), token.expose());
-        assert_eq!(fresh_accessor(&entropy).len(), 24);
+        assert_ne!(generate(&entropy).expose(), token.expose());
+        assert_eq!(generate_accessor(&entropy).len(), 24);
     }
 }

@@ -6,7 +6,7 @@ use keyward_model::Table;
 use keyward_model::event::EventKind;
 use keyward_state::error::storage;
 
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::error::Refusal;
 use crate::runtime::worker::Worker;
 use crate::tables::policies;
@@ -18,10 +18,10 @@ const REMOVED_MAX: usize = 64;
 ///
 /// # Errors
 /// No audit record can be written, a row cannot be read, or nothing can be written.
-pub async fn remove_ended(worker: &Worker) -> Result<usize, Refusal> {
-    let now = worker.app.barrier.judged_at();
+pub async fn remove_expired(worker: &Worker) -> Result<usize, Refusal> {
+    let now = worker.app.barrier.effective_now();
     // The table has no index for this, so check the in-memory policies first.
-    if policies::first_end(&worker.tables()?.policies).is_none_or(|end| now <= end) {
+    if policies::earliest_expiry(&worker.tables()?.policies).is_none_or(|end| now <= end) {
         return Ok(0);
     }
     // A policy is still valid at the instant of its expiry.
@@ -36,18 +36,18 @@ pub async fn remove_ended(worker: &Worker) -> Result<usize, Refusal> {
 /// Removes the policy of this row, unless it was rewritten since it was found.
 async fn remove(worker: &Worker, key: &[u8]) -> Result<bool, Refusal> {
     let keys = worker.app.barrier.keyring()?;
-    let mut facts = Facts::of_server(&worker.app.barrier);
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("expired policy");
-    let facts = RefCell::new(facts);
+    let mut audit = AuditContext::for_server(&worker.app.barrier);
+    audit.set(EventKind::SysConfig, "administer", "system");
+    audit.object = Some("expired policy");
+    let audit = RefCell::new(audit);
     let (removed, _) = worker
-        .write(&facts, |draft| {
+        .write(&audit, |draft| {
             let Some(opened) = draft.get(Table::Policies, key)? else { return Ok(false) };
             let stored = policies::decode(opened.body.expose())?;
             if !stored.is_expired(draft.now()) {
                 return Ok(false);
             }
-            facts.borrow_mut().resource_ref = Some(policies::reference(&keys, &stored.name));
+            audit.borrow_mut().resource_ref = Some(policies::reference(&keys, &stored.name));
             draft.remove(Table::Policies, key)?;
             Ok(true)
         })

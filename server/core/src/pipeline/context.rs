@@ -9,25 +9,25 @@ use keyward_policy::grant::Grant;
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
 use keyward_storage::Reader;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, Params};
 
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::audit::recorder::Receipt;
 use crate::error::Refusal;
-use crate::error::replay::{Done, Kept};
+use crate::error::replay::{CompletedWrite, StoredResponse};
 use crate::identity::token;
 use crate::identity::token::Session;
 use crate::pipeline::pep::Permit;
 use crate::request::Request;
-use crate::runtime::events::tell_place;
-use crate::runtime::idempotency::Mark;
+use crate::runtime::events::mark_secret_path;
+use crate::runtime::idempotency::RequestFingerprint;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts;
 use crate::tables::mounts::Mount;
 
 /// Error message for a write with an idempotency key when no more keys can be stored.
-pub const FULL: &str = "too many writes with an Idempotency-Key are remembered, for this token or in total: nothing was changed; \
+pub const IDEMPOTENCY_LIMIT_MESSAGE: &str = "too many writes with an Idempotency-Key are remembered, for this token or in total: nothing was changed; \
                     retry in a few minutes, or without the header";
 
 /// A permitted request, as passed to its handler.
@@ -40,12 +40,12 @@ pub struct Context<'a> {
     pub params: &'a Params<'a>,
     /// Proof that the request is authorized.
     pub permit: &'a Permit,
-    facts: &'a RefCell<Facts>,
+    audit: &'a RefCell<AuditContext>,
     receipt: Cell<Option<Receipt>>,
     /// The grant that authorizes the request, in its state after this use.
     grant: OnceCell<Box<Grant>>,
     /// The fingerprint of a request with an idempotency key, until its final write.
-    mark: Cell<Option<Mark>>,
+    fingerprint: Cell<Option<RequestFingerprint>>,
 }
 
 impl<'a> Context<'a> {
@@ -55,17 +55,17 @@ impl<'a> Context<'a> {
         request: &'a Request,
         params: &'a Params<'a>,
         permit: &'a Permit,
-        facts: &'a RefCell<Facts>,
+        audit: &'a RefCell<AuditContext>,
     ) -> Self {
         Self {
             worker,
             request,
             params,
             permit,
-            facts,
+            audit,
             receipt: Cell::new(None),
             grant: OnceCell::new(),
-            mark: Cell::new(None),
+            fingerprint: Cell::new(None),
         }
     }
 
@@ -75,7 +75,7 @@ impl<'a> Context<'a> {
     }
 
     /// Stores the grant in its state after this use.
-    pub(super) fn hold_grant(&self, grant: Grant) {
+    pub(super) fn set_grant(&self, grant: Grant) {
         self.grant.set(Box::new(grant)).ok();
     }
 
@@ -86,7 +86,7 @@ impl<'a> Context<'a> {
 
     /// Discards the audit receipt, so that another record is written. Used when the first record does not match what
     /// was done.
-    pub(super) fn record_anew(&self) {
+    pub(super) fn discard_receipt(&self) {
         self.receipt.set(None);
     }
 
@@ -115,14 +115,14 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// [`Refusal::mount_closed`].
-    pub fn serving(&self) -> Result<(), Refusal> {
-        let changes = self.permit.route().changes;
-        self.permit.mount().map_or(Ok(()), |mount| if changes { mount.serving() } else { mount.readable() })
+    pub fn check_mount_open(&self) -> Result<(), Refusal> {
+        let changes = self.permit.route().writes;
+        self.permit.mount().map_or(Ok(()), |mount| if changes { mount.ensure_open() } else { mount.ensure_readable() })
     }
 
     /// The request path relative to the mount.
-    pub fn rest(&self) -> &str {
-        self.request.path.get(self.permit.route().rest..).unwrap_or_default()
+    pub fn relative_path(&self) -> &str {
+        self.request.path.get(self.permit.route().relative_start..).unwrap_or_default()
     }
 
     /// The body as the text of a JSON object; a form becomes an object of strings. `None` if it is empty.
@@ -150,31 +150,31 @@ impl<'a> Context<'a> {
     }
 
     /// The request's audit context, for operations that continue in commands of their own.
-    pub fn facts(&self) -> &'a RefCell<Facts> {
-        self.facts
+    pub fn audit(&self) -> &'a RefCell<AuditContext> {
+        self.audit
     }
 
     /// Updates the request's audit record.
-    pub fn note(&self, change: impl FnOnce(&mut Facts)) {
-        change(&mut self.facts.borrow_mut());
+    pub fn update_audit(&self, change: impl FnOnce(&mut AuditContext)) {
+        change(&mut self.audit.borrow_mut());
     }
 
     /// Adds another audit record to the command being drafted; see [`AuditContext::also`].
     ///
     /// # Errors
     /// See [`AuditContext::also`].
-    pub fn also(&self, draft: &mut Draft<'_>, facts: Facts) -> Result<(), Refusal> {
-        self.facts.borrow_mut().also(draft, facts)
+    pub fn add_audit_record(&self, draft: &mut Draft<'_>, audit: AuditContext) -> Result<(), Refusal> {
+        self.audit.borrow_mut().add_record(draft, audit)
     }
 
     /// Checks that the mount is unchanged since routing. A write in flight while the mount was closed, upgraded or
     /// removed would store data that is never read.
-    fn mount_stands(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+    fn check_mount_unchanged(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         let Some(mount) = self.permit.mount().filter(|mount| !mount.is_fixed()) else { return Ok(()) };
-        if self.permit.route().mounts_generation.is_some_and(|generation| draft.stands(Table::Mounts, generation)) {
+        if self.permit.route().mounts_generation.is_some_and(|generation| draft.is_unchanged_since(Table::Mounts, generation)) {
             return Ok(());
         }
-        mounts::demand_unchanged(draft, mount).map_err(|refusal| match refusal {
+        mounts::ensure_unchanged(draft, mount).map_err(|refusal| match refusal {
             Refusal::NoRoute(_) => Refusal::NoRoute(self.request.path.clone()),
             other => other,
         })
@@ -182,7 +182,7 @@ impl<'a> Context<'a> {
 
     /// For a cubbyhole, checks that its token still exists. Data written after the token was removed would never be
     /// cleaned up.
-    fn token_stands(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+    fn check_cubbyhole_token(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         if self.permit.mount().is_none_or(|mount| mount.kind != "cubbyhole") {
             return Ok(());
         }
@@ -197,12 +197,12 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// [`Refusal::Repeated`] if it has; another error if the key was used for a different request.
-    pub fn refuse_again(&self) -> Result<(), Refusal> {
+    pub fn check_idempotency(&self) -> Result<(), Refusal> {
         let Some(session) = self.permit.session() else { return Ok(()) };
-        match Mark::find(self.worker, self.request, self.permit.changes(), &session.key)? {
-            (_, Some(done)) => Err(Refusal::Repeated(done)),
-            (mark, None) => {
-                self.mark.set(mark);
+        match RequestFingerprint::find(self.worker, self.request, self.permit.writes(), &session.key)? {
+            (_, Some(completed)) => Err(Refusal::Repeated(completed)),
+            (fingerprint, None) => {
+                self.fingerprint.set(fingerprint);
                 Ok(())
             }
         }
@@ -212,13 +212,13 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// [`Refusal::Repeated`] if no response was stored.
-    pub fn answer_again(&self, done: Box<Done>) -> Result<Answer, Refusal> {
-        let Some(answer) = done.answer() else { return Err(Refusal::Repeated(done)) };
-        self.note(|facts| {
-            facts.kind = EventKind::RequestRepeated;
-            facts.version = done.version;
+    pub fn replay_response(&self, completed: Box<CompletedWrite>) -> Result<ApiResponse, Refusal> {
+        let Some(response) = completed.response() else { return Err(Refusal::Repeated(completed)) };
+        self.update_audit(|audit| {
+            audit.kind = EventKind::RequestRepeated;
+            audit.version = completed.version;
         });
-        Ok(answer)
+        Ok(response)
     }
 
     /// Runs `decide` on a draft, commits it, and returns the closure's result. The request's audit record, including
@@ -228,7 +228,7 @@ impl<'a> Context<'a> {
     /// # Errors
     /// The errors of `decide` and [`Worker::write`]; [`Refusal::Repeated`].
     pub async fn write<T>(&self, decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>) -> Result<T, Refusal> {
-        self.write_marked(self.mark.take(), decide, |_| None).await
+        self.write_idempotent(self.fingerprint.take(), decide, |_| None).await
     }
 
     /// Like [`Context::write`], but also stores the response so that a retry receives it again. `render` builds the
@@ -236,14 +236,14 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// The errors of [`Context::write`] and `render`.
-    pub async fn write_answer<T>(
+    pub async fn write_with_response<T>(
         &self,
         mut decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>,
-        render: impl Fn(T) -> Result<Answer, Refusal>,
-    ) -> Result<Answer, Refusal> {
-        match self.mark.take() {
-            None => render(self.write_piece(decide).await?),
-            mark => self.write_marked(mark, |draft| render(decide(draft)?), Kept::of).await,
+        render: impl Fn(T) -> Result<ApiResponse, Refusal>,
+    ) -> Result<ApiResponse, Refusal> {
+        match self.fingerprint.take() {
+            None => render(self.write_step(decide).await?),
+            fingerprint => self.write_idempotent(fingerprint, |draft| render(decide(draft)?), StoredResponse::of).await,
         }
     }
 
@@ -252,56 +252,56 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// The errors of `decide` and [`Worker::write`].
-    pub async fn write_piece<T>(&self, decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>) -> Result<T, Refusal> {
-        self.write_marked(None, decide, |_| None).await
+    pub async fn write_step<T>(&self, decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>) -> Result<T, Refusal> {
+        self.write_idempotent(None, decide, |_| None).await
     }
 
     /// Appends the audit record of a write to an external store to the Raft log, so that watchers on every node see it.
     /// Also stores the response if the request has an idempotency key. A failure here does not undo the external write.
-    pub async fn remember(&self, answer: Answer) -> Answer {
-        let (mark, version) = (self.mark.take(), self.facts.borrow().version);
-        let Some(mount) = self.permit.mount() else { return answer };
+    pub async fn record_external_write(&self, response: ApiResponse) -> ApiResponse {
+        let (fingerprint, version) = (self.fingerprint.take(), self.audit.borrow().version);
+        let Some(mount) = self.permit.mount() else { return response };
         let path = self.permit.route().captured(self.request);
-        let remember = |draft: &mut Draft<'_>| {
-            tell_place(draft, mount.id, path)?;
-            mark.as_ref().map_or(Ok(()), |mark| mark.remember(draft, self.request.id, version, Kept::of(&answer)))
+        let store = |draft: &mut Draft<'_>| {
+            mark_secret_path(draft, mount.id, path)?;
+            fingerprint.as_ref().map_or(Ok(()), |fingerprint| fingerprint.store(draft, self.request.id, version, StoredResponse::of(&response)))
         };
-        match self.worker.write(self.facts, remember).await {
-            Ok((_, committed)) => self.receipt.set(committed.as_ref().map(Receipt::of_commit)),
+        match self.worker.write(self.audit, store).await {
+            Ok((_, committed)) => self.receipt.set(committed.as_ref().map(Receipt::from_commit)),
             Err(refusal) => {
                 tracing::warn!(request.id = %self.request.id, ?refusal, "cannot record a write to an external store")
             }
         }
-        answer
+        response
     }
 
-    async fn write_marked<T>(
+    async fn write_idempotent<T>(
         &self,
-        mark: Option<Mark>,
+        fingerprint: Option<RequestFingerprint>,
         mut decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>,
-        keep: impl Fn(&T) -> Option<Kept>,
+        to_stored: impl Fn(&T) -> Option<StoredResponse>,
     ) -> Result<T, Refusal> {
         let decide = |draft: &mut Draft<'_>| {
-            if let Some(mark) = &mark {
-                mark.refuse_again(draft)?;
+            if let Some(fingerprint) = &fingerprint {
+                fingerprint.reject_if_repeated(draft)?;
             }
-            self.token_stands(draft)?;
-            self.mount_stands(draft)?;
+            self.check_cubbyhole_token(draft)?;
+            self.check_mount_unchanged(draft)?;
             let decided = decide(draft)?;
-            if let Some(mark) = mark.filter(|_| draft.changes_anything()) {
-                let (kind, version) = (self.facts.borrow().kind, self.facts.borrow().version);
-                if self.worker.app.barrier.generations().repeats().has_room(mark.key()) {
-                    mark.remember(draft, self.request.id, version, keep(&decided))?;
+            if let Some(fingerprint) = fingerprint.filter(|_| draft.has_changes()) {
+                let (kind, version) = (self.audit.borrow().kind, self.audit.borrow().version);
+                if self.worker.app.barrier.generations().idempotency_counts().has_capacity(fingerprint.key()) {
+                    fingerprint.store(draft, self.request.id, version, to_stored(&decided))?;
                 } else if kind != EventKind::TokenRevoked {
                     // A revocation is never rejected for this reason: repeating it is harmless.
-                    return Err(Refusal::Unavailable(FULL.into()));
+                    return Err(Refusal::Unavailable(IDEMPOTENCY_LIMIT_MESSAGE.into()));
                 }
             }
             Ok(decided)
         };
-        let (result, committed) = self.worker.write(self.facts, decide).await?;
+        let (result, committed) = self.worker.write(self.audit, decide).await?;
         if let Some(committed) = &committed {
-            self.receipt.set(Some(Receipt::of_commit(committed)));
+            self.receipt.set(Some(Receipt::from_commit(committed)));
         }
         Ok(result)
     }
@@ -312,17 +312,17 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// [`Refusal::AuditUnavailable`]: the operation must not proceed.
-    pub async fn record_first(&self) -> Result<(), Refusal> {
-        let recorded = self.worker.record(&self.facts.borrow(), EventOutcome::Success, None);
+    pub async fn audit_before_effect(&self) -> Result<(), Refusal> {
+        let recorded = self.worker.record(&self.audit.borrow(), EventOutcome::Success, None);
         self.receipt.set(Some(recorded.await?));
-        self.note(|facts| facts.progress.begun = true);
+        self.update_audit(|audit| audit.progress.has_effect = true);
         Ok(())
     }
 
     /// Adds warnings about parameters that the endpoint does not declare or that the path overrides.
-    pub fn with_parameter_warnings(&self, mut answer: Answer, fields: &[Field]) -> Answer {
-        self.params.warnings(fields).into_iter().for_each(|warning| answer.warn(warning));
-        answer
+    pub fn with_parameter_warnings(&self, mut response: ApiResponse, fields: &[Field]) -> ApiResponse {
+        self.params.warnings(fields).into_iter().for_each(|warning| response.warn(warning));
+        response
     }
 }
 

@@ -12,21 +12,21 @@ use keyward_model::event::EventKind;
 use keyward_model::{Id, SecretUri, Table};
 use keyward_node::config::Listen;
 use keyward_policy::{Operation, Parameters};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Params;
 
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::authorization::secret;
 use crate::error::Refusal;
 use crate::identity::token::{Session, Token};
 use crate::pipeline::context::Context;
 use crate::pipeline::import::Importer;
-use crate::pipeline::login::{Claim, Holders, Renew};
-use crate::pipeline::provider::{Elsewhere, ProviderOf};
-use crate::request::question::Wanted;
+use crate::pipeline::login::{Claim, Accounts, Renew};
+use crate::pipeline::provider::{ExternalStore, ProviderOf};
+use crate::request::access::ReadTarget;
 use crate::request::{Reply, Request};
 use crate::runtime::worker::Worker;
-use crate::tables::engine::{AttributesOf, EngineType, Stands};
+use crate::tables::engine::{AttributesOf, EngineType, MountPoint};
 use crate::tables::mounts::Mount;
 
 /// The declaration of one endpoint.
@@ -36,38 +36,38 @@ pub struct Endpoint {
     pub name: &'static str,
     /// The path pattern, relative to the mount. `*` matches one segment and `**` any remainder; the handler receives
     /// the matched text.
-    pub at: &'static str,
+    pub pattern: &'static str,
     /// The supported operations. If empty, the path exists but every operation is unsupported.
     pub verbs: &'static [Operation],
     /// The authentication that the endpoint requires.
     pub guard: Guard,
     /// The node that handles the request.
-    pub runs: Runs,
+    pub runs_on: RunsOn,
     /// Whether the handler may write. A request for response wrapping always writes.
-    pub changes: bool,
+    pub writes: bool,
     /// The static fields of the audit record.
-    pub told: Told,
+    pub audit: AuditSpec,
     /// Validates the parameters before a missing or invalid token is rejected.
-    pub before_token: Option<BeforeToken>,
+    pub pre_auth_check: Option<PreAuthCheck>,
     /// Names the secret in the audit record of a caller who is rejected before the handler reads the body.
     pub first_secret: Option<FirstSecret>,
     /// Returns whether a request is exempt from consuming a use of a limited-use token.
-    pub spares_use: Option<fn(&Request, &Params<'_>, &Token) -> bool>,
+    pub skips_token_use: Option<fn(&Request, &Params<'_>, &Token) -> bool>,
     /// The existence check: the first write to a path needs `create`, later ones need `update`.
-    pub exists: Option<Exists>,
+    pub existence_check: Option<ExistenceCheck>,
     /// Whether the handler does the existence check itself: see
     /// [`Permit::only_operation`](crate::pipeline::pep::Permit::only_operation).
-    pub looks: bool,
+    pub handler_checks_existence: bool,
     /// The handler.
-    pub act: Act,
+    pub handler: Handler,
 }
 
 /// Rejects a request based on its parameters alone.
-pub type BeforeToken = fn(&Worker, &Request, &Params<'_>) -> Result<(), Refusal>;
+pub type PreAuthCheck = fn(&Worker, &Request, &Params<'_>) -> Result<(), Refusal>;
 /// Returns the first secret or folder that a body names, and the action on it.
 pub type FirstSecret = fn(&Params<'_>) -> Option<(SecretUri, Action)>;
 /// Returns whether something exists at a path relative to a mount.
-pub type Exists = fn(&Worker, &Session, &Mount, &str) -> Result<bool, Refusal>;
+pub type ExistenceCheck = fn(&Worker, &Session, &Mount, &str) -> Result<bool, Refusal>;
 
 /// The authentication that an endpoint requires.
 #[derive(Clone, Copy)]
@@ -75,33 +75,33 @@ pub enum Guard {
     /// A token whose policies allow the request.
     Token,
     /// None; the handler checks the token itself.
-    Own,
+    Custom,
     /// None; the handler authenticates the caller from login credentials.
     Login,
     /// None, and the endpoint is also available while the server is sealed.
-    Nothing,
+    Public,
     /// Like `Public` if the function returns true for the listener configuration; otherwise like `Token`.
-    NothingIf(fn(&Listen) -> bool),
+    PublicIf(fn(&Listen) -> bool),
 }
 
 /// The node that handles a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Runs {
+pub enum RunsOn {
     /// The receiving node, which reports its own state.
     ThisNode,
     /// The receiving node, once it has applied all previously acknowledged writes.
-    ReadPoint,
+    AnyNode,
     /// The leader, which has the best view of the cluster; the receiving node if there is no leader.
-    LeaderKnowsMost,
+    PreferLeader,
     /// The leader.
     Leader,
     /// The leader, even if its state has not caught up with the log.
-    AnyLeader,
+    LeaderEvenIfBehind,
 }
 
 /// The static fields of an endpoint's audit record.
 #[derive(Clone, Copy, Debug)]
-pub struct Told {
+pub struct AuditSpec {
     /// The event kind on success.
     pub kind: EventKind,
     /// The requested action; may be empty.
@@ -116,20 +116,20 @@ pub struct Told {
 
 /// The handler of an endpoint.
 #[derive(Clone, Copy)]
-pub enum Act {
+pub enum Handler {
     /// Responds synchronously from state that this thread can read.
-    Now(for<'a> fn(&'a Context<'a>, &'a str) -> Result<Answer, Refusal>),
+    Sync(for<'a> fn(&'a Context<'a>, &'a str) -> Result<ApiResponse, Refusal>),
     /// Responds asynchronously; may write or wait.
-    Later(for<'a> fn(&'a Context<'a>, &'a str) -> Reply<'a>),
+    Async(for<'a> fn(&'a Context<'a>, &'a str) -> Reply<'a>),
     /// A login: authenticates the caller, and returns a claim that is confirmed in the command that creates the token.
     Login(for<'a> fn(&'a Context<'a>, &'a str) -> Reply<'a, Claim<'a>>),
     /// A request to an API other than Vault's: it is parsed first, then policies are checked against the equivalent
     /// Vault request.
-    Call(Read),
+    Call(ParseCall),
 }
 
 /// Parses a request to an API other than Vault's. Fills in the audit context as soon as each field is known.
-pub type Read = fn(&Worker, &Request, &Params<'_>, &mut Facts) -> Result<Box<dyn Call>, Refusal>;
+pub type ParseCall = fn(&Worker, &Request, &Params<'_>, &mut AuditContext) -> Result<Box<dyn Call>, Refusal>;
 
 /// A parsed request to an API other than Vault's.
 pub trait Call {
@@ -154,44 +154,44 @@ pub trait Call {
     /// The parameters, under their Vault API names.
     fn parameters<'a>(&'a self, params: &'a Params<'a>) -> Box<dyn Parameters + 'a>;
     /// The value that the request reads, if any.
-    fn wanted(&self) -> Option<Wanted<'_>> {
+    fn wanted_value(&self) -> Option<ReadTarget<'_>> {
         None
     }
     /// Checks that the requested value exists before a use of a grant is consumed, and fills in the audit record.
     ///
     /// # Errors
     /// The value does not exist.
-    fn look<'a>(&'a self, _: &'a Context<'a>) -> Reply<'a, ()> {
+    fn check_exists<'a>(&'a self, _: &'a Context<'a>) -> Reply<'a, ()> {
         Box::pin(ready(Ok(())))
     }
     /// Executes the request.
-    fn act<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a>;
+    fn execute<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a>;
 }
 
 impl Endpoint {
     /// Defaults for an endpoint that reads, and requires a token and a policy.
     pub const READ: Self = Self {
         name: "",
-        at: "",
+        pattern: "",
         verbs: &[Operation::Read],
         guard: Guard::Token,
-        runs: Runs::ReadPoint,
-        changes: false,
-        told: Told::new(EventKind::SysRead, "", ""),
-        before_token: None,
+        runs_on: RunsOn::AnyNode,
+        writes: false,
+        audit: AuditSpec::new(EventKind::SysRead, "", ""),
+        pre_auth_check: None,
         first_secret: None,
-        spares_use: None,
-        exists: None,
-        looks: false,
-        act: Act::Now(|_, _| Err(Refusal::UnsupportedPath)),
+        skips_token_use: None,
+        existence_check: None,
+        handler_checks_existence: false,
+        handler: Handler::Sync(|_, _| Err(Refusal::UnsupportedPath)),
     };
     /// Defaults for an endpoint that writes on the leader, and requires a token and a policy.
-    pub const WRITE: Self = Self { verbs: &[Operation::Update], runs: Runs::Leader, changes: true, ..Self::READ };
+    pub const WRITE: Self = Self { verbs: &[Operation::Update], runs_on: RunsOn::Leader, writes: true, ..Self::READ };
 
     /// Matches a mount-relative path against the pattern and returns the text captured by the wildcard; `None` if it
     /// does not match.
     pub fn captures<'a>(&self, path: &'a str) -> Option<&'a str> {
-        let Some((before, after)) = self.at.split_once('*') else { return (self.at == path).then_some("") };
+        let Some((before, after)) = self.pattern.split_once('*') else { return (self.pattern == path).then_some("") };
         let rest = path.strip_prefix(before)?;
         match after.strip_prefix('*') {
             Some("") => Some(rest),
@@ -203,36 +203,36 @@ impl Endpoint {
 
 impl Guard {
     /// Whether the token is ignored on this listener.
-    pub fn is_open(self, listen: &Listen) -> bool {
+    pub fn is_public(self, listen: &Listen) -> bool {
         match self {
-            Self::Nothing => true,
-            Self::NothingIf(holds) => holds(listen),
-            Self::Token | Self::Own | Self::Login => false,
+            Self::Public => true,
+            Self::PublicIf(condition) => condition(listen),
+            Self::Token | Self::Custom | Self::Login => false,
         }
     }
 
     /// The error for an operation that the endpoint does not support.
-    pub fn wrong_verb(self) -> Refusal {
+    pub fn wrong_verb_error(self) -> Refusal {
         match self {
             Self::Token => Refusal::UnsupportedOperation,
-            Self::Own | Self::Login => Refusal::UnsupportedOperationOpen,
-            Self::Nothing | Self::NothingIf(_) => Refusal::UnknownVerb,
+            Self::Custom | Self::Login => Refusal::UnsupportedOperationPublic,
+            Self::Public | Self::PublicIf(_) => Refusal::UnknownVerb,
         }
     }
 
     /// The description shown in the endpoint table.
-    pub fn shown(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Token => "token and policy",
-            Self::Own => "checked by the endpoint",
+            Self::Custom => "checked by the endpoint",
             Self::Login => "login",
-            Self::Nothing => "nothing",
-            Self::NothingIf(_) => "token and policy, or nothing if configured",
+            Self::Public => "nothing",
+            Self::PublicIf(_) => "token and policy, or nothing if configured",
         }
     }
 }
 
-impl Told {
+impl AuditSpec {
     /// The Cedar action that the endpoint performs on a secret, if any.
     pub(crate) fn secret_action(&self) -> Option<Action> {
         match self.action {
@@ -270,60 +270,60 @@ impl fmt::Debug for Endpoint {
 }
 
 /// The fallback endpoint for paths that a mount does not have.
-pub const NO_PATH: Endpoint = Endpoint { name: "no such path", at: "**", verbs: &[], ..Endpoint::READ };
+pub const UNSUPPORTED_PATH: Endpoint = Endpoint { name: "no such path", pattern: "**", verbs: &[], ..Endpoint::READ };
 
 /// The declaration of a secrets engine or an auth method.
 pub struct Engine {
     /// The engine's type name in the mount table.
     pub kind: &'static str,
     /// Where the engine can be mounted.
-    pub stands: Stands,
+    pub mount_point: MountPoint,
     /// The endpoints, in groups. The first one that matches both path and operation is used.
     pub endpoints: &'static [&'static [Endpoint]],
     /// The endpoint for all other paths.
-    pub otherwise: &'static Endpoint,
+    pub fallback: &'static Endpoint,
     /// Returns true for mount-relative paths that wildcard patterns must not match.
-    pub refuses: Option<fn(&str, Operation) -> bool>,
+    pub excludes_path: Option<fn(&str, Operation) -> bool>,
     /// The table that holds the names of the engine's secrets, if it has any.
-    pub names: Option<Table>,
+    pub names_table: Option<Table>,
     /// Reads the attributes of a secret for rule evaluation. If `None`, every secret has the default attributes.
     pub attributes: Option<AttributesOf>,
     /// The provider of the engine's external store, if that store has versions.
     pub provider: Option<ProviderOf>,
     /// For an engine whose secrets are stored externally: how its mounts are configured.
-    pub elsewhere: Option<&'static Elsewhere>,
+    pub external_store: Option<&'static ExternalStore>,
     /// The importers for data from a Vault snapshot.
-    pub imports: &'static [Importer],
+    pub importers: &'static [Importer],
     /// Auth methods only: returns the current token settings on renewal.
     pub renew: Option<Renew>,
     /// Auth methods only: lists and looks up users or roles.
-    pub holders: Option<Holders>,
+    pub accounts: Option<Accounts>,
     /// Auth methods only: whether failed logins temporarily lock a name, so that mounts have lockout settings.
-    pub locks: bool,
+    pub supports_lockout: bool,
     /// Auth methods only: the data format that every member must support before the method can be enabled.
-    pub format: u32,
+    pub min_format: u32,
 }
 
 impl Engine {
     /// Defaults for a secrets engine.
     pub const SECRETS: Self = Self {
         kind: "",
-        stands: Stands::Secrets,
+        mount_point: MountPoint::Secrets,
         endpoints: &[],
-        otherwise: &NO_PATH,
-        refuses: None,
-        names: None,
+        fallback: &UNSUPPORTED_PATH,
+        excludes_path: None,
+        names_table: None,
         attributes: None,
         provider: None,
-        elsewhere: None,
-        imports: &[],
+        external_store: None,
+        importers: &[],
         renew: None,
-        holders: None,
-        locks: false,
-        format: 1,
+        accounts: None,
+        supports_lockout: false,
+        min_format: 1,
     };
     /// Defaults for an auth method.
-    pub const AUTH: Self = Self { stands: Stands::Auth, locks: true, format: 2, ..Self::SECRETS };
+    pub const AUTH: Self = Self { mount_point: MountPoint::Auth, supports_lockout: true, min_format: 2, ..Self::SECRETS };
 
     /// The engine of a mount; `None` if this release does not support it.
     pub fn of(mount: &Mount) -> Option<&'static Self> {
@@ -333,23 +333,23 @@ impl Engine {
 
     /// Finds the endpoint for a mount-relative path. Also returns whether the operation is unsupported, and the text
     /// captured by the wildcard.
-    pub(super) fn endpoint<'a>(&self, path: &'a str, operation: Operation) -> (&'static Endpoint, bool, &'a str) {
-        let mut near = None;
+    pub(super) fn find_endpoint<'a>(&self, path: &'a str, operation: Operation) -> (&'static Endpoint, bool, &'a str) {
+        let mut path_match = None;
         let listing = matches!(operation, Operation::List | Operation::Scan);
         for endpoint in self.endpoints.iter().copied().flatten() {
             // Listing a public endpoint is an unsupported operation, not a different path.
-            let is_open = listing && matches!(endpoint.guard, Guard::Nothing | Guard::NothingIf(_));
-            let path = if is_open { path.trim_end_matches('/') } else { path };
+            let is_public = listing && matches!(endpoint.guard, Guard::Public | Guard::PublicIf(_));
+            let path = if is_public { path.trim_end_matches('/') } else { path };
             let Some(captured) = endpoint.captures(path) else { continue };
-            if endpoint.at.contains('*') && self.refuses.is_some_and(|refuses| refuses(path, operation)) {
+            if endpoint.pattern.contains('*') && self.excludes_path.is_some_and(|excludes_path| excludes_path(path, operation)) {
                 continue;
             }
             if endpoint.verbs.contains(&operation) {
                 return (endpoint, false, captured);
             }
-            near = near.or(Some((endpoint, true, captured)));
+            path_match = path_match.or(Some((endpoint, true, captured)));
         }
-        near.unwrap_or((self.otherwise, false, path))
+        path_match.unwrap_or((self.fallback, false, path))
     }
 }
 
@@ -361,28 +361,28 @@ impl fmt::Debug for Engine {
 
 /// Defaults for an endpoint below `sys/` that reads.
 pub const SYS_READ: Endpoint =
-    Endpoint { told: Told::new(EventKind::SysRead, "administer", "system"), ..Endpoint::READ };
+    Endpoint { audit: AuditSpec::new(EventKind::SysRead, "administer", "system"), ..Endpoint::READ };
 /// Defaults for an endpoint below `sys/` that is called with POST and changes nothing.
 pub const SYS_QUERY: Endpoint = Endpoint { verbs: &[Operation::Update], ..SYS_READ };
 /// Defaults for an endpoint below `sys/` that writes.
 pub const SYS_WRITE: Endpoint =
-    Endpoint { told: Told::new(EventKind::SysConfig, "administer", "system"), ..Endpoint::WRITE };
+    Endpoint { audit: AuditSpec::new(EventKind::SysConfig, "administer", "system"), ..Endpoint::WRITE };
 
 impl EngineType for Engine {
     fn kind(&self) -> &'static str {
         self.kind
     }
 
-    fn stands(&self) -> Stands {
-        self.stands
+    fn mount_point(&self) -> MountPoint {
+        self.mount_point
     }
 
     fn names(&self) -> Option<Table> {
-        self.names
+        self.names_table
     }
 
     fn external_store(&self) -> Option<&'static str> {
-        self.elsewhere.map(|store| store.name)
+        self.external_store.map(|store| store.name)
     }
 
     fn has_provider(&self) -> bool {
@@ -394,8 +394,8 @@ impl EngineType for Engine {
     }
 
     fn secret_action<'a>(&self, path: &'a str, operation: Operation) -> Option<(Action, &'a str)> {
-        let (endpoint, wrong_verb, captured) = self.endpoint(path, operation);
-        Some((endpoint.told.secret_action().filter(|_| !wrong_verb)?, captured))
+        let (endpoint, wrong_verb, captured) = self.find_endpoint(path, operation);
+        Some((endpoint.audit.secret_action().filter(|_| !wrong_verb)?, captured))
     }
 }
 
@@ -405,7 +405,7 @@ mod tests {
 
     #[test]
     fn wildcard_captures_matching_part_of_path() {
-        for (at, path, captured) in [
+        for (pattern, path, captured) in [
             ("config", "config", Some("")),
             ("config", "config/", None),
             ("data/**", "data/a/b", Some("a/b")),
@@ -419,8 +419,8 @@ mod tests {
             ("mounts/**/tune", "mounts/a/b/tune", Some("a/b")),
             ("mounts/**/tune", "mounts/tune", None),
         ] {
-            let endpoint = Endpoint { at, ..Endpoint::READ };
-            assert_eq!(endpoint.captures(path), captured, "{at} {path}");
+            let endpoint = Endpoint { pattern, ..Endpoint::READ };
+            assert_eq!(endpoint.captures(path), captured, "{pattern} {path}");
         }
     }
 }

@@ -21,16 +21,16 @@ pub mod present;
 
 pub mod settle;
 
-pub mod end;
+pub mod revoke;
 
 pub mod counts;
 
 use keyward_model::Table;
-pub use present::Presented;
+pub use present::PresentedGrant;
 pub use rows::OpenedGrant;
 
 use crate::runtime::app::App;
-use crate::runtime::copies::Copies;
+use crate::runtime::row_cache::RowCache;
 use crate::runtime::state::NodeState;
 
 /// The first data format that supports grants.
@@ -39,7 +39,7 @@ pub const FORMAT: u32 = 2;
 /// This node's cache of decrypted grants, and its grant counters.
 #[derive(Debug, Default)]
 pub struct GrantState {
-    opened: Copies<OpenedGrant>,
+    opened: RowCache<OpenedGrant>,
     /// Counters for the metrics.
     pub counts: counts::Counts,
 }
@@ -55,7 +55,7 @@ impl NodeState for GrantState {
 
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Grants {
-            self.opened.forget(key);
+            self.opened.invalidate(key);
         }
     }
 

@@ -15,7 +15,7 @@ use keyward_wire::json::{Limits, Object};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::authorization::secret::OperatorAuthorization;
 use crate::error::Refusal;
 use crate::runtime::worker::Worker;
@@ -29,20 +29,20 @@ pub const FORMAT: u32 = 5;
 #[derive(Clone, Copy)]
 pub struct Importer {
     /// The mount-relative path prefix of these items. The first matching importer of an engine is used.
-    pub below: &'static str,
+    pub prefix: &'static str,
     /// The object name in audit records.
     pub object: &'static str,
     /// Reads the item's local state, excluding fields that change through normal use.
-    pub look: fn(&mut Draft<'_>, At<'_>) -> Result<Option<SecretBytes>, Refusal>,
+    pub read_state: fn(&mut Draft<'_>, ImportTarget<'_>) -> Result<Option<SecretBytes>, Refusal>,
     /// Parses and validates the input, before any lock is taken.
-    pub prepare: for<'a> fn(At<'a>, Given<'a>) -> Result<Prepared<'a>, Refusal>,
+    pub prepare: for<'a> fn(ImportTarget<'a>, ImportInput<'a>) -> Result<Prepared<'a>, Refusal>,
     /// Removes the local item.
-    pub remove: fn(&mut Draft<'_>, At<'_>) -> Result<(), Refusal>,
+    pub remove: fn(&mut Draft<'_>, ImportTarget<'_>) -> Result<(), Refusal>,
     /// Whether the ledger retains a local removal even when a snapshot lacks the item, since a later snapshot may
     /// contain it again.
     pub keeps_removals: bool,
     /// Fills in the audit record, if each item gets its own.
-    pub tell: Option<fn(&Keys, At<'_>, Change, &mut Facts)>,
+    pub audit: Option<fn(&Keys, ImportTarget<'_>, Change, &mut AuditContext)>,
 }
 
 /// The change made to an item.
@@ -56,7 +56,7 @@ pub enum Change {
 
 /// Identifies the item being imported.
 #[derive(Clone, Copy, Debug)]
-pub struct At<'a> {
+pub struct ImportTarget<'a> {
     /// The worker of this thread.
     pub worker: &'a Worker,
     /// The id of the source cluster.
@@ -75,7 +75,7 @@ pub struct At<'a> {
 
 /// The input for one item.
 #[derive(Clone, Copy)]
-pub struct Given<'a> {
+pub struct ImportInput<'a> {
     /// JSON text.
     pub content: &'a str,
     /// As in [`Item`](keyward_api::import::Item).
@@ -106,13 +106,13 @@ impl<'a> Prepared<'a> {
     }
 }
 
-impl<'a> Given<'a> {
+impl<'a> ImportInput<'a> {
     /// Parses the content as one of the types in [`content`](keyward_api::import::content).
     ///
     /// # Errors
     /// The content has another shape. The message quotes none of it.
-    pub fn read<T: DeserializeOwned>(self) -> Result<T, Refusal> {
-        serde_json::from_str(self.content).map_err(|_| unknown_form())
+    pub fn parse<T: DeserializeOwned>(self) -> Result<T, Refusal> {
+        serde_json::from_str(self.content).map_err(|_| unknown_format())
     }
 
     /// Parses the content as the parameters of a write that declares `fields`. Also returns a note naming the
@@ -121,7 +121,7 @@ impl<'a> Given<'a> {
     /// # Errors
     /// The content is not an object, or a parameter has the wrong type.
     pub fn params(self, fields: &[Field]) -> Result<(Params<'a>, Option<String>), Refusal> {
-        let body = Object::parse(self.content.as_bytes(), &Limits::DEFAULT).map_err(|_| unknown_form())?;
+        let body = Object::parse(self.content.as_bytes(), &Limits::DEFAULT).map_err(|_| unknown_format())?;
         let params = Params::from_body(body, Check::Handler);
         params.check(fields)?;
         let is_set = |name: &str| match params.get(name) {
@@ -136,20 +136,20 @@ impl<'a> Given<'a> {
 }
 
 /// The error for input that this release of the CLI would not send.
-pub fn unknown_form() -> Refusal {
+pub fn unknown_format() -> Refusal {
     Refusal::malformed("unsupported import format: use the CLI of the same release as the server")
 }
 
 /// The error for an item that depends on another change. A dry run, which changes nothing, does not count it.
-pub fn waits(why: impl Into<Cow<'static, str>>) -> Refusal {
-    Refusal::AbsentBecause(why.into())
+pub fn missing_dependency(reason: impl Into<Cow<'static, str>>) -> Refusal {
+    Refusal::AbsentBecause(reason.into())
 }
 
 /// Parses an id that the source wrote as a UUID.
 ///
 /// # Errors
 /// The text is not a UUID.
-pub fn id_of(text: &str) -> Result<Id, Refusal> {
+pub fn parse_id(text: &str) -> Result<Id, Refusal> {
     Id::from_uuid(text).ok_or(Refusal::malformed("an id is not a UUID"))
 }
 
@@ -165,11 +165,11 @@ pub fn state_of(value: &impl Serialize) -> Result<SecretBytes, Refusal> {
 ///
 /// # Errors
 /// A row cannot be read.
-pub fn mount_of(draft: &mut Draft<'_>, at: At<'_>, uuid: &str) -> Result<Option<Mount>, Refusal> {
+pub fn mount_of(draft: &mut Draft<'_>, target: ImportTarget<'_>, uuid: &str) -> Result<Option<Mount>, Refusal> {
     let id = match uuid {
-        TOKEN_STORE => at.worker.tables()?.mounts.get("auth/token/").map(|mount| mount.id),
-        _ => ledger::Fact::Mount(uuid)
-            .get(draft, at.source)?
+        TOKEN_STORE => target.worker.tables()?.mounts.get("auth/token/").map(|mount| mount.id),
+        _ => ledger::SourceProperty::Mount(uuid)
+            .get(draft, target.source)?
             .and_then(|id| id.expose().as_slice().try_into().ok())
             .map(Id),
     };
@@ -179,6 +179,6 @@ pub fn mount_of(draft: &mut Draft<'_>, at: At<'_>, uuid: &str) -> Result<Option<
 }
 
 /// The error for an item whose path or name is already in use.
-pub fn taken(why: impl Into<Cow<'static, str>>) -> Refusal {
-    Refusal::Forbidden(why.into())
+pub fn conflict(reason: impl Into<Cow<'static, str>>) -> Refusal {
+    Refusal::Forbidden(reason.into())
 }

@@ -1,7 +1,7 @@
 //! List responses: filters names by policy and paginates them.
 
 use keyward_policy::KeysFilter;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, FieldError};
 use serde_json::json;
 
@@ -15,9 +15,9 @@ pub const FIELDS: [Field; 2] = [Field::text("after"), Field::limit("limit")];
 ///
 /// # Errors
 /// [`Refusal::Absent`] if the page is empty, and the errors of [`page`].
-pub fn answer(context: &Context<'_>, names: Vec<String>) -> Result<Answer, Refusal> {
+pub fn response(context: &Context<'_>, names: Vec<String>) -> Result<ApiResponse, Refusal> {
     let keys = page(context, names)?;
-    if keys.is_empty() { Err(Refusal::Absent) } else { Ok(Answer::data(&json!({ "keys": keys }))) }
+    if keys.is_empty() { Err(Refusal::Absent) } else { Ok(ApiResponse::data(&json!({ "keys": keys }))) }
 }
 
 /// Filters sorted names by policy, then returns the requested page.
@@ -26,16 +26,16 @@ pub fn answer(context: &Context<'_>, names: Vec<String>) -> Result<Answer, Refus
 /// A parameter has the wrong type, or the server has been sealed.
 pub fn page(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
     if let Some(filter) = context.permit.keys_filter() {
-        names = readable(context, filter, names)?;
+        names = filter_names(context, filter, names)?;
     }
-    cut(context, names)
+    paginate(context, names)
 }
 
 /// Returns the requested page of sorted names that are already filtered.
 ///
 /// # Errors
 /// A parameter has the wrong type.
-pub fn cut(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
+pub fn paginate(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
     let after = context.params.string("after")?.unwrap_or_default();
     if !after.is_empty() {
         names.retain(|name| name.as_str() > after.as_ref());
@@ -58,15 +58,15 @@ pub fn limit(context: &Context<'_>) -> Result<Option<usize>, Refusal> {
     if context.params.string("limit").ok().flatten().as_deref() == Some("max") {
         return Ok(None);
     }
-    let asked: Result<Option<i64>, FieldError> = context.params.int("limit");
-    Ok(asked?.and_then(|asked| usize::try_from(asked).ok()).filter(|asked| *asked > 0))
+    let requested: Result<Option<i64>, FieldError> = context.params.int("limit");
+    Ok(requested?.and_then(|requested| usize::try_from(requested).ok()).filter(|requested| *requested > 0))
 }
 
 /// Returns the names that pass the key filter of the policy that allowed the listing.
 ///
 /// # Errors
 /// The server has been sealed.
-pub fn readable(context: &Context<'_>, filter: &KeysFilter, names: Vec<String>) -> Result<Vec<String>, Refusal> {
+pub fn filter_names(context: &Context<'_>, filter: &KeysFilter, names: Vec<String>) -> Result<Vec<String>, Refusal> {
     let rights = context.rights()?;
-    Ok(names.into_iter().filter(|name| rights.show(filter, &context.request.path, name)).collect())
+    Ok(names.into_iter().filter(|name| rights.is_key_visible(filter, &context.request.path, name)).collect())
 }

@@ -13,9 +13,9 @@ pub mod parsed;
 
 pub mod settings;
 
-pub mod turns;
+pub mod hash_limiter;
 
-mod admitted;
+mod entity;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -24,24 +24,24 @@ use std::time::Duration;
 
 use keyward_model::Table;
 use keyward_model::event::EventKind;
-use keyward_policy::{Ask, Operation, sanitize_policies};
+use keyward_policy::{AclRequest, Operation, sanitize_policies};
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 pub use settings::Settings;
 
 use crate::audit::record;
 use crate::audit::record::Principal;
-use crate::audit::token_name::SessionName;
+use crate::audit::token_name::TokenAuditId;
 use crate::error::Refusal;
 use crate::identity::subjects::asserted::Asserted;
 use crate::identity::token;
 use crate::identity::token::ttl::SECOND;
-use crate::identity::token::{Origin, Token, TokenKind, batch};
+use crate::identity::token::{LoginOrigin, Token, TokenKind, batch};
 use crate::pipeline::context::Context;
 use crate::pipeline::registry::Registry;
 use crate::request::Reply;
 use crate::runtime::app::App;
-use crate::runtime::copies::Copies;
+use crate::runtime::row_cache::RowCache;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts;
@@ -53,15 +53,15 @@ pub struct Logins {
     /// Counts of failed logins, for lockouts.
     pub failures: lockout::Failures,
     /// Limits concurrent password hashing.
-    pub turns: Arc<turns::Turns>,
+    pub hash_limiter: Arc<hash_limiter::HashLimiter>,
     /// The causes of recent login failures.
     pub causes: causes::Causes,
     /// Parsed configurations and roles.
     pub parsed: parsed::Cache,
     /// Data that a method read for valid credentials, by their keyed hash.
-    pub proven: Copies<Box<dyn Any + Send + Sync>>,
+    pub verified: RowCache<Box<dyn Any + Send + Sync>>,
     /// The entities of callers at their last login.
-    admitted: Copies<admitted::Admitted>,
+    entities: RowCache<entity::ResolvedEntity>,
 }
 
 impl Logins {
@@ -69,8 +69,8 @@ impl Logins {
     pub fn clear(&self) {
         self.causes.clear();
         self.parsed.clear();
-        self.proven.clear();
-        self.admitted.clear();
+        self.verified.clear();
+        self.entities.clear();
     }
 }
 
@@ -79,11 +79,11 @@ impl Default for Logins {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         Self {
             failures: lockout::Failures::default(),
-            turns: turns::Turns::new((cores / 2).max(1)),
+            hash_limiter: hash_limiter::HashLimiter::new((cores / 2).max(1)),
             causes: causes::Causes::default(),
             parsed: parsed::Cache::default(),
-            proven: Copies::default(),
-            admitted: Copies::default(),
+            verified: RowCache::default(),
+            entities: RowCache::default(),
         }
     }
 }
@@ -92,11 +92,11 @@ impl Default for Logins {
 pub struct Claim<'a>(Box<Confirm<'a>>);
 
 /// Checks the login again, in the command that creates the token.
-type Confirm<'a> = dyn FnMut(&mut Draft<'_>) -> Result<Who, Refusal> + 'a;
+type Confirm<'a> = dyn FnMut(&mut Draft<'_>) -> Result<LoginIdentity, Refusal> + 'a;
 
 /// The caller, as identified by an auth method.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Who {
+pub struct LoginIdentity {
     /// The caller's stable name within the mount, such as a user name or a role id.
     pub alias: String,
     /// The token's display name.
@@ -116,18 +116,18 @@ pub type Renew = fn(&mut Draft<'_>, &Mount, &Token, &Context<'_>) -> Result<Sett
 
 /// Access to the users or roles of an auth method, for queries about their rights.
 #[derive(Clone, Copy)]
-pub struct Holders {
+pub struct Accounts {
     /// The method's term for an account: `user` or `role`.
     pub noun: &'static str,
     /// Returns the sorted names of all accounts of a mount.
     pub names: fn(&Worker, &Mount) -> Result<Vec<String>, Refusal>,
     /// Looks up an account by name.
-    pub find: fn(&Worker, &Mount, &str) -> Result<Option<Holder>, Refusal>,
+    pub find: fn(&Worker, &Mount, &str) -> Result<Option<Account>, Refusal>,
 }
 
 /// A user or a role.
 #[derive(Clone, Debug)]
-pub struct Holder {
+pub struct Account {
     /// The alias name within the mount, as in [`LoginIdentity`].
     pub alias: String,
     /// The metadata that all of its tokens have.
@@ -138,12 +138,12 @@ pub struct Holder {
 
 /// Minimum duration of a failed login. A client that guesses waits for each response, so it cannot keep the server busy
 /// with failures, and the timing reveals nothing.
-pub const REFUSED_MIN: Duration = Duration::from_millis(250);
+pub const FAILURE_DURATION_MIN: Duration = Duration::from_millis(250);
 /// Maximum length of a user or role name, in bytes.
 const NAME_BYTES_MAX: usize = 512;
 
 /// Whether this is a valid user or role name: letters, digits and `_`, plus `-` and `.` except at either end.
-pub fn is_name(text: &str) -> bool {
+pub fn is_valid_name(text: &str) -> bool {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     text.len() <= NAME_BYTES_MAX
         && text.starts_with(is_word)
@@ -158,15 +158,15 @@ pub fn is_name(text: &str) -> bool {
 ///
 /// # Errors
 /// [`Refusal::Denied`]: the operation is not allowed on the canonical name.
-pub fn one_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
+pub fn canonical_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
     let name = given.to_ascii_lowercase();
     if name == given {
         return Ok(name);
     }
-    let (session, rest) = (context.session()?, context.rest());
+    let (session, rest) = (context.session()?, context.relative_path());
     let mount = context.request.path.strip_suffix(rest).unwrap_or_default();
     let path = format!("{mount}{}", rest.replacen(given, &name, 1));
-    let exists = context.permit.route().endpoint.exists;
+    let exists = context.permit.route().endpoint.existence_check;
     let operation = match (context.request.operation, exists) {
         (Operation::Update, Some(exists)) if !exists(context.worker, session, context.mount()?, &name)? => {
             Operation::Create
@@ -174,13 +174,13 @@ pub fn one_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
         (operation, _) => operation,
     };
     let wrap_ttl = context.request.wrap_ttl;
-    let ask = Ask { operation, path: &path, parameters: Some(context.params), wrap_ttl };
-    if context.worker.rights(session)?.decide(&ask).allowed { Ok(name) } else { Err(Refusal::Denied) }
+    let acl_request = AclRequest { operation, path: &path, parameters: Some(context.params), wrap_ttl };
+    if context.worker.rights(session)?.decide(&acl_request).allowed { Ok(name) } else { Err(Refusal::Denied) }
 }
 
 impl<'a> Claim<'a> {
     /// Creates a claim from a closure.
-    pub fn new(confirm: impl FnMut(&mut Draft<'_>) -> Result<Who, Refusal> + 'a) -> Self {
+    pub fn new(confirm: impl FnMut(&mut Draft<'_>) -> Result<LoginIdentity, Refusal> + 'a) -> Self {
         Self(Box::new(confirm))
     }
 }
@@ -189,31 +189,31 @@ impl<'a> Claim<'a> {
 ///
 /// # Errors
 /// The method rejects the login, or the token cannot be written.
-pub(super) async fn run(context: &Context<'_>, find_out: Reply<'_, Claim<'_>>) -> Result<Answer, Refusal> {
+pub(super) async fn run(context: &Context<'_>, authenticate: Reply<'_, Claim<'_>>) -> Result<ApiResponse, Refusal> {
     let method = context.mount()?.engine.map_or("", |engine| engine.kind());
-    context.note(|facts| {
+    context.update_audit(|facts| {
         facts.set(EventKind::AuthSuccess, "login", method);
         facts.login = Some(record::Login { method, principal: None });
     });
-    let earliest = tokio::time::sleep(REFUSED_MIN);
-    match find_out.await {
+    let delay = tokio::time::sleep(FAILURE_DURATION_MIN);
+    match authenticate.await {
         Ok(claim) => {
             let issued = issue(context, claim).await;
             if issued.as_ref().is_err_and(Refusal::is_denial) {
-                earliest.await;
+                delay.await;
             }
             issued
         }
         Err(refusal) => {
-            earliest.await;
+            delay.await;
             Err(refusal)
         }
     }
 }
 
 /// Sets the caller in the audit record of a login.
-fn note_caller(context: &Context<'_>, principal: Principal) {
-    context.note(|facts| {
+fn audit_caller(context: &Context<'_>, principal: Principal) {
+    context.update_audit(|facts| {
         if let Some(login) = &mut facts.login {
             login.principal = Some(principal);
         }
@@ -221,53 +221,53 @@ fn note_caller(context: &Context<'_>, principal: Principal) {
 }
 
 /// Issues the token of a login, in the command that confirms the claim.
-async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Refusal> {
+async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<ApiResponse, Refusal> {
     let (mount, format) = (context.mount()?, context.worker.tables()?.format);
     let subjects = context.worker.app.barrier.generations().of(Table::Subjects);
-    let (token, text, admitted, warning) = context
+    let (token, text, resolved, warning) = context
         .write(|draft| {
-            let who = (claim.0)(draft)?;
-            let admitted = admitted::identify(context, draft, &who, subjects)?;
-            let settings = &who.settings;
+            let caller = (claim.0)(draft)?;
+            let resolved = entity::resolve(context, draft, &caller, subjects)?;
+            let settings = &caller.settings;
             let policies = sanitize_policies(&settings.policies, !settings.no_default_policy);
             if policies.iter().any(|name| name == "root") {
                 return Err(Refusal::malformed("auth methods cannot create root tokens"));
             }
             let mut token = Token {
-                display_name: who.display_name,
-                meta: Some(who.metadata),
+                display_name: caller.display_name,
+                meta: Some(caller.metadata),
                 explicit_max_ttl_s: settings.explicit_max_ttl_s,
                 period_s: settings.period_s,
                 uses: settings.uses,
                 uses_made: settings.uses,
                 bound_cidrs: settings.networks(context.request.source),
-                login: Some(Origin { mount: mount.id, alias: who.alias }),
-                entity: Some(admitted.entity),
+                login: Some(LoginOrigin { mount: mount.id, alias: caller.alias }),
+                entity: Some(resolved.entity),
                 renewable: true,
                 ..Token::new(TokenKind::Service, &context.request.path, policies, draft.now(), draft.entropy())
             };
-            let warning = token.begin(&settings.bounds(mount), settings.ttl_s.saturating_mul(SECOND), draft.now())?;
-            let text = match settings.kind.on(mount.token_type.as_deref()) {
+            let warning = token.start_lease(&settings.bounds(mount), settings.ttl_s.saturating_mul(SECOND), draft.now())?;
+            let text = match settings.kind.resolve(mount.token_type.as_deref()) {
                 settings::Kind::Batch => batch::issue_in(format, draft, &mut token, b"")?,
                 settings::Kind::Default | settings::Kind::Service => {
-                    let text = token::fresh(draft.entropy());
+                    let text = token::generate(draft.entropy());
                     let key = token::key_of(draft.keyring(), text.expose());
                     token::put_new(draft, &key, &token, &mount.id.0)?; // revoked when the method is disabled
                     text
                 }
             };
             let name = if token.accessor.is_empty() { text.expose() } else { &token.accessor };
-            note_caller(context, Principal::Entity(admitted.entity));
+            audit_caller(context, Principal::Entity(resolved.entity));
             let x5t = context.request.certificate.as_ref().map(|certificate| certificate.thumbprint().to_owned());
-            context.note(|facts| facts.token = Some(Arc::new(SessionName { x5t, ..SessionName::of(name) })));
-            Ok((token, text, admitted, warning))
+            context.update_audit(|facts| facts.token = Some(Arc::new(TokenAuditId { x5t, ..TokenAuditId::of(name) })));
+            Ok((token, text, resolved, warning))
         })
         .await?;
-    let mut answer = token.shown(text.expose(), token.creation_ttl_s, &admitted.policies);
+    let mut response = token.auth_response(text.expose(), token.creation_ttl_s, &resolved.policies);
     if let Some(warning) = warning {
-        answer.warn(warning);
+        response.warn(warning);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Returns the current settings of the user or role that a token logged in with, and the auth mount. `None` if the
@@ -275,7 +275,7 @@ async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Re
 ///
 /// # Errors
 /// The method rejects the renewal, or the token's policies would change.
-pub fn renewal(
+pub fn renewal_settings(
     draft: &mut Draft<'_>,
     context: &Context<'_>,
     token: &Token,
@@ -284,12 +284,12 @@ pub fn renewal(
     let opened = draft.get(Table::Mounts, &mounts::key_of(login.mount))?;
     let mount = opened.map(|opened| mounts::decode(opened.body.expose())).transpose()?;
     let mount = mount.ok_or(Refusal::MalformedList("failed to renew entry: the method is disabled".into()))?;
-    mount.serving()?;
+    mount.ensure_open()?;
     let engine = Registry::of(&context.worker.app).engine(&mount.kind).and_then(|engine| engine.renew);
     let Some(renew) = engine else { return Err(Refusal::malformed("lease is not renewable")) };
     let settings = renew(draft, &mount, token, context)?;
     if sanitize_policies(&settings.policies, !settings.no_default_policy) != token.policies {
-        return Err(Refusal::Unnamed("failed to renew entry: policies have changed, not renewing".into()));
+        return Err(Refusal::MalformedAs500("failed to renew entry: policies have changed, not renewing".into()));
     }
     Ok(Some((settings, mount)))
 }

@@ -17,11 +17,11 @@
 //! }
 //! ```
 
-pub mod life;
+pub mod lifecycle;
 
 mod permit;
 
-mod told;
+mod denial_details;
 
 mod uses;
 
@@ -35,21 +35,21 @@ use std::sync::Arc;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::is_alias;
 use keyward_policy::{KeysFilter, Operation};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Params;
 
-pub use self::life::{Elsewhere, confirm, enforce, led_term, refuse, refuse_mount, turn_away};
-pub use self::verdict::judge;
-use crate::audit::record::Facts;
+pub use self::lifecycle::{ForwardReason, confirm_leadership, enforce, leader_term, reject, reject_unknown_mount, reject_malformed};
+pub use self::verdict::acl_verdict;
+use crate::audit::record::AuditContext;
 use crate::audit::recorder::Receipt;
 use crate::authorization::secret::VersionSelector;
 use crate::error::{Problem, Refusal};
 use crate::identity::sender;
 use crate::identity::token::Session;
 use crate::pipeline::context::Context;
-use crate::pipeline::endpoint::{Act, Call, Guard};
-use crate::pipeline::grants::Presented;
-use crate::pipeline::grants::present::Owed;
+use crate::pipeline::endpoint::{Handler, Call, Guard};
+use crate::pipeline::grants::PresentedGrant;
+use crate::pipeline::grants::present::PendingWrite;
 use crate::pipeline::grants::settle::settle;
 use crate::pipeline::route::Route;
 use crate::pipeline::{login, wrapping};
@@ -58,14 +58,14 @@ use crate::request::{Reply, Request};
 use crate::runtime::worker::Worker;
 
 /// Error message for a request that presents a grant to an endpoint that accepts none.
-const NO_GRANT: &str = "Keyward-Grant is accepted only for reading a value under `/v1/secrets`: nothing was done";
+const GRANT_NOT_ACCEPTED: &str = "Keyward-Grant is accepted only for reading a value under `/v1/secrets`: nothing was done";
 
 /// The proof of step 1: the authenticated caller.
 #[derive(Debug, Default)]
 pub struct Caller {
     session: Option<Arc<Session>>,
     /// Whether this request must consume a use of a limited-use token.
-    counts: bool,
+    consumes_use: bool,
     /// Whether this request consumed the token's last use, so that the token is revoked afterwards.
     last_use: bool,
     /// The sender proof that accompanied the token.
@@ -86,11 +86,11 @@ pub struct Permit {
     target: Target,
     /// Whether the request is permitted only as the retry of a completed one: it may get the earlier result but must
     /// not execute.
-    again: bool,
+    replay_only: bool,
     /// `Create` or `Update`, if the caller may do only one of them. The handler determines which applies.
-    only: Option<Operation>,
+    only_operation: Option<Operation>,
     /// The grant that authorizes the request.
-    grant: Option<Box<Presented>>,
+    grant: Option<Box<PresentedGrant>>,
     by_acl: bool,
     sudo: bool,
     pagination_limit: Option<u64>,
@@ -100,38 +100,38 @@ pub struct Permit {
 /// The result of step 4: a response that is not disclosed without an audit receipt.
 #[derive(Debug)]
 pub struct Undisclosed {
-    answer: Answer,
+    response: ApiResponse,
     receipt: Option<Receipt>,
 }
 
 /// Runs all steps. Returns `None` if the request needs its own task; nothing has been done in that case.
-async fn steps(
+async fn run_steps(
     worker: &Worker,
     request: &Request,
     route: Route,
-    facts: &RefCell<Facts>,
-    footing: life::Footing,
-) -> Result<Option<Answer>, Refusal> {
+    audit: &RefCell<AuditContext>,
+    cancellation: lifecycle::Cancellation,
+) -> Result<Option<ApiResponse>, Refusal> {
     let params = request.parameters()?;
     let params = &params;
-    let caller = authenticate(worker, request, params, &route, facts)?;
-    if caller.counts && footing == life::Footing::Connection {
+    let caller = authenticate(worker, request, params, &route, audit)?;
+    if caller.consumes_use && cancellation == lifecycle::Cancellation::OnDisconnect {
         return Ok(None); // consuming a token use is a write
     }
-    let caller = if caller.counts { Box::pin(uses::count(worker, caller, facts)).await? } else { caller };
+    let caller = if caller.consumes_use { Box::pin(uses::consume(worker, caller, audit)).await? } else { caller };
     let spent = caller.last_use.then(|| caller.session.clone()).flatten();
-    let permit = canonicalise(worker, request, params, route, facts)
-        .and_then(|target| decide(worker, request, params, caller, target, facts));
-    if footing == life::Footing::Connection && permit.as_ref().is_ok_and(Permit::owes) {
+    let permit = canonicalise(worker, request, params, route, audit)
+        .and_then(|target| decide(worker, request, params, caller, target, audit));
+    if cancellation == lifecycle::Cancellation::OnDisconnect && permit.as_ref().is_ok_and(Permit::has_pending_write) {
         return Ok(None); // so is consuming a grant use
     }
     let outcome = match &permit {
-        Ok(permit) => finish(worker, request, params, permit, facts).await,
+        Ok(permit) => finish(worker, request, params, permit, audit).await,
         Err(refusal) => Err(refusal.clone()),
     };
     if let Some(session) = spent {
         // A failure here does not affect the response: the token is already unusable, and only its row remains.
-        if let Err(refusal) = Box::pin(uses::end_spent(worker, request, &session)).await {
+        if let Err(refusal) = Box::pin(uses::revoke_spent(worker, request, &session)).await {
             tracing::warn!(request.id = %request.id, ?refusal, "cannot revoke a token after its last use");
         }
     }
@@ -143,12 +143,12 @@ async fn finish(
     request: &Request,
     params: &Params<'_>,
     permit: &Permit,
-    facts: &RefCell<Facts>,
-) -> Result<Answer, Refusal> {
-    let effect = act(worker, request, params, permit, facts).await?;
-    confirm(worker, facts).await?;
-    let (receipt, answer) = record(worker, request, effect, facts, permit).await?;
-    Ok(respond(answer, receipt))
+    audit: &RefCell<AuditContext>,
+) -> Result<ApiResponse, Refusal> {
+    let effect = execute(worker, request, params, permit, audit).await?;
+    confirm_leadership(worker, audit).await?;
+    let (receipt, response) = record(worker, request, effect, audit, permit).await?;
+    Ok(respond(response, receipt))
 }
 
 /// Step 1. Looks up the token by its keyed hash. A token that is expired, used up or bound to other addresses is
@@ -158,12 +158,12 @@ fn authenticate(
     request: &Request,
     params: &Params<'_>,
     route: &Route,
-    facts: &RefCell<Facts>,
+    audit: &RefCell<AuditContext>,
 ) -> Result<Caller, Refusal> {
-    let (endpoint, nobody) = (route.endpoint, Caller::default());
-    if endpoint.guard.is_open(&worker.app.config.listen) {
-        route.describe(&mut facts.borrow_mut());
-        return Ok(nobody);
+    let (endpoint, anonymous) = (route.endpoint, Caller::default());
+    if endpoint.guard.is_public(&worker.app.config.listen) {
+        route.fill_audit(&mut audit.borrow_mut());
+        return Ok(anonymous);
     }
     if worker.app.barrier.is_sealed() {
         return Err(Refusal::Sealed);
@@ -173,39 +173,39 @@ fn authenticate(
             "this node is finishing a recovery or a restore; try again in a moment".into(),
         ));
     }
-    let session = if matches!(endpoint.guard, Guard::Login) { None } else { session(worker, request, facts)? };
+    let session = if matches!(endpoint.guard, Guard::Login) { None } else { session(worker, request, audit)? };
     if request.is_for_namespace() {
         return Err(Refusal::AbsentBecause("namespace not found".into()));
     }
     if matches!(request.operation, Operation::Update | Operation::Patch) && request.path.ends_with('/') {
         return Err(Refusal::malformed("cannot write to a path ending in '/'"));
     }
-    route.describe(&mut facts.borrow_mut());
-    if let Some(check) = endpoint.before_token {
+    route.fill_audit(&mut audit.borrow_mut());
+    if let Some(check) = endpoint.pre_auth_check {
         check(worker, request, params)?;
     }
     let Some(session) = session else {
-        return if matches!(endpoint.guard, Guard::Own | Guard::Login) {
-            Ok(nobody)
+        return if matches!(endpoint.guard, Guard::Custom | Guard::Login) {
+            Ok(anonymous)
         } else {
             Err(Refusal::Unauthenticated)
         };
     };
-    let sender = sender::prove(worker, request, facts)?;
-    let counts =
-        session.token.uses != 0 && !endpoint.spares_use.is_some_and(|spares| spares(request, params, &session.token));
-    Ok(Caller { session: Some(session), counts, sender, ..Caller::default() })
+    let sender = sender::prove(worker, request, audit)?;
+    let consumes_use =
+        session.token.uses != 0 && !endpoint.skips_token_use.is_some_and(|skips| skips(request, params, &session.token));
+    Ok(Caller { session: Some(session), consumes_use, sender, ..Caller::default() })
 }
 
 /// Returns the session of the request's token, if it is valid from the client's address. Rejects the token of a
 /// disabled entity.
-fn session(worker: &Worker, request: &Request, facts: &RefCell<Facts>) -> Result<Option<Arc<Session>>, Refusal> {
+fn session(worker: &Worker, request: &Request, audit: &RefCell<AuditContext>) -> Result<Option<Arc<Session>>, Refusal> {
     let session = request.token().map(|token| worker.session(token)).transpose()?.flatten();
     // The audit record names the caller regardless of the outcome.
-    facts.borrow_mut().token = session.as_ref().map(|session| Arc::clone(&session.name));
-    let session = session.filter(|session| session.token.admits(request.source));
+    audit.borrow_mut().token = session.as_ref().map(|session| Arc::clone(&session.audit_id));
+    let session = session.filter(|session| session.token.allows_source(request.source));
     if let Some(session) = &session
-        && worker.identity(session)?.is_some_and(|identity| !identity.open)
+        && worker.identity(session)?.is_some_and(|identity| !identity.enabled)
     {
         return Err(Refusal::Forbidden("permission denied".into()));
     }
@@ -219,28 +219,28 @@ fn canonicalise(
     request: &Request,
     params: &Params<'_>,
     mut route: Route,
-    facts: &RefCell<Facts>,
+    audit: &RefCell<AuditContext>,
 ) -> Result<Target, Refusal> {
-    if route.endpoint.guard.is_open(&worker.app.config.listen) {
+    if route.endpoint.guard.is_public(&worker.app.config.listen) {
         return Ok(Target { route, call: None });
     }
     if route.mounts_generation.is_none() {
         worker.tables()?; // reports why the mounts cannot be read
     }
-    if let Act::Call(read) = route.endpoint.act {
-        let call = read(worker, request, params, &mut facts.borrow_mut())?;
+    if let Handler::Call(read) = route.endpoint.handler {
+        let call = read(worker, request, params, &mut audit.borrow_mut())?;
         route.mount = call.mount().cloned();
-        if let Some(wanted) = call.wanted() {
-            facts.borrow_mut().tell_wanted(&*worker.app.barrier.keyring()?, &wanted);
+        if let Some(wanted) = call.wanted_value() {
+            audit.borrow_mut().set_target(&*worker.app.barrier.keyring()?, &wanted);
         }
         return Ok(Target { route, call: Some(call) });
     }
-    if let (true, Some(mount), Ok(keys)) = (route.endpoint.told.secret, &route.mount, worker.app.barrier.keyring()) {
+    if let (true, Some(mount), Ok(keys)) = (route.endpoint.audit.secret, &route.mount, worker.app.barrier.keyring()) {
         let path = route.captured(request);
         if !path.is_empty() || request.operation.is_listing() {
             let selects = request.operation == Operation::Read && mount.has_uris();
             let selected = selects.then(|| selector(params)).flatten();
-            facts.borrow_mut().tell_secret(mount.references(&keys, path, selected.as_deref()));
+            audit.borrow_mut().set_secret(mount.references(&keys, path, selected.as_deref()));
         }
     }
     Ok(Target { route, call: None })
@@ -254,111 +254,111 @@ fn decide(
     params: &Params<'_>,
     caller: Caller,
     target: Target,
-    facts: &RefCell<Facts>,
+    audit: &RefCell<AuditContext>,
 ) -> Result<Permit, Refusal> {
     let route = &target.route;
-    let judged = matches!(route.endpoint.guard, Guard::Token | Guard::NothingIf(_))
-        && !route.endpoint.guard.is_open(&worker.app.config.listen);
-    if !judged {
-        return Ok(Permit::of(caller, target));
+    let needs_policy = matches!(route.endpoint.guard, Guard::Token | Guard::PublicIf(_))
+        && !route.endpoint.guard.is_public(&worker.app.config.listen);
+    if !needs_policy {
+        return Ok(Permit::new(caller, target));
     }
     let Some(session) = &caller.session else { return Err(Refusal::Unauthenticated) };
     if request.presents_grant {
-        let wanted = target.call.as_ref().and_then(|call| call.wanted());
-        let wanted = wanted.ok_or(Refusal::Malformed(NO_GRANT.into()))?;
-        let grant = worker.present(request, session, &caller.sender, &wanted)?;
-        return Ok(Permit { grant: Some(Box::new(grant)), ..Permit::of(caller, target) });
+        let wanted = target.call.as_ref().and_then(|call| call.wanted_value());
+        let wanted = wanted.ok_or(Refusal::Malformed(GRANT_NOT_ACCEPTED.into()))?;
+        let grant = worker.check_presented_grant(request, session, &caller.sender, &wanted)?;
+        return Ok(Permit { grant: Some(Box::new(grant)), ..Permit::new(caller, target) });
     }
     let rights = worker.rights(session)?;
-    let verdict::Said { verdict, again, only } = verdict::of(worker, request, params, &target, session, &rights)?;
+    let verdict::AclResult { verdict, replay_only, only_operation } = verdict::check_acl(worker, request, params, &target, session, &rights)?;
     let sender = caller.sender.proof();
-    let others = verdict::settle(&rights, &verdict, request, params, &target, sender, &mut facts.borrow_mut())?;
-    let only = only.filter(|_| !others);
+    let by_rule = verdict::apply_rules(&rights, &verdict, request, params, &target, sender, &mut audit.borrow_mut())?;
+    let only_operation = only_operation.filter(|_| !by_rule);
     let (sudo, pagination_limit) = (verdict.sudo, verdict.pagination_limit);
     let keys_filter = verdict.keys_filter.cloned().map(Box::new);
     Ok(Permit {
-        again,
-        only,
+        replay_only,
+        only_operation,
         by_acl: verdict.allowed,
         sudo,
         pagination_limit,
         keys_filter,
-        ..Permit::of(caller, target)
+        ..Permit::new(caller, target)
     })
 }
 
 /// Step 4. Runs the handler. Writes commit together with their audit intent. The response is not disclosed before the
 /// receipt of step 5.
-async fn act(
+async fn execute(
     worker: &Worker,
     request: &Request,
     params: &Params<'_>,
     permit: &Permit,
-    facts: &RefCell<Facts>,
+    audit: &RefCell<AuditContext>,
 ) -> Result<Undisclosed, Refusal> {
     if let Some(call) = &permit.target.call {
-        worker.count_call(request, call.path())?;
+        worker.count_native_request(request, call.path())?;
     }
-    let context = Context::new(worker, request, params, permit, facts);
+    let context = Context::new(worker, request, params, permit, audit);
     let route = &permit.target.route;
     // Synchronous reads are handled inline. Handlers that may wait are boxed: their futures are large, and would be
     // moved with every request if they were part of this one.
-    let acted = match route.endpoint.act {
-        _ if route.wrong_verb => Err(route.endpoint.guard.wrong_verb()),
-        Act::Now(handler) if !route.changes => {
-            context.serving().and_then(|()| handler(&context, route.captured(request)))
+    let result = match route.endpoint.handler {
+        _ if route.wrong_verb => Err(route.endpoint.guard.wrong_verb_error()),
+        Handler::Sync(handler) if !route.writes => {
+            context.check_mount_open().and_then(|()| handler(&context, route.captured(request)))
         }
-        _ => match context.refuse_again() {
-            Ok(()) if permit.again => Err(Refusal::Denied), // the idempotency key has expired since
-            Ok(()) => match context.serving() {
-                Ok(()) if permit.grant.is_some() => Box::pin(answer_by_grant(&context, permit)).await,
+        _ => match context.check_idempotency() {
+            Ok(()) if permit.replay_only => Err(Refusal::Denied), // the idempotency key has expired since
+            Ok(()) => match context.check_mount_open() {
+                Ok(()) if permit.grant.is_some() => Box::pin(call_handler_with_grant(&context, permit)).await,
                 Ok(()) => call_handler(&context, permit).await,
                 Err(refusal) => Err(refusal),
             },
             Err(refusal) => Err(refusal),
         },
     };
-    let answer = match acted {
+    let response = match result {
         Err(Refusal::Repeated(_)) if permit.grant.is_some() => {
             return Err(Refusal::Problem(Problem::USE_ALREADY_CONSUMED));
         }
-        Err(Refusal::Repeated(done)) => context.answer_again(done)?,
-        acted => acted?,
+        Err(Refusal::Repeated(done)) => context.replay_response(done)?,
+        result => result?,
     };
-    let answer = match request.wrap_ttl {
-        Some(_) => Box::pin(wrapping::wrap_if_asked(&context, answer)).await?,
-        None => answer,
+    let response = match request.wrap_ttl {
+        Some(_) => Box::pin(wrapping::wrap_if_requested(&context, response)).await?,
+        None => response,
     };
-    Ok(Undisclosed { answer, receipt: context.into_receipt() })
+    Ok(Undisclosed { response, receipt: context.into_receipt() })
 }
 
 /// Calls a handler that may wait or write. Each handler's future is boxed separately, so that a write does not pay for
 /// the size of the largest.
 fn call_handler<'a>(context: &'a Context<'a>, permit: &'a Permit) -> Reply<'a> {
     let captured = permit.target.route.captured(context.request);
-    match (permit.target.route.endpoint.act, &permit.target.call) {
-        (Act::Now(handler), _) => Box::pin(ready(handler(context, captured))),
-        (Act::Later(handler), _) => handler(context, captured),
-        (Act::Login(find_out), _) => Box::pin(login::run(context, find_out(context, captured))),
-        (Act::Call(_), Some(call)) => call.act(context),
-        (Act::Call(_), None) => Box::pin(ready(Err(Refusal::internal("the call was not parsed")))),
+    match (permit.target.route.endpoint.handler, &permit.target.call) {
+        (Handler::Sync(handler), _) => Box::pin(ready(handler(context, captured))),
+        (Handler::Async(handler), _) => handler(context, captured),
+        (Handler::Login(authenticate_caller), _) => Box::pin(login::run(context, authenticate_caller(context, captured))),
+        (Handler::Call(_), Some(call)) => call.execute(context),
+        (Handler::Call(_), None) => Box::pin(ready(Err(Refusal::internal("the call was not parsed")))),
     }
 }
 
 /// Like [`call_handler`], for a request authorized by a grant: its pending write is committed first.
-async fn answer_by_grant(context: &Context<'_>, permit: &Permit) -> Result<Answer, Refusal> {
+async fn call_handler_with_grant(context: &Context<'_>, permit: &Permit) -> Result<ApiResponse, Refusal> {
     let (Some(grant), Some(call)) = (&permit.grant, &permit.target.call) else { return Err(Refusal::Denied) };
-    let wanted = call.wanted().ok_or(Refusal::Denied)?;
-    if matches!(grant.owed, Owed::Use(..)) {
-        call.look(context).await?;
+    let wanted = call.wanted_value().ok_or(Refusal::Denied)?;
+    if matches!(grant.pending_write, PendingWrite::Use(..)) {
+        call.check_exists(context).await?;
     }
-    context.hold_grant(settle(context, grant, &wanted).await?);
-    let told = context.facts().borrow().version;
-    let answer = call.act(context).await?;
-    if context.facts().borrow().version != told {
-        context.record_anew(); // the current version changed in between
+    context.set_grant(settle(context, grant, &wanted).await?);
+    let audited_version = context.audit().borrow().version;
+    let response = call.execute(context).await?;
+    if context.audit().borrow().version != audited_version {
+        context.discard_receipt(); // the current version changed in between
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Step 5. Makes the audit record durable before the response, unless a write already carried it.
@@ -366,28 +366,28 @@ async fn record(
     worker: &Worker,
     request: &Request,
     effect: Undisclosed,
-    facts: &RefCell<Facts>,
+    audit: &RefCell<AuditContext>,
     permit: &Permit,
-) -> Result<(Receipt, Answer), Refusal> {
-    let Undisclosed { answer, receipt } = effect;
+) -> Result<(Receipt, ApiResponse), Refusal> {
+    let Undisclosed { response, receipt } = effect;
     if let Some(receipt) = receipt {
-        return Ok((receipt, answer));
+        return Ok((receipt, response));
     }
     // The documented exception to auditing: status endpoints that are polled constantly and reveal nothing about
     // secrets.
-    if permit.target.route.endpoint.guard.is_open(&worker.app.config.listen) && request.operation == Operation::Read {
-        return Ok((Receipt::of_open_status(), answer));
+    if permit.target.route.endpoint.guard.is_public(&worker.app.config.listen) && request.operation == Operation::Read {
+        return Ok((Receipt::for_public_status(), response));
     }
-    let recorded = worker.record(&facts.borrow(), EventOutcome::Success, None);
-    let repeated = facts.borrow().kind == EventKind::RequestRepeated;
+    let recorded = worker.record(&audit.borrow(), EventOutcome::Success, None);
+    let repeated = audit.borrow().kind == EventKind::RequestRepeated;
     // The original request took effect even if this record fails.
     let receipt = recorded.await.map_err(|refusal| if repeated { Refusal::OutcomeUnknown } else { refusal })?;
-    Ok((receipt, answer))
+    Ok((receipt, response))
 }
 
 /// Step 6. Releases the response, which requires the audit receipt.
-fn respond(answer: Answer, _: Receipt) -> Answer {
-    answer
+fn respond(response: ApiResponse, _: Receipt) -> ApiResponse {
+    response
 }
 
 impl fmt::Debug for Target {
@@ -409,17 +409,17 @@ fn selector(params: &Params<'_>) -> Option<String> {
 ///
 /// # Errors
 /// The token is missing, invalid or lacks those rights, or the server has been sealed.
-pub fn demand_operator(context: &Context<'_>) -> Result<(), Refusal> {
+pub fn require_operator(context: &Context<'_>) -> Result<(), Refusal> {
     let worker = context.worker;
     let session = match context.request.token() {
         Some(token) => worker.session(token)?.ok_or(Refusal::Unauthenticated)?,
         None => return Err(Refusal::Unauthenticated),
     };
-    context.note(|facts| facts.token = Some(Arc::clone(&session.name)));
-    if !session.token.admits(context.request.source) {
+    context.update_audit(|audit| audit.token = Some(Arc::clone(&session.audit_id)));
+    if !session.token.allows_source(context.request.source) {
         return Err(Refusal::Unauthenticated);
     }
     let rights = worker.rights(&session)?;
-    let verdict = judge(&rights, context.request, context.params, Operation::Update);
+    let verdict = acl_verdict(&rights, context.request, context.params, Operation::Update);
     if verdict.allowed && verdict.sudo { Ok(()) } else { Err(Refusal::Denied) }
 }

@@ -1,6 +1,6 @@
 //! The interface to external stores and files. Only the [secret store](keyward_secrets::store) calls it.
 
-pub mod elsewhere;
+pub mod external;
 pub mod outgoing;
 
 use std::future::ready;
@@ -8,9 +8,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use keyward_providers::Fault;
-use keyward_providers::kv::{Change, Changed, Metadata, Value, Which};
+use keyward_providers::kv::{Change, ChangeResult, Metadata, Value, WhichVersion};
 
-pub use self::elsewhere::{Elsewhere, Settled};
+pub use self::external::{ExternalStore, ValidatedSettings};
 use crate::error::Refusal;
 use crate::request::Reply;
 use crate::runtime::worker::Worker;
@@ -19,7 +19,7 @@ use crate::tables::mounts::Mount;
 /// The external store of a mount. It checks no policy and writes no audit record.
 pub trait Provider {
     /// Reads the value of a version.
-    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Value>;
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: WhichVersion) -> Reply<'a, Value>;
 
     /// Reads the metadata of a secret.
     fn metadata<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, Metadata>;
@@ -36,7 +36,7 @@ pub trait Provider {
     }
 
     /// Changes a secret.
-    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, Changed>;
+    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, ChangeResult>;
 
     /// Whether a secret exists, to distinguish `create` from `update`.
     #[expect(clippy::disallowed_methods, reason = "a provider calls itself")]
@@ -56,7 +56,7 @@ pub trait Provider {
     }
 
     /// Updates that configuration from the members of a JSON object.
-    fn configure<'a>(&'a self, _: &'a Worker, _: &'a str) -> Reply<'a, Changed> {
+    fn configure<'a>(&'a self, _: &'a Worker, _: &'a str) -> Reply<'a, ChangeResult> {
         Box::pin(ready(Err(Fault::Unsupported("its settings must be changed in the store itself").into())))
     }
 }

@@ -7,7 +7,7 @@ use crate::runtime::job::Job;
 use crate::runtime::node_call::NodeCall;
 use crate::runtime::state::NodeState;
 use crate::runtime::workflow::Workflow;
-use crate::tables::engine::{EngineType, EngineTypes, Stands};
+use crate::tables::engine::{EngineType, EngineTypes, MountPoint};
 
 /// All plugins. The core knows them only through this list.
 #[derive(Debug)]
@@ -54,26 +54,26 @@ impl Registry {
 
     /// Returns the API outside `/v1` that serves a raw request path.
     pub fn router(&self, path: &str) -> Option<&'static Router> {
-        self.routers.iter().find(|router| path.starts_with(router.at)).copied()
+        self.routers.iter().find(|router| path.starts_with(router.prefix)).copied()
     }
 
     /// Returns the native API engine that serves a path, and the path relative to it.
     pub fn native<'a>(&self, path: &'a str) -> Option<(&'static Engine, &'a str)> {
-        self.native.iter().find_map(|engine| match engine.stands {
-            Stands::Fixed(place) => {
-                let below = path.strip_prefix(place.trim_end_matches('/'))?;
-                (below.is_empty() || below.starts_with('/')).then(|| (*engine, below.trim_start_matches('/')))
+        self.native.iter().find_map(|engine| match engine.mount_point {
+            MountPoint::Fixed(prefix) => {
+                let relative_path = path.strip_prefix(prefix.trim_end_matches('/'))?;
+                (relative_path.is_empty() || relative_path.starts_with('/')).then(|| (*engine, relative_path.trim_start_matches('/')))
             }
-            Stands::Secrets | Stands::Auth => None,
+            MountPoint::Secrets | MountPoint::Auth => None,
         })
     }
 
     /// Returns the engine with a fixed path that serves `path` regardless of the mount table, and the path relative to
     /// it.
     pub fn fixed<'a>(&self, path: &'a str) -> Option<(&'static Engine, &'a str)> {
-        self.engines.iter().find_map(|engine| match engine.stands {
-            Stands::Fixed(place) => path.strip_prefix(place).map(|rest| (*engine, rest)),
-            Stands::Secrets | Stands::Auth => None,
+        self.engines.iter().find_map(|engine| match engine.mount_point {
+            MountPoint::Fixed(prefix) => path.strip_prefix(prefix).map(|rest| (*engine, rest)),
+            MountPoint::Secrets | MountPoint::Auth => None,
         })
     }
 }

@@ -41,7 +41,7 @@ impl<'a> Context<'a> {
     /// The request has no token.
     pub fn authorizer(&self) -> Result<Authorizer<'a>, Refusal> {
         let session = self.permit.session().ok_or(Refusal::Unauthenticated)?;
-        Ok(Authorizer::new(self.worker, session, self.request, self.permit.sender().proof(), self.facts()))
+        Ok(Authorizer::new(self.worker, session, self.request, self.permit.sender().proof(), self.audit()))
     }
 
     /// Returns the authorization for this request, with the request's audit record.
@@ -57,8 +57,8 @@ impl<'a> Context<'a> {
         let mount = permit.mount().ok_or_else(|| Refusal::NoRoute(self.request.path.clone()))?;
         let (path, secret_id) = match call {
             Some(call) => call.secret(),
-            None if route.endpoint.told.secret => (route.captured(self.request), None),
-            None => (self.request.path.get(route.rest..).unwrap_or_default(), None),
+            None if route.endpoint.audit.secret => (route.captured(self.request), None),
+            None => (self.request.path.get(route.relative_start..).unwrap_or_default(), None),
         };
         let authorizer = self.authorizer()?;
         if call.is_some() && operation.implied_route().is_some() {
@@ -71,7 +71,7 @@ impl<'a> Context<'a> {
         let terms = Terms {
             by_rule: None,
             by_acl: permit.is_by_acl(),
-            only: permit.only(),
+            only_operation: permit.only_operation(),
             keys_filter: permit.keys_filter().map(|filter| Box::new((filter.clone(), acl_path.to_owned()))),
             detailed,
             needs_read: false,
@@ -88,8 +88,8 @@ impl<'a> Context<'a> {
         match self.permit.call() {
             _ if !matches!(endpoint.guard, Guard::Token) => None,
             Some(call) => Some(call.action()),
-            None if endpoint.told.engine == "cubbyhole" => Action::named(endpoint.told.action),
-            None => endpoint.told.secret_action(),
+            None if endpoint.audit.engine == "cubbyhole" => Action::named(endpoint.audit.action),
+            None => endpoint.audit.secret_action(),
         }
     }
 }
@@ -124,7 +124,7 @@ impl Requested for Change {
             return call.change(params).ok_or_else(|| Refusal::internal("the call changes nothing"));
         }
         let body = || context.body_text().unwrap_or_else(|| "{}".to_owned());
-        Ok(match (context.permit.route().endpoint.told.action, verb) {
+        Ok(match (context.permit.route().endpoint.audit.action, verb) {
             ("delete", Operation::Delete) => Self::DeleteCurrent,
             ("write", _) if !is_kv2(context) => {
                 let body = context.body_text().ok_or_else(|| Refusal::malformed("missing data fields"))?;
@@ -158,7 +158,7 @@ impl Requested for Change {
 }
 
 fn is_kv2(context: &Context<'_>) -> bool {
-    context.permit.route().endpoint.told.engine == "kv2"
+    context.permit.route().endpoint.audit.engine == "kv2"
 }
 
 fn cas(params: &Params<'_>) -> Result<Option<i64>, Refusal> {

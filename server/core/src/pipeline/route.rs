@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use keyward_model::event::EventKind;
 
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::error::Refusal;
-use crate::pipeline::endpoint::{Act, Endpoint, Engine, Runs};
+use crate::pipeline::endpoint::{Handler, Endpoint, Engine, RunsOn};
 use crate::pipeline::registry::Registry;
-use crate::request::{Face, Request};
+use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
 
@@ -25,29 +25,29 @@ pub struct Route {
     /// The generation of the mount table; `None` if it could not be read.
     pub mounts_generation: Option<u64>,
     /// The offset in the request path where the mount-relative part starts.
-    pub rest: usize,
+    pub relative_start: usize,
     /// The range of the request path that the endpoint's wildcard captured.
     captured: (usize, usize),
     /// Whether the request may write.
-    pub changes: bool,
+    pub writes: bool,
     /// The node that handles the request.
-    pub runs: Runs,
+    pub runs_on: RunsOn,
 }
 
 /// The endpoint for paths outside every mount.
-const NOWHERE: Endpoint = Endpoint {
+const NO_MOUNT: Endpoint = Endpoint {
     name: "no mount",
-    at: "**",
+    pattern: "**",
     verbs: &[],
-    act: Act::Now(|context, _| Err(Refusal::NoRoute(context.request.path.clone()))),
+    handler: Handler::Sync(|context, _| Err(Refusal::NoRoute(context.request.path.clone()))),
     ..Endpoint::READ
 };
 /// The endpoint for a mount whose type was added in a later release.
 const NO_ENGINE: Endpoint = Endpoint {
     name: "unknown engine",
-    at: "**",
+    pattern: "**",
     verbs: &[],
-    act: Act::Now(|_, _| {
+    handler: Handler::Sync(|_, _| {
         Err(Refusal::Unavailable(
             "this node runs an older release of keyward, which does not support the type of this mount: upgrade it, or use \
              another node"
@@ -62,7 +62,7 @@ impl Route {
     /// endpoints too, after the policy check.
     pub fn find(worker: &Worker, request: &Request) -> Self {
         let registry = Registry::of(&worker.app);
-        if request.face == Face::Native {
+        if request.api == Api::Native {
             return Self::native(worker, registry, request);
         }
         let path = request.path.as_str();
@@ -75,36 +75,36 @@ impl Route {
         };
         let (endpoint, wrong_verb, captured, rest) = match found {
             Some((engine, rest)) => {
-                let (endpoint, wrong_verb, captured) = engine.endpoint(rest, request.operation);
+                let (endpoint, wrong_verb, captured) = engine.find_endpoint(rest, request.operation);
                 (endpoint, wrong_verb, span(path, captured), path.len() - rest.len())
             }
-            None => (if mount.is_some() { &NO_ENGINE } else { &NOWHERE }, false, (0, 0), 0),
+            None => (if mount.is_some() { &NO_ENGINE } else { &NO_MOUNT }, false, (0, 0), 0),
         };
-        Self { mount, mounts_generation, rest, captured, ..Self::to(worker, request, endpoint, wrong_verb) }
+        Self { mount, mounts_generation, relative_start: rest, captured, ..Self::for_endpoint(worker, request, endpoint, wrong_verb) }
     }
 
     fn native(worker: &Worker, registry: &Registry, request: &Request) -> Self {
         let (endpoint, wrong_verb, captured) = match registry.native(&request.path) {
-            Some((engine, below)) => engine.endpoint(below, request.operation),
-            None => (&NOWHERE, false, ""),
+            Some((engine, relative_path)) => engine.find_endpoint(relative_path, request.operation),
+            None => (&NO_MOUNT, false, ""),
         };
         let mounts_generation = worker.tables().ok().map(|tables| tables.mounts_generation);
         let captured = span(&request.path, captured);
-        Self { mounts_generation, captured, ..Self::to(worker, request, endpoint, wrong_verb) }
+        Self { mounts_generation, captured, ..Self::for_endpoint(worker, request, endpoint, wrong_verb) }
     }
 
-    fn to(worker: &Worker, request: &Request, endpoint: &'static Endpoint, wrong_verb: bool) -> Self {
-        let nobody_leads = || worker.app.barrier.node().leadership().borrow().leader.is_none();
-        let runs = match endpoint.runs {
-            Runs::LeaderKnowsMost if nobody_leads() => Runs::ThisNode,
-            Runs::Leader if wrong_verb => Runs::ReadPoint,
+    fn for_endpoint(worker: &Worker, request: &Request, endpoint: &'static Endpoint, wrong_verb: bool) -> Self {
+        let no_leader = || worker.app.barrier.node().leadership().borrow().leader.is_none();
+        let runs_on = match endpoint.runs_on {
+            RunsOn::PreferLeader if no_leader() => RunsOn::ThisNode,
+            RunsOn::Leader if wrong_verb => RunsOn::AnyNode,
             // Reads contact the leader anyway, and it tracks which sender proofs have been used.
-            Runs::ReadPoint if request.evidence.is_some() => Runs::Leader,
-            runs => runs,
+            RunsOn::AnyNode if request.dpop.is_some() => RunsOn::Leader,
+            runs_on => runs_on,
         };
-        let changes = (endpoint.changes && !wrong_verb) || request.wrap_ttl.is_some() || worker.counts_a_use(request);
+        let writes = (endpoint.writes && !wrong_verb) || request.wrap_ttl.is_some() || worker.consumes_grant_use(request);
         let (mount, mounts_generation) = (None, None);
-        Self { endpoint, wrong_verb, mount, mounts_generation, rest: 0, captured: (0, 0), changes, runs }
+        Self { endpoint, wrong_verb, mount, mounts_generation, relative_start: 0, captured: (0, 0), writes, runs_on }
     }
 
     /// The part of the request path that the endpoint's wildcard captured.
@@ -114,28 +114,28 @@ impl Route {
 
     /// Whether only this node can handle the request.
     pub fn is_local(&self) -> bool {
-        self.runs == Runs::ThisNode
+        self.runs_on == RunsOn::ThisNode
     }
 
     /// Whether only the leader can handle the request.
     pub fn needs_leader(&self) -> bool {
-        match self.runs {
-            Runs::ThisNode => false,
-            Runs::ReadPoint => self.changes,
-            Runs::LeaderKnowsMost | Runs::Leader | Runs::AnyLeader => true,
+        match self.runs_on {
+            RunsOn::ThisNode => false,
+            RunsOn::AnyNode => self.writes,
+            RunsOn::PreferLeader | RunsOn::Leader | RunsOn::LeaderEvenIfBehind => true,
         }
     }
 
     /// Sets the audit fields that the endpoint declares. A request with an unsupported verb is recorded as a plain read.
-    pub fn describe(&self, facts: &mut Facts) {
-        let told = &self.endpoint.told;
+    pub fn fill_audit(&self, audit: &mut AuditContext) {
+        let spec = &self.endpoint.audit;
         if self.wrong_verb {
-            return facts.set(EventKind::SysRead, "", told.engine);
+            return audit.set(EventKind::SysRead, "", spec.engine);
         }
-        facts.set(told.kind, told.action, told.engine);
-        facts.object = told.object;
+        audit.set(spec.kind, spec.action, spec.engine);
+        audit.object = spec.object;
         if let Some(mount) = &self.mount {
-            facts.provider = mount.keeper();
+            audit.provider = mount.provider_name();
         }
     }
 }

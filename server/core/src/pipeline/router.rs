@@ -21,14 +21,14 @@ use crate::error::{Problem, Refusal};
 #[derive(Debug)]
 pub struct Router {
     /// The path prefix, with slashes at both ends.
-    pub at: &'static str,
+    pub prefix: &'static str,
     /// Returns the routes, which are cheap to clone.
     pub routes: fn() -> axum::Router,
 }
 
 /// A request under `/v1` that a handler dispatches.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct Subrequest {
     /// The HTTP method.
     pub method: Method,
     /// The escaped path and query after `/v1/`.
@@ -36,12 +36,12 @@ pub struct Ask {
     /// The body.
     pub body: Option<Value>,
     /// The URI of the secret, since the path does not identify its store.
-    pub about: Option<SecretUri>,
+    pub secret: Option<SecretUri>,
 }
 
 /// The response to a [`Subrequest`].
 #[derive(Clone, Debug)]
-pub struct Answered {
+pub struct Subresponse {
     /// The status code.
     pub status: StatusCode,
     /// The headers.
@@ -52,27 +52,27 @@ pub struct Answered {
 
 /// The reason why a handler does not produce its own response.
 #[derive(Clone, Debug)]
-pub enum Stop {
+pub enum EarlyExit {
     /// The request is rejected. The error is audited and rendered as a problem document.
-    Refused(Refusal),
+    Rejected(Refusal),
     /// A subrequest failed and is already audited. The error is rendered like a rejection.
     Failed(Refusal),
     /// The enforcement point rejected a subrequest; its response is returned unchanged.
-    Answered(Box<Answered>),
+    Response(Box<Subresponse>),
     /// The response to this subrequest is streamed to the client unchanged.
-    Pass(Box<Ask>),
+    Stream(Box<Subrequest>),
 }
 
 /// A subrequest and the channel for its response.
-pub type Question = (Ask, oneshot::Sender<Answered>);
+pub type PendingSubrequest = (Subrequest, oneshot::Sender<Subresponse>);
 
 /// The channel from a handler to the enforcement point.
 #[derive(Clone, Debug)]
-pub struct Door(mpsc::Sender<Question>);
+pub struct Dispatcher(mpsc::Sender<PendingSubrequest>);
 
-impl Door {
+impl Dispatcher {
     /// Creates a dispatcher and the receiver of its subrequests.
-    pub fn new() -> (Self, mpsc::Receiver<Question>) {
+    pub fn new() -> (Self, mpsc::Receiver<PendingSubrequest>) {
         let (sender, receiver) = mpsc::channel(1);
         (Self(sender), receiver)
     }
@@ -81,51 +81,51 @@ impl Door {
     ///
     /// # Errors
     /// The subrequest is rejected.
-    pub async fn ask(&self, ask: Ask) -> Result<Answered, Stop> {
+    pub async fn dispatch(&self, subrequest: Subrequest) -> Result<Subresponse, EarlyExit> {
         let (sender, receiver) = oneshot::channel();
-        drop(self.0.send((ask, sender)).await);
-        let answered = receiver.await.map_err(|_| Refusal::internal("the dispatcher of a router has no receiver"))?;
-        if answered.status.is_success() { Ok(answered) } else { Err(Stop::Answered(Box::new(answered))) }
+        drop(self.0.send((subrequest, sender)).await);
+        let response = receiver.await.map_err(|_| Refusal::internal("the dispatcher of a router has no receiver"))?;
+        if response.status.is_success() { Ok(response) } else { Err(EarlyExit::Response(Box::new(response))) }
     }
 }
 
-impl Ask {
+impl Subrequest {
     /// Creates a subrequest without a body.
     pub fn new(method: Method, target: impl Into<String>) -> Self {
-        Self { method, target: target.into(), body: None, about: None }
+        Self { method, target: target.into(), body: None, secret: None }
     }
 
     /// Sets the body.
-    pub fn with(self, body: Value) -> Self {
+    pub fn with_body(self, body: Value) -> Self {
         Self { body: Some(body), ..self }
     }
 
     /// Creates a subrequest for a secret on one path family of its mount: `data`, `metadata` …
-    pub fn about(method: Method, family: &str, uri: &SecretUri) -> Self {
+    pub fn secret(method: Method, family: &str, uri: &SecretUri) -> Self {
         // Paths are escaped the same way in URIs and in requests.
         let target = format!("{}/{family}/{}", uri.mount(), uri.path());
-        Self { about: Some(uri.clone()), ..Self::new(method, target) }
+        Self { secret: Some(uri.clone()), ..Self::new(method, target) }
     }
 }
 
-impl Answered {
+impl Subresponse {
     /// Parses the body as JSON.
     ///
     /// # Errors
     /// The body is not JSON, which is a bug in the server.
-    pub fn json(&self) -> Result<Value, Stop> {
+    pub fn json(&self) -> Result<Value, EarlyExit> {
         serde_json::from_slice(&self.body).map_err(|_| Refusal::internal("a response to a router is not JSON").into())
     }
 }
 
-impl<E: Into<Refusal>> From<E> for Stop {
+impl<E: Into<Refusal>> From<E> for EarlyExit {
     fn from(error: E) -> Self {
-        Self::Refused(error.into())
+        Self::Rejected(error.into())
     }
 }
 
 /// Passed in the response's extensions to the router's caller, which acts on it.
-impl IntoResponse for Stop {
+impl IntoResponse for EarlyExit {
     fn into_response(self) -> Response {
         let mut response = Response::default();
         response.extensions_mut().insert(self);
@@ -133,16 +133,16 @@ impl IntoResponse for Stop {
     }
 }
 
-impl IntoResponse for Answered {
+impl IntoResponse for Subresponse {
     fn into_response(self) -> Response {
         (self.status, self.headers, self.body).into_response()
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Door {
-    type Rejection = Stop;
+impl<S: Sync> FromRequestParts<S> for Dispatcher {
+    type Rejection = EarlyExit;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Stop> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, EarlyExit> {
         parts
             .extensions
             .get()
@@ -156,13 +156,13 @@ impl<S: Sync> FromRequestParts<S> for Door {
 pub struct Query<T>(pub T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Query<T> {
-    type Rejection = Stop;
+    type Rejection = EarlyExit;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Stop> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, EarlyExit> {
         let query = parts.uri.query().unwrap_or_default().replace('+', "%2B");
         let uri = format!("/?{query}").parse().map_err(|_| Refusal::Problem(Problem::AMBIGUOUS_QUERY))?;
         let read = axum::extract::Query::try_from_uri(&uri);
-        read.map(|query| Self(query.0)).map_err(|error| wrong(&error.body_text(), Problem::AMBIGUOUS_QUERY).into())
+        read.map(|query| Self(query.0)).map_err(|error| parse_error(&error.body_text(), Problem::AMBIGUOUS_QUERY).into())
     }
 }
 
@@ -171,22 +171,22 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Query<T> {
 pub struct Json<T>(pub T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
-    type Rejection = Stop;
+    type Rejection = EarlyExit;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, Stop> {
+    async fn from_request(request: Request, state: &S) -> Result<Self, EarlyExit> {
         let bytes = Bytes::from_request(request, state).await;
         let bytes = bytes.map_err(|_| Refusal::Problem(Problem::MALFORMED_JSON))?;
         let read = serde_json::from_slice(if bytes.is_empty() { b"{}" } else { &bytes });
-        read.map(Self).map_err(|error| wrong(&error.to_string(), Problem::DUPLICATE_JSON_KEY).into())
+        read.map(Self).map_err(|error| parse_error(&error.to_string(), Problem::DUPLICATE_JSON_KEY).into())
     }
 }
 
 /// Maps a deserialization error message to a problem.
-fn wrong(text: &str, twice: Problem) -> Refusal {
+fn parse_error(text: &str, on_duplicate: Problem) -> Refusal {
     Refusal::Problem(if text.contains("unknown field") {
         Problem::UNKNOWN_FIELD
     } else if text.contains("duplicate field") {
-        twice
+        on_duplicate
     } else {
         Problem::INVALID_FIELD
     })

@@ -3,7 +3,7 @@
 use keyward_model::event::EventKind;
 use keyward_model::{Secret, Table, Timestamp};
 use keyward_state::{Columns, Draft};
-use keyward_wire::answer::{Answer, Envelope, Form};
+use keyward_wire::response::{ApiResponse, Envelope, ResponseBody};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -37,31 +37,31 @@ pub struct Wrapped {
 ///
 /// # Errors
 /// The wrapped response cannot be written.
-pub async fn wrap_if_asked(context: &Context<'_>, mut answer: Answer) -> Result<Answer, Refusal> {
-    let Some(nanos) = asked(context) else { return Ok(answer) };
-    let Form::Envelope(envelope) = &mut answer.form else { return Ok(answer) };
+pub async fn wrap_if_requested(context: &Context<'_>, mut response: ApiResponse) -> Result<ApiResponse, Refusal> {
+    let Some(ttl_nanos) = requested_ttl(context) else { return Ok(response) };
+    let ResponseBody::Envelope(envelope) = &mut response.form else { return Ok(response) };
     let guard = context.permit.route().endpoint.guard;
     if (context.permit.session().is_none() && !matches!(guard, Guard::Login)) || envelope.wrap_info.is_some() {
-        return Ok(answer);
+        return Ok(response);
     }
     envelope.injected = false;
-    let inside = envelope.accessor.take();
+    let wrapped_accessor = envelope.accessor.take();
     let body =
-        String::from_utf8(answer.body(context.request.id)).map_err(|_| Refusal::internal("a response is not UTF-8"))?;
+        String::from_utf8(response.body(context.request.id)).map_err(|_| Refusal::internal("a response is not UTF-8"))?;
     let body = body.trim_end_matches('\n').to_owned();
     let path = context.request.path.clone();
     // The action is unchanged: this is the only audit record of a wrapped read.
-    context.note(|facts| (facts.kind, facts.engine) = (EventKind::WrapIssued, Some("wrapping")));
-    issue(context, Sealing { status: answer.status, body, path, nanos, inside }, None).await
+    context.update_audit(|facts| (facts.kind, facts.engine) = (EventKind::WrapIssued, Some("wrapping")));
+    issue(context, WrapParams { status: response.status, body, path, ttl_nanos, wrapped_accessor }, None).await
 }
 
 /// The requested wrapping TTL in nanoseconds.
-pub fn asked(context: &Context<'_>) -> Option<i64> {
+pub fn requested_ttl(context: &Context<'_>) -> Option<i64> {
     context.request.wrap_ttl.map(|ttl| i64::try_from(ttl.as_nanos()).unwrap_or(i64::MAX))
 }
 
 /// The parameters for wrapping a response.
-pub struct Sealing {
+pub struct WrapParams {
     /// The response's status code.
     pub status: u16,
     /// The response body.
@@ -69,29 +69,29 @@ pub struct Sealing {
     /// The request path.
     pub path: String,
     /// The TTL in nanoseconds.
-    pub nanos: i64,
+    pub ttl_nanos: i64,
     /// The accessor of a token or secret id in the response.
-    pub inside: Option<String>,
+    pub wrapped_accessor: Option<String>,
 }
 
 /// Issues a wrapping token. `spent` is the key of a wrapping token to revoke in the same command.
 ///
 /// # Errors
 /// `spent` no longer wraps anything, or the wrapped response cannot be written.
-pub async fn issue(context: &Context<'_>, sealing: Sealing, spent: Option<[u8; 32]>) -> Result<Answer, Refusal> {
+pub async fn issue(context: &Context<'_>, params: WrapParams, spent: Option<[u8; 32]>) -> Result<ApiResponse, Refusal> {
     let entropy = context.worker.app.barrier.entropy();
-    let text = token::fresh(entropy);
-    let ttl_s = sealing.nanos / 1_000_000_000;
+    let text = token::generate(entropy);
+    let ttl_s = params.ttl_nanos / 1_000_000_000;
     let (accessor, created) = context
         .write(|draft| {
             if let Some(spent) = &spent {
                 if draft.get(Table::Wrapped, spent)?.is_none() {
-                    return Err(not_valid());
+                    return Err(invalid_token_error());
                 }
                 token::revoke_one(draft, spent)?;
             }
             let now = draft.now();
-            let expires = Timestamp(now.0.saturating_add(sealing.nanos));
+            let expires = Timestamp(now.0.saturating_add(params.ttl_nanos));
             let policies = vec!["response-wrapping".into()];
             let token = Token {
                 display_name: String::new(),
@@ -102,18 +102,18 @@ pub async fn issue(context: &Context<'_>, sealing: Sealing, spent: Option<[u8; 3
                 explicit_max_ttl_s: ttl_s,
                 uses: 1,
                 uses_made: 1,
-                ..Token::new(TokenKind::Wrapping, &sealing.path, policies, now, draft.entropy())
+                ..Token::new(TokenKind::Wrapping, &params.path, policies, now, draft.entropy())
             };
             let key = token::key_of(draft.keyring(), text.expose());
             token::put(draft, &key, &token, b"")?;
             let wrapped = Wrapped {
-                status: sealing.status,
-                path: sealing.path.clone(),
+                status: params.status,
+                path: params.path.clone(),
                 created: now,
                 ttl_s,
-                ttl_nanos: sealing.nanos,
-                accessor_inside: sealing.inside.clone(),
-                body: sealing.body.clone(),
+                ttl_nanos: params.ttl_nanos,
+                accessor_inside: params.wrapped_accessor.clone(),
+                body: params.body.clone(),
             };
             let body = Secret::new(serde_json::to_vec(&wrapped).map_err(|e| Refusal::internal(e.to_string()))?);
             draft.put(Table::Wrapped, &key, Columns { due: Some(expires.0), ..Columns::default() }, body.expose())?;
@@ -125,16 +125,16 @@ pub async fn issue(context: &Context<'_>, sealing: Sealing, spent: Option<[u8; 3
         "accessor": accessor,
         "ttl": ttl_s,
         "creation_time": created.rfc3339(),
-        "creation_path": sealing.path,
+        "creation_path": params.path,
     });
-    if let Some(inside) = &sealing.inside {
-        info["wrapped_accessor"] = json!(inside);
+    if let Some(wrapped_accessor) = &params.wrapped_accessor {
+        info["wrapped_accessor"] = json!(wrapped_accessor);
     }
-    Ok(Answer::new(200, Form::Envelope(Envelope { wrap_info: Some(Box::new(info)), ..Envelope::default() })))
+    Ok(ApiResponse::new(200, ResponseBody::Envelope(Envelope { wrap_info: Some(Box::new(info)), ..Envelope::default() })))
 }
 
 /// The error for a token that wraps nothing.
-pub fn not_valid() -> Refusal {
+pub fn invalid_token_error() -> Refusal {
     Refusal::malformed("wrapping token is not valid or does not exist")
 }
 
@@ -156,8 +156,8 @@ pub fn is_wrapping(context: &Context<'_>) -> bool {
 ///
 /// # Errors
 /// There is no wrapped response.
-pub async fn old_way(context: &Context<'_>) -> Result<Answer, Refusal> {
-    context.note(|facts| facts.set(EventKind::WrapConsumed, "", "wrapping"));
+pub async fn legacy_unwrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.update_audit(|facts| facts.set(EventKind::WrapConsumed, "", "wrapping"));
     let key = context.session()?.key;
     let wrapped = context
         .write(|draft: &mut Draft<'_>| {
@@ -166,12 +166,12 @@ pub async fn old_way(context: &Context<'_>) -> Result<Answer, Refusal> {
             decode(opened.body.expose())
         })
         .await?;
-    let mut answer = Answer::data(&json!({ "response": wrapped.body }));
-    answer.warn(
+    let mut response = ApiResponse::data(&json!({ "response": wrapped.body }));
+    response.warn(
         "Reading from 'cubbyhole/response' is deprecated. Please use sys/wrapping/unwrap to unwrap responses, as it provides additional security checks and other benefits."
             .into(),
     );
-    Ok(answer)
+    Ok(response)
 }
 
 impl std::fmt::Debug for Wrapped {
@@ -180,7 +180,7 @@ impl std::fmt::Debug for Wrapped {
     }
 }
 
-impl std::fmt::Debug for Sealing {
+impl std::fmt::Debug for WrapParams {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("WrapParams").field("status", &self.status).finish_non_exhaustive()
     }

@@ -3,42 +3,42 @@
 use http::{HeaderName, HeaderValue, header};
 use keyward_dpop::ALGORITHMS;
 use keyward_model::Id;
-use keyward_wire::answer::{Answer, Form};
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
 use crate::error::Detail;
-use crate::error::ItemFault;
-use crate::error::Parts;
+use crate::error::ItemError;
+use crate::error::ErrorParts;
 use crate::error::Problem;
 use crate::error::Refusal;
-use crate::error::UNKNOWN;
-use crate::request::Face;
+use crate::error::OUTCOME_UNKNOWN;
+use crate::request::Api;
 use crate::request::Request;
 
 /// The `Retry-After` seconds for errors that do not specify any.
 const RETRY_AFTER_S: u64 = 1;
 
 /// Renders an error in the format of the request's API.
-pub fn render(request: &Request, refusal: &Refusal) -> Answer {
-    if request.face != Face::Compatible {
+pub fn render(request: &Request, refusal: &Refusal) -> ApiResponse {
+    if request.api != Api::Vault {
         return problem(request.id, request.token().is_some(), refusal);
     }
-    plain(&if request.token().is_some() { refusal.parts_with_token() } else { refusal.parts() })
+    vault_error(&if request.token().is_some() { refusal.parts_with_token() } else { refusal.parts() })
 }
 
 /// Renders an error for the Vault API.
-pub fn plain(parts: &Parts) -> Answer {
-    let answer = match &parts.body {
-        Some(body) => Answer::bare(parts.status, body),
-        None => Answer::empty(parts.status),
+pub fn vault_error(parts: &ErrorParts) -> ApiResponse {
+    let response = match &parts.body {
+        Some(body) => ApiResponse::bare(parts.status, body),
+        None => ApiResponse::empty(parts.status),
     };
     // On this API, only requests with a proof of possession get a 401.
-    Answer { retry_after_s: parts.retry_after, headers: challenges(parts.status, parts.code, true), ..answer }
+    ApiResponse { retry_after_s: parts.retry_after, headers: challenges(parts.status, parts.code, true), ..response }
 }
 
 /// Renders a problem document: constants and the request id, never request or stored data. `presented` is whether the
 /// request had a token.
-pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> Answer {
+pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
     let problem = match refusal {
         Refusal::Unauthenticated if !presented => Problem::UNAUTHENTICATED,
         other => other.problem(),
@@ -56,7 +56,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> Answer {
         Refusal::Store(fault) => body["detail"] = json!(fault.to_string()),
         Refusal::Explained(_, Detail::Actual(actual)) => body["actual"] = json!(actual),
         Refusal::Items(_, items) => {
-            let error = |ItemFault { index, problem, text }: &ItemFault| {
+            let error = |ItemError { index, problem, text }: &ItemError| {
                 let mut error = json!({ "index": index, "code": problem.code, "status": problem.status });
                 if let Some(text) = text {
                     error["detail"] = json!(text);
@@ -67,7 +67,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> Answer {
         }
         // Constant server messages, including the one for an unknown outcome.
         Refusal::Unavailable(text) => body["detail"] = json!(text),
-        Refusal::OutcomeUnknown => body["detail"] = json!(UNKNOWN),
+        Refusal::OutcomeUnknown => body["detail"] = json!(OUTCOME_UNKNOWN),
         _ => {}
     }
     let retry_after_s = match refusal {
@@ -80,7 +80,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> Answer {
     let mut text = body.to_string().into_bytes();
     text.push(b'\n');
     let headers = challenges(problem.status, problem.code, presented);
-    Answer { retry_after_s, headers, ..Answer::new(problem.status, Form::Problem(text)) }
+    ApiResponse { retry_after_s, headers, ..ApiResponse::new(problem.status, ResponseBody::Problem(text)) }
 }
 
 /// Returns the `WWW-Authenticate` headers of a 401, one per scheme (RFC 9110, section 11.6.1).
@@ -114,14 +114,14 @@ mod tests {
             (Problem::ACCESS_DENIED, true, vec![]),
         ] {
             let refusal = Refusal::Problem(problem);
-            let told = |answer: Answer| {
+            let header_values = |answer: ApiResponse| {
                 let response = answer.into_response(Id::ZERO, false);
                 let values = response.headers().get_all(header::WWW_AUTHENTICATE).iter();
                 values.map(|value| value.to_str().unwrap().to_owned()).collect::<Vec<_>>()
             };
-            assert_eq!(told(super::problem(Id::ZERO, presented, &refusal)), schemes);
+            assert_eq!(header_values(super::problem(Id::ZERO, presented, &refusal)), schemes);
             if presented {
-                assert_eq!(told(plain(&refusal.parts())), schemes);
+                assert_eq!(header_values(vault_error(&refusal.parts())), schemes);
             }
         }
     }

@@ -8,12 +8,12 @@ use keyward_dpop::Url;
 use keyward_policy::grant::Grant;
 
 use crate::error::Refusal;
-use crate::request::proven_token;
+use crate::request::dpop_token;
 /// The header that carries a proof.
-pub(crate) const PROOF: HeaderName = HeaderName::from_static("dpop");
+pub(crate) const DPOP_HEADER: HeaderName = HeaderName::from_static("dpop");
 
 /// The DPoP inputs of a request and their verification result. Absent on most requests.
-pub struct Evidence {
+pub struct DpopContext {
     pub(crate) method: Method,
     /// The request URL; `None` if its host is not one of this server's names.
     pub(crate) address: Option<Url>,
@@ -23,10 +23,10 @@ pub struct Evidence {
     pub(crate) next_nonce: OnceCell<String>,
 }
 
-impl Evidence {
+impl DpopContext {
     /// Returns the inputs if the request has a proof or a `DPoP` token. `address` returns the request URL.
     pub fn find(method: &Method, headers: &HeaderMap, address: impl FnOnce() -> Option<Url>) -> Option<Rc<Self>> {
-        if !headers.contains_key(PROOF) && !authorizations(headers).any(|token| token.is_some()) {
+        if !headers.contains_key(DPOP_HEADER) && !authorizations(headers).any(|token| token.is_some()) {
             return None;
         }
         let (outcome, next_nonce) = (OnceCell::new(), OnceCell::new());
@@ -41,7 +41,7 @@ impl Evidence {
 
 /// Yields an item per `Authorization` header: its token, if the scheme is `DPoP`.
 pub(crate) fn authorizations(headers: &HeaderMap) -> impl Iterator<Item = Option<&str>> {
-    headers.get_all(header::AUTHORIZATION).iter().map(|value| value.to_str().ok().and_then(proven_token))
+    headers.get_all(header::AUTHORIZATION).iter().map(|value| value.to_str().ok().and_then(dpop_token))
 }
 
 /// The proof of possession that accompanied a request's token.
@@ -78,7 +78,7 @@ impl Sender {
 
     /// Returns whether the sender satisfies the binding of `grant`. A certificate does not prevent use of an unbound
     /// grant, since clients present theirs on every connection.
-    pub fn fits(&self, grant: &Grant) -> bool {
+    pub fn satisfies_binding(&self, grant: &Grant) -> bool {
         grant.jkt.as_deref() == self.jkt() && grant.x5t.as_deref().is_none_or(|bound| self.x5t() == Some(bound))
     }
 }

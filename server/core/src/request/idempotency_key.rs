@@ -2,27 +2,27 @@
 
 use crate::error::Refusal;
 /// Longest key, in bytes.
-const ID_BYTES_MAX: usize = 128;
+const KEY_BYTES_MAX: usize = 128;
 
 /// A caller-chosen request id of 1 to 128 visible ASCII characters.
 #[derive(Clone, PartialEq, Eq)]
-pub struct CallersId(pub(crate) Box<str>);
+pub struct IdempotencyKey(pub(crate) Box<str>);
 
-impl CallersId {
+impl IdempotencyKey {
     /// Parses the header value.
     ///
     /// # Errors
     /// It is empty, too long, or holds something else than visible ASCII.
     pub fn read(value: &[u8]) -> Result<Self, Refusal> {
-        let fits = (1..=ID_BYTES_MAX).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic);
-        let text = std::str::from_utf8(value).ok().filter(|_| fits);
+        let valid = (1..=KEY_BYTES_MAX).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic);
+        let text = std::str::from_utf8(value).ok().filter(|_| valid);
         text.map(|text| Self(text.into()))
             .ok_or_else(|| Refusal::malformed("Idempotency-Key must be 1 to 128 visible ASCII characters, given once"))
     }
 }
 
 /// Omits the key, which gives access to a stored response.
-impl std::fmt::Debug for CallersId {
+impl std::fmt::Debug for IdempotencyKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("IdempotencyKey").finish_non_exhaustive()
     }
@@ -35,10 +35,10 @@ mod tests {
     #[test]
     fn keys_are_1_to_128_visible_ascii_characters() {
         for fine in ["1", "6f1d…".trim_end_matches('…'), &"x".repeat(128), "\"quoted\""] {
-            assert!(CallersId::read(fine.as_bytes()).is_ok(), "{fine}");
+            assert!(IdempotencyKey::read(fine.as_bytes()).is_ok(), "{fine}");
         }
         for bad in ["", "a b", "a\tb", "ä", &"x".repeat(129)] {
-            assert!(CallersId::read(bad.as_bytes()).is_err(), "{bad}");
+            assert!(IdempotencyKey::read(bad.as_bytes()).is_err(), "{bad}");
         }
     }
 }

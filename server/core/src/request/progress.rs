@@ -4,9 +4,9 @@
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
     /// A change was committed, or recorded as about to take effect. The caller must not be told that nothing changed.
-    pub begun: bool,
+    pub has_effect: bool,
     /// A use of the token was taken, or may have been.
-    pub use_taken: bool,
+    pub token_use_consumed: bool,
     /// The term in which this node began the request as the leader. The request is answered or committed in no other.
     pub term: Option<u64>,
 }
@@ -14,6 +14,6 @@ pub struct Progress {
 impl Progress {
     /// Whether nothing has changed so far, not even the token.
     pub fn is_untouched(self) -> bool {
-        !self.begun && !self.use_taken
+        !self.has_effect && !self.token_use_consumed
     }
 }

@@ -25,7 +25,7 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 /// How long the rest of a rejected body is drained. Most clients read the response only after sending everything.
 const DISCARD_MAX: Duration = Duration::from_secs(30);
 /// Chunks queued between the connection and the reading thread.
-const PIECES_MAX: usize = 16;
+const CHUNKS_MAX: usize = 16;
 
 /// A body that is still on its connection.
 pub struct Upload(Cell<Option<Incoming>>);
@@ -55,22 +55,22 @@ impl Upload {
         work: impl FnOnce(&mut dyn Read) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
         let mut body = self.take().ok_or(Refusal::NotLeader)?;
-        let (sender, receiver) = mpsc::channel(PIECES_MAX);
-        let working = tokio::task::spawn_blocking(move || work(&mut Pieces { receiver, piece: Bytes::new() }));
+        let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
+        let task = tokio::task::spawn_blocking(move || work(&mut ChunkReader { receiver, chunk: Bytes::new() }));
         loop {
-            let piece = match timeout(STALL_MAX, body.frame()).await {
+            let chunk = match timeout(STALL_MAX, body.frame()).await {
                 Ok(None) => break,
                 Ok(Some(Ok(frame))) => Ok(frame.into_data().unwrap_or_default()),
                 Ok(Some(Err(_))) | Err(_) => Err(io::Error::other("the upload broke off or stalled")),
             };
-            let failed = piece.is_err();
-            if sender.send(piece).await.is_err() || failed {
+            let failed = chunk.is_err();
+            if sender.send(chunk).await.is_err() || failed {
                 self.0.set(Some(body));
                 break;
             }
         }
         drop(sender);
-        working.await.map_err(|error| Refusal::internal(format!("upload: {error}")))?
+        task.await.map_err(|error| Refusal::internal(format!("upload: {error}")))?
     }
 }
 
@@ -83,17 +83,17 @@ impl Drop for Upload {
     }
 }
 
-struct Pieces {
+struct ChunkReader {
     receiver: mpsc::Receiver<io::Result<Bytes>>,
-    piece: Bytes,
+    chunk: Bytes,
 }
 
-impl Read for Pieces {
+impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
-            let Some(piece) = self.receiver.blocking_recv() else { return Ok(0) };
-            self.piece = piece?;
+        while self.chunk.is_empty() {
+            let Some(chunk) = self.receiver.blocking_recv() else { return Ok(0) };
+            self.chunk = chunk?;
         }
-        (&mut self.piece).reader().read(buffer)
+        (&mut self.chunk).reader().read(buffer)
     }
 }

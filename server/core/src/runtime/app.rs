@@ -5,14 +5,14 @@ use std::sync::Arc;
 use keyward_audit::Journal;
 use keyward_model::Timestamp;
 use keyward_node::config::{Config, Tls};
-use keyward_node::limits::Gate;
-use keyward_node::metrics::{Count, Decisions, Traffic};
+use keyward_node::limits::RequestLimiter;
+use keyward_node::metrics::{Counter, Decisions, Traffic};
 use keyward_node::tls::Acceptor;
 use keyward_peers::Cluster;
 use keyward_state::{Barrier, seal};
 use keyward_storage::Store;
 
-use crate::audit::outcomes::Outcomes;
+use crate::audit::write_recorder::WriteRecorder;
 use crate::audit::stream::AuditStream;
 use crate::error::Refusal;
 use crate::error::failure::Failure;
@@ -38,27 +38,27 @@ pub struct App {
     /// Serialises keyring rotations.
     pub rotating: tokio::sync::Mutex<()>,
     /// Limits before parsing.
-    pub gate: Gate,
+    pub gate: RequestLimiter,
     /// Counters of traffic between nodes.
     pub traffic: Traffic,
     /// Counters of rule decisions.
     pub decisions: Decisions,
     /// Counts integrity errors in this node's data. After the first, the node gives up leadership.
-    pub damage: Count,
+    pub damage: Counter,
     /// TLS of the API, or `None` for plain HTTP.
     pub tls: Option<Acceptor>,
     /// The plain audit stream, if configured.
     pub audit_stream: Option<AuditStream>,
     journal: Arc<Journal>,
-    outcomes: Arc<Outcomes>,
+    write_recorder: Arc<WriteRecorder>,
     pub(super) failure: Arc<Failure>,
 }
 
 impl App {
     /// Assembles the shared state.
     pub fn new(barrier: Arc<Barrier>, cluster: Arc<Cluster>, observed: Observed, config: Config, store: Store) -> Self {
-        let (started, gate) = (barrier.now(), Gate::new(&config.limits));
-        let Observed { states, events, outcomes } = observed;
+        let (started, gate) = (barrier.now(), RequestLimiter::new(&config.limits));
+        let Observed { states, events, write_recorder: outcomes } = observed;
         Self {
             barrier,
             cluster,
@@ -71,12 +71,12 @@ impl App {
             gate,
             traffic: Traffic::default(),
             decisions: Decisions::default(),
-            damage: Count::default(),
+            damage: Counter::default(),
             tls: None,
             audit_stream: None,
             journal: Arc::clone(outcomes.journal()),
             failure: Arc::clone(outcomes.failure()),
-            outcomes,
+            write_recorder: outcomes,
         }
     }
 
@@ -130,23 +130,23 @@ impl App {
     /// # Errors
     /// [`Refusal::AuditUnavailable`].
     pub fn audit_ready(&self) -> Result<(), Refusal> {
-        if self.outcomes.is_late() { Err(Refusal::AuditUnavailable) } else { Ok(()) }
+        if self.write_recorder.has_backlog() { Err(Refusal::AuditUnavailable) } else { Ok(()) }
     }
 
     /// Retries pending audit records. Returns `false` if some are still pending.
     pub fn catch_up_audit(&self) -> bool {
-        self.outcomes.flush()
+        self.write_recorder.flush()
     }
 
     /// Returns whether audit records of writes are pending, without retrying them.
-    pub fn audit_is_late(&self) -> bool {
-        self.outcomes.is_late()
+    pub fn has_audit_backlog(&self) -> bool {
+        self.write_recorder.has_backlog()
     }
 
     /// Blocks changes to this node's state until the guard is dropped.
     #[doc(hidden)]
     pub fn hold_state(&self) -> impl Drop {
-        self.outcomes.hold()
+        self.write_recorder.hold()
     }
 
     /// Counts the error if it is an integrity error in this node's data.
@@ -160,12 +160,12 @@ impl App {
                  node (`keyward operator join-token -replace=NODE`)"
             );
         }
-        self.damage.note();
+        self.damage.increment();
     }
 
     /// Stops the node with this reason.
-    pub fn fail(&self, why: &str) {
-        self.failure.stop(why);
+    pub fn fail(&self, reason: &str) {
+        self.failure.stop(reason);
     }
 
     /// Whether [`App::fail`] was called.

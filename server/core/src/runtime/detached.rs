@@ -12,20 +12,20 @@ use tokio::sync::Notify;
 
 /// Tracks the requests of one thread that run to completion even if their client disconnects.
 #[derive(Debug, Default)]
-pub struct Begun {
-    under_way: Cell<usize>,
-    ended: Notify,
+pub struct TaskTracker {
+    active: Cell<usize>,
+    finished: Notify,
 }
 
 /// Counts one tracked request until it is dropped.
-struct UnderWay(Rc<Begun>);
+struct TaskGuard(Rc<TaskTracker>);
 
 /// A future that is spawned as a task if dropped early. It is not spawned up front, because disconnects are rare and a
 /// task costs more than polling inline.
 #[must_use = "it begins when it is awaited, or dropped"]
-pub struct Work<T: 'static>(Option<Pin<Box<dyn Future<Output = T>>>>);
+pub struct TrackedFuture<T: 'static>(Option<Pin<Box<dyn Future<Output = T>>>>);
 
-impl<T> Future for Work<T> {
+impl<T> Future for TrackedFuture<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
@@ -39,7 +39,7 @@ impl<T> Future for Work<T> {
     }
 }
 
-impl<T> Drop for Work<T> {
+impl<T> Drop for TrackedFuture<T> {
     fn drop(&mut self) {
         if let Some(work) = self.0.take() {
             drop(tokio::task::spawn_local(work));
@@ -47,29 +47,29 @@ impl<T> Drop for Work<T> {
     }
 }
 
-impl Begun {
+impl TaskTracker {
     /// Runs `work` to completion, even if the returned future is dropped.
-    pub fn run<T>(self: &Rc<Self>, work: impl Future<Output = T> + 'static) -> Work<T> {
-        self.under_way.set(self.under_way.get() + 1);
-        let under_way = UnderWay(Rc::clone(self));
-        Work(Some(Box::pin(async move {
-            let _under_way = under_way;
+    pub fn run<T>(self: &Rc<Self>, work: impl Future<Output = T> + 'static) -> TrackedFuture<T> {
+        self.active.set(self.active.get() + 1);
+        let active = TaskGuard(Rc::clone(self));
+        TrackedFuture(Some(Box::pin(async move {
+            let _guard = active;
             work.await
         })))
     }
 
     /// Waits until all tracked work has finished.
-    pub async fn all_ended(&self) {
-        while self.under_way.get() > 0 {
-            self.ended.notified().await;
+    pub async fn wait_idle(&self) {
+        while self.active.get() > 0 {
+            self.finished.notified().await;
         }
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
-        self.0.under_way.set(self.0.under_way.get() - 1);
-        self.0.ended.notify_one();
+        self.0.active.set(self.0.active.get() - 1);
+        self.0.finished.notify_one();
     }
 }
 
@@ -85,10 +85,10 @@ mod tests {
     fn dropped_work_runs_to_completion() {
         let runtime = Builder::new_current_thread().build_local(LocalOptions::default()).unwrap();
         runtime.block_on(async {
-            let (begun, done) = (Rc::new(Begun::default()), Rc::new(Cell::new(0)));
+            let (tracker, done) = (Rc::new(TaskTracker::default()), Rc::new(Cell::new(0)));
             for polled in [false, true, true] {
                 let done = Rc::clone(&done);
-                let mut work = begun.run(async move {
+                let mut work = tracker.run(async move {
                     tokio::task::yield_now().await;
                     done.set(done.get() + 1);
                 });
@@ -97,10 +97,10 @@ mod tests {
                     assert!(first.is_pending());
                 }
             }
-            begun.all_ended().await;
+            tracker.wait_idle().await;
             assert_eq!(done.get(), 3);
-            assert_eq!(begun.run(async { 7 }).await, 7);
-            begun.all_ended().await;
+            assert_eq!(tracker.run(async { 7 }).await, 7);
+            tracker.wait_idle().await;
         });
     }
 }

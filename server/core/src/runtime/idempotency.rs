@@ -10,36 +10,36 @@ use keyward_state::idempotency::CALLER_BYTES;
 use keyward_state::{Columns, Draft, Opened};
 use sha2::{Digest as _, Sha256};
 
-use crate::error::replay::{Done, Kept};
+use crate::error::replay::{CompletedWrite, StoredResponse};
 use crate::error::{Problem, Refusal};
-use crate::request::idempotency_key::CallersId;
-use crate::request::{Face, Request};
+use crate::request::idempotency_key::IdempotencyKey;
+use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
 
 /// Lifetime of an idempotency record, in seconds.
-pub const KEPT_S: i64 = 600;
+pub const RECORD_TTL_S: i64 = 600;
 /// The text that identifies the error response to a repeated request. Nodes match it, so it must not change.
-const TAKEN: &[u8] = b"taken before";
+const REPEATED_TEXT: &[u8] = b"taken before";
 
 /// Identifies a repeated request by its caller, key and content.
 #[derive(Clone, Copy, Debug)]
-pub struct Mark {
+pub struct RequestFingerprint {
     key: [u8; 32],
     digest: [u8; 32],
 }
 
-impl Mark {
+impl RequestFingerprint {
     /// Returns the fingerprint of `request` if it has an idempotency key. `caller` is the row key of its token.
     pub fn of(request: &Request, caller: &[u8; 32], keyring: &Keyring) -> Option<Self> {
-        let CallersId(id) = request.callers_id.as_ref()?;
+        let IdempotencyKey(id) = request.idempotency_key.as_ref()?;
         let mut key = keyring.token_hash(&[b"repeat\0", &caller[..], id.as_bytes()].concat());
-        let whose = keyring.token_hash(&[b"repeats of\0", &caller[..]].concat());
-        key[..CALLER_BYTES].copy_from_slice(&whose[..CALLER_BYTES]);
+        let caller_hash = keyring.token_hash(&[b"repeats of\0", &caller[..]].concat());
+        key[..CALLER_BYTES].copy_from_slice(&caller_hash[..CALLER_BYTES]);
         let mut digest = Sha256::new();
-        let face = if request.face == Face::Native { "native" } else { "compatible" };
+        let api = if request.api == Api::Native { "native" } else { "compatible" };
         let ttl = request.wrap_ttl.map_or(0, |ttl| ttl.as_nanos()).to_be_bytes();
         let operation = format!("{:?}", request.operation);
-        for part in [face, &operation, &request.path, &request.query].map(str::as_bytes) {
+        for part in [api, &operation, &request.path, &request.query].map(str::as_bytes) {
             digest.update((part.len() as u64).to_be_bytes());
             digest.update(part);
         }
@@ -58,23 +58,23 @@ impl Mark {
         request: &Request,
         changes: bool,
         caller: &[u8; 32],
-    ) -> Result<(Option<Self>, Option<Box<Done>>), Refusal> {
+    ) -> Result<(Option<Self>, Option<Box<CompletedWrite>>), Refusal> {
         let barrier = &worker.app.barrier;
-        if request.callers_id.is_none() || !changes {
+        if request.idempotency_key.is_none() || !changes {
             return Ok((None, None));
         }
-        let Some(mark) = Self::of(request, caller, &*barrier.keyring()?) else { return Ok((None, None)) };
-        Ok((Some(mark), mark.done(worker)?))
+        let Some(fingerprint) = Self::of(request, caller, &*barrier.keyring()?) else { return Ok((None, None)) };
+        Ok((Some(fingerprint), fingerprint.completed_write(worker)?))
     }
 
     /// Returns the completed write with this fingerprint in the committed state.
     ///
     /// # Errors
     /// As [`RequestFingerprint::find`].
-    pub fn done(&self, worker: &Worker) -> Result<Option<Box<Done>>, Refusal> {
+    pub fn completed_write(&self, worker: &Worker) -> Result<Option<Box<CompletedWrite>>, Refusal> {
         let barrier = &worker.app.barrier;
         let found = barrier.read(worker.reader(), Table::Repeats, self.key())?;
-        Ok(found.map(|opened| self.judge(&opened, barrier.judged_at())).transpose()?.flatten())
+        Ok(found.map(|opened| self.check_row(&opened, barrier.effective_now())).transpose()?.flatten())
     }
 
     /// Derives the fingerprint of one independently executed item of the request.
@@ -97,11 +97,11 @@ impl Mark {
     ///
     /// # Errors
     /// The caller used the key for another request.
-    pub fn judge(&self, opened: &Opened, now: Timestamp) -> Result<Option<Box<Done>>, Refusal> {
+    pub fn check_row(&self, opened: &Opened, now: Timestamp) -> Result<Option<Box<CompletedWrite>>, Refusal> {
         if opened.due.is_none_or(|due| due <= now.0) {
             return Ok(None);
         }
-        let done: Done =
+        let done: CompletedWrite =
             serde_json::from_slice(opened.body.expose()).map_err(|error| Refusal::damaged("row of a write", error))?;
         if done.digest == self.digest { Ok(Some(Box::new(done))) } else { Err(Refusal::Problem(Problem::ID_REUSED)) }
     }
@@ -110,27 +110,27 @@ impl Mark {
     ///
     /// # Errors
     /// [`Refusal::Repeated`], and those of [`RequestFingerprint::check_row`].
-    pub fn refuse_again(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+    pub fn reject_if_repeated(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         let now = draft.now();
         let Some(opened) = draft.get(Table::Repeats, &self.key)? else { return Ok(()) };
-        self.judge(&opened, now)?.map_or(Ok(()), |done| Err(Refusal::Repeated(done)))
+        self.check_row(&opened, now)?.map_or(Ok(()), |done| Err(Refusal::Repeated(done)))
     }
 
     /// Stores the idempotency record in the draft.
     ///
     /// # Errors
     /// The row's predecessor cannot be read.
-    pub fn remember(
+    pub fn store(
         &self,
         draft: &mut Draft<'_>,
         request: Id,
         version: Option<u64>,
-        answer: Option<Kept>,
+        response: Option<StoredResponse>,
     ) -> Result<(), Refusal> {
         let at = draft.now();
-        let done = Done { digest: self.digest, request: request.0, at, version, answer };
+        let done = CompletedWrite { digest: self.digest, request: request.0, at, version, response };
         let body = serde_json::to_vec(&done).map_err(|error| Refusal::internal(error.to_string()))?;
-        let columns = Columns { due: Some(at.plus_seconds(KEPT_S).0), ..Columns::default() };
+        let columns = Columns { due: Some(at.plus_seconds(RECORD_TTL_S).0), ..Columns::default() };
         Ok(draft.put(Table::Repeats, &self.key, columns, &body)?)
     }
 }
@@ -138,10 +138,10 @@ impl Mark {
 /// Returns whether a response settles the outcome of an earlier request with the same key: it is completed, or the key
 /// belongs to another request. Other errors concern only this attempt: the earlier one may have succeeded and thereby
 /// removed its own permission.
-pub fn settles(status: u16, body: &[u8]) -> bool {
+pub fn is_conclusive(status: u16, body: &[u8]) -> bool {
     match status {
         200..=299 | 422 => true,
-        409 => body.windows(TAKEN.len()).any(|text| text == TAKEN),
+        409 => body.windows(REPEATED_TEXT.len()).any(|text| text == REPEATED_TEXT),
         _ => false,
     }
 }

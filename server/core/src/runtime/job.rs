@@ -12,26 +12,26 @@ use crate::runtime::pause;
 use crate::runtime::worker::Worker;
 
 /// How often most jobs look for work.
-pub const EVERY: Duration = Duration::from_secs(1);
+pub const JOB_INTERVAL: Duration = Duration::from_secs(1);
 /// Most commands per run of a job, so that requests on the same thread are not starved.
-pub const PIECES_PER_TURN: usize = 64;
+pub const COMMANDS_PER_RUN: usize = 64;
 
 /// Becomes true when the server stops.
 pub type Stop = watch::Receiver<bool>;
 /// The future of a running job.
-pub type Running = Pin<Box<dyn Future<Output = ()>>>;
+pub type JobFuture = Pin<Box<dyn Future<Output = ()>>>;
 
 /// A job in the registry.
 pub struct Job {
     /// Its name in the log.
     pub name: &'static str,
     /// Runs it until the server stops.
-    pub run: fn(Rc<Worker>, Stop) -> Running,
+    pub run: fn(Rc<Worker>, Stop) -> JobFuture,
 }
 
 /// The nodes that run a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum On {
+pub enum RunsOn {
     /// The unsealed leader. For jobs that change the state.
     Leader,
     /// Like `Leader`, but not during the pause after a restore. For jobs that rotate keys or act on other systems.
@@ -46,10 +46,10 @@ pub async fn repeat(
     worker: Rc<Worker>,
     mut stop: Stop,
     name: &'static str,
-    (on, every): (On, Duration),
-    mut turn: impl AsyncFnMut(&Worker) -> Result<(), Refusal>,
+    (on, interval): (RunsOn, Duration),
+    mut run_once: impl AsyncFnMut(&Worker) -> Result<(), Refusal>,
 ) {
-    let mut tick = tokio::time::interval(every);
+    let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -57,13 +57,13 @@ pub async fn repeat(
             _ = stop.wait_for(|stop| *stop) => return,
         }
         let barrier = &worker.app.barrier;
-        if on != On::EveryNode && (barrier.is_sealed() || !barrier.node().leads()) {
+        if on != RunsOn::EveryNode && (barrier.is_sealed() || !barrier.node().is_leader()) {
             continue;
         }
-        if on == On::ResumedLeader && pause::is_paused(&worker).unwrap_or(true) {
+        if on == RunsOn::ResumedLeader && pause::is_paused(&worker).unwrap_or(true) {
             continue;
         }
-        if let Err(refusal) = turn(&worker).await {
+        if let Err(refusal) = run_once(&worker).await {
             tracing::warn!(job = name, ?refusal, "a job failed and will be retried");
             worker.app.note_damage(&refusal);
         }

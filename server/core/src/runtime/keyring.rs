@@ -20,7 +20,7 @@ pub const OPERATIONS_MAX: i64 = 3_865_470_566;
 /// Shortest interval of automatic rotation, in seconds.
 pub const INTERVAL_MIN_S: i64 = 86_400;
 /// Tolerated clock skew: seconds that an epoch's creation time may be in the future.
-const AHEAD_MAX_S: i64 = 300;
+const CLOCK_SKEW_MAX_S: i64 = 300;
 
 /// Settings of automatic keyring rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,29 +77,29 @@ impl Settings {
     }
 
     /// Whether `keyring` is to be rotated now.
-    pub fn are_due(&self, keyring: &Keyring, now: Timestamp) -> bool {
+    pub fn is_rotation_due(&self, keyring: &Keyring, now: Timestamp) -> bool {
         let epochs = keyring.epochs();
         let Some(newest) = epochs.iter().find(|epoch| epoch.state == EpochState::Active) else { return false };
         // An epoch created by a clock that was ahead would otherwise stay young for that long.
-        let is_ahead = newest.created > now.plus_seconds(AHEAD_MAX_S);
+        let is_ahead = newest.created > now.plus_seconds(CLOCK_SKEW_MAX_S);
         let is_older_than = |seconds| is_ahead || now > newest.created.plus_seconds(seconds);
         let is_old = self.interval_s > 0 && is_older_than(self.interval_s);
         // Rewrapping after a rotation uses the new epoch once per row. Without a minimum age, a large store would
         // rotate and rewrap forever.
-        let is_worn = newest.uses > self.max_operations.unsigned_abs() && is_older_than(INTERVAL_MIN_S);
-        self.enabled && (is_old || is_worn)
+        let is_overused = newest.uses > self.max_operations.unsigned_abs() && is_older_than(INTERVAL_MIN_S);
+        self.enabled && (is_old || is_overused)
     }
 }
 
 /// An encrypted keyring with a new epoch, ready to be stored. Rotations are serialised ([`App::rotating`]), each based
 /// on the previous one.
 #[derive(Debug)]
-pub struct Rotated {
+pub struct RotatedKeyring {
     sealed: Vec<u8>,
     before: u32,
 }
 
-impl Rotated {
+impl RotatedKeyring {
     /// Adds an epoch to a copy of the current keyring.
     ///
     /// # Errors
@@ -108,7 +108,7 @@ impl Rotated {
         let keys = app.barrier.keyring()?;
         let entropy = app.barrier.entropy();
         let sealed = keys.seal_to(&keys.root, entropy);
-        let mut keyring = Keyring::open_from(&keys.root, keys.domain(), &sealed).map_err(|error| uncopied(&error))?;
+        let mut keyring = Keyring::open_from(&keys.root, keys.domain(), &sealed).map_err(|error| copy_error(&error))?;
         keyring.rotate(app.barrier.now(), entropy);
         Ok(Self { sealed: keyring.seal_to(&keys.root, entropy), before: keys.active_epoch() })
     }
@@ -121,7 +121,7 @@ impl Rotated {
         // If two nodes rotate in succession, neither may drop the other's epoch.
         let stored = seal::draft_keyring(draft)?.ok_or(Refusal::Sealed)?;
         let keys = app.barrier.keyring()?;
-        let stored = Keyring::open_from(&keys.root, keys.domain(), &stored).map_err(|error| uncopied(&error))?;
+        let stored = Keyring::open_from(&keys.root, keys.domain(), &stored).map_err(|error| copy_error(&error))?;
         if stored.active_epoch() != self.before {
             return Err(Refusal::Unavailable("the keyring was rotated meanwhile; try again".into()));
         }
@@ -129,7 +129,7 @@ impl Rotated {
     }
 }
 
-fn uncopied(error: &CryptoError) -> Refusal {
+fn copy_error(error: &CryptoError) -> Refusal {
     Refusal::internal(format!("the keyring could not be copied: {error}"))
 }
 
@@ -142,15 +142,15 @@ mod tests {
 
     #[test]
     fn rotates_old_epoch_unless_disabled() {
-        let (made, entropy) = (Timestamp(0).plus_seconds(7), SeededEntropy::new(1));
-        let mut keyring = Keyring::generate(Id::ZERO, made, &entropy);
+        let (created_at, entropy) = (Timestamp(0).plus_seconds(7), SeededEntropy::new(1));
+        let mut keyring = Keyring::generate(Id::ZERO, created_at, &entropy);
         let daily = Settings { interval_s: INTERVAL_MIN_S, ..Settings::default() };
-        let (last, after) = (made.plus_seconds(INTERVAL_MIN_S), made.plus_seconds(INTERVAL_MIN_S + 1));
-        assert!(!daily.are_due(&keyring, last) && daily.are_due(&keyring, after));
-        assert!(!Settings::default().are_due(&keyring, after));
-        assert!(!Settings { enabled: false, ..daily.clone() }.are_due(&keyring, after));
+        let (last, after) = (created_at.plus_seconds(INTERVAL_MIN_S), created_at.plus_seconds(INTERVAL_MIN_S + 1));
+        assert!(!daily.is_rotation_due(&keyring, last) && daily.is_rotation_due(&keyring, after));
+        assert!(!Settings::default().is_rotation_due(&keyring, after));
+        assert!(!Settings { enabled: false, ..daily.clone() }.is_rotation_due(&keyring, after));
         keyring.rotate(after, &entropy);
-        assert!(!daily.are_due(&keyring, after), "the newest epoch counts");
+        assert!(!daily.is_rotation_due(&keyring, after), "the newest epoch counts");
     }
 
     #[test]
@@ -160,19 +160,19 @@ mod tests {
         let twice = Settings { max_operations: 2, ..Settings::default() };
         let (last, after) = (Timestamp(0).plus_seconds(INTERVAL_MIN_S), Timestamp(0).plus_seconds(INTERVAL_MIN_S + 1));
         for used in 0..3 {
-            assert!(!twice.are_due(&keyring, after), "{used}");
+            assert!(!twice.is_rotation_due(&keyring, after), "{used}");
             drop(keyring.seal_row(Table::Policies, b"k", 1, b"", None, None, b"", &entropy));
         }
-        assert!(twice.are_due(&keyring, after));
-        assert!(!twice.are_due(&keyring, last), "rewrapping does not trigger the next rotation");
+        assert!(twice.is_rotation_due(&keyring, after));
+        assert!(!twice.is_rotation_due(&keyring, last), "rewrapping does not trigger the next rotation");
     }
 
     #[test]
     fn epoch_from_the_future_counts_as_old() {
         let (now, entropy) = (Timestamp(0).plus_seconds(7), SeededEntropy::new(1));
         let daily = Settings { interval_s: INTERVAL_MIN_S, ..Settings::default() };
-        let born = |ahead_s: i64| Keyring::generate(Id::ZERO, now.plus_seconds(ahead_s), &entropy);
-        assert!(!daily.are_due(&born(AHEAD_MAX_S), now) && daily.are_due(&born(AHEAD_MAX_S + 1), now));
-        assert!(!Settings::default().are_due(&born(AHEAD_MAX_S + 1), now));
+        let created_ahead = |ahead_s: i64| Keyring::generate(Id::ZERO, now.plus_seconds(ahead_s), &entropy);
+        assert!(!daily.is_rotation_due(&created_ahead(CLOCK_SKEW_MAX_S), now) && daily.is_rotation_due(&created_ahead(CLOCK_SKEW_MAX_S + 1), now));
+        assert!(!Settings::default().is_rotation_due(&created_ahead(CLOCK_SKEW_MAX_S + 1), now));
     }
 }

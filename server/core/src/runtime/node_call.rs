@@ -8,13 +8,13 @@ use http::{Method, Request, Uri};
 use http_body_util::{BodyExt as _, Limited};
 use keyward_peers::leader_link::Sender;
 use keyward_peers::rows;
-use keyward_wire::answer::Body;
+use keyward_wire::response::Body;
 use tokio::time::timeout;
 
 use crate::runtime::worker::Worker;
 
 /// Round-trip timeout of a call.
-const WAIT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size limit of a request or response.
 pub const BYTES_MAX: usize = 4096;
 
@@ -26,22 +26,22 @@ pub struct NodeCall {
     /// Its path on the node port. Members use it across releases.
     pub path: &'static str,
     /// Handles a call from the member with this number, if this node is the leader.
-    pub answer: for<'a> fn(&'a Worker, u64, Bytes) -> Telling<'a>,
+    pub handler: for<'a> fn(&'a Worker, u64, Bytes) -> NodeResponseFuture<'a>,
 }
 
 /// The future of a response.
-pub type Telling<'a> = Pin<Box<dyn Future<Output = Told> + 'a>>;
+pub type NodeResponseFuture<'a> = Pin<Box<dyn Future<Output = NodeResponse> + 'a>>;
 
 /// The response to a call.
 #[derive(Debug)]
-pub struct Told {
+pub struct NodeResponse {
     /// An HTTP status.
     pub status: u16,
     /// As the call defines it; may be empty.
     pub body: Bytes,
 }
 
-impl Told {
+impl NodeResponse {
     /// Creates a response without a body.
     pub fn status(status: u16) -> Self {
         Self { status, body: Bytes::new() }
@@ -49,28 +49,28 @@ impl Told {
 }
 
 /// Calls the leader. Returns `None` if it is unreachable or times out.
-pub async fn ask(worker: &Worker, leader: u64, call: &NodeCall, body: Bytes) -> Option<Told> {
+pub async fn call_leader(worker: &Worker, leader: u64, call: &NodeCall, body: Bytes) -> Option<NodeResponse> {
     let mut sender = link(worker, leader).await?;
     let mut request = Request::new(Body::new(body));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = Uri::builder().scheme("https").authority("leader").path_and_query(call.path).build().ok()?;
-    let told = async {
+    let exchange = async {
         let response = sender.send_request(request).await.ok()?;
         let status = response.status().as_u16();
         let body = Limited::new(response.into_body(), BYTES_MAX).collect().await.ok()?.to_bytes();
-        Some(Told { status, body })
+        Some(NodeResponse { status, body })
     };
-    timeout(WAIT, told).await.ok().flatten()
+    timeout(CALL_TIMEOUT, exchange).await.ok().flatten()
 }
 
 /// Returns this thread's link to the leader.
 pub async fn link(worker: &Worker, leader: u64) -> Option<Sender> {
-    let leads = || worker.app.barrier.node().leadership().borrow().leader == Some(leader);
-    let place = || {
+    let is_leader = || worker.app.barrier.node().leadership().borrow().leader == Some(leader);
+    let endpoint = || {
         let trust = worker.app.cluster.trust()?;
         Some((trust, rows::node(worker.reader(), leader).ok().flatten()?.node_address))
     };
-    worker.leader_link.to(leader, leads, place).await
+    worker.leader_link.sender_for(leader, is_leader, endpoint).await
 }
 
 impl std::fmt::Debug for NodeCall {

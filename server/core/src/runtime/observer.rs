@@ -3,15 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
-use keyward_model::event::LogPlace;
+use keyward_model::event::RaftPosition;
 use keyward_model::{Change, Command, Outcome, Table};
 use keyward_state::error::storage;
-use keyward_state::idempotency::Remembered;
+use keyward_state::idempotency::IdempotencyCounts;
 use keyward_state::keys::KeySlot;
 use keyward_state::{Generations, seal};
 use keyward_storage::{Position, Reader, Store};
 
-use crate::audit::outcomes::Outcomes;
+use crate::audit::write_recorder::WriteRecorder;
 use crate::runtime::events::Events;
 use crate::runtime::state::{NodeState, NodeStates};
 /// The parts of a node that the observer updates. They exist before the [`App`](super::app::App), which needs Raft running.
@@ -21,26 +21,26 @@ pub struct Observed {
     /// Recent changes, for watchers.
     pub events: Arc<Events>,
     /// The audit records of applied commands.
-    pub outcomes: Arc<Outcomes>,
+    pub write_recorder: Arc<WriteRecorder>,
 }
 
 impl Observed {
     /// Starts without any state or events.
-    pub fn new(outcomes: Outcomes) -> Self {
-        Self { states: Arc::default(), events: Arc::default(), outcomes: Arc::new(outcomes) }
+    pub fn new(outcomes: WriteRecorder) -> Self {
+        Self { states: Arc::default(), events: Arc::default(), write_recorder: Arc::new(outcomes) }
     }
 }
 
 /// Observes every applied command on the writer thread, before its submitter gets a response. Evicts changed rows from
 /// caches and appends the audit records.
-pub struct Applied {
+pub struct ApplyObserver {
     generations: Arc<Generations>,
     keys: Arc<KeySlot>,
     observed: Observed,
     on_failure: Box<dyn Fn(&str) + Send + Sync>,
 }
 
-impl Applied {
+impl ApplyObserver {
     /// An observer that calls `on_failure` when the node must stop.
     pub fn new(
         generations: Arc<Generations>,
@@ -53,26 +53,26 @@ impl Applied {
 
     /// Switches to the keyring that was just applied. If it cannot be decrypted, the node seals itself, since it could
     /// not read new data.
-    fn follow(&self, sealed: &[u8]) {
-        if let Err(error) = self.keys.follow(sealed) {
+    fn update_keys(&self, sealed: &[u8]) {
+        if let Err(error) = self.keys.reload(sealed) {
             tracing::error!(error = %error, "the keyring was changed and does not open: this node seals itself");
             self.keys.clear();
         }
     }
 
-    fn forget(&self, command: &Command) {
+    fn invalidate_caches(&self, command: &Command) {
         for change in &command.changes {
             if matches!(
                 change,
                 Change::Put { table: Table::Repeats, .. } | Change::Remove { table: Table::Repeats, .. }
             ) {
-                self.generations.repeats().note(change);
+                self.generations.idempotency_counts().record(change);
             }
             let table = match change {
                 Change::Put { table, .. } | Change::Remove { table, .. } => *table,
                 Change::AddVersion { .. } | Change::Rewrap { .. } | Change::EraseVersion { .. } => continue,
             };
-            self.generations.touched(table);
+            self.generations.invalidate(table);
             let key = match change {
                 Change::Put { row, .. } => &row.key,
                 Change::Remove { key, .. } => key,
@@ -81,34 +81,34 @@ impl Applied {
             if let Change::Put { table: Table::Config, row } = change
                 && seal::is_keyring(&row.key)
             {
-                self.follow(&row.body);
+                self.update_keys(&row.body);
             }
             self.observed.states.each().for_each(|state| state.on_row_change(table, key));
         }
     }
 }
 
-impl keyward_raft::Observer for Applied {
+impl keyward_raft::Observer for ApplyObserver {
     fn applied(&self, position: Position, commands: &[(Command, Outcome)]) {
-        let place = LogPlace { term: position.term, index: position.index };
+        let raft_position = RaftPosition { term: position.term, index: position.index };
         // A stale command is retried by its submitter, and the retry is recorded.
         let done = commands.iter().filter(|(_, outcome)| *outcome == Outcome::Done).map(|(command, _)| command);
-        self.observed.outcomes.record(place, done.clone().map(|command| command.intent.as_slice()));
+        self.observed.write_recorder.record(raft_position, done.clone().map(|command| command.intent.as_slice()));
         // Advance the readers before evicting, so that a cache miss from here on reads the new state.
         self.generations.advance();
         for command in done {
-            self.generations.note_time(command.at);
-            self.forget(command);
+            self.generations.record_time(command.at);
+            self.invalidate_caches(command);
         }
-        self.observed.events.hear(position.index, commands);
+        self.observed.events.on_applied(position.index, commands);
     }
 
     fn has_room(&self) -> bool {
-        self.observed.outcomes.has_room()
+        self.observed.write_recorder.has_room()
     }
 
     fn before_purge(&self) -> io::Result<()> {
-        match self.observed.outcomes.make_durable() {
+        match self.observed.write_recorder.make_durable() {
             Ok(true) => Ok(()),
             Ok(false) => Err(io::Error::other("audit records of writes are pending")),
             Err(error) => {
@@ -121,12 +121,12 @@ impl keyward_raft::Observer for Applied {
     fn replaced(&self, store: &Store) {
         self.generations.advance();
         let read = |reader: Reader| {
-            self.generations.note_time(reader.newest().map_err(storage)?);
-            *self.generations.repeats() = Remembered::of_state(&reader).map_err(storage)?;
+            self.generations.record_time(reader.newest().map_err(storage)?);
+            *self.generations.idempotency_counts() = IdempotencyCounts::load(&reader).map_err(storage)?;
             seal::keyring_row(&reader)
         };
         match store.reader().map_err(storage).and_then(read) {
-            Ok(Some(sealed)) => self.follow(&sealed),
+            Ok(Some(sealed)) => self.update_keys(&sealed),
             Ok(None) => {}
             Err(_) => (self.on_failure)("the state that came from another node cannot be read"),
         }
@@ -134,7 +134,7 @@ impl keyward_raft::Observer for Applied {
         self.observed.events.clear();
         let applied = store.reader().and_then(|reader| reader.meta()).ok().and_then(|meta| meta.applied);
         self.observed.events.skip_to(applied.map_or(0, |at| at.index));
-        self.generations.all();
+        self.generations.invalidate_all();
     }
 
     fn failed(&self, error: &str) {
@@ -142,7 +142,7 @@ impl keyward_raft::Observer for Applied {
     }
 }
 
-impl std::fmt::Debug for Applied {
+impl std::fmt::Debug for ApplyObserver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ApplyObserver").finish_non_exhaustive()
     }

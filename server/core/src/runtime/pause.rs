@@ -57,7 +57,7 @@ pub(crate) fn is_revoked(worker: &Worker, created: Timestamp) -> Result<bool, Re
 ///
 /// # Errors
 /// It is paused.
-pub fn refuse(worker: &Worker) -> Result<(), Refusal> {
+pub fn ensure_resumed(worker: &Worker) -> Result<(), Refusal> {
     let text = "this cluster was restored from a backup and calls no other system until `keyward operator resume`";
     if is_paused(worker)? { Err(Refusal::Unavailable(text.into())) } else { Ok(()) }
 }

@@ -9,25 +9,25 @@ use keyward_peers::leader_link::LeaderLink;
 use keyward_state::{Committed, Draft, ThreadReader};
 use keyward_storage::Reader;
 
-use crate::audit::record::{Facts, Others};
+use crate::audit::record::{AuditContext, ExtraRecords};
 use crate::audit::recorder::{Receipt, Recorder};
 use crate::error::Refusal;
 use crate::runtime::app::App;
-use crate::runtime::detached::Begun;
+use crate::runtime::detached::TaskTracker;
 /// The state of one thread, including its reader and audit recorder. Never shared, so it needs no locks.
 #[derive(Debug)]
 pub struct Worker {
     /// The shared parts.
     pub app: Arc<App>,
     /// This thread's state reader.
-    pub desk: ThreadReader,
+    pub reader: ThreadReader,
     /// The requests that this thread runs to completion.
-    pub begun: Rc<Begun>,
+    pub tasks: Rc<TaskTracker>,
     /// Its link to the leader, where that is another node.
     pub leader_link: LeaderLink,
     recorder: Rc<Recorder>,
     /// A handle to this worker, for tasks that outlive a request.
-    own: Weak<Self>,
+    weak_self: Weak<Self>,
 }
 
 impl Worker {
@@ -36,9 +36,9 @@ impl Worker {
     /// # Errors
     /// The state database cannot be opened for reading.
     pub fn new(app: Arc<App>) -> Result<Self, keyward_storage::StoreError> {
-        let desk = ThreadReader::new(app.store.reader()?, Arc::clone(app.barrier.generations()));
+        let reader = ThreadReader::new(app.store.reader()?, Arc::clone(app.barrier.generations()));
         let recorder = Recorder::new(Arc::clone(app.journal()), Arc::clone(&app.failure));
-        Ok(Self { app, desk, begun: Rc::default(), leader_link: LeaderLink::default(), recorder, own: Weak::new() })
+        Ok(Self { app, reader, tasks: Rc::default(), leader_link: LeaderLink::default(), recorder, weak_self: Weak::new() })
     }
 
     /// Creates the worker of a serving thread, shared by its tasks.
@@ -47,17 +47,17 @@ impl Worker {
     /// As [`Worker::new`].
     pub fn shared(app: Arc<App>) -> Result<Rc<Self>, keyward_storage::StoreError> {
         let worker = Self::new(app)?;
-        Ok(Rc::new_cyclic(|own| Self { own: Weak::clone(own), ..worker }))
+        Ok(Rc::new_cyclic(|weak_self| Self { weak_self: Weak::clone(weak_self), ..worker }))
     }
 
     /// Returns a handle for a task that outlives its request; `None` unless created by [`Worker::shared`].
     pub fn handle(&self) -> Option<Rc<Self>> {
-        self.own.upgrade()
+        self.weak_self.upgrade()
     }
 
     /// This thread's reader, at the newest state. To be used before the next await.
     pub fn reader(&self) -> &Reader {
-        self.desk.reader()
+        self.reader.reader()
     }
 
     /// Runs `decide` and commits its changes. This is the only write path. `audit` becomes the command's audit record,
@@ -67,21 +67,21 @@ impl Worker {
     /// [`Refusal::AuditUnavailable`], and those of [`Barrier::write`].
     pub async fn write<T>(
         &self,
-        facts: &RefCell<Facts>,
+        audit: &RefCell<AuditContext>,
         mut decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>,
     ) -> Result<(T, Option<Committed>), Refusal> {
         self.app.audit_ready()?;
         let barrier = &self.app.barrier;
-        let (request, term) = (facts.borrow().request, facts.borrow().progress.term);
+        let (request, term) = (audit.borrow().request, audit.borrow().progress.term);
         // The token and policies were checked against the state of that term, and another leader may have changed them.
         let decide = |draft: &mut Draft<'_>| {
-            facts.borrow_mut().others = Others::default();
-            let leads_on = term.is_none() || barrier.node().settled_term() == term;
-            if leads_on { decide(draft) } else { Err(Refusal::NotLeader) }
+            audit.borrow_mut().extra_records = ExtraRecords::default();
+            let is_same_term = term.is_none() || barrier.node().settled_term() == term;
+            if is_same_term { decide(draft) } else { Err(Refusal::NotLeader) }
         };
-        let intent = || facts.borrow().intent(barrier.entropy(), barrier.now());
-        let written = barrier.write(&self.desk, request, &intent, decide).await?;
-        facts.borrow_mut().progress.begun |= written.1.is_some();
+        let intent = || audit.borrow().intent(barrier.entropy(), barrier.now());
+        let written = barrier.write(&self.reader, request, &intent, decide).await?;
+        audit.borrow_mut().progress.has_effect |= written.1.is_some();
         Ok(written)
     }
 
@@ -91,12 +91,12 @@ impl Worker {
     /// [`Refusal::AuditUnavailable`].
     pub fn record(
         &self,
-        facts: &Facts,
+        audit: &AuditContext,
         outcome: EventOutcome,
         code: Option<&'static str>,
     ) -> impl Future<Output = Result<Receipt, Refusal>> + use<> {
-        let text = facts.request.to_uuid();
-        let event = facts.event(&text, self.app.barrier.entropy(), self.app.barrier.now(), outcome, code);
+        let text = audit.request.to_uuid();
+        let event = audit.event(&text, self.app.barrier.entropy(), self.app.barrier.now(), outcome, code);
         self.recorder.record(&event)
     }
 }

@@ -13,7 +13,7 @@ use keyward_model::Id;
 
 use crate::error::Refusal;
 use crate::request::Reply;
-use crate::runtime::job::{EVERY, On, Stop, repeat};
+use crate::runtime::job::{JOB_INTERVAL, RunsOn, Stop, repeat};
 use crate::runtime::worker::Worker;
 
 /// A turn starts no further round of steps after this long.
@@ -25,7 +25,7 @@ pub struct Workflow {
     /// The name in the log.
     pub name: &'static str,
     /// Whether it also runs during the pause after a restore.
-    pub on: On,
+    pub on: RunsOn,
     /// The ids of the unfinished instances.
     pub unfinished: fn(&Worker) -> Result<Vec<Id>, Refusal>,
     /// Continues an instance on a node that has been the leader since the given time.
@@ -35,7 +35,7 @@ pub struct Workflow {
 /// An instance of a workflow, with the progress that is held only in memory.
 pub trait Steps {
     /// Does one bounded step.
-    fn step<'a>(&'a mut self, worker: &'a Worker) -> Reply<'a, Left>;
+    fn step<'a>(&'a mut self, worker: &'a Worker) -> Reply<'a, StepResult>;
 
     /// Reports a failed step, which is retried later.
     fn failed<'a>(&'a self, _: &'a Worker, name: &'static str, refusal: &'a Refusal) -> Reply<'a, ()> {
@@ -46,11 +46,11 @@ pub trait Steps {
 
 /// Whether an instance can take another step now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Left {
+pub enum StepResult {
     /// It can.
-    Some,
+    Continue,
     /// It is finished, or has to wait.
-    Nothing,
+    Idle,
 }
 
 /// Runs the instances of one kind of workflow on this node.
@@ -70,7 +70,7 @@ impl Runner {
     /// Takes turns until the server stops.
     pub async fn run(mut self, worker: Rc<Worker>, stop: Stop) {
         let Workflow { name, on, .. } = *self.workflow;
-        repeat(worker, stop, name, (on, EVERY), async |worker| self.turn(worker).await).await;
+        repeat(worker, stop, name, (on, JOB_INTERVAL), async |worker| self.turn(worker).await).await;
     }
 
     /// Does rounds of steps until no instance can continue or the turn is over.
@@ -79,7 +79,7 @@ impl Runner {
     /// The node is sealed, or the unfinished instances cannot be read.
     pub async fn turn(&mut self, worker: &Worker) -> Result<(), Refusal> {
         let started = Instant::now();
-        while self.round(worker).await? == Left::Some && started.elapsed() < TURN {}
+        while self.round(worker).await? == StepResult::Continue && started.elapsed() < TURN {}
         Ok(())
     }
 
@@ -87,8 +87,8 @@ impl Runner {
     ///
     /// # Errors
     /// As [`Runner::turn`].
-    pub async fn round(&mut self, worker: &Worker) -> Result<Left, Refusal> {
-        let Some(term) = worker.app.barrier.node().settled_term() else { return Ok(Left::Nothing) };
+    pub async fn round(&mut self, worker: &Worker) -> Result<StepResult, Refusal> {
+        let Some(term) = worker.app.barrier.node().settled_term() else { return Ok(StepResult::Idle) };
         let since = match self.leader_since {
             Some((known, since)) if known == term => since,
             _ => {
@@ -99,12 +99,12 @@ impl Runner {
         };
         let unfinished = (self.workflow.unfinished)(worker)?;
         self.instances.retain(|id, _| unfinished.contains(id));
-        let mut left = Left::Nothing;
+        let mut left = StepResult::Idle;
         for id in unfinished {
             let instance = self.instances.entry(id).or_insert_with(|| (self.workflow.resume)(worker, id, since));
             match instance.step(worker).await {
-                Ok(Left::Some) => left = Left::Some,
-                Ok(Left::Nothing) => {}
+                Ok(StepResult::Continue) => left = StepResult::Continue,
+                Ok(StepResult::Idle) => {}
                 Err(refusal) => instance.failed(worker, self.workflow.name, &refusal).await?,
             }
         }

@@ -14,7 +14,7 @@ use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
 /// The paths at which an engine can be mounted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stands {
+pub enum MountPoint {
     /// Only at this fixed path.
     Fixed(&'static str),
     /// At any path, as a secrets engine.
@@ -31,7 +31,7 @@ pub trait EngineType: Any + Sync + fmt::Debug {
     /// The engine's name in the mount table.
     fn kind(&self) -> &'static str;
     /// Where the engine can be mounted.
-    fn stands(&self) -> Stands;
+    fn mount_point(&self) -> MountPoint;
     /// The table that holds the names of its secrets, if it stores any.
     fn names(&self) -> Option<Table>;
     /// The name of the external store that holds its secrets, if there is one.

@@ -39,7 +39,7 @@ pub struct Ledger {
 
 /// The inputs of a three-way comparison of an item.
 #[derive(Clone, Copy, Debug)]
-pub struct Sides {
+pub struct Comparison {
     /// The entry from its last import.
     pub before: Option<Entry>,
     /// In the snapshot.
@@ -54,7 +54,7 @@ pub struct Sides {
     pub overwrite: bool,
 }
 
-impl Sides {
+impl Comparison {
     /// Decides what the import does with the item.
     pub fn outcome(self) -> Outcome {
         let Self { before, theirs, ours, agree, merges, overwrite } = self;
@@ -150,7 +150,7 @@ pub fn put(draft: &mut Draft<'_>, key: &[u8], entry: Option<Entry>) -> Result<()
 pub fn clear(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
     let folder = folder(draft.keyring(), mount);
     for key in draft.keys_below(Table::Works, &folder.0, None, left.saturating_add(1))? {
-        if *left == 0 || !draft.has_room(0) {
+        if *left == 0 || !draft.has_capacity(0) {
             return Ok(false);
         }
         draft.remove(Table::Works, &key)?;
@@ -161,7 +161,7 @@ pub fn clear(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool,
 
 /// A stored property of an import source.
 #[derive(Clone, Copy, Debug)]
-pub enum Fact<'a> {
+pub enum SourceProperty<'a> {
     /// [`Source`], as JSON.
     Settings,
     /// The key of the long form of its tokens.
@@ -172,7 +172,7 @@ pub enum Fact<'a> {
     Owns(Id),
 }
 
-impl Fact<'_> {
+impl SourceProperty<'_> {
     /// Reads the value from the applied state.
     ///
     /// # Errors
@@ -219,7 +219,7 @@ impl Fact<'_> {
 /// # Errors
 /// Sealed, or the row cannot be read.
 pub fn source(worker: &Worker, source: Id) -> Result<Option<Source>, Refusal> {
-    let body = Fact::Settings.load(worker, source)?;
+    let body = SourceProperty::Settings.load(worker, source)?;
     body.map(|body| serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("import row", error)))
         .transpose()
 }
@@ -236,27 +236,27 @@ mod tests {
     fn local_changes_are_overwritten_only_on_request() {
         use Outcome::{Conflict, Kept, New, Removed, Same, Taken, Updated};
         let (old, new) = (Some([1; 32]), Some([2; 32]));
-        let came = Some(Entry { theirs: [1; 32], ours: [1; 32] });
+        let imported = Some(Entry { theirs: [1; 32], ours: [1; 32] });
         #[rustfmt::skip]
         let cases = [
             // before, theirs, ours, then: plainly, if it merges, if it overwrites
             (None, old,  None, [New,      New,      New]),
             (None, old,  new,  [Taken,    Taken,    Updated]),
             (None, None, new,  [Same,     Same,     Same]),
-            (came, old,  old,  [Same,     Same,     Same]),
-            (came, new,  old,  [Updated,  Updated,  Updated]),
-            (came, old,  new,  [Kept,     Kept,     Updated]),
-            (came, old,  None, [Kept,     Kept,     Updated]),
-            (came, new,  new,  [Conflict, Updated,  Updated]),
-            (came, new,  None, [Conflict, Conflict, Updated]),
-            (came, None, old,  [Removed,  Removed,  Removed]),
-            (came, None, new,  [Conflict, Conflict, Removed]),
-            (came, None, None, [Same,     Same,     Same]),
+            (imported, old,  old,  [Same,     Same,     Same]),
+            (imported, new,  old,  [Updated,  Updated,  Updated]),
+            (imported, old,  new,  [Kept,     Kept,     Updated]),
+            (imported, old,  None, [Kept,     Kept,     Updated]),
+            (imported, new,  new,  [Conflict, Updated,  Updated]),
+            (imported, new,  None, [Conflict, Conflict, Updated]),
+            (imported, None, old,  [Removed,  Removed,  Removed]),
+            (imported, None, new,  [Conflict, Conflict, Removed]),
+            (imported, None, None, [Same,     Same,     Same]),
         ];
         for (before, theirs, ours, expected) in cases {
-            let sides = Sides { before, theirs, ours, agree: false, merges: false, overwrite: false };
-            let found = [sides, Sides { merges: true, ..sides }, Sides { overwrite: true, ..sides }];
-            assert_eq!(found.map(Sides::outcome), expected, "{sides:?}");
+            let comparison = Comparison { before, theirs, ours, agree: false, merges: false, overwrite: false };
+            let found = [comparison, Comparison { merges: true, ..comparison }, Comparison { overwrite: true, ..comparison }];
+            assert_eq!(found.map(Comparison::outcome), expected, "{comparison:?}");
         }
     }
 }

@@ -15,13 +15,13 @@ use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::audit::record::{Facts, HERE};
+use crate::audit::record::{AuditContext, LOCAL_PROVIDER};
 use crate::audit::references::{self, References};
 use crate::error::Refusal;
 use crate::runtime::app::App;
 use crate::runtime::worker::Worker;
-use crate::tables::engine::{EngineType, EngineTypes, Stands};
-use crate::tables::lock_rules::LockRules;
+use crate::tables::engine::{EngineType, EngineTypes, MountPoint};
+use crate::tables::lockout::LockoutConfig;
 
 /// The system's default and maximum lease TTL, in seconds: 768 hours.
 pub const SYSTEM_LEASE_S: i64 = 2_764_800;
@@ -75,7 +75,7 @@ pub struct Mount {
     pub token_type: Option<String>,
     /// Auth methods: user lockout settings. `None` for the defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lockout: Option<LockRules>,
+    pub lockout: Option<LockoutConfig>,
     /// KV v2: the mount's configuration, as the engine encodes it.
     #[serde(default)]
     pub kv: Option<keyward_kv::KvConfig>,
@@ -84,14 +84,15 @@ pub struct Mount {
     pub closed: Option<Closed>,
     /// Its most recent remounts, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub moves: Vec<Move>,
+    pub moves: Vec<Remount>,
     /// The URI scheme of its secrets, such as `openbao+kv2`. Unchanged when they migrate to this server. `None`:
     /// [`OWN_SCHEME`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheme: Option<Cow<'static, str>>,
     /// The revision of its external store's configuration. Cached data is valid for one revision.
     #[serde(default, skip_serializing_if = "is_zero")]
-    pub told: u64,
+    #[serde(rename = "told")]
+    pub store_revision: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
@@ -101,7 +102,7 @@ fn is_zero(number: &u64) -> bool {
 
 /// A remount. It is completed by the command that records it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Move {
+pub struct Remount {
     /// The migration id returned to the caller.
     pub id: Id,
     /// The old path.
@@ -162,7 +163,7 @@ impl Mount {
             closed: None,
             moves: Vec::new(),
             scheme: None,
-            told: 0,
+            store_revision: 0,
         }
     }
 
@@ -186,8 +187,8 @@ impl Mount {
     ///
     /// # Errors
     /// [`Refusal::mount_closed`].
-    pub fn readable(&self) -> Result<(), Refusal> {
-        if self.closed == Some(Closed::Moving) { Ok(()) } else { self.serving() }
+    pub fn ensure_readable(&self) -> Result<(), Refusal> {
+        if self.closed == Some(Closed::Moving) { Ok(()) } else { self.ensure_open() }
     }
 
     /// Whether its secrets have URIs.
@@ -206,22 +207,22 @@ impl Mount {
     }
 
     /// Returns the provider name for audit records.
-    pub fn keeper(&self) -> &'static str {
-        self.external_store().unwrap_or(HERE)
+    pub fn provider_name(&self) -> &'static str {
+        self.external_store().unwrap_or(LOCAL_PROVIDER)
     }
 
     /// Checks that the mount is not closed.
     ///
     /// # Errors
     /// [`Refusal::mount_closed`].
-    pub fn serving(&self) -> Result<(), Refusal> {
+    pub fn ensure_open(&self) -> Result<(), Refusal> {
         if self.closed.is_none() { Ok(()) } else { Err(Refusal::mount_closed()) }
     }
 
     /// Changes the path and records the remount, dropping the oldest beyond [`MOVES_MAX`].
     pub fn move_to(&mut self, to: &str, id: Id) {
         let from = std::mem::replace(&mut self.path, to.to_owned());
-        self.moves.push(Move { id, from, to: to.to_owned() });
+        self.moves.push(Remount { id, from, to: to.to_owned() });
         self.moves.drain(..self.moves.len().saturating_sub(MOVES_MAX));
     }
 
@@ -232,7 +233,7 @@ impl Mount {
 
     /// Whether its path is fixed.
     pub fn is_fixed(&self) -> bool {
-        self.engine.is_some_and(|engine| matches!(engine.stands(), Stands::Fixed(_)))
+        self.engine.is_some_and(|engine| matches!(engine.mount_point(), MountPoint::Fixed(_)))
     }
 
     /// Whether it is an auth method.
@@ -257,7 +258,7 @@ impl Mount {
     }
 
     /// Returns the non-empty list settings. `sys/` always passes the `Accept` header through.
-    pub fn shown_lists(&self) -> BTreeMap<String, Vec<String>> {
+    pub fn reported_lists(&self) -> BTreeMap<String, Vec<String>> {
         let mut lists = self.lists.clone();
         lists.retain(|_, values| !values.is_empty());
         if self.path == "sys/" {
@@ -276,14 +277,14 @@ impl Mount {
         if !self.listing_visibility.is_empty() {
             config["listing_visibility"] = json!(self.listing_visibility);
         }
-        for (name, values) in self.shown_lists() {
+        for (name, values) in self.reported_lists() {
             config[name] = json!(values);
         }
         if let Some(kind) = &self.token_type {
             config["token_type"] = json!(kind);
         }
         if let Some(rules) = &self.lockout {
-            config["user_lockout_config"] = Value::Object(rules.shown());
+            config["user_lockout_config"] = Value::Object(rules.to_json());
         }
         let mut info = json!({
             "accessor": self.accessor,
@@ -368,7 +369,7 @@ impl MountTable {
     }
 
     /// Returns whether a URI with this scheme can refer to the mount `name`, regardless of what exists there.
-    pub fn knows(&self, scheme: &str, name: &str) -> bool {
+    pub fn accepts_scheme(&self, scheme: &str, name: &str) -> bool {
         let has_uris = self.0.get(&format!("{name}/")).is_none_or(|mount| mount.has_uris());
         has_uris && scheme == self.scheme_of(name)
     }
@@ -379,7 +380,7 @@ impl MountTable {
     }
 
     /// Returns the remount with this id, if it is still recorded.
-    pub fn moved(&self, id: Id) -> Option<&Move> {
+    pub fn find_remount(&self, id: Id) -> Option<&Remount> {
         self.0.values().flat_map(|mount| &mount.moves).find(|moved| moved.id == id)
     }
 
@@ -407,10 +408,10 @@ pub fn put(draft: &mut Draft<'_>, mount: &Mount) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The mount has changed: [`Refusal::NoRoute`], [`Refusal::mount_closed`].
-pub fn demand_unchanged(draft: &mut Draft<'_>, found: &Mount) -> Result<(), Refusal> {
+pub fn ensure_unchanged(draft: &mut Draft<'_>, found: &Mount) -> Result<(), Refusal> {
     let now = draft.get(Table::Mounts, &key_of(found.id))?.map(|opened| decode(opened.body.expose())).transpose()?;
     let now = now.filter(|now| now.path == found.path).ok_or_else(|| Refusal::NoRoute(found.path.clone()))?;
-    now.serving()?;
+    now.ensure_open()?;
     if now.kind == found.kind { Ok(()) } else { Err(Refusal::mount_closed()) }
 }
 
@@ -423,7 +424,7 @@ pub fn decode(body: &[u8]) -> Result<Mount, Refusal> {
 }
 
 /// Generates a mount accessor such as `kv_1a2b3c4d`.
-pub fn accessor_of(prefix: &str, entropy: &dyn Entropy) -> String {
+pub fn generate_accessor(prefix: &str, entropy: &dyn Entropy) -> String {
     let mut random = [0; 4];
     entropy.fill(&mut random);
     format!("{prefix}_{}", hex::encode(random))
@@ -444,16 +445,16 @@ pub fn current(draft: &mut Draft<'_>) -> Result<Vec<Mount>, Refusal> {
 }
 
 /// Returns the mount at exactly this path, as seen by the draft.
-pub fn current_at(draft: &mut Draft<'_>, place: &str) -> Result<Option<Mount>, Refusal> {
-    Ok(current(draft)?.into_iter().find(|mount| mount.path == place))
+pub fn current_at(draft: &mut Draft<'_>, path: &str) -> Result<Option<Mount>, Refusal> {
+    Ok(current(draft)?.into_iter().find(|mount| mount.path == path))
 }
 
 /// Returns the audit context for background work on a mount.
-pub fn facts_of_server(worker: &Worker) -> Facts {
-    let mut facts = Facts::of_server(&worker.app.barrier);
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("mount");
-    facts
+pub fn background_audit_context(worker: &Worker) -> AuditContext {
+    let mut audit = AuditContext::for_server(&worker.app.barrier);
+    audit.set(EventKind::SysConfig, "administer", "system");
+    audit.object = Some("mount");
+    audit
 }
 
 #[cfg(test)]
@@ -483,7 +484,7 @@ mod tests {
             closed: None,
             moves: Vec::new(),
             scheme: None,
-            told: 0,
+            store_revision: 0,
         }
     }
 
@@ -510,7 +511,7 @@ mod tests {
         row["lists"] = json!({ "allowed_response_headers": [], "audit_non_hmac_request_keys": ["a"] });
         let read = decode(row.to_string().as_bytes()).unwrap();
         let lists = json!({ "audit_non_hmac_request_keys": ["a"], "passthrough_request_headers": ["Accept"] });
-        assert_eq!(json!(read.shown_lists()), lists);
+        assert_eq!(json!(read.reported_lists()), lists);
         row.as_object_mut().unwrap().remove("lists");
         assert_eq!(decode(row.to_string().as_bytes()).unwrap(), mount("sys/", "system"));
     }

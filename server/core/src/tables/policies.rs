@@ -19,7 +19,7 @@ use crate::error::Refusal;
 
 /// A policy as stored in its row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredPolicy {
     /// Name in lower case.
     pub name: String,
     /// Text as given.
@@ -45,7 +45,7 @@ pub struct Stored {
     pub allow_slashes_in_templates: bool,
 }
 
-impl Stored {
+impl StoredPolicy {
     /// Creates version 1 of a policy, with default options.
     pub fn new(name: &str, text: String, now: Timestamp) -> Self {
         Self {
@@ -93,7 +93,7 @@ pub fn key_of(keyring: &Keyring, name: &str) -> Vec<u8> {
 ///
 /// # Errors
 /// [`Refusal::Internal`] if the body is not a policy.
-pub fn decode(body: &[u8]) -> Result<Stored, Refusal> {
+pub fn decode(body: &[u8]) -> Result<StoredPolicy, Refusal> {
     serde_json::from_slice(body).map_err(|error| Refusal::damaged("policy row", error))
 }
 
@@ -101,7 +101,7 @@ pub fn decode(body: &[u8]) -> Result<Stored, Refusal> {
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn get(draft: &mut Draft<'_>, name: &str) -> Result<Option<Stored>, Refusal> {
+pub fn get(draft: &mut Draft<'_>, name: &str) -> Result<Option<StoredPolicy>, Refusal> {
     let key = key_of(draft.keyring(), name);
     let stored = draft.get(Table::Policies, &key)?.map(|opened| decode(opened.body.expose())).transpose()?;
     Ok(stored.filter(|stored| !stored.is_expired(draft.now())))
@@ -111,7 +111,7 @@ pub fn get(draft: &mut Draft<'_>, name: &str) -> Result<Option<Stored>, Refusal>
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn put(draft: &mut Draft<'_>, stored: &Stored) -> Result<(), Refusal> {
+pub fn put(draft: &mut Draft<'_>, stored: &StoredPolicy) -> Result<(), Refusal> {
     let key = key_of(draft.keyring(), &stored.name);
     let body = serde_json::to_vec(stored).map_err(|error| Refusal::internal(error.to_string()))?;
     let columns = Columns { due: stored.expires.map(|at| at.0), ..Columns::default() };
@@ -133,7 +133,7 @@ pub fn load(keyring: &Keyring, reader: &Reader) -> Result<HashMap<String, Arc<Po
 }
 
 /// Returns the earliest expiry among `policies`, even if it has passed.
-pub fn first_end(policies: &HashMap<String, Arc<Policy>>) -> Option<Timestamp> {
+pub fn earliest_expiry(policies: &HashMap<String, Arc<Policy>>) -> Option<Timestamp> {
     policies.values().filter_map(|policy| policy.expires).min()
 }
 

@@ -18,7 +18,7 @@ use self::limiter::Limiter;
 pub use self::limiter::Usage;
 use crate::error::Refusal;
 use crate::formats;
-use crate::request::{Face, Request};
+use crate::request::{Api, Request};
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
@@ -80,7 +80,7 @@ impl Settings {
         if after == before {
             return Ok(());
         }
-        formats::demand(draft, FORMAT)?;
+        formats::require(draft, FORMAT)?;
         let body = serde_json::to_vec(&after).map_err(|error| Refusal::internal(error.to_string()))?;
         Ok(draft.put(Table::Tenants, ROW, Columns::default(), &body)?)
     }
@@ -107,8 +107,8 @@ impl Quotas {
         let row = reader.row(Table::Tenants, ROW).map_err(storage)?;
         let settings = Settings::decode(row.map(|row| open(keyring, Table::Tenants, &row)).transpose()?)?;
         let limiter = |quota: &Quota| {
-            let kept = before.and_then(|before| before.limiters.iter().find(|limiter| limiter.quota == *quota));
-            kept.cloned().unwrap_or_else(|| Arc::new(Limiter::new(quota.clone())))
+            let existing = before.and_then(|before| before.limiters.iter().find(|limiter| limiter.quota == *quota));
+            existing.cloned().unwrap_or_else(|| Arc::new(Limiter::new(quota.clone())))
         };
         let mut limiters: Vec<_> = settings.quotas.values().map(limiter).collect();
         limiters.sort_by_key(|limiter| {
@@ -142,14 +142,14 @@ fn covers(pattern: &str, path: &str) -> bool {
 impl Worker {
     /// Counts a request as it arrives; `None` if no quota applies. The path of a native request names no mount yet.
     pub fn count_request(&self, request: &Request) -> Option<Usage> {
-        self.count(request, &request.path, |quota| request.face != Face::Native || quota.path.is_empty())
+        self.count(request, &request.path, |quota| request.api != Api::Native || quota.path.is_empty())
     }
 
     /// Counts a native request against the quota of its equivalent Vault path.
     ///
     /// # Errors
     /// [`Refusal::TooMany`].
-    pub fn count_call(&self, request: &Request, path: &str) -> Result<(), Refusal> {
+    pub fn count_native_request(&self, request: &Request, path: &str) -> Result<(), Refusal> {
         match self.count(request, path, |quota| !quota.path.is_empty()) {
             Some(usage) if usage.refused => Err(Refusal::TooMany(usage.reset_s.into())),
             _ => Ok(()),
@@ -169,7 +169,7 @@ impl Worker {
         }
         let usage = cached.1.as_ref()?.count(request, path, applies)?;
         if usage.refused {
-            self.app.gate.refused.rate.note();
+            self.app.gate.rejected.rate.increment();
         }
         Some(usage)
     }

@@ -7,8 +7,8 @@ use crate::{KvConfig, NewVersion, RecordError};
 const NOW: Timestamp = Timestamp(1_700_000_000_123_456_789);
 const LATER: Timestamp = Timestamp(1_700_000_100_123_456_789);
 
-fn by(actor: &str, deed: Deed) -> Option<Arc<Attribution>> {
-    Some(Arc::new(Attribution::new(actor, Client::Policies(Id([7; 16])), deed)))
+fn by(actor: &str, operation: Operation) -> Option<Arc<Attribution>> {
+    Some(Arc::new(Attribution::new(actor, Client::Policies(Id([7; 16])), operation)))
 }
 
 fn write(record: &mut SecretRecord, created_by: Option<Arc<Attribution>>) {
@@ -19,14 +19,14 @@ fn write(record: &mut SecretRecord, created_by: Option<Arc<Attribution>>) {
 /// A secret with ten versions, written by a CI token and then changed by a user.
 fn record() -> SecretRecord {
     let mut record = SecretRecord::new(Id([1; 16]), NOW);
-    write(&mut record, by("token-ci", Deed::Create));
+    write(&mut record, by("token-ci", Operation::Create));
     for _ in 1..10 {
-        write(&mut record, by("token-ci", Deed::Update));
+        write(&mut record, by("token-ci", Operation::Update));
     }
     let before = record.clone();
     record.delete(&[4], NOW);
     record.destroy(&[5]);
-    record.attribute(&before, by("userpass-ann", Deed::Update));
+    record.attribute(&before, by("userpass-ann", Operation::Update));
     record
 }
 
@@ -38,7 +38,7 @@ fn actors(record: &SecretRecord, number: u64) -> [&str; 3] {
 }
 
 fn last(record: &SecretRecord) -> (&str, &str) {
-    record.last_updated_by.as_ref().map_or(("-", "-"), |by| (by.actor.as_ref(), by.deed.name()))
+    record.last_updated_by.as_ref().map_or(("-", "-"), |by| (by.actor.as_ref(), by.operation.name()))
 }
 
 #[test]
@@ -51,13 +51,13 @@ fn each_change_is_attributed() {
 
     let before = record.clone();
     record.undelete(&KvConfig::default(), &[4], NOW);
-    record.attribute(&before, by("token", Deed::Undelete));
+    record.attribute(&before, by("token", Operation::Undelete));
     assert_eq!(actors(&record, 4), ["token-ci", "-", "-"]);
     assert_eq!(last(&record), ("token", "undelete"));
 
     let before = record.clone();
     record.destroy(&[6]);
-    record.attribute(&before, by("root", Deed::Destroy));
+    record.attribute(&before, by("root", Operation::Destroy));
     assert_eq!(actors(&record, 6), ["token-ci", "-", "root"]);
     assert_eq!(last(&record), ("token", "undelete"), "destroying a version is not an update");
 }
@@ -66,12 +66,12 @@ fn each_change_is_attributed() {
 fn expired_version_has_no_deleted_by() {
     let mut record = SecretRecord::new(Id([1; 16]), NOW);
     record.delete_version_after = 1;
-    write(&mut record, by("token-ci", Deed::Create));
+    write(&mut record, by("token-ci", Operation::Create));
     for (now, deleted_by) in [(NOW, "token"), (LATER, "-")] {
         let mut record = record.clone();
         let before = record.clone();
         assert!(record.delete(&[1], now));
-        record.attribute(&before, by("token", Deed::Delete));
+        record.attribute(&before, by("token", Operation::Delete));
         assert_eq!(actors(&record, 1)[1], deleted_by);
     }
 }
@@ -98,10 +98,10 @@ fn encodes_many_actors_and_truncates_long_names() {
     record.max_versions = 100;
     let names: Vec<String> = (0..100).map(|number| format!("token-{number}")).collect();
     for name in names.iter().chain(&names) {
-        write(&mut record, by(name, Deed::Update));
+        write(&mut record, by(name, Operation::Update));
     }
     assert_eq!(SecretRecord::decode(&record.encode().unwrap()).as_ref(), Ok(&record));
-    let long = Attribution::new(&"é".repeat(1000), Client::Entity(Id::ZERO), Deed::Create);
+    let long = Attribution::new(&"é".repeat(1000), Client::Entity(Id::ZERO), Operation::Create);
     assert_eq!(long.actor.len(), ACTOR_BYTES_MAX);
 }
 

@@ -18,7 +18,7 @@ fn patch(record: &mut SecretRecord, body: &str) -> Result<(), KvError> {
     record.apply_metadata(&read(body, Verb::Patch)?, &KvConfig::default(), T0)
 }
 
-fn made(body: &str) -> SecretRecord {
+fn created_with(body: &str) -> SecretRecord {
     SecretRecord::with_metadata(Id::ZERO, &read(body, Verb::Write).unwrap(), &KvConfig::default(), T0).unwrap()
 }
 
@@ -26,7 +26,7 @@ fn custom(record: &SecretRecord) -> Vec<(&str, &str)> {
     record.custom_metadata.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect()
 }
 
-fn refused(body: &str) -> String {
+fn error_message(body: &str) -> String {
     read(body, Verb::Write).unwrap_err().to_string()
 }
 
@@ -43,7 +43,7 @@ fn change_without_settings_is_empty() {
 #[test]
 fn write_changes_only_given_fields() {
     let mut record =
-        made(r#"{"max_versions":5,"cas_required":true,"delete_version_after":"10m","custom_metadata":{"a":"1"}}"#);
+        created_with(r#"{"max_versions":5,"cas_required":true,"delete_version_after":"10m","custom_metadata":{"a":"1"}}"#);
     assert_eq!((record.metadata_version, record.newest), (1, 0));
     write(&mut record, r#"{"custom_metadata":{"int":5,"frac":1.50,"yes":true,"no":false}}"#).unwrap();
     assert_eq!(custom(&record), [("frac", "1.50"), ("int", "5"), ("no", "0"), ("yes", "1")]);
@@ -55,7 +55,7 @@ fn write_changes_only_given_fields() {
 
 #[test]
 fn a_patch_merges_and_null_resets() {
-    let mut record = made(
+    let mut record = created_with(
         r#"{"max_versions":5,"cas_required":true,"delete_version_after":"10m","custom_metadata":{"a":"1","b":"2"}}"#,
     );
     patch(&mut record, r#"{"custom_metadata":{"b":22,"c":"3"}}"#).unwrap();
@@ -79,11 +79,11 @@ fn limits_apply_to_patch_result() {
         let entries: Vec<_> = (from..to).map(|i| format!("\"k{i}\":\"v\"")).collect();
         format!("{{\"custom_metadata\":{{{}}}}}", entries.join(","))
     };
-    let mut record = made(&entries(0, 64));
+    let mut record = created_with(&entries(0, 64));
     let before = record.clone();
     let why = "1 error occurred:\n\t* custom_metadata validation failed: payload must contain at most 64 keys, provided 65\n\n";
     assert_eq!(patch(&mut record, &entries(64, 65)).unwrap_err().to_string(), why);
-    assert_eq!(refused(&entries(0, 65)), why);
+    assert_eq!(error_message(&entries(0, 65)), why);
     assert_eq!(record, before);
     patch(&mut record, &entries(10, 20)).unwrap();
 }
@@ -128,7 +128,7 @@ fn error_messages_match_openbao() {
         ),
         (r#"{"max_versions":-1}"#.into(), "max_versions must be between 0 and 4294967295, not -1".into()),
     ] {
-        assert_eq!(refused(&body), why, "{body}");
+        assert_eq!(error_message(&body), why, "{body}");
     }
     let edge = format!(r#"{{"custom_metadata":{{"{}":"{}"}}}}"#, long(128), long(512));
     assert!(read(&edge, Verb::Write).is_ok());
@@ -150,7 +150,7 @@ fn metadata_cas_table() {
         assert_eq!(make(change, config), outcome);
     }
     let change_it = |change, config, own| {
-        let mut record = made(r#"{"max_versions":1}"#);
+        let mut record = created_with(r#"{"max_versions":1}"#);
         record.metadata_cas_required = own;
         record.apply_metadata(change, config, T0).map(|()| record.metadata_version)
     };

@@ -67,7 +67,7 @@ impl Backup {
             None if *self != Self::default() => {
                 Err("backup.destination is missing: without it, the other settings of [backup] have no effect".into())
             }
-            Some(Location::Folder(folder)) if path::absolute(data).is_ok_and(|data| folder.starts_with(data)) => {
+            Some(Location::Directory(folder)) if path::absolute(data).is_ok_and(|data| folder.starts_with(data)) => {
                 Err("backup.destination is inside the data folder, and would be lost with it".into())
             }
             _ => Ok(()),

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "String", into = "String")]
 pub enum Location {
     /// An absolute path.
-    Folder(PathBuf),
+    #[serde(rename = "Folder")]
+    Directory(PathBuf),
     /// Objects in an S3-compatible store.
     S3 {
         /// The name of the bucket.
@@ -26,7 +27,7 @@ impl TryFrom<String> for Location {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let Some(rest) = text.strip_prefix("s3://") else {
             let folder = path::absolute(&text).ok().filter(|_| !text.contains("://"));
-            return folder.map(Self::Folder).ok_or("the destination must be a directory or s3://bucket/prefix");
+            return folder.map(Self::Directory).ok_or("the destination must be a directory or s3://bucket/prefix");
         };
         let mut segments = rest.trim_end_matches('/').split('/');
         let bucket = segments.next().unwrap_or_default();
@@ -52,7 +53,7 @@ impl From<Location> for String {
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Folder(folder) => folder.join("").display().fmt(f),
+            Self::Directory(folder) => folder.join("").display().fmt(f),
             Self::S3 { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
         }
     }

@@ -14,11 +14,11 @@ const SETTINGS: &[(&str, &str)] = &[
     ("listen.key", "a PEM file, like \"/etc/keyward/server.key\""),
     ("listen.names", "a list of names and addresses, like [\"keyward.example\"]"),
     ("listen.workers", "a number of threads, like 4; 0 is one per core"),
-    ("listen.open_metrics", YES_OR_NO),
-    ("listen.client_certificates", YES_OR_NO),
+    ("listen.open_metrics", BOOLEAN),
+    ("listen.client_certificates", BOOLEAN),
     ("seal.kind", "\"key_file\", \"shamir\" or \"passphrase\""),
     ("seal.key_file", "a file, like \"/mnt/keyward-key/key\""),
-    ("seal.peer_unseal", YES_OR_NO),
+    ("seal.peer_unseal", BOOLEAN),
     ("audit.durability", "\"fsync\" or \"kernel\""),
     ("audit.segment_bytes", "a number of bytes, like 67108864"),
     ("backup.destination", "a folder, like \"/var/backups/keyward\", or \"s3://bucket/prefix\""),
@@ -39,7 +39,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("limits.body_strings_max", "a number of strings, like 65536"),
     ("limits.source_rate_per_s", "a number of requests per second, like 2000; 0 is no limit"),
     ("limits.source_burst", "a number of requests, like 1000"),
-    ("enforcement.strict", YES_OR_NO),
+    ("enforcement.strict", BOOLEAN),
     ("enforcement.tenant_allowed_mounts", "a list of mounts, like [\"secret\"]"),
     ("enforcement.grant_ttl_default", "a number of seconds, like 300"),
     ("enforcement.grant_max_uses_default", "a number of uses, like 1"),
@@ -60,48 +60,48 @@ const SETTINGS: &[(&str, &str)] = &[
     ("cluster.certificate_s", "a number of seconds, like 86400"),
 ];
 const ADDRESS: &str = "an address and port, like \"127.0.0.1:8200\"; a name in it must be known to this machine";
-const YES_OR_NO: &str = "true or false, without quotes";
+const BOOLEAN: &str = "true or false, without quotes";
 
 /// Minimum similarity for a name to be treated as a typo.
-const ALIKE: f64 = 0.8;
+const SIMILARITY_MIN: f64 = 0.8;
 /// Maximum number of characters of a value quoted in a message.
-const SHOWN_CHARS: usize = 60;
+const QUOTED_CHARS_MAX: usize = 60;
 
 /// A setting or section found in a file.
-struct Found<'a> {
+struct ParsedSetting<'a> {
     name: String,
     /// Byte range of the value.
-    place: Range<usize>,
+    span: Range<usize>,
     value: &'a DeValue<'a>,
 }
 
 /// Collects all settings and sections of a file, in file order.
-fn found<'a>(table: &'a DeTable<'a>, prefix: &str, out: &mut Vec<Found<'a>>) {
+fn found<'a>(table: &'a DeTable<'a>, prefix: &str, out: &mut Vec<ParsedSetting<'a>>) {
     for (key, value) in table {
         let name = format!("{prefix}{}", key.get_ref());
         if let DeValue::Table(inner) = value.get_ref() {
             found(inner, &format!("{name}."), out);
         }
-        out.push(Found { name, place: value.span(), value: value.get_ref() });
+        out.push(ParsedSetting { name, span: value.span(), value: value.get_ref() });
     }
-    out.sort_by_key(|found| found.place.start);
+    out.sort_by_key(|found| found.span.start);
 }
 
 /// Explains why valid TOML was rejected: lists each unknown name, or else the invalid value.
 pub(super) fn explain(text: &str, table: &Spanned<DeTable<'_>>, error: &toml::de::Error) -> String {
     let mut all = Vec::new();
     found(table.get_ref(), "", &mut all);
-    let misplaced: Vec<_> = all.iter().filter_map(|found| misplaced(text, found)).collect();
-    if !misplaced.is_empty() {
-        return misplaced.join("\n");
+    let unknown_name: Vec<_> = all.iter().filter_map(|found| misplaced(text, found)).collect();
+    if !unknown_name.is_empty() {
+        return unknown_name.join("\n");
     }
     let at = error.span().unwrap_or_default();
     // Take the innermost match: a table's span includes those of its entries.
-    let found = all.iter().rfind(|found| found.place.start <= at.start && at.end <= found.place.end);
+    let found = all.iter().rfind(|found| found.span.start <= at.start && at.end <= found.span.end);
     match found.and_then(|found| Some((found, expected(&found.name)?))) {
         Some((found, expected)) => {
-            let (name, given) = (&found.name, shown(text, &found.place));
-            format!("line {}: `{name}` must be {expected}\nit is {given}", line(text, found.place.start))
+            let (name, given) = (&found.name, shown(text, &found.span));
+            format!("line {}: `{name}` must be {expected}\nit is {given}", line(text, found.span.start))
         }
         None => format!("line {}: {}", line(text, at.start), error.message()),
     }
@@ -112,12 +112,12 @@ fn expected(name: &str) -> Option<&'static str> {
 }
 
 /// Returns the error for an unknown name, or for a section used as a setting.
-fn misplaced(text: &str, found: &Found<'_>) -> Option<String> {
+fn misplaced(text: &str, found: &ParsedSetting<'_>) -> Option<String> {
     let (name, is_table) = (found.name.as_str(), matches!(found.value, DeValue::Table(_)));
     if expected(name).is_some() {
         return None;
     }
-    let line = line(text, found.place.start);
+    let line = line(text, found.span.start);
     let section = format!("{name}.");
     let first = SETTINGS.iter().find(|(known, _)| known.starts_with(&section)).map(|(known, _)| *known);
     match (first, is_table) {
@@ -128,23 +128,23 @@ fn misplaced(text: &str, found: &Found<'_>) -> Option<String> {
         // Its entries are reported individually.
         (None, true) if !matches!(found.value, DeValue::Table(table) if table.is_empty()) => None,
         (None, _) => {
-            let meant = near(name).map(|known| format!("; did you mean `{known}`?")).unwrap_or_default();
-            Some(format!("line {line}: there is no setting `{name}`{meant}"))
+            let suggestion = suggest(name).map(|known| format!("; did you mean `{known}`?")).unwrap_or_default();
+            Some(format!("line {line}: there is no setting `{name}`{suggestion}"))
         }
     }
 }
 
 /// Suggests the most likely intended setting: the same key in another section, or a similar key.
-fn near(name: &str) -> Option<&'static str> {
+fn suggest(name: &str) -> Option<&'static str> {
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_lowercase();
-    let alike = |known: &str| {
+    let similarity = |known: &str| {
         let whole = strsim::jaro_winkler(known, &name.to_lowercase());
         let word = strsim::jaro_winkler(&last(known), &last(name));
         whole.max(word)
     };
-    let score = |known: &'static str| (alike(known) + strsim::jaro_winkler(known, name) / 100.0, known);
+    let score = |known: &'static str| (similarity(known) + strsim::jaro_winkler(known, name) / 100.0, known);
     let best = SETTINGS.iter().map(|(known, _)| score(known)).max_by(|a, b| a.0.total_cmp(&b.0));
-    best.map(|(_, known)| known).filter(|known| alike(known) >= ALIKE)
+    best.map(|(_, known)| known).filter(|known| similarity(known) >= SIMILARITY_MIN)
 }
 
 /// Explains a TOML syntax error.
@@ -166,7 +166,7 @@ pub(super) fn not_toml(text: &str, error: &toml::de::Error) -> String {
         }
         _ => "",
     };
-    let shown: String = written.chars().take(SHOWN_CHARS).collect();
+    let shown: String = written.chars().take(QUOTED_CHARS_MAX).collect();
     format!("line {number} is not TOML: {}\n  {shown}{hint}", error.message().replace('\n', ", "))
 }
 
@@ -174,16 +174,16 @@ pub(super) fn not_toml(text: &str, error: &toml::de::Error) -> String {
 pub(super) fn line_of(text: &str, table: &Spanned<DeTable<'_>>, name: &str) -> Option<usize> {
     let mut all = Vec::new();
     found(table.get_ref(), "", &mut all);
-    all.iter().find(|found| found.name == name).map(|found| line(text, found.place.start))
+    all.iter().find(|found| found.name == name).map(|found| line(text, found.span.start))
 }
 
 fn line(text: &str, at: usize) -> usize {
     text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1
 }
 
-fn shown(text: &str, place: &Range<usize>) -> String {
-    let value = text.get(place.clone()).unwrap_or_default();
-    match value.char_indices().nth(SHOWN_CHARS) {
+fn shown(text: &str, span: &Range<usize>) -> String {
+    let value = text.get(span.clone()).unwrap_or_default();
+    match value.char_indices().nth(QUOTED_CHARS_MAX) {
         Some((end, _)) => format!("{}…", value.get(..end).unwrap_or_default()),
         None => value.to_owned(),
     }
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn errors_include_line_and_setting_name() {
-        for (text, told) in [
+        for (text, message) in [
             (
                 "\n[listen]\nadress = \"x\"",
                 "line 3: there is no setting `listen.adress`; did you mean `listen.address`?",
@@ -249,7 +249,7 @@ mod tests {
             ("[cluster]\nnode_name = \"a b\"", "line 2: cluster.node_name"),
         ] {
             let error = Config::parse(text).unwrap_err().to_string();
-            assert!(error.contains(told), "{text}: {error}");
+            assert!(error.contains(message), "{text}: {error}");
         }
     }
 

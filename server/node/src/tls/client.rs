@@ -67,13 +67,13 @@ impl ClientCertificate {
 /// Accepts a certificate of any issuer, or none, and verifies the handshake's signature.
 #[derive(Debug)]
 pub(super) struct AnyIssuer {
-    pub(super) asks: bool,
+    pub(super) request_certificate: bool,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientCertVerifier for AnyIssuer {
     fn offer_client_auth(&self) -> bool {
-        self.asks
+        self.request_certificate
     }
 
     fn client_auth_mandatory(&self) -> bool {

@@ -16,7 +16,7 @@ use super::client::AnyIssuer;
 use crate::files;
 
 /// A certificate and the key that belongs to it.
-pub(super) struct Pair {
+pub(super) struct CertificatePair {
     /// TLS configuration for the listener.
     pub(super) config: Arc<ServerConfig>,
     /// Validity period; `None` if the certificate cannot be parsed.
@@ -25,26 +25,26 @@ pub(super) struct Pair {
     pub(super) names: Vec<String>,
 }
 
-impl Pair {
+impl CertificatePair {
     /// Reads both files. `requests_client_certs` is whether the listener requests client certificates.
     ///
     /// # Errors
     /// [`TlsError`] with the file and the cause, including a key that does not match the certificate.
-    pub(super) fn read(certificate: &Path, key: &Path, asks_clients: bool) -> Result<Self, TlsError> {
+    pub(super) fn read(certificate: &Path, key: &Path, requests_client_certs: bool) -> Result<Self, TlsError> {
         let content = |path: &Path, why: String| TlsError::Content { path: path.to_owned(), why };
         let text = pem(certificate)?;
         let chain: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
             .collect::<Result<_, _>>()
             .map_err(|error| content(certificate, format!("not a PEM certificate chain: {error}")))?;
         let Some(leaf) = chain.first() else {
-            return Err(content(certificate, holds_no("certificate", &text)));
+            return Err(content(certificate, missing_item_message("certificate", &text)));
         };
         let read = X509Certificate::from_der(leaf).ok().map(|(_, leaf)| leaf);
         let validity = read.as_ref().map(|leaf| leaf.validity().clone());
         let names = read.as_ref().map(names).unwrap_or_default();
         let text = pem(key)?;
         let private = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
-            rustls_pki_types::pem::Error::NoItemsFound => content(key, holds_no("private key", &text)),
+            rustls_pki_types::pem::Error::NoItemsFound => content(key, missing_item_message("private key", &text)),
             error => content(key, format!("not a PEM private key: {error}")),
         })?;
         let provider = rustls::crypto::aws_lc_rs::default_provider();
@@ -57,7 +57,7 @@ impl Pair {
             let why = format!("the certificate of the key {} must be the first in this file", key.display());
             return Err(content(certificate, why));
         }
-        let clients = AnyIssuer { asks: asks_clients, algorithms: provider.signature_verification_algorithms };
+        let clients = AnyIssuer { request_certificate: requests_client_certs, algorithms: provider.signature_verification_algorithms };
         let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| content(certificate, error.to_string()))?
@@ -75,12 +75,12 @@ impl Pair {
     }
 
     /// Expiry of the certificate in Unix seconds.
-    pub(super) fn until_s(&self) -> Option<i64> {
+    pub(super) fn not_after_s(&self) -> Option<i64> {
         self.validity.as_ref().map(|validity| validity.not_after.timestamp())
     }
 
     /// Returns an error message if `now_s` is outside the validity period.
-    pub(super) fn out_of_time(&self, now_s: i64) -> Option<String> {
+    pub(super) fn validity_error(&self, now_s: i64) -> Option<String> {
         let Validity { not_before, not_after } = self.validity.as_ref()?;
         if now_s > not_after.timestamp() {
             Some(format!("the certificate expired at {not_after}: clients reject it"))
@@ -124,7 +124,7 @@ fn pem(path: &Path) -> Result<String, TlsError> {
 }
 
 /// Describes a PEM file that lacks the `wanted` item.
-fn holds_no(wanted: &str, text: &str) -> String {
+fn missing_item_message(wanted: &str, text: &str) -> String {
     let hint = if text.contains("BEGIN ENCRYPTED PRIVATE KEY") {
         ", but one that a passphrase protects: remove it with `openssl pkey`"
     } else if text.contains("PRIVATE KEY-----") {
@@ -151,7 +151,7 @@ mod tests {
     const NOW_S: i64 = 1_800_000_000;
 
     /// Generates a certificate valid for a day from `NOW_S`, and its key.
-    fn made() -> (String, String) {
+    fn generate() -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(["keyward.example", "::1", "10.0.0.1"].map(str::to_owned)).unwrap();
         let at = |seconds| time::OffsetDateTime::from_unix_timestamp(seconds).unwrap();
@@ -159,17 +159,17 @@ mod tests {
         (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
     }
 
-    fn read(certificate: &[u8], key: &[u8]) -> Result<Pair, String> {
+    fn read(certificate: &[u8], key: &[u8]) -> Result<CertificatePair, String> {
         let folder = tempfile::tempdir().unwrap();
         let (certificate_file, key_file) = (folder.path().join("x.pem"), folder.path().join("x.key"));
         fs::write(&certificate_file, certificate).unwrap();
         fs::write(&key_file, key).unwrap();
-        Pair::read(&certificate_file, &key_file, true).map_err(|error| error.to_string())
+        CertificatePair::read(&certificate_file, &key_file, true).map_err(|error| error.to_string())
     }
 
     #[test]
     fn accepts_common_pem_variations() {
-        let (certificate, key) = made();
+        let (certificate, key) = generate();
         let forms: [fn(&str) -> Vec<u8>; 6] = [
             |text| text.replace('\n', "\r\n").into_bytes(),
             |text| format!("\u{feff}{text}").into_bytes(),
@@ -180,14 +180,14 @@ mod tests {
         ];
         for (number, form) in forms.into_iter().enumerate() {
             let read = read(&form(&certificate), &form(&key));
-            assert_eq!(read.map(|pair| pair.until_s()), Ok(Some(NOW_S + DAY_S)), "form {number}");
+            assert_eq!(read.map(|pair| pair.not_after_s()), Ok(Some(NOW_S + DAY_S)), "form {number}");
         }
     }
 
     #[test]
     fn rejects_unusable_files_with_cause() {
-        let ((certificate, key), (other, _)) = (made(), made());
-        for (certificate, key, told) in [
+        let ((certificate, key), (other, _)) = (generate(), generate());
+        for (certificate, key, expected) in [
             (certificate.as_str(), "", "x.key: holds no private key: it is empty"),
             (&key, &certificate, "x.pem: holds no certificate, but a private key"),
             (&certificate, &certificate, "x.key: holds no private key, but a certificate"),
@@ -196,7 +196,7 @@ mod tests {
             (&certificate, &key.replace("PRIVATE", "ENCRYPTED PRIVATE"), "a passphrase protects"),
         ] {
             let error = read(certificate.as_bytes(), key.as_bytes()).err().unwrap();
-            assert!(error.contains(told), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         let error = read(b"\x30\x82\x01\x0a\xff", key.as_bytes()).err().unwrap();
         assert!(error.contains("not PEM"), "{error}");
@@ -204,11 +204,11 @@ mod tests {
 
     #[test]
     fn reports_certificate_outside_validity() {
-        let (certificate, key) = made();
+        let (certificate, key) = generate();
         let pair = read(certificate.as_bytes(), key.as_bytes()).unwrap();
         assert_eq!(pair.names, ["keyward.example", "::1", "10.0.0.1"]);
-        assert_eq!(pair.out_of_time(NOW_S + 1), None);
-        assert!(pair.out_of_time(NOW_S - 1).unwrap().contains("not valid before"));
-        assert!(pair.out_of_time(NOW_S + DAY_S + 1).unwrap().contains("expired at"));
+        assert_eq!(pair.validity_error(NOW_S + 1), None);
+        assert!(pair.validity_error(NOW_S - 1).unwrap().contains("not valid before"));
+        assert!(pair.validity_error(NOW_S + DAY_S + 1).unwrap().contains("expired at"));
     }
 }

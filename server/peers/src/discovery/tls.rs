@@ -18,7 +18,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 /// ALPN protocol name for discovery.
-pub(crate) const LANE: &[u8] = b"keyward-discover/1";
+pub(crate) const ALPN_PROTOCOL: &[u8] = b"keyward-discover/1";
 /// The name in every discovery certificate. Not a real domain.
 pub(super) const NAME: &str = "peer.keyward";
 
@@ -55,13 +55,13 @@ impl Configs {
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(verifier)
             .with_single_cert(chain.clone(), key.clone_key())?;
-        server.alpn_protocols = vec![LANE.to_vec()];
+        server.alpn_protocols = vec![ALPN_PROTOCOL.to_vec()];
         server.send_tls13_tickets = 0;
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)?;
-        client.alpn_protocols = vec![LANE.to_vec()];
+        client.alpn_protocols = vec![ALPN_PROTOCOL.to_vec()];
         client.resumption = Resumption::disabled();
         Ok(Self { server: Arc::new(server), client: Arc::new(client) })
     }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     /// Returns whether the handshake succeeds on the client and on the server.
-    async fn shake(client: Arc<ClientConfig>, server: &Configs) -> (bool, bool) {
+    async fn handshake(client: Arc<ClientConfig>, server: &Configs) -> (bool, bool) {
         let (near, far) = tokio::io::duplex(1 << 16);
         let dialling = TlsConnector::from(client).connect(ServerName::try_from(NAME).unwrap(), near);
         let (dialled, accepted) = tokio::join!(dialling, TlsAcceptor::from(Arc::clone(&server.server)).accept(far));
@@ -86,11 +86,11 @@ mod tests {
     async fn both_sides_need_the_secret() {
         let of = |byte| Configs::of(&Secret::new([byte; 32])).unwrap();
         let (one, same, other) = (of(1), of(1), of(2));
-        assert_eq!(shake(Arc::clone(&same.client), &one).await, (true, true));
-        assert_eq!(shake(Arc::clone(&other.client), &one).await, (false, false));
+        assert_eq!(handshake(Arc::clone(&same.client), &one).await, (true, true));
+        assert_eq!(handshake(Arc::clone(&other.client), &one).await, (false, false));
         // A client that trusts the server but presents a certificate from another secret.
-        let mut believing = (*same.client).clone();
-        believing.client_auth_cert_resolver = Arc::clone(&other.client.client_auth_cert_resolver);
-        assert_eq!(shake(Arc::new(believing), &one).await, (true, false));
+        let mut trusting = (*same.client).clone();
+        trusting.client_auth_cert_resolver = Arc::clone(&other.client.client_auth_cert_resolver);
+        assert_eq!(handshake(Arc::new(trusting), &one).await, (true, false));
     }
 }

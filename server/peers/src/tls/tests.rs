@@ -7,7 +7,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
 use crate::authority::{Authority, Subject};
-use crate::certificate::Applicant;
+use crate::certificate::CertificateRequest;
 
 const CLUSTER: Id = Id([1; 16]);
 
@@ -20,7 +20,7 @@ fn now_s() -> i64 {
 }
 
 fn trust_at(authority: &Authority, number: u64, now_s: i64) -> Trust {
-    let applicant = Applicant::new().unwrap();
+    let applicant = CertificateRequest::new().unwrap();
     let leaf = authority.issue(applicant.csr(), subject(number), now_s).unwrap();
     let held = applicant.receive(leaf, authority.certificate().clone()).unwrap();
     Trust::new(held, std::slice::from_ref(authority.certificate())).unwrap()
@@ -31,11 +31,11 @@ fn trust(authority: &Authority, number: u64) -> Trust {
 }
 
 /// Runs a handshake. Returns the protocol and peer that the server saw, or the errors.
-fn shake(
+fn handshake(
     server: &Trust,
     client: Arc<ClientConfig>,
     name: ServerName<'static>,
-) -> Result<(Option<Lane>, Option<u64>), String> {
+) -> Result<(Option<PeerProtocol>, Option<u64>), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let (near, far) = tokio::io::duplex(1 << 16);
@@ -50,7 +50,7 @@ fn shake(
         let accepted = async {
             let stream = accepting.await?;
             let connection = stream.get_ref().1;
-            let lane = connection.alpn_protocol().and_then(Lane::of);
+            let lane = connection.alpn_protocol().and_then(PeerProtocol::of);
             Ok::<_, io::Error>((lane, server.peer(connection.peer_certificates())))
         };
         let (accepted, dialled) = tokio::join!(accepted, dialling);
@@ -66,14 +66,14 @@ fn shake(
 fn handshake_yields_peer_id_and_protocol() {
     let authority = Authority::generate(CLUSTER, now_s()).unwrap();
     let (one, two) = (trust(&authority, 1), trust(&authority, 2));
-    assert!(two.client(Lane::Join, 1).is_err());
-    for lane in [Lane::Raft, Lane::Api, Lane::Renew, Lane::Unseal] {
+    assert!(two.client(PeerProtocol::Join, 1).is_err());
+    for lane in [PeerProtocol::Raft, PeerProtocol::Api, PeerProtocol::Renew, PeerProtocol::Unseal] {
         let (config, name) = two.client(lane, 1).unwrap();
-        assert_eq!(shake(&one, config, name), Ok((Some(lane), Some(2))));
+        assert_eq!(handshake(&one, config, name), Ok((Some(lane), Some(2))));
     }
     // A member other than the intended one responds.
-    let (config, name) = two.client(Lane::Raft, 3).unwrap();
-    let error = shake(&one, config, name).unwrap_err();
+    let (config, name) = two.client(PeerProtocol::Raft, 3).unwrap();
+    let error = handshake(&one, config, name).unwrap_err();
     assert!(error.contains("not valid for name") || error.contains("NotValidForName"), "{error}");
 }
 
@@ -81,16 +81,16 @@ fn handshake_yields_peer_id_and_protocol() {
 fn rejects_other_cluster_and_expired_certificate() {
     let (ours, theirs) =
         (Authority::generate(CLUSTER, now_s()).unwrap(), Authority::generate(CLUSTER, now_s()).unwrap());
-    let (one, stranger) = (trust(&ours, 1), trust(&theirs, 2));
-    let (config, name) = stranger.client(Lane::Raft, 1).unwrap();
-    assert!(shake(&one, config, name).is_err());
-    let ended = trust_at(&ours, 2, now_s() - LEAF_S - 60);
-    let (config, name) = ended.client(Lane::Raft, 1).unwrap();
-    let error = shake(&one, config, name).unwrap_err();
+    let (one, outsider) = (trust(&ours, 1), trust(&theirs, 2));
+    let (config, name) = outsider.client(PeerProtocol::Raft, 1).unwrap();
+    assert!(handshake(&one, config, name).is_err());
+    let expired = trust_at(&ours, 2, now_s() - LEAF_S - 60);
+    let (config, name) = expired.client(PeerProtocol::Raft, 1).unwrap();
+    let error = handshake(&one, config, name).unwrap_err();
     assert!(error.contains("expired"), "{error}");
-    ended.show((*trust(&ours, 2).held()).clone());
-    let (config, name) = ended.client(Lane::Raft, 1).unwrap();
-    assert_eq!(shake(&one, config, name), Ok((Some(Lane::Raft), Some(2))), "a renewed certificate is in use at once");
+    expired.set_certificate((*trust(&ours, 2).certificate()).clone());
+    let (config, name) = expired.client(PeerProtocol::Raft, 1).unwrap();
+    assert_eq!(handshake(&one, config, name), Ok((Some(PeerProtocol::Raft), Some(2))), "a renewed certificate is in use at once");
 }
 
 #[test]
@@ -99,15 +99,15 @@ fn joining_node_trusts_only_pinned_authority() {
     let one = trust(&authority, 1);
     let hash = authority::fingerprint(authority.certificate());
     let (config, name) = pinned(CLUSTER, hash).unwrap();
-    assert_eq!(shake(&one, config, name), Ok((Some(Lane::Join), None)), "without a certificate, on the join lane only");
+    assert_eq!(handshake(&one, config, name), Ok((Some(PeerProtocol::Join), None)), "without a certificate, on the join lane only");
     for (cluster, hash) in [(CLUSTER, [7; 32]), (Id([2; 16]), hash)] {
         let (config, name) = pinned(cluster, hash).unwrap();
-        assert!(shake(&one, config, name).is_err());
+        assert!(handshake(&one, config, name).is_err());
     }
     // Pinning the leaf's hash does not work.
-    let leaf = authority::fingerprint(one.held().certified.cert.first().unwrap());
+    let leaf = authority::fingerprint(one.certificate().certified.cert.first().unwrap());
     let (config, name) = pinned(CLUSTER, leaf).unwrap();
-    assert!(shake(&one, config, name).is_err());
+    assert!(handshake(&one, config, name).is_err());
 }
 
 #[test]
@@ -121,9 +121,9 @@ fn rejects_api_certificates() {
         .with_root_certificates(roots(std::slice::from_ref(authority.certificate())).unwrap())
         .with_client_auth_cert(vec![api.cert.der().clone()], key)
         .unwrap();
-    config.alpn_protocols = vec![Lane::Api.name().to_vec()];
+    config.alpn_protocols = vec![PeerProtocol::Api.name().to_vec()];
     let name = ServerName::try_from(names::of_node(CLUSTER, 1)).unwrap();
-    assert!(shake(&one, Arc::new(config), name).is_err());
+    assert!(handshake(&one, Arc::new(config), name).is_err());
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn tls_1_2_and_unknown_protocols_are_refused() {
         .unwrap()
         .with_root_certificates(roots(std::slice::from_ref(authority.certificate())).unwrap())
         .with_no_client_auth();
-    assert!(shake(&one, Arc::new(old), name()).is_err());
+    assert!(handshake(&one, Arc::new(old), name()).is_err());
     for (alpn, taken) in [(vec![b"h2".to_vec()], false), (vec![], true)] {
         let builder = client_builder()
             .unwrap()
@@ -144,6 +144,6 @@ fn tls_1_2_and_unknown_protocols_are_refused() {
         let mut config = builder.with_no_client_auth();
         config.alpn_protocols = alpn;
         // Without ALPN the handshake succeeds, but no protocol is negotiated.
-        assert_eq!(shake(&one, Arc::new(config), name()).ok(), taken.then_some((None, None)));
+        assert_eq!(handshake(&one, Arc::new(config), name()).ok(), taken.then_some((None, None)));
     }
 }

@@ -26,15 +26,15 @@ pub struct Party {
 
 /// The context an envelope is bound to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bond {
+pub struct EnvelopeBinding {
     /// The cluster.
     pub cluster: Id,
     /// The installation, to which the seals are bound, too.
     pub domain: Id,
     /// The node sending the root key.
-    pub giver: Party,
+    pub sender: Party,
     /// The node requesting it.
-    pub asker: Party,
+    pub requester: Party,
     /// The seal and keyring generation of both nodes.
     pub generation: Generation,
     /// TLS exporter value for [`EXPORTER`], shared only by the two ends of one session.
@@ -59,9 +59,9 @@ pub struct Envelope {
 /// An envelope could not be sealed or opened. The mismatching part cannot be determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the envelope of the root key is not for this node, this session or this state of the seals")]
-pub struct Unfit;
+pub struct EnvelopeError;
 
-impl Bond {
+impl EnvelopeBinding {
     /// Encodes the binding. All fields have a fixed length, so the encoding is unambiguous.
     fn info(&self) -> Vec<u8> {
         let party = |party: &Party| [&party.number.to_be_bytes()[..], &party.certificate].concat();
@@ -70,8 +70,8 @@ impl Bond {
             LABEL,
             &self.cluster.0,
             &self.domain.0,
-            &party(&self.giver),
-            &party(&self.asker),
+            &party(&self.sender),
+            &party(&self.requester),
             &seals.to_be_bytes(),
             &keyring.to_be_bytes(),
             &self.session,
@@ -85,7 +85,7 @@ impl Recipient {
     ///
     /// # Errors
     /// Random number generation failed.
-    pub fn draw() -> Result<Self, rustls::Error> {
+    pub fn generate() -> Result<Self, rustls::Error> {
         let (public, private) = SUITE.generate_key_pair()?;
         Ok(Self { public, private })
     }
@@ -99,11 +99,11 @@ impl Recipient {
     ///
     /// # Errors
     /// [`EnvelopeError`].
-    pub fn open(self, envelope: &Envelope, bond: &Bond) -> Result<RootKey, Unfit> {
+    pub fn open(self, envelope: &Envelope, binding: &EnvelopeBinding) -> Result<RootKey, EnvelopeError> {
         let encapsulated = EncapsulatedSecret(envelope.encapsulated.clone());
-        let opened = SUITE.open(&encapsulated, &bond.info(), &[], &envelope.sealed, &self.private);
-        let opened = opened.map(SecretBytes::new).map_err(|_| Unfit)?;
-        let root = <[u8; 32]>::try_from(opened.expose().as_slice()).map_err(|_| Unfit)?;
+        let opened = SUITE.open(&encapsulated, &binding.info(), &[], &envelope.sealed, &self.private);
+        let opened = opened.map(SecretBytes::new).map_err(|_| EnvelopeError)?;
+        let root = <[u8; 32]>::try_from(opened.expose().as_slice()).map_err(|_| EnvelopeError)?;
         Ok(RootKey::from_secret(Secret::new(root)))
     }
 }
@@ -118,9 +118,9 @@ impl std::fmt::Debug for Recipient {
 ///
 /// # Errors
 /// [`EnvelopeError`] if `to` is not a valid key.
-pub fn seal(root: &RootKey, to: &[u8], bond: &Bond) -> Result<Envelope, Unfit> {
-    let sealed = SUITE.seal(&bond.info(), &[], root.expose(), &HpkePublicKey(to.to_vec()));
-    let (encapsulated, sealed) = sealed.map_err(|_| Unfit)?;
+pub fn seal(root: &RootKey, to: &[u8], binding: &EnvelopeBinding) -> Result<Envelope, EnvelopeError> {
+    let sealed = SUITE.seal(&binding.info(), &[], root.expose(), &HpkePublicKey(to.to_vec()));
+    let (encapsulated, sealed) = sealed.map_err(|_| EnvelopeError)?;
     Ok(Envelope { encapsulated: encapsulated.0, sealed })
 }
 
@@ -130,11 +130,11 @@ mod tests {
 
     use super::*;
 
-    const BOND: Bond = Bond {
+    const BINDING: EnvelopeBinding = EnvelopeBinding {
         cluster: Id([1; 16]),
         domain: Id([2; 16]),
-        giver: Party { number: 3, certificate: [3; 32] },
-        asker: Party { number: 4, certificate: [4; 32] },
+        sender: Party { number: 3, certificate: [3; 32] },
+        requester: Party { number: 4, certificate: [4; 32] },
         generation: Generation { seals: 5, keyring: 6 },
         session: [7; 32],
     };
@@ -145,55 +145,55 @@ mod tests {
 
     #[test]
     fn root_key_round_trips_encrypted() {
-        let recipient = Recipient::draw().unwrap();
-        let envelope = seal(&root(), recipient.public(), &BOND).unwrap();
-        let again = seal(&root(), recipient.public(), &BOND).unwrap();
+        let recipient = Recipient::generate().unwrap();
+        let envelope = seal(&root(), recipient.public(), &BINDING).unwrap();
+        let again = seal(&root(), recipient.public(), &BINDING).unwrap();
         assert!(envelope.encapsulated != again.encapsulated && envelope.sealed != again.sealed);
         assert!(!envelope.sealed.windows(8).any(|part| root().expose().windows(8).any(|key| key == part)));
-        assert_eq!(recipient.open(&envelope, &BOND).unwrap().expose(), root().expose());
+        assert_eq!(recipient.open(&envelope, &BINDING).unwrap().expose(), root().expose());
     }
 
     #[test]
     fn opens_only_with_same_key_and_binding() {
-        let other = |change: fn(&mut Bond)| {
-            let mut bond = BOND;
-            change(&mut bond);
-            bond
+        let other = |change: fn(&mut EnvelopeBinding)| {
+            let mut binding = BINDING;
+            change(&mut binding);
+            binding
         };
-        let bonds = [
-            ("another cluster", other(|bond| bond.cluster = Id([9; 16]))),
-            ("another installation", other(|bond| bond.domain = Id([9; 16]))),
-            ("another asker", other(|bond| bond.asker.number = 9)),
-            ("the asker with another certificate", other(|bond| bond.asker.certificate = [9; 32])),
-            ("another giver", other(|bond| bond.giver.number = 9)),
-            ("the giver with another certificate", other(|bond| bond.giver.certificate = [9; 32])),
-            ("the roles exchanged", other(|bond| std::mem::swap(&mut bond.giver, &mut bond.asker))),
-            ("other seals", other(|bond| bond.generation.seals = 9)),
-            ("another keyring", other(|bond| bond.generation.keyring = 9)),
-            ("both exchanged", other(|bond| bond.generation = Generation { seals: 6, keyring: 5 })),
-            ("played again in another session", other(|bond| bond.session = [9; 32])),
+        let bindings = [
+            ("another cluster", other(|binding| binding.cluster = Id([9; 16]))),
+            ("another installation", other(|binding| binding.domain = Id([9; 16]))),
+            ("another asker", other(|binding| binding.requester.number = 9)),
+            ("the asker with another certificate", other(|binding| binding.requester.certificate = [9; 32])),
+            ("another giver", other(|binding| binding.sender.number = 9)),
+            ("the giver with another certificate", other(|binding| binding.sender.certificate = [9; 32])),
+            ("the roles exchanged", other(|binding| std::mem::swap(&mut binding.sender, &mut binding.requester))),
+            ("other seals", other(|binding| binding.generation.seals = 9)),
+            ("another keyring", other(|binding| binding.generation.keyring = 9)),
+            ("both exchanged", other(|binding| binding.generation = Generation { seals: 6, keyring: 5 })),
+            ("played again in another session", other(|binding| binding.session = [9; 32])),
         ];
-        for (name, bond) in bonds {
-            let recipient = Recipient::draw().unwrap();
-            let envelope = seal(&root(), recipient.public(), &BOND).unwrap();
-            assert_eq!(recipient.open(&envelope, &bond).unwrap_err(), Unfit, "{name}");
+        for (name, binding) in bindings {
+            let recipient = Recipient::generate().unwrap();
+            let envelope = seal(&root(), recipient.public(), &BINDING).unwrap();
+            assert_eq!(recipient.open(&envelope, &binding).unwrap_err(), EnvelopeError, "{name}");
         }
-        let envelope = seal(&root(), Recipient::draw().unwrap().public(), &BOND).unwrap();
-        assert!(Recipient::draw().unwrap().open(&envelope, &BOND).is_err(), "another key");
+        let envelope = seal(&root(), Recipient::generate().unwrap().public(), &BINDING).unwrap();
+        assert!(Recipient::generate().unwrap().open(&envelope, &BINDING).is_err(), "another key");
     }
 
     #[test]
     fn rejects_modified_envelope() {
-        for place in 0..4 {
-            let recipient = Recipient::draw().unwrap();
-            let mut envelope = seal(&root(), recipient.public(), &BOND).unwrap();
-            match place {
+        for case in 0..4 {
+            let recipient = Recipient::generate().unwrap();
+            let mut envelope = seal(&root(), recipient.public(), &BINDING).unwrap();
+            match case {
                 0 => envelope.encapsulated[0] ^= 1,
                 1 => envelope.sealed[0] ^= 1,
                 2 => drop(envelope.sealed.pop()),
                 _ => envelope.encapsulated.clear(),
             }
-            assert!(recipient.open(&envelope, &BOND).is_err(), "{place}");
+            assert!(recipient.open(&envelope, &BINDING).is_err(), "{case}");
         }
     }
 
@@ -201,7 +201,7 @@ mod tests {
     fn rejects_invalid_public_key() {
         // Small-order points would make the shared secret predictable.
         for key in [&[][..], &[7; 31], &[7; 33], &[0; 32]] {
-            assert_eq!(seal(&root(), key, &BOND).unwrap_err(), Unfit, "{key:?}");
+            assert_eq!(seal(&root(), key, &BINDING).unwrap_err(), EnvelopeError, "{key:?}");
         }
     }
 }

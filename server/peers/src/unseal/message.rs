@@ -11,7 +11,7 @@ use crate::unseal::envelope::Envelope;
 
 /// Request from a sealed member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Question {
+pub struct UnsealRequest {
     /// Public key to encrypt the envelope to, base64.
     pub key: String,
     /// The requester's seal and keyring generation.
@@ -21,7 +21,7 @@ pub struct Question {
 /// Response from an unsealed member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum UnsealResponse {
     /// The root key, in its envelope.
     Given {
         /// The ephemeral public key, base64.
@@ -36,7 +36,7 @@ pub enum Answer {
     },
 }
 
-impl Answer {
+impl UnsealResponse {
     /// Creates a rejection.
     pub fn refused(text: impl Into<String>) -> Self {
         Self::Refused { text: text.into() }
@@ -74,18 +74,18 @@ mod tests {
 
     #[test]
     fn messages_round_trip_and_reject_garbage() {
-        let question = Question { key: "AA==".into(), generation: Generation { seals: 1, keyring: 2 } };
-        assert_eq!(decode::<Question>(&encode(&question).unwrap()).unwrap(), question);
+        let request = UnsealRequest { key: "AA==".into(), generation: Generation { seals: 1, keyring: 2 } };
+        assert_eq!(decode::<UnsealRequest>(&encode(&request).unwrap()).unwrap(), request);
         let envelope = Envelope { encapsulated: vec![1; 32], sealed: vec![2; 48] };
-        let answer: Answer = decode(&encode(&Answer::given(&envelope)).unwrap()).unwrap();
-        assert_eq!(answer.envelope().unwrap(), envelope);
-        let refused: Answer = decode(&encode(&Answer::refused("no")).unwrap()).unwrap();
+        let response: UnsealResponse = decode(&encode(&UnsealResponse::given(&envelope)).unwrap()).unwrap();
+        assert_eq!(response.envelope().unwrap(), envelope);
+        let refused: UnsealResponse = decode(&encode(&UnsealResponse::refused("no")).unwrap()).unwrap();
         assert_eq!(refused.envelope().unwrap_err().to_string(), "no");
         for rubbish in ["", "{}", r#"{"key":1}"#, r#"{"given":{"sealed":""}}"#, "\0"] {
             let rubbish = SecretBytes::new(rubbish.as_bytes().to_vec());
-            assert!(decode::<Question>(&rubbish).is_err() && decode::<Answer>(&rubbish).is_err());
+            assert!(decode::<UnsealRequest>(&rubbish).is_err() && decode::<UnsealResponse>(&rubbish).is_err());
         }
-        let broken = Answer::Given { encapsulated: "%".into(), sealed: String::new() };
+        let broken = UnsealResponse::Given { encapsulated: "%".into(), sealed: String::new() };
         assert_eq!(broken.envelope().unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }

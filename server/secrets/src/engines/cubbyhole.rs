@@ -4,59 +4,59 @@ use keyward_core::authorization::secret::{Change, Read};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::TokenKind;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, AuditSpec};
 use keyward_core::pipeline::wrapping;
-use keyward_core::tables::engine::Stands;
+use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 
 use super::{kv1, kv2};
 use crate::store::SecretStore;
 
 /// The private entries of each token.
 pub static ENGINE: Engine =
-    Engine { kind: "cubbyhole", stands: Stands::Fixed("cubbyhole/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+    Engine { kind: "cubbyhole", mount_point: MountPoint::Fixed("cubbyhole/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
 const ENDPOINTS: &[Endpoint] = &[
     // Legacy unwrapping: reading this path consumes the wrapped response.
     Endpoint {
         name: "cubbyhole.unwrap",
-        at: "response",
+        pattern: "response",
         verbs: &[Operation::Read],
-        told: Told::new(EventKind::SecretPermit, "read", "cubbyhole"),
-        act: Act::Later(|context, path| Box::pin(response(context, path))),
+        audit: AuditSpec::new(EventKind::SecretPermit, "read", "cubbyhole"),
+        handler: Handler::Async(|context, path| Box::pin(response(context, path))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "cubbyhole.read",
-        at: "**",
-        told: Told::new(EventKind::SecretPermit, "read", "cubbyhole"),
-        act: Act::Now(read),
+        pattern: "**",
+        audit: AuditSpec::new(EventKind::SecretPermit, "read", "cubbyhole"),
+        handler: Handler::Sync(read),
         ..Endpoint::READ
     },
     Endpoint {
         name: "cubbyhole.list",
-        at: "**",
+        pattern: "**",
         verbs: &[Operation::List],
-        told: Told::new(EventKind::Listed, "list", "cubbyhole"),
-        act: Act::Later(|context, _| Box::pin(list(context))),
+        audit: AuditSpec::new(EventKind::Listed, "list", "cubbyhole"),
+        handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
     Endpoint {
         name: "cubbyhole.write",
-        at: "**",
-        told: Told::new(EventKind::VersionCreated, "write", "cubbyhole"),
-        exists: Some(kv1::EXISTS),
-        act: Act::Later(|context, path| Box::pin(write(context, path))),
+        pattern: "**",
+        audit: AuditSpec::new(EventKind::VersionCreated, "write", "cubbyhole"),
+        existence_check: Some(kv1::EXISTS),
+        handler: Handler::Async(|context, path| Box::pin(write(context, path))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "cubbyhole.delete",
-        at: "**",
+        pattern: "**",
         verbs: &[Operation::Delete],
-        told: Told::new(EventKind::SecretDeleted, "delete", "cubbyhole"),
-        act: Act::Later(|context, path| Box::pin(delete(context, path))),
+        audit: AuditSpec::new(EventKind::SecretDeleted, "delete", "cubbyhole"),
+        handler: Handler::Async(|context, path| Box::pin(delete(context, path))),
         ..Endpoint::WRITE
     },
 ];
@@ -68,20 +68,20 @@ fn check_token(context: &Context<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     check_token(context)?;
     if path.is_empty() {
         return Err(Refusal::MalformedList("missing path".into()));
     }
     let value = SecretStore::read_entry(&context.authorization::<Read>()?)?;
-    Ok(context.with_parameter_warnings(Answer::json(value.expose().clone()), &kv1::FIELDS))
+    Ok(context.with_parameter_warnings(ApiResponse::json(value.expose().clone()), &kv1::FIELDS))
 }
 
-async fn response(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
-    if wrapping::is_wrapping(context) { wrapping::old_way(context).await } else { read(context, "response") }
+async fn response(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    if wrapping::is_wrapping(context) { wrapping::legacy_unwrap(context).await } else { read(context, "response") }
 }
 
-async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     check_token(context)?;
     match context.authorization::<Change>() {
         // Vault reports these as handler errors.
@@ -91,12 +91,12 @@ async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     }
 }
 
-async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     check_token(context)?;
     kv1::list(context).await
 }
 
-async fn delete(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn delete(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     check_token(context)?;
     kv1::delete(context, path).await
 }

@@ -12,39 +12,39 @@ mod settings;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_providers::Fault;
-use keyward_providers::kv::Changed;
-use keyward_wire::answer::Answer;
+use keyward_providers::kv::ChangeResult;
+use keyward_wire::response::ApiResponse;
 
-pub use self::remote::keep_sessions;
+pub use self::remote::renew_sessions;
 
 /// KV version 2 in OpenBao.
 pub static OPENBAO: Engine = Engine {
     kind: "openbao",
     endpoints: &[kv2::ENDPOINTS],
-    otherwise: &kv2::OTHER,
+    fallback: &kv2::OTHER,
     provider: Some(remote::provider),
-    elsewhere: Some(&remote::OPENBAO),
+    external_store: Some(&remote::OPENBAO),
     ..Engine::SECRETS
 };
 /// KV version 1 in OpenBao. Its secrets have no URIs.
 pub static OPENBAO_KV1: Engine =
-    Engine { kind: "openbao-kv1", endpoints: &[kv1::ENDPOINTS], elsewhere: Some(&remote::OPENBAO), ..Engine::SECRETS };
+    Engine { kind: "openbao-kv1", endpoints: &[kv1::ENDPOINTS], external_store: Some(&remote::OPENBAO), ..Engine::SECRETS };
 /// KV version 2 in HashiCorp Vault.
-pub static HASHICORP: Engine = Engine { kind: "hashicorp", elsewhere: Some(&remote::HASHICORP), ..OPENBAO };
+pub static HASHICORP: Engine = Engine { kind: "hashicorp", external_store: Some(&remote::HASHICORP), ..OPENBAO };
 /// KV version 1 in HashiCorp Vault.
-pub static HASHICORP_KV1: Engine = Engine { kind: "hashicorp-kv1", elsewhere: Some(&remote::HASHICORP), ..OPENBAO_KV1 };
+pub static HASHICORP_KV1: Engine = Engine { kind: "hashicorp-kv1", external_store: Some(&remote::HASHICORP), ..OPENBAO_KV1 };
 
 /// Builds the response to a change, including the store's warnings.
-fn told(changed: Changed) -> Answer {
-    let Changed { shown, warnings, .. } = changed;
-    let Some(shown) = shown else { return Answer::warned(warnings) };
-    let mut answer = Answer::json(shown.into_string().into_bytes());
+fn change_response(changed: ChangeResult) -> ApiResponse {
+    let ChangeResult { raw_json: shown, warnings, .. } = changed;
+    let Some(shown) = shown else { return ApiResponse::with_warnings(warnings) };
+    let mut answer = ApiResponse::json(shown.into_string().into_bytes());
     warnings.into_iter().for_each(|warning| answer.warn(warning));
     answer
 }
 
 /// Returns the provider's metadata for a deleted or destroyed version, if that is the error.
-fn gone(refusal: &Refusal) -> Option<&str> {
+fn removed_version_metadata(refusal: &Refusal) -> Option<&str> {
     match refusal {
         Refusal::Store(fault) => match &**fault {
             Fault::Deleted(Some(shown)) | Fault::Destroyed(Some(shown)) => Some(shown),

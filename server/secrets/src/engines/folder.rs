@@ -9,8 +9,8 @@ use std::sync::Arc;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::pipeline::provider::elsewhere::Kept;
-use keyward_core::pipeline::provider::{Elsewhere, Provider, Settled, elsewhere};
+use keyward_core::pipeline::provider::external::ProviderCache;
+use keyward_core::pipeline::provider::{ExternalStore, Provider, ValidatedSettings, external};
 use keyward_core::request::Reply;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
@@ -18,7 +18,7 @@ use keyward_model::SecretBytes;
 use keyward_node::config::Enforcement;
 use keyward_providers::Fault;
 use keyward_providers::file::Files;
-use keyward_providers::kv::{Change, Changed, Metadata, Value, Which};
+use keyward_providers::kv::{Change, ChangeResult, Metadata, Value, WhichVersion};
 use keyward_providers::yaml::Yaml;
 use keyward_wire::json::{Limits, Object};
 use serde::{Deserialize, Serialize};
@@ -30,27 +30,27 @@ use crate::engines::external::kv2;
 pub static YAML: Engine = Engine {
     kind: "yaml",
     endpoints: &[kv2::ENDPOINTS],
-    otherwise: &kv2::OTHER,
+    fallback: &kv2::OTHER,
     provider: Some(YAML_FILE.provider),
-    elsewhere: Some(&YAML_FILE),
+    external_store: Some(&YAML_FILE),
     ..Engine::SECRETS
 };
 /// A directory with one file per secret.
-pub static FILE: Engine = Engine { kind: "file", provider: Some(FOLDER.provider), elsewhere: Some(&FOLDER), ..YAML };
+pub static FILE: Engine = Engine { kind: "file", provider: Some(FOLDER.provider), external_store: Some(&FOLDER), ..YAML };
 
-static YAML_FILE: Elsewhere = Elsewhere {
+static YAML_FILE: ExternalStore = ExternalStore {
     name: "yaml",
     scheme: "yaml",
     provider: |worker, mount| provider(Kind::Yaml, worker, mount),
-    settle: |context, _, store| Box::pin(settle(Kind::Yaml, context, store)),
-    show: |context, mount| Box::pin(show(Kind::Yaml, context, mount)),
+    validate: |context, _, store| Box::pin(validate_settings(Kind::Yaml, context, store)),
+    describe: |context, mount| Box::pin(show(Kind::Yaml, context, mount)),
 };
-static FOLDER: Elsewhere = Elsewhere {
+static FOLDER: ExternalStore = ExternalStore {
     name: "file",
     scheme: "file",
     provider: |worker, mount| provider(Kind::File, worker, mount),
-    settle: |context, _, store| Box::pin(settle(Kind::File, context, store)),
-    show: |context, mount| Box::pin(show(Kind::File, context, mount)),
+    validate: |context, _, store| Box::pin(validate_settings(Kind::File, context, store)),
+    describe: |context, mount| Box::pin(show(Kind::File, context, mount)),
 };
 
 /// The kind of file-backed mount.
@@ -62,7 +62,7 @@ enum Kind {
 
 impl Kind {
     /// Returns the configured base directory on this node.
-    fn folder(self, config: &Enforcement) -> Result<&Path, Refusal> {
+    fn base_directory(self, config: &Enforcement) -> Result<&Path, Refusal> {
         let (folder, unset) = match self {
             Self::Yaml if config.strict => return Err(Refusal::Problem(Problem::PROVIDER_DISABLED)),
             Self::Yaml => (&config.yaml_vault_path, "`enforcement.yaml_vault_path` is not set on this node"),
@@ -86,14 +86,14 @@ enum Store {
 
 impl Store {
     fn open(kind: Kind, worker: &Worker, path: &str) -> Result<Self, Refusal> {
-        let folder = kind.folder(&worker.app.config.enforcement)?;
+        let folder = kind.base_directory(&worker.app.config.enforcement)?;
         Ok(match kind {
             Kind::Yaml => Self::Yaml(Yaml::new(folder, path)),
             Kind::File => Self::Files(Files::new(folder, path)),
         })
     }
 
-    async fn read(&self, path: &str, which: Which) -> Result<Value, Fault> {
+    async fn read(&self, path: &str, which: WhichVersion) -> Result<Value, Fault> {
         match self {
             Self::Yaml(yaml) => yaml.read(path, which).await,
             Self::Files(files) => files.read(path, which).await,
@@ -115,7 +115,7 @@ impl Store {
     }
 
     /// Whether secrets can be read now.
-    async fn look(&self) -> Result<(), Fault> {
+    async fn check_readable(&self) -> Result<(), Fault> {
         match self.list("").await {
             Ok(_) | Err(Fault::Absent) => Ok(()),
             Err(fault) => Err(fault),
@@ -124,12 +124,12 @@ impl Store {
 }
 
 fn provider(kind: Kind, worker: &Worker, mount: &Arc<Mount>) -> Result<Rc<dyn Provider>, Refusal> {
-    kind.folder(&worker.app.config.enforcement)?;
+    kind.base_directory(&worker.app.config.enforcement)?;
     let store = worker
         .app
-        .state::<Kept>()
+        .state::<ProviderCache>()
         .get(worker, mount, |settings| Store::open(kind, worker, &decode(&settings)?.path))?;
-    Ok(Rc::new(Reading(store)))
+    Ok(Rc::new(FileProvider(store)))
 }
 
 fn decode(settings: &SecretBytes) -> Result<Settings, Refusal> {
@@ -137,10 +137,10 @@ fn decode(settings: &SecretBytes) -> Result<Settings, Refusal> {
 }
 
 /// The files of a mount, for one request.
-struct Reading(Arc<Store>);
+struct FileProvider(Arc<Store>);
 
-impl Provider for Reading {
-    fn read<'a>(&'a self, _: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Value> {
+impl Provider for FileProvider {
+    fn read<'a>(&'a self, _: &'a Worker, path: &'a str, which: WhichVersion) -> Reply<'a, Value> {
         Box::pin(async move { Ok(self.0.read(path, which).await?) })
     }
 
@@ -156,7 +156,7 @@ impl Provider for Reading {
         Err(READ_ONLY)
     }
 
-    fn change<'a>(&'a self, _: &'a Worker, _: &'a str, _: Change<'a>) -> Reply<'a, Changed> {
+    fn change<'a>(&'a self, _: &'a Worker, _: &'a str, _: Change<'a>) -> Reply<'a, ChangeResult> {
         Box::pin(ready(Err(READ_ONLY.into())))
     }
 }
@@ -164,8 +164,8 @@ impl Provider for Reading {
 const READ_ONLY: Fault = Fault::Unsupported("these secrets are files; change them there");
 
 /// Validates the settings in a request by checking that the files can be read.
-async fn settle(kind: Kind, context: &Context<'_>, store: &str) -> Result<Settled, Refusal> {
-    let folder = kind.folder(&context.worker.app.config.enforcement).map_err(|refusal| match (refusal, kind) {
+async fn validate_settings(kind: Kind, context: &Context<'_>, store: &str) -> Result<ValidatedSettings, Refusal> {
+    let folder = kind.base_directory(&context.worker.app.config.enforcement).map_err(|refusal| match (refusal, kind) {
         (Refusal::Store(_), Kind::Yaml) => Refusal::malformed(
             "YAML files can be used once `enforcement.yaml_vault_path` in the configuration of each node names their directory",
         ),
@@ -175,7 +175,7 @@ async fn settle(kind: Kind, context: &Context<'_>, store: &str) -> Result<Settle
         (refusal, _) => refusal,
     })?;
     let path = path(kind, folder, store)?;
-    let found = Store::open(kind, context.worker, &path)?.look().await;
+    let found = Store::open(kind, context.worker, &path)?.check_readable().await;
     found.map_err(|fault| {
         let shown = folder.join(&path);
         Refusal::malformed(match fault {
@@ -188,7 +188,7 @@ async fn settle(kind: Kind, context: &Context<'_>, store: &str) -> Result<Settle
     })?;
     let settings = serde_json::to_vec(&Settings { path }).map_err(|error| Refusal::internal(error.to_string()))?;
     let name = if kind == Kind::Yaml { YAML.kind } else { FILE.kind };
-    Ok(Settled { kind: name, version: "2", settings: SecretBytes::new(settings) })
+    Ok(ValidatedSettings { kind: name, version: "2", settings: SecretBytes::new(settings) })
 }
 
 /// Returns the `path` member of a request's settings, relative to the configured directory.
@@ -221,9 +221,9 @@ fn path(kind: Kind, folder: &Path, store: &str) -> Result<String, Refusal> {
 /// The settings of a mount, and whether its files can be read now.
 async fn show(kind: Kind, context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::Value, Refusal> {
     let worker = context.worker;
-    let path = decode(&elsewhere::settings(worker, mount)?)?.path;
+    let path = decode(&external::settings(worker, mount)?)?.path;
     let found = match Store::open(kind, worker, &path) {
-        Ok(store) => store.look().await,
+        Ok(store) => store.check_readable().await,
         Err(Refusal::Store(fault)) => Err(*fault),
         Err(refusal) => return Err(refusal),
     };

@@ -1,11 +1,11 @@
 //! Import of secrets from Vault: KV version 1, and helpers shared by both versions.
 
 use keyward_api::import::Hidden;
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::ImportTarget;
 use keyward_core::pipeline::import::Change;
-use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::ImportInput;
 use keyward_core::pipeline::import::Importer;
 use keyward_core::pipeline::import::Prepared;
 use keyward_kv::to_stored;
@@ -21,13 +21,13 @@ use crate::store::canonical;
 
 /// A secret of KV version 1, by its path.
 pub(super) const KV1: Importer = Importer {
-    below: "",
+    prefix: "",
     object: "imported secrets",
-    look: |draft, at| SecretStore::import_state(draft, at.operator, at.mount, at.path),
+    read_state: |draft, at| SecretStore::import_state(draft, at.operator, at.mount, at.path),
     prepare,
     remove: |draft, at| SecretStore::remove_imported(draft, at.operator, at.mount, at.path),
     keeps_removals: false,
-    tell: Some(tell),
+    audit: Some(describe_change),
 };
 
 /// Checks that a request could address a secret at this path.
@@ -49,19 +49,19 @@ pub(super) fn value(text: &str) -> Result<SecretBytes, Refusal> {
 }
 
 /// Audits each secret as a write or a deletion, so that searches find it and watchers are notified.
-fn tell(keys: &Keys, at: At<'_>, change: Change, facts: &mut Facts) {
+fn describe_change(keys: &Keys, at: ImportTarget<'_>, change: Change, facts: &mut AuditContext) {
     let engine = if at.mount.kind == kv2::KIND { "kv2" } else { "kv1" };
     match change {
         Change::Put => facts.set(EventKind::VersionCreated, "write", engine),
         Change::Removed if engine == "kv2" => facts.set(EventKind::VersionDestroyed, "destroy", engine),
         Change::Removed => facts.set(EventKind::SecretDeleted, "delete", engine),
     }
-    facts.tell_secret(at.mount.references(keys, at.path, None));
+    facts.set_secret(at.mount.references(keys, at.path, None));
 }
 
-fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_path(at.path)?;
-    let value = value(given.read::<Hidden>()?.expose())?;
+    let value = value(given.parse::<Hidden>()?.expose())?;
     let state = Some(SecretBytes::new(value.expose().clone()));
     let put = move |draft: &mut Draft<'_>| SecretStore::import_entry(draft, at.operator, at.path, value.expose());
     Ok(Prepared { state, ..Prepared::new(put) })

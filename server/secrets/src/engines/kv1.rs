@@ -3,11 +3,11 @@
 use keyward_core::authorization::secret::{Change, List, Read};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Exists, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, ExistenceCheck, AuditSpec};
 use keyward_model::Table;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
-use keyward_wire::answer::{Answer, Form};
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::duration;
 use keyward_wire::fields::Field;
 use keyward_wire::json::{Kind, Raw};
@@ -18,7 +18,7 @@ use crate::store::{SecretStore, canonical, lookup};
 
 /// The existence check of all engines whose secrets this server stores.
 #[expect(clippy::disallowed_methods, reason = "it decides between `create` and `update`")]
-pub(super) const EXISTS: Exists = lookup::exists;
+pub(super) const EXISTS: ExistenceCheck = lookup::exists;
 
 /// The only declared field of an entry: its path.
 pub const FIELDS: [Field; 1] = [Field::captured("path")];
@@ -29,8 +29,8 @@ pub const KIND: &str = "kv1";
 pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[ENDPOINTS],
-    names: Some(Table::Entries),
-    imports: &[super::imported::KV1],
+    names_table: Some(Table::Entries),
+    importers: &[super::imported::KV1],
     ..Engine::SECRETS
 };
 /// KV version 1 under its legacy name.
@@ -39,53 +39,53 @@ pub static GENERIC: Engine = Engine { kind: "generic", ..ENGINE };
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "kv1.read",
-        at: "**",
-        told: Told::secret(EventKind::SecretPermit, "read", "kv1"),
-        act: Act::Now(show),
+        pattern: "**",
+        audit: AuditSpec::secret(EventKind::SecretPermit, "read", "kv1"),
+        handler: Handler::Sync(show),
         ..Endpoint::READ
     },
     Endpoint {
         name: "kv1.list",
-        at: "**",
+        pattern: "**",
         verbs: &[Operation::List, Operation::Scan],
-        told: Told::secret(EventKind::Listed, "list", "kv1"),
-        act: Act::Later(|context, _| Box::pin(list(context))),
+        audit: AuditSpec::secret(EventKind::Listed, "list", "kv1"),
+        handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
     Endpoint {
         name: "kv1.write",
-        at: "**",
-        told: Told::secret(EventKind::VersionCreated, "write", "kv1"),
-        exists: Some(EXISTS),
-        act: Act::Later(|context, path| Box::pin(put(context, path))),
+        pattern: "**",
+        audit: AuditSpec::secret(EventKind::VersionCreated, "write", "kv1"),
+        existence_check: Some(EXISTS),
+        handler: Handler::Async(|context, path| Box::pin(put(context, path))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "kv1.delete",
-        at: "**",
+        pattern: "**",
         verbs: &[Operation::Delete],
-        told: Told::secret(EventKind::SecretDeleted, "delete", "kv1"),
-        act: Act::Later(|context, path| Box::pin(delete(context, path))),
+        audit: AuditSpec::secret(EventKind::SecretDeleted, "delete", "kv1"),
+        handler: Handler::Async(|context, path| Box::pin(delete(context, path))),
         ..Endpoint::WRITE
     },
 ];
 
-fn show(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn show(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     with_lease(context, SecretStore::read_entry(&context.authorization::<Read>()?)?.expose())
 }
 
 /// Builds the response to a read of `value`, with the lease duration set by the value or its mount.
-pub(super) fn with_lease(context: &Context<'_>, value: &[u8]) -> Result<Answer, Refusal> {
+pub(super) fn with_lease(context: &Context<'_>, value: &[u8]) -> Result<ApiResponse, Refusal> {
     let text = std::str::from_utf8(value).map_err(|_| Refusal::internal("an entry is not UTF-8"))?;
     let lease = lease_of(Raw::trusted(text)).unwrap_or(context.mount()?.default_lease());
-    let mut answer = Answer::json(value.to_vec());
-    if let Form::Envelope(envelope) = &mut answer.form {
+    let mut answer = ApiResponse::json(value.to_vec());
+    if let ResponseBody::Envelope(envelope) = &mut answer.form {
         envelope.lease_duration = lease;
     }
     Ok(context.with_parameter_warnings(answer, &FIELDS))
 }
 
-async fn put(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn put(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     if path.is_empty() {
         return Err(Refusal::malformed("missing path"));
     }
@@ -93,19 +93,19 @@ async fn put(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
 }
 
 /// Lists or scans. An empty list is 404, an empty scan is not.
-pub(super) async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let names = SecretStore::list(&context.authorization::<List>()?).await?;
     if names.is_empty() && context.request.operation != Operation::Scan {
         return Err(Refusal::Absent);
     }
     let data = if names.is_empty() { json!({}) } else { json!({ "keys": names }) };
-    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 
 /// Removes the entry at `path`, if there is one.
-pub(super) async fn delete(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+pub(super) async fn delete(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     if canonical(path).is_err() {
-        return Ok(Answer::no_content());
+        return Ok(ApiResponse::no_content());
     }
     apply(context, &context.authorization::<Change>()?).await
 }

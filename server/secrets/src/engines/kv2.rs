@@ -9,7 +9,7 @@ mod list;
 use keyward_core::authorization::secret::{Authorization, Change, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, AuditSpec};
 use keyward_core::tables::mounts;
 use keyward_kv::render::{self, Detail};
 use keyward_kv::{ConfigChange, subkeys};
@@ -17,7 +17,7 @@ use keyward_model::Table;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_state::Draft;
-use keyward_wire::answer::{Answer, Form};
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::fields::Field;
 
 use crate::engines::kv1::EXISTS;
@@ -32,145 +32,145 @@ pub const KIND: &str = store::KV2;
 pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[ENDPOINTS],
-    otherwise: &OTHER,
-    names: Some(Table::Secrets),
+    fallback: &OTHER,
+    names_table: Some(Table::Secrets),
     attributes: Some(store::lookup::attributes),
-    imports: &[import::SECRET],
+    importers: &[import::SECRET],
     ..Engine::SECRETS
 };
 
 const READ: Endpoint =
-    Endpoint { told: Told::secret(EventKind::MetadataRead, "read_metadata", "kv2"), ..Endpoint::READ };
+    Endpoint { audit: AuditSpec::secret(EventKind::MetadataRead, "read_metadata", "kv2"), ..Endpoint::READ };
 const LIST: Endpoint = Endpoint {
     verbs: &[Operation::List, Operation::Scan],
-    told: Told::secret(EventKind::Listed, "list", "kv2"),
+    audit: AuditSpec::secret(EventKind::Listed, "list", "kv2"),
     ..Endpoint::READ
 };
 const WRITE: Endpoint =
-    Endpoint { told: Told::secret(EventKind::MetadataChanged, "write_metadata", "kv2"), ..Endpoint::WRITE };
+    Endpoint { audit: AuditSpec::secret(EventKind::MetadataChanged, "write_metadata", "kv2"), ..Endpoint::WRITE };
 
-const fn told(kind: EventKind, action: &'static str) -> Told {
-    Told::secret(kind, action, "kv2")
+const fn audit_spec(kind: EventKind, action: &'static str) -> AuditSpec {
+    AuditSpec::secret(kind, action, "kv2")
 }
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "kv2.data.read",
-        at: "data/**",
-        told: told(EventKind::SecretPermit, "read"),
-        act: Act::Now(read),
+        pattern: "data/**",
+        audit: audit_spec(EventKind::SecretPermit, "read"),
+        handler: Handler::Sync(read),
         ..READ
     },
     Endpoint {
         name: "kv2.data.write",
-        at: "data/**",
-        told: told(EventKind::VersionCreated, "write"),
-        exists: Some(EXISTS),
-        act: Act::Later(|context, path| Box::pin(write_data(context, path))),
+        pattern: "data/**",
+        audit: audit_spec(EventKind::VersionCreated, "write"),
+        existence_check: Some(EXISTS),
+        handler: Handler::Async(|context, path| Box::pin(write_data(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "kv2.data.patch",
-        at: "data/**",
+        pattern: "data/**",
         verbs: &[Operation::Patch],
-        told: told(EventKind::VersionCreated, "write"),
-        act: Act::Later(|context, path| Box::pin(write_data(context, path))),
+        audit: audit_spec(EventKind::VersionCreated, "write"),
+        handler: Handler::Async(|context, path| Box::pin(write_data(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "kv2.data.delete",
-        at: "data/**",
+        pattern: "data/**",
         verbs: &[Operation::Delete],
-        told: told(EventKind::SecretDeleted, "delete"),
-        act: Act::Later(|context, path| Box::pin(remove(context, path, &DATA))),
+        audit: audit_spec(EventKind::SecretDeleted, "delete"),
+        handler: Handler::Async(|context, path| Box::pin(remove(context, path, &DATA))),
         ..WRITE
     },
-    Endpoint { name: "kv2.metadata.read", at: "metadata/**", act: Act::Now(read_metadata), ..READ },
+    Endpoint { name: "kv2.metadata.read", pattern: "metadata/**", handler: Handler::Sync(read_metadata), ..READ },
     Endpoint {
         name: "kv2.metadata.list",
-        at: "metadata/**",
-        act: Act::Later(|context, _| Box::pin(list::names(context))),
+        pattern: "metadata/**",
+        handler: Handler::Async(|context, _| Box::pin(list::names(context))),
         ..LIST
     },
     Endpoint {
         name: "kv2.metadata.write",
-        at: "metadata/**",
-        exists: Some(EXISTS),
-        act: Act::Later(|context, path| Box::pin(change_metadata(context, path))),
+        pattern: "metadata/**",
+        existence_check: Some(EXISTS),
+        handler: Handler::Async(|context, path| Box::pin(change_metadata(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "kv2.metadata.patch",
-        at: "metadata/**",
+        pattern: "metadata/**",
         verbs: &[Operation::Patch],
-        act: Act::Later(|context, path| Box::pin(change_metadata(context, path))),
+        handler: Handler::Async(|context, path| Box::pin(change_metadata(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "kv2.metadata.delete",
-        at: "metadata/**",
+        pattern: "metadata/**",
         verbs: &[Operation::Delete],
-        told: told(EventKind::VersionDestroyed, "destroy"),
-        act: Act::Later(|context, path| Box::pin(remove(context, path, &METADATA))),
+        audit: audit_spec(EventKind::VersionDestroyed, "destroy"),
+        handler: Handler::Async(|context, path| Box::pin(remove(context, path, &METADATA))),
         ..WRITE
     },
     Endpoint {
         name: "kv2.detailed-metadata.list",
-        at: "detailed-metadata/**",
-        act: Act::Later(|context, _| Box::pin(list::detailed(context))),
+        pattern: "detailed-metadata/**",
+        handler: Handler::Async(|context, _| Box::pin(list::detailed(context))),
         ..LIST
     },
     Endpoint {
         name: "kv2.subkeys.read",
-        at: "subkeys/**",
-        told: told(EventKind::SecretPermit, "read"),
-        act: Act::Now(read_subkeys),
+        pattern: "subkeys/**",
+        audit: audit_spec(EventKind::SecretPermit, "read"),
+        handler: Handler::Sync(read_subkeys),
         ..READ
     },
     Endpoint {
         name: "kv2.delete",
-        at: "delete/**",
-        told: told(EventKind::SecretDeleted, "delete"),
-        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        pattern: "delete/**",
+        audit: audit_spec(EventKind::SecretDeleted, "delete"),
+        handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "kv2.undelete",
-        at: "undelete/**",
-        told: told(EventKind::SecretUndeleted, "undelete"),
-        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        pattern: "undelete/**",
+        audit: audit_spec(EventKind::SecretUndeleted, "undelete"),
+        handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "kv2.destroy",
-        at: "destroy/**",
-        told: told(EventKind::VersionDestroyed, "destroy"),
-        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        pattern: "destroy/**",
+        audit: audit_spec(EventKind::VersionDestroyed, "destroy"),
+        handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
-    Endpoint { name: "kv2.aliases.read", at: "aliases/**", act: Act::Now(aliases::show), ..READ },
+    Endpoint { name: "kv2.aliases.read", pattern: "aliases/**", handler: Handler::Sync(aliases::show), ..READ },
     Endpoint {
         name: "kv2.aliases.write",
-        at: "aliases/**",
-        told: told(EventKind::AliasMoved, "promote"),
-        act: Act::Later(|context, path| Box::pin(aliases::set(context, path))),
+        pattern: "aliases/**",
+        audit: audit_spec(EventKind::AliasMoved, "promote"),
+        handler: Handler::Async(|context, path| Box::pin(aliases::set(context, path))),
         ..WRITE
     },
-    Endpoint { name: "kv2.config.read", at: "config", act: Act::Now(show_config), ..READ },
+    Endpoint { name: "kv2.config.read", pattern: "config", handler: Handler::Sync(show_config), ..READ },
     Endpoint {
         name: "kv2.config.write",
-        at: "config",
-        told: told(EventKind::SysConfig, "administer"),
-        act: Act::Later(|context, _| Box::pin(change_config(context))),
+        pattern: "config",
+        audit: audit_spec(EventKind::SysConfig, "administer"),
+        handler: Handler::Async(|context, _| Box::pin(change_config(context))),
         ..WRITE
     },
 ];
 
 pub(in crate::engines) const OTHER: Endpoint = Endpoint {
     name: "kv2.other",
-    at: "**",
+    pattern: "**",
     verbs: &[],
-    act: Act::Now(|context, path| Ok(fallback(path, context.request.operation))),
+    handler: Handler::Sync(|context, path| Ok(fallback(path, context.request.operation))),
     ..READ
 };
 
@@ -210,7 +210,7 @@ pub(in crate::engines) const CONFIG: [Field; 4] = [
 ];
 
 /// Responds to any operation on an unknown path with 404 and a hint.
-fn fallback(rest: &str, operation: Operation) -> Answer {
+fn fallback(rest: &str, operation: Operation) -> ApiResponse {
     let hint = match rest {
         "metadata" | "data" | "delete" | "undelete" | "destroy" => {
             "Non-listing operations on the root of a K/V v2 mount are not supported.".to_owned()
@@ -230,8 +230,8 @@ fn fallback(rest: &str, operation: Operation) -> Answer {
             )
         }
     };
-    let mut answer = Answer::raw(404, b"null".to_vec());
-    if let Form::Envelope(envelope) = &mut answer.form {
+    let mut answer = ApiResponse::raw(404, b"null".to_vec());
+    if let ResponseBody::Envelope(envelope) = &mut answer.form {
         envelope.data = None;
         envelope.warnings.push(hint);
     }
@@ -240,7 +240,7 @@ fn fallback(rest: &str, operation: Operation) -> Answer {
 
 /// Checks that a path can hold a secret. An empty path is not found, and a non-canonical one gets the fallback
 /// response.
-pub(in crate::engines) fn key_path(context: &Context<'_>, path: &str) -> Result<Option<Answer>, Refusal> {
+pub(in crate::engines) fn key_path(context: &Context<'_>, path: &str) -> Result<Option<ApiResponse>, Refusal> {
     if path.is_empty() {
         return Err(Refusal::Absent);
     }
@@ -251,7 +251,7 @@ pub(in crate::engines) fn key_path(context: &Context<'_>, path: &str) -> Result<
 pub(in crate::engines) fn authorized_read<'a>(context: &Context<'a>) -> Result<Authorization<'a, Read>, Refusal> {
     let authorization = context.authorization::<Read>()?;
     if let VersionSelector::Alias(name) = &authorization.operation().version {
-        context.note(|facts| facts.alias = Some(name.clone()));
+        context.update_audit(|facts| facts.alias = Some(name.clone()));
     }
     Ok(authorization)
 }
@@ -263,7 +263,7 @@ pub(in crate::engines) fn authorized_change<'a>(context: &Context<'a>) -> Result
         authorization.operation()
         && let [number] = numbers[..]
     {
-        context.note(|facts| facts.version = u64::try_from(number).ok());
+        context.update_audit(|facts| facts.version = u64::try_from(number).ok());
     }
     Ok(authorization)
 }
@@ -278,7 +278,7 @@ fn find(authorization: &Authorization<'_, Read>) -> Result<FoundVersion, Refusal
     })
 }
 
-fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&DATA_READ)?;
     let authorization = authorized_read(context)?;
     if let Some(answer) = key_path(context, path)? {
@@ -288,16 +288,16 @@ fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     let answer = if let VersionValue::Live(value) = value {
         let mut out = Vec::with_capacity(value.expose().len() + 192);
         render::read(&mut out, Some(value.expose()), &version, &record);
-        Answer::json(out)
+        ApiResponse::json(out)
     } else {
         let mut out = Vec::with_capacity(192);
         render::read(&mut out, None, &version, &record);
-        Answer::raw(404, out)
+        ApiResponse::raw(404, out)
     };
     Ok(context.with_parameter_warnings(answer, &DATA_READ))
 }
 
-fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+fn read_subkeys(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&SUBKEYS)?;
     let authorization = authorized_read(context)?;
     let depth = context.params.int("depth")?.unwrap_or(0);
@@ -309,15 +309,15 @@ fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     let answer = if let VersionValue::Live(value) = value {
         let tree = subkeys::of(value.expose(), depth).map_err(|error| Refusal::internal(error.to_string()))?;
         render::subkeys(&mut out, Some(&tree), &version, &record);
-        Answer::json(out)
+        ApiResponse::json(out)
     } else {
         render::subkeys(&mut out, None, &version, &record);
-        Answer::raw(404, out)
+        ApiResponse::raw(404, out)
     };
     Ok(context.with_parameter_warnings(answer, &SUBKEYS))
 }
 
-fn read_metadata(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+fn read_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&METADATA_READ)?;
     let destroyers = context.params.bool("destroyed_by")?.unwrap_or_default();
     if let Some(answer) = key_path(context, path)? {
@@ -325,12 +325,12 @@ fn read_metadata(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     }
     let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?.ok_or(Refusal::Absent)?;
     let mut out = Vec::with_capacity(512);
-    render::metadata(&mut out, &record, if destroyers { Detail::Destroyers } else { Detail::Usual });
-    Ok(context.with_parameter_warnings(Answer::json(out), &METADATA_READ))
+    render::metadata(&mut out, &record, if destroyers { Detail::WithDestroyedBy } else { Detail::Standard });
+    Ok(context.with_parameter_warnings(ApiResponse::json(out), &METADATA_READ))
 }
 
 /// Writes and patches.
-async fn write_data(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn write_data(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&DATA)?;
     let authorization = authorized_change(context)?;
     if let Some(answer) = key_path(context, path)? {
@@ -342,17 +342,17 @@ async fn write_data(context: &Context<'_>, path: &str) -> Result<Answer, Refusal
             if let Some(version) = versions.last().and_then(|number| record.version(*number)) {
                 render::version(&mut out, version, &record);
             }
-            Ok(context.with_parameter_warnings(Answer::json(out), &DATA))
+            Ok(context.with_parameter_warnings(ApiResponse::json(out), &DATA))
         }
         Ok(_) => Err(Refusal::AbsentSilent),
-        Err(metadata) => Ok(Answer::raw(404, str::into_boxed_bytes(metadata).into_vec())),
+        Err(metadata) => Ok(ApiResponse::raw(404, str::into_boxed_bytes(metadata).into_vec())),
     };
     let write = |draft: &mut Draft<'_>| match SecretStore::apply(draft, &authorization) {
         Ok(applied) => Ok(Ok(applied)),
         Err(ChangeError::CurrentRemoved(metadata)) => Ok(Err(metadata)),
         Err(error) => Err(silent_if_missing(error)),
     };
-    context.write_answer(write, render).await
+    context.write_with_response(write, render).await
 }
 
 /// A patch of a secret that does not exist gets 404 with an empty body.
@@ -364,15 +364,15 @@ fn silent_if_missing(error: ChangeError) -> Refusal {
 pub(in crate::engines) async fn apply(
     context: &Context<'_>,
     authorization: &Authorization<'_, Change>,
-) -> Result<Answer, Refusal> {
-    context.write_answer(|draft| Ok(SecretStore::apply(draft, authorization)?), |_| Ok(Answer::no_content())).await
+) -> Result<ApiResponse, Refusal> {
+    context.write_with_response(|draft| Ok(SecretStore::apply(draft, authorization)?), |_| Ok(ApiResponse::no_content())).await
 }
 
 /// `DELETE` of `data/` and of `metadata/`.
-async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<Answer, Refusal> {
+async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
     context.params.check(fields)?;
     if path.is_empty() {
-        return Ok(Answer::no_content());
+        return Ok(ApiResponse::no_content());
     }
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
@@ -381,7 +381,7 @@ async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<A
 }
 
 /// `delete/`, `undelete/` and `destroy/`.
-async fn versions(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&VERSIONS)?;
     let authorization = authorized_change(context)?;
     if let Some(answer) = key_path(context, path)? {
@@ -390,7 +390,7 @@ async fn versions(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> 
     apply(context, &authorization).await
 }
 
-async fn change_metadata(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn change_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&METADATA)?;
     let authorization = authorized_change(context)?;
     if let Some(answer) = key_path(context, path)? {
@@ -401,29 +401,29 @@ async fn change_metadata(context: &Context<'_>, path: &str) -> Result<Answer, Re
     };
     let warned = || {
         let warnings = change.warnings(&authorization.mount().kv.unwrap_or_default());
-        context.with_parameter_warnings(Answer::warned(warnings.into_iter().map(str::to_owned).collect()), &METADATA)
+        context.with_parameter_warnings(ApiResponse::with_warnings(warnings.into_iter().map(str::to_owned).collect()), &METADATA)
     };
     if change.is_empty() {
         return Ok(warned());
     }
     context
-        .write_answer(|draft| SecretStore::apply(draft, &authorization).map_err(silent_if_missing), |_| Ok(warned()))
+        .write_with_response(|draft| SecretStore::apply(draft, &authorization).map_err(silent_if_missing), |_| Ok(warned()))
         .await
 }
 
-fn show_config(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+fn show_config(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&CONFIG)?;
     let mut out = Vec::new();
     render::config(&mut out, &context.mount()?.kv.unwrap_or_default());
-    Ok(context.with_parameter_warnings(Answer::json(out), &CONFIG))
+    Ok(context.with_parameter_warnings(ApiResponse::json(out), &CONFIG))
 }
 
-async fn change_config(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn change_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&CONFIG)?;
     let change = ConfigChange::from_params(context.params)?;
     let id = context.mount()?.id;
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
                 let Some(opened) = draft.get(Table::Mounts, &mounts::key_of(id))? else { return Err(Refusal::Absent) };
                 let mut mount = mounts::decode(opened.body.expose())?;
@@ -431,7 +431,7 @@ async fn change_config(context: &Context<'_>) -> Result<Answer, Refusal> {
                 mount.kv = Some(before.unwrap_or_default().with(change));
                 if mount.kv == before { Ok(()) } else { mounts::put(draft, &mount) }
             },
-            |()| Ok(Answer::no_content()),
+            |()| Ok(ApiResponse::no_content()),
         )
         .await
 }

@@ -4,15 +4,15 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::runtime::workflow::Left;
+use keyward_core::runtime::workflow::StepResult;
 use keyward_model::Id;
 use keyward_providers::Fault;
 use keyward_state::Draft;
 
-use super::row::{Migration, Seen, still};
-use super::secret::{Came, Size, compare, fetch};
+use super::row::{Migration, PassStats, load_for_pass};
+use super::secret::{SecretOutcome, VersionCounts, compare, fetch};
 use super::source::Source;
 use super::walk::Walk;
 use crate::store::SecretStore;
@@ -20,9 +20,9 @@ use crate::store::SecretStore;
 /// Number of secrets per step.
 const SECRETS_PER_STEP: usize = 256;
 /// Number of secrets requested concurrently.
-const SECRETS_AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 /// Interval at which progress is saved while all secrets are unchanged.
-const NOTED_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The action applied to each secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,7 +41,7 @@ pub(super) struct Pass {
     task: Task,
     walk: Walk,
     /// Counts of the unchanged secrets since the last command.
-    same: Seen,
+    same: PassStats,
     written: Instant,
 }
 
@@ -52,50 +52,50 @@ impl Pass {
     /// The store returns an error.
     pub(super) async fn from(source: &Source<'_>, task: Task, number: u64, after: &str) -> Result<Self, Refusal> {
         let walk = Walk::from(source, after).await?;
-        Ok(Self { number, task, walk, same: Seen::default(), written: Instant::now() })
+        Ok(Self { number, task, walk, same: PassStats::default(), written: Instant::now() })
     }
 
     /// Processes one batch. Also reports that nothing is left if the pass was superseded.
     ///
     /// # Errors
     /// The store returns an error, or a write fails. Earlier progress is preserved.
-    pub(super) async fn step(&mut self, source: &Source<'_>, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
-        let names = self.walk.some(source, SECRETS_PER_STEP).await?;
-        if names.there.is_empty() && names.gone.is_empty() {
+    pub(super) async fn step(&mut self, source: &Source<'_>, facts: &RefCell<AuditContext>) -> Result<StepResult, Refusal> {
+        let names = self.walk.next_batch(source, SECRETS_PER_STEP).await?;
+        if names.remote.is_empty() && names.local_only.is_empty() {
             self.write(source, facts, &[]).await?;
-            return Ok(Left::Nothing);
+            return Ok(StepResult::Idle);
         }
-        let gone = names.gone.into_iter().map(|path| match self.task {
-            Task::Copy => (path, Came::Gone),
-            Task::Compare => (path, Came::Noted("is gone from the store since it was copied".into())),
+        let gone = names.local_only.into_iter().map(|path| match self.task {
+            Task::Copy => (path, SecretOutcome::Gone),
+            Task::Compare => (path, SecretOutcome::Flagged("is gone from the store since it was copied".into())),
         });
-        let mut came: Vec<(String, Came)> = gone.collect();
-        came.extend(look(source, self.task, names.there).await?);
-        if came.iter().all(|(_, came)| matches!(came, Came::Same(_))) && self.written.elapsed() < NOTED_EVERY {
-            for (_, came) in &came {
-                self.same.count(came);
+        let mut outcome: Vec<(String, SecretOutcome)> = gone.collect();
+        outcome.extend(examine(source, self.task, names.remote).await?);
+        if outcome.iter().all(|(_, outcome)| matches!(outcome, SecretOutcome::Same(_))) && self.written.elapsed() < PROGRESS_INTERVAL {
+            for (_, outcome) in &outcome {
+                self.same.count(outcome);
             }
-            return Ok(Left::Some);
+            return Ok(StepResult::Continue);
         }
-        let counts = self.write(source, facts, &came).await?;
-        Ok(if counts { Left::Some } else { Left::Nothing })
+        let is_current = self.write(source, facts, &outcome).await?;
+        Ok(if is_current { StepResult::Continue } else { StepResult::Idle })
     }
 
     /// Copies these secrets again.
     ///
     /// # Errors
     /// As [`Pass::step`].
-    pub(super) async fn again(
+    pub(super) async fn recopy(
         &mut self,
         source: &Source<'_>,
-        facts: &RefCell<Facts>,
+        facts: &RefCell<AuditContext>,
         paths: Vec<String>,
     ) -> Result<(), Refusal> {
         let mut paths = paths.into_iter().peekable();
         while paths.peek().is_some() {
-            let some = paths.by_ref().take(SECRETS_PER_STEP).collect();
-            let came = look(source, Task::Copy, some).await?;
-            self.write(source, facts, &came).await?;
+            let batch = paths.by_ref().take(SECRETS_PER_STEP).collect();
+            let outcome = examine(source, Task::Copy, batch).await?;
+            self.write(source, facts, &outcome).await?;
         }
         Ok(())
     }
@@ -104,23 +104,23 @@ impl Pass {
     async fn write(
         &mut self,
         source: &Source<'_>,
-        facts: &RefCell<Facts>,
-        came: &[(String, Came)],
+        facts: &RefCell<AuditContext>,
+        outcome: &[(String, SecretOutcome)],
     ) -> Result<bool, Refusal> {
         let mount = source.mount.id;
-        let mut left = came;
+        let mut left = outcome;
         loop {
             let same = self.same;
-            let write = |draft: &mut Draft<'_>| put_some(draft, mount, self.number, same, left);
+            let write = |draft: &mut Draft<'_>| put_batch(draft, mount, self.number, same, left);
             let (done, _) = source.worker.write(facts, write).await?;
             let Some(done) = done else { return Ok(false) };
-            (self.same, self.written) = (Seen::default(), Instant::now());
+            (self.same, self.written) = (PassStats::default(), Instant::now());
             let (written, after) = left.split_at_checked(done).unwrap_or((left, &[]));
-            for (path, came) in written {
-                if let Came::Changed(changed) = came
-                    && !changed.is_whole()
+            for (path, outcome) in written {
+                if let SecretOutcome::Changed(changed) = outcome
+                    && !changed.is_complete()
                 {
-                    Box::pin(self.rest_of(source, facts, path)).await?;
+                    Box::pin(self.copy_remainder(source, facts, path)).await?;
                 }
             }
             left = after;
@@ -131,13 +131,13 @@ impl Pass {
     }
 
     /// Copies the remainder of a large secret in chunks.
-    async fn rest_of(&mut self, source: &Source<'_>, facts: &RefCell<Facts>, path: &str) -> Result<(), Refusal> {
+    async fn copy_remainder(&mut self, source: &Source<'_>, facts: &RefCell<AuditContext>, path: &str) -> Result<(), Refusal> {
         loop {
-            let came = fetch(source, path).await?;
-            let whole = !matches!(&came, Came::Changed(changed) if !changed.is_whole());
+            let outcome = fetch(source, path).await?;
+            let whole = !matches!(&outcome, SecretOutcome::Changed(changed) if !changed.is_complete());
             let write = |draft: &mut Draft<'_>| {
-                if still(draft, source.mount.id, self.number)?.is_some() {
-                    put(draft, source.mount.id, path, &came)?;
+                if load_for_pass(draft, source.mount.id, self.number)?.is_some() {
+                    put(draft, source.mount.id, path, &outcome)?;
                 }
                 Ok(())
             };
@@ -150,62 +150,62 @@ impl Pass {
 }
 
 /// Fetches or compares secrets concurrently.
-async fn look(source: &Source<'_>, task: Task, paths: Vec<String>) -> Result<Vec<(String, Came)>, Refusal> {
-    let looks = paths.into_iter().map(async |path| {
-        let came = match task {
+async fn examine(source: &Source<'_>, task: Task, paths: Vec<String>) -> Result<Vec<(String, SecretOutcome)>, Refusal> {
+    let requests = paths.into_iter().map(async |path| {
+        let outcome = match task {
             Task::Copy => fetch(source, &path).await,
             Task::Compare => compare(source, &path).await,
         };
-        match came {
-            Ok(came) => Ok((path, came)),
+        match outcome {
+            Ok(outcome) => Ok((path, outcome)),
             Err(Refusal::Store(fault)) if matches!(*fault, Fault::Forbidden(_)) => {
                 Err(Refusal::Unavailable(format!("the store does not let Keyward read `{path}`").into()))
             }
             Err(refusal) => Err(refusal),
         }
     });
-    stream::iter(looks).buffered(SECRETS_AT_ONCE).try_collect().await
+    stream::iter(requests).buffered(CONCURRENCY).try_collect().await
 }
 
 /// Writes as many outcomes as fit in one command, along with the progress. Returns how many, or `None` if the pass was
 /// superseded.
-fn put_some(
+fn put_batch(
     draft: &mut Draft<'_>,
     mount: Id,
     pass: u64,
-    same: Seen,
-    came: &[(String, Came)],
+    same: PassStats,
+    outcome: &[(String, SecretOutcome)],
 ) -> Result<Option<usize>, Refusal> {
-    let Some((mut migration, _)) = still(draft, mount, pass)? else { return Ok(None) };
+    let Some((mut migration, _)) = load_for_pass(draft, mount, pass)? else { return Ok(None) };
     migration.seen.add(same);
     migration.trouble = None;
     let mut done = 0;
-    for (path, came) in came {
-        let bytes = if let Came::Changed(changed) = came { changed.bytes() } else { 0 };
-        if !draft.has_room(bytes) {
+    for (path, outcome) in outcome {
+        let bytes = if let SecretOutcome::Changed(changed) = outcome { changed.bytes() } else { 0 };
+        if !draft.has_capacity(bytes) {
             break;
         }
-        put(draft, mount, path, came)?;
-        note(&mut migration, path, came);
+        put(draft, mount, path, outcome)?;
+        record_outcome(&mut migration, path, outcome);
         done += 1;
     }
     migration.put(draft, mount)?;
     Ok(Some(done))
 }
 
-fn put(draft: &mut Draft<'_>, mount: Id, path: &str, came: &Came) -> Result<(), Refusal> {
-    match came {
-        Came::Changed(changed) => changed.put(draft, mount, path),
-        Came::Gone => SecretStore::discard(draft, super::operator(mount), path),
-        Came::Same(_) | Came::Noted(_) => Ok(()),
+fn put(draft: &mut Draft<'_>, mount: Id, path: &str, outcome: &SecretOutcome) -> Result<(), Refusal> {
+    match outcome {
+        SecretOutcome::Changed(changed) => changed.put(draft, mount, path),
+        SecretOutcome::Gone => SecretStore::discard(draft, super::operator(mount), path),
+        SecretOutcome::Same(_) | SecretOutcome::Flagged(_) => Ok(()),
     }
 }
 
-fn note(migration: &mut Migration, path: &str, came: &Came) {
-    migration.seen.count(came);
-    match came {
-        Came::Noted(what) => migration.note(path, what.clone()),
-        Came::Changed(changed) if changed.left_behind() > 0 => {
+fn record_outcome(migration: &mut Migration, path: &str, outcome: &SecretOutcome) {
+    migration.seen.count(outcome);
+    match outcome {
+        SecretOutcome::Flagged(what) => migration.note(path, what.clone()),
+        SecretOutcome::Changed(changed) if changed.left_behind() > 0 => {
             let count = changed.left_behind();
             migration.note(
                 path,
@@ -214,26 +214,26 @@ fn note(migration: &mut Migration, path: &str, came: &Came) {
         }
         _ => {}
     }
-    if !matches!(came, Came::Gone) {
+    if !matches!(outcome, SecretOutcome::Gone) {
         path.clone_into(&mut migration.after);
     }
 }
 
-impl Seen {
-    fn count(&mut self, came: &Came) {
-        match came {
-            Came::Same(size) => self.count_secret(*size),
-            Came::Changed(changed) => {
+impl PassStats {
+    fn count(&mut self, outcome: &SecretOutcome) {
+        match outcome {
+            SecretOutcome::Same(size) => self.count_secret(*size),
+            SecretOutcome::Changed(changed) => {
                 self.count_secret(changed.size());
                 self.copied += 1;
                 self.bytes += changed.bytes() as u64;
             }
-            Came::Gone => self.removed += 1,
-            Came::Noted(_) => self.secrets += 1,
+            SecretOutcome::Gone => self.removed += 1,
+            SecretOutcome::Flagged(_) => self.secrets += 1,
         }
     }
 
-    fn count_secret(&mut self, size: Size) {
+    fn count_secret(&mut self, size: VersionCounts) {
         self.secrets += 1;
         self.versions += size.versions;
         self.widest = self.widest.max(size.by_mount);

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 /// Key prefix of migration rows.
 const PREFIX: &[u8] = b"migration/";
 /// Maximum number of stored notes. Further notes are only counted.
-const NAMED_MAX: usize = 100;
+const NOTES_MAX: usize = 100;
 
 /// The migration of a mount.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub(super) struct Migration {
     /// When the pass began.
     pub began: Timestamp,
     /// The counters of this pass.
-    pub seen: Seen,
+    pub seen: PassStats,
     /// Notes on individual secrets, for the operator.
     pub notes: Vec<Note>,
     /// Total number of notes, including those not stored.
@@ -36,12 +36,12 @@ pub(super) struct Migration {
     /// The error that currently blocks progress, if any.
     pub trouble: Option<String>,
     /// The mount's configuration before the switch.
-    pub before: Option<Before>,
+    pub before: Option<PreviousMount>,
 }
 
 /// The counters of a pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Seen {
+pub(super) struct PassStats {
     /// Secrets in the store.
     pub secrets: u64,
     /// Their versions.
@@ -58,7 +58,7 @@ pub(super) struct Seen {
 
 /// The configuration of a mount before it was switched to local storage.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct Before {
+pub(super) struct PreviousMount {
     /// Its engine.
     pub kind: String,
     /// Its KV version 2 configuration.
@@ -105,7 +105,7 @@ pub(super) enum State {
 
 impl State {
     /// Whether this state has work in progress.
-    pub(super) const fn is_work(self) -> bool {
+    pub(super) const fn is_in_progress(self) -> bool {
         match self {
             Self::Copying
             | Self::Verifying
@@ -128,13 +128,13 @@ impl Migration {
     /// Adds a note on a secret.
     pub(super) fn note(&mut self, path: &str, what: impl Into<String>) {
         self.noted += 1;
-        if self.notes.len() < NAMED_MAX {
+        if self.notes.len() < NOTES_MAX {
             self.notes.push(Note { path: path.to_owned(), what: what.into() });
         }
     }
 
     /// Returns the status for API responses.
-    pub(super) fn shown(&self) -> Value {
+    pub(super) fn to_json(&self) -> Value {
         let seen = &self.seen;
         json!({
             "state": self.state,
@@ -177,7 +177,7 @@ pub(super) fn current(draft: &mut Draft<'_>, mount: Id) -> Result<Option<Migrati
 ///
 /// # Errors
 /// A row cannot be read.
-pub(super) fn still(draft: &mut Draft<'_>, mount: Id, pass: u64) -> Result<Option<(Migration, Mount)>, Refusal> {
+pub(super) fn load_for_pass(draft: &mut Draft<'_>, mount: Id, pass: u64) -> Result<Option<(Migration, Mount)>, Refusal> {
     let Some(migration) = current(draft, mount)?.filter(|found| found.pass == pass) else { return Ok(None) };
     let mount =
         draft.get(Table::Mounts, &key_of(mount))?.map(|opened| decode_mount(opened.body.expose())).transpose()?;

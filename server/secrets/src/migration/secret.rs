@@ -13,23 +13,23 @@ use super::source::Source;
 use crate::store::{ImportedRecord, Origin, SecretStore, canonical};
 
 /// Bytes of values fetched per secret at a time. A larger secret is copied in chunks.
-const BYTES_AT_ONCE: usize = 4 << 20;
+const CHUNK_BYTES: usize = 4 << 20;
 
 /// The outcome of examining a secret.
-pub(super) enum Came {
+pub(super) enum SecretOutcome {
     /// The local copy matches the store.
-    Same(Size),
+    Same(VersionCounts),
     /// It is new or has changed.
     Changed(Box<Changed>),
     /// The secret does not exist in the store.
     Gone,
     /// The secret cannot be stored locally or does not match, for the given reason.
-    Noted(String),
+    Flagged(String),
 }
 
 /// The version counts of a secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Size {
+pub(super) struct VersionCounts {
     /// Total number of versions.
     pub versions: u64,
     /// The same count if the mount's version limit applies to the secret, otherwise 0.
@@ -38,11 +38,11 @@ pub(super) struct Size {
 
 /// A new or changed secret, with the values that are not stored locally yet.
 pub(super) struct Changed {
-    said: Imported,
+    metadata: Imported,
     values: BTreeMap<u64, SecretBytes>,
     /// Whether all missing values were fetched.
-    whole: bool,
-    size: Size,
+    complete: bool,
+    size: VersionCounts,
     /// Number of deleted versions, whose values the store retains but does not return.
     deleted: usize,
 }
@@ -54,12 +54,12 @@ impl Changed {
     }
 
     /// Whether nothing remains to be fetched.
-    pub(super) fn is_whole(&self) -> bool {
-        self.whole
+    pub(super) fn is_complete(&self) -> bool {
+        self.complete
     }
 
     /// How many versions it has.
-    pub(super) fn size(&self) -> Size {
+    pub(super) fn size(&self) -> VersionCounts {
         self.size
     }
 
@@ -74,7 +74,7 @@ impl Changed {
     /// A row cannot be read.
     pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
         let record =
-            ImportedRecord { metadata: self.said.clone(), values: &self.values, origin: Origin::ExternalStore };
+            ImportedRecord { metadata: self.metadata.clone(), values: &self.values, origin: Origin::ExternalStore };
         SecretStore::import_record(draft, super::operator(mount), path, record)
     }
 }
@@ -83,19 +83,19 @@ impl Changed {
 ///
 /// # Errors
 /// The store returns an error, or the row cannot be read.
-pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refusal> {
+pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<SecretOutcome, Refusal> {
     if canonical(path).is_err() {
-        return Ok(Came::Noted("a secret cannot have this path here: it stays behind".into()));
+        return Ok(SecretOutcome::Flagged("a secret cannot have this path here: it stays behind".into()));
     }
-    let Some(found) = source.metadata(path).await? else { return Ok(Came::Gone) };
-    let known = source.local_record(path)?;
-    let now = source.worker.app.barrier.judged_at();
-    let mut said = imported(found);
+    let Some(found) = source.metadata(path).await? else { return Ok(SecretOutcome::Gone) };
+    let local = source.local_record(path)?;
+    let now = source.worker.app.barrier.effective_now();
+    let mut metadata = imported(found);
     let is_deleted = |version: &ImportedVersion| version.deletion.is_some_and(|at| at <= now);
     let mut missing = Vec::new();
     let mut deleted = 0;
-    for version in said.versions.iter_mut().filter(|version| !version.destroyed) {
-        version.blob = version.blob_in(known.as_ref());
+    for version in metadata.versions.iter_mut().filter(|version| !version.destroyed) {
+        version.blob = version.blob_in(local.as_ref());
         if version.blob.is_none() && is_deleted(version) {
             deleted += 1;
         } else if version.blob.is_none() {
@@ -103,10 +103,10 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refus
         }
     }
     if missing.is_empty()
-        && let Some(known) = &known
-        && is_same(known, &said, now)
+        && let Some(local) = &local
+        && is_same(local, &metadata, now)
     {
-        return Ok(Came::Same(size(&said)));
+        return Ok(SecretOutcome::Same(size(&metadata)));
     }
     let (mut values, mut bytes, mut left) = (BTreeMap::new(), 0, missing.into_iter());
     for number in left.by_ref() {
@@ -115,61 +115,61 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refus
         let value = to_stored(value.expose());
         bytes += value.expose().len();
         values.insert(number, value);
-        if bytes > BYTES_AT_ONCE {
+        if bytes > CHUNK_BYTES {
             break;
         }
     }
-    let (left, size): (Vec<u64>, _) = (left.collect(), size(&said));
-    said.versions.retain(|version| !left.contains(&version.number));
-    Ok(Came::Changed(Box::new(Changed { said, values, whole: left.is_empty(), size, deleted })))
+    let (left, size): (Vec<u64>, _) = (left.collect(), size(&metadata));
+    metadata.versions.retain(|version| !left.contains(&version.number));
+    Ok(SecretOutcome::Changed(Box::new(Changed { metadata, values, complete: left.is_empty(), size, deleted })))
 }
 
 /// Compares a secret with the store, value by value.
 ///
 /// # Errors
 /// As [`fetch`], or a local value cannot be decrypted.
-pub(super) async fn compare(source: &Source<'_>, path: &str) -> Result<Came, Refusal> {
-    let noted = |what: &str| Ok(Came::Noted(what.to_owned()));
+pub(super) async fn compare(source: &Source<'_>, path: &str) -> Result<SecretOutcome, Refusal> {
+    let noted = |what: &str| Ok(SecretOutcome::Flagged(what.to_owned()));
     let Some(found) = source.metadata(path).await? else { return noted("is gone from the store since it was copied") };
-    let Some(known) = source.local_record(path)? else { return noted("is not here yet") };
-    let mut said = imported(found);
-    for version in &mut said.versions {
-        version.blob = version.blob_in(Some(&known)).filter(|_| !version.destroyed);
+    let Some(local) = source.local_record(path)? else { return noted("is not here yet") };
+    let mut metadata = imported(found);
+    for version in &mut metadata.versions {
+        version.blob = version.blob_in(Some(&local)).filter(|_| !version.destroyed);
     }
-    if !is_same(&known, &said, source.worker.app.barrier.judged_at()) {
+    if !is_same(&local, &metadata, source.worker.app.barrier.effective_now()) {
         return noted("changed in the store since it was copied");
     }
-    for version in known.versions.iter().filter(|version| version.status != Status::Destroyed) {
-        let Some(theirs) = source.read(path, version.number).await? else {
+    for version in local.versions.iter().filter(|version| version.status != Status::Destroyed) {
+        let Some(remote) = source.read(path, version.number).await? else {
             return noted("changed in the store since it was copied");
         };
-        if !SecretStore::has_value(source.worker, source.operator, path, version.number, theirs.expose())? {
-            return Ok(Came::Noted(format!("version {} has another value there", version.number)));
+        if !SecretStore::has_value(source.worker, source.operator, path, version.number, remote.expose())? {
+            return Ok(SecretOutcome::Flagged(format!("version {} has another value there", version.number)));
         }
     }
-    Ok(Came::Same(size(&said)))
+    Ok(SecretOutcome::Same(size(&metadata)))
 }
 
 /// Whether a local record matches the store's metadata, whose versions must already refer to their local blobs.
-fn is_same(known: &SecretRecord, said: &Imported, now: Timestamp) -> bool {
-    let mut again = SecretRecord::imported(known.id, said.clone(), now);
-    again.attributes = known.attributes.clone();
-    for (version, known) in again.versions.iter_mut().zip(&known.versions) {
+fn is_same(local: &SecretRecord, metadata: &Imported, now: Timestamp) -> bool {
+    let mut expected = SecretRecord::imported(local.id, metadata.clone(), now);
+    expected.attributes = local.attributes.clone();
+    for (version, local) in expected.versions.iter_mut().zip(&local.versions) {
         // A scheduled deletion takes effect as time passes, which is not a change.
-        if version.deletion.time() == known.deletion.time() && !matches!(known.deletion, Deletion::None) {
-            version.deletion = known.deletion;
+        if version.deletion.time() == local.deletion.time() && !matches!(local.deletion, Deletion::None) {
+            version.deletion = local.deletion;
         }
     }
-    again == *known
+    expected == *local
 }
 
-fn size(said: &Imported) -> Size {
-    let by_mount = if said.max_versions > 0 { 0 } else { said.versions.len() };
-    Size { versions: said.versions.len() as u64, by_mount: u32::try_from(by_mount).unwrap_or(u32::MAX) }
+fn size(metadata: &Imported) -> VersionCounts {
+    let by_mount = if metadata.max_versions > 0 { 0 } else { metadata.versions.len() };
+    VersionCounts { versions: metadata.versions.len() as u64, by_mount: u32::try_from(by_mount).unwrap_or(u32::MAX) }
 }
 
 fn imported(found: Metadata) -> Imported {
-    let shown = Raw::trusted(&found.shown);
+    let shown = Raw::trusted(&found.raw_json);
     let versions = found.versions.iter().map(|version| ImportedVersion {
         number: version.number,
         created: version.created,

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use keyward_cedar::Action;
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{
     Authorization, Change, List, OperatorAuthorization, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
 };
@@ -29,7 +29,7 @@ pub(super) struct Source<'a> {
     /// Authorises access to the store and to the local rows.
     pub operator: OperatorAuthorization,
     /// Reads are not audited, since their results are not disclosed to any caller.
-    unrecorded: RefCell<Facts>,
+    unrecorded: RefCell<AuditContext>,
 }
 
 impl<'a> Source<'a> {
@@ -41,7 +41,7 @@ impl<'a> Source<'a> {
         let engine = Registry::of(&worker.app).engine(kind).filter(|engine| engine.provider.is_some());
         let engine = engine.ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?;
         let mount = Arc::new(Mount { kind: kind.to_owned().into(), engine: Some(engine), ..mount.clone() });
-        let unrecorded = RefCell::new(Facts::of_server(&worker.app.barrier));
+        let unrecorded = RefCell::new(AuditContext::for_server(&worker.app.barrier));
         Ok(Self { worker, operator: super::operator(mount.id), mount, unrecorded })
     }
 
@@ -90,14 +90,14 @@ impl<'a> Source<'a> {
     /// # Errors
     /// The store returns an error, or the audit record cannot be written.
     pub(super) async fn change(&self, path: &str, change: Change) -> Result<(), Refusal> {
-        let mut facts = Facts::of_server(&self.worker.app.barrier);
+        let mut facts = AuditContext::for_server(&self.worker.app.barrier);
         let kind = match change.action() {
             Action::Delete => EventKind::SecretDeleted,
             Action::Destroy => EventKind::VersionDestroyed,
             _ => EventKind::VersionCreated,
         };
         facts.set(kind, change.action().name(), "kv2");
-        facts.tell_secret(self.mount.references(&*self.worker.app.barrier.keyring()?, path, None));
+        facts.set_secret(self.mount.references(&*self.worker.app.barrier.keyring()?, path, None));
         let facts = RefCell::new(facts);
         let authorization = self.operator.authorize(self.worker, &self.mount, path, change, &facts)?;
         authorization.record(SecretStore::send(&authorization).await).await.map(drop)

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::provider::outgoing::Outgoing;
 use keyward_core::runtime::worker::Worker;
@@ -13,13 +13,13 @@ use keyward_model::Id;
 use keyward_state::Draft;
 
 use super::pass::Pass;
-use super::row::{Before, Seen, State, still};
+use super::row::{PreviousMount, PassStats, State, load_for_pass};
 use super::source::Source;
 use crate::engines::kv2;
 use crate::store::SecretStore;
 
 /// Time allowed for in-flight changes to the store to finish. Longer than one request to the store can take.
-const CHANGES_END_MAX: Duration = Duration::from_secs(8);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// Number of versions that a mount retains by default.
 const VERSIONS_DEFAULT: u32 = 10;
 
@@ -27,13 +27,13 @@ const VERSIONS_DEFAULT: u32 = 10;
 ///
 /// # Errors
 /// The write fails.
-pub(super) async fn begin(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pass: u64) -> Result<bool, Refusal> {
+pub(super) async fn begin(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass: u64) -> Result<bool, Refusal> {
     let write = |draft: &mut Draft<'_>| {
-        let Some((mut migration, mut mount)) = still(draft, mount, pass)? else { return Ok(false) };
+        let Some((mut migration, mut mount)) = load_for_pass(draft, mount, pass)? else { return Ok(false) };
         if mount.closed.take().is_some() {
             put(draft, &mount)?;
         }
-        (migration.seen, migration.after) = (Seen::default(), String::new());
+        (migration.seen, migration.after) = (PassStats::default(), String::new());
         (migration.notes, migration.noted) = (Vec::new(), 0);
         migration.put(draft, mount.id)?;
         Ok(true)
@@ -47,32 +47,32 @@ pub(super) async fn begin(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pa
 /// # Errors
 /// The store is unreachable, or in-flight changes do not finish. Writes are then unblocked and the store keeps serving
 /// the mount.
-pub(super) async fn close(source: &Source<'_>, facts: &RefCell<Facts>, mut pass: Pass) -> Result<(), Refusal> {
+pub(super) async fn complete(source: &Source<'_>, facts: &RefCell<AuditContext>, mut pass: Pass) -> Result<(), Refusal> {
     let (worker, mount, number) = (source.worker, source.mount.id, pass.number);
-    if !hold(worker, facts, mount, number, true).await? {
+    if !block_writes(worker, facts, mount, number, true).await? {
         return Ok(());
     }
-    let ended = catch_up(source, facts, &mut pass).await;
-    if ended.is_err() {
-        hold(worker, facts, mount, number, false).await?;
+    let result = catch_up(source, facts, &mut pass).await;
+    if result.is_err() {
+        block_writes(worker, facts, mount, number, false).await?;
     }
-    ended
+    result
 }
 
 /// Blocks or unblocks writes to a mount. Returns `false` if the pass was superseded.
 ///
 /// # Errors
 /// The write fails.
-pub(super) async fn hold(
+pub(super) async fn block_writes(
     worker: &Worker,
-    facts: &RefCell<Facts>,
+    facts: &RefCell<AuditContext>,
     mount: Id,
     pass: u64,
-    held: bool,
+    blocked: bool,
 ) -> Result<bool, Refusal> {
     let write = |draft: &mut Draft<'_>| {
-        let Some((_, mut mount)) = still(draft, mount, pass)? else { return Ok(false) };
-        let closed = held.then_some(Closed::Moving);
+        let Some((_, mut mount)) = load_for_pass(draft, mount, pass)? else { return Ok(false) };
+        let closed = blocked.then_some(Closed::Moving);
         if mount.closed != closed {
             mount.closed = closed;
             put(draft, &mount)?;
@@ -82,18 +82,18 @@ pub(super) async fn hold(
     Ok(worker.write(facts, write).await?.0)
 }
 
-async fn catch_up(source: &Source<'_>, facts: &RefCell<Facts>, pass: &mut Pass) -> Result<(), Refusal> {
+async fn catch_up(source: &Source<'_>, facts: &RefCell<AuditContext>, pass: &mut Pass) -> Result<(), Refusal> {
     let (worker, id) = (source.worker, source.mount.id);
     let outgoing = worker.app.state::<Outgoing>();
-    if tokio::time::timeout(CHANGES_END_MAX, outgoing.all_ended(id)).await.is_err() {
+    if tokio::time::timeout(DRAIN_TIMEOUT, outgoing.wait_idle(id)).await.is_err() {
         return Err(Refusal::Unavailable("in-flight changes to the store did not finish in time".into()));
     }
-    let changed = outgoing.noted(id);
+    let changed = outgoing.take_changed(id);
     let changed = changed.ok_or(Refusal::Unavailable("too many secrets were changed meanwhile".into()))?;
-    pass.again(source, facts, changed.into_iter().collect()).await?;
+    pass.recopy(source, facts, changed.into_iter().collect()).await?;
     let number = pass.number;
     let write = |draft: &mut Draft<'_>| {
-        let Some((mut migration, mut mount)) = still(draft, id, number)? else { return Ok(()) };
+        let Some((mut migration, mut mount)) = load_for_pass(draft, id, number)? else { return Ok(()) };
         if mount.closed != Some(Closed::Moving) {
             return Err(Refusal::mount_closed());
         }
@@ -104,7 +104,7 @@ async fn catch_up(source: &Source<'_>, facts: &RefCell<Facts>, pass: &mut Pass) 
         let (kind, kv) = (std::mem::replace(&mut mount.kind, kv2::KIND.into()), std::mem::replace(&mut mount.kv, kv));
         mount.closed = None;
         put(draft, &mount)?;
-        migration.before = Some(Before { kind: kind.into_owned(), kv, until: draft.now() });
+        migration.before = Some(PreviousMount { kind: kind.into_owned(), kv, until: draft.now() });
         migration.state = State::Switched;
         migration.put(draft, id)?;
         SecretStore::track_removals(draft, source.operator, true)

@@ -10,17 +10,17 @@ use super::source::Source;
 use crate::store::SecretStore;
 
 /// Number of folders listed concurrently.
-const FOLDERS_AT_ONCE: usize = 16;
+const LIST_CONCURRENCY: usize = 16;
 
 /// A traversal of the store in name order.
 #[derive(Debug, Default)]
 pub(super) struct Walk {
     /// The folders from the root to the current position.
-    way: Vec<Level>,
+    stack: Vec<Level>,
     /// Prefetched listings of upcoming folders.
-    ahead: HashMap<String, Vec<String>>,
+    prefetched: HashMap<String, Vec<String>>,
     /// Secrets that exist locally but not in the store.
-    gone: Vec<String>,
+    local_only: Vec<String>,
 }
 
 /// A folder and its unvisited names.
@@ -36,9 +36,9 @@ struct Level {
 #[derive(Debug, Default)]
 pub(super) struct Names {
     /// Secrets in the store, in order.
-    pub there: Vec<String>,
+    pub remote: Vec<String>,
     /// Secrets that exist only locally.
-    pub gone: Vec<String>,
+    pub local_only: Vec<String>,
 }
 
 impl Walk {
@@ -55,11 +55,11 @@ impl Walk {
             let cut = rest.find('/').map_or(rest.len(), |slash| slash + 1);
             let (name, below) = rest.split_at(cut);
             rest = below;
-            let Some(level) = walk.way.last_mut() else { break };
-            let is_there = level.names.iter().any(|other| other == name);
+            let Some(level) = walk.stack.last_mut() else { break };
+            let exists = level.names.iter().any(|other| other == name);
             level.names.retain(|other| other.as_str() > name);
             let folder = format!("{}{name}", level.folder);
-            if rest.is_empty() || !is_there {
+            if rest.is_empty() || !exists {
                 break;
             }
             walk.enter(source, folder).await?;
@@ -71,27 +71,27 @@ impl Walk {
     ///
     /// # Errors
     /// The store returns an error, or the node is sealed.
-    pub(super) async fn some(&mut self, source: &Source<'_>, limit: usize) -> Result<Names, Refusal> {
+    pub(super) async fn next_batch(&mut self, source: &Source<'_>, limit: usize) -> Result<Names, Refusal> {
         let mut names = Names::default();
-        while names.there.len() + self.gone.len() < limit {
-            let Some(level) = self.way.last_mut() else { break };
+        while names.remote.len() + self.local_only.len() < limit {
+            let Some(level) = self.stack.last_mut() else { break };
             match level.names.pop() {
-                None => drop(self.way.pop()),
+                None => drop(self.stack.pop()),
                 Some(name) if name.ends_with('/') => {
                     let folder = format!("{}{name}", level.folder);
                     self.enter(source, folder).await?;
                 }
-                Some(name) => names.there.push(format!("{}{name}", level.folder)),
+                Some(name) => names.remote.push(format!("{}{name}", level.folder)),
             }
         }
-        names.gone = std::mem::take(&mut self.gone);
+        names.local_only = std::mem::take(&mut self.local_only);
         Ok(names)
     }
 
     async fn enter(&mut self, source: &Source<'_>, folder: String) -> Result<(), Refusal> {
-        let mut names = match self.ahead.remove(&folder) {
+        let mut names = match self.prefetched.remove(&folder) {
             Some(names) => names,
-            None => self.look_ahead(source, &folder).await?,
+            None => self.list_with_prefetch(source, &folder).await?,
         };
         let local =
             |folder: &str, recursive| SecretStore::migrated_names(source.worker, source.operator, folder, recursive);
@@ -101,31 +101,31 @@ impl Walk {
             }
             let path = format!("{folder}{name}");
             match path.strip_suffix('/') {
-                None => self.gone.push(path),
+                None => self.local_only.push(path),
                 Some(inner) => {
                     let below = local(inner, true)?;
-                    self.gone.extend(below.into_iter().map(|name| format!("{path}{name}")));
+                    self.local_only.extend(below.into_iter().map(|name| format!("{path}{name}")));
                 }
             }
         }
         // A name that is only a slash would cause an endless loop.
         names.retain(|name| !name.starts_with('/'));
         names.reverse();
-        self.way.push(Level { folder, names });
+        self.stack.push(Level { folder, names });
         Ok(())
     }
 
     /// Lists `folder` and prefetches the folders that follow it.
-    async fn look_ahead(&mut self, source: &Source<'_>, folder: &str) -> Result<Vec<String>, Refusal> {
-        let next = self.way.last().into_iter().flat_map(|level| {
+    async fn list_with_prefetch(&mut self, source: &Source<'_>, folder: &str) -> Result<Vec<String>, Refusal> {
+        let next = self.stack.last().into_iter().flat_map(|level| {
             let folders = level.names.iter().rev().filter(|name| name.ends_with('/'));
             folders.map(|name| format!("{}{name}", level.folder))
         });
-        let next = next.filter(|next| !self.ahead.contains_key(next)).take(FOLDERS_AT_ONCE - 1);
+        let next = next.filter(|next| !self.prefetched.contains_key(next)).take(LIST_CONCURRENCY - 1);
         let folders: Vec<String> = std::iter::once(folder.to_owned()).chain(next).collect();
         let mut found = try_join_all(folders.iter().map(|folder| source.list(folder))).await?.into_iter();
         let names = found.next().unwrap_or_default();
-        self.ahead.extend(folders.into_iter().skip(1).zip(found));
+        self.prefetched.extend(folders.into_iter().skip(1).zip(found));
         Ok(names)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::{Session, Token};
 use keyward_core::runtime::worker::Worker;
-use keyward_kv::{Attribution, Client, Deed};
+use keyward_kv::{Attribution, Client, Operation};
 use keyward_model::Id;
 use sha2::{Digest, Sha256};
 
@@ -28,8 +28,8 @@ impl<'a> Caller<'a> {
     }
 
     /// The attribution of an operation by this caller.
-    pub(super) fn did(self, deed: Deed) -> Option<Arc<Attribution>> {
-        self.0.map(|(actor, client)| Arc::new(Attribution::new(actor, client, deed)))
+    pub(super) fn attribution(self, operation: Operation) -> Option<Arc<Attribution>> {
+        self.0.map(|(actor, client)| Arc::new(Attribution::new(actor, client, operation)))
     }
 }
 

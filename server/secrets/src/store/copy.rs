@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use keyward_kv::{
-    Attributes, CustomMetadata, Deed, MetadataChange, Resolution, SecretRecord, Selector, Status, to_stored,
+    Attributes, CustomMetadata, Operation, MetadataChange, Resolution, SecretRecord, Selector, Status, to_stored,
 };
 use keyward_model::Timestamp;
 use keyward_providers::Fault;
@@ -51,14 +51,14 @@ impl SecretStore {
     /// # Errors
     /// [`Fault::Absent`], or an error from the external store.
     pub async fn history(authorization: &Authorization<'_, ReadMetadata>) -> Result<History, Refusal> {
-        let now = authorization.worker().app.barrier.judged_at();
+        let now = authorization.worker().app.barrier.effective_now();
         if authorization.mount().is_local() {
             return Ok(History::of(Self::record(authorization)?.ok_or(Fault::Absent)?, now));
         }
         let metadata = Self::metadata(authorization).await?;
-        let kept =
+        let live_versions =
             metadata.versions.iter().filter(|version| !version.destroyed && version.deletion.is_none_or(|at| at > now));
-        let readable: Vec<u64> = kept.map(|version| version.number).collect();
+        let readable: Vec<u64> = live_versions.map(|version| version.number).collect();
         Ok(History { current: metadata.current, undeleted: readable.clone(), readable, labels: metadata.custom })
     }
 
@@ -96,7 +96,7 @@ impl SecretStore {
         rows::check_reason(&record.attributes, read.operation().reason)?;
         let now = draft.now();
         let current = live(&record, read::selector(&read.operation().version), now)?.number;
-        read.facts().borrow_mut().version = Some(current);
+        read.audit().borrow_mut().version = Some(current);
         let history =
             metadata.filter(|metadata| is_same_secret(read, metadata)).map(|_| History::of(record.clone(), now));
         let others = history.iter().filter(|_| all).flat_map(|history| &history.readable);
@@ -145,7 +145,7 @@ impl SecretStore {
             values.push((*number, value));
         }
         values.sort_unstable_by_key(|(number, _)| *number);
-        read.facts().borrow_mut().version = Some(current);
+        read.audit().borrow_mut().version = Some(current);
         let (labels, classification) = (history.map(|history| history.labels), Attributes::UNSET.classification);
         Ok(Versions { values, current, keep_numbers: all, labels, classification, cas: None })
     }
@@ -197,7 +197,7 @@ fn authorize_labels(
 ) -> Result<(), Refusal> {
     match present {
         None if labels.is_empty() => Ok(()),
-        None => write.check_not_refused(&Change::set_labels(labels)),
+        None => write.check_not_denied(&Change::set_labels(labels)),
         Some(present) if present == labels => Ok(()),
         Some(_) => write.reauthorize(Change::set_labels(labels))?.check_existence(true),
     }
@@ -223,16 +223,16 @@ impl Writer<'_> {
         if let Some(labels) = &versions.labels {
             authorize_labels(self.authorization, present.map(|present| &present.custom_metadata), labels)?;
         }
-        let ((key, record), deed) = match found {
-            Some(found) => (found, Deed::Update),
+        let ((key, record), operation) = match found {
+            Some(found) => (found, Operation::Update),
             None => {
                 let (key, mut record) = rows::create(draft, self.mount, self.path)?;
                 record.attributes.classification = versions.classification;
                 rows::demand_format(draft, &record.attributes)?;
-                ((key, record), Deed::Create)
+                ((key, record), Operation::Create)
             }
         };
-        self.append_all(draft, &key, record, deed, versions)
+        self.append_all(draft, &key, record, operation, versions)
     }
 
     pub(super) fn append_all(
@@ -240,7 +240,7 @@ impl Writer<'_> {
         draft: &mut Draft<'_>,
         key: &[u8],
         mut record: SecretRecord,
-        deed: Deed,
+        operation: Operation,
         versions: &Versions,
     ) -> Result<Applied, ChangeError> {
         if let Some(labels) = versions.labels.as_ref().filter(|labels| **labels != record.custom_metadata) {
@@ -258,7 +258,7 @@ impl Writer<'_> {
                 record.newest = number.saturating_sub(1);
             }
             let status = if *number <= versions.current { Status::Current } else { Status::Pending };
-            let (cas, new) = (current_cas(&record), (status, self.caller.did(deed)));
+            let (cas, new) = (current_cas(&record), (status, self.caller.attribution(operation)));
             numbers.push(append_version(draft, &mut record, &self.config, cas, new, value.expose())?);
         }
         save(draft, key, record, numbers)

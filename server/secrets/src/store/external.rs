@@ -11,13 +11,13 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::provider::Provider;
-use keyward_core::pipeline::provider::outgoing::{Outgoing, Sent};
-use keyward_core::runtime::events::tell_place;
+use keyward_core::pipeline::provider::outgoing::{Outgoing, WriteGuard};
+use keyward_core::runtime::events::mark_secret_path;
 use keyward_kv::Verb;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventOutcome;
 use keyward_providers::Fault;
-use keyward_providers::kv::{self, Changed, Metadata, Value, Which};
+use keyward_providers::kv::{self, ChangeResult, Metadata, Value, WhichVersion};
 use keyward_state::Draft;
 
 use super::write::with_key;
@@ -31,7 +31,7 @@ impl SecretStore {
     ///
     /// # Errors
     /// The mount is closed for writes, the `create`/`update` check fails, or the store returns an error.
-    pub async fn send(authorization: &Authorization<'_, Change>) -> Result<Changed, Refusal> {
+    pub async fn send(authorization: &Authorization<'_, Change>) -> Result<ChangeResult, Refusal> {
         let (provider, worker) = (provider(authorization)?, authorization.worker());
         provider.check_writable()?;
         let _in_flight = register(authorization)?;
@@ -58,7 +58,7 @@ impl SecretStore {
             Change::Undelete(_) => kv::Change::Undelete(&versions),
             Change::Destroy(_) => kv::Change::Destroy(&versions),
             Change::Remove => kv::Change::Remove,
-            Change::ForwardMetadata(settings, verb) => kv::Change::Describe { settings, patch: *verb == Verb::Patch },
+            Change::ForwardMetadata(settings, verb) => kv::Change::UpdateMetadata { settings, patch: *verb == Verb::Patch },
             Change::ForwardConfig(settings) => {
                 record_intent(authorization).await?;
                 return timed(authorization, provider.configure(worker, settings)).await;
@@ -80,11 +80,11 @@ impl SecretStore {
         write: &Authorization<'_, Change>,
         labels: &BTreeMap<String, String>,
         is_new: bool,
-    ) -> Result<Changed, Refusal> {
+    ) -> Result<ChangeResult, Refusal> {
         Self::check_labels(write, labels, is_new).await?;
         let (provider, _in_flight) = (provider(write)?, register(write)?);
         let settings = &serde_json::json!({ "custom_metadata": labels }).to_string();
-        send(write, &*provider, kv::Change::Describe { settings, patch: false }).await
+        send(write, &*provider, kv::Change::UpdateMetadata { settings, patch: false }).await
     }
 
     /// Records the outcome of a change in an external store. A success goes through the Raft log, so that watchers on
@@ -94,10 +94,10 @@ impl SecretStore {
     /// The error in `outcome`, or a failure to record it.
     pub async fn record_sent(
         authorization: &Authorization<'_, Change>,
-        outcome: Result<Changed, Refusal>,
-    ) -> Result<Changed, Refusal> {
-        let announce = |draft: &mut Draft<'_>| tell_place(draft, authorization.mount().id, authorization.path());
-        if outcome.is_ok() && authorization.worker().write(authorization.facts(), announce).await.is_ok() {
+        outcome: Result<ChangeResult, Refusal>,
+    ) -> Result<ChangeResult, Refusal> {
+        let announce = |draft: &mut Draft<'_>| mark_secret_path(draft, authorization.mount().id, authorization.path());
+        if outcome.is_ok() && authorization.worker().write(authorization.audit(), announce).await.is_ok() {
             return outcome;
         }
         authorization.record(outcome).await
@@ -114,16 +114,16 @@ impl SecretStore {
 
 pub(super) async fn read(authorization: &Authorization<'_, Read>) -> Result<Value, Refusal> {
     let which = match &authorization.operation().version {
-        VersionSelector::Number(number) => Which::Version(*number),
+        VersionSelector::Number(number) => WhichVersion::Version(*number),
         VersionSelector::Alias(name) if name != "current" => {
             return Err(Refusal::Problem(Problem::VERSION_NOT_SUPPORTED));
         }
-        VersionSelector::Current | VersionSelector::Alias(_) => Which::Current,
+        VersionSelector::Current | VersionSelector::Alias(_) => WhichVersion::Current,
     };
     let provider = provider(authorization)?;
     let value = timed(authorization, provider.read(authorization.worker(), authorization.path(), which)).await?;
     if let Some(version) = &value.version {
-        authorization.facts().borrow_mut().version = Some(version.number);
+        authorization.audit().borrow_mut().version = Some(version.number);
     }
     if authorization.operation().key.is_some() && !value.data.expose().starts_with(b"{") {
         return Err(Fault::Protocol("its value is not a JSON object".into()).into());
@@ -149,9 +149,9 @@ pub(super) async fn exists(authorization: &Authorization<'_, Change>) -> Result<
 
 fn provider<O>(authorization: &Authorization<'_, O>) -> Result<Rc<dyn Provider>, Refusal> {
     let mount = authorization.mount();
-    mount.readable()?;
+    mount.ensure_readable()?;
     let provider =
-        Engine::of(mount).and_then(|engine| engine.provider.or(engine.elsewhere.map(|store| store.provider)));
+        Engine::of(mount).and_then(|engine| engine.provider.or(engine.external_store.map(|store| store.provider)));
     provider.ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?(authorization.worker(), mount)
 }
 
@@ -159,7 +159,7 @@ fn provider<O>(authorization: &Authorization<'_, O>) -> Result<Rc<dyn Provider>,
 async fn timed<O, T>(authorization: &Authorization<'_, O>, call: impl Future<Output = T>) -> T {
     let began = Instant::now();
     let result = call.await;
-    authorization.facts().borrow_mut().tell_latency(began);
+    authorization.audit().borrow_mut().add_provider_latency(began);
     result
 }
 
@@ -169,7 +169,7 @@ fn numbers(given: &[i64]) -> Vec<u64> {
 }
 
 /// Counts a caller's change as in flight, so that the switch of a migration waits for it.
-fn register<'a>(authorization: &Authorization<'a, Change>) -> Result<Option<Sent<'a>>, Refusal> {
+fn register<'a>(authorization: &Authorization<'a, Change>) -> Result<Option<WriteGuard<'a>>, Refusal> {
     let (worker, mount) = (authorization.worker(), authorization.mount());
     if authorization.session().is_none() {
         return Ok(None);
@@ -178,18 +178,18 @@ fn register<'a>(authorization: &Authorization<'a, Change>) -> Result<Option<Sent
     let in_flight = worker.app.state::<Outgoing>().begin(mount.id, authorization.path());
     let tables = worker.tables()?;
     let now = tables.mounts.iter().find(|now| now.id == mount.id).ok_or_else(Refusal::mount_closed)?;
-    now.serving()?;
+    now.ensure_open()?;
     if now.kind == mount.kind { Ok(Some(in_flight)) } else { Err(Refusal::mount_closed()) }
 }
 
 /// No command carries the audit record of a change in an external store, so it is made durable first.
 async fn record_intent(authorization: &Authorization<'_, Change>) -> Result<(), Refusal> {
-    let (worker, facts) = (authorization.worker(), authorization.facts());
+    let (worker, facts) = (authorization.worker(), authorization.audit());
     // Without a command, nothing would fail if another node had become leader with different policies.
-    pep::confirm(worker, facts).await?;
+    pep::confirm_leadership(worker, facts).await?;
     let recorded = worker.record(&facts.borrow(), EventOutcome::Intent, None);
     recorded.await?;
-    facts.borrow_mut().progress.begun = true;
+    facts.borrow_mut().progress.has_effect = true;
     Ok(())
 }
 
@@ -197,11 +197,11 @@ async fn send(
     authorization: &Authorization<'_, Change>,
     provider: &dyn Provider,
     change: kv::Change<'_>,
-) -> Result<Changed, Refusal> {
+) -> Result<ChangeResult, Refusal> {
     record_intent(authorization).await?;
     let changed = timed(authorization, provider.change(authorization.worker(), authorization.path(), change)).await?;
     if changed.version.is_some() {
-        authorization.facts().borrow_mut().version = changed.version;
+        authorization.audit().borrow_mut().version = changed.version;
     }
     Ok(changed)
 }
@@ -214,10 +214,10 @@ async fn set_key(
     key: &str,
     value: &SecretBytes,
     expected: Option<u64>,
-) -> Result<Changed, Refusal> {
+) -> Result<ChangeResult, Refusal> {
     let mut merges = 0;
     loop {
-        let read = provider.read(authorization.worker(), authorization.path(), Which::Current);
+        let read = provider.read(authorization.worker(), authorization.path(), WhichVersion::Current);
         let (before, current) = match timed(authorization, read).await {
             Ok(found) => (found.data, found.version.map(|version| version.number)),
             Err(Refusal::Store(fault)) if *fault == Fault::Absent => (SecretBytes::new(b"{}".to_vec()), Some(0)),

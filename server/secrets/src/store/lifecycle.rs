@@ -3,7 +3,7 @@
 use keyward_core::authorization::secret::{Change, Lifecycle};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
-use keyward_kv::{Attributes, Deed, Scope, SecretRecord};
+use keyward_kv::{Attributes, Operation, Scope, SecretRecord};
 use keyward_state::Draft;
 
 use super::rows;
@@ -11,13 +11,13 @@ use super::write::{Applied, ChangeError, Writer};
 
 impl Writer<'_> {
     pub(super) fn lifecycle(&self, draft: &mut Draft<'_>, change: &Lifecycle) -> Result<Applied, ChangeError> {
-        let deed = match change {
-            Lifecycle::Destroy(_) => Deed::Destroy,
-            Lifecycle::Delete(_) => Deed::Delete,
-            Lifecycle::Undelete(_) => Deed::Undelete,
-            _ => Deed::Update,
+        let operation = match change {
+            Lifecycle::Destroy(_) => Operation::Destroy,
+            Lifecycle::Delete(_) => Operation::Delete,
+            Lifecycle::Undelete(_) => Operation::Undelete,
+            _ => Operation::Update,
         };
-        let applied = self.update_if_present(draft, deed, |draft, record| self.transition(draft, record, change))?;
+        let applied = self.update_if_present(draft, operation, |draft, record| self.transition(draft, record, change))?;
         if applied.record.is_some() { Ok(applied) } else { Err(ChangeError::Missing) }
     }
 
@@ -40,7 +40,7 @@ impl Writer<'_> {
             Lifecycle::Enable(number) => {
                 record.enable(number, now)?;
                 let status = record.version(number).map(|version| version.status.name());
-                self.authorization.facts().borrow_mut().version_status = status;
+                self.authorization.audit().borrow_mut().version_status = status;
             }
             Lifecycle::Destroy(number) => {
                 let retention = i64::from(self.authorization.worker().app.config.lifecycle.retention_min_s);
@@ -80,7 +80,7 @@ fn set_attributes(draft: &mut Draft<'_>, record: &mut SecretRecord, attributes: 
 
 /// Makes sure that every member can read a record with attributes, with the native API's message.
 pub(super) fn demand_attributes(draft: &mut Draft<'_>) -> Result<(), Refusal> {
-    formats::demand(draft, rows::ATTRIBUTES_FORMAT).map_err(|refusal| match refusal {
+    formats::require(draft, rows::ATTRIBUTES_FORMAT).map_err(|refusal| match refusal {
         Refusal::Malformed(_) => Refusal::explained(
             Problem::INVALID_FIELD,
             "not every member of the cluster can store this yet: upgrade keyward there; `keyward operator formats` shows where",

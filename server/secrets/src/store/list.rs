@@ -46,7 +46,7 @@ impl SecretStore {
         if let Some(readable) = authorizer.try_authorize(mount, &path, ReadMetadata)? {
             return Self::record(&readable);
         }
-        if authorization.grants_metadata() && !authorizer.is_refused(mount, &path, &ReadMetadata)? {
+        if authorization.grants_metadata() && !authorizer.is_explicitly_denied(mount, &path, &ReadMetadata)? {
             return rows::record(authorization.worker(), mount.id, &path, SecretRecord::decode);
         }
         Ok(None)
@@ -67,7 +67,7 @@ async fn visible_names(authorization: &Authorization<'_, List>, folder: &str) ->
     let (mount, listed) = (authorization.mount(), join(folder, ""));
     match authorizer.try_authorize(mount, &listed, List::Folder)? {
         Some(own) => own.filter_names(stored_names(authorization, folder)?).await,
-        None if authorization.is_by_acl() && !authorizer.is_refused(mount, &listed, &List::Folder)? => {
+        None if authorization.is_by_acl() && !authorizer.is_explicitly_denied(mount, &listed, &List::Folder)? => {
             stored_names(authorization, folder)
         }
         None => Ok(Vec::new()),

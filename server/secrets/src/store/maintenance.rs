@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
-use keyward_core::runtime::events::tell_place;
+use keyward_core::runtime::events::mark_secret_path;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::keyring::wrap_epoch;
@@ -119,7 +119,7 @@ impl SecretStore {
         path: &str,
         value: &[u8],
     ) -> Result<(), Refusal> {
-        tell_place(draft, operator.mount(), path)?;
+        mark_secret_path(draft, operator.mount(), path)?;
         rows::put_entry(draft, rows::entries(operator.mount()), path, value)
     }
 
@@ -136,7 +136,7 @@ impl SecretStore {
         if mount.kind == KV2 {
             return write::remove(draft, operator.mount(), path);
         }
-        tell_place(draft, operator.mount(), path)?;
+        mark_secret_path(draft, operator.mount(), path)?;
         rows::erase(draft, rows::entries(operator.mount()), path)
     }
 
@@ -157,12 +157,12 @@ impl SecretStore {
 
     /// Starts a walk through the secrets of a KV version 1 mount, for [`SecretStore::next_paths`].
     pub fn walk_entries(operator: OperatorAuthorization) -> MountWalk {
-        MountWalk(Walk::of(operator.mount(), Table::Entries))
+        MountWalk(Walk::new(operator.mount(), Table::Entries))
     }
 
     /// Starts a walk through the secrets of a KV version 2 mount.
     pub fn walk_records(operator: OperatorAuthorization) -> MountWalk {
-        MountWalk(Walk::of(operator.mount(), Table::Secrets))
+        MountWalk(Walk::new(operator.mount(), Table::Secrets))
     }
 
     /// The next paths of a walk: at most `limit`, and as many as one command can move. None at the end.
@@ -170,7 +170,7 @@ impl SecretStore {
     /// # Errors
     /// Sealed, or a row cannot be read.
     pub fn next_paths(worker: &Worker, walk: &mut MountWalk, limit: usize) -> Result<Vec<String>, Refusal> {
-        Ok(walk.0.some(&*worker.app.barrier.keyring()?, worker.reader(), limit)?)
+        Ok(walk.0.next_batch(&*worker.app.barrier.keyring()?, worker.reader(), limit)?)
     }
 
     /// Makes a KV version 1 secret the first version of a KV version 2 secret. Its author is not known.

@@ -186,7 +186,7 @@ impl SecretStore {
     ) -> Result<bool, Refusal> {
         let parent = removals_prefix(draft.keyring(), operator.mount());
         for key in draft.keys_below(Table::Works, &parent.0, None, left.saturating_add(1))? {
-            if *left == 0 || !draft.has_room(0) {
+            if *left == 0 || !draft.has_capacity(0) {
                 return Ok(false);
             }
             draft.remove(Table::Works, &key)?;

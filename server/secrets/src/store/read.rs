@@ -51,7 +51,7 @@ impl SecretStore {
         let found = found.filter(|found| is_named(authorization, &found.record));
         let found = found.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
         rows::check_reason(&found.record.attributes, read.reason)?;
-        let resolution = found.record.resolve(selector(&read.version), worker.app.barrier.judged_at());
+        let resolution = found.record.resolve(selector(&read.version), worker.app.barrier.effective_now());
         let version = match resolution {
             Resolution::Live(version) | Resolution::Deleted(version) | Resolution::Destroyed(version) => version,
             Resolution::Disabled => return Err(Refusal::Problem(Problem::SECRET_VERSION_DISABLED)),
@@ -60,7 +60,7 @@ impl SecretStore {
         if matches!(read.version, VersionSelector::Alias(_)) && version.number != found.record.current_number() {
             authorization.check_aliased_version(version.number)?;
         }
-        authorization.facts().borrow_mut().version = Some(version.number);
+        authorization.audit().borrow_mut().version = Some(version.number);
         let value = match resolution {
             Resolution::Live(_) => VersionValue::Live(only_key(read, from_stored(found.open(&keys, version)?))?),
             Resolution::Destroyed(_) => VersionValue::Destroyed,
@@ -124,7 +124,7 @@ impl SecretStore {
         }
         let record = Self::record(authorization)?.ok_or(Fault::Absent)?;
         let mut shown = Vec::with_capacity(512);
-        render::metadata(&mut shown, &record, Detail::Usual);
+        render::metadata(&mut shown, &record, Detail::Standard);
         Ok(Metadata {
             current: record.current_number(),
             oldest: record.oldest,
@@ -134,7 +134,7 @@ impl SecretStore {
             max_versions: record.max_versions,
             cas_required: record.cas_required,
             delete_version_after: record.delete_version_after,
-            shown: text(shown)?,
+            raw_json: text(shown)?,
             custom: record.custom_metadata,
         })
     }
@@ -143,7 +143,7 @@ impl SecretStore {
 /// The id of the mount, which must be an open KV version 2 mount of this server.
 fn versioned_mount<O>(authorization: &Authorization<'_, O>) -> Result<keyward_model::Id, Refusal> {
     let mount = authorization.mount();
-    mount.readable()?;
+    mount.ensure_readable()?;
     if mount.kind == KV2 { Ok(mount.id) } else { Err(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED)) }
 }
 

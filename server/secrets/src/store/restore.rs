@@ -7,14 +7,14 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{
     Authorization, Authorizer, Change, List, Read, ReadMetadata, Reason, VersionSelector, Versions,
 };
 use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::{CryptoError, Keyring};
-use keyward_kv::{Attributes, Deed, Resolution, SecretRecord, Selector, is_same};
+use keyward_kv::{Attributes, Operation, Resolution, SecretRecord, Selector, is_same};
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::{Id, Row, SecretBytes, Table, Timestamp};
 use keyward_state::Draft;
@@ -30,7 +30,7 @@ use super::{SecretStore, rows};
 /// Secrets that are read from the backup at once.
 const PAGE: usize = 16;
 /// Maximum number of secrets that the report lists per result. All are counted.
-const NAMED_MAX: u64 = 1000;
+const LISTED_MAX: u64 = 1000;
 
 /// A KV mount in an opened backup.
 #[derive(Debug)]
@@ -124,18 +124,18 @@ impl Restore<'_> {
             }
             return Ok(());
         };
-        let (result, version, why) = match self.restore(&read, row).await? {
+        let (result, version, reason) = match self.restore(&read, row).await? {
             Outcome::Restored(version) => ("restored", version, None),
             Outcome::Unchanged => ("unchanged", None, None),
-            Outcome::Skipped(why) => ("skipped", None, Some(why)),
-            Outcome::Failed(why) => ("failed", None, Some(why)),
-            Outcome::Denied(why) => ("denied", None, Some(why)),
+            Outcome::Skipped(reason) => ("skipped", None, Some(reason)),
+            Outcome::Failed(reason) => ("failed", None, Some(reason)),
+            Outcome::Denied(reason) => ("denied", None, Some(reason)),
         };
         let count = report.counts.entry(result).or_default();
         *count += 1;
-        if *count <= NAMED_MAX {
+        if *count <= LISTED_MAX {
             let path = format!("{}{path}", self.mount.path);
-            report.secrets.push(json!({ "path": path, "result": result, "version": version, "reason": why }));
+            report.secrets.push(json!({ "path": path, "result": result, "version": version, "reason": reason }));
         }
         Ok(())
     }
@@ -152,7 +152,7 @@ impl Restore<'_> {
                 // The old version becomes the current one, so the right to read only the current one is not enough.
                 let current = record.current_number();
                 let pinned = read.reauthorize(Read::new(VersionSelector::Number(current), Reason::Copy));
-                if self.unless_denied(read.facts(), pinned).await?.is_none() {
+                if self.unless_denied(read.audit(), pinned).await?.is_none() {
                     return Ok(Outcome::Denied("the token may not read that version"));
                 }
                 let (values, classification) = (vec![(current, value)], record.attributes.classification);
@@ -169,7 +169,7 @@ impl Restore<'_> {
             return Ok(Outcome::Denied("the token may not write it"));
         };
         if let Some(settings) = record.as_ref().filter(|_| !exists).and_then(settings)
-            && self.unless_denied(&facts, write.check_not_refused(&settings)).await?.is_none()
+            && self.unless_denied(&facts, write.check_not_denied(&settings)).await?.is_none()
         {
             return Ok(Outcome::Denied("a policy refuses to write its metadata"));
         }
@@ -232,8 +232,8 @@ impl Restore<'_> {
         };
         let caller = Caller::of(write.worker(), write.session())?;
         let writer = Writer { authorization: write, config: self.mount.kv.unwrap_or_default(), caller, mount, path };
-        let version = writer.append_all(draft, &key, record, Deed::Update, versions)?.versions.pop();
-        write.facts().borrow_mut().version = version;
+        let version = writer.append_all(draft, &key, record, Operation::Update, versions)?.versions.pop();
+        write.audit().borrow_mut().version = version;
         Ok(Outcome::Restored(version))
     }
 
@@ -274,7 +274,7 @@ impl Restore<'_> {
         let name = path.rsplit('/').next().unwrap_or(path);
         let folder = path.strip_suffix(name).unwrap_or_default();
         if let Some(listing) = authorizer.try_authorize(mount, folder, List::Folder)?
-            && listing.shows(name)?
+            && listing.is_key_visible(name)?
         {
             return Ok(true);
         }
@@ -283,8 +283,8 @@ impl Restore<'_> {
             || (mount.has_uris() && authorizer.try_authorize(mount, path, ReadMetadata)?.is_some()))
     }
 
-    fn facts(&self, kind: EventKind, action: &'static str) -> RefCell<Facts> {
-        let mut facts = Facts { object: None, ..self.authorizer.facts().borrow().clone() };
+    fn facts(&self, kind: EventKind, action: &'static str) -> RefCell<AuditContext> {
+        let mut facts = AuditContext { object: None, ..self.authorizer.audit().borrow().clone() };
         facts.set(kind, action, if self.tree.leaves == Table::Secrets { "kv2" } else { "kv1" });
         RefCell::new(facts)
     }
@@ -292,7 +292,7 @@ impl Restore<'_> {
     /// Records a denial, and turns it into `None`.
     async fn unless_denied<T>(
         &self,
-        facts: &RefCell<Facts>,
+        facts: &RefCell<AuditContext>,
         decided: Result<T, Refusal>,
     ) -> Result<Option<T>, Refusal> {
         match decided {

@@ -3,7 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "values are opened and sealed here")]
 
-use keyward_cedar::guards_met_by_plain_read;
+use keyward_cedar::guard_denying_plain_read;
 use keyward_core::authorization::secret::{Authorization, Reason};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
@@ -138,7 +138,7 @@ pub(super) fn check_reason(attributes: &Attributes, reason: Reason) -> Result<()
     if *attributes == Attributes::UNSET || reason == Reason::Egress {
         return Ok(());
     }
-    if guards_met_by_plain_read(&for_rules(attributes)).is_some() {
+    if guard_denying_plain_read(&for_rules(attributes)).is_some() {
         return Err(Refusal::Denied);
     }
     if reason == Reason::Export && attributes.classification > Attributes::UNSET.classification {
@@ -155,7 +155,7 @@ pub(super) fn for_rules(attributes: &Attributes) -> keyward_cedar::Attributes {
 
 /// Makes sure that every member can read a record with these attributes.
 pub(super) fn demand_format(draft: &mut Draft<'_>, attributes: &Attributes) -> Result<(), Refusal> {
-    if *attributes == Attributes::UNSET { Ok(()) } else { formats::demand(draft, ATTRIBUTES_FORMAT) }
+    if *attributes == Attributes::UNSET { Ok(()) } else { formats::require(draft, ATTRIBUTES_FORMAT) }
 }
 
 /// The record at a path and its row key, including the effects of all earlier commands.

@@ -71,7 +71,7 @@ impl SearchPage {
         self.secrets.len() >= self.limit
     }
 
-    fn obey(&mut self, listing: &Authorization<'_, List>) {
+    fn apply_pagination_limit(&mut self, listing: &Authorization<'_, List>) {
         self.limit = self.limit.min(listing.pagination_limit().unwrap_or(usize::MAX));
     }
 }
@@ -114,7 +114,7 @@ impl<'a> Search<'a> {
             let keys = worker.app.barrier.keyring()?;
             let listing = self.listing(&position.folder)?;
             while let Some(listing) = &listing {
-                page.obey(listing);
+                page.apply_pagination_limit(listing);
                 let leaves =
                     tree.leaves_after(&keys, worker.reader(), &position.folder, position.name.as_deref(), BATCH)?;
                 let is_last = leaves.len() < BATCH;
@@ -132,7 +132,7 @@ impl<'a> Search<'a> {
                         )
                     };
                     if self.query.matches_name(&path)
-                        && listing.shows(&name)?
+                        && listing.is_key_visible(&name)?
                         && (self.query.labels.is_empty() || has_labels()?)
                     {
                         page.secrets.push((Arc::clone(self.mount), path));
@@ -164,7 +164,7 @@ impl<'a> Search<'a> {
     /// Rules may permit a listing anywhere.
     fn may_list_below(&self, folder: &str) -> Result<bool, Refusal> {
         let rights = self.authorizer.rights()?;
-        Ok(rights.others().is_some() || rights.reach(&format!("{}metadata/{}", self.mount.path, join(folder, ""))))
+        Ok(rights.rule_evaluator().is_some() || rights.has_access_under(&format!("{}metadata/{}", self.mount.path, join(folder, ""))))
     }
 
     async fn external(
@@ -216,7 +216,7 @@ impl<'a> Search<'a> {
         requests: &mut usize,
     ) -> Result<Vec<String>, Refusal> {
         let Some(listing) = self.listing(&position.folder)? else { return Ok(Vec::new()) };
-        page.obey(&listing);
+        page.apply_pagination_limit(&listing);
         *requests += 1;
         let mut names = SecretStore::list(&listing).await?;
         names.retain(|name| position.name.as_ref().is_none_or(|after| name > after));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use keyward_core::authorization::secret::{Authorizer, Read, ReadMetadata, Reason, VersionSelector};
 use keyward_core::error::Refusal;
-use keyward_core::runtime::events::change::{ChangedSecret, Heard};
+use keyward_core::runtime::events::change::{ChangedSecret, BufferedChange};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::SecretRecord;
@@ -22,7 +22,7 @@ impl SecretStore {
     /// Sealed, or a row cannot be read.
     pub fn changed_secret(
         authorizer: Authorizer<'_>,
-        change: &Heard,
+        change: &BufferedChange,
         reference: &str,
     ) -> Result<Option<(Arc<Mount>, String)>, Refusal> {
         let worker = authorizer.worker();

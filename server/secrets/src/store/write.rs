@@ -7,10 +7,10 @@ use std::sync::Arc;
 use keyward_core::authorization::secret::{Authorization, Change, Reason};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
-use keyward_core::runtime::events::tell_place;
+use keyward_core::runtime::events::mark_secret_path;
 use keyward_core::tables::mounts;
 use keyward_kv::{
-    Attributes, Attribution, CustomMetadata, Deed, KvConfig, KvError, LifecycleError, MetadataChange, NewVersion,
+    Attributes, Attribution, CustomMetadata, Operation, KvConfig, KvError, LifecycleError, MetadataChange, NewVersion,
     Resolution, SecretRecord, Selector, Status, Verb, Version, from_stored, patch, to_stored, with_entry,
 };
 use keyward_model::{Id, SecretBytes, Table, Timestamp};
@@ -78,7 +78,7 @@ impl SecretStore {
         if let Some(number) = applied.versions.last() {
             let current =
                 applied.record.as_ref().filter(|_| applied.versions.len() > 1).map(SecretRecord::current_number);
-            authorization.facts().borrow_mut().version = Some(current.unwrap_or(*number));
+            authorization.audit().borrow_mut().version = Some(current.unwrap_or(*number));
         }
         Ok(applied)
     }
@@ -108,8 +108,8 @@ pub(super) async fn exists(authorization: &Authorization<'_, Change>) -> Result<
 /// unreachable.
 pub(super) fn check_mount<O>(draft: &mut Draft<'_>, authorization: &Authorization<'_, O>) -> Result<(), Refusal> {
     let mount = authorization.mount();
-    let is_same = authorization.mounts_generation().is_some_and(|generation| draft.stands(Table::Mounts, generation));
-    if is_same || mount.is_fixed() { mount.serving() } else { mounts::demand_unchanged(draft, mount) }
+    let is_same = authorization.mounts_generation().is_some_and(|generation| draft.is_unchanged_since(Table::Mounts, generation));
+    if is_same || mount.is_fixed() { mount.ensure_open() } else { mounts::ensure_unchanged(draft, mount) }
 }
 
 /// KV version 1 and cubbyholes.
@@ -117,7 +117,7 @@ fn apply_to_entry(draft: &mut Draft<'_>, authorization: &Authorization<'_, Chang
     let path = authorization.path();
     // Cubbyholes have no events.
     let announce = |draft: &mut Draft<'_>| {
-        if authorization.mount().is_fixed() { Ok(()) } else { tell_place(draft, tree.mount, path) }
+        if authorization.mount().is_fixed() { Ok(()) } else { mark_secret_path(draft, tree.mount, path) }
     };
     match authorization.operation() {
         Change::Write { data, .. } => announce(draft).and_then(|()| rows::put_entry(draft, tree, path, data.expose())),
@@ -174,26 +174,26 @@ impl Writer<'_> {
             Change::Patch { data, cas } => self.patch(draft, cas, data.expose()),
             Change::SetKey { key, value, cas } => self.set_key(draft, *cas, key, value),
             Change::AddVersions(versions) => self.add_versions(draft, versions),
-            Change::DeleteCurrent => self.update_if_present(draft, Deed::Delete, |_, record| {
+            Change::DeleteCurrent => self.update_if_present(draft, Operation::Delete, |_, record| {
                 let deleted = record.delete_current(now).then(|| record.current_number());
-                self.authorization.facts().borrow_mut().version = deleted;
+                self.authorization.audit().borrow_mut().version = deleted;
                 Ok(())
             }),
             // Vault attributes this as an update.
-            Change::DeleteVersions(numbers) => self.update_if_present(draft, Deed::Update, |_, record| {
+            Change::DeleteVersions(numbers) => self.update_if_present(draft, Operation::Update, |_, record| {
                 record.delete(numbers, now);
                 Ok(())
             }),
-            Change::DeleteAll => self.update_if_present(draft, Deed::Update, |_, record| {
+            Change::DeleteAll => self.update_if_present(draft, Operation::Update, |_, record| {
                 self.change_deletions(record, Change::DeleteVersions, |record| {
                     record.soft_delete(keyward_kv::Scope::Secret, now)
                 })
             }),
-            Change::Undelete(numbers) => self.update_if_present(draft, Deed::Undelete, |_, record| {
+            Change::Undelete(numbers) => self.update_if_present(draft, Operation::Undelete, |_, record| {
                 record.undelete(config, numbers, now);
                 Ok(())
             }),
-            Change::Destroy(numbers) => self.update_if_present(draft, Deed::Destroy, |draft, record| {
+            Change::Destroy(numbers) => self.update_if_present(draft, Operation::Destroy, |draft, record| {
                 record.destroy(numbers).into_iter().for_each(|blob| draft.erase_version(blob));
                 Ok(())
             }),
@@ -236,7 +236,7 @@ impl Writer<'_> {
 
     fn new_record(&self, draft: &Draft<'_>, change: &MetadataChange) -> Result<SecretRecord, KvError> {
         let mut record = SecretRecord::with_metadata(Id::random(draft.entropy()), change, &self.config, draft.now())?;
-        record.last_updated_by = self.caller.did(Deed::Create);
+        record.last_updated_by = self.caller.attribution(Operation::Create);
         Ok(record)
     }
 
@@ -247,15 +247,15 @@ impl Writer<'_> {
         status: Status,
         value: &[u8],
     ) -> Result<Applied, ChangeError> {
-        let ((key, mut record), deed) = match self.current(draft)? {
-            Some(found) => (found, Deed::Update),
+        let ((key, mut record), operation) = match self.current(draft)? {
+            Some(found) => (found, Operation::Update),
             None if self.authorization.secret_id().is_some() => return Err(ChangeError::Missing),
             None => {
                 SecretRecord::check_cas(None, &self.config, cas)?;
-                (rows::create(draft, self.mount, self.path)?, Deed::Create)
+                (rows::create(draft, self.mount, self.path)?, Operation::Create)
             }
         };
-        let number = append_version(draft, &mut record, &self.config, cas, (status, self.caller.did(deed)), value)?;
+        let number = append_version(draft, &mut record, &self.config, cas, (status, self.caller.attribution(operation)), value)?;
         save(draft, &key, record, vec![number])
     }
 
@@ -276,7 +276,7 @@ impl Writer<'_> {
             Resolution::Disabled | Resolution::Absent => return Err(ChangeError::Missing),
         };
         let merged = patch::merge(stored.expose(), data).map_err(|error| Refusal::internal(error.to_string()))?;
-        let (new, value) = ((Status::Current, self.caller.did(Deed::Patch)), to_stored(merged.expose()));
+        let (new, value) = ((Status::Current, self.caller.attribution(Operation::Patch)), to_stored(merged.expose()));
         let number = append_version(draft, &mut record, &self.config, cas, new, value.expose())?;
         save(draft, &key, record, vec![number])
     }
@@ -316,7 +316,7 @@ impl Writer<'_> {
             }
             Some((key, mut record)) => {
                 record.apply_metadata(change, &self.config, draft.now())?;
-                record.last_updated_by = self.caller.did(if verb == Verb::Patch { Deed::Patch } else { Deed::Update });
+                record.last_updated_by = self.caller.attribution(if verb == Verb::Patch { Operation::Patch } else { Operation::Update });
                 (key, record)
             }
         };
@@ -327,14 +327,14 @@ impl Writer<'_> {
     pub(super) fn update_if_present(
         &self,
         draft: &mut Draft<'_>,
-        deed: Deed,
+        operation: Operation,
         change: impl FnOnce(&mut Draft<'_>, &mut SecretRecord) -> Result<(), ChangeError>,
     ) -> Result<Applied, ChangeError> {
         let Some((key, mut record)) = self.current(draft)? else { return Ok(Applied::default()) };
         let before = record.clone();
         change(draft, &mut record)?;
         if record != before {
-            record.attribute(&before, self.caller.did(deed));
+            record.attribute(&before, self.caller.attribution(operation));
             rows::put_record(draft, &key, &record)?;
         }
         Ok(Applied { record: Some(record), versions: Vec::new() })
@@ -379,7 +379,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(),
     if !rows::exists_in(draft, rows::records(mount), path)? {
         return Ok(());
     }
-    tell_place(draft, mount, path)?;
+    mark_secret_path(draft, mount, path)?;
     migrated::remember_removal(draft, mount, path)?;
     rows::erase(draft, rows::records(mount), path)
 }

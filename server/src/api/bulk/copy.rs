@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change, Read, VersionSelector, Versions};
 use keyward_core::error::Refusal;
 use keyward_kv::is_same;
@@ -15,7 +15,7 @@ use keyward_state::Draft;
 use serde_json::json;
 
 use super::decide::AuthorizedCopy;
-use super::run::{self, Done, Failed, written};
+use super::run::{self, OperationResult, Failed, write_audited};
 use crate::api::input::signed;
 
 impl<'a> AuthorizedCopy<'a> {
@@ -23,29 +23,29 @@ impl<'a> AuthorizedCopy<'a> {
     ///
     /// # Errors
     /// The source cannot be read, or the destination is not in the expected state.
-    pub(super) async fn run(&self) -> Result<Done, Failed> {
-        let (from_here, to_here) = (self.read.mount().is_local(), self.write.mount().is_local());
-        let copied = if from_here && to_here {
-            let done = written(self.write.worker(), self.write.facts(), None, |draft| {
-                let done = self.within(draft)?;
-                self.carry(draft, self.records())?;
+    pub(super) async fn run(&self) -> Result<OperationResult, Failed> {
+        let (from_local, to_local) = (self.read.mount().is_local(), self.write.mount().is_local());
+        let copied = if from_local && to_local {
+            let done = write_audited(self.write.worker(), self.write.audit(), None, |draft| {
+                let done = self.apply_to_draft(draft)?;
+                self.add_audit_records(draft, self.records())?;
                 Ok(done)
             });
             done.await.map_err(Failed::from)
-        } else if to_here {
+        } else if to_local {
             self.import().await
         } else {
             self.export().await
         };
         match copied {
-            Err(failed) if self.copy.expected == Some(0) && failed.is_taken() => {
+            Err(failed) if self.copy.expected == Some(0) && failed.destination_may_exist() => {
                 if !self.complete_earlier_copy().await? {
                     return Err(failed);
                 }
                 self.delete_source().await?;
                 Ok(json!({ "unchanged": true }))
             }
-            Ok(done) if !(from_here && to_here) => {
+            Ok(done) if !(from_local && to_local) => {
                 self.delete_source().await?;
                 Ok(done)
             }
@@ -57,18 +57,18 @@ impl<'a> AuthorizedCopy<'a> {
     ///
     /// # Errors
     /// See [`AuthorizedCopy::run`].
-    pub(super) fn within(&self, draft: &mut Draft<'_>) -> Result<Done, Refusal> {
-        let versions = SecretStore::take_versions(draft, &self.read, self.metadata.as_ref(), self.copy.all)?;
+    pub(super) fn apply_to_draft(&self, draft: &mut Draft<'_>) -> Result<OperationResult, Refusal> {
+        let versions = SecretStore::take_versions(draft, &self.read, self.metadata.as_ref(), self.copy.all_versions)?;
         let numbers = SecretStore::apply(draft, &self.authorize_write(versions)?)?.versions;
         if let Some(delete) = &self.delete {
             SecretStore::apply(draft, delete)?;
         }
-        Ok(self.done(&numbers))
+        Ok(self.result(&numbers))
     }
 
     /// The audit contexts of the actions on the source.
-    pub(super) fn records(&self) -> impl Iterator<Item = &'a RefCell<Facts>> {
-        self.read_records().chain(self.delete.as_ref().map(Authorization::facts))
+    pub(super) fn records(&self) -> impl Iterator<Item = &'a RefCell<AuditContext>> {
+        self.read_records().chain(self.delete.as_ref().map(Authorization::audit))
     }
 
     /// Whether a parameter rule on the destination inspects the values.
@@ -79,45 +79,45 @@ impl<'a> AuthorizedCopy<'a> {
             || authorizer.rights()?.reads_parameters(Operation::Update, &path))
     }
 
-    fn read_records(&self) -> impl Iterator<Item = &'a RefCell<Facts>> + use<'a> {
-        std::iter::once(self.read.facts()).chain(self.metadata.as_ref().map(Authorization::facts))
+    fn read_records(&self) -> impl Iterator<Item = &'a RefCell<AuditContext>> + use<'a> {
+        std::iter::once(self.read.audit()).chain(self.metadata.as_ref().map(Authorization::audit))
     }
 
     fn authorize_write(&self, versions: Versions) -> Result<Authorization<'a, Change>, Refusal> {
-        let (labels, cas) = (versions.labels.filter(|_| self.copy.custom), self.copy.expected.map(signed));
+        let (labels, cas) = (versions.labels.filter(|_| self.copy.custom_metadata), self.copy.expected.map(signed));
         self.write.reauthorize(Change::AddVersions(Box::new(Versions { labels, cas, ..versions })))
     }
 
     /// Adds further audit records to the write's command.
-    fn carry(&self, draft: &mut Draft<'_>, others: impl Iterator<Item = &'a RefCell<Facts>>) -> Result<(), Refusal> {
+    fn add_audit_records(&self, draft: &mut Draft<'_>, others: impl Iterator<Item = &'a RefCell<AuditContext>>) -> Result<(), Refusal> {
         for other in others {
             let other = other.borrow().clone();
-            self.write.facts().borrow_mut().also(draft, other)?;
+            self.write.audit().borrow_mut().add_record(draft, other)?;
         }
         Ok(())
     }
 
-    fn done(&self, numbers: &[u64]) -> Done {
-        let version = self.write.facts().borrow().version;
-        if self.copy.all { json!({ "version": version, "versions": numbers }) } else { json!({ "version": version }) }
+    fn result(&self, numbers: &[u64]) -> OperationResult {
+        let version = self.write.audit().borrow().version;
+        if self.copy.all_versions { json!({ "version": version, "versions": numbers }) } else { json!({ "version": version }) }
     }
 
     /// Copies from an external store to this server.
-    async fn import(&self) -> Result<Done, Failed> {
-        let versions = SecretStore::fetch_versions(&self.read, self.metadata.as_ref(), self.copy.all).await;
+    async fn import(&self) -> Result<OperationResult, Failed> {
+        let versions = SecretStore::fetch_versions(&self.read, self.metadata.as_ref(), self.copy.all_versions).await;
         let write = self.authorize_write(record_failure(&self.read, versions).await?);
         let write = record_failure(&self.write, write).await?;
         let put = |draft: &mut Draft<'_>| {
             let numbers = SecretStore::apply(draft, &write)?.versions;
-            self.carry(draft, self.read_records())?;
+            self.add_audit_records(draft, self.read_records())?;
             Ok(numbers)
         };
-        Ok(self.done(&written(write.worker(), write.facts(), None, put).await?))
+        Ok(self.result(&write_audited(write.worker(), write.audit(), None, put).await?))
     }
 
     /// Copies to an external store, with one write per version so that only one value is in memory at a time. The
     /// newest version becomes current there, so pending versions are skipped.
-    async fn export(&self) -> Result<Done, Failed> {
+    async fn export(&self) -> Result<OperationResult, Failed> {
         let (history, last, earlier) = record_failure(&self.read, self.source().await).await?;
         self.check_values(&earlier, &last).await?;
         // The reads must be audited before any value is sent.
@@ -154,12 +154,12 @@ impl<'a> AuthorizedCopy<'a> {
                 Err(refusal) => return Err(failed(refusal, &numbers)),
             }
         }
-        if self.copy.custom && !history.labels.is_empty() {
+        if self.copy.custom_metadata && !history.labels.is_empty() {
             let sent = SecretStore::send_labels(&self.write, &history.labels, numbers.first() == Some(&1)).await;
             SecretStore::record_sent(&self.write, sent).await.map_err(|refusal| failed(refusal, &numbers))?;
         }
-        self.write.facts().borrow_mut().version = numbers.last().copied();
-        Ok(self.done(&numbers))
+        self.write.audit().borrow_mut().version = numbers.last().copied();
+        Ok(self.result(&numbers))
     }
 
     /// Returns the source's history, the value to write last, and authorizations for the earlier versions.
@@ -170,7 +170,7 @@ impl<'a> AuthorizedCopy<'a> {
         };
         let last = SecretStore::read(&self.read).await?;
         let current = last.version.map_or(1, |version| version.number);
-        let earlier = history.readable.iter().copied().filter(|number| self.copy.all && *number < current);
+        let earlier = history.readable.iter().copied().filter(|number| self.copy.all_versions && *number < current);
         let earlier = SecretStore::authorize_versions(&self.read, earlier)?.into_values().collect();
         Ok((history, last.data, earlier))
     }
@@ -218,9 +218,9 @@ impl<'a> AuthorizedCopy<'a> {
     /// and the requested versions and labels. Sends any labels that an interrupted copy missed.
     async fn complete_earlier_copy(&self) -> Result<bool, Failed> {
         let Some(compare) = &self.compare else { return Ok(false) };
-        let Some(there) = recorded_read(compare).await else { return Ok(false) };
-        let Some(here) = recorded_read(&self.read).await else { return Ok(false) };
-        if !is_same(there.data.expose(), here.data.expose()) {
+        let Some(destination) = recorded_read(compare).await else { return Ok(false) };
+        let Some(source) = recorded_read(&self.read).await else { return Ok(false) };
+        if !is_same(destination.data.expose(), source.data.expose()) {
             return Ok(false);
         }
         let Some(metadata) = &self.metadata else { return Ok(true) };
@@ -228,12 +228,12 @@ impl<'a> AuthorizedCopy<'a> {
         let earlier = history.readable.iter().filter(|number| **number < history.current).count() as u64;
         // Local mounts preserve version numbers; external stores count from 1.
         let copied_as = if self.write.mount().is_local() { history.current } else { earlier + 1 };
-        if self.copy.all && earlier > 0 && there.version.as_ref().map(|version| version.number) != Some(copied_as) {
+        if self.copy.all_versions && earlier > 0 && destination.version.as_ref().map(|version| version.number) != Some(copied_as) {
             return Ok(false);
         }
-        let shown = there.metadata.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        let shown = destination.metadata.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
         let labels = shown.map(|mut shown| shown["custom_metadata"].take()).unwrap_or_default();
-        if !self.copy.custom || history.labels.is_empty() || labels == json!(history.labels) {
+        if !self.copy.custom_metadata || history.labels.is_empty() || labels == json!(history.labels) {
             return Ok(true);
         }
         if self.write.mount().is_local() || labels.as_object().is_some_and(|labels| !labels.is_empty()) {
@@ -261,7 +261,7 @@ impl<'a> AuthorizedCopy<'a> {
 impl Failed {
     /// Whether nothing was written and the destination may already exist. A caller with only `create` is denied in that
     /// case.
-    fn is_taken(&self) -> bool {
+    fn destination_may_exist(&self) -> bool {
         self.stage.is_none() && (is_cas_mismatch(&self.refusal) || self.refusal == Refusal::Denied)
     }
 }

@@ -3,13 +3,13 @@
 
 use std::cell::{Cell, RefCell};
 
-use keyward_core::audit::record::{Facts, Others};
+use keyward_core::audit::record::{AuditContext, ExtraRecords};
 use keyward_core::authorization::secret::{
     Authorization, Authorizer, Change, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
 };
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::question::Question;
+use keyward_core::request::access::AccessRequest;
 use keyward_kv::to_stored;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::{SecretBytes, SecretUri};
@@ -19,7 +19,7 @@ use super::input::{Copy, Operation, key};
 use crate::api::input::{signed, whole_value};
 
 /// The audit contexts of one operation, one per action on a secret.
-pub(super) struct Records([RefCell<Facts>; 5]);
+pub(super) struct Records([RefCell<AuditContext>; 5]);
 
 /// An authorized operation.
 pub(super) enum Authorized<'a> {
@@ -50,13 +50,13 @@ pub(super) struct AuthorizedCopy<'a> {
 impl Records {
     /// Creates the audit contexts for one operation of the request.
     pub(super) fn of(context: &Context<'_>) -> Self {
-        let own = Facts { others: Others::default(), object: None, ..context.facts().borrow().clone() };
+        let own = AuditContext { extra_records: ExtraRecords::default(), object: None, ..context.audit().borrow().clone() };
         Self(std::array::from_fn(|_| RefCell::new(own.clone())))
     }
 
     /// Whether a lasting change has been made.
-    pub(super) fn begun(&self) -> bool {
-        self.0.iter().any(|facts| facts.borrow().progress.begun)
+    pub(super) fn has_written(&self) -> bool {
+        self.0.iter().any(|facts| facts.borrow().progress.has_effect)
     }
 }
 
@@ -73,17 +73,17 @@ impl Authorized<'_> {
 
 /// Maximum bytes of values that a batch decrypts in advance for parameter rules. Later copies are checked when they
 /// run.
-const OPENED_AHEAD_BYTES_MAX: usize = 4 << 20;
+const PRECHECK_BYTES_MAX: usize = 4 << 20;
 
 /// Authorizes the operations of one batch.
-pub(super) struct Decider<'c, 'a> {
+pub(super) struct BatchAuthorizer<'c, 'a> {
     context: &'c Context<'a>,
     authorizer: Authorizer<'a>,
     purpose: Option<&'a str>,
-    opened_bytes: Cell<usize>,
+    prechecked_bytes: Cell<usize>,
 }
 
-impl<'c, 'a> Decider<'c, 'a> {
+impl<'c, 'a> BatchAuthorizer<'c, 'a> {
     /// Creates the authorizer for a batch with the given purpose.
     ///
     /// # Errors
@@ -93,7 +93,7 @@ impl<'c, 'a> Decider<'c, 'a> {
             context,
             authorizer: context.authorizer()?.with_purpose(purpose),
             purpose,
-            opened_bytes: Cell::new(0),
+            prechecked_bytes: Cell::new(0),
         })
     }
 
@@ -152,12 +152,12 @@ impl<'c, 'a> Decider<'c, 'a> {
         let read = self.authorize(EventKind::SecretPermit, from, Read::new(copy.version.clone(), reason), read).await?;
         let write =
             self.authorize(EventKind::VersionCreated, to, Change::add_later(copy.expected.map(signed)), write).await?;
-        let metadata = if copy.custom || copy.all {
+        let metadata = if copy.custom_metadata || copy.all_versions {
             Some(self.authorize(EventKind::MetadataRead, from, ReadMetadata, metadata).await?)
         } else {
             None
         };
-        let delete = if copy.moves {
+        let delete = if copy.is_move {
             Some(self.authorize(EventKind::SecretDeleted, from, Change::DeleteAll, delete).await?)
         } else {
             None
@@ -181,13 +181,13 @@ impl<'c, 'a> Decider<'c, 'a> {
         authorized: &AuthorizedCopy<'_>,
         read: &Authorization<'_, Read>,
     ) -> Result<(), Refusal> {
-        if self.opened_bytes.get() > OPENED_AHEAD_BYTES_MAX || !authorized.has_parameter_rules()? {
+        if self.prechecked_bytes.get() > PRECHECK_BYTES_MAX || !authorized.has_parameter_rules()? {
             return Ok(());
         }
         let AuthorizedCopy { copy, write, .. } = authorized;
         // A source that cannot be read yet is reported when the operation runs.
         let Ok(Some(value)) = SecretStore::read_unless_gone(read).await else { return Ok(()) };
-        self.opened_bytes.set(self.opened_bytes.get() + value.expose().len());
+        self.prechecked_bytes.set(self.prechecked_bytes.get() + value.expose().len());
         self.precheck(write, write.reauthorize(Change::write(value, copy.expected.map(signed))).map(drop)).await
     }
 
@@ -197,7 +197,7 @@ impl<'c, 'a> Decider<'c, 'a> {
             return Ok(());
         };
         let Ok(history) = SecretStore::history(metadata).await else { return Ok(()) };
-        if copy.all {
+        if copy.all_versions {
             let others = || history.readable.iter().copied().filter(|number| *number != history.current);
             match SecretStore::authorize_versions(read, others()) {
                 Ok(pinned) => {
@@ -214,7 +214,7 @@ impl<'c, 'a> Decider<'c, 'a> {
                 self.precheck(write, write.check_existence(true)).await?;
             }
         }
-        if copy.custom {
+        if copy.custom_metadata {
             let checked = SecretStore::check_labels(write, &history.labels, copy.expected == Some(0)).await;
             self.precheck(write, checked).await?;
         }
@@ -230,11 +230,11 @@ impl<'c, 'a> Decider<'c, 'a> {
         kind: EventKind,
         uri: &SecretUri,
         operation: O,
-        facts: &'a RefCell<Facts>,
+        facts: &'a RefCell<AuditContext>,
     ) -> Result<Authorization<'a, O>, Refusal> {
         facts.borrow_mut().set(kind, operation.action().name(), "kv2");
         match self.authorizer.with_record(facts).authorize_uri(uri, operation) {
-            Err(refusal) if refusal.is_about_an_item() => Err(self.refuse(facts, refusal).await),
+            Err(refusal) if refusal.is_item_error() => Err(self.reject(facts, refusal).await),
             authorized => authorized,
         }
     }
@@ -246,20 +246,20 @@ impl<'c, 'a> Decider<'c, 'a> {
         checked: Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         match checked {
-            Err(refusal) if refusal.is_denial() => Err(self.refuse(authorization.facts(), refusal).await),
+            Err(refusal) if refusal.is_denial() => Err(self.reject(authorization.audit(), refusal).await),
             _ => Ok(()),
         }
     }
 
     /// Audits a rejection, and stores the batch's first one so that it can be explained later.
-    async fn refuse(&self, facts: &RefCell<Facts>, refusal: Refusal) -> Refusal {
+    async fn reject(&self, facts: &RefCell<AuditContext>, refusal: Refusal) -> Refusal {
         let (context, worker) = (self.context, self.context.worker);
-        if context.facts().borrow().refused.is_none() {
-            let question = facts.borrow().refused_question.clone();
-            let question = question.map(|question| Question { purpose: self.purpose, ..Question::clone(&question) });
+        if context.audit().borrow().denial.is_none() {
+            let question = facts.borrow().denied_access.clone();
+            let question = question.map(|question| AccessRequest { purpose: self.purpose, ..AccessRequest::clone(&question) });
             let action = facts.borrow().action;
-            let refused = worker.note_refused(self.authorizer.session(), context.request, action, question.as_ref());
-            context.note(|facts| facts.refused = Some(refused));
+            let refused = worker.cache_denial(self.authorizer.session(), context.request, action, question.as_ref());
+            context.update_audit(|facts| facts.denial = Some(refused));
         }
         let recorded = worker.record(&facts.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
         recorded.await.err().unwrap_or(refusal)

@@ -52,13 +52,13 @@ pub(super) struct Copy {
     /// The version of the source that becomes current.
     pub(super) version: VersionSelector,
     /// Whether to copy all other readable versions too.
-    pub(super) all: bool,
+    pub(super) all_versions: bool,
     /// Whether to copy the custom metadata too.
-    pub(super) custom: bool,
+    pub(super) custom_metadata: bool,
     /// The version that the destination must have; 0 if it must not exist.
     pub(super) expected: Option<u64>,
     /// Whether to delete the source afterwards.
-    pub(super) moves: bool,
+    pub(super) is_move: bool,
 }
 
 impl<'a> Batch<'a> {
@@ -67,21 +67,21 @@ impl<'a> Batch<'a> {
     /// # Errors
     /// The body is invalid. Errors in operations are reported by index.
     pub(super) fn read(body: Members<'a>) -> Result<Self, Refusal> {
-        const WHY: &str = "`operations` must be a list of 1 to 200 objects with an `op`";
-        let list = body.get("operations").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(WHY))?;
+        const MESSAGE: &str = "`operations` must be a list of 1 to 200 objects with an `op`";
+        let list = body.get("operations").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(MESSAGE))?;
         let list: Vec<_> = list.elements().take(OPERATIONS_MAX + 1).collect();
         if !(1..=OPERATIONS_MAX).contains(&list.len()) || list.iter().any(|item| item.kind() != Kind::Object) {
-            return Err(invalid(WHY));
+            return Err(invalid(MESSAGE));
         }
-        let (mut operations, mut faults) = (Vec::with_capacity(list.len()), Vec::new());
+        let (mut operations, mut errors) = (Vec::with_capacity(list.len()), Vec::new());
         for (index, item) in list.into_iter().enumerate() {
             match Operation::read(item) {
                 Ok(operation) => operations.push(operation),
-                Err(refusal) => faults.push(refusal.of_item(index)),
+                Err(refusal) => errors.push(refusal.for_item(index)),
             }
         }
-        if let Some(first) = faults.first() {
-            return Err(Refusal::Items(first.problem, faults));
+        if let Some(first) = errors.first() {
+            return Err(Refusal::Items(first.problem, errors));
         }
         Ok(Self {
             operations,
@@ -115,14 +115,14 @@ impl<'a> Operation<'a> {
             Self::Undelete { .. } => "undelete",
             Self::Destroy { .. } => "destroy",
             Self::ReadMetadata { .. } => "read_metadata",
-            Self::Copy(copy) if copy.moves => "move",
+            Self::Copy(copy) if copy.is_move => "move",
             Self::Copy(_) => "copy",
         }
     }
 
     fn read(item: Raw<'a>) -> Result<Self, Refusal> {
-        const WHY: &str = "`op` must be set, delete, undelete, destroy, read_metadata, copy or move";
-        let name = item.get("op").and_then(Raw::string).ok_or_else(|| invalid(WHY))?;
+        const MESSAGE: &str = "`op` must be set, delete, undelete, destroy, read_metadata, copy or move";
+        let name = item.get("op").and_then(Raw::string).ok_or_else(|| invalid(MESSAGE))?;
         let members = |known: &[&str]| Members::within(item, known);
         Ok(match name.as_ref() {
             "set" => {
@@ -134,17 +134,17 @@ impl<'a> Operation<'a> {
             "delete" => {
                 let item = members(&["op", "uri", "versions"])?;
                 let versions = item.get("versions").map(|_| versions(item)).transpose()?;
-                Self::Delete { uri: whole(item, "uri")?, versions }
+                Self::Delete { uri: whole_secret_uri(item, "uri")?, versions }
             }
             "undelete" => {
                 let item = members(&["op", "uri", "versions"])?;
-                Self::Undelete { uri: whole(item, "uri")?, versions: versions(item)? }
+                Self::Undelete { uri: whole_secret_uri(item, "uri")?, versions: versions(item)? }
             }
             "destroy" => {
                 let item = members(&["op", "uri", "versions"])?;
-                Self::Destroy { uri: whole(item, "uri")?, versions: versions(item)? }
+                Self::Destroy { uri: whole_secret_uri(item, "uri")?, versions: versions(item)? }
             }
-            "read_metadata" => Self::ReadMetadata { uri: whole(members(&["op", "uri"])?, "uri")? },
+            "read_metadata" => Self::ReadMetadata { uri: whole_secret_uri(members(&["op", "uri"])?, "uri")? },
             "copy" => {
                 let known = ["op", "from", "to", "all_versions", "custom_metadata", "expected_version"];
                 Self::Copy(Copy::read(members(&known)?, false)?)
@@ -155,7 +155,7 @@ impl<'a> Operation<'a> {
             "rotate" => {
                 return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, "this server does not rotate secrets"));
             }
-            _ => return Err(invalid(WHY)),
+            _ => return Err(invalid(MESSAGE)),
         })
     }
 }
@@ -174,12 +174,12 @@ fn set<'a>(item: Members<'a>, uri: SecretUri) -> Result<Operation<'a>, Refusal> 
 }
 
 impl Copy {
-    fn read(item: Members<'_>, moves: bool) -> Result<Self, Refusal> {
-        let (from, to) = (uri(item, "from")?, whole(item, "to")?);
+    fn read(item: Members<'_>, is_move: bool) -> Result<Self, Refusal> {
+        let (from, to) = (uri(item, "from")?, whole_secret_uri(item, "to")?);
         if from.key().is_some() {
             return Err(invalid("`from` must name a whole secret: without `#`"));
         }
-        let all = flag(item, "all_versions", "`all_versions` must be true or false")?.unwrap_or(moves);
+        let all = flag(item, "all_versions", "`all_versions` must be true or false")?.unwrap_or(is_move);
         let version = match (from.selector(), all) {
             (None, _) => VersionSelector::Current,
             (Some(Selector::Version(number)), false) => VersionSelector::Number(u64::from(*number)),
@@ -193,22 +193,22 @@ impl Copy {
             from,
             to,
             version,
-            all,
-            custom: flag(item, "custom_metadata", "`custom_metadata` must be true or false")?.unwrap_or(moves),
+            all_versions: all,
+            custom_metadata: flag(item, "custom_metadata", "`custom_metadata` must be true or false")?.unwrap_or(is_move),
             expected: if item.get("expected_version").is_some() { expected(item)? } else { Some(0) },
-            moves,
+            is_move,
         })
     }
 }
 
 fn uri(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
-    const WHY: &str = "the secret must be given by its URI, like keyward+kv2://secret/prod/app/db, in `uri`; for copy and move in \
+    const MESSAGE: &str = "the secret must be given by its URI, like keyward+kv2://secret/prod/app/db, in `uri`; for copy and move in \
                        `from` and `to`";
-    Ok(SecretUri::parse(&item.text(name, WHY)?.ok_or_else(|| invalid(WHY))?, Form::Secret)?)
+    Ok(SecretUri::parse(&item.text(name, MESSAGE)?.ok_or_else(|| invalid(MESSAGE))?, Form::Secret)?)
 }
 
 /// Parses a secret URI that must have no key or version.
-fn whole(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
+fn whole_secret_uri(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
     let uri = uri(item, name)?;
     check_selector(&uri)?;
     if uri.key().is_some() { Err(invalid("the URI must name a whole secret here: without `#`")) } else { Ok(uri) }
@@ -227,24 +227,24 @@ pub(super) fn key(uri: &SecretUri) -> Option<String> {
 }
 
 fn expected(item: Members<'_>) -> Result<Option<u64>, Refusal> {
-    const WHY: &str =
+    const MESSAGE: &str =
         "`expected_version` must be given: the current version of the secret (0 if there is none), or null for any";
-    item.number_or_null("expected_version", WHY)
+    item.number_or_null("expected_version", MESSAGE)
 }
 
 fn versions(item: Members<'_>) -> Result<Vec<u64>, Refusal> {
-    const WHY: &str = "`versions` must be a list of 1 to 100 version numbers";
-    let list = item.get("versions").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(WHY))?;
+    const MESSAGE: &str = "`versions` must be a list of 1 to 100 version numbers";
+    let list = item.get("versions").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(MESSAGE))?;
     let number = |raw: Raw<'_>| raw.text().parse::<u32>().ok().filter(|number| *number > 0).map(u64::from);
     let numbers: Option<Vec<u64>> = list.elements().take(VERSIONS_MAX + 1).map(number).collect();
-    numbers.filter(|numbers| (1..=VERSIONS_MAX).contains(&numbers.len())).ok_or_else(|| invalid(WHY))
+    numbers.filter(|numbers| (1..=VERSIONS_MAX).contains(&numbers.len())).ok_or_else(|| invalid(MESSAGE))
 }
 
-fn flag(item: Members<'_>, name: &str, why: &'static str) -> Result<Option<bool>, Refusal> {
+fn flag(item: Members<'_>, name: &str, message: &'static str) -> Result<Option<bool>, Refusal> {
     match item.get(name).map(|raw| raw.text()) {
         None => Ok(None),
         Some("false") => Ok(Some(false)),
         Some("true") => Ok(Some(true)),
-        Some(_) => Err(invalid(why)),
+        Some(_) => Err(invalid(message)),
     }
 }

@@ -2,10 +2,10 @@
 
 use std::cell::RefCell;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change};
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::runtime::idempotency::Mark;
+use keyward_core::runtime::idempotency::RequestFingerprint;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventOutcome;
 use keyward_secrets::store::SecretStore;
@@ -18,7 +18,7 @@ use super::decide::Authorized;
 const METADATA_BYTES_MAX: usize = 32 << 20;
 
 /// An operation's result, as it appears in the response.
-pub(super) type Done = Value;
+pub(super) type OperationResult = Value;
 
 /// A failed operation.
 pub(super) struct Failed {
@@ -36,22 +36,22 @@ impl From<Refusal> for Failed {
 
 /// Runs and audits a single operation. `fingerprint` detects retries. `metadata_bytes` counts the metadata in the
 /// response so far.
-pub(super) async fn one(
+pub(super) async fn run_one(
     authorized: &Authorized<'_>,
-    mark: Option<&Mark>,
+    fingerprint: Option<&RequestFingerprint>,
     metadata_bytes: &mut usize,
-) -> Result<Done, Failed> {
+) -> Result<OperationResult, Failed> {
     match authorized {
         Authorized::Copy(copy) => copy.run().await,
-        Authorized::Change(authorization) => Ok(change(authorization, mark).await?),
+        Authorized::Change(authorization) => Ok(change(authorization, fingerprint).await?),
         Authorized::Metadata(authorization) => {
             let metadata = SecretStore::metadata(authorization).await.and_then(|metadata| {
-                *metadata_bytes += metadata.shown.len();
+                *metadata_bytes += metadata.raw_json.len();
                 if *metadata_bytes > METADATA_BYTES_MAX {
                     let why = "a batch returns at most 32 MiB of metadata: request the rest in another batch";
                     return Err(Refusal::explained(Problem::PAYLOAD_TOO_LARGE, why));
                 }
-                serde_json::from_str::<Value>(&metadata.shown).map_err(|error| Refusal::damaged("metadata", error))
+                serde_json::from_str::<Value>(&metadata.raw_json).map_err(|error| Refusal::damaged("metadata", error))
             });
             Ok(json!({ "metadata": authorization.record(metadata).await? }))
         }
@@ -59,31 +59,31 @@ pub(super) async fn one(
 }
 
 /// Changes one secret in a local or external mount, and audits the change.
-pub(super) async fn change(authorization: &Authorization<'_, Change>, mark: Option<&Mark>) -> Result<Done, Refusal> {
+pub(super) async fn change(authorization: &Authorization<'_, Change>, fingerprint: Option<&RequestFingerprint>) -> Result<OperationResult, Refusal> {
     if authorization.mount().is_local() {
-        return written(authorization.worker(), authorization.facts(), mark, |draft| apply(draft, authorization)).await;
+        return write_audited(authorization.worker(), authorization.audit(), fingerprint, |draft| apply(draft, authorization)).await;
     }
     Ok(done(SecretStore::record_sent(authorization, SecretStore::send(authorization).await).await?.version))
 }
 
 /// Runs a write with the given audit context. No-ops and failures are audited too.
-pub(super) async fn written<T>(
+pub(super) async fn write_audited<T>(
     worker: &Worker,
-    facts: &RefCell<Facts>,
-    mark: Option<&Mark>,
+    facts: &RefCell<AuditContext>,
+    fingerprint: Option<&RequestFingerprint>,
     mut decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
     let decide = |draft: &mut Draft<'_>| {
-        if let Some(mark) = mark {
-            mark.refuse_again(draft)?;
+        if let Some(fingerprint) = fingerprint {
+            fingerprint.reject_if_repeated(draft)?;
         }
         let done = decide(draft)?;
-        if let Some(mark) = mark.filter(|_| draft.changes_anything()) {
+        if let Some(fingerprint) = fingerprint.filter(|_| draft.has_changes()) {
             let (request, version) = (facts.borrow().request, facts.borrow().version);
-            if !worker.app.barrier.generations().repeats().has_room(mark.key()) {
-                return Err(Refusal::Unavailable(keyward_core::pipeline::context::FULL.into()));
+            if !worker.app.barrier.generations().idempotency_counts().has_capacity(fingerprint.key()) {
+                return Err(Refusal::Unavailable(keyward_core::pipeline::context::IDEMPOTENCY_LIMIT_MESSAGE.into()));
             }
-            mark.remember(draft, request, version, None)?;
+            fingerprint.store(draft, request, version, None)?;
         }
         Ok(done)
     };
@@ -99,9 +99,9 @@ pub(super) async fn written<T>(
 }
 
 /// Adds an operation on local secrets to the command being drafted.
-pub(super) fn within(draft: &mut Draft<'_>, authorized: &Authorized<'_>) -> Result<Done, Refusal> {
+pub(super) fn apply_to_draft(draft: &mut Draft<'_>, authorized: &Authorized<'_>) -> Result<OperationResult, Refusal> {
     match authorized {
-        Authorized::Copy(copy) => copy.within(draft),
+        Authorized::Copy(copy) => copy.apply_to_draft(draft),
         Authorized::Change(authorization) => apply(draft, authorization),
         Authorized::Metadata(_) => Err(Refusal::explained(
             Problem::INVALID_FIELD,
@@ -110,10 +110,10 @@ pub(super) fn within(draft: &mut Draft<'_>, authorized: &Authorized<'_>) -> Resu
     }
 }
 
-fn apply(draft: &mut Draft<'_>, authorization: &Authorization<'_, Change>) -> Result<Done, Refusal> {
+fn apply(draft: &mut Draft<'_>, authorization: &Authorization<'_, Change>) -> Result<OperationResult, Refusal> {
     Ok(done(SecretStore::apply(draft, authorization)?.versions.pop()))
 }
 
-fn done(version: Option<u64>) -> Done {
+fn done(version: Option<u64>) -> OperationResult {
     version.map_or_else(|| json!({}), |version| json!({ "version": version }))
 }

@@ -3,7 +3,7 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
-use crate::testing::{answer, ask, on_a_node, records, request_with};
+use crate::testing::{execute_request, send_request, on_a_node, records, request_with};
 
 /// The URI of `path` in `secret/`, or `path` itself if it is already a URI.
 fn uri(path: &str) -> String {
@@ -19,7 +19,7 @@ fn set(path: &str, value: Value, expected: Value) -> Value {
 async fn batch(worker: &Rc<Worker>, token: &str, operations: &[Value], more: Value) -> (u16, Value) {
     let mut body = json!({ "operations": operations });
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    ask(worker, token, "POST", "bulk", &body.to_string()).await
+    send_request(worker, token, "POST", "bulk", &body.to_string()).await
 }
 
 /// The results of an accepted batch, without the common members.
@@ -36,13 +36,13 @@ async fn results(worker: &Rc<Worker>, operations: &[Value], more: Value) -> Vec<
 }
 
 async fn value(worker: &Rc<Worker>, path: &str) -> Value {
-    ask(worker, "root", "GET", &format!("secret/data/{path}"), "").await.1["data"]["data"].clone()
+    send_request(worker, "root", "GET", &format!("secret/data/{path}"), "").await.1["data"]["data"].clone()
 }
 
 async fn token(worker: &Rc<Worker>, name: &str, policy: &str) -> String {
     let policy = json!({ "policy": policy }).to_string();
-    assert_eq!(ask(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
-    let made = ask(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
+    assert_eq!(send_request(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
+    let made = send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
     made.1["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
@@ -146,7 +146,7 @@ fn a_secret_is_copied_with_its_versions() {
             assert_eq!(results(worker, &[one], json!({})).await, [done(number + 1)]);
         }
         let labels = r#"{"custom_metadata":{"owner":"ann"}}"#;
-        assert_eq!(ask(worker, "root", "POST", "secret/metadata/old", labels).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "secret/metadata/old", labels).await.0, 204);
         let delete = json!({ "op": "delete", "uri": uri("old"), "versions": [1, 2] });
         let copy = |to: &str, more: Value| {
             let mut copy = json!({ "op": "copy", "from": uri("old"), "to": uri(to) });
@@ -157,7 +157,7 @@ fn a_secret_is_copied_with_its_versions() {
         let got = results(worker, &[delete, copy("new", all.clone()), copy("one", json!({}))], json!({})).await;
         assert_eq!(got[1], json!({ "status": "done", "version": 4, "versions": [3, 4] }));
         assert_eq!(got[2], done(1));
-        let known = ask(worker, "root", "GET", "secret/metadata/new", "").await.1;
+        let known = send_request(worker, "root", "GET", "secret/metadata/new", "").await.1;
         assert_eq!(known["data"]["custom_metadata"], json!({ "owner": "ann" }));
         assert_eq!(known["data"]["versions"].as_object().unwrap().len(), 2);
         assert_eq!(value(worker, "new").await, json!({ "x": 3 }));
@@ -181,7 +181,7 @@ fn a_secret_is_copied_with_its_versions() {
 fn classification_and_egress_only_restrict_copies() {
     on_a_node(async |worker, _| {
         let made = json!({ "environment": "prod", "path": "a", "ownerTeam": "t", "rotationStrategy": "manual", "classification": 3 });
-        let (status, made) = ask(worker, "root", "POST", "secrets", &made.to_string()).await;
+        let (status, made) = send_request(worker, "root", "POST", "secrets", &made.to_string()).await;
         assert_eq!(status, 201, "{made}");
         results(worker, &[set("prod/a", json!("x"), Value::Null), set("low", json!("x"), Value::Null)], json!({}))
             .await;
@@ -192,7 +192,7 @@ fn classification_and_egress_only_restrict_copies() {
         assert_eq!(results(worker, &[set("up", json!("x"), Value::Null)], json!({})).await, [done(1)]);
         let id = made["secretId"].as_str().unwrap();
         let only = r#"{"classification":3,"egressOnly":true}"#;
-        assert_eq!(ask(worker, "root", "PUT", &format!("secrets/{id}/classification"), only).await.0, 200);
+        assert_eq!(send_request(worker, "root", "PUT", &format!("secrets/{id}/classification"), only).await.0, 200);
         let (status, body) = batch(worker, "root", &[copy("other", json!(0))], json!({})).await;
         assert!(status == 403 || body["results"][0]["code"] == json!("ACCESS_DENIED"), "{body}");
         assert_eq!(value(worker, "other").await, Value::Null);
@@ -243,14 +243,14 @@ fn retried_batch_is_applied_once() {
             let body = json!({ "operations": operations, "atomic": atomic }).to_string();
             let key = format!("key-{atomic}");
             let fields = [("x-vault-token", "root"), ("idempotency-key", key.as_str())];
-            let send = async || answer(worker, request_with(worker, &fields, "POST", "bulk", &body)).await;
+            let send = async || execute_request(worker, request_with(worker, &fields, "POST", "bulk", &body)).await;
             let (first, again) = (send().await, send().await);
             assert_eq!((first.0, again.0), (200, 200), "{again:?}");
             for at in [0, 1] {
                 assert_eq!(first.1["results"][at]["version"], again.1["results"][at]["version"]);
             }
         }
-        let known = ask(worker, "root", "GET", "secret/metadata/a", "").await.1;
+        let known = send_request(worker, "root", "GET", "secret/metadata/a", "").await.1;
         assert_eq!(known["data"]["current_version"], json!(4));
     });
 }
@@ -297,8 +297,8 @@ fn rejects_malformed_operations_by_index() {
         {
             assert_eq!(batch(worker, "root", &operations, more).await.0, 400);
         }
-        assert_eq!(ask(worker, "root", "GET", "bulk", "").await.0, 405);
-        assert_eq!(ask(worker, "nobody", "POST", "bulk", "{}").await.0, 401);
+        assert_eq!(send_request(worker, "root", "GET", "bulk", "").await.0, 405);
+        assert_eq!(send_request(worker, "nobody", "POST", "bulk", "{}").await.0, 401);
         assert_eq!(value(worker, "a").await, Value::Null);
     });
 }

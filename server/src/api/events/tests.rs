@@ -3,10 +3,10 @@ use std::rc::Rc;
 use http_body_util::BodyExt as _;
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
-use keyward_wire::answer::Body;
+use keyward_wire::response::Body;
 use serde_json::{Value, json};
 
-use crate::testing::{ask, on_a_node, request, request_with};
+use crate::testing::{send_request, on_a_node, request, request_with};
 
 /// A client reading an event stream.
 struct Client(Body);
@@ -19,19 +19,19 @@ impl Client {
         assert_eq!(answer.status, 200);
         let mut client = Self(answer.into_response(keyward_model::Id::ZERO, false).into_body());
         if last.is_empty() {
-            client.piece().await; // the initial position
+            client.chunk().await; // the initial position
         }
         client
     }
 
-    async fn piece(&mut self) -> Option<String> {
+    async fn chunk(&mut self) -> Option<String> {
         let frame = self.0.frame().await?.unwrap();
         Some(String::from_utf8(frame.into_data().unwrap().to_vec()).unwrap())
     }
 
     /// The next events, with their ids.
     async fn events(&mut self) -> Vec<(String, Value)> {
-        let text = self.piece().await.unwrap_or_default();
+        let text = self.chunk().await.unwrap_or_default();
         let event = |event: &str| {
             let id = event.lines().find_map(|line| line.strip_prefix("id: "))?;
             let data = event.lines().find_map(|line| line.strip_prefix("data: "))?;
@@ -52,8 +52,8 @@ impl Client {
 
 async fn token(worker: &Rc<Worker>, name: &str, policy: &str) -> String {
     let body = json!({ "policy": policy }).to_string();
-    assert_eq!(ask(worker, "root", "PUT", &format!("sys/policies/acl/{name}"), &body).await.0, 204);
-    let made = ask(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await.1;
+    assert_eq!(send_request(worker, "root", "PUT", &format!("sys/policies/acl/{name}"), &body).await.0, 204);
+    let made = send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await.1;
     made["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
@@ -61,7 +61,7 @@ async fn token(worker: &Rc<Worker>, name: &str, policy: &str) -> String {
 fn every_change_is_reported_with_its_uri() {
     on_a_node(async |worker, _| {
         let mut client = Client::open(worker, "root", "", "").await;
-        assert_eq!(ask(worker, "root", "POST", "sys/mounts/old", r#"{"type":"kv"}"#).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "sys/mounts/old", r#"{"type":"kv"}"#).await.0, 204);
         let app = "keyward+kv2://secret/my%20app";
         for (method, path, body, kind, name, version) in [
             ("POST", "secret/data/my%20app", r#"{"data":{"a":"1"}}"#, "version_created", app, 1),
@@ -81,13 +81,13 @@ fn every_change_is_reported_with_its_uri() {
             ("POST", "old/a/b", r#"{"k":"v"}"#, "version_created", "keyward+kv2://old/a/b", 0),
             ("DELETE", "old/a/b", "", "secret_deleted", "keyward+kv2://old/a/b", 0),
         ] {
-            let (status, answer) = ask(worker, "root", method, path, body).await;
+            let (status, answer) = send_request(worker, "root", method, path, body).await;
             assert!(status < 300, "{method} {path}: {answer}");
             assert_eq!(client.next().await, (kind.into(), name.into(), version), "{method} {path}");
         }
         // Cubbyhole writes produce no events.
-        ask(worker, "root", "POST", "cubbyhole/mine", r#"{"k":"v"}"#).await;
-        ask(worker, "root", "POST", "secret/data/b", r#"{"data":{}}"#).await;
+        send_request(worker, "root", "POST", "cubbyhole/mine", r#"{"k":"v"}"#).await;
+        send_request(worker, "root", "POST", "secret/data/b", r#"{"data":{}}"#).await;
         assert_eq!(client.next().await.1, "keyward+kv2://secret/b");
     });
 }
@@ -100,7 +100,7 @@ fn events_are_filtered_by_token_permissions() {
         let mut folder =
             Client::open(worker, "root", "?prefix=keyward%2Bkv2://secret/app/&types=version_created", "").await;
         for path in ["secret/data/other", "secret/data/app/db"] {
-            ask(worker, "root", "POST", path, r#"{"data":{}}"#).await;
+            send_request(worker, "root", "POST", path, r#"{"data":{}}"#).await;
         }
         let expected = ("version_created".to_owned(), "keyward+kv2://secret/app/db".to_owned(), 1);
         assert_eq!((own.next().await, folder.next().await), (expected.clone(), expected));
@@ -108,16 +108,16 @@ fn events_are_filtered_by_token_permissions() {
         // With `read` on `events`, a token also gets events for other secrets, without their URIs.
         let all = token(worker, "all", r#"path "events" { capabilities = ["read"] }"#).await;
         let mut all = Client::open(worker, &all, "", "").await;
-        ask(worker, "root", "DELETE", "secret/data/other", "").await;
+        send_request(worker, "root", "DELETE", "secret/data/other", "").await;
         let events = all.events().await;
         assert!(events[0].1["uri"].is_null() && events[0].1["resource_ref"].as_str().unwrap().starts_with("rr1."));
 
         let denied = token(worker, "denied", r#"path "events" { capabilities = ["deny"] }"#).await;
-        assert_eq!(ask(worker, &denied, "GET", "events", "").await.0, 403);
-        ask(worker, "root", "POST", "auth/token/revoke", &json!({ "token": reads }).to_string()).await;
-        assert_eq!(own.piece().await, None, "the token was revoked");
+        assert_eq!(send_request(worker, &denied, "GET", "events", "").await.0, 403);
+        send_request(worker, "root", "POST", "auth/token/revoke", &json!({ "token": reads }).to_string()).await;
+        assert_eq!(own.chunk().await, None, "the token was revoked");
         worker.app.seal();
-        assert_eq!(all.piece().await, None, "the node is sealed");
+        assert_eq!(all.chunk().await, None, "the node is sealed");
     });
 }
 
@@ -125,7 +125,7 @@ fn events_are_filtered_by_token_permissions() {
 fn client_resumes_from_last_event_id() {
     on_a_node(async |worker, _| {
         let mut client = Client::open(worker, "root", "", "").await;
-        let write = async || ask(worker, "root", "POST", "secret/data/a", r#"{"data":{}}"#).await;
+        let write = async || send_request(worker, "root", "POST", "secret/data/a", r#"{"data":{}}"#).await;
         write().await;
         let first = client.events().await.remove(0).0;
         drop(client);
@@ -147,15 +147,15 @@ fn rejects_invalid_watch_requests() {
         for (query, code) in
             [("?types=birthday", "INVALID_FIELD"), ("?prefix=secret/", "MALFORMED_URI"), ("?since=1", "UNKNOWN_FIELD")]
         {
-            let (status, answer) = ask(worker, "root", "GET", &format!("events{query}"), "").await;
+            let (status, answer) = send_request(worker, "root", "GET", &format!("events{query}"), "").await;
             assert_eq!((status, &answer["code"]), (400, &json!(code)), "{query}");
         }
-        assert_eq!(ask(worker, "wrong", "GET", "events", "").await.0, 401);
+        assert_eq!(send_request(worker, "wrong", "GET", "events", "").await.0, 401);
         let mut streams = Vec::new();
         for _ in 0..5 {
             streams.push(Client::open(worker, "root", "", "").await);
         }
-        let (status, answer) = ask(worker, "root", "GET", "events", "").await;
+        let (status, answer) = send_request(worker, "root", "GET", "events", "").await;
         assert_eq!((status, &answer["code"]), (429, &json!("RATE_LIMITED")));
         assert!(
             pep::enforce(worker, &Rc::new(request(worker, "root", "HEAD", "events", ""))).await.unwrap().status == 200
@@ -171,7 +171,7 @@ fn a_denied_secret_is_not_named() {
             path "secret/metadata/prod/*" { capabilities = ["deny"] }"#;
         let mut client = Client::open(worker, &token(worker, "wide", policy).await, "", "").await;
         for path in ["secret/data/prod/x", "secret/data/dev/x"] {
-            assert_eq!(ask(worker, "root", "POST", path, r#"{"data":{"a":"1"}}"#).await.0, 200);
+            assert_eq!(send_request(worker, "root", "POST", path, r#"{"data":{"a":"1"}}"#).await.0, 200);
         }
         assert_eq!(client.next().await.1, "keyward+kv2://secret/dev/x");
     });
@@ -183,7 +183,7 @@ fn a_later_deny_ends_an_open_stream() {
         let reader = r#"path "secret/*" { capabilities = ["read"] }"#;
         let mut client = Client::open(worker, &token(worker, "app", reader).await, "", "").await;
         token(worker, "app", &format!("{reader}\npath \"events\" {{ capabilities = [\"deny\"] }}")).await;
-        assert_eq!(ask(worker, "root", "POST", "secret/data/x", r#"{"data":{"a":"1"}}"#).await.0, 200);
-        assert_eq!(client.piece().await, None);
+        assert_eq!(send_request(worker, "root", "POST", "secret/data/x", r#"{"data":{"a":"1"}}"#).await.0, 200);
+        assert_eq!(client.chunk().await, None);
     });
 }

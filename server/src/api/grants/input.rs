@@ -4,8 +4,8 @@ use keyward_cedar::Action;
 use keyward_core::authorization::decision;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::grants::end::Selector;
-use keyward_core::pipeline::grants::issue::{Uses, Wanted};
+use keyward_core::pipeline::grants::revoke::Selector;
+use keyward_core::pipeline::grants::issue::{Uses, GrantParams};
 use keyward_core::pipeline::grants::rows;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
@@ -15,7 +15,7 @@ use keyward_wire::gotext::is_printable;
 use keyward_wire::json::{Kind, Raw};
 
 use crate::api::input::{Members, invalid, purpose};
-use crate::api::policies::somebody;
+use crate::api::policies::subject;
 
 /// Members of a request for one grant.
 pub(super) const CREATE: [&str; 10] =
@@ -26,7 +26,7 @@ pub(super) const BATCH: [&str; 9] =
 /// Maximum grants per request.
 const ITEMS_MAX: usize = 100;
 /// Maximum length of a caller-supplied id, in bytes.
-const WORD_BYTES_MAX: usize = 128;
+const ID_BYTES_MAX: usize = 128;
 
 /// Parses a canonical secret URI. Other spellings are rejected, not normalized.
 pub(super) fn uri(text: &str) -> Result<SecretUri, Refusal> {
@@ -49,7 +49,7 @@ pub(super) fn action(name: &str) -> Result<Action, Refusal> {
 }
 
 /// Parses the grant parameters: the URI and action from `item`, the limits from `body`.
-pub(super) fn wanted(context: &Context<'_>, item: Members<'_>, body: Members<'_>) -> Result<Wanted, Refusal> {
+pub(super) fn grant_params(context: &Context<'_>, item: Members<'_>, body: Members<'_>) -> Result<GrantParams, Refusal> {
     let text = item.text("uri", "`uri` must be the URI of a secret")?;
     let text =
         text.ok_or_else(|| invalid("`uri` must be given: the URI of a secret, like keyward+kv2://secret/prod/app/db"))?;
@@ -60,7 +60,7 @@ pub(super) fn wanted(context: &Context<'_>, item: Members<'_>, body: Members<'_>
             "`aud` must be the audience of this server: `enforcement.secrets_audience` in its configuration",
         ));
     }
-    Ok(Wanted {
+    Ok(GrantParams {
         uri: uri(&text)?,
         action: named.map_or(Ok(Action::Read), |name| action(&name))?,
         purpose: purpose(body)?,
@@ -71,25 +71,25 @@ pub(super) fn wanted(context: &Context<'_>, item: Members<'_>, body: Members<'_>
             })
             .transpose()?,
         uses: match body.get("max_uses") {
-            None => Uses::Unsaid,
-            Some(raw) if raw.kind() == Kind::Null => Uses::Any,
+            None => Uses::Unspecified,
+            Some(raw) if raw.kind() == Kind::Null => Uses::Unlimited,
             Some(raw) => number(raw, GRANT_USES_MAX).map(Uses::Count).ok_or_else(|| {
                 invalid("`max_uses` must be a number from 1 to 10000, or null for any number of uses")
             })?,
         },
-        workflow_run: word(body, "workflow_run_id", "`workflow_run_id` must be 1 to 128 visible ASCII characters")?,
-        workflow_node: word(body, "node_id", "`node_id` must be 1 to 128 visible ASCII characters")?,
+        workflow_run: caller_id(body, "workflow_run_id", "`workflow_run_id` must be 1 to 128 visible ASCII characters")?,
+        workflow_node: caller_id(body, "node_id", "`node_id` must be 1 to 128 visible ASCII characters")?,
         batch: None,
     })
 }
 
 /// Parses the items of a batch, each with its `required` flag (denying a required item rejects the batch).
-pub(super) fn items(context: &Context<'_>, body: Members<'_>) -> Result<Vec<(Wanted, bool)>, Refusal> {
-    const WHY: &str = "`items` must be a list of 1 to 100 objects with a `uri`";
-    let items = body.get("items").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(WHY))?;
+pub(super) fn items(context: &Context<'_>, body: Members<'_>) -> Result<Vec<(GrantParams, bool)>, Refusal> {
+    const MESSAGE: &str = "`items` must be a list of 1 to 100 objects with a `uri`";
+    let items = body.get("items").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(MESSAGE))?;
     let items: Vec<_> = items.elements().take(ITEMS_MAX + 1).collect();
     if !(1..=ITEMS_MAX).contains(&items.len()) || items.iter().any(|item| item.kind() != Kind::Object) {
-        return Err(invalid(WHY));
+        return Err(invalid(MESSAGE));
     }
     let batch = Some(decision::id(context.request.id, context.request.received).replacen("ev_", "gb_", 1));
     let read = |item| {
@@ -99,22 +99,22 @@ pub(super) fn items(context: &Context<'_>, body: Members<'_>) -> Result<Vec<(Wan
             Some("true") => true,
             Some(_) => return Err(invalid("`required` must be true or false")),
         };
-        Ok((Wanted { batch: batch.clone(), ..wanted(context, item, body)? }, required))
+        Ok((GrantParams { batch: batch.clone(), ..grant_params(context, item, body)? }, required))
     };
     items.into_iter().map(read).collect()
 }
 
 /// The caller-supplied request id, which prevents replays.
 pub(super) fn jti(body: Members<'_>) -> Result<Option<String>, Refusal> {
-    word(body, "jti", "`jti` must be 1 to 128 visible ASCII characters")
+    caller_id(body, "jti", "`jti` must be 1 to 128 visible ASCII characters")
 }
 
 /// Checks that `cnf`, if given, names exactly the key or certificate that this request proves possession of.
 pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<(), Refusal> {
     let Some(raw) = body.get("cnf") else { return Ok(()) };
     let [jkt, x5t] = ["jkt", "x5t#S256"].map(|name| raw.get(name).and_then(Raw::string));
-    let (asked, sender) = ((jkt.as_deref(), x5t.as_deref()), context.permit.sender());
-    if asked != (None, None) && asked == (sender.jkt(), sender.x5t()) {
+    let (requested, sender) = ((jkt.as_deref(), x5t.as_deref()), context.permit.sender());
+    if requested != (None, None) && requested == (sender.jkt(), sender.x5t()) {
         Ok(())
     } else {
         Err(Refusal::Problem(Problem::BINDING_MISMATCH))
@@ -126,19 +126,19 @@ pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<
 pub(super) fn selector(
     context: &Context<'_>,
     body: Members<'_>,
-    administers: bool,
+    is_admin: bool,
 ) -> Result<(Selector, bool), Refusal> {
     const KNOWN: [&str; 6] =
         ["subject", "resource_prefix", "cnf_jkt", "workflow_run_id", "policy_version_before", "tenant_all"];
-    const WHY: &str = "`selector` must be an object that selects the grants to revoke";
-    let why = "`reason` must be a string of 1 to 500 characters on one line";
+    const MESSAGE: &str = "`selector` must be an object that selects the grants to revoke";
+    let message = "`reason` must be a string of 1 to 500 characters on one line";
     let fits = |reason: &str| (1..=500).contains(&reason.chars().count()) && reason.chars().all(is_printable);
-    if body.text("reason", why)?.is_some_and(|reason| !fits(&reason)) {
-        return Err(invalid(why));
+    if body.text("reason", message)?.is_some_and(|reason| !fits(&reason)) {
+        return Err(invalid(message));
     }
-    let object = body.get("selector").filter(|raw| raw.kind() == Kind::Object).ok_or_else(|| invalid(WHY))?;
+    let object = body.get("selector").filter(|raw| raw.kind() == Kind::Object).ok_or_else(|| invalid(MESSAGE))?;
     let members = Members::within(object, &KNOWN)?;
-    let text = |name| members.text(name, WHY).map(|text| text.map(std::borrow::Cow::into_owned));
+    let text = |name| members.text(name, MESSAGE).map(|text| text.map(std::borrow::Cow::into_owned));
     let all = match members.get("tenant_all").map(|raw| raw.text()) {
         None => false,
         Some("true") => true,
@@ -148,10 +148,10 @@ pub(super) fn selector(
         let number = text.strip_prefix("pv_").and_then(|text| text.parse().ok());
         number.ok_or_else(|| invalid("`policy_version_before` must be a policy version, like \"pv_42\""))
     });
-    let holder = text("subject")?.map(|subject| match somebody::named(context, &subject) {
+    let holder = text("subject")?.map(|subject| match subject::resolve(context, &subject) {
         Ok(session) => Ok(rows::holder(&session)),
         // Only an administrator learns whether an entity, a user or an auth mount exists.
-        Err(refusal) if !administers && refusal.is_about_an_item() => Err(Refusal::Denied),
+        Err(refusal) if !is_admin && refusal.is_item_error() => Err(Refusal::Denied),
         Err(refusal) => Err(refusal),
     });
     let selector = Selector {
@@ -161,13 +161,13 @@ pub(super) fn selector(
         workflow_run: text("workflow_run_id")?,
         policy_version_before: version.transpose()?,
     };
-    if selector == Selector::default() && !all { Err(invalid(WHY)) } else { Ok((selector, all)) }
+    if selector == Selector::default() && !all { Err(invalid(MESSAGE)) } else { Ok((selector, all)) }
 }
 
-fn word(body: Members<'_>, name: &str, why: &'static str) -> Result<Option<String>, Refusal> {
-    let Some(text) = body.text(name, why)? else { return Ok(None) };
-    let fits = (1..=WORD_BYTES_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
-    if fits { Ok(Some(text.into_owned())) } else { Err(invalid(why)) }
+fn caller_id(body: Members<'_>, name: &str, message: &'static str) -> Result<Option<String>, Refusal> {
+    let Some(text) = body.text(name, message)? else { return Ok(None) };
+    let fits = (1..=ID_BYTES_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
+    if fits { Ok(Some(text.into_owned())) } else { Err(invalid(message)) }
 }
 
 fn number(raw: Raw<'_>, max: u32) -> Option<u32> {

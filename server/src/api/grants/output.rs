@@ -28,8 +28,8 @@ pub(super) fn issued(keys: &Keys, issued: &Issued) -> Value {
         "purpose": grant.purpose,
         "aud": grant.audience,
         "cnf": bound_to(grant),
-        "issued_at": moment(grant.issued),
-        "expires_at": moment(grant.expires),
+        "issued_at": format_time(grant.issued),
+        "expires_at": format_time(grant.expires),
         "ttl_seconds": grant.ttl_s(),
         "max_uses": grant.max_uses,
         "uses_remaining": grant.uses_left(),
@@ -43,17 +43,17 @@ pub(super) fn issued(keys: &Keys, issued: &Issued) -> Value {
 }
 
 /// A grant with its state at `now`.
-pub(super) fn shown(grant: &Grant, now: Timestamp) -> Value {
+pub(super) fn to_json(grant: &Grant, now: Timestamp) -> Value {
     json!({
         "grant_id": grant.name(),
         "subject": subject(&grant.holder),
         "uri": grant.uri,
         "action": grant.action,
         "purpose": grant.purpose,
-        "state": grant.standing(now).name(),
+        "state": grant.status(now).name(),
         "cnf": bound_to(grant),
-        "issued_at": moment(grant.issued),
-        "expires_at": moment(grant.expires),
+        "issued_at": format_time(grant.issued),
+        "expires_at": format_time(grant.expires),
         "max_uses": grant.max_uses,
         "uses": grant.max_uses.map(|_| grant.uses),
         "uses_remaining": grant.uses_left(),
@@ -83,7 +83,7 @@ fn bound_to(grant: &Grant) -> Value {
 }
 
 /// Formats a timestamp as UTC with milliseconds.
-fn moment(at: Timestamp) -> String {
+fn format_time(at: Timestamp) -> String {
     let mut out = Vec::with_capacity(24);
     at.write_rfc3339(&mut out, Fraction::Millis);
     String::from_utf8_lossy(&out).into_owned()

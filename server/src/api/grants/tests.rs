@@ -12,30 +12,30 @@ use keyward_core::runtime::worker::Worker;
 use keyward_model::ManualClock;
 use serde_json::{Value, json};
 
-use crate::testing::{answer, ask, on_a_node, records, request_with};
+use crate::testing::{execute_request, send_request, on_a_node, records, request_with};
 
 const READ: &str = r#"{"environment":"prod","path":"app/db"}"#;
 
 async fn with_a_secret(worker: &Rc<Worker>) {
-    let written = ask(worker, "root", "POST", "secret/data/prod/app/db", r#"{"data":{"password":"s3cr3t"}}"#).await;
+    let written = send_request(worker, "root", "POST", "secret/data/prod/app/db", r#"{"data":{"password":"s3cr3t"}}"#).await;
     assert_eq!(written.0, 200);
 }
 
-async fn make(worker: &Rc<Worker>, token: &str, more: Value) -> (u16, Value) {
+async fn create_grant(worker: &Rc<Worker>, token: &str, more: Value) -> (u16, Value) {
     let mut body = json!({ "uri": "keyward+kv2://secret/prod/app/db", "purpose": "demo" });
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    ask(worker, token, "POST", "grants", &body.to_string()).await
+    send_request(worker, token, "POST", "grants", &body.to_string()).await
 }
 
 async fn granted(worker: &Rc<Worker>, more: Value) -> String {
-    let (status, grant) = make(worker, "root", more).await;
+    let (status, grant) = create_grant(worker, "root", more).await;
     assert_eq!(status, 201, "{grant}");
     grant["handle"].as_str().unwrap().to_owned()
 }
 
 async fn read(worker: &Rc<Worker>, token: &str, handle: &str, body: &str) -> (u16, Value) {
     let fields = [("x-vault-token", token), ("keyward-grant", handle)];
-    answer(worker, request_with(worker, &fields, "POST", "secrets/read", body)).await
+    execute_request(worker, request_with(worker, &fields, "POST", "secrets/read", body)).await
 }
 
 fn code(answer: &(u16, Value)) -> &str {
@@ -45,27 +45,27 @@ fn code(answer: &(u16, Value)) -> &str {
 /// Creates a token with a policy that permits reads below `secret/data/prod/`.
 async fn reader(worker: &Rc<Worker>, name: &str) -> String {
     let policy = json!({ "policy": "path \"secret/data/prod/*\" { capabilities = [\"read\"] }" }).to_string();
-    assert_eq!(ask(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
-    let made = ask(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
+    assert_eq!(send_request(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
+    let made = send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
     made.1["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
 /// A token whose only policy, `app`, has this text.
 async fn token_with(worker: &Rc<Worker>, policy: &str) -> String {
-    let written = ask(worker, "root", "POST", "sys/policies/acl/app", &json!({ "policy": policy }).to_string()).await;
+    let written = send_request(worker, "root", "POST", "sys/policies/acl/app", &json!({ "policy": policy }).to_string()).await;
     assert_eq!(written.0, 204, "{}", written.1);
     let body = r#"{"policies":["app"],"no_default_policy":true}"#;
-    let made = ask(worker, "root", "POST", "auth/token/create", body).await;
+    let made = send_request(worker, "root", "POST", "auth/token/create", body).await;
     made.1["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
 /// Activates `text` as the only rule document.
 async fn activate(worker: &Rc<Worker>, text: &str) {
     let changes = json!({ "changes": [{ "name": "test", "text": text }] }).to_string();
-    let (status, draft) = ask(worker, "root", "POST", "policies/drafts", &changes).await;
+    let (status, draft) = send_request(worker, "root", "POST", "policies/drafts", &changes).await;
     assert_eq!(status, 201, "{draft}");
     let path = format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap());
-    let (status, body) = ask(worker, "root", "POST", &path, r#"{"force":true}"#).await;
+    let (status, body) = send_request(worker, "root", "POST", &path, r#"{"force":true}"#).await;
     assert_eq!(status, 200, "{body}");
 }
 
@@ -82,7 +82,7 @@ fn renewable() -> Value {
 }
 
 async fn issue(worker: &Rc<Worker>, token: &str, more: Value) -> Value {
-    let (status, grant) = make(worker, token, more).await;
+    let (status, grant) = create_grant(worker, token, more).await;
     assert_eq!(status, 201, "{grant}");
     grant
 }
@@ -92,7 +92,7 @@ fn path_of(grant: &Value) -> String {
 }
 
 async fn renew(worker: &Rc<Worker>, token: &str, grant: &Value) -> (u16, Value) {
-    ask(worker, token, "POST", &format!("{}/renew", path_of(grant)), "{}").await
+    send_request(worker, token, "POST", &format!("{}/renew", path_of(grant)), "{}").await
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_grant_covers_exactly_what_it_names() {
         // None of these consumed a use; nor does reading a missing secret.
         assert_eq!(read(worker, "root", &handle, READ).await.0, 200);
         let fields = [("x-vault-token", "root"), ("keyward-grant", handle.as_str())];
-        let plain = answer(worker, request_with(worker, &fields, "GET", "secret/data/prod/app/db", "")).await;
+        let plain = execute_request(worker, request_with(worker, &fields, "GET", "secret/data/prod/app/db", "")).await;
         assert_eq!(plain.0, 400, "no plain read with a grant");
     });
 }
@@ -153,7 +153,7 @@ fn grant_ends_on_expiry_or_policy_change() {
     on_a_node(async |worker, clock: &ManualClock| {
         with_a_secret(worker).await;
         let token = reader(worker, "app").await;
-        let (_, grant) = make(worker, &token, json!({ "max_uses": null, "ttl_seconds": 60 })).await;
+        let (_, grant) = create_grant(worker, &token, json!({ "max_uses": null, "ttl_seconds": 60 })).await;
         let handle = grant["handle"].as_str().unwrap().to_owned();
         assert_eq!((&grant["max_uses"], &grant["ttl_seconds"]), (&Value::Null, &json!(60)));
         for _ in 0..3 {
@@ -161,14 +161,14 @@ fn grant_ends_on_expiry_or_policy_change() {
         }
         // The policy changes after issue: the next use is authorized again, and the grant is revoked permanently.
         let rule = |capability: &str| json!({ "policy": format!("path \"secret/data/prod/*\" {{ capabilities = [\"{capability}\"] }}") });
-        ask(worker, "root", "POST", "sys/policies/acl/app", &rule("list").to_string()).await;
+        send_request(worker, "root", "POST", "sys/policies/acl/app", &rule("list").to_string()).await;
         let refused = read(worker, &token, &handle, READ).await;
         assert_eq!((refused.0, code(&refused)), (403, "ACCESS_DENIED"));
-        ask(worker, "root", "POST", "sys/policies/acl/app", &rule("read").to_string()).await;
+        send_request(worker, "root", "POST", "sys/policies/acl/app", &rule("read").to_string()).await;
         let refused = read(worker, &token, &handle, READ).await;
         assert_eq!((refused.0, code(&refused)), (401, "GRANT_REVOKED"));
 
-        let late = make(worker, &token, json!({ "max_uses": 5, "ttl_seconds": 60 })).await.1;
+        let late = create_grant(worker, &token, json!({ "max_uses": 5, "ttl_seconds": 60 })).await.1;
         clock.advance(60);
         let refused = read(worker, &token, late["handle"].as_str().unwrap(), READ).await;
         assert_eq!((refused.0, code(&refused)), (401, "GRANT_EXPIRED"));
@@ -179,10 +179,10 @@ fn grant_ends_on_expiry_or_policy_change() {
 fn grant_requires_read_permission() {
     on_a_node(async |worker, _| {
         let token = reader(worker, "app").await;
-        let make = async |uri: &str| ask(worker, &token, "POST", "grants", &json!({ "uri": uri }).to_string()).await;
+        let create_grant = async |uri: &str| send_request(worker, &token, "POST", "grants", &json!({ "uri": uri }).to_string()).await;
         // Whether or not the secret exists.
-        assert_eq!(make("keyward+kv2://secret/prod/none").await.0, 201);
-        let refused = make("keyward+kv2://secret/dev/none").await;
+        assert_eq!(create_grant("keyward+kv2://secret/prod/none").await.0, 201);
+        let refused = create_grant("keyward+kv2://secret/dev/none").await;
         assert_eq!((refused.0, code(&refused)), (403, "ACCESS_DENIED"));
         for (uri, problem) in [
             ("secret/prod/app", "MALFORMED_URI"),
@@ -190,7 +190,7 @@ fn grant_requires_read_permission() {
             ("Keyward+kv2://secret/prod", "SCHEME_NOT_LOWERCASE"),
             ("keyward+kv2://sys/policies", "RESERVED_MOUNT"),
         ] {
-            assert_eq!(code(&make(uri).await), problem, "{uri}");
+            assert_eq!(code(&create_grant(uri).await), problem, "{uri}");
         }
     });
 }
@@ -200,20 +200,20 @@ fn grants_are_listed_and_revoked_by_their_holder() {
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
         let token = reader(worker, "app").await;
-        let (mine, theirs) = (make(worker, &token, json!({})).await.1, make(worker, "root", json!({})).await.1);
-        let listed = ask(worker, &token, "GET", "grants", "").await.1;
+        let (mine, theirs) = (create_grant(worker, &token, json!({})).await.1, create_grant(worker, "root", json!({})).await.1);
+        let listed = send_request(worker, &token, "GET", "grants", "").await.1;
         assert_eq!(listed["grants"].as_array().unwrap().len(), 1);
         assert_eq!(listed["grants"][0]["grant_id"], mine["grant_id"]);
         let path = |grant: &Value| format!("grants/{}", grant["grant_id"].as_str().unwrap());
-        assert_eq!(code(&ask(worker, &token, "GET", &path(&theirs), "").await), "GRANT_NOT_FOUND");
-        assert_eq!(ask(worker, "root", "GET", &path(&mine), "").await.0, 200, "root administers grants");
-        let all = ask(worker, &token, "POST", "grants/revoke", r#"{"selector":{"tenant_all":true}}"#).await;
+        assert_eq!(code(&send_request(worker, &token, "GET", &path(&theirs), "").await), "GRANT_NOT_FOUND");
+        assert_eq!(send_request(worker, "root", "GET", &path(&mine), "").await.0, 200, "root administers grants");
+        let all = send_request(worker, &token, "POST", "grants/revoke", r#"{"selector":{"tenant_all":true}}"#).await;
         assert_eq!(code(&all), "ACCESS_DENIED");
         for _ in 0..2 {
-            assert_eq!(ask(worker, &token, "DELETE", &path(&mine), "").await.0, 204);
+            assert_eq!(send_request(worker, &token, "DELETE", &path(&mine), "").await.0, 204);
         }
         assert_eq!(code(&read(worker, &token, mine["handle"].as_str().unwrap(), READ).await), "GRANT_REVOKED");
-        let all = ask(worker, "root", "POST", "grants/revoke", r#"{"selector":{"tenant_all":true}}"#).await;
+        let all = send_request(worker, "root", "POST", "grants/revoke", r#"{"selector":{"tenant_all":true}}"#).await;
         assert_eq!(all.1, json!({ "revoked": 1 }));
         assert_eq!(code(&read(worker, "root", theirs["handle"].as_str().unwrap(), READ).await), "GRANT_REVOKED");
     });
@@ -222,9 +222,9 @@ fn grants_are_listed_and_revoked_by_their_holder() {
 #[test]
 fn rejects_replayed_jti() {
     on_a_node(async |worker, _| {
-        assert_eq!(make(worker, "root", json!({ "jti": "a" })).await.0, 201);
-        assert_eq!(code(&make(worker, "root", json!({ "jti": "a" })).await), "JTI_REPLAYED");
-        assert_eq!(make(worker, "root", json!({ "jti": "b" })).await.0, 201);
+        assert_eq!(create_grant(worker, "root", json!({ "jti": "a" })).await.0, 201);
+        assert_eq!(code(&create_grant(worker, "root", json!({ "jti": "a" })).await), "JTI_REPLAYED");
+        assert_eq!(create_grant(worker, "root", json!({ "jti": "b" })).await.0, 201);
     });
 }
 
@@ -235,7 +235,7 @@ fn batch_skips_denied_items_unless_required() {
         let item =
             |path: &str, required| json!({ "uri": format!("keyward+kv2://secret/{path}"), "required": required });
         let batch = async |items: Vec<Value>| {
-            ask(worker, &token, "POST", "grants/batch", &json!({ "items": items, "purpose": "start" }).to_string())
+            send_request(worker, &token, "POST", "grants/batch", &json!({ "items": items, "purpose": "start" }).to_string())
                 .await
         };
         let (status, made) = batch(vec![item("dev/a", false), item("prod/a", true), item("prod/b", true)]).await;
@@ -255,16 +255,16 @@ fn less_privileged_token_cannot_use_its_entitys_grant() {
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
         reader(worker, "app").await;
-        ask(worker, "root", "POST", "sys/auth/userpass", r#"{"type":"userpass"}"#).await;
-        ask(worker, "root", "POST", "auth/userpass/users/ann", r#"{"password":"pw-of-ann","token_policies":["app"]}"#)
+        send_request(worker, "root", "POST", "sys/auth/userpass", r#"{"type":"userpass"}"#).await;
+        send_request(worker, "root", "POST", "auth/userpass/users/ann", r#"{"password":"pw-of-ann","token_policies":["app"]}"#)
             .await;
-        let login = ask(worker, "", "POST", "auth/userpass/login/ann", r#"{"password":"pw-of-ann"}"#).await.1;
+        let login = send_request(worker, "", "POST", "auth/userpass/login/ann", r#"{"password":"pw-of-ann"}"#).await.1;
         let parent = login["auth"]["client_token"].as_str().unwrap();
-        let child = ask(worker, parent, "POST", "auth/token/create", r#"{"policies":["default"]}"#).await.1;
+        let child = send_request(worker, parent, "POST", "auth/token/create", r#"{"policies":["default"]}"#).await.1;
         let child = child["auth"]["client_token"].as_str().map_or_else(String::new, str::to_owned);
         for uses in [json!(null), json!(9)] {
             let handle =
-                make(worker, parent, json!({ "max_uses": uses })).await.1["handle"].as_str().unwrap().to_owned();
+                create_grant(worker, parent, json!({ "max_uses": uses })).await.1["handle"].as_str().unwrap().to_owned();
             assert_eq!(read(worker, parent, &handle, READ).await.0, 200);
             let refused = read(worker, &child, &handle, READ).await;
             assert!(matches!(refused.0, 401 | 403) && refused.1.get("data").is_none(), "{refused:?}");

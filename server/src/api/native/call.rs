@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::future::ready;
 use std::sync::Arc;
 
-use keyward_core::audit::record::{Facts, HERE};
+use keyward_core::audit::record::{AuditContext, LOCAL_PROVIDER};
 use keyward_core::audit::references;
 use keyward_core::authorization::secret::{
     Change, KvRequest, KvRoute, Lifecycle, List, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
@@ -12,7 +12,7 @@ use keyward_core::authorization::secret::{
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Call;
-use keyward_core::request::question::Wanted;
+use keyward_core::request::access::ReadTarget;
 use keyward_core::request::{Reply, Request};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
@@ -25,26 +25,26 @@ use keyward_secrets::store::{KV2, lookup};
 use keyward_wire::fields::Params;
 use serde_json::Value;
 
-use crate::api::native::reading::Reading;
-use crate::api::native::route::{Action, Named};
-use crate::api::native::{elsewhere, read, route, write};
+use crate::api::native::read_params::ReadParams;
+use crate::api::native::route::{Action, Target};
+use crate::api::native::{external, read, route, write};
 
 /// A syntactically valid request.
 #[derive(Debug)]
-pub(super) struct Understood {
+pub(super) struct NativeRequest {
     /// The requested action.
     pub(super) action: Action,
     /// The target secret or folder.
-    pub place: Place,
+    pub location: SecretLocation,
     /// The request that policies evaluate.
-    asked: Asked,
+    kv: KvEquivalent,
     /// A value fetched from an external store, held until it may be returned.
-    pub(super) held: RefCell<Option<keyward_providers::kv::Value>>,
+    pub(super) prefetched: RefCell<Option<keyward_providers::kv::Value>>,
 }
 
 /// The location of a secret or folder.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct SecretLocation {
     /// The mount; `None` if no KV v2 mount has that name, which is revealed only to authorized callers.
     pub mount: Option<Arc<Mount>>,
     /// The mount's name.
@@ -57,7 +57,7 @@ pub(super) struct Place {
 
 /// The KV v2 request equivalent to a native request.
 #[derive(Debug)]
-struct Asked {
+struct KvEquivalent {
     /// For example, `secret/data/prod/db`.
     acl_path: String,
     /// The path within the mount, with a trailing slash for a folder.
@@ -66,17 +66,17 @@ struct Asked {
     action: keyward_cedar::Action,
 }
 
-impl Place {
+impl SecretLocation {
     /// The URI of `path` in this mount; `None` if the path cannot be written as a URI.
     pub(super) fn uri(&self, path: &str) -> Option<String> {
         secret_uri::of(self.mount.as_ref().map_or(OWN_SCHEME, |mount| mount.scheme()), &self.name, path)
     }
 }
 
-impl Understood {
+impl NativeRequest {
     /// Whether the secret is in an external store.
-    pub(super) fn is_elsewhere(&self) -> bool {
-        self.place.mount.as_ref().is_some_and(|mount| mount.external_store().is_some())
+    pub(super) fn is_external(&self) -> bool {
+        self.location.mount.as_ref().is_some_and(|mount| mount.external_store().is_some())
     }
 
     /// Parses a request, then resolves its mount and, for an id, its path. Fills in the audit context as each detail
@@ -84,40 +84,40 @@ impl Understood {
     ///
     /// # Errors
     /// The request is malformed; [`Refusal::Denied`] for an unknown id.
-    fn parse(worker: &Worker, request: &Request, params: &Params<'_>, facts: &mut Facts) -> Result<Self, Refusal> {
+    fn parse(worker: &Worker, request: &Request, params: &Params<'_>, facts: &mut AuditContext) -> Result<Self, Refusal> {
         facts.kind = EventKind::UriRejected;
         let (action, named) = route::read(request, params)?;
         let (route, rule_action) = route_of(&action, params)?;
         describe(&action, rule_action, facts);
         let tables = worker.tables()?;
         let keys = worker.app.barrier.keyring()?;
-        let place = match named {
-            Named::Id(id) => match place_of(worker, &tables, id)? {
-                Some(place) => place,
+        let location = match named {
+            Target::Id(id) => match locate(worker, &tables, id)? {
+                Some(location) => location,
                 // A grant replaces the policy decision. No grant covers an empty URI, so this fails like any other
                 // mismatch.
                 None if request.presents_grant => {
-                    Place { mount: None, name: String::new(), path: String::new(), secret: Some(id) }
+                    SecretLocation { mount: None, name: String::new(), path: String::new(), secret: Some(id) }
                 }
                 None => {
                     facts.kind = EventKind::SecretDeny;
                     return Err(Refusal::Denied);
                 }
             },
-            Named::Path { mount, path } => {
+            Target::Path { mount, path } => {
                 secret_uri::check_mount(&mount)?;
                 if !path.is_empty() && secret_uri::kv2(&mount, &path).is_none() {
                     return Err(Refusal::Problem(Problem::URI_TOO_LONG));
                 }
                 let found = tables.mounts.get(&format!("{mount}/")).filter(|mount| mount.has_uris());
-                Place { mount: found.cloned(), name: mount, path, secret: None }
+                SecretLocation { mount: found.cloned(), name: mount, path, secret: None }
             }
-            Named::Folder { scheme, mount, path } => {
+            Target::Folder { scheme, mount, path } => {
                 let found = tables.mounts.get(&format!("{mount}/"));
                 let found = found.filter(|mount| mount.has_uris() && mount.scheme() == scheme);
-                Place { mount: found.cloned(), name: mount, path, secret: None }
+                SecretLocation { mount: found.cloned(), name: mount, path, secret: None }
             }
-            Named::Uri(uri) => {
+            Target::Uri(uri) => {
                 let (name, path) = (uri.mount(), uri.stored_path());
                 let found = tables.mounts.get(&format!("{name}/"));
                 let found = found.filter(|mount| mount.has_uris() && mount.scheme() == uri.scheme());
@@ -126,22 +126,22 @@ impl Understood {
                     facts.resource_ref = Some(keys.references.resource_ref(&uri.base()));
                     return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
                 };
-                Place { mount: Some(Arc::clone(mount)), name: name.to_owned(), path, secret: None }
+                SecretLocation { mount: Some(Arc::clone(mount)), name: name.to_owned(), path, secret: None }
             }
         };
-        let (mount, path) = (format!("{}/", place.name), format!("{}{}", place.path, slash(&action, &place)));
-        let scheme = place.mount.as_ref().map_or(OWN_SCHEME, |mount| mount.scheme());
-        if !place.name.is_empty() {
+        let (mount, path) = (format!("{}/", location.name), format!("{}{}", location.path, slash(&action, &location)));
+        let scheme = location.mount.as_ref().map_or(OWN_SCHEME, |mount| mount.scheme());
+        if !location.name.is_empty() {
             facts.resource_ref = Some(references::reference(&keys, &format!("{scheme}://"), &mount, &path));
         }
-        facts.provider = place.mount.as_ref().map_or(HERE, |mount| mount.keeper());
-        let asked = Asked {
+        facts.provider = location.mount.as_ref().map_or(LOCAL_PROVIDER, |mount| mount.provider_name());
+        let kv = KvEquivalent {
             acl_path: format!("{mount}{}/{path}", route.family),
             secret_path: path,
             route,
             action: rule_action,
         };
-        Ok(Self { action, place, asked, held: RefCell::default() })
+        Ok(Self { action, location, kv, prefetched: RefCell::default() })
     }
 }
 
@@ -153,30 +153,30 @@ pub(super) fn read(
     worker: &Worker,
     request: &Request,
     params: &Params<'_>,
-    facts: &mut Facts,
+    facts: &mut AuditContext,
 ) -> Result<Box<dyn Call>, Refusal> {
-    Ok(Box::new(Understood::parse(worker, request, params, facts)?))
+    Ok(Box::new(NativeRequest::parse(worker, request, params, facts)?))
 }
 
-impl Call for Understood {
+impl Call for NativeRequest {
     fn path(&self) -> &str {
-        &self.asked.acl_path
+        &self.kv.acl_path
     }
 
     fn operation(&self) -> Operation {
-        self.asked.route.verb
+        self.kv.route.verb
     }
 
     fn action(&self) -> keyward_cedar::Action {
-        self.asked.action
+        self.kv.action
     }
 
     fn secret(&self) -> (&str, Option<Id>) {
-        (&self.asked.secret_path, self.place.secret)
+        (&self.kv.secret_path, self.location.secret)
     }
 
     fn read(&self) -> Option<Read> {
-        let Action::Read(Reading { pick, key, .. }) = &self.action else { return None };
+        let Action::Read(ReadParams { version: pick, key, .. }) = &self.action else { return None };
         Some(Read { version: pick.clone(), key: key.clone(), reason: Reason::Disclose })
     }
 
@@ -185,42 +185,42 @@ impl Call for Understood {
     }
 
     fn mount(&self) -> Option<&Arc<Mount>> {
-        self.place.mount.as_ref()
+        self.location.mount.as_ref()
     }
 
     fn parameters<'a>(&'a self, params: &'a Params<'a>) -> Box<dyn Parameters + 'a> {
         Box::new(KvParameters { call: self, params })
     }
 
-    fn wanted(&self) -> Option<Wanted<'_>> {
+    fn wanted_value(&self) -> Option<ReadTarget<'_>> {
         match &self.action {
-            Action::Read(reading) => Some(reading.wanted(&self.place)),
+            Action::Read(reading) => Some(reading.wanted(&self.location)),
             _ => None,
         }
     }
 
-    fn look<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a, ()> {
+    fn check_exists<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a, ()> {
         match &self.action {
-            Action::Read(_) if self.is_elsewhere() => Box::pin(elsewhere::look(context, self)),
-            Action::Read(reading) => Box::pin(ready(read::look(context, reading))),
+            Action::Read(_) if self.is_external() => Box::pin(external::prefetch(context, self)),
+            Action::Read(reading) => Box::pin(ready(read::check_readable(context, reading))),
             _ => Box::pin(ready(Ok(()))),
         }
     }
 
-    fn act<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a> {
+    fn execute<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a> {
         Box::pin(super::act(context, self))
     }
 }
 
 /// Resolves a secret id to the location that policies are evaluated against.
-fn place_of(worker: &Worker, tables: &Tables, id: Id) -> Result<Option<Place>, Refusal> {
+fn locate(worker: &Worker, tables: &Tables, id: Id) -> Result<Option<SecretLocation>, Refusal> {
     #[expect(clippy::disallowed_methods, reason = "an unknown id is rejected like a forbidden one")]
     let found = lookup::locate(worker, id)?;
     Ok(found.and_then(|(mount, path)| {
         let mount = tables.mounts.iter().find(|known| known.id == mount && known.kind == KV2)?;
         let name = mount.path.strip_suffix('/')?;
         secret_uri::kv2(name, &path)?; // this API serves only secrets that have a URI
-        Some(Place { mount: Some(Arc::clone(mount)), name: name.to_owned(), path, secret: Some(id) })
+        Some(SecretLocation { mount: Some(Arc::clone(mount)), name: name.to_owned(), path, secret: Some(id) })
     }))
 }
 
@@ -239,7 +239,7 @@ fn route_of(action: &Action, params: &Params<'_>) -> Result<(KvRoute, keyward_ce
 }
 
 /// Fills in the audit record.
-fn describe(action: &Action, rule_action: keyward_cedar::Action, facts: &mut Facts) {
+fn describe(action: &Action, rule_action: keyward_cedar::Action, facts: &mut AuditContext) {
     let kind = match action {
         Action::Create(..) => EventKind::SecretCreated,
         Action::Show(_) => EventKind::MetadataRead,
@@ -248,7 +248,7 @@ fn describe(action: &Action, rule_action: keyward_cedar::Action, facts: &mut Fac
             facts.version_status = Some(status.name());
             EventKind::VersionCreated
         }
-        Action::Read(Reading { pick, .. }) => {
+        Action::Read(ReadParams { version: pick, .. }) => {
             match pick {
                 VersionSelector::Current => {}
                 VersionSelector::Number(number) => facts.version = Some(*number),
@@ -261,7 +261,7 @@ fn describe(action: &Action, rule_action: keyward_cedar::Action, facts: &mut Fac
     facts.set(kind, rule_action.name(), "kv2");
 }
 
-fn describe_lifecycle(change: &Lifecycle, facts: &mut Facts) -> EventKind {
+fn describe_lifecycle(change: &Lifecycle, facts: &mut AuditContext) -> EventKind {
     let number = |scope: &Scope| if let Scope::Version(number) = scope { Some(*number) } else { None };
     let (kind, version, status) = match change {
         Lifecycle::SetAlias { name, version, .. } => {
@@ -285,19 +285,19 @@ fn describe_lifecycle(change: &Lifecycle, facts: &mut Facts) -> EventKind {
 }
 
 /// The path suffix: a slash for a folder.
-fn slash(action: &Action, place: &Place) -> &'static str {
-    if matches!(action, Action::List { .. }) && !place.path.is_empty() { "/" } else { "" }
+fn slash(action: &Action, location: &SecretLocation) -> &'static str {
+    if matches!(action, Action::List { .. }) && !location.path.is_empty() { "/" } else { "" }
 }
 
 /// A request's parameters under their names in the Vault-compatible API.
 struct KvParameters<'a> {
-    call: &'a Understood,
+    call: &'a NativeRequest,
     params: &'a Params<'a>,
 }
 
 impl Parameters for KvParameters<'_> {
     fn each(&self, visit: &mut dyn FnMut(&str, &Value) -> bool) {
-        let (route, index, versioned) = (self.call.asked.route, 0, true);
+        let (route, index, versioned) = (self.call.kv.route, 0, true);
         if let Some(read) = self.call.read() {
             KvRequest { operation: &read, route, index, versioned }.each(visit);
         } else if let Some(change) = self.call.change(self.params) {

@@ -8,69 +8,69 @@ use keyward_model::event::Ulid;
 use keyward_model::{SecretBytes, Timestamp};
 use keyward_policy::grant::Grant;
 use keyward_secrets::store::{FoundVersion, SecretStore, VersionValue};
-use keyward_wire::answer::{Answer, Form};
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::json::write_string;
 use serde_json::{Map, Value, json};
 
-use crate::api::native::call::Understood;
-use crate::api::native::reading::Reading;
+use crate::api::native::call::NativeRequest;
+use crate::api::native::read_params::ReadParams;
 use crate::api::native::route::View;
 
 /// The value of a version, or of one of its keys.
 ///
 /// # Errors
 /// No such secret, version or key; the version is deleted, disabled or destroyed.
-pub(super) fn value(context: &Context<'_>, call: &Understood, reading: &Reading) -> Result<Answer, Refusal> {
+pub(super) fn value(context: &Context<'_>, call: &NativeRequest, reading: &ReadParams) -> Result<ApiResponse, Refusal> {
     let (record, version, stored) = resolve(context, reading)?;
     let stored = std::str::from_utf8(stored.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
-    let (number, status, created) = (version.number, version.status.name(), moment(version.created));
-    let told = format!(",\"version\":{number},\"status\":\"{status}\",\"created\":\"{created}\"");
+    let (number, status, created) = (version.number, version.status.name(), format_time(version.created));
+    let details = format!(",\"version\":{number},\"status\":\"{status}\",\"created\":\"{created}\"");
     let mut out = Vec::with_capacity(stored.len() + 384);
     out.extend_from_slice(b"{\"secretId\":\"");
     record.id.write_uuid(&mut out);
     out.extend_from_slice(b"\",");
-    Ok(answer(context, call, reading, out, &told, stored))
+    Ok(response(context, call, reading, out, &details, stored))
 }
 
 /// Builds a read response. `value_json` is the JSON of the value or of one key; `out` holds the leading members, and
 /// `version` the version members.
-pub(super) fn answer(
+pub(super) fn response(
     context: &Context<'_>,
-    call: &Understood,
-    reading: &Reading,
+    call: &NativeRequest,
+    reading: &ReadParams,
     mut out: Vec<u8>,
     version: &str,
-    shown: &str,
-) -> Answer {
+    value_json: &str,
+) -> ApiResponse {
     out.extend_from_slice(b"\"uri\":");
     match &reading.uri {
         Some(uri) => write_string(&mut out, uri),
-        None => write_string(&mut out, &call.place.uri(&call.place.path).unwrap_or_default()),
+        None => write_string(&mut out, &call.location.uri(&call.location.path).unwrap_or_default()),
     }
     out.extend_from_slice(version.as_bytes());
     if reading.uri.is_some() {
-        decided(&mut out, context, reading.wanted(&call.place).alias);
+        write_decision(&mut out, context, reading.wanted(&call.location).alias);
     }
     match (&reading.key, &reading.uri) {
-        (None, _) => member(&mut out, "data", shown),
-        (Some(_), None) => member(&mut out, "value", shown),
+        (None, _) => member(&mut out, "data", value_json),
+        (Some(_), None) => member(&mut out, "value", value_json),
         (Some(key), Some(_)) => {
             out.extend_from_slice(b",\"data\":{");
             write_string(&mut out, key);
             out.push(b':');
-            out.extend_from_slice(shown.as_bytes());
+            out.extend_from_slice(value_json.as_bytes());
             out.push(b'}');
         }
     }
     if let Some(grant) = context.grant() {
-        member(&mut out, "grant", &told(grant).to_string());
+        member(&mut out, "grant", &details(grant).to_string());
     }
     out.extend_from_slice(b"}\n");
-    Answer::new(200, Form::Bare(out))
+    ApiResponse::new(200, ResponseBody::Bare(out))
 }
 
 /// Appends the `alias` and `decision_id` members, for reads by URI.
-fn decided(out: &mut Vec<u8>, context: &Context<'_>, alias: Option<&str>) {
+fn write_decision(out: &mut Vec<u8>, context: &Context<'_>, alias: Option<&str>) {
     out.extend_from_slice(b",\"alias\":");
     match alias {
         Some(alias) => write_string(out, alias),
@@ -90,12 +90,12 @@ fn member(out: &mut Vec<u8>, name: &str, json: &str) {
 }
 
 /// The grant status returned to its holder after a use.
-fn told(grant: &Grant) -> Value {
+fn details(grant: &Grant) -> Value {
     json!({
         "grant_id": grant.name(),
         "max_uses": grant.max_uses,
         "uses_remaining": grant.uses_left(),
-        "expires_at": moment(grant.expires),
+        "expires_at": format_time(grant.expires),
     })
 }
 
@@ -103,7 +103,7 @@ fn told(grant: &Grant) -> Value {
 ///
 /// # Errors
 /// See [`value`].
-pub(super) fn look(context: &Context<'_>, reading: &Reading) -> Result<(), Refusal> {
+pub(super) fn check_readable(context: &Context<'_>, reading: &ReadParams) -> Result<(), Refusal> {
     resolve(context, reading).map(drop)
 }
 
@@ -111,28 +111,28 @@ pub(super) fn look(context: &Context<'_>, reading: &Reading) -> Result<(), Refus
 ///
 /// # Errors
 /// No such secret.
-pub(super) fn show(context: &Context<'_>, call: &Understood, view: View) -> Result<Answer, Refusal> {
+pub(super) fn show(context: &Context<'_>, call: &NativeRequest, view: View) -> Result<ApiResponse, Refusal> {
     let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?;
     let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
-    let now = context.worker.app.barrier.judged_at();
+    let now = context.worker.app.barrier.effective_now();
     let id = record.id.to_uuid();
     let body = match view {
         View::Secret => json!({
             "secretId": id,
-            "uri": call.place.uri(&call.place.path),
+            "uri": call.location.uri(&call.location.path),
             "ownerTeam": owner_team(&record),
             "rotationStrategy": record.custom_metadata.get("rotation_strategy"),
             "classification": record.attributes.classification,
             "egressOnly": record.attributes.egress_only,
             "customMetadata": record.custom_metadata,
-            "created": moment(record.created),
-            "updated": moment(record.updated),
+            "created": format_time(record.created),
+            "updated": format_time(record.updated),
             "updatedBy": record.last_updated_by.as_deref().map(attribution),
             "currentVersion": record.aliases.current.map(|pointer| pointer.version),
             "newestVersion": record.newest,
         }),
         View::Versions => {
-            let versions: Vec<Value> = record.versions.iter().map(|version| described(version, now)).collect();
+            let versions: Vec<Value> = record.versions.iter().map(|version| version_json(version, now)).collect();
             json!({ "secretId": id, "versions": versions })
         }
         View::Aliases => {
@@ -144,7 +144,7 @@ pub(super) fn show(context: &Context<'_>, call: &Understood, view: View) -> Resu
             json!({ "secretId": id, "aliases": aliases })
         }
     };
-    Ok(Answer::bare(200, &body))
+    Ok(ApiResponse::bare(200, &body))
 }
 
 /// The owning team: the attribute that rules use or, failing that, the custom metadata label, as in older records.
@@ -159,10 +159,10 @@ pub(super) fn owner_team(record: &SecretRecord) -> Option<&String> {
 /// A row cannot be read.
 pub(super) async fn list(
     context: &Context<'_>,
-    call: &Understood,
+    call: &NativeRequest,
     after: &str,
     limit: usize,
-) -> Result<Answer, Refusal> {
+) -> Result<ApiResponse, Refusal> {
     let listing = context.authorization::<List>()?;
     let mut names = SecretStore::list(&listing).await?;
     names.retain(|name| name.as_str() > after);
@@ -172,33 +172,33 @@ pub(super) async fn list(
     let (mut secrets, mut prefixes) = (Vec::new(), Vec::new());
     for name in names {
         let path = format!("{}{name}", listing.path());
-        let Some(uri) = call.place.uri(&path) else { continue };
+        let Some(uri) = call.location.uri(&path) else { continue };
         if path.ends_with('/') {
             prefixes.push(uri);
             continue;
         }
-        let record = if call.is_elsewhere() { None } else { SecretStore::listed_record(&listing, &name).await? };
+        let record = if call.is_external() { None } else { SecretStore::listed_record(&listing, &name).await? };
         secrets.push(match record {
             Some(record) => json!({ "uri": uri, "secretId": record.id.to_uuid() }),
             None => json!({ "uri": uri }),
         });
     }
-    Ok(Answer::bare(200, &json!({ "secrets": secrets, "prefixes": prefixes, "next": next })))
+    Ok(ApiResponse::bare(200, &json!({ "secrets": secrets, "prefixes": prefixes, "next": next })))
 }
 
 /// Formats a timestamp as UTC with milliseconds.
-pub(super) fn moment(at: Timestamp) -> String {
+pub(super) fn format_time(at: Timestamp) -> String {
     let millis = at.0.rem_euclid(1_000_000_000) / 1_000_000;
     let second = Timestamp(at.seconds().saturating_mul(1_000_000_000)).rfc3339();
     format!("{}.{millis:03}Z", second.trim_end_matches('Z'))
 }
 
 /// Resolves the requested version and its value. A pinned read never falls back to another version.
-fn resolve(context: &Context<'_>, reading: &Reading) -> Result<(SecretRecord, Version, SecretBytes), Refusal> {
+fn resolve(context: &Context<'_>, reading: &ReadParams) -> Result<(SecretRecord, Version, SecretBytes), Refusal> {
     let FoundVersion { record, version, value } = SecretStore::read_version(&context.authorization::<Read>()?)?;
-    let now = context.worker.app.barrier.judged_at();
-    context.note(|facts| facts.version_status = Some(version.status_at(now).name()));
-    let may_be_pending = match &reading.pick {
+    let now = context.worker.app.barrier.effective_now();
+    context.update_audit(|facts| facts.version_status = Some(version.status_at(now).name()));
+    let may_be_pending = match &reading.version {
         VersionSelector::Current => false,
         VersionSelector::Number(_) => true,
         VersionSelector::Alias(name) => !matches!(name.as_str(), "current" | "previous"),
@@ -213,15 +213,15 @@ fn resolve(context: &Context<'_>, reading: &Reading) -> Result<(SecretRecord, Ve
     }))
 }
 
-fn described(version: &Version, now: Timestamp) -> Value {
+fn version_json(version: &Version, now: Timestamp) -> Value {
     let mut out = json!({
         "version": version.number,
         "status": version.status_at(now).name(),
-        "created": moment(version.created),
+        "created": format_time(version.created),
     });
     let mut add = |name: &str, at: Option<Timestamp>| {
         if let Some(at) = at {
-            out[name] = json!(moment(at));
+            out[name] = json!(format_time(at));
         }
     };
     add(if version.is_deleted(now) { "deletedAt" } else { "deleteAfter" }, version.deletion.time());
@@ -239,7 +239,7 @@ fn described(version: &Version, now: Timestamp) -> Value {
 
 /// The actor and operation behind a change, as JSON.
 fn attribution(by: &Attribution) -> Value {
-    let mut out = json!({ "actor": by.actor, "clientId": by.client.id(), "operation": by.deed.name() });
+    let mut out = json!({ "actor": by.actor, "clientId": by.client.id(), "operation": by.operation.name() });
     if let Client::Entity(id) = by.client {
         out["entityId"] = json!(id.to_uuid());
     }

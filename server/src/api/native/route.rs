@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use http::header;
 use keyward_core::authorization::secret::{Lifecycle, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::request::{Request, YIELDED};
+use keyward_core::request::{Request, KV2_SEGMENTS};
 use keyward_kv::{Attributes, Demote, Disable, Expected, Scope, Status};
 use keyward_model::secret_uri::Form;
 use keyward_model::{Id, SecretUri, secret_uri};
@@ -14,14 +14,14 @@ use keyward_wire::fields::Params;
 use keyward_wire::json::Kind as Json;
 
 use super::folder;
-use super::reading::Reading;
+use super::read_params::ReadParams;
 use crate::api::input;
 use crate::api::input::{Members, Query, invalid};
 
 /// The mount used when a request names none.
 const MOUNT_DEFAULT: &str = "secret";
 /// Maximum length of a team, strategy or key, in bytes.
-const WORD_BYTES_MAX: usize = 128;
+const NAME_BYTES_MAX: usize = 128;
 /// Maximum and default number of entries per page.
 const PAGE_MAX: usize = 1000;
 /// Maximum cursor length, in bytes.
@@ -35,7 +35,7 @@ pub(super) enum Action {
     /// Writes a version. The value stays in the request body.
     Write { status: Status, expected: Option<u64> },
     /// Reads the value of a version, or one key of it.
-    Read(Reading),
+    Read(ReadParams),
     /// Reads a secret's metadata.
     Show(View),
     /// Lists a folder.
@@ -56,7 +56,7 @@ pub(super) enum View {
 }
 
 /// How a request addresses its target.
-pub(super) enum Named {
+pub(super) enum Target {
     /// By its id.
     Id(Id),
     /// By mount and path.
@@ -71,51 +71,51 @@ pub(super) enum Named {
 ///
 /// # Errors
 /// The request is malformed, or matches no endpoint.
-pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Named), Refusal> {
+pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Target), Refusal> {
     let segments: Vec<&str> = request.path.split('/').skip(1).collect();
     let query: &str = &request.query;
-    let (action, named) = match (request.operation, segments.as_slice()) {
+    let (action, target) = match (request.operation, segments.as_slice()) {
         (Operation::Read, []) => {
             let (action, prefix) = list(query)?;
             let (scheme, mount, path) = folder::read(&prefix).map_err(Refusal::Problem)?;
-            (action, Named::Folder { scheme, mount, path })
+            (action, Target::Folder { scheme, mount, path })
         }
         (Operation::Update, []) => create(members(params, &CREATE_FIELDS, query)?)?,
         (Operation::Update, ["read"]) => read_by_body(members(params, &READ_FIELDS, query)?)?,
         (Operation::Update, ["owner"]) => {
-            const WHY: &str = "`uri` must name a secret, without key and version";
+            const MESSAGE: &str = "`uri` must name a secret, without key and version";
             let body = members(params, &["uri", "ownerTeam"], query)?;
-            let uri = SecretUri::parse(&body.text("uri", WHY)?.ok_or_else(|| invalid(WHY))?, Form::Secret)?;
+            let uri = SecretUri::parse(&body.text("uri", MESSAGE)?.ok_or_else(|| invalid(MESSAGE))?, Form::Secret)?;
             if uri.key().is_some() || uri.selector().is_some() {
-                return Err(invalid(WHY));
+                return Err(invalid(MESSAGE));
             }
-            (Action::Lifecycle(Lifecycle::SetOwner(word(body, "ownerTeam", TEAM)?)), Named::Uri(uri))
+            (Action::Lifecycle(Lifecycle::SetOwner(short_string(body, "ownerTeam", INVALID_TEAM)?)), Target::Uri(uri))
         }
         (_, [first, rest @ ..]) if Id::from_uuid(first).is_some() => {
             let id = Id::from_uuid(first).unwrap_or(Id::ZERO);
-            (by_id(request, params, rest)?, Named::Id(id))
+            (by_id(request, params, rest)?, Target::Id(id))
         }
         (Operation::Read, [_, _, ..]) => {
             let query = Query::read(query, &["version", "alias", "key"])?;
-            let pick = match (query.get("version"), query.get("alias")) {
+            let selector = match (query.get("version"), query.get("alias")) {
                 (Some(_), Some(_)) => return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT)),
                 (Some(number), None) => VersionSelector::Number(input::version(number)?),
                 (None, Some(name)) => VersionSelector::Alias(input::alias(name)?),
                 (None, None) => VersionSelector::Current,
             };
             let path = secret_uri::parse_path(&segments.join("/"))?;
-            let reading = Reading { pick, key: key(query.get("key"))?, purpose: None, uri: None };
-            (Action::Read(reading), Named::Path { mount: MOUNT_DEFAULT.to_owned(), path })
+            let reading = ReadParams { version: selector, key: key(query.get("key"))?, purpose: None, uri: None };
+            (Action::Read(reading), Target::Path { mount: MOUNT_DEFAULT.to_owned(), path })
         }
         (Operation::Read, [_]) => return Err(invalid("the path of a secret is `<environment>/<path>`")),
         _ => return Err(Refusal::UnsupportedOperation),
     };
-    Ok((action, named))
+    Ok((action, target))
 }
 
 const CREATE_FIELDS: [&str; 6] = ["environment", "path", "ownerTeam", "rotationStrategy", "classification", "mount"];
 /// Error message for an invalid `ownerTeam`.
-const TEAM: &str = "`ownerTeam` must be a string of 1 to 128 bytes";
+const INVALID_TEAM: &str = "`ownerTeam` must be a string of 1 to 128 bytes";
 const READ_FIELDS: [&str; 8] = ["uri", "environment", "path", "secretId", "alias", "version", "key", "purpose"];
 
 /// Checks the body's members and requires an empty query.
@@ -142,9 +142,9 @@ fn list(query: &str) -> Result<(Action, String), Refusal> {
     Ok((Action::List { after: after.to_owned(), limit }, prefix.to_owned()))
 }
 
-fn create(body: Members<'_>) -> Result<(Action, Named), Refusal> {
-    let team = word(body, "ownerTeam", TEAM)?;
-    let strategy = word(body, "rotationStrategy", "`rotationStrategy` must be a string of 1 to 128 bytes")?;
+fn create(body: Members<'_>) -> Result<(Action, Target), Refusal> {
+    let team = short_string(body, "ownerTeam", INVALID_TEAM)?;
+    let strategy = short_string(body, "rotationStrategy", "`rotationStrategy` must be a string of 1 to 128 bytes")?;
     let classification =
         body.get("classification").map_or(Ok(Attributes::UNSET.classification), |_| classification(body))?;
     let mount = match body.get("mount").map(|raw| raw.text()) {
@@ -162,7 +162,7 @@ fn create(body: Members<'_>) -> Result<(Action, Named), Refusal> {
         ("classification".to_owned(), classification.to_string()),
     ]);
     let attributes = Attributes { classification, owner_team: Some(team), ..Attributes::UNSET };
-    Ok((Action::Create(attributes, metadata), Named::Path { mount: mount.to_owned(), path }))
+    Ok((Action::Create(attributes, metadata), Target::Path { mount: mount.to_owned(), path }))
 }
 
 fn classification(body: Members<'_>) -> Result<u8, Refusal> {
@@ -172,26 +172,26 @@ fn classification(body: Members<'_>) -> Result<u8, Refusal> {
         .ok_or_else(|| invalid("`classification` must be a number from 0 to 4"))
 }
 
-fn read_by_body(body: Members<'_>) -> Result<(Action, Named), Refusal> {
+fn read_by_body(body: Members<'_>) -> Result<(Action, Target), Refusal> {
     if let Some(uri) = body.text("uri", "`uri` must be the URI of a secret")? {
-        return Reading::by_uri(&uri, body).map(|(reading, named)| (Action::Read(reading), named));
+        return ReadParams::by_uri(&uri, body).map(|(reading, target)| (Action::Read(reading), target));
     }
     let name = body.text("alias", "`alias` must be a string")?;
-    let pick = match (body.get("version"), name) {
+    let selector = match (body.get("version"), name) {
         (Some(_), Some(_)) => return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT)),
         (Some(raw), None) => VersionSelector::Number(input::version(raw.text())?),
         (None, Some(name)) => VersionSelector::Alias(input::alias(&name)?),
         (None, None) => VersionSelector::Current,
     };
     let key = key(body.text("key", "`key` must be a string")?.as_deref())?;
-    let named = match body.text("secretId", "`secretId` must be the id of a secret")? {
-        None => Named::Path { mount: MOUNT_DEFAULT.to_owned(), path: path_of(body)? },
+    let target = match body.text("secretId", "`secretId` must be the id of a secret")? {
+        None => Target::Path { mount: MOUNT_DEFAULT.to_owned(), path: path_of(body)? },
         Some(_) if body.get("environment").is_some() || body.get("path").is_some() => {
             return Err(invalid("give either `secretId`, or `environment` and `path`"));
         }
-        Some(id) => Named::Id(Id::from_uuid(&id).ok_or_else(|| invalid("`secretId` must be the id of a secret"))?),
+        Some(id) => Target::Id(Id::from_uuid(&id).ok_or_else(|| invalid("`secretId` must be the id of a secret"))?),
     };
-    Ok((Action::Read(Reading { pick, key, purpose: input::purpose(body)?, uri: None }), named))
+    Ok((Action::Read(ReadParams { version: selector, key, purpose: input::purpose(body)?, uri: None }), target))
 }
 
 /// Parses an action on a secret addressed by id; `rest` holds the path segments after the id.
@@ -206,7 +206,7 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
         (Operation::Update, ["versions"]) => return write(body(&["value", "status", "expected_version"])?),
         (Operation::Update, ["aliases", name]) => {
             let name = input::alias(name)?;
-            point(request, body(&["version", "expectedPreviousVersion", "demote"])?, name)?
+            set_alias(request, body(&["version", "expectedPreviousVersion", "demote"])?, name)?
         }
         (Operation::Delete, ["aliases", name]) => {
             let name = input::alias(name)?;
@@ -238,7 +238,7 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
         (Operation::Delete, ["versions", number]) => {
             no_query().and(input::version(number)).map(|number| Lifecycle::Delete(Scope::Version(number)))?
         }
-        (Operation::Update, ["owner"]) => Lifecycle::SetOwner(word(body(&["ownerTeam"])?, "ownerTeam", TEAM)?),
+        (Operation::Update, ["owner"]) => Lifecycle::SetOwner(short_string(body(&["ownerTeam"])?, "ownerTeam", INVALID_TEAM)?),
         (Operation::Update, ["classification"]) => {
             let body = body(&["classification", "egressOnly"])?;
             let egress_only = match body.get("egressOnly").map(|raw| raw.text()) {
@@ -265,17 +265,17 @@ fn write(body: Members<'_>) -> Result<Action, Refusal> {
         Some("CURRENT") => Status::Current,
         _ => return Err(invalid("`status` must be \"PENDING\" or \"CURRENT\"")),
     };
-    let why =
+    let message =
         "`expected_version` must be given: the version that `current` points to (0 if there is none), or null for any";
-    Ok(Action::Write { status, expected: body.number_or_null("expected_version", why)? })
+    Ok(Action::Write { status, expected: body.number_or_null("expected_version", message)? })
 }
 
-fn point(request: &Request, body: Members<'_>, name: String) -> Result<Lifecycle, Refusal> {
+fn set_alias(request: &Request, body: Members<'_>, name: String) -> Result<Lifecycle, Refusal> {
     let version = body.version("version", "`version` must be a version number")?;
-    let why =
+    let message =
         "`expectedPreviousVersion` must be given: the version that the alias points to, or null if it does not exist";
     let expected =
-        Expected { version: body.number_or_null("expectedPreviousVersion", why)?, revision: revision(request)? };
+        Expected { version: body.number_or_null("expectedPreviousVersion", message)?, revision: revision(request)? };
     let demote = match body.get("demote") {
         None => Demote::Previous(None),
         Some(raw) if raw.string().as_deref() == Some("disable") && name == "current" => Demote::Disable,
@@ -299,25 +299,25 @@ fn revision(request: &Request) -> Result<Option<u64>, Refusal> {
 
 /// The members `environment` and `path`, decoded.
 fn path_of(body: Members<'_>) -> Result<String, Refusal> {
-    let why = "`environment` must be one segment that is neither an id nor a reserved KV v2 path segment";
-    let environment = body.text("environment", why)?.ok_or_else(|| invalid(why))?;
-    if environment.contains('/') || YIELDED.contains(&environment.as_ref()) || Id::from_uuid(&environment).is_some() {
-        return Err(invalid(why));
+    let message = "`environment` must be one segment that is neither an id nor a reserved KV v2 path segment";
+    let environment = body.text("environment", message)?.ok_or_else(|| invalid(message))?;
+    if environment.contains('/') || KV2_SEGMENTS.contains(&environment.as_ref()) || Id::from_uuid(&environment).is_some() {
+        return Err(invalid(message));
     }
-    let why = "`path` must be the secret's path below its environment";
-    let path = body.text("path", why)?.ok_or_else(|| invalid(why))?;
+    let message = "`path` must be the secret's path below its environment";
+    let path = body.text("path", message)?.ok_or_else(|| invalid(message))?;
     Ok(secret_uri::parse_path(&format!("{environment}/{path}"))?)
 }
 
-fn word(body: Members<'_>, name: &str, why: &'static str) -> Result<String, Refusal> {
-    let text = body.text(name, why)?.ok_or_else(|| invalid(why))?;
-    let fits = !text.is_empty() && text.len() <= WORD_BYTES_MAX && text.chars().all(keyward_wire::gotext::is_printable);
-    if fits { Ok(text.into_owned()) } else { Err(invalid(why)) }
+fn short_string(body: Members<'_>, name: &str, message: &'static str) -> Result<String, Refusal> {
+    let text = body.text(name, message)?.ok_or_else(|| invalid(message))?;
+    let fits = !text.is_empty() && text.len() <= NAME_BYTES_MAX && text.chars().all(keyward_wire::gotext::is_printable);
+    if fits { Ok(text.into_owned()) } else { Err(invalid(message)) }
 }
 
 fn key(name: Option<&str>) -> Result<Option<String>, Refusal> {
     match name {
-        Some(name) if name.is_empty() || name.len() > WORD_BYTES_MAX => {
+        Some(name) if name.is_empty() || name.len() > NAME_BYTES_MAX => {
             Err(invalid("`key` must be a string of 1 to 128 bytes"))
         }
         other => Ok(other.map(str::to_owned)),

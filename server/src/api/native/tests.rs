@@ -21,12 +21,12 @@ use keyward_node::config::Tls;
 struct Server {
     address: SocketAddr,
     running: Option<Running>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// A response. `body` is `Null` if it is empty.
 #[derive(Debug)]
-struct Got {
+struct TestResponse {
     status: u16,
     head: String,
     body: Value,
@@ -34,14 +34,14 @@ struct Got {
 
 impl Server {
     fn start(dev: Option<&Dev>) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let mut config = Config { data: folder.path().to_owned(), ..Config::default() };
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = Config { data: dir.path().to_owned(), ..Config::default() };
         config.listen.address = "127.0.0.1:0".parse().unwrap();
         config.listen.tls = Tls::Plain;
         config.listen.workers = 2;
         let running = boot::start(config, dev).unwrap();
         let address = running.app.config.listen.address;
-        Self { address, running: Some(running), folder }
+        Self { address, running: Some(running), dir }
     }
 
     /// A development server whose root token is `root`.
@@ -50,7 +50,7 @@ impl Server {
     }
 
     /// Sends a request with custom headers.
-    fn raw(&self, method: &str, target: &str, head: &str, body: &str) -> Got {
+    fn raw(&self, method: &str, target: &str, head: &str, body: &str) -> TestResponse {
         let mut stream = TcpStream::connect(self.address).unwrap();
         let length = body.len();
         let request = format!(
@@ -61,23 +61,23 @@ impl Server {
         stream.read_to_string(&mut answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-        Got { status, head: head.to_lowercase(), body: serde_json::from_str(body).unwrap_or_default() }
+        TestResponse { status, head: head.to_lowercase(), body: serde_json::from_str(body).unwrap_or_default() }
     }
 
     /// Sends a request with a token and a JSON body.
-    fn call(&self, token: &str, method: &str, target: &str, body: &Value) -> Got {
+    fn call(&self, token: &str, method: &str, target: &str, body: &Value) -> TestResponse {
         let text = if body.is_null() { String::new() } else { body.to_string() };
         let head = format!("x-vault-token: {token}\r\ncontent-type: application/json\r\n");
         self.raw(method, target, &head, &text)
     }
 
-    fn root(&self, method: &str, target: &str, body: &Value) -> Got {
+    fn root(&self, method: &str, target: &str, body: &Value) -> TestResponse {
         self.call("root", method, target, body)
     }
 
     /// Sends a request as root and asserts the status.
     #[track_caller]
-    fn good(&self, status: u16, method: &str, target: &str, body: &Value) -> Value {
+    fn expect_status(&self, status: u16, method: &str, target: &str, body: &Value) -> Value {
         let got = self.root(method, target, body);
         assert_eq!(got.status, status, "{method} {target}: {}", got.body);
         got.body
@@ -85,7 +85,7 @@ impl Server {
 
     /// Sends a request as root and asserts the problem code.
     #[track_caller]
-    fn bad(&self, code: &str, method: &str, target: &str, body: &Value) -> Value {
+    fn expect_problem(&self, code: &str, method: &str, target: &str, body: &Value) -> Value {
         let got = self.root(method, target, body);
         assert_eq!(got.body["code"], code, "{method} {target}: {}", got.body);
         assert_eq!(got.body["status"], got.status);
@@ -96,21 +96,21 @@ impl Server {
     /// Creates a secret at `prod/<path>` and returns its resource path.
     #[track_caller]
     fn secret(&self, path: &str) -> String {
-        let made = self.good(201, "POST", "secrets", &new_secret(path));
+        let made = self.expect_status(201, "POST", "secrets", &new_secret(path));
         format!("secrets/{}", made["secretId"].as_str().unwrap())
     }
 
     #[track_caller]
     fn version(&self, secret: &str, value: &str, status: &str) -> u64 {
         let body = json!({ "value": value, "status": status, "expected_version": null });
-        self.good(201, "POST", &format!("{secret}/versions"), &body)["version"].as_u64().unwrap()
+        self.expect_status(201, "POST", &format!("{secret}/versions"), &body)["version"].as_u64().unwrap()
     }
 
     /// Creates a token with the given policy.
     fn token(&self, name: &str, policy: &str) -> String {
-        self.good(204, "POST", &format!("sys/policies/acl/{name}"), &json!({ "policy": policy }));
+        self.expect_status(204, "POST", &format!("sys/policies/acl/{name}"), &json!({ "policy": policy }));
         let made =
-            self.good(200, "POST", "auth/token/create", &json!({ "policies": [name], "no_default_policy": true }));
+            self.expect_status(200, "POST", "auth/token/create", &json!({ "policies": [name], "no_default_policy": true }));
         made["auth"]["client_token"].as_str().unwrap().to_owned()
     }
 
@@ -118,7 +118,7 @@ impl Server {
     fn stop(mut self) -> String {
         assert!(self.running.take().unwrap().stop());
         let mut out = String::new();
-        read_all(&self.folder.path().join("audit"), &mut out);
+        read_all(&self.dir.path().join("audit"), &mut out);
         out
     }
 }
@@ -131,8 +131,8 @@ impl Drop for Server {
     }
 }
 
-fn read_all(folder: &Path, out: &mut String) {
-    for entry in std::fs::read_dir(folder).unwrap() {
+fn read_all(dir: &Path, out: &mut String) {
+    for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             read_all(&path, out);
@@ -149,21 +149,21 @@ fn new_secret(path: &str) -> Value {
 #[test]
 fn full_secret_lifecycle() {
     let server = Server::dev();
-    let made = server.good(201, "POST", "secrets", &new_secret("app/db"));
+    let made = server.expect_status(201, "POST", "secrets", &new_secret("app/db"));
     assert_eq!(made["uri"], "keyward+kv2://secret/prod/app/db");
     let id = made["secretId"].as_str().unwrap();
     let secret = format!("secrets/{id}");
-    server.bad("CAS_MISMATCH", "POST", "secrets", &new_secret("app/db"));
-    server.bad("SECRET_VERSION_NOT_FOUND", "GET", "secrets/prod/app/db", &Value::Null);
+    server.expect_problem("CAS_MISMATCH", "POST", "secrets", &new_secret("app/db"));
+    server.expect_problem("SECRET_VERSION_NOT_FOUND", "GET", "secrets/prod/app/db", &Value::Null);
 
     // Versions: the expected one is what `current` points to.
     let write = |value: Value, status: &str, expected: Value| json!({ "value": value, "status": status, "expected_version": expected });
     let versions = format!("{secret}/versions");
-    let first = server.good(201, "POST", &versions, &write(json!("one"), "CURRENT", json!(0)));
+    let first = server.expect_status(201, "POST", &versions, &write(json!("one"), "CURRENT", json!(0)));
     assert_eq!((&first["version"], &first["status"]), (&json!(1), &json!("CURRENT")));
-    server.bad("CAS_MISMATCH", "POST", &versions, &write(json!("x"), "CURRENT", json!(0)));
-    server.good(201, "POST", &versions, &write(json!({ "user": "u", "n": 1.50 }), "PENDING", json!(1)));
-    let read = server.good(200, "GET", "secrets/prod/app/db", &Value::Null);
+    server.expect_problem("CAS_MISMATCH", "POST", &versions, &write(json!("x"), "CURRENT", json!(0)));
+    server.expect_status(201, "POST", &versions, &write(json!({ "user": "u", "n": 1.50 }), "PENDING", json!(1)));
+    let read = server.expect_status(200, "GET", "secrets/prod/app/db", &Value::Null);
     assert_eq!(
         (&read["data"], &read["version"], &read["status"]),
         (&json!({"value": "one"}), &json!(1), &json!("CURRENT"))
@@ -171,60 +171,60 @@ fn full_secret_lifecycle() {
     assert_eq!(read["secretId"], id);
 
     // The pending version is read by number or custom alias, promoted, and rolled back.
-    let key = server.good(200, "GET", "secrets/prod/app/db?version=2&key=user", &Value::Null);
+    let key = server.expect_status(200, "GET", "secrets/prod/app/db?version=2&key=user", &Value::Null);
     assert_eq!((&key["value"], &key["data"]), (&json!("u"), &Value::Null));
-    server.bad("SECRET_KEY_NOT_FOUND", "GET", "secrets/prod/app/db?key=user", &Value::Null);
+    server.expect_problem("SECRET_KEY_NOT_FOUND", "GET", "secrets/prod/app/db?key=user", &Value::Null);
     let point = |version: u64, expected: Value| json!({ "version": version, "expectedPreviousVersion": expected });
-    server.good(200, "POST", &format!("{secret}/aliases/next"), &point(2, Value::Null));
-    assert_eq!(server.good(200, "GET", "secrets/prod/app/db?alias=next", &Value::Null)["version"], 2);
-    let moved = server.good(200, "POST", &format!("{secret}/aliases/current"), &point(2, json!(1)));
+    server.expect_status(200, "POST", &format!("{secret}/aliases/next"), &point(2, Value::Null));
+    assert_eq!(server.expect_status(200, "GET", "secrets/prod/app/db?alias=next", &Value::Null)["version"], 2);
+    let moved = server.expect_status(200, "POST", &format!("{secret}/aliases/current"), &point(2, json!(1)));
     assert_eq!(moved["version"], 2);
-    assert_eq!(server.good(200, "GET", "secrets/prod/app/db", &Value::Null)["version"], 2);
-    let mismatch = server.bad("ALIAS_CAS_MISMATCH", "POST", &format!("{secret}/aliases/current"), &point(1, json!(1)));
+    assert_eq!(server.expect_status(200, "GET", "secrets/prod/app/db", &Value::Null)["version"], 2);
+    let mismatch = server.expect_problem("ALIAS_CAS_MISMATCH", "POST", &format!("{secret}/aliases/current"), &point(1, json!(1)));
     assert_eq!(mismatch["actual"], 2);
-    server.bad("SECRET_VERSION_NOT_FOUND", "GET", "secrets/prod/app/db?alias=next", &Value::Null);
-    server.good(200, "POST", &format!("{secret}/aliases/current"), &point(1, json!(2)));
+    server.expect_problem("SECRET_VERSION_NOT_FOUND", "GET", "secrets/prod/app/db?alias=next", &Value::Null);
+    server.expect_status(200, "POST", &format!("{secret}/aliases/current"), &point(1, json!(2)));
     let body = json!({ "environment": "prod", "path": "app/db", "alias": "previous" });
-    assert_eq!(server.good(200, "POST", "secrets/read", &body)["version"], 2);
+    assert_eq!(server.expect_status(200, "POST", "secrets/read", &body)["version"], 2);
     let body = json!({ "secretId": id, "key": "value" });
-    assert_eq!(server.good(200, "POST", "secrets/read", &body)["value"], "one");
+    assert_eq!(server.expect_status(200, "POST", "secrets/read", &body)["value"], "one");
 
     // Statuses.
     let status = |n: u64, verb: &str| format!("{versions}/{n}/{verb}");
-    server.bad("VERSION_STATE_CONFLICT", "POST", &status(1, "disable"), &Value::Null);
-    server.bad("VERSION_STATE_CONFLICT", "POST", &status(2, "destroy"), &Value::Null);
-    assert_eq!(server.good(200, "POST", &status(2, "disable"), &Value::Null)["status"], "DISABLED");
-    server.bad("SECRET_VERSION_DISABLED", "GET", "secrets/prod/app/db?version=2", &Value::Null);
-    server.bad("VERSION_STATE_CONFLICT", "POST", &format!("{secret}/aliases/current"), &point(2, json!(1)));
-    assert_eq!(server.good(200, "POST", &status(2, "enable"), &json!({}))["status"], "PREVIOUS");
-    server.good(200, "POST", &status(2, "disable"), &Value::Null);
-    assert_eq!(server.good(200, "POST", &status(2, "destroy"), &Value::Null)["status"], "DESTROYED");
-    server.bad("SECRET_VERSION_DESTROYED", "GET", "secrets/prod/app/db?version=2", &Value::Null);
-    server.bad("SECRET_VERSION_NOT_FOUND", "POST", &status(9, "enable"), &Value::Null);
-    server.good(200, "POST", &status(1, "disable"), &json!({ "emergency": true }));
-    server.bad("SECRET_VERSION_DISABLED", "GET", "secrets/prod/app/db", &Value::Null);
-    assert_eq!(server.good(200, "POST", &status(1, "enable"), &Value::Null)["status"], "CURRENT");
+    server.expect_problem("VERSION_STATE_CONFLICT", "POST", &status(1, "disable"), &Value::Null);
+    server.expect_problem("VERSION_STATE_CONFLICT", "POST", &status(2, "destroy"), &Value::Null);
+    assert_eq!(server.expect_status(200, "POST", &status(2, "disable"), &Value::Null)["status"], "DISABLED");
+    server.expect_problem("SECRET_VERSION_DISABLED", "GET", "secrets/prod/app/db?version=2", &Value::Null);
+    server.expect_problem("VERSION_STATE_CONFLICT", "POST", &format!("{secret}/aliases/current"), &point(2, json!(1)));
+    assert_eq!(server.expect_status(200, "POST", &status(2, "enable"), &json!({}))["status"], "PREVIOUS");
+    server.expect_status(200, "POST", &status(2, "disable"), &Value::Null);
+    assert_eq!(server.expect_status(200, "POST", &status(2, "destroy"), &Value::Null)["status"], "DESTROYED");
+    server.expect_problem("SECRET_VERSION_DESTROYED", "GET", "secrets/prod/app/db?version=2", &Value::Null);
+    server.expect_problem("SECRET_VERSION_NOT_FOUND", "POST", &status(9, "enable"), &Value::Null);
+    server.expect_status(200, "POST", &status(1, "disable"), &json!({ "emergency": true }));
+    server.expect_problem("SECRET_VERSION_DISABLED", "GET", "secrets/prod/app/db", &Value::Null);
+    assert_eq!(server.expect_status(200, "POST", &status(1, "enable"), &Value::Null)["status"], "CURRENT");
 
     // Metadata.
-    let shown = server.good(200, "GET", &secret, &Value::Null);
+    let shown = server.expect_status(200, "GET", &secret, &Value::Null);
     assert_eq!((&shown["ownerTeam"], &shown["classification"]), (&json!("payments"), &json!(2)));
     assert_eq!((&shown["currentVersion"], &shown["newestVersion"]), (&json!(1), &json!(2)));
-    let list = server.good(200, "GET", &versions, &Value::Null);
+    let list = server.expect_status(200, "GET", &versions, &Value::Null);
     let statuses: Vec<&str> =
         list["versions"].as_array().unwrap().iter().filter_map(|v| v["status"].as_str()).collect();
     assert_eq!(statuses, ["CURRENT", "DESTROYED"]);
-    let aliases = server.good(200, "GET", &format!("{secret}/aliases"), &Value::Null);
+    let aliases = server.expect_status(200, "GET", &format!("{secret}/aliases"), &Value::Null);
     assert_eq!(
         (&aliases["aliases"]["current"]["version"], &aliases["aliases"]["previous"]["version"]),
         (&json!(1), &json!(2))
     );
 
     // Soft deletion.
-    server.bad("VERSION_STATE_CONFLICT", "DELETE", &format!("{versions}/1"), &Value::Null);
-    server.good(204, "DELETE", &secret, &Value::Null);
-    server.bad("SECRET_VERSION_DELETED", "GET", "secrets/prod/app/db", &Value::Null);
-    server.good(204, "POST", &format!("{secret}/undelete"), &Value::Null);
-    assert_eq!(server.good(200, "GET", "secrets/prod/app/db", &Value::Null)["data"]["value"], "one");
+    server.expect_problem("VERSION_STATE_CONFLICT", "DELETE", &format!("{versions}/1"), &Value::Null);
+    server.expect_status(204, "DELETE", &secret, &Value::Null);
+    server.expect_problem("SECRET_VERSION_DELETED", "GET", "secrets/prod/app/db", &Value::Null);
+    server.expect_status(204, "POST", &format!("{secret}/undelete"), &Value::Null);
+    assert_eq!(server.expect_status(200, "GET", "secrets/prod/app/db", &Value::Null)["data"]["value"], "one");
 
     // The audit log has every event kind, but no names or values.
     let audit = server.stop();
@@ -264,11 +264,11 @@ fn native_and_kv_apis_share_secrets() {
     // Unversioned reads never see a pending version, in either API.
     assert_eq!(server.version(&secret, "two", "PENDING"), 2);
     assert_eq!(read("").body["data"]["metadata"]["version"], 1);
-    assert_eq!(server.good(200, "GET", "secrets/prod/a", &Value::Null)["version"], 1);
+    assert_eq!(server.expect_status(200, "GET", "secrets/prod/a", &Value::Null)["version"], 1);
     assert_eq!(read("?alias=current").body["data"]["metadata"]["version"], 1);
     assert_eq!(read("?alias=previous").status, 404);
     assert_eq!(read("?version=2").body["data"]["data"]["value"], "two");
-    server.good(
+    server.expect_status(
         200,
         "POST",
         &format!("{secret}/aliases/blue"),
@@ -278,34 +278,34 @@ fn native_and_kv_apis_share_secrets() {
 
     // A KV v2 write becomes current, and `cas` refers to the version that readers see.
     let write = json!({ "data": { "value": "three" }, "options": { "cas": 1 } });
-    assert_eq!(server.good(200, "POST", "secret/data/prod/a", &write)["data"]["version"], 3);
-    assert_eq!(server.good(200, "GET", "secrets/prod/a", &Value::Null)["version"], 3);
-    assert_eq!(server.good(200, "GET", "secrets/prod/a?alias=previous", &Value::Null)["version"], 1);
+    assert_eq!(server.expect_status(200, "POST", "secret/data/prod/a", &write)["data"]["version"], 3);
+    assert_eq!(server.expect_status(200, "GET", "secrets/prod/a", &Value::Null)["version"], 3);
+    assert_eq!(server.expect_status(200, "GET", "secrets/prod/a?alias=previous", &Value::Null)["version"], 1);
 
     // A disabled version is unreadable in both APIs.
-    server.good(200, "POST", &format!("{secret}/versions/1/disable"), &Value::Null);
+    server.expect_status(200, "POST", &format!("{secret}/versions/1/disable"), &Value::Null);
     assert_eq!(read("?version=1").status, 404);
     assert_eq!(read("?alias=previous").status, 404);
     assert_eq!(server.root("GET", "secrets/prod/a?version=1", &Value::Null).status, 410);
 
     // A KV v2 rollback is visible in the native API.
-    server.good(200, "POST", &format!("{secret}/versions/1/enable"), &Value::Null);
+    server.expect_status(200, "POST", &format!("{secret}/versions/1/enable"), &Value::Null);
     let back = json!({ "alias": "current", "version": 1, "expected_previous_version": 3 });
-    server.good(204, "POST", "secret/aliases/prod/a", &back);
-    assert_eq!(server.good(200, "GET", "secrets/prod/a", &Value::Null)["data"]["value"], "one");
+    server.expect_status(204, "POST", "secret/aliases/prod/a", &back);
+    assert_eq!(server.expect_status(200, "GET", "secrets/prod/a", &Value::Null)["data"]["value"], "one");
     assert_eq!(read("").body["data"]["data"]["value"], "one");
 
     // Created through KV v2, found through the native API by path and by id.
-    server.good(200, "POST", "secret/data/prod/b%20c", &json!({ "data": { "k": "v" } }));
-    let found = server.good(200, "GET", "secrets/prod/b%20c?key=k", &Value::Null);
+    server.expect_status(200, "POST", "secret/data/prod/b%20c", &json!({ "data": { "k": "v" } }));
+    let found = server.expect_status(200, "GET", "secrets/prod/b%20c?key=k", &Value::Null);
     assert_eq!((&found["value"], &found["uri"]), (&json!("v"), &json!("keyward+kv2://secret/prod/b%20c")));
     let id = found["secretId"].as_str().unwrap();
-    assert_eq!(server.good(200, "GET", &format!("secrets/{id}"), &Value::Null)["ownerTeam"], Value::Null);
+    assert_eq!(server.expect_status(200, "GET", &format!("secrets/{id}"), &Value::Null)["ownerTeam"], Value::Null);
 
     // After deletion through KV v2, the id no longer resolves.
-    server.good(204, "DELETE", "secret/metadata/prod/b%20c", &Value::Null);
-    server.bad("ACCESS_DENIED", "GET", &format!("secrets/{id}"), &Value::Null);
-    server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/b%20c", &Value::Null);
+    server.expect_status(204, "DELETE", "secret/metadata/prod/b%20c", &Value::Null);
+    server.expect_problem("ACCESS_DENIED", "GET", &format!("secrets/{id}"), &Value::Null);
+    server.expect_problem("SECRET_NOT_FOUND", "GET", "secrets/prod/b%20c", &Value::Null);
 }
 
 #[test]
@@ -321,7 +321,7 @@ fn only_one_concurrent_promotion_wins() {
             start.wait();
             (version, server.root("POST", &format!("{secret}/aliases/current"), &body))
         };
-        let results: Vec<(u64, Got)> = thread::scope(|scope| {
+        let results: Vec<(u64, TestResponse)> = thread::scope(|scope| {
             let running: Vec<_> = rivals.map(|version| scope.spawn(move || promote(version))).into_iter().collect();
             running.into_iter().map(|thread| thread.join().unwrap()).collect()
         });
@@ -331,8 +331,8 @@ fn only_one_concurrent_promotion_wins() {
         for (_, got) in results.iter().filter(|(version, _)| *version != winner) {
             assert_eq!((got.status, &got.body["code"]), (409, &json!("ALIAS_CAS_MISMATCH")));
         }
-        assert_eq!(server.good(200, "GET", "secrets/prod/raced", &Value::Null)["version"], winner);
-        let previous = server.good(200, "GET", "secrets/prod/raced?alias=previous", &Value::Null);
+        assert_eq!(server.expect_status(200, "GET", "secrets/prod/raced", &Value::Null)["version"], winner);
+        let previous = server.expect_status(200, "GET", "secrets/prod/raced?alias=previous", &Value::Null);
         assert_eq!(previous["version"], current);
         current = winner;
     }
@@ -358,9 +358,9 @@ fn aliases_move_by_compare_and_swap() {
         ("blue", point(0, Value::Null), "INVALID_FIELD"),
         ("blue", json!({ "version": 1, "expectedPreviousVersion": null, "demote": "disable" }), "INVALID_FIELD"),
     ] {
-        server.bad(code, "POST", &alias(name), &body);
+        server.expect_problem(code, "POST", &alias(name), &body);
     }
-    let blue = server.good(200, "POST", &alias("blue"), &point(1, Value::Null));
+    let blue = server.expect_status(200, "POST", &alias("blue"), &point(1, Value::Null));
     let revision = blue["revision"].as_u64().unwrap();
     let head = |revision: u64| {
         format!("x-vault-token: root\r\ncontent-type: application/json\r\nif-match: \"{revision}\"\r\n")
@@ -368,20 +368,20 @@ fn aliases_move_by_compare_and_swap() {
     let body = point(2, json!(1)).to_string();
     assert_eq!(server.raw("POST", &alias("blue"), &head(revision + 1), &body).status, 409);
     assert_eq!(server.raw("POST", &alias("blue"), &head(revision), &body).status, 200);
-    server.bad("VERSION_STATE_CONFLICT", "POST", &format!("{secret}/versions/2/disable"), &Value::Null);
-    server.bad("INVALID_FIELD", "DELETE", &alias("blue"), &Value::Null);
-    server.bad("ALIAS_CAS_MISMATCH", "DELETE", &format!("{}?expectedVersion=1", alias("blue")), &Value::Null);
-    server.bad("ALIAS_RESERVED", "DELETE", &format!("{}?expectedVersion=1", alias("current")), &Value::Null);
-    server.good(204, "DELETE", &format!("{}?expectedVersion=2", alias("blue")), &Value::Null);
-    server.bad("ALIAS_CAS_MISMATCH", "DELETE", &format!("{}?expectedVersion=2", alias("blue")), &Value::Null);
+    server.expect_problem("VERSION_STATE_CONFLICT", "POST", &format!("{secret}/versions/2/disable"), &Value::Null);
+    server.expect_problem("INVALID_FIELD", "DELETE", &alias("blue"), &Value::Null);
+    server.expect_problem("ALIAS_CAS_MISMATCH", "DELETE", &format!("{}?expectedVersion=1", alias("blue")), &Value::Null);
+    server.expect_problem("ALIAS_RESERVED", "DELETE", &format!("{}?expectedVersion=1", alias("current")), &Value::Null);
+    server.expect_status(204, "DELETE", &format!("{}?expectedVersion=2", alias("blue")), &Value::Null);
+    server.expect_problem("ALIAS_CAS_MISMATCH", "DELETE", &format!("{}?expectedVersion=2", alias("blue")), &Value::Null);
     for n in 0..8 {
-        server.good(200, "POST", &alias(&format!("a{n}")), &point(1, Value::Null));
+        server.expect_status(200, "POST", &alias(&format!("a{n}")), &point(1, Value::Null));
     }
-    server.bad("INVALID_FIELD", "POST", &alias("a8"), &point(1, Value::Null));
+    server.expect_problem("INVALID_FIELD", "POST", &alias("a8"), &point(1, Value::Null));
     // A compromised version is disabled in the same step.
     let compromised = json!({ "version": 2, "expectedPreviousVersion": 1, "demote": "disable" });
-    server.good(200, "POST", &alias("current"), &compromised);
-    server.bad("SECRET_VERSION_DISABLED", "GET", "secrets/prod/aliased?version=1", &Value::Null);
+    server.expect_status(200, "POST", &alias("current"), &compromised);
+    server.expect_problem("SECRET_VERSION_DISABLED", "GET", "secrets/prod/aliased?version=1", &Value::Null);
 }
 
 #[test]
@@ -410,14 +410,14 @@ fn one_policy_covers_both_apis() {
         ("POST", format!("{secret}/versions/3/undelete"), &nothing, "secret/undelete/prod/held", "update"),
         ("DELETE", secret.clone(), &nothing, "secret/data/prod/held", "delete"),
     ];
-    let nobody = server.token("nobody", "path \"secret/data/other\" { capabilities = [\"read\"] }");
+    let unprivileged = server.token("nobody", "path \"secret/data/other\" { capabilities = [\"read\"] }");
     for (i, (method, target, body, path, capability)) in calls.into_iter().enumerate() {
         // Without the capability, the response is the same whether or not the target exists.
-        let denied = server.call(&nobody, method, &target, body);
+        let denied = server.call(&unprivileged, method, &target, body);
         assert_eq!((denied.status, &denied.body["code"]), (403, &json!("ACCESS_DENIED")), "{method} {target}");
         assert_eq!(denied.body["detail"], Value::Null);
         let elsewhere = target.replace(&secret, unknown).replace("prod/held", "prod/nothing");
-        let absent = server.call(&nobody, method, &elsewhere, body);
+        let absent = server.call(&unprivileged, method, &elsewhere, body);
         let same = |mut got: Value| {
             for name in ["request_id", "decision_id"] {
                 got.as_object_mut().unwrap().remove(name);
@@ -440,7 +440,7 @@ fn one_policy_covers_both_apis() {
         assert!((200..300).contains(&done.status), "{method} {target}: {}", done.body);
     }
     // An unknown id is denied to every caller, including root.
-    server.bad("ACCESS_DENIED", "GET", unknown, &Value::Null);
+    server.expect_problem("ACCESS_DENIED", "GET", unknown, &Value::Null);
     // The alias's actual version is revealed only to callers who may read the metadata.
     let mover = server.token("mover", "path \"secret/aliases/prod/*\" { capabilities = [\"update\"] }");
     let moved = server.call(&mover, "POST", &format!("{secret}/aliases/current"), &point);
@@ -507,7 +507,7 @@ fn requests_are_parsed_strictly() {
         ("DELETE", "secrets/prod/strict", "METHOD_NOT_ALLOWED"),
         ("POST", "secrets/prod/strict", "METHOD_NOT_ALLOWED"),
     ] {
-        server.bad(code, method, target, &Value::Null);
+        server.expect_problem(code, method, target, &Value::Null);
     }
     for (field, value, code) in [
         ("environment", json!("data"), "INVALID_FIELD"),
@@ -526,9 +526,9 @@ fn requests_are_parsed_strictly() {
     ] {
         let mut body = new_secret("fields");
         body[field] = value;
-        server.bad(code, "POST", "secrets", &body);
+        server.expect_problem(code, "POST", "secrets", &body);
     }
-    server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/fields", &Value::Null); // none of them created it
+    server.expect_problem("SECRET_NOT_FOUND", "GET", "secrets/prod/fields", &Value::Null); // none of them created it
 
     // Credentials.
     let none = server.raw("GET", "secrets/prod/strict", "", "");
@@ -539,7 +539,7 @@ fn requests_are_parsed_strictly() {
     assert!(wrong.head.contains("www-authenticate: bearer error=\"invalid_token\""));
 
     // Errors never echo the request.
-    let got = server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/canary-name?key=canary-key", &Value::Null);
+    let got = server.expect_problem("SECRET_NOT_FOUND", "GET", "secrets/prod/canary-name?key=canary-key", &Value::Null);
     assert!(!got.to_string().contains("canary"));
     assert_eq!(got["type"], "urn:keyward:error:SECRET_NOT_FOUND");
     assert!(got["request_id"].as_str().is_some_and(|id| id.len() == 36));
@@ -551,8 +551,8 @@ fn folders_are_listed_in_pages() {
     for name in ["a", "b", "c/d"] {
         server.secret(name);
     }
-    server.good(200, "POST", "secret/data/prod/no%C3%A4me", &json!({ "data": {} })); // has no URI
-    let all = server.good(200, "GET", "secrets?prefix=keyward%2Bkv2://secret/prod/", &Value::Null);
+    server.expect_status(200, "POST", "secret/data/prod/no%C3%A4me", &json!({ "data": {} })); // has no URI
+    let all = server.expect_status(200, "GET", "secrets?prefix=keyward%2Bkv2://secret/prod/", &Value::Null);
     let uris = |page: &Value, kind: &str| -> Vec<String> {
         let items = page[kind].as_array().unwrap();
         items.iter().map(|item| item.get("uri").unwrap_or(item).as_str().unwrap().to_owned()).collect()
@@ -560,13 +560,13 @@ fn folders_are_listed_in_pages() {
     assert_eq!(uris(&all, "secrets"), ["keyward+kv2://secret/prod/a", "keyward+kv2://secret/prod/b"]);
     assert_eq!(uris(&all, "prefixes"), ["keyward+kv2://secret/prod/c/"]);
     assert_eq!(all["next"], Value::Null);
-    let root = server.good(200, "GET", "secrets?prefix=keyward+kv2://secret/", &Value::Null);
+    let root = server.expect_status(200, "GET", "secrets?prefix=keyward+kv2://secret/", &Value::Null);
     assert_eq!(uris(&root, "prefixes"), ["keyward+kv2://secret/prod/"]);
     let mut seen = String::new();
     let mut after = String::new();
     loop {
         let target = format!("secrets?prefix=keyward+kv2://secret/prod/&limit=1&after={}", after.replace('/', "%2F"));
-        let page = server.good(200, "GET", &target, &Value::Null);
+        let page = server.expect_status(200, "GET", &target, &Value::Null);
         for uri in [uris(&page, "secrets"), uris(&page, "prefixes")].concat() {
             write!(seen, "{} ", uri.trim_start_matches("keyward+kv2://secret/prod/")).unwrap();
         }
@@ -581,33 +581,33 @@ fn folders_are_listed_in_pages() {
     let names = server.call(&lister, "GET", "secrets?prefix=keyward+kv2://secret/prod/", &Value::Null).body;
     assert_eq!(uris(&names, "secrets").len(), 2);
     assert!(!names.to_string().contains("secretId") && all.to_string().contains("secretId"));
-    let empty = server.good(200, "GET", "secrets?prefix=keyward+kv2://secret/none/", &Value::Null);
+    let empty = server.expect_status(200, "GET", "secrets?prefix=keyward+kv2://secret/none/", &Value::Null);
     assert_eq!(empty, json!({ "secrets": [], "prefixes": [], "next": null }));
-    server.bad("INVALID_FIELD", "GET", "secrets?prefix=keyward+kv2://other/", &Value::Null);
+    server.expect_problem("INVALID_FIELD", "GET", "secrets?prefix=keyward+kv2://other/", &Value::Null);
 }
 
 #[test]
 fn a_mount_called_secrets_keeps_its_paths() {
     let server = Server::dev();
-    server.good(204, "POST", "sys/mounts/secrets", &json!({ "type": "kv-v2" }));
-    server.good(200, "POST", "secrets/data/app", &json!({ "data": { "a": "b" } }));
-    assert_eq!(server.good(200, "GET", "secrets/data/app", &Value::Null)["data"]["data"], json!({ "a": "b" }));
-    assert_eq!(server.good(200, "LIST", "secrets/metadata/", &Value::Null)["data"]["keys"], json!(["app"]));
+    server.expect_status(204, "POST", "sys/mounts/secrets", &json!({ "type": "kv-v2" }));
+    server.expect_status(200, "POST", "secrets/data/app", &json!({ "data": { "a": "b" } }));
+    assert_eq!(server.expect_status(200, "GET", "secrets/data/app", &Value::Null)["data"]["data"], json!({ "a": "b" }));
+    assert_eq!(server.expect_status(200, "LIST", "secrets/metadata/", &Value::Null)["data"]["keys"], json!(["app"]));
     assert_eq!(server.root("GET", "secrets/aliases/app", &Value::Null).status, 200);
     // The native routes reach it like any other mount.
     let mut body = new_secret("app");
     body["mount"] = json!("secrets");
-    assert_eq!(server.good(201, "POST", "secrets", &body)["uri"], "keyward+kv2://secrets/prod/app");
-    let list = server.good(200, "GET", "secrets?prefix=keyward+kv2://secrets/", &Value::Null);
+    assert_eq!(server.expect_status(201, "POST", "secrets", &body)["uri"], "keyward+kv2://secrets/prod/app");
+    let list = server.expect_status(200, "GET", "secrets?prefix=keyward+kv2://secrets/", &Value::Null);
     assert_eq!(list["secrets"][0]["uri"], "keyward+kv2://secrets/app");
     let id = list["secrets"][0]["secretId"].as_str().unwrap();
     let read = json!({ "secretId": id, "key": "a" });
-    assert_eq!(server.good(200, "POST", "secrets/read", &read)["value"], "b");
-    server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/app", &Value::Null); // not the default mount
+    assert_eq!(server.expect_status(200, "POST", "secrets/read", &read)["value"], "b");
+    server.expect_problem("SECRET_NOT_FOUND", "GET", "secrets/prod/app", &Value::Null); // not the default mount
     // Secret ids survive a remount.
     let moved = json!({ "from": "secrets", "to": "moved" });
     assert_eq!(server.root("POST", "sys/remount", &moved).status, 200);
-    assert_eq!(server.good(200, "GET", &format!("secrets/{id}"), &Value::Null)["uri"], "keyward+kv2://moved/app");
+    assert_eq!(server.expect_status(200, "GET", &format!("secrets/{id}"), &Value::Null)["uri"], "keyward+kv2://moved/app");
 }
 
 #[test]
@@ -615,7 +615,7 @@ fn versions_cannot_be_destroyed_during_retention() {
     let server = Server::start(None);
     let made = server.raw("POST", "sys/init", "content-type: application/json\r\n", "{}");
     let token = made.body["root_token"].as_str().unwrap();
-    let good = |method: &str, target: &str, body: &Value| {
+    let expect_status = |method: &str, target: &str, body: &Value| {
         let got = server.call(token, method, target, body);
         assert!(got.status < 300, "{method} {target}: {}", got.body);
         got.body
@@ -623,10 +623,10 @@ fn versions_cannot_be_destroyed_during_retention() {
     // No mount is called `secret` yet.
     let none = server.call(token, "POST", "secrets", &new_secret("kept"));
     assert_eq!((none.status, &none.body["code"]), (400, &json!("INVALID_FIELD")));
-    good("POST", "sys/mounts/secret", &json!({ "type": "kv-v2" }));
-    let secret = format!("secrets/{}", good("POST", "secrets", &new_secret("kept"))["secretId"].as_str().unwrap());
+    expect_status("POST", "sys/mounts/secret", &json!({ "type": "kv-v2" }));
+    let secret = format!("secrets/{}", expect_status("POST", "secrets", &new_secret("kept"))["secretId"].as_str().unwrap());
     let write = json!({ "value": "x", "status": "PENDING", "expected_version": 0 });
-    good("POST", &format!("{secret}/versions"), &write);
+    expect_status("POST", &format!("{secret}/versions"), &write);
     let kept = server.call(token, "POST", &format!("{secret}/versions/1/destroy"), &Value::Null);
     assert_eq!((kept.status, &kept.body["code"]), (409, &json!("VERSION_STATE_CONFLICT")));
     assert!(kept.body["detail"].as_str().unwrap().contains("retention_min_s"));
@@ -636,8 +636,8 @@ fn versions_cannot_be_destroyed_during_retention() {
 fn denied_request_consumes_last_token_use() {
     let server = Server::dev();
     let policy = "path \"secret/data/prod/*\" { capabilities = [\"read\"] }";
-    server.good(204, "POST", "sys/policies/acl/once", &json!({ "policy": policy }));
-    let made = server.good(200, "POST", "auth/token/create", &json!({ "policies": ["once"], "num_uses": 1 }));
+    server.expect_status(204, "POST", "sys/policies/acl/once", &json!({ "policy": policy }));
+    let made = server.expect_status(200, "POST", "auth/token/create", &json!({ "policies": ["once"], "num_uses": 1 }));
     let token = made["auth"]["client_token"].as_str().unwrap();
     let accessor = made["auth"]["accessor"].as_str().unwrap();
     let unknown = "secrets/00000000-0000-4000-8000-000000000000";
@@ -651,10 +651,10 @@ fn denied_request_consumes_last_token_use() {
 fn versions_record_who_created_deleted_and_destroyed_them() {
     let server = Server::dev();
     let ask = json!({ "policies": ["root"], "display_name": "ann", "ttl": "1h" });
-    let made = server.good(200, "POST", "auth/token/create", &ask);
+    let made = server.expect_status(200, "POST", "auth/token/create", &ask);
     let ann = made["auth"]["client_token"].as_str().unwrap();
     let secret =
-        format!("secrets/{}", server.good(201, "POST", "secrets", &new_secret("who"))["secretId"].as_str().unwrap());
+        format!("secrets/{}", server.expect_status(201, "POST", "secrets", &new_secret("who"))["secretId"].as_str().unwrap());
     let write = |token, expected| {
         let body = json!({ "value": "x", "status": "CURRENT", "expected_version": expected });
         let got = server.call(token, "POST", &format!("{secret}/versions"), &body);
@@ -662,19 +662,19 @@ fn versions_record_who_created_deleted_and_destroyed_them() {
     };
     write("root", 0);
     write(ann, 1);
-    server.good(204, "DELETE", &format!("{secret}/versions/1"), &Value::Null);
+    server.expect_status(204, "DELETE", &format!("{secret}/versions/1"), &Value::Null);
     let who = |by: &Value| format!("{} {}", by["actor"], by["operation"]).replace('"', "");
-    let versions = server.good(200, "GET", &format!("{secret}/versions"), &Value::Null);
+    let versions = server.expect_status(200, "GET", &format!("{secret}/versions"), &Value::Null);
     let (first, second) = (&versions["versions"][0], &versions["versions"][1]);
     assert_eq!((who(&first["createdBy"]), who(&first["deletedBy"])), ("token update".into(), "token delete".into()));
     assert_eq!((who(&second["createdBy"]), second.get("deletedBy")), ("token-ann update".into(), None));
     assert!(second["createdBy"]["clientId"].is_string());
-    assert_eq!(who(&server.good(200, "GET", &secret, &Value::Null)["updatedBy"]), "token delete");
+    assert_eq!(who(&server.expect_status(200, "GET", &secret, &Value::Null)["updatedBy"]), "token delete");
 
     assert_eq!(server.call(ann, "POST", &format!("{secret}/versions/1/undelete"), &json!({})).status, 204);
-    server.good(200, "POST", &format!("{secret}/versions/1/disable"), &json!({}));
+    server.expect_status(200, "POST", &format!("{secret}/versions/1/disable"), &json!({}));
     assert_eq!(server.call(ann, "POST", &format!("{secret}/versions/1/destroy"), &Value::Null).status, 200);
-    let versions = server.good(200, "GET", &format!("{secret}/versions"), &Value::Null);
+    let versions = server.expect_status(200, "GET", &format!("{secret}/versions"), &Value::Null);
     let first = &versions["versions"][0];
     assert_eq!((first.get("deletedBy"), who(&first["destroyedBy"])), (None, "token-ann destroy".into()));
 }

@@ -5,12 +5,12 @@ use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_kv::{Attributes, KvError, LifecycleError, SecretRecord, Status, to_stored};
 use keyward_secrets::store::{Applied, ChangeError, SecretStore};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Params;
 use serde_json::{Value, json};
 
-use super::call::Understood;
-use super::read::{moment, owner_team};
+use super::call::NativeRequest;
+use super::read::{format_time, owner_team};
 use super::route::Action;
 use crate::api::input;
 use crate::api::input::invalid;
@@ -32,11 +32,11 @@ pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> 
 ///
 /// # Errors
 /// The secret or version does not exist, a compare-and-swap fails, or the version's status forbids the change.
-pub(super) async fn apply(context: &Context<'_>, call: &Understood) -> Result<Answer, Refusal> {
+pub(super) async fn apply(context: &Context<'_>, call: &NativeRequest) -> Result<ApiResponse, Refusal> {
     let authorization = context.authorization::<Change>()?;
     let render = |Applied { record, versions }| {
         let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
-        Ok(answer(call, authorization.operation(), &record, versions.last().copied()))
+        Ok(response(call, authorization.operation(), &record, versions.last().copied()))
     };
     let apply = |draft: &mut keyward_state::Draft<'_>| {
         SecretStore::apply(draft, &authorization).map_err(|error| match error {
@@ -46,24 +46,24 @@ pub(super) async fn apply(context: &Context<'_>, call: &Understood) -> Result<An
                 invalid("`expected_version` must be a number: this secret or mount requires check-and-set")
             }
             ChangeError::Kv(KvError::CasMismatch) => Refusal::Problem(Problem::CAS_MISMATCH),
-            ChangeError::Lifecycle(error) => refused(&error, || authorization.may(&ReadMetadata)),
+            ChangeError::Lifecycle(error) => lifecycle_error(&error, || authorization.may(&ReadMetadata)),
             other => other.into(),
         })
     };
-    context.write_answer(apply, render).await
+    context.write_with_response(apply, render).await
 }
 
-fn answer(call: &Understood, change: &Change, record: &SecretRecord, added: Option<u64>) -> Answer {
+fn response(call: &NativeRequest, change: &Change, record: &SecretRecord, added: Option<u64>) -> ApiResponse {
     let with_id = |status, mut body: Value| {
         body["secretId"] = json!(record.id.to_uuid());
-        Answer::bare(status, &body)
+        ApiResponse::bare(status, &body)
     };
     match change {
         Change::Create { .. } => {
-            with_id(201, json!({ "uri": call.place.uri(&call.place.path), "created": moment(record.created) }))
+            with_id(201, json!({ "uri": call.location.uri(&call.location.path), "created": format_time(record.created) }))
         }
         Change::Write { status, .. } => {
-            let created = added.and_then(|number| record.version(number)).map(|version| moment(version.created));
+            let created = added.and_then(|number| record.version(number)).map(|version| format_time(version.created));
             with_id(201, json!({ "version": added, "status": status.name(), "created": created }))
         }
         Change::Lifecycle(Lifecycle::SetAlias { name, version, .. }) => {
@@ -81,12 +81,12 @@ fn answer(call: &Understood, change: &Change, record: &SecretRecord, added: Opti
                 json!({ "ownerTeam": owner_team(record), "classification": classification, "egressOnly": egress_only }),
             )
         }
-        _ => Answer::no_content(),
+        _ => ApiResponse::no_content(),
     }
 }
 
 /// Converts a lifecycle error. Only callers who may read the metadata learn where an alias points.
-fn refused(error: &LifecycleError, may_read_metadata: impl FnOnce() -> bool) -> Refusal {
+fn lifecycle_error(error: &LifecycleError, may_read_metadata: impl FnOnce() -> bool) -> Refusal {
     let conflict = |text| Refusal::explained(Problem::VERSION_STATE_CONFLICT, text);
     match error {
         LifecycleError::VersionNotFound(_) => Refusal::Problem(Problem::SECRET_VERSION_NOT_FOUND),

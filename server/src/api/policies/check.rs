@@ -4,29 +4,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use keyward_cedar::{Document, Expansion, Fault, Language, RuleSet};
+use keyward_cedar::{Document, Expansion, RuleDiagnostic, Language, RuleSet};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::MountTable;
-use keyward_core::tables::rules::active::{Active, Loaded};
+use keyward_core::tables::rules::active::{ActiveRules, LoadedDocument};
 use keyward_core::tables::rules::change::Edit;
 use keyward_core::tables::rules::compiler::{CompilePermit, Compiler, Queue};
-use keyward_core::tables::rules::drafts::Wanted;
-use keyward_core::tables::rules::rows::{Place, Text};
-use keyward_core::tables::rules::schemes::{Misnamed, misnamed};
+use keyward_core::tables::rules::drafts::ProposedChange;
+use keyward_core::tables::rules::rows::{TextLocation, Text};
+use keyward_core::tables::rules::schemes::{SchemeMismatch, find_mismatch};
 use keyward_core::tables::rules::{CHANGE_BYTES_MAX, CHANGE_RULES_MAX, change, rows};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::effects::{self, Effects};
-use super::{look, may_look, pv};
+use super::{read, require_read, version_name};
 use crate::api::input::{Members, invalid};
 
 /// One element of `changes` in a request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct ChangeInput {
     name: String,
     language: Option<Language>,
     text: Option<String>,
@@ -34,15 +34,15 @@ struct Given {
 }
 
 /// The result of checking a change.
-pub(super) struct Checked {
+pub(super) struct CheckedChange {
     /// The active rules at the time of the check.
-    pub(super) base: Arc<Active>,
+    pub(super) base: Arc<ActiveRules>,
     /// The edits to write.
     pub(super) edits: BTreeMap<String, Edit>,
     /// Access gained and lost; empty if there are errors.
     pub(super) effects: Effects,
     /// The documents that are written or restored, compiled.
-    documents: BTreeMap<String, (Text, Loaded)>,
+    documents: BTreeMap<String, (Text, LoadedDocument)>,
     errors: Vec<Value>,
     warnings: Vec<Value>,
     readings: Vec<Value>,
@@ -54,38 +54,38 @@ pub(super) struct Checked {
 ///
 /// # Errors
 /// It is not a list of documents.
-pub(super) fn changes(body: Members<'_>) -> Result<Vec<Wanted>, Refusal> {
-    const WHY: &str = "`changes` must be a list of objects with a `name`, and a `text` or `remove`: true; `language` is \"cedar\" or \
+pub(super) fn changes(body: Members<'_>) -> Result<Vec<ProposedChange>, Refusal> {
+    const MESSAGE: &str = "`changes` must be a list of objects with a `name`, and a `text` or `remove`: true; `language` is \"cedar\" or \
                        \"json\"";
-    let given = body.get("changes").and_then(|raw| serde_json::from_str::<Vec<Given>>(raw.text()).ok());
-    let read = |Given { name, language, text, remove }| match (text, remove) {
+    let given = body.get("changes").and_then(|raw| serde_json::from_str::<Vec<ChangeInput>>(raw.text()).ok());
+    let read = |ChangeInput { name, language, text, remove }| match (text, remove) {
         (Some(text), None | Some(false)) => {
             let is_json = text.trim_start().starts_with(['{', '[']);
             let language = language.unwrap_or(if is_json { Language::Json } else { Language::Cedar });
-            Ok(Wanted::Write(Document { name, language, text }))
+            Ok(ProposedChange::Write(Document { name, language, text }))
         }
-        (None, Some(true)) if language.is_none() => Ok(Wanted::Remove(name)),
-        _ => Err(invalid(WHY)),
+        (None, Some(true)) if language.is_none() => Ok(ProposedChange::Remove(name)),
+        _ => Err(invalid(MESSAGE)),
     };
-    let changes = given.ok_or_else(|| invalid(WHY))?.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
-    change::check(changes.iter().map(Wanted::name))?;
+    let changes = given.ok_or_else(|| invalid(MESSAGE))?.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    change::check(changes.iter().map(ProposedChange::name))?;
     Ok(changes)
 }
 
 /// `POST /v1/policies/validate`.
-pub(super) async fn validate(context: &Context<'_>) -> Result<Answer, Refusal> {
-    may_look(context)?;
+pub(super) async fn validate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    require_read(context)?;
     let changes = changes(Members::of(context.params.body(), &["changes"])?)?;
-    let checked = Checked::of(context, &context.worker.app.state::<Compiler>().validations, changes).await?;
-    Ok(Answer::bare(200, &checked.told()))
+    let checked = CheckedChange::of(context, &context.worker.app.state::<Compiler>().validations, changes).await?;
+    Ok(ApiResponse::bare(200, &checked.to_json()))
 }
 
-impl Checked {
+impl CheckedChange {
     /// Checks a change to the active rules, after the requests already in `queue`.
     ///
     /// # Errors
     /// The queue is full, or a row cannot be read. Errors in the documents are reported in the result instead.
-    pub(super) async fn of(context: &Context<'_>, queue: &Queue, changes: Vec<Wanted>) -> Result<Self, Refusal> {
+    pub(super) async fn of(context: &Context<'_>, queue: &Queue, changes: Vec<ProposedChange>) -> Result<Self, Refusal> {
         if let Some(error) = over_limit(&changes) {
             return Ok(Self { errors: vec![error], ..Self::new(&context.worker.tables()?.rules) });
         }
@@ -104,18 +104,18 @@ impl Checked {
     ///
     /// # Errors
     /// A row cannot be read.
-    pub(super) async fn back(
+    pub(super) async fn rollback(
         context: &Context<'_>,
         permit: CompilePermit,
-        base: &Arc<Active>,
+        base: &Arc<ActiveRules>,
         edits: BTreeMap<String, Edit>,
     ) -> Result<Self, Refusal> {
         let mut checked = Self::new(base);
         for (name, edit) in &edits {
             let Edit::Restore(place) = edit else { continue };
-            let (text, place) = (rows::text(&mut look::seen(context, &*context.keys()?), place)?, place.clone());
+            let (text, place) = (rows::text(&mut read::seen(context, &*context.keys()?), place)?, place.clone());
             let compile = move || {
-                let loaded = Loaded::compile(&text, place);
+                let loaded = LoadedDocument::compile(&text, place);
                 (text, loaded)
             };
             checked.documents.insert(name.clone(), permit.run(compile).await?);
@@ -123,7 +123,7 @@ impl Checked {
         Self { edits, ..checked }.compare(context, permit).await
     }
 
-    fn new(base: &Arc<Active>) -> Self {
+    fn new(base: &Arc<ActiveRules>) -> Self {
         Self {
             base: Arc::clone(base),
             edits: BTreeMap::new(),
@@ -137,14 +137,14 @@ impl Checked {
     }
 
     /// Compiles one document of the change.
-    fn add(&mut self, wanted: Wanted, mounts: &MountTable) {
+    fn add(&mut self, wanted: ProposedChange, mounts: &MountTable) {
         let document = match wanted {
-            Wanted::Write(document) => document,
-            Wanted::Remove(name) if self.base.documents.contains_key(&name) => {
+            ProposedChange::Write(document) => document,
+            ProposedChange::Remove(name) if self.base.documents.contains_key(&name) => {
                 self.edits.insert(name, Edit::Remove);
                 return;
             }
-            Wanted::Remove(name) => {
+            ProposedChange::Remove(name) => {
                 self.errors.push(json!({ "name": name, "text": "there is no such document" }));
                 return;
             }
@@ -157,23 +157,23 @@ impl Checked {
         }
         match Text::of(document, version, &|name| scheme_of(mounts, name)) {
             Ok((text, rules)) => {
-                self.warnings.extend(rules.warnings().iter().map(|warning| placed(&name, warning)));
-                for reading in rules.readings().iter().filter(|reading| is_path_of_vault(&reading.read_as)) {
+                self.warnings.extend(rules.warnings().iter().map(|warning| diagnostic(&name, warning)));
+                for reading in rules.resolved_resources().iter().filter(|reading| is_kv_api_path(&reading.read_as)) {
                     let text = format!("`{}` is an API path: omit `data`, as in secret/prod/*", reading.given);
                     self.warnings.push(json!({ "name": name, "text": text }));
                 }
-                self.readings.extend(rules.readings().iter().map(|reading| json!(reading)));
-                let place = Place { version, at: 0, sha256: change::hash(&text) };
-                let loaded = Loaded { place, language, rules: Some(Arc::new(rules)) };
+                self.readings.extend(rules.resolved_resources().iter().map(|reading| json!(reading)));
+                let place = TextLocation { version, at: 0, sha256: change::hash(&text) };
+                let loaded = LoadedDocument { location: place, language, rules: Some(Arc::new(rules)) };
                 self.documents.insert(name.clone(), (text.clone(), loaded));
                 self.edits.insert(name, Edit::Write(text));
             }
-            Err(faults) => self.errors.extend(faults.iter().map(|fault| placed(&name, fault))),
+            Err(faults) => self.errors.extend(faults.iter().map(|fault| diagnostic(&name, fault))),
         }
     }
 
     /// The rules after the change. Adds the errors that only show in the whole set.
-    fn combine(&mut self, strict: bool) -> Active {
+    fn combine(&mut self, strict: bool) -> ActiveRules {
         let loaded = |name: &String| (name.clone(), self.documents.get(name).map(|(_, loaded)| loaded.clone()));
         let after = self.base.changed(self.edits.keys().map(loaded).collect(), strict);
         for name in after.documents.iter().filter(|(_, document)| document.rules.is_none()).map(|(name, _)| name) {
@@ -181,7 +181,7 @@ impl Checked {
                 .push(json!({ "name": name, "text": "this release cannot read the document: change or remove it" }));
         }
         let rules: Vec<_> = after.documents.values().filter_map(|document| document.rules.clone()).collect();
-        self.errors.extend(RuleSet::clashes(&rules).iter().map(|(name, fault)| placed(name, fault)));
+        self.errors.extend(RuleSet::duplicate_ids(&rules).iter().map(|(name, fault)| diagnostic(name, fault)));
         after
     }
 
@@ -196,8 +196,8 @@ impl Checked {
             // Last, because a mount may have changed while this request was waiting.
             let tables = context.worker.tables()?;
             for (name, (text, _)) in &checked.documents {
-                let found = misnamed(text, &|mount| scheme_of(&tables.mounts, mount));
-                checked.errors.extend(found.map(|found| other_scheme(name, &text.document.text, &found)));
+                let found = find_mismatch(text, &|mount| scheme_of(&tables.mounts, mount));
+                checked.errors.extend(found.map(|found| scheme_mismatch(name, &text.document.text, &found)));
             }
             if checked.errors.is_empty() {
                 checked.warnings.extend(effects.warning().map(|text| json!({ "name": names.first(), "text": text })));
@@ -216,7 +216,7 @@ impl Checked {
     ///
     /// # Errors
     /// The change is invalid, or the caller would lose access and `force` is not set.
-    pub(super) fn demand(&self, force: bool) -> Result<(), Refusal> {
+    pub(super) fn require_valid(&self, force: bool) -> Result<(), Refusal> {
         if !self.errors.is_empty() {
             Err(Refusal::explained(
                 Problem::POLICY_INVALID,
@@ -230,24 +230,24 @@ impl Checked {
     }
 
     /// The validation result as JSON.
-    pub(super) fn told(&self) -> Value {
+    pub(super) fn to_json(&self) -> Value {
         json!({
             "valid": self.errors.is_empty(),
             "errors": self.errors,
             "warnings": self.warnings,
             "readings": self.readings,
             "effects": { "gains": self.effects.gains, "loses": self.effects.loses },
-            "base_version": pv(self.base.version),
+            "base_version": version_name(self.base.version),
             "loses_own": self.effects.loses_own,
         })
     }
 }
 
 /// The error for a change that expands beyond a limit. Names the document at which the limit is exceeded.
-fn over_limit(changes: &[Wanted]) -> Option<Value> {
+fn over_limit(changes: &[ProposedChange]) -> Option<Value> {
     let mut total = Expansion::default();
     for wanted in changes {
-        let Wanted::Write(document) = wanted else { continue };
+        let ProposedChange::Write(document) = wanted else { continue };
         total = total.plus(Expansion::of(document));
         let limit = if total.rules > CHANGE_RULES_MAX {
             format!("{CHANGE_RULES_MAX} rules, one for each pair of principal and resource")
@@ -263,7 +263,7 @@ fn over_limit(changes: &[Wanted]) -> Option<Value> {
 }
 
 /// Whether a URI's path starts with a KV v2 API prefix (`data/` or `metadata/`), which is not part of a secret's path.
-fn is_path_of_vault(uri: &str) -> bool {
+fn is_kv_api_path(uri: &str) -> bool {
     let path = uri.split_once("://").and_then(|(_, rest)| rest.split_once('/')).map_or("", |(_, path)| path);
     path.starts_with("data/") || path.starts_with("metadata/")
 }
@@ -275,8 +275,8 @@ fn scheme_of(mounts: &MountTable, name: &str) -> Option<String> {
 }
 
 /// The error for a URI whose scheme does not match its mount's.
-fn other_scheme(name: &str, text: &str, found: &Misnamed) -> Value {
-    let Misnamed { at, mount, named, own } = found;
+fn scheme_mismatch(name: &str, text: &str, found: &SchemeMismatch) -> Value {
+    let SchemeMismatch { at, mount, named, expected: own } = found;
     let before = text.get(..at.unwrap_or_default()).unwrap_or_default();
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
@@ -285,6 +285,6 @@ fn other_scheme(name: &str, text: &str, found: &Misnamed) -> Value {
 }
 
 /// An error or warning as JSON, with its position in the document.
-fn placed(name: &str, fault: &Fault) -> Value {
+fn diagnostic(name: &str, fault: &RuleDiagnostic) -> Value {
     json!({ "name": name, "line": fault.line, "column": fault.column, "text": fault.text })
 }

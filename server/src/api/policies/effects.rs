@@ -6,26 +6,26 @@ use std::time::{Duration, Instant};
 
 use keyward_cedar::Action;
 use keyward_core::audit::denial::Outcome;
-use keyward_core::authorization::decision::Others;
+use keyward_core::authorization::decision::RuleEvaluator;
 use keyward_core::authorization::secret::List;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::question::Question;
-use keyward_core::tables::rules::active::Active;
+use keyward_core::request::access::AccessRequest;
+use keyward_core::tables::rules::active::ActiveRules;
 use keyward_core::tables::rules::rows;
 use keyward_model::secret_uri::{Form, SecretUri, escape};
-use keyward_policy::Ask;
+use keyward_policy::AclRequest;
 use keyward_secrets::store::SecretStore;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
 
-use super::{look, somebody};
+use super::{read, subject};
 
 /// The actions evaluated for each resource.
 const ACTIONS: [Action; 3] = [Action::Read, Action::Write, Action::ReadMetadata];
 /// Maximum resources evaluated.
-const PLACES_MAX: usize = 200;
+const RESOURCES_MAX: usize = 200;
 /// Maximum ACL policies evaluated.
 const POLICIES_MAX: usize = 50;
 /// Maximum folders evaluated per mount.
@@ -64,15 +64,15 @@ impl Effects {
 /// The node is sealed, or a row cannot be read.
 pub(super) async fn between(
     context: &Context<'_>,
-    rules: (&Active, &Active),
+    rules: (&ActiveRules, &ActiveRules),
     names: &[&str],
     texts: &[&str],
     deadline: Instant,
 ) -> Result<Effects, Refusal> {
     let tables = context.worker.tables()?;
     let mut effects = Effects::default();
-    let places = places(context, rules, names, texts).await?;
-    compare(context, rules, ("self", context.session()?), (&places, &ACTIONS), deadline, &mut effects).await?;
+    let resources = places(context, rules, names, texts).await?;
+    compare(context, rules, ("self", context.session()?), (&resources, &ACTIONS), deadline, &mut effects).await?;
     effects.loses_own = effects.incomplete || !effects.loses.is_empty();
     let mut policies: Vec<&String> = tables.policies.keys().filter(|name| *name != "response-wrapping").collect();
     policies.sort_unstable();
@@ -81,8 +81,8 @@ pub(super) async fn between(
             break;
         }
         let subject = format!("policy:{name}");
-        let session = somebody::named(context, &subject)?;
-        compare(context, rules, (&subject, &session), (&places, &ACTIONS[..1]), deadline, &mut effects).await?;
+        let session = subject::resolve(context, &subject)?;
+        compare(context, rules, (&subject, &session), (&resources, &ACTIONS[..1]), deadline, &mut effects).await?;
     }
     Ok(effects)
 }
@@ -90,29 +90,29 @@ pub(super) async fn between(
 /// Adds one subject's gains and losses to `effects`.
 async fn compare(
     context: &Context<'_>,
-    (before, after): (&Active, &Active),
+    (before, after): (&ActiveRules, &ActiveRules),
     (subject, session): (&str, &Session),
-    (places, actions): (&BTreeSet<String>, &[Action]),
+    (resources, actions): (&BTreeSet<String>, &[Action]),
     deadline: Instant,
     effects: &mut Effects,
 ) -> Result<(), Refusal> {
     let worker = context.worker;
     let (rights, principal, tables) = (worker.rights(session)?, worker.principal(session)?, worker.tables()?);
-    for place in places {
+    for resource in resources {
         for action in actions.iter().copied() {
             yield_now().await;
             if Instant::now() >= deadline {
                 effects.incomplete = true;
                 return Ok(());
             }
-            let Some(secret) = secret(place) else { continue };
-            let question = Question::of_uri(&secret, action);
-            let ask = Ask { operation: question.acl.0, path: &question.acl.1, parameters: None, wrap_ttl: None };
-            let acl = rights.acl(&ask);
+            let Some(secret) = secret(resource) else { continue };
+            let question = AccessRequest::from_uri(&secret, action);
+            let request = AclRequest { operation: question.acl.0, path: &question.acl.1, parameters: None, wrap_ttl: None };
+            let acl = rights.acl(&request);
             let under = |rules| {
-                let others =
-                    Others { worker, mounts: &tables.mounts, rules, principal: &principal, acl: rights.policies() };
-                others.consider(&acl, Some(context.request), &question)
+                let evaluator =
+                    RuleEvaluator { worker, mounts: &tables.mounts, rules, principal: &principal, acl: rights.policies() };
+                evaluator.simulate(&acl, Some(context.request), &question)
             };
             let ((was, _), (is, decision)) = (under(before)?, under(after)?);
             let (was, is) = (was == Outcome::Allowed, is == Outcome::Allowed);
@@ -121,7 +121,7 @@ async fn compare(
             }
             let why: Vec<_> = decision.iter().flat_map(|decision| &decision.determining).map(|id| &**id).collect();
             let effect =
-                json!({ "subject": subject, "action": action.name(), "resource": place, "why": why.join(", ") });
+                json!({ "subject": subject, "action": action.name(), "resource": resource, "why": why.join(", ") });
             if is { effects.gains.push(effect) } else { effects.loses.push(effect) }
         }
     }
@@ -131,13 +131,13 @@ async fn compare(
 /// The URIs of all mounts, and those that the documents name.
 async fn places(
     context: &Context<'_>,
-    (before, after): (&Active, &Active),
+    (before, after): (&ActiveRules, &ActiveRules),
     names: &[&str],
     texts: &[&str],
 ) -> Result<BTreeSet<String>, Refusal> {
     let (tables, keys) = (context.worker.tables()?, context.keys()?);
     let mounts = tables.mounts.iter().filter(|mount| mount.has_secrets());
-    let mut places = BTreeSet::new();
+    let mut resources = BTreeSet::new();
     for mount in mounts {
         let root = format!("{}://{}", mount.scheme(), mount.path);
         // Rules may refer to environments, which are the top-level folders. Include them only if the caller may list
@@ -147,31 +147,31 @@ async fn places(
         {
             let names = SecretStore::list(&listing).await?;
             for folder in names.iter().filter(|name| name.ends_with('/')).take(FOLDERS_MAX) {
-                let mut place = root.clone();
-                escape(folder, &mut place);
-                places.insert(place);
+                let mut resource = root.clone();
+                escape(folder, &mut resource);
+                resources.insert(resource);
             }
         }
-        places.insert(root);
+        resources.insert(root);
     }
-    texts.iter().for_each(|text| add(&mut places, text));
+    texts.iter().for_each(|text| add(&mut resources, text));
     for &name in names {
         yield_now().await;
         if let Some(document) = before.documents.get(name) {
-            add(&mut places, &rows::text(&mut look::seen(context, &keys), &document.place)?.document.text);
+            add(&mut resources, &rows::text(&mut read::seen(context, &keys), &document.location)?.document.text);
         }
         if let Some(rules) = after.documents.get(name).and_then(|document| document.rules.as_ref()) {
-            rules.readings().iter().for_each(|reading| add(&mut places, &reading.read_as));
+            rules.resolved_resources().iter().for_each(|reading| add(&mut resources, &reading.read_as));
         }
     }
-    Ok(places)
+    Ok(resources)
 }
 
 /// Adds the URIs found in `text`.
-fn add(places: &mut BTreeSet<String>, text: &str) {
+fn add(resources: &mut BTreeSet<String>, text: &str) {
     let mut end = 0;
     for (at, _) in text.match_indices("://") {
-        if places.len() >= PLACES_MAX {
+        if resources.len() >= RESOURCES_MAX {
             return;
         }
         // Inside the previous URI. Searching for its end again would take quadratic time.
@@ -183,12 +183,12 @@ fn add(places: &mut BTreeSet<String>, text: &str) {
         let rest = text.get(scheme..).unwrap_or_default();
         let uri = rest.split(|c: char| c == '"' || c.is_whitespace()).next().unwrap_or_default();
         end = scheme + uri.len();
-        places.insert(uri.trim_end_matches('*').to_owned());
+        resources.insert(uri.trim_end_matches('*').to_owned());
     }
 }
 
 /// The secret to evaluate for a resource. For a folder, a placeholder that need not exist.
-fn secret(place: &str) -> Option<SecretUri> {
-    let text = if place.ends_with('/') { format!("{place}{ANY}") } else { place.to_owned() };
+fn secret(resource: &str) -> Option<SecretUri> {
+    let text = if resource.ends_with('/') { format!("{resource}{ANY}") } else { resource.to_owned() };
     SecretUri::parse(&text, Form::Secret).ok()
 }

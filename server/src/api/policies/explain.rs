@@ -3,91 +3,91 @@
 use std::collections::BTreeSet;
 
 use keyward_cedar::{Action, NearMiss};
-use keyward_core::audit::denial::{Matter, Outcome, Refused};
+use keyward_core::audit::denial::{DenialDetails, Outcome, Denial};
 use keyward_core::audit::references;
-use keyward_core::authorization::decision::refused::Refusals;
-use keyward_core::authorization::decision::why::Look;
+use keyward_core::authorization::decision::denials::RecentDenials;
+use keyward_core::authorization::decision::explain::ExplainDepth;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::Logins;
-use keyward_core::request::question::Question;
+use keyward_core::request::access::AccessRequest;
 use keyward_core::tables::policies;
 use keyward_model::secret_uri::{Form, SecretUri};
-use keyward_policy::{Ask, Operation, SkipCause, SkippedRule};
-use keyward_wire::answer::Answer;
+use keyward_policy::{AclRequest, Operation, SkipCause, SkippedRule};
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
-use super::{may, pv, somebody};
+use super::{check_acl, version_name, subject};
 use crate::api::input;
 use crate::api::input::{Members, invalid};
 
 /// The hint for callers who may read neither the rules nor the secret's metadata.
-const COARSE: &str = "the reason is shown only to callers who may read the secret's metadata or the rules";
+const REDACTED_HINT: &str = "the reason is shown only to callers who may read the secret's metadata or the rules";
 /// Maximum skipped rules reported per ACL policy.
 const SKIPPED_MAX: usize = 20;
 
 /// `POST /v1/policies/explain`.
-pub(super) fn explain(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let session = context.session()?;
     let known = ["decision_id", "subject", "action", "uri", "resource", "purpose", "context"];
     let body = Members::of(context.params.body(), &known)?;
     if let Some(id) = body.text("decision_id", "`decision_id` must be a string")? {
         Members::of(context.params.body(), &["decision_id"])?;
-        return decided(context, &id).map(|told| Answer::bare(200, &told));
+        return explain_decision(context, &id).map(|response| ApiResponse::bare(200, &response));
     }
-    let words = body.text("subject", "`subject` must be a string")?.unwrap_or("self".into());
-    let is_own = words == "self";
-    let reads = reads_rules(context)?;
-    if !is_own && !reads {
+    let subject_name = body.text("subject", "`subject` must be a string")?.unwrap_or("self".into());
+    let is_own = subject_name == "self";
+    let can_read_rules = reads_rules(context)?;
+    if !is_own && !can_read_rules {
         return Err(Refusal::Denied);
     }
     let (uri, action, purpose) = (uri(context, body)?, action(body)?, input::purpose(body)?);
     let changes = changes(body)?;
-    let somebody = somebody::named(context, &words)?;
-    let question = Question { purpose: purpose.as_deref(), ..question(&uri, action) };
+    let subject_session = subject::resolve(context, &subject_name)?;
+    let question = AccessRequest { purpose: purpose.as_deref(), ..question(&uri, action) };
     let (request, sender) = (is_own.then_some(context.request), context.permit.sender().proof());
-    let question = if is_own { Question { sender, ..question } } else { question };
-    let why = context.worker.why(&somebody, request, &question, Look::Close(&changes))?;
-    if why.rules.as_ref().is_some_and(|rules| rules.misfit.is_some()) {
+    let question = if is_own { AccessRequest { sender, ..question } } else { question };
+    let why = context.worker.explain_decision(&subject_session, request, &question, ExplainDepth::Full(&changes))?;
+    if why.rules.as_ref().is_some_and(|rules| rules.schema_error.is_some()) {
         return Err(invalid("`context` has an unknown member, or the action does not apply to this resource"));
     }
     let is_allowed = why.outcome == Outcome::Allowed;
-    let mut told = json!({
+    let mut response = json!({
         "decision": if is_allowed { "allow" } else { "deny" },
-        "subject": words,
+        "subject": subject_name,
         "action": action.name(),
         "uri": uri.to_string(),
     });
-    if !reads && !context.worker.may_see(session, &question)? {
-        told["hint"] = json!((!is_allowed).then_some(COARSE));
-        return Ok(Answer::bare(200, &told));
+    if !can_read_rules && !context.worker.may_read_metadata(session, &question)? {
+        response["hint"] = json!((!is_allowed).then_some(REDACTED_HINT));
+        return Ok(ApiResponse::bare(200, &response));
     }
     let near = why.rules.as_ref().filter(|_| why.outcome == Outcome::NotPermitted);
-    let near = near.map_or(&[][..], |rules| &rules.near_misses).iter().map(|miss| near_miss(miss, reads));
+    let near = near.map_or(&[][..], |rules| &rules.near_misses).iter().map(|miss| near_miss(miss, can_read_rules));
     let determining = why.determining().into_iter().map(|(id, effect)| json!({ "id": id, "effect": effect }));
-    told["policy_version"] = json!(pv(context.worker.tables()?.rules.version));
-    told["determining"] = determining.collect();
-    told["near_misses"] = near.collect();
-    told["hint"] = json!(why.hint(&question));
+    response["policy_version"] = json!(version_name(context.worker.tables()?.rules.version));
+    response["determining"] = determining.collect();
+    response["near_misses"] = near.collect();
+    response["hint"] = json!(why.hint(&question));
     if let Some(cause) = why.other_route.as_ref().filter(|_| why.outcome == Outcome::NotPermitted) {
-        told["other_route"] = json!(cause);
+        response["other_route"] = json!(cause);
     }
     let (operation, path) = (question.acl.0, &*question.acl.1);
-    told["acl"] = acl(context, &somebody, operation, path)?;
-    told["needs"] = json!(missing(context, &somebody, why.outcome, operation, path)?);
-    Ok(Answer::bare(200, &told))
+    response["acl"] = acl(context, &subject_session, operation, path)?;
+    response["needs"] = json!(missing(context, &subject_session, why.outcome, operation, path)?);
+    Ok(ApiResponse::bare(200, &response))
 }
 
 /// A rule that almost permits the request. Its failed conditions are shown only to callers who may read rules.
-fn near_miss(miss: &NearMiss, reads: bool) -> Value {
-    let failed = if reads { json!(miss.failed) } else { json!([]) };
+fn near_miss(miss: &NearMiss, can_read_rules: bool) -> Value {
+    let failed = if can_read_rules { json!(miss.failed) } else { json!([]) };
     json!({ "id": miss.id, "effect": "permit", "wants": miss.wants, "failed": failed })
 }
 
 /// Whether the caller may see rules.
 fn reads_rules(context: &Context<'_>) -> Result<bool, Refusal> {
-    match may(context, Operation::Read) {
+    match check_acl(context, Operation::Read) {
         Ok(_) => Ok(true),
         Err(Refusal::Denied) => Ok(false),
         Err(refusal) => Err(refusal),
@@ -96,9 +96,9 @@ fn reads_rules(context: &Context<'_>) -> Result<bool, Refusal> {
 
 /// Parses the request's secret or folder URI, and adds it to the audit record.
 pub(super) fn uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri, Refusal> {
-    const WHY: &str = "`uri` must be the URI of a secret, or of a folder with a trailing slash";
-    let ((Some(text), None) | (None, Some(text))) = (body.text("uri", WHY)?, body.text("resource", WHY)?) else {
-        return Err(invalid(WHY));
+    const MESSAGE: &str = "`uri` must be the URI of a secret, or of a folder with a trailing slash";
+    let ((Some(text), None) | (None, Some(text))) = (body.text("uri", MESSAGE)?, body.text("resource", MESSAGE)?) else {
+        return Err(invalid(MESSAGE));
     };
     let uri = SecretUri::parse(&text, if text.ends_with('/') { Form::Prefix } else { Form::Secret })?;
     let tables = context.worker.tables()?;
@@ -107,21 +107,21 @@ pub(super) fn uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri,
         return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
     }
     let reference = references::of_uri(&*context.keys()?, &uri.to_string()).resource;
-    context.note(|facts| facts.resource_ref = Some(reference));
+    context.update_audit(|facts| facts.resource_ref = Some(reference));
     Ok(uri)
 }
 
 /// Parses `action`, which defaults to `read`.
 pub(super) fn action(body: Members<'_>) -> Result<Action, Refusal> {
-    const WHY: &str = "`action` must be a rule action, such as \"read\", \"write\" or \"list\"";
-    let Some(name) = body.text("action", WHY)? else { return Ok(Action::Read) };
+    const MESSAGE: &str = "`action` must be a rule action, such as \"read\", \"write\" or \"list\"";
+    let Some(name) = body.text("action", MESSAGE)? else { return Ok(Action::Read) };
     let action = Action::named(&name).filter(|action| !action.is_about_rules());
-    action.filter(|action| !matches!(action, Action::AuditRead | Action::AuditResolve)).ok_or_else(|| invalid(WHY))
+    action.filter(|action| !matches!(action, Action::AuditRead | Action::AuditResolve)).ok_or_else(|| invalid(MESSAGE))
 }
 
 /// Builds the authorization query for a URI. Folder paths get a trailing slash.
-pub(super) fn question(uri: &SecretUri, action: Action) -> Question<'static> {
-    let mut question = Question::of_uri(uri, action);
+pub(super) fn question(uri: &SecretUri, action: Action) -> AccessRequest<'static> {
+    let mut question = AccessRequest::from_uri(uri, action);
     let is_folder = action == Action::List || uri.to_string().ends_with('/');
     if is_folder && !question.path.is_empty() {
         question.path.to_mut().push('/');
@@ -136,18 +136,18 @@ fn changes(body: Members<'_>) -> Result<Map<String, Value>, Refusal> {
 }
 
 /// The verdict of each of the subject's ACL policies on a path.
-fn acl(context: &Context<'_>, somebody: &Session, operation: Operation, path: &str) -> Result<Value, Refusal> {
+fn acl(context: &Context<'_>, subject_session: &Session, operation: Operation, path: &str) -> Result<Value, Refusal> {
     let (worker, tables) = (context.worker, context.worker.tables()?);
-    let identity = worker.identity(somebody)?;
+    let identity = worker.identity(subject_session)?;
     let given = identity.iter().flat_map(|identity| &identity.policies);
-    let names: BTreeSet<&str> = somebody.token.policies.iter().chain(given).map(String::as_str).collect();
+    let names: BTreeSet<&str> = subject_session.token.policies.iter().chain(given).map(String::as_str).collect();
     let subject = identity.as_ref().map(|identity| identity.subject.clone()).unwrap_or_default();
-    let deciding = worker.rights(somebody)?.deciding(operation, path).map(|rule| rule.path);
-    let now = worker.app.barrier.judged_at();
+    let deciding = worker.rights(subject_session)?.deciding_rule(operation, path).map(|rule| rule.path);
+    let now = worker.app.barrier.effective_now();
     let of = |name: &str| {
         let alone = policies::compile(&tables.policies, &[name], &subject, now);
-        let verdict = alone.decide(&Ask { operation, path, parameters: None, wrap_ttl: None });
-        let rule = alone.deciding(operation, path);
+        let verdict = alone.decide(&AclRequest { operation, path, parameters: None, wrap_ttl: None });
+        let rule = alone.deciding_rule(operation, path);
         let is_overruled = rule.as_ref().is_some_and(|rule| deciding.as_ref().is_some_and(|path| *path != rule.path));
         let effect = match &rule {
             _ if is_overruled => "overruled",
@@ -184,7 +184,7 @@ fn skipped_rule(rule: &SkippedRule<'_>) -> Value {
 /// The ACL policy line that would permit the request.
 fn missing(
     context: &Context<'_>,
-    somebody: &Session,
+    subject_session: &Session,
     outcome: Outcome,
     operation: Operation,
     path: &str,
@@ -192,14 +192,14 @@ fn missing(
     if outcome != Outcome::NotPermitted {
         return Ok(None);
     }
-    Ok(context.worker.rights(somebody)?.missing(&Ask { operation, path, parameters: None, wrap_ttl: None }))
+    Ok(context.worker.rights(subject_session)?.missing_rule(&AclRequest { operation, path, parameters: None, wrap_ttl: None }))
 }
 
 /// Explains a denial that this node has cached. The ACL details reflect the current policies.
-fn decided(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
+fn explain_decision(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
     let (worker, session) = (context.worker, context.session()?);
-    let reads = reads_rules(context)?;
-    if let Some(cause) = worker.app.state::<Logins>().causes.find(id).filter(|_| reads) {
+    let can_read_rules = reads_rules(context)?;
+    if let Some(cause) = worker.app.state::<Logins>().causes.find(id).filter(|_| can_read_rules) {
         return Ok(json!({
             "decision": "deny",
             "decision_id": cause.id,
@@ -210,37 +210,37 @@ fn decided(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
             "hint": cause.text,
         }));
     }
-    let found = worker.app.state::<Refusals>().find(id).filter(|refused| reads || refused.is_of(session));
-    let Some(refused) = found else { return Err(unknown(context)) };
-    let is_own = refused.is_of(session);
-    let mut told = json!({
+    let found = worker.app.state::<RecentDenials>().find(id).filter(|refused| can_read_rules || refused.belongs_to(session));
+    let Some(refused) = found else { return Err(decision_not_found(context)) };
+    let is_own = refused.belongs_to(session);
+    let mut response = json!({
         "decision": "deny",
         "decision_id": refused.id,
         "at": refused.at.rfc3339(),
         "subject": if is_own { "self".to_owned() } else { subject(context, &refused)? },
         "action": refused.action,
     });
-    let Some(matter) = refused.matter.as_ref().filter(|matter| reads || matter.hinted) else {
-        told["hint"] = json!(if reads { "there is no secret with this id" } else { COARSE });
-        return Ok(told);
+    let Some(matter) = refused.details.as_ref().filter(|matter| can_read_rules || matter.hint_visible) else {
+        response["hint"] = json!(if can_read_rules { "there is no secret with this id" } else { REDACTED_HINT });
+        return Ok(response);
     };
-    let Matter { uri, purpose, acl: (operation, path), outcome, determining, near, hint, .. } = matter;
-    told["uri"] = json!(uri);
-    told["purpose"] = json!(purpose);
-    told["policy_version"] = json!(pv(matter.rules_version));
-    told["determining"] = determining.iter().map(|id| json!({ "id": id, "effect": "forbid" })).collect();
+    let DenialDetails { uri, purpose, acl: (operation, path), outcome, determining, near_misses: near, hint, .. } = matter;
+    response["uri"] = json!(uri);
+    response["purpose"] = json!(purpose);
+    response["policy_version"] = json!(version_name(matter.rules_version));
+    response["determining"] = determining.iter().map(|id| json!({ "id": id, "effect": "forbid" })).collect();
     let near = near.iter().map(|(id, wants)| json!({ "id": id, "effect": "permit", "wants": wants, "failed": [] }));
-    told["near_misses"] = near.collect();
-    told["hint"] = json!(hint);
-    if let Some(somebody) = worker.session_by_key(&refused.token)? {
-        told["acl"] = acl(context, &somebody, *operation, path)?;
-        told["needs"] = json!(missing(context, &somebody, *outcome, *operation, path)?);
+    response["near_misses"] = near.collect();
+    response["hint"] = json!(hint);
+    if let Some(subject_session) = worker.session_by_key(&refused.token)? {
+        response["acl"] = acl(context, &subject_session, *operation, path)?;
+        response["needs"] = json!(missing(context, &subject_session, *outcome, *operation, path)?);
     }
-    Ok(told)
+    Ok(response)
 }
 
 /// The denied caller's name, as shown to other callers.
-fn subject(context: &Context<'_>, refused: &Refused) -> Result<String, Refusal> {
+fn subject(context: &Context<'_>, refused: &Denial) -> Result<String, Refusal> {
     let worker = context.worker;
     if let Some(entity) = refused.entity
         && let Some(entity) = worker.identity_of(entity)?.subject.entity
@@ -254,9 +254,9 @@ fn subject(context: &Context<'_>, refused: &Refused) -> Result<String, Refusal> 
 
 /// The error for a decision id that is not cached here. A follower defers to the leader, which handles most forwarded
 /// requests.
-fn unknown(context: &Context<'_>) -> Refusal {
+fn decision_not_found(context: &Context<'_>) -> Refusal {
     let node = context.worker.app.barrier.node();
-    if !node.is_alone() && !node.leads() {
+    if !node.is_alone() && !node.is_leader() {
         return Refusal::NotLeader;
     }
     Refusal::explained(

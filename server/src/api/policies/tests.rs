@@ -1,4 +1,4 @@
-mod why;
+mod explain;
 
 use std::rc::Rc;
 
@@ -22,9 +22,9 @@ async fn call(worker: &Rc<Worker>, token: &str, method: &str, path: &str, body: 
 
 /// Sends a request as root and asserts the status.
 async fn root(worker: &Rc<Worker>, status: u16, method: &str, path: &str, body: Value) -> Value {
-    let (got, told) = call(worker, "root", method, path, body).await;
-    assert_eq!(got, status, "{method} {path}: {told}");
-    told
+    let (got, response) = call(worker, "root", method, path, body).await;
+    assert_eq!(got, status, "{method} {path}: {response}");
+    response
 }
 
 /// Drafts and activates changes.
@@ -60,12 +60,12 @@ fn rules_and_mounts_agree_on_the_scheme() {
         assert_eq!(found["errors"][0]["text"], text, "{found}");
 
         // A rule may precede its mount; a mount with another scheme cannot then take that path.
-        let (status, told) = activate(worker, json!([deny("no-old", "openbao+kv2://old/*")]), false).await;
-        assert_eq!(status, 200, "{told}");
-        let told = root(worker, 400, "POST", "sys/mounts/old", json!({ "type": "kv-v2" })).await;
+        let (status, response) = activate(worker, json!([deny("no-old", "openbao+kv2://old/*")]), false).await;
+        assert_eq!(status, 200, "{response}");
+        let response = root(worker, 400, "POST", "sys/mounts/old", json!({ "type": "kv-v2" })).await;
         assert!(
-            told["errors"][0].as_str().unwrap().starts_with("the rules in `no-old` name secrets of old/"),
-            "{told}"
+            response["errors"][0].as_str().unwrap().starts_with("the rules in `no-old` name secrets of old/"),
+            "{response}"
         );
         root(worker, 400, "POST", "sys/remount", json!({ "from": "secret", "to": "old" })).await;
         root(worker, 204, "POST", "sys/mounts/new", json!({ "type": "kv-v2" })).await;
@@ -87,9 +87,9 @@ fn rule_is_validated_drafted_activated_and_rolled_back() {
         let draft =
             root(worker, 201, "POST", "policies/drafts", json!({ "changes": changes, "base_version": "pv_0" })).await;
         let path = format!("policies/drafts/{}", draft["id"].as_str().unwrap());
-        let kept = root(worker, 200, "GET", &path, Value::Null).await;
-        assert_eq!(kept["changes"][0]["language"], "json");
-        let again = json!({ "changes": kept["changes"] });
+        let stored = root(worker, 200, "GET", &path, Value::Null).await;
+        assert_eq!(stored["changes"][0]["language"], "json");
+        let again = json!({ "changes": stored["changes"] });
         assert_eq!(
             root(worker, 200, "POST", "policies/validate", again).await["valid"],
             true,
@@ -135,8 +135,8 @@ fn rule_is_validated_drafted_activated_and_rolled_back() {
             (&changes[0]["text"], &Value::Null)
         );
 
-        let told = records(worker);
-        let of = |event: &str| told.iter().find(|record| record["event"] == event).cloned().unwrap();
+        let response = records(worker);
+        let of = |event: &str| response.iter().find(|record| record["event"] == event).cloned().unwrap();
         let (drafted, activated, back) = (of("POLICY_DRAFTED"), of("POLICY_ACTIVATED"), of("POLICY_ROLLED_BACK"));
         let hash = &activated["change"]["after_sha256"];
         assert!(hash.is_string() && activated["change"]["before_sha256"].is_null(), "{activated}");
@@ -180,8 +180,8 @@ fn invalid_change_reports_position_and_changes_nothing() {
             (404, "POLICY_NOT_FOUND", "GET", "drafts/pd_x", Value::Null),
             (404, "POLICY_NOT_FOUND", "POST", "drafts/pd_x/withdraw", Value::Null),
         ] {
-            let told = root(worker, status, method, &format!("policies/{path}"), body).await;
-            assert_eq!(told["code"], code, "{method} {path}: {told}");
+            let response = root(worker, status, method, &format!("policies/{path}"), body).await;
+            assert_eq!(response["code"], code, "{method} {path}: {response}");
         }
         assert_eq!(root(worker, 200, "GET", "policies/active", Value::Null).await["version"], "pv_0");
     });
@@ -222,8 +222,8 @@ fn lockout_rule_needs_force_and_can_be_rolled_back() {
         assert_eq!(found["loses_own"], true, "{found}");
         let lost = json!({ "subject": "self", "action": "read", "resource": "keyward+kv2://secret/", "why": "oops" });
         assert!(found["effects"]["loses"].as_array().unwrap().contains(&lost), "{found}");
-        let (status, told) = activate(worker, all.clone(), false).await;
-        assert_eq!((status, &told["code"]), (409, &json!("POLICY_NEEDS_FORCE")));
+        let (status, response) = activate(worker, all.clone(), false).await;
+        assert_eq!((status, &response["code"]), (409, &json!("POLICY_NEEDS_FORCE")));
         assert_eq!(activate(worker, all, true).await.0, 200);
         root(worker, 403, "GET", "secret/data/a/b", Value::Null).await;
         root(worker, 403, "LIST", "secret/metadata/a", Value::Null).await;
@@ -240,10 +240,10 @@ fn effects_name_only_folders_the_caller_may_list() {
         let text = json!({ "id": "open", "effect": "allow", "principal": "policy:default", "actions": ["secrets:read"],
             "resources": ["secret/*"] });
         let change = json!({ "changes": [{ "name": "open", "text": text.to_string() }] });
-        for (asks, named) in [("root", true), ("looks", false)] {
-            let (status, told) = call(worker, asks, "POST", "policies/validate", change.clone()).await;
-            assert_eq!((status, &told["valid"]), (200, &json!(true)), "{told}");
-            assert_eq!(told.to_string().contains("hidden"), named, "{told}");
+        for (caller, named) in [("root", true), ("looks", false)] {
+            let (status, response) = call(worker, caller, "POST", "policies/validate", change.clone()).await;
+            assert_eq!((status, &response["valid"]), (200, &json!(true)), "{response}");
+            assert_eq!(response.to_string().contains("hidden"), named, "{response}");
         }
     });
 }

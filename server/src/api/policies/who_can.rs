@@ -15,18 +15,18 @@ use keyward_core::identity::token;
 use keyward_core::identity::token::{Session, Token, TokenKind};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::request::question::Question;
+use keyward_core::request::access::AccessRequest;
 use keyward_core::tables::policies;
 use keyward_model::{Id, Table, Timestamp};
-use keyward_policy::{Acl, Ask, Subject};
+use keyward_policy::{Acl, AclRequest, Subject};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use super::explain::{action, question, uri};
-use super::{may_look, somebody};
+use super::{require_read, subject};
 use crate::api::input;
 use crate::api::input::Members;
 
@@ -35,12 +35,12 @@ const PAGE: usize = 1000;
 /// Maximum tokens read per batch.
 const TOKENS_READ_MAX: usize = 32;
 /// Maximum decisions between yields to other tasks.
-const DECIDED_MAX: usize = 16;
+const DECISIONS_PER_YIELD_MAX: usize = 16;
 /// Capacity of the decision cache, and of the identity cache.
-const KEPT_MAX: usize = 10_000;
+const CACHED_MAX: usize = 10_000;
 
 /// An entry in the response.
-struct Line {
+struct Entry {
     subject: String,
     by: String,
     rule: Option<String>,
@@ -48,7 +48,7 @@ struct Line {
 }
 
 /// The ACL policy that allows the action, and its rule's path pattern (`root` has none).
-type By = Option<(String, Option<String>)>;
+type AllowedBy = Option<(String, Option<String>)>;
 
 /// The names of a token's policies and, where they matter, its entity and the mount and metadata of its login.
 type DecisionKey = (Vec<String>, Option<Id>, Option<(Id, BTreeMap<String, String>)>);
@@ -56,42 +56,42 @@ type DecisionKey = (Vec<String>, Option<Id>, Option<(Id, BTreeMap<String, String
 /// The state of one `who-can` query.
 struct Search<'a> {
     context: &'a Context<'a>,
-    question: Question<'a>,
+    question: AccessRequest<'a>,
     /// The last entry of the previous page.
     after: Option<String>,
     /// The entries of this page and the first one of the next, in order.
-    lines: BTreeMap<String, Line>,
+    lines: BTreeMap<String, Entry>,
     /// Cached decisions.
-    decided: HashMap<DecisionKey, By>,
+    decisions: HashMap<DecisionKey, AllowedBy>,
     /// Cached identities, by entity id.
     identities: HashMap<Id, Arc<Identity>>,
     /// Policies attached to a token, user or role seen so far.
-    held: BTreeSet<String>,
+    attached_policies: BTreeSet<String>,
     /// Decisions since the last yield.
-    busy: usize,
+    decisions_since_yield: usize,
 }
 
 /// `POST /v1/policies/who-can`.
-pub(super) async fn who_can(context: &Context<'_>) -> Result<Answer, Refusal> {
-    may_look(context)?;
+pub(super) async fn who_can(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    require_read(context)?;
     let body = Members::of(context.params.body(), &["action", "uri", "resource", "purpose", "after"])?;
     let (uri, action, purpose) = (uri(context, body)?, action(body)?, input::purpose(body)?);
     let after = body.text("after", "`after` must be the `next` value of the previous page")?.map(Cow::into_owned);
     let mut search = Search {
         context,
-        question: Question { purpose: purpose.as_deref(), ..question(&uri, action) },
+        question: AccessRequest { purpose: purpose.as_deref(), ..question(&uri, action) },
         after,
         lines: BTreeMap::new(),
-        decided: HashMap::new(),
+        decisions: HashMap::new(),
         identities: HashMap::new(),
-        held: BTreeSet::new(),
-        busy: 0,
+        attached_policies: BTreeSet::new(),
+        decisions_since_yield: 0,
     };
     search.tokens().await?;
     search.holders().await?;
     search.policies().await?;
     search.rules()?;
-    Ok(Answer::bare(200, &search.told()))
+    Ok(ApiResponse::bare(200, &search.into_json()))
 }
 
 impl Search<'_> {
@@ -100,7 +100,7 @@ impl Search<'_> {
         let worker = self.context.worker;
         let mut after: Option<Vec<u8>> = None;
         loop {
-            let (keys, now) = (self.context.keys()?, worker.app.barrier.judged_at());
+            let (keys, now) = (self.context.keys()?, worker.app.barrier.effective_now());
             let page = worker.reader().scan(Table::Tokens, after.as_deref(), TOKENS_READ_MAX).map_err(storage)?;
             let Some(last) = page.last() else { return Ok(()) };
             after = Some(last.key.clone());
@@ -110,7 +110,7 @@ impl Search<'_> {
                     self.add(&token, 1, now).await?;
                 }
             }
-            self.rest().await;
+            self.yield_to_others().await;
         }
     }
 
@@ -119,15 +119,15 @@ impl Search<'_> {
         let worker = self.context.worker;
         let tables = worker.tables()?;
         for mount in tables.mounts.iter() {
-            let Some(holders) = Engine::of(mount).and_then(|engine| engine.holders) else { continue };
+            let Some(holders) = Engine::of(mount).and_then(|engine| engine.accounts) else { continue };
             for (at, name) in (holders.names)(worker, mount)?.into_iter().enumerate() {
                 if at % TOKENS_READ_MAX == TOKENS_READ_MAX - 1 {
-                    self.rest().await;
+                    self.yield_to_others().await;
                 }
                 let Some(holder) = (holders.find)(worker, mount, &name)? else { continue };
-                let mut token = somebody::logged_in(worker, mount, holder)?.token.clone();
+                let mut token = subject::login_session(worker, mount, holder)?.token.clone();
                 token.meta.get_or_insert_default().insert("username".to_owned(), name);
-                self.add(&token, 0, worker.app.barrier.judged_at()).await?;
+                self.add(&token, 0, worker.app.barrier.effective_now()).await?;
             }
         }
         Ok(())
@@ -138,10 +138,10 @@ impl Search<'_> {
         let worker = self.context.worker;
         let tables = worker.tables()?;
         for name in tables.policies.keys().filter(|name| *name != "response-wrapping") {
-            if !self.held.contains(name) {
+            if !self.attached_policies.contains(name) {
                 let token =
                     Token::new(TokenKind::Service, "", vec![name.clone()], Timestamp(0), worker.app.barrier.entropy());
-                self.add(&token, 0, worker.app.barrier.judged_at()).await?;
+                self.add(&token, 0, worker.app.barrier.effective_now()).await?;
             }
         }
         Ok(())
@@ -149,9 +149,9 @@ impl Search<'_> {
 
     /// Adds rules that allow the action, regardless of their conditions.
     fn rules(&mut self) -> Result<(), Refusal> {
-        let found = self.context.worker.permits(&self.question)?;
+        let found = self.context.worker.permitting_rules(&self.question)?;
         for (id, subject) in found {
-            self.put(3, Line { subject, by: format!("rule {id}"), rule: None, tokens: None });
+            self.put(3, Entry { subject, by: format!("rule {id}"), rule: None, tokens: None });
         }
         Ok(())
     }
@@ -159,15 +159,15 @@ impl Search<'_> {
     /// Counts `count` tokens like this one, if they are allowed the action.
     async fn add(&mut self, token: &Token, count: u64, now: Timestamp) -> Result<(), Refusal> {
         let identity = token.entity.map(|id| self.identity(id)).transpose()?;
-        if identity.as_ref().is_some_and(|identity| !identity.open) {
+        if identity.as_ref().is_some_and(|identity| !identity.enabled) {
             return Ok(());
         }
         let given = identity.iter().flat_map(|identity| &identity.policies);
         let names: BTreeSet<&String> = token.policies.iter().chain(given).collect();
         let names: Vec<String> = names.into_iter().cloned().collect();
         for name in &names {
-            if !self.held.contains(name) {
-                self.held.insert(name.clone());
+            if !self.attached_policies.contains(name) {
+                self.attached_policies.insert(name.clone());
             }
         }
         let tables = self.context.worker.tables()?;
@@ -176,24 +176,24 @@ impl Search<'_> {
         let of_entity = token.entity.filter(|_| tables.guarded || has_templates);
         let login = token.login.as_ref().filter(|_| has_templates);
         let key = (names, of_entity, login.map(|login| (login.mount, token.meta.clone().unwrap_or_default())));
-        let by = match self.decided.get(&key) {
+        let by = match self.decisions.get(&key) {
             Some(by) => by.clone(),
             None => {
                 let by = self.decide(token, &key.0, identity.as_deref(), now)?;
-                if self.decided.len() >= KEPT_MAX {
-                    self.decided.clear();
+                if self.decisions.len() >= CACHED_MAX {
+                    self.decisions.clear();
                 }
-                self.decided.insert(key, by.clone());
-                self.busy += 1;
-                if self.busy >= DECIDED_MAX {
-                    self.rest().await;
+                self.decisions.insert(key, by.clone());
+                self.decisions_since_yield += 1;
+                if self.decisions_since_yield >= DECISIONS_PER_YIELD_MAX {
+                    self.yield_to_others().await;
                 }
                 by
             }
         };
         let Some((policy, rule)) = by else { return Ok(()) };
         let (rank, subject) = self.subject(token, &policy, identity.as_deref())?;
-        self.put(rank, Line { subject, by: format!("ACL policy {policy}"), rule, tokens: Some(count) });
+        self.put(rank, Entry { subject, by: format!("ACL policy {policy}"), rule, tokens: Some(count) });
         Ok(())
     }
 
@@ -204,7 +204,7 @@ impl Search<'_> {
         names: &[String],
         identity: Option<&Identity>,
         now: Timestamp,
-    ) -> Result<By, Refusal> {
+    ) -> Result<AllowedBy, Refusal> {
         let (worker, tables) = (self.context.worker, self.context.worker.tables()?);
         let subject = identity.cloned().map_or_else(Subject::default, |mut identity| {
             identity.use_login_metadata(&tables.mounts, token);
@@ -212,21 +212,21 @@ impl Search<'_> {
         });
         let compile = |names: &[&str]| policies::compile(&tables.policies, names, &subject, now);
         let (operation, path) = (self.question.acl.0, &*self.question.acl.1);
-        let ask = Ask { operation, path, parameters: Some(&self.question), wrap_ttl: None };
+        let request = AclRequest { operation, path, parameters: Some(&self.question), wrap_ttl: None };
         let all: Vec<&str> = names.iter().map(String::as_str).collect();
         let acl = compile(&all);
-        if !acl.decide(&ask).allowed {
+        if !acl.decide(&request).allowed {
             return Ok(None);
         }
         if tables.guarded {
             let session = Session::new([0; 32], token.clone(), Vec::new());
-            if worker.consider(&session, &self.question)? != Outcome::Allowed {
+            if worker.simulate_decision(&session, &self.question)? != Outcome::Allowed {
                 return Ok(None);
             }
         }
-        let rule = acl.deciding(operation, path).map(|rule| rule.path);
+        let rule = acl.deciding_rule(operation, path).map(|rule| rule.path);
         let gives =
-            |alone: &Acl| alone.decide(&ask).allowed && alone.deciding(operation, path).map(|rule| rule.path) == rule;
+            |alone: &Acl| alone.decide(&request).allowed && alone.deciding_rule(operation, path).map(|rule| rule.path) == rule;
         let policy = all.iter().find(|name| gives(&compile(&[**name])));
         Ok(policy.map(|name| ((*name).to_owned(), rule)))
     }
@@ -240,9 +240,9 @@ impl Search<'_> {
             let name = known
                 .and_then(|meta| ["role_name", "role", "cert_name", "username"].iter().find_map(|key| meta.get(*key)))
                 .unwrap_or(&login.alias);
-            let noun = mount.and_then(|mount| Engine::of(mount)?.holders).map_or("login", |holders| holders.noun);
-            let place = mount.map_or("former", |mount| somebody::place(mount));
-            return Ok((1, format!("{place} {noun} {name}")));
+            let noun = mount.and_then(|mount| Engine::of(mount)?.accounts).map_or("login", |holders| holders.noun);
+            let mount_name = mount.map_or("former", |mount| subject::auth_mount_name(mount));
+            return Ok((1, format!("{mount_name} {noun} {name}")));
         }
         let entity = identity.and_then(|identity| identity.subject.entity.as_ref());
         Ok(entity.map_or_else(|| (0, format!("policy:{policy}")), |entity| (2, format!("entity:{}", entity.name))))
@@ -250,7 +250,7 @@ impl Search<'_> {
 
     /// Adds an entry, or adds its token count to an existing one. Only one entry beyond the page is retained: an
     /// evicted entry already has a full page before it, and entries are only ever added.
-    fn put(&mut self, rank: u8, line: Line) {
+    fn put(&mut self, rank: u8, line: Entry) {
         let key = format!("{rank}{}\n{}\n{}", line.subject, line.by, line.rule.as_deref().unwrap_or_default());
         if self.after.as_ref().is_some_and(|after| key <= *after) {
             return;
@@ -270,7 +270,7 @@ impl Search<'_> {
             return Ok(Arc::clone(known));
         }
         let found = Arc::new(self.context.worker.identity_of(entity)?);
-        if self.identities.len() >= KEPT_MAX {
+        if self.identities.len() >= CACHED_MAX {
             self.identities.clear();
         }
         self.identities.insert(entity, Arc::clone(&found));
@@ -278,18 +278,18 @@ impl Search<'_> {
     }
 
     /// Yields to other tasks.
-    async fn rest(&mut self) {
-        self.busy = 0;
+    async fn yield_to_others(&mut self) {
+        self.decisions_since_yield = 0;
         yield_now().await;
     }
 
-    fn told(mut self) -> Value {
+    fn into_json(mut self) -> Value {
         let more = self.lines.len() > PAGE;
         if more {
             self.lines.pop_last();
         }
         let next = self.lines.last_key_value().filter(|_| more).map(|(key, _)| key.clone());
-        let line = |Line { subject, by, rule, tokens }| json!({ "subject": subject, "by": by, "rule": rule, "tokens": tokens });
+        let line = |Entry { subject, by, rule, tokens }| json!({ "subject": subject, "by": by, "rule": rule, "tokens": tokens });
         json!({ "who": self.lines.into_values().map(line).collect::<Vec<_>>(), "next": next })
     }
 }

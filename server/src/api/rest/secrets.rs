@@ -1,12 +1,12 @@
 //! `/api/secrets`: each route is translated to a `/v1` request.
 
-mod known;
+mod metadata;
 
-mod several;
+mod bulk;
 
 use http::Method;
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::pipeline::router::{Answered, Ask, Door, Json, Query, Stop};
+use keyward_core::pipeline::router::{Subresponse, Subrequest, Dispatcher, Json, Query, EarlyExit};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, unescape};
 use serde::{Deserialize, Serialize};
@@ -23,8 +23,8 @@ pub(super) fn routes() -> OpenApiRouter {
         .routes(routes!(undelete))
         .routes(routes!(destroy_versions))
         .routes(routes!(events))
-        .merge(known::routes())
-        .merge(several::routes())
+        .merge(metadata::routes())
+        .merge(bulk::routes())
 }
 
 /// An error response (RFC 9457).
@@ -99,7 +99,7 @@ struct Secret {
         (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
-async fn value(door: Door, Query(wanted): Query<Wanted>) -> Result<Answered, Stop> {
+async fn value(dispatcher: Dispatcher, Query(wanted): Query<Wanted>) -> Result<Subresponse, EarlyExit> {
     let mut uri = wanted.uri;
     if let Some(version) = wanted.version {
         if uri.contains('?') {
@@ -111,7 +111,7 @@ async fn value(door: Door, Query(wanted): Query<Wanted>) -> Result<Answered, Sto
     if let Some(purpose) = wanted.purpose {
         body["purpose"] = json!(purpose);
     }
-    door.ask(Ask::new(Method::POST, "secrets/read").with(body)).await
+    dispatcher.dispatch(Subrequest::new(Method::POST, "secrets/read").with_body(body)).await
 }
 
 /// Reads a value from a YAML file, for development. Use `/value` for other secrets.
@@ -124,8 +124,8 @@ async fn value(door: Door, Query(wanted): Query<Wanted>) -> Result<Answered, Sto
         (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
-async fn yaml(door: Door, query: Query<Wanted>) -> Result<Answered, Stop> {
-    if query.0.uri.starts_with("yaml://") { value(door, query).await } else { Err(Refusal::Absent.into()) }
+async fn yaml(dispatcher: Dispatcher, query: Query<Wanted>) -> Result<Subresponse, EarlyExit> {
+    if query.0.uri.starts_with("yaml://") { value(dispatcher, query).await } else { Err(Refusal::Absent.into()) }
 }
 
 /// A write request.
@@ -160,7 +160,7 @@ struct Written {
         (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
-async fn write(door: Door, Json(write): Json<Write>) -> Result<axum::Json<Written>, Stop> {
+async fn write(dispatcher: Dispatcher, Json(write): Json<Write>) -> Result<axum::Json<Written>, EarlyExit> {
     let uri = SecretUri::parse(&write.uri, Form::Secret)?;
     if uri.selector().is_some() {
         return Err(Refusal::explained(
@@ -185,8 +185,8 @@ async fn write(door: Door, Json(write): Json<Write>) -> Result<axum::Json<Writte
     if let Some(version) = write.expected_version {
         body["options"] = json!({ "cas": version });
     }
-    let answer = door.ask(Ask::about(method, "data", &uri).with(body)).await?.json()?;
-    let (version, created) = (&answer["data"]["version"], &answer["data"]["created_time"]);
+    let response = dispatcher.dispatch(Subrequest::secret(method, "data", &uri).with_body(body)).await?.json()?;
+    let (version, created) = (&response["data"]["version"], &response["data"]["created_time"]);
     Ok(axum::Json(Written {
         uri: uri.to_string(),
         version: version.as_u64().unwrap_or_default(),
@@ -216,9 +216,9 @@ struct Delete {
         (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
-async fn delete(door: Door, Query(delete): Query<Delete>) -> Result<Answered, Stop> {
+async fn delete(dispatcher: Dispatcher, Query(delete): Query<Delete>) -> Result<Subresponse, EarlyExit> {
     let family = if delete.destroy { "metadata" } else { "data" };
-    door.ask(Ask::about(Method::DELETE, family, &whole(&delete.uri)?)).await
+    dispatcher.dispatch(Subrequest::secret(Method::DELETE, family, &whole_secret_uri(&delete.uri)?)).await
 }
 
 /// Versions of a secret.
@@ -242,8 +242,8 @@ struct Versions {
         (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
-async fn undelete(door: Door, Json(versions): Json<Versions>) -> Result<Answered, Stop> {
-    of_versions(&door, "undelete", &versions).await
+async fn undelete(dispatcher: Dispatcher, Json(versions): Json<Versions>) -> Result<Subresponse, EarlyExit> {
+    change_versions(&dispatcher, "undelete", &versions).await
 }
 
 /// Permanently destroys versions.
@@ -256,16 +256,16 @@ async fn undelete(door: Door, Json(versions): Json<Versions>) -> Result<Answered
         (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
-async fn destroy_versions(door: Door, Json(versions): Json<Versions>) -> Result<Answered, Stop> {
-    of_versions(&door, "destroy", &versions).await
+async fn destroy_versions(dispatcher: Dispatcher, Json(versions): Json<Versions>) -> Result<Subresponse, EarlyExit> {
+    change_versions(&dispatcher, "destroy", &versions).await
 }
 
-async fn of_versions(door: &Door, family: &str, versions: &Versions) -> Result<Answered, Stop> {
+async fn change_versions(dispatcher: &Dispatcher, family: &str, versions: &Versions) -> Result<Subresponse, EarlyExit> {
     if !(1..=VERSIONS_MAX).contains(&versions.versions.len()) {
         return Err(Refusal::explained(Problem::INVALID_FIELD, "`versions` must have 1 to 100 numbers").into());
     }
     let body = json!({ "versions": versions.versions });
-    door.ask(Ask::about(Method::POST, family, &whole(&versions.uri)?).with(body)).await
+    dispatcher.dispatch(Subrequest::secret(Method::POST, family, &whole_secret_uri(&versions.uri)?).with_body(body)).await
 }
 
 const VERSIONS_MAX: usize = 100;
@@ -291,11 +291,11 @@ struct Watch {
         (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
-async fn events(Query(watch): Query<Watch>) -> Stop {
+async fn events(Query(watch): Query<Watch>) -> EarlyExit {
     let pairs = [("prefix", watch.prefix), ("types", watch.types)];
     let pairs = pairs.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(&value?))));
     let query = pairs.collect::<Vec<_>>().join("&");
-    Stop::Pass(Box::new(Ask::new(Method::GET, format!("events?{query}").trim_end_matches('?'))))
+    EarlyExit::Stream(Box::new(Subrequest::new(Method::GET, format!("events?{query}").trim_end_matches('?'))))
 }
 
 fn encoded(text: &str) -> String {
@@ -303,7 +303,7 @@ fn encoded(text: &str) -> String {
 }
 
 /// Parses a secret URI that must have no key or version.
-fn whole(text: &str) -> Result<SecretUri, Refusal> {
+fn whole_secret_uri(text: &str) -> Result<SecretUri, Refusal> {
     let uri = SecretUri::parse(text, Form::Secret)?;
     match (uri.key(), uri.selector()) {
         (Some(_), _) => Err(Refusal::Problem(Problem::ILLEGAL_FRAGMENT)),

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::*;
 
-fn described() -> Value {
+fn document() -> Value {
     serde_json::from_str(&API.1).unwrap()
 }
 
@@ -21,11 +21,11 @@ fn checked_in_openapi_document_is_current() {
 
 #[test]
 fn every_route_is_documented() {
-    let described = described();
+    let described = document();
     let paths = described["paths"].as_object().unwrap();
     let operations: usize = paths.values().map(|path| path.as_object().unwrap().len()).sum();
     let code =
-        [include_str!("secrets.rs"), include_str!("secrets/known.rs"), include_str!("secrets/several.rs")].concat();
+        [include_str!("secrets.rs"), include_str!("secrets/metadata.rs"), include_str!("secrets/bulk.rs")].concat();
     assert_eq!(operations, code.matches("#[utoipa::path(").count());
     assert!(!code.contains(".route("), "register routes with their OpenAPI description: `.routes(routes!(…))`");
     let page = include_str!("../../../../docs/reference/api-secrets.md");

@@ -23,9 +23,9 @@ const PAGE_MAX: usize = 1000;
 /// Maximum labels per search.
 const LABELS_MAX: usize = 16;
 /// Maximum length of a name substring, in bytes.
-const WORD_BYTES_MAX: usize = 512;
+const NAME_BYTES_MAX: usize = 512;
 /// The pseudo-folder under which cursors are encrypted. No real folder has this path.
-const PLACES: &[u8] = b"/search/";
+const CURSOR_FOLDER: &[u8] = b"/search/";
 
 /// A search request.
 pub(super) struct Search {
@@ -43,12 +43,12 @@ pub(super) struct Search {
 pub(super) fn seal(keyring: &Keyring, position: &SearchPosition) -> String {
     let text = serde_json::to_vec(position).unwrap_or_default();
     let names = keyring.names();
-    BASE64_URL_SAFE_NO_PAD.encode(names.seal(names.folder(Id::ZERO, PLACES), &text))
+    BASE64_URL_SAFE_NO_PAD.encode(names.seal(names.folder(Id::ZERO, CURSOR_FOLDER), &text))
 }
 
 fn open(keyring: &Keyring, sealed: &str) -> Option<SearchPosition> {
     let (names, sealed) = (keyring.names(), BASE64_URL_SAFE_NO_PAD.decode(sealed).ok()?);
-    serde_json::from_slice(&names.open(names.folder(Id::ZERO, PLACES), &sealed).ok()?).ok()
+    serde_json::from_slice(&names.open(names.folder(Id::ZERO, CURSOR_FOLDER), &sealed).ok()?).ok()
 }
 
 /// The folder that is searched.
@@ -71,7 +71,7 @@ impl Search {
         let limit = |raw: Raw<'_>| raw.text().parse().ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
         let after = body.text("after", AFTER)?;
         let after = after.map(|text| open(keyring, &text).ok_or_else(|| invalid(AFTER))).transpose()?;
-        let name = word(body.text("name", "`name` must be a string")?.map(std::borrow::Cow::into_owned))?;
+        let name = check_name(body.text("name", "`name` must be a string")?.map(std::borrow::Cow::into_owned))?;
         let folder = prefix.as_ref().map(Uri::stored_path).unwrap_or_default();
         let query = SearchQuery { folder, name: name.map(|name| name.to_lowercase()), labels: labels(body)? };
         let limit = body.get("limit").map_or(Ok(PAGE_MAX), |raw| limit(raw).ok_or_else(|| invalid(LIMIT)))?;
@@ -85,7 +85,7 @@ impl Search {
     }
 
     /// Whether the search covers any part of `mount`.
-    pub(super) fn is_in(&self, mount: &Mount) -> bool {
+    pub(super) fn covers(&self, mount: &Mount) -> bool {
         self.prefix.as_ref().is_none_or(|prefix| {
             prefix.scheme() == mount.scheme() && Some(prefix.mount()) == mount.path.strip_suffix('/')
         })
@@ -93,19 +93,19 @@ impl Search {
 }
 
 fn labels(body: Members<'_>) -> Result<BTreeMap<String, String>, Refusal> {
-    const WHY: &str = "`label` must be an object of at most 16 names, each with a string value";
+    const MESSAGE: &str = "`label` must be an object of at most 16 names, each with a string value";
     let Some(raw) = body.get("label") else { return Ok(BTreeMap::new()) };
     let labels: Option<BTreeMap<_, _>> = raw
         .members()
         .take(LABELS_MAX + 1)
         .map(|(name, value)| Some((name.into_owned(), value.string()?.into_owned())))
         .collect();
-    labels.filter(|labels| raw.kind() == Kind::Object && labels.len() <= LABELS_MAX).ok_or_else(|| invalid(WHY))
+    labels.filter(|labels| raw.kind() == Kind::Object && labels.len() <= LABELS_MAX).ok_or_else(|| invalid(MESSAGE))
 }
 
-fn word(text: Option<String>) -> Result<Option<String>, Refusal> {
+fn check_name(text: Option<String>) -> Result<Option<String>, Refusal> {
     match text {
-        Some(text) if text.is_empty() || text.len() > WORD_BYTES_MAX => {
+        Some(text) if text.is_empty() || text.len() > NAME_BYTES_MAX => {
             Err(invalid("`name` must be a string of 1 to 512 bytes"))
         }
         text => Ok(text),

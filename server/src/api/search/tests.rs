@@ -4,31 +4,31 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
-use crate::testing::{ask, on_a_node};
+use crate::testing::{send_request, on_a_node};
 
 async fn put(worker: &Rc<Worker>, path: &str, labels: Value) {
     let path = path.replace('\u{fc}', "%C3%BC").replace(' ', "%20");
     let (mount, rest) = path.split_once('/').unwrap();
-    let (status, body) = ask(worker, "root", "POST", &format!("{mount}/data/{rest}"), r#"{"data":{"x":1}}"#).await;
+    let (status, body) = send_request(worker, "root", "POST", &format!("{mount}/data/{rest}"), r#"{"data":{"x":1}}"#).await;
     assert_eq!(status, 200, "{body}");
     if labels != Value::Null {
         let body = json!({ "custom_metadata": labels }).to_string();
-        assert_eq!(ask(worker, "root", "POST", &format!("{mount}/metadata/{rest}"), &body).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", &format!("{mount}/metadata/{rest}"), &body).await.0, 204);
     }
 }
 
 async fn token(worker: &Rc<Worker>, name: &str, policy: &str) -> String {
     let policy = json!({ "policy": policy }).to_string();
-    assert_eq!(ask(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
-    let made = ask(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
+    assert_eq!(send_request(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
+    let made = send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
     made.1["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
 /// The paths of all pages.
-async fn all(worker: &Rc<Worker>, token: &str, sought: &Value) -> BTreeSet<String> {
-    let (mut found, mut sought) = (BTreeSet::new(), sought.clone());
+async fn all(worker: &Rc<Worker>, token: &str, query: &Value) -> BTreeSet<String> {
+    let (mut found, mut query) = (BTreeSet::new(), query.clone());
     for _ in 0..100 {
-        let (status, body) = ask(worker, token, "POST", "secrets/search", &sought.to_string()).await;
+        let (status, body) = send_request(worker, token, "POST", "secrets/search", &query.to_string()).await;
         assert_eq!(status, 200, "{body}");
         for secret in body["secrets"].as_array().unwrap() {
             assert!(found.insert(secret["path"].as_str().unwrap().to_owned()), "{secret} was returned twice");
@@ -36,7 +36,7 @@ async fn all(worker: &Rc<Worker>, token: &str, sought: &Value) -> BTreeSet<Strin
         if body["next"].is_null() {
             return found;
         }
-        sought["after"] = body["next"].clone();
+        query["after"] = body["next"].clone();
     }
     panic!("the search does not end");
 }
@@ -45,7 +45,7 @@ async fn all(worker: &Rc<Worker>, token: &str, sought: &Value) -> BTreeSet<Strin
 fn secrets_are_found_by_name_and_label() {
     on_a_node(async |worker, _| {
         let options = r#"{"type":"kv","options":{"version":"2"}}"#;
-        assert_eq!(ask(worker, "root", "POST", "sys/mounts/team", options).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "sys/mounts/team", options).await.0, 204);
         for (path, labels) in [
             ("secret/prod/app/db", json!({ "owner": "ann", "tier": "1" })),
             ("secret/prod/app/api", json!({ "owner": "bob" })),
@@ -58,7 +58,7 @@ fn secrets_are_found_by_name_and_label() {
             put(worker, path, labels).await;
         }
         let uri = |folder: &str| format!("keyward+kv2://{folder}");
-        for (sought, expected) in [
+        for (query, expected) in [
             (
                 json!({ "name": "DB" }),
                 vec!["secret/db", "secret/prod/app/db", "secret/test/App/db", "team/db/main", "team/\u{fc}ber db"],
@@ -82,12 +82,12 @@ fn secrets_are_found_by_name_and_label() {
             ),
         ] {
             let expected: BTreeSet<_> = expected.into_iter().map(str::to_owned).collect();
-            assert_eq!(all(worker, "root", &sought).await, expected, "{sought}");
-            let mut paged = sought.clone();
+            assert_eq!(all(worker, "root", &query).await, expected, "{query}");
+            let mut paged = query.clone();
             paged["limit"] = json!(1);
             assert_eq!(all(worker, "root", &paged).await, expected, "{paged}");
         }
-        let (_, body) = ask(worker, "root", "POST", "secrets/search", r#"{"name":"main"}"#).await;
+        let (_, body) = send_request(worker, "root", "POST", "secrets/search", r#"{"name":"main"}"#).await;
         assert_eq!(body["secrets"][0], json!({ "path": "team/db/main", "uri": "keyward+kv2://team/db/main" }));
     });
 }
@@ -131,9 +131,9 @@ fn rejects_invalid_search_requests() {
             (json!({ "prefix": "keyward+kv2://none/" }), 403),
             (json!({ "uri": "x" }), 400),
         ] {
-            let (got, told) = ask(worker, "root", "POST", "secrets/search", &body.to_string()).await;
-            assert_eq!(got, status, "{body} {told}");
+            let (got, response) = send_request(worker, "root", "POST", "secrets/search", &body.to_string()).await;
+            assert_eq!(got, status, "{body} {response}");
         }
-        assert_eq!(ask(worker, "nobody", "POST", "secrets/search", "{}").await.0, 401);
+        assert_eq!(send_request(worker, "nobody", "POST", "secrets/search", "{}").await.0, 401);
     });
 }

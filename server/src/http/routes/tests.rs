@@ -6,11 +6,11 @@ use keyward_core::pipeline::registry::Registry;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::{ask, on_a_node, records};
+use crate::testing::{send_request, on_a_node, records};
 
 /// Sends a request to `/api/secrets` and returns the status and body.
 async fn call(worker: &Rc<Worker>, token: &str, method: &str, target: &str, body: Value) -> (u16, Value) {
-    let line = Line { method: method.parse().unwrap(), uri: format!("/api/secrets{target}").parse().unwrap() };
+    let line = RequestLine { method: method.parse().unwrap(), uri: format!("/api/secrets{target}").parse().unwrap() };
     let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
     headers.insert("x-vault-token", token.parse().unwrap());
     let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
@@ -18,7 +18,7 @@ async fn call(worker: &Rc<Worker>, token: &str, method: &str, target: &str, body
     let head = Head::routed(&line.method, &line.uri).unwrap();
     let request = head.with_body(id, now, headers, body, IpAddr::V4(Ipv4Addr::LOCALHOST)).unwrap();
     let router = Registry::of(&worker.app).router(line.uri.path()).unwrap();
-    let response = settle(worker, router, &line, &request).await;
+    let response = dispatch(worker, router, &line, &request).await;
     let status = response.status().as_u16();
     let body = response.body().whole().unwrap_or_default();
     (status, serde_json::from_slice(body).unwrap_or_default())
@@ -75,10 +75,10 @@ fn full_secret_lifecycle_by_uri() {
             ("DELETE", &format!("?uri={name}&destroy=true"), json!(null), 204, json!(null)),
             ("GET", &format!("/metadata?uri={name}"), json!(null), 404, json!({ "code": "SECRET_NOT_FOUND" })),
         ] {
-            let (was, answer) = call(worker, "root", method, target, body).await;
-            assert_eq!(was, status, "{method} {target}: {answer}");
+            let (was, response) = call(worker, "root", method, target, body).await;
+            assert_eq!(was, status, "{method} {target}: {response}");
             for (name, value) in expected.as_object().into_iter().flatten() {
-                assert_eq!(&answer[name], value, "{method} {target}: {answer}");
+                assert_eq!(&response[name], value, "{method} {target}: {response}");
             }
         }
     });
@@ -104,14 +104,14 @@ fn invalid_request_returns_a_problem_and_is_audited() {
             ("root", "POST", "", json!({ "uri": URI, "value": {}, "expected_version": 7 }), 409, "CAS_MISMATCH"),
         ] {
             let before = records(worker).len();
-            let (was, answer) = call(worker, token, method, target, body).await;
-            assert_eq!((was, &answer["code"]), (status, &json!(code)), "{method} {target}: {answer}");
-            assert!(answer["request_id"].is_string() && records(worker).len() == before + 1, "{method} {target}");
+            let (was, response) = call(worker, token, method, target, body).await;
+            assert_eq!((was, &response["code"]), (status, &json!(code)), "{method} {target}: {response}");
+            assert!(response["request_id"].is_string() && records(worker).len() == before + 1, "{method} {target}");
         }
-        let made = ask(worker, "root", "POST", "auth/token/create", r#"{"policies":["default"]}"#).await.1;
+        let made = send_request(worker, "root", "POST", "auth/token/create", r#"{"policies":["default"]}"#).await.1;
         let token = made["auth"]["client_token"].as_str().unwrap();
-        let (status, answer) = call(worker, token, "POST", "", write(URI)).await;
-        assert_eq!((status, &answer["code"]), (403, &json!("ACCESS_DENIED")), "{answer}");
+        let (status, response) = call(worker, token, "POST", "", write(URI)).await;
+        assert_eq!((status, &response["code"]), (403, &json!("ACCESS_DENIED")), "{response}");
     });
 }
 
@@ -129,7 +129,7 @@ fn an_invalid_token_does_not_learn_whether_a_mount_exists() {
 #[test]
 fn a_uri_does_not_reach_a_mount_without_versions() {
     on_a_node(async |worker, _| {
-        assert_eq!(ask(worker, "root", "POST", "sys/mounts/flat", r#"{"type":"kv"}"#).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "sys/mounts/flat", r#"{"type":"kv"}"#).await.0, 204);
         let (_, problem) =
             call(worker, "root", "POST", "", json!({ "uri": "keyward+kv2://flat/a", "value": "1" })).await;
         assert_eq!(problem["code"], "TENANT_MOUNT_MISMATCH");

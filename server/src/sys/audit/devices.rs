@@ -2,25 +2,25 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 const CONFIGURED: &str =
     "audit device via API; the audit is always on, and `[audit]` in the configuration file sets it up";
 
 /// Lists this node's audit devices.
-pub(super) fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
-    Ok(context.with_parameter_warnings(Answer::injected(&devices(context)), &[]))
+pub(super) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    Ok(context.with_parameter_warnings(ApiResponse::injected(&devices(context)), &[]))
 }
 
-pub(super) fn enable(_: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+pub(super) fn enable(_: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     Err(Refusal::malformed(format!("cannot enable {CONFIGURED}")))
 }
 
-pub(super) fn disable(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+pub(super) fn disable(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     match devices(context).get(format!("{name}/")) {
         Some(_) => Err(Refusal::malformed(format!("cannot disable {CONFIGURED}"))),
-        None => Ok(Answer::no_content()),
+        None => Ok(ApiResponse::no_content()),
     }
 }
 

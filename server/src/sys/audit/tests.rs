@@ -1,17 +1,17 @@
 use std::rc::Rc;
 
 use keyward_audit::search::{Filter, Search};
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventOutcome;
 use serde_json::{Value, json};
 
-use crate::testing::{ask, on_a_node, records};
+use crate::testing::{send_request, on_a_node, records};
 
 async fn data(worker: &Rc<Worker>, path: &str, body: &Value) -> Value {
-    let (status, told) = ask(worker, "root", "POST", path, &body.to_string()).await;
-    assert_eq!(status, 200, "{told}");
-    told["data"].clone()
+    let (status, response) = send_request(worker, "root", "POST", path, &body.to_string()).await;
+    assert_eq!(status, 200, "{response}");
+    response["data"].clone()
 }
 
 /// Returns the most recent resource reference in the audit log.
@@ -24,10 +24,10 @@ fn last_reference(worker: &Worker) -> String {
 fn resolves_secret_to_reference_and_back() {
     on_a_node(async |worker, _| {
         let kv1 = json!({"type": "kv"}).to_string();
-        assert_eq!(ask(worker, "root", "POST", "sys/mounts/old", &kv1).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "sys/mounts/old", &kv1).await.0, 204);
         for (path, name) in [("secret/data/app/db", "secret/app/db"), ("old/a", "old/a")] {
-            assert!(ask(worker, "root", "POST", path, r#"{"data": {"a": "b"}}"#).await.0 < 300);
-            assert_eq!(ask(worker, "root", "GET", path, "").await.0, 200);
+            assert!(send_request(worker, "root", "POST", path, r#"{"data": {"a": "b"}}"#).await.0 < 300);
+            assert_eq!(send_request(worker, "root", "GET", path, "").await.0, 200);
             let reference = last_reference(worker);
             let found = data(worker, "audit/resolve", &json!({"uri": name})).await;
             assert_eq!(found["refs"], json!([reference]));
@@ -37,7 +37,7 @@ fn resolves_secret_to_reference_and_back() {
             assert_eq!(data(worker, "sys/audit-hash/file", &json!({"input": name})).await["hash"], json!(reference));
         }
         // A list request references the folder.
-        assert_eq!(ask(worker, "root", "LIST", "secret/metadata/app", "").await.0, 200);
+        assert_eq!(send_request(worker, "root", "LIST", "secret/metadata/app", "").await.0, 200);
         let folder = last_reference(worker);
         let found = data(worker, "audit/resolve", &json!({"refs": [folder, "rr1.1.unknown"]})).await;
         assert_eq!(found["uris"], json!({&folder: "keyward+kv2://secret/app/"}));
@@ -52,10 +52,10 @@ fn finds_records_of_earlier_releases_by_name() {
         // Earlier releases computed references from the path as stored, without percent-encoding.
         let keys = worker.app.barrier.keyring().unwrap();
         let before = keys.references.resource_ref("keyward+kv2://secret/my app/d\u{e9}");
-        let facts = Facts { resource_ref: Some(before.clone()), ..Facts::of_server(&worker.app.barrier) };
+        let facts = AuditContext { resource_ref: Some(before.clone()), ..AuditContext::for_server(&worker.app.barrier) };
         worker.record(&facts, EventOutcome::Success, None).await.unwrap();
         let path = "secret/data/my%20app/d%C3%A9";
-        assert_eq!(ask(worker, "root", "POST", path, r#"{"data": {"a": "b"}}"#).await.0, 200);
+        assert_eq!(send_request(worker, "root", "POST", path, r#"{"data": {"a": "b"}}"#).await.0, 200);
         let now = last_reference(worker);
         assert_ne!(now, before);
 
@@ -83,22 +83,22 @@ fn finds_records_of_earlier_releases_by_name() {
 #[test]
 fn resolves_token_by_accessor_hash() {
     on_a_node(async |worker, _| {
-        let made = json!({"display_name": "app", "policies": ["default"]}).to_string();
-        let made = ask(worker, "root", "POST", "auth/token/create", &made).await.1["auth"].clone();
-        let (token, accessor) = (made["client_token"].as_str().unwrap(), made["accessor"].as_str().unwrap());
-        assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200);
-        let called = records(worker).pop().unwrap()["auth"]["token_jti_hash"].as_str().unwrap().to_owned();
-        assert_eq!(data(worker, "audit/resolve", &json!({"accessor": accessor})).await["token"], json!(called));
-        let found = data(worker, "audit/resolve", &json!({"tokens": [called]})).await;
-        assert_eq!(found["tokens"], json!({&called: {"accessor": accessor, "display_name": "token-app"}}));
+        let created = json!({"display_name": "app", "policies": ["default"]}).to_string();
+        let created = send_request(worker, "root", "POST", "auth/token/create", &created).await.1["auth"].clone();
+        let (token, accessor) = (created["client_token"].as_str().unwrap(), created["accessor"].as_str().unwrap());
+        assert_eq!(send_request(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200);
+        let accessor_hash = records(worker).pop().unwrap()["auth"]["token_jti_hash"].as_str().unwrap().to_owned();
+        assert_eq!(data(worker, "audit/resolve", &json!({"accessor": accessor})).await["token"], json!(accessor_hash));
+        let found = data(worker, "audit/resolve", &json!({"tokens": [accessor_hash]})).await;
+        assert_eq!(found["tokens"], json!({&accessor_hash: {"accessor": accessor, "display_name": "token-app"}}));
         for input in [token, accessor] {
-            let (status, told) =
-                ask(worker, "root", "PUT", "sys/audit-hash/file", &json!({"input": input}).to_string()).await;
-            assert_eq!((status, &told["hash"], &told["data"]["hash"]), (200, &json!(called), &json!(called)));
+            let (status, response) =
+                send_request(worker, "root", "PUT", "sys/audit-hash/file", &json!({"input": input}).to_string()).await;
+            assert_eq!((status, &response["hash"], &response["data"]["hash"]), (200, &json!(accessor_hash), &json!(accessor_hash)));
         }
         // Unauthorised callers are denied.
         for path in ["audit/resolve", "sys/audit-hash/file"] {
-            assert_eq!(ask(worker, token, "POST", path, r#"{"uri": "secret/a", "input": "a/b"}"#).await.0, 403);
+            assert_eq!(send_request(worker, token, "POST", path, r#"{"uri": "secret/a", "input": "a/b"}"#).await.0, 403);
         }
     });
 }
@@ -116,9 +116,9 @@ fn rejects_invalid_requests() {
             ("GET", "sys/audit-hash/file", json!({}), 405, ""),
             ("POST", "audit/other", json!({}), 404, "no handler for route"),
         ] {
-            let (found, told) = ask(worker, "root", method, path, &body.to_string()).await;
-            assert_eq!(found, status, "{path}: {told}");
-            assert!(told["errors"][0].as_str().unwrap_or_default().contains(why), "{path}: {told}");
+            let (found, response) = send_request(worker, "root", method, path, &body.to_string()).await;
+            assert_eq!(found, status, "{path}: {response}");
+            assert!(response["errors"][0].as_str().unwrap_or_default().contains(why), "{path}: {response}");
         }
     });
 }

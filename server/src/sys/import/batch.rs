@@ -4,21 +4,21 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyward_api::import::{Batch, Done, ITEMS_MAX, Outcome};
-use keyward_core::audit::record::Facts;
+use keyward_api::import::{Batch, ItemResult, ITEMS_MAX, Outcome};
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::pipeline::import::{At, Change, FORMAT, Given, Importer, Prepared, id_of, unknown_form};
-use keyward_core::tables::ledger::{Entry, Ledger, Sides, digest};
+use keyward_core::pipeline::import::{ImportTarget, Change, FORMAT, ImportInput, Importer, Prepared, parse_id, unknown_format};
+use keyward_core::tables::ledger::{Entry, Ledger, Comparison, digest};
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::{Tables, ledger, mounts};
 use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -28,16 +28,16 @@ use crate::sys::mounts::import::planned;
 const ITEMS_PER_COMMAND: usize = 4;
 /// Maximum pause between commands. While other requests are being served, an import pauses for as long as its last
 /// command took.
-const REST_MAX: Duration = Duration::from_millis(6);
+const PAUSE_MAX: Duration = Duration::from_millis(6);
 /// Maximum length of an item name, in bytes.
 const NAME_BYTES_MAX: usize = 8192;
 /// Sentinel error that discards a command. Never returned to a caller.
-const DROPPED: Refusal = Refusal::AbsentSilent;
+const DISCARDED: Refusal = Refusal::AbsentSilent;
 
 type Item = keyward_api::import::Item<Box<RawValue>>;
 
 /// State of one batch request.
-struct Run<'a> {
+struct BatchImport<'a> {
     context: &'a Context<'a>,
     keys: Arc<Keys>,
     tables: Arc<Tables>,
@@ -46,21 +46,21 @@ struct Run<'a> {
     mount: Option<Arc<Mount>>,
     dry_run: bool,
     /// Template for the per-item audit records.
-    facts: Facts,
+    facts: AuditContext,
 }
 
 /// A parsed item.
-struct Step<'a> {
+struct ParsedItem<'a> {
     item: &'a Item,
     importer: &'static Importer,
-    at: At<'a>,
+    at: ImportTarget<'a>,
     key: Vec<u8>,
     /// `None` if the source no longer has it.
     prepared: Option<(ledger::Digest, Prepared<'a>)>,
 }
 
-pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<Answer, Refusal> {
-    let (source, batch): (Id, Batch<Box<RawValue>>) = (id_of(source)?, super::body(context)?);
+pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<ApiResponse, Refusal> {
+    let (source, batch): (Id, Batch<Box<RawValue>>) = (parse_id(source)?, super::body(context)?);
     if batch.items.len() > ITEMS_MAX {
         return Err(Refusal::malformed(format!("a request may contain at most {ITEMS_MAX} items")));
     }
@@ -73,31 +73,31 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<Answer, R
         },
     };
     let ledger = Ledger { source, mount: mount.as_ref().map_or(Id::ZERO, |mount| mount.id) };
-    let (keys, tables, facts) = (context.keys()?, context.worker.tables()?, context.facts().borrow().clone());
-    let run = Run { context, keys, tables, ledger, mount, dry_run: batch.dry_run, facts };
+    let (keys, tables, facts) = (context.keys()?, context.worker.tables()?, context.audit().borrow().clone());
+    let run = BatchImport { context, keys, tables, ledger, mount, dry_run: batch.dry_run, facts };
     let mut done = Vec::with_capacity(batch.items.len());
     let records = || context.worker.app.journal().head().0;
     let mut seen = records();
     for items in batch.items.chunks(ITEMS_PER_COMMAND) {
         tokio::task::yield_now().await;
         let began = Instant::now();
-        done.append(&mut run.some(items).await?);
+        done.append(&mut run.import_chunk(items).await?);
         // Audit records beyond those this command can have written mean that other requests are being served.
         let own = if run.dry_run { 0 } else { items.len() as u64 + 1 };
         if std::mem::replace(&mut seen, records()) + own < seen {
-            tokio::time::sleep(began.elapsed().min(REST_MAX)).await;
+            tokio::time::sleep(began.elapsed().min(PAUSE_MAX)).await;
         }
     }
-    Ok(Answer::data(&json!({ "items": done })))
+    Ok(ApiResponse::data(&json!({ "items": done })))
 }
 
-impl Run<'_> {
+impl BatchImport<'_> {
     /// Imports `items`. An item rejected partway leaves changes in the draft, so the command is discarded and rebuilt
     /// without it.
-    async fn some(&self, items: &[Item]) -> Result<Vec<Done>, Refusal> {
-        let mut steps: Vec<Result<Step<'_>, Done>> = Vec::with_capacity(items.len());
+    async fn import_chunk(&self, items: &[Item]) -> Result<Vec<ItemResult>, Refusal> {
+        let mut steps: Vec<Result<ParsedItem<'_>, ItemResult>> = Vec::with_capacity(items.len());
         for item in items {
-            steps.push(self.read(item).map(Ok).or_else(|refusal| refused(refusal).map(Err))?);
+            steps.push(self.parse_item(item).map(Ok).or_else(|refusal| refused(refusal).map(Err))?);
         }
         let mut all = Vec::with_capacity(items.len());
         while all.len() < steps.len() {
@@ -107,22 +107,22 @@ impl Run<'_> {
                 self.begin(draft)?;
                 for (index, step) in steps.iter().enumerate().skip(all.len()) {
                     match step {
-                        Err(refused) => done.push(self.with_earlier(draft, &items[index], refused.clone())?),
-                        Ok(step) if !done.is_empty() && !draft.has_room(step.bytes()) => break,
-                        Ok(step) => match self.one(draft, step) {
+                        Err(rejected) => done.push(self.flag_outdated(draft, &items[index], rejected.clone())?),
+                        Ok(step) if !done.is_empty() && !draft.has_capacity(step.bytes()) => break,
+                        Ok(step) => match self.import_item(draft, step) {
                             Ok(one) => done.push(one),
                             Err(refusal) => {
                                 failed = Some((index, refused(refusal)?));
-                                return Err(DROPPED);
+                                return Err(DISCARDED);
                             }
                         },
                     }
                 }
-                if self.dry_run && draft.changes_anything() { Err(DROPPED) } else { Ok(()) }
+                if self.dry_run && draft.has_changes() { Err(DISCARDED) } else { Ok(()) }
             };
-            match (self.context.write_piece(decide).await, failed) {
-                (Err(DROPPED), Some((index, refused))) => steps[index] = Err(refused),
-                (Ok(()) | Err(DROPPED), _) => all.append(&mut done),
+            match (self.context.write_step(decide).await, failed) {
+                (Err(DISCARDED), Some((index, rejected))) => steps[index] = Err(rejected),
+                (Ok(()) | Err(DISCARDED), _) => all.append(&mut done),
                 (Err(refusal), _) => return Err(refusal),
             }
         }
@@ -130,56 +130,56 @@ impl Run<'_> {
     }
 
     fn begin(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        formats::demand(draft, FORMAT)?;
+        formats::require(draft, FORMAT)?;
         match &self.mount {
-            Some(mount) if !self.dry_run => mounts::demand_unchanged(draft, mount),
+            Some(mount) if !self.dry_run => mounts::ensure_unchanged(draft, mount),
             _ => Ok(()),
         }
     }
 
     /// Flags a rejected item as outdated if an earlier import of it remains, since that may allow more than the source
     /// now does.
-    fn with_earlier(&self, draft: &mut Draft<'_>, item: &Item, mut done: Done) -> Result<Done, Refusal> {
+    fn flag_outdated(&self, draft: &mut Draft<'_>, item: &Item, mut done: ItemResult) -> Result<ItemResult, Refusal> {
         if item.content.is_some() && item.name.len() <= NAME_BYTES_MAX {
             done.outdated = ledger::get(draft, &self.ledger.key(&self.keys, &item.name))?.is_some();
         }
         Ok(done)
     }
 
-    fn read<'a>(&'a self, item: &'a Item) -> Result<Step<'a>, Refusal> {
+    fn parse_item<'a>(&'a self, item: &'a Item) -> Result<ParsedItem<'a>, Refusal> {
         if item.name.len() > NAME_BYTES_MAX {
             return Err(Refusal::malformed(format!("its path is longer than {NAME_BYTES_MAX} bytes")));
         }
         let (mount, path) = match &self.mount {
             Some(mount) => (mount, item.name.as_str()),
             None => {
-                self.tables.mounts.resolve(&item.name).filter(|(mount, _)| mount.is_fixed()).ok_or_else(unknown_form)?
+                self.tables.mounts.resolve(&item.name).filter(|(mount, _)| mount.is_fixed()).ok_or_else(unknown_format)?
             }
         };
-        let importers = Engine::of(mount).map_or(&[][..], |engine| engine.imports);
-        let found = importers.iter().find_map(|importer| Some((importer, path.strip_prefix(importer.below)?)));
+        let importers = Engine::of(mount).map_or(&[][..], |engine| engine.importers);
+        let found = importers.iter().find_map(|importer| Some((importer, path.strip_prefix(importer.prefix)?)));
         let (importer, name) = found.ok_or(Refusal::malformed("its mount does not support this kind of item"))?;
         let by_root = self.context.session()?.token.is_root();
         #[expect(clippy::disallowed_methods, reason = "the caller has access to `sys/import`")]
         let operator = OperatorAuthorization::assume(mount.id);
-        let at = At { worker: self.context.worker, source: self.ledger.source, mount, operator, path, name, by_root };
+        let at = ImportTarget { worker: self.context.worker, source: self.ledger.source, mount, operator, path, name, by_root };
         let prepared = item.content.as_ref().map(|content| {
-            let given = Given { content: content.get(), values: &item.values, partial: item.more || self.dry_run };
+            let given = ImportInput { content: content.get(), values: &item.values, partial: item.more || self.dry_run };
             (importer.prepare)(at, given).map(|prepared| (digest(given.content.as_bytes()), prepared))
         });
-        Ok(Step { item, importer, at, key: self.ledger.key(&self.keys, &item.name), prepared: prepared.transpose()? })
+        Ok(ParsedItem { item, importer, at, key: self.ledger.key(&self.keys, &item.name), prepared: prepared.transpose()? })
     }
 
-    fn one(&self, draft: &mut Draft<'_>, step: &Step<'_>) -> Result<Done, Refusal> {
-        let Step { item, importer, at, .. } = *step;
+    fn import_item(&self, draft: &mut Draft<'_>, step: &ParsedItem<'_>) -> Result<ItemResult, Refusal> {
+        let ParsedItem { item, importer, at, .. } = *step;
         let look =
-            |draft: &mut Draft<'_>| Ok::<_, Refusal>((importer.look)(draft, at)?.map(|state| digest(state.expose())));
+            |draft: &mut Draft<'_>| Ok::<_, Refusal>((importer.read_state)(draft, at)?.map(|state| digest(state.expose())));
         let (before, ours) = (ledger::get(draft, &step.key)?, look(draft)?);
         let (theirs, prepared) = step.prepared.as_ref().map(|(theirs, prepared)| (*theirs, prepared)).unzip();
         let state = prepared.and_then(|prepared| prepared.state.as_ref()).map(|state| digest(state.expose()));
         let (agree, merges) = (ours.is_some() && state == ours, prepared.is_some_and(|prepared| prepared.merges));
-        let outcome = Sides { before, theirs, ours, agree, merges, overwrite: item.overwrite }.outcome();
-        let done = Done::new(outcome, prepared.and_then(|prepared| prepared.note.clone()));
+        let outcome = Comparison { before, theirs, ours, agree, merges, overwrite: item.overwrite }.outcome();
+        let done = ItemResult::new(outcome, prepared.and_then(|prepared| prepared.note.clone()));
         let (change, changed) = match (outcome, prepared) {
             (Outcome::New | Outcome::Updated, Some(prepared)) => (Change::Put, (prepared.put)(draft)),
             (Outcome::Removed, _) => (Change::Removed, (importer.remove)(draft, at)),
@@ -201,17 +201,17 @@ impl Run<'_> {
         let ours = look(draft)?.map(|now| merged.map_or(now, |before| before.ours));
         let entry = theirs.zip(ours).map(|(theirs, ours)| Entry { theirs, ours });
         ledger::put(draft, &step.key, entry)?;
-        self.context.note(|facts| facts.object = Some(importer.object));
-        if let Some(tell) = importer.tell {
+        self.context.update_audit(|facts| facts.object = Some(importer.object));
+        if let Some(tell) = importer.audit {
             let mut facts = self.facts.clone();
             tell(&self.keys, at, change, &mut facts);
-            self.context.also(draft, facts)?;
+            self.context.add_audit_record(draft, facts)?;
         }
         Ok(done)
     }
 }
 
-impl Step<'_> {
+impl ParsedItem<'_> {
     fn bytes(&self) -> usize {
         let values: usize = self.item.values.iter().map(|(_, value)| value.expose().len()).sum();
         values + self.item.content.as_ref().map_or(0, |content| content.get().len())
@@ -219,12 +219,12 @@ impl Step<'_> {
 }
 
 /// Converts an item-specific error into that item's result. Any other error fails the request.
-fn refused(refusal: Refusal) -> Result<Done, Refusal> {
+fn refused(refusal: Refusal) -> Result<ItemResult, Refusal> {
     match refusal {
-        Refusal::Malformed(why) | Refusal::MalformedList(why) | Refusal::Unnamed(why) | Refusal::AbsentBecause(why) => {
-            Ok(Done::new(Outcome::Refused, Some(why.into_owned())))
+        Refusal::Malformed(why) | Refusal::MalformedList(why) | Refusal::MalformedAs500(why) | Refusal::AbsentBecause(why) => {
+            Ok(ItemResult::new(Outcome::Refused, Some(why.into_owned())))
         }
-        Refusal::Forbidden(why) => Ok(Done::new(Outcome::Taken, Some(why.into_owned()))),
+        Refusal::Forbidden(why) => Ok(ItemResult::new(Outcome::Taken, Some(why.into_owned()))),
         other => Err(other),
     }
 }

@@ -8,13 +8,13 @@ use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-use crate::testing::{ask, on_a_node, records};
+use crate::testing::{send_request, on_a_node, records};
 
 const SOURCE: &str = "sys/import/6f9619ff-8b86-4d01-b42d-00cf4fc964ff";
 const SECOND: i64 = 1_000_000_000;
 
 async fn done(worker: &Rc<Worker>, method: &str, path: &str, body: &Value) -> Value {
-    let (status, answer) = ask(worker, "root", method, path, &body.to_string()).await;
+    let (status, answer) = send_request(worker, "root", method, path, &body.to_string()).await;
     assert!(matches!(status, 200 | 204), "{path}: {status} {answer}");
     answer
 }
@@ -28,7 +28,7 @@ async fn send(worker: &Rc<Worker>, mount: Option<&str>, items: Value) -> String 
 }
 
 async fn status(worker: &Rc<Worker>, token: &str) -> u16 {
-    ask(worker, token, "GET", "auth/token/lookup-self", "").await.0
+    send_request(worker, token, "GET", "auth/token/lookup-self", "").await.0
 }
 
 fn mount(uuid: &str, path: &str, kind: &str) -> Value {
@@ -119,7 +119,7 @@ fn requires_sudo_and_only_root_imports_root_tokens() {
             let policy = format!(r#"path "sys/import/*" {{ capabilities = [{rights}] }}"#);
             done(worker, "POST", &format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).await;
             done(worker, "POST", "auth/token/create", &json!({ "id": name, "policies": [name] })).await;
-            assert_eq!(ask(worker, name, "POST", &format!("{SOURCE}/items"), &batch).await.0, expected);
+            assert_eq!(send_request(worker, name, "POST", &format!("{SOURCE}/items"), &batch).await.0, expected);
         }
         assert_eq!(status(worker, &text("r")).await, 403);
         assert_eq!(send(worker, None, json!([root])).await, "new");
@@ -150,10 +150,10 @@ fn chunked_secret_resumes_and_is_not_rolled_back() {
         let (mut first, last) = (secret("big", 3, &[3]), secret("big", 3, &[1, 2]));
         first["more"] = json!(true);
         assert_eq!(send(worker, Some("m"), json!([first])).await, "new");
-        assert_eq!(ask(worker, "root", "GET", "old/data/big", "").await.1["data"]["data"]["n"], 3);
+        assert_eq!(send_request(worker, "root", "GET", "old/data/big", "").await.1["data"]["data"]["n"], 3);
         assert_eq!(send(worker, Some("m"), json!([first, last])).await, "updated updated");
         assert_eq!(send(worker, Some("m"), json!([first])).await, "same");
-        assert_eq!(ask(worker, "root", "GET", "old/data/big?version=1", "").await.1["data"]["data"]["n"], 1);
+        assert_eq!(send_request(worker, "root", "GET", "old/data/big?version=1", "").await.1["data"]["data"]["n"], 1);
     });
 }
 

@@ -3,26 +3,26 @@
 use keyward_backup::status::BackupStatus;
 use keyward_core::runtime::worker::Worker;
 
-use super::Page;
+use super::Collector;
 
-impl Page {
+impl Collector {
     pub(super) fn backups(&mut self, worker: &Worker) {
         // If the state is unreadable, other metrics report it.
         let Ok(status) = BackupStatus::load(worker.reader()) else { return };
         let (time, bytes, seconds) =
             status.last().map(|last| (last.time.seconds(), last.bytes, last.seconds)).unwrap_or_default();
-        self.level("backup_last_timestamp_seconds", "Start time of the last completed backup", time);
-        self.level("backup_last_size_bytes", "Size of the last backup", bytes);
-        self.level("backup_last_duration_seconds", "Duration of the last backup", seconds);
+        self.gauge("backup_last_timestamp_seconds", "Start time of the last completed backup", time);
+        self.gauge("backup_last_size_bytes", "Size of the last backup", bytes);
+        self.gauge("backup_last_duration_seconds", "Duration of the last backup", seconds);
         let attempts = u64::from(status.failing(&worker.app).map_or(0, |failure| failure.attempts));
-        self.level("backup_failed_attempts", "Failed scheduled backups since the last success", attempts);
+        self.gauge("backup_failed_attempts", "Failed scheduled backups since the last success", attempts);
         let overdue = u64::from(status.is_overdue(&worker.app));
-        self.level("backup_overdue", "Whether no scheduled backup succeeded for two intervals", overdue);
+        self.gauge("backup_overdue", "Whether no scheduled backup succeeded for two intervals", overdue);
 
         let (time, failed, seconds) =
             status.rehearsal.map(|last| (last.time.seconds(), last.error.is_some(), last.seconds)).unwrap_or_default();
-        self.level("rehearsal_last_timestamp_seconds", "End time of the last rehearsal", time);
-        self.level("rehearsal_last_duration_seconds", "Duration of the last rehearsal", seconds);
-        self.level("rehearsal_failed", "Whether the last rehearsal failed", u64::from(failed));
+        self.gauge("rehearsal_last_timestamp_seconds", "End time of the last rehearsal", time);
+        self.gauge("rehearsal_last_duration_seconds", "Duration of the last rehearsal", seconds);
+        self.gauge("rehearsal_failed", "Whether the last rehearsal failed", u64::from(failed));
     }
 }

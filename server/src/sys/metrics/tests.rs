@@ -5,7 +5,7 @@ use keyward_core::pipeline::pep;
 use serde_json::json;
 
 use super::*;
-use crate::testing::{ask, on_a_node, request};
+use crate::testing::{send_request, on_a_node, request};
 
 /// Scrapes with `token` and returns the status and body.
 async fn scrape(worker: &Rc<Worker>, token: &str) -> (u16, String) {
@@ -15,12 +15,12 @@ async fn scrape(worker: &Rc<Worker>, token: &str) -> (u16, String) {
 
 /// Scrapes with the given `Accept` header and returns the status, content type and body.
 async fn accept(worker: &Rc<Worker>, token: &str, query: &str, kinds: &str) -> (u16, &'static str, String) {
-    let mut asked = request(worker, token, "GET", &format!("sys/metrics{query}"), "");
-    asked.headers.insert(header::ACCEPT, kinds.parse().unwrap());
-    let asked = Rc::new(asked);
-    let answer = pep::enforce(worker, &asked).await.unwrap();
-    let kind = if let Form::Text(kind, _) = &answer.form { kind } else { "" };
-    (answer.status, kind, String::from_utf8(answer.body(asked.id)).unwrap())
+    let mut req = request(worker, token, "GET", &format!("sys/metrics{query}"), "");
+    req.headers.insert(header::ACCEPT, kinds.parse().unwrap());
+    let req = Rc::new(req);
+    let answer = pep::enforce(worker, &req).await.unwrap();
+    let kind = if let ResponseBody::Text(kind, _) = &answer.form { kind } else { "" };
+    (answer.status, kind, String::from_utf8(answer.body(req.id)).unwrap())
 }
 
 /// Parses OpenMetrics text into samples, keyed by name and labels.
@@ -40,12 +40,12 @@ fn metrics_reflect_activity() {
     on_a_node(async |worker, _| {
         let (status, before) = scrape(worker, "root").await;
         assert_eq!(status, 200, "{before}");
-        assert_eq!(ask(worker, "root", "PUT", "sys/policies/acl/a", r#"{"policy":"path \"a\" {}"}"#).await.0, 204);
+        assert_eq!(send_request(worker, "root", "PUT", "sys/policies/acl/a", r#"{"policy":"path \"a\" {}"}"#).await.0, 204);
         let app = &worker.app;
-        let _seat = app.gate.seat();
-        app.gate.refused.connections.note();
-        app.traffic.passed_on.note();
-        app.traffic.link_failures.note();
+        let _seat = app.gate.acquire_connection();
+        app.gate.rejected.connections.increment();
+        app.traffic.forwarded.increment();
+        app.traffic.link_failures.increment();
         let before = samples(&before);
         // Raft updates its status shortly after it responds, so poll.
         let mut text = String::new();
@@ -56,9 +56,9 @@ fn metrics_reflect_activity() {
             }
         }
         let after = samples(&text);
-        let moved = |name: &str| after[name] - before[name];
+        let delta = |name: &str| after[name] - before[name];
         for name in ["keyward_committed_index", "keyward_applied_index", "keyward_log_bytes"] {
-            assert!(moved(name) > 0.0, "{name}");
+            assert!(delta(name) > 0.0, "{name}");
         }
         assert!(after["keyward_log_flush_seconds"] > 0.0);
         for name in [
@@ -67,7 +67,7 @@ fn metrics_reflect_activity() {
             "keyward_requests_passed_on_total",
             "keyward_link_failures_total",
         ] {
-            assert_eq!(moved(name), 1.0, "{name}");
+            assert_eq!(delta(name), 1.0, "{name}");
         }
         for (name, value) in [
             ("keyward_leads", 1.0),
@@ -89,10 +89,10 @@ fn metrics_reflect_activity() {
 fn metrics_require_read_capability() {
     on_a_node(async |worker, _| {
         let policy = json!({ "policy": "path \"sys/metrics\" { capabilities = [\"read\"] }" }).to_string();
-        assert_eq!(ask(worker, "root", "PUT", "sys/policies/acl/watch", &policy).await.0, 204);
+        assert_eq!(send_request(worker, "root", "PUT", "sys/policies/acl/watch", &policy).await.0, 204);
         for (id, policy) in [("watcher", "watch"), ("stranger", "default")] {
             let token = json!({ "id": id, "policies": [policy] }).to_string();
-            assert_eq!(ask(worker, "root", "POST", "auth/token/create", &token).await.0, 200);
+            assert_eq!(send_request(worker, "root", "POST", "auth/token/create", &token).await.0, 200);
         }
         for (token, expected) in [("", 403), ("nobody", 403), ("stranger", 403), ("watcher", 200), ("root", 200)] {
             let (status, text) = scrape(worker, token).await;
@@ -105,7 +105,7 @@ fn metrics_require_read_capability() {
             ("GET", "sys/metrics/more?format=prometheus", 404),
             ("DELETE", "sys/metrics", 405),
         ] {
-            let (status, body) = ask(worker, "root", method, path, "").await;
+            let (status, body) = send_request(worker, "root", method, path, "").await;
             assert_eq!(status, expected, "{method} {path}: {body}");
         }
         worker.app.seal();
@@ -127,8 +127,8 @@ fn negotiates_format() {
             ("", "*/*", ""),
             ("", "text/plain, application/openmetrics-text", ""),
         ] {
-            let (status, told, text) = accept(worker, "root", query, kinds).await;
-            assert_eq!((status, told), (200, kind), "{query} {kinds}");
+            let (status, response, text) = accept(worker, "root", query, kinds).await;
+            assert_eq!((status, response), (200, kind), "{query} {kinds}");
             assert_eq!(text.ends_with("# EOF\n"), kind == OPEN_METRICS, "{text}");
             assert_eq!(text.contains("\n# TYPE keyward_requests_taken_total counter\n"), kind == PLAIN, "{text}");
         }
@@ -138,19 +138,19 @@ fn negotiates_format() {
 #[test]
 fn defaults_to_vault_json() {
     on_a_node(async |worker, _| {
-        worker.app.traffic.passed_on.note();
-        let (status, told) = ask(worker, "root", "GET", "sys/metrics", "").await;
-        assert_eq!(status, 200, "{told}");
-        assert_eq!(told["Timestamp"], "2023-11-14 22:13:20 +0000 UTC");
+        worker.app.traffic.forwarded.increment();
+        let (status, response) = send_request(worker, "root", "GET", "sys/metrics", "").await;
+        assert_eq!(status, 200, "{response}");
+        assert_eq!(response["Timestamp"], "2023-11-14 22:13:20 +0000 UTC");
         let named = |list: &str, name: &str| {
-            let found = told[list].as_array().unwrap().iter().find(|sample| sample["Name"] == name);
-            found.unwrap_or_else(|| panic!("no {name} in {told}")).clone()
+            let found = response[list].as_array().unwrap().iter().find(|sample| sample["Name"] == name);
+            found.unwrap_or_else(|| panic!("no {name} in {response}")).clone()
         };
         assert_eq!(named("Gauges", "keyward_sealed")["Value"], 0.0);
         assert_eq!(named("Gauges", "keyward_build_info")["Labels"]["version"], build::VERSION);
         assert_eq!(named("Counters", "keyward_requests_passed_on")["Count"], 1.0);
         let (_, text) = scrape(worker, "root").await;
-        let lists = ["Gauges", "Counters"].map(|list| told[list].as_array().unwrap().len());
+        let lists = ["Gauges", "Counters"].map(|list| response[list].as_array().unwrap().len());
         assert_eq!(lists.iter().sum::<usize>(), samples(&text).len(), "each sample appears once");
     });
 }

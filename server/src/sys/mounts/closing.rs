@@ -7,16 +7,16 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::identity::{credentials, subjects, token};
 use keyward_core::request::Reply;
-use keyward_core::runtime::job::On;
+use keyward_core::runtime::job::RunsOn;
 use keyward_core::runtime::worker::Worker;
-use keyward_core::runtime::workflow::{Left, Steps, Workflow};
+use keyward_core::runtime::workflow::{StepResult, Steps, Workflow};
 use keyward_core::tables::ledger;
-use keyward_core::tables::mounts::{Closed, Mount, decode, facts_of_server, key_of, put};
+use keyward_core::tables::mounts::{Closed, Mount, decode, background_audit_context, key_of, put};
 use keyward_model::{Id, Table};
 use keyward_secrets::engines::kv2;
 use keyward_secrets::migration;
@@ -37,25 +37,25 @@ pub struct Closing {
 /// Workflow that resumes unfinished upgrades and removals.
 pub static WORKFLOW: Workflow = Workflow {
     name: "closed mount",
-    on: On::Leader,
+    on: RunsOn::Leader,
     unfinished: |worker| {
         let tables = worker.tables()?;
         let ends = |mount: &&Arc<Mount>| matches!(mount.closed, Some(Closed::Raising | Closed::Removing));
         Ok(tables.mounts.iter().filter(ends).map(|mount| mount.id).collect())
     },
     resume: |worker, mount, _| {
-        Box::new(Resumed { closing: Closing::of_id(mount), facts: RefCell::new(facts_of_server(worker)) })
+        Box::new(Resumed { closing: Closing::of_id(mount), facts: RefCell::new(background_audit_context(worker)) })
     },
 };
 
 /// An upgrade or removal resumed by the server.
 struct Resumed {
     closing: Closing,
-    facts: RefCell<Facts>,
+    facts: RefCell<AuditContext>,
 }
 
 impl Steps for Resumed {
-    fn step<'a>(&'a mut self, worker: &'a Worker) -> Reply<'a, Left> {
+    fn step<'a>(&'a mut self, worker: &'a Worker) -> Reply<'a, StepResult> {
         Box::pin(self.closing.step(worker, &self.facts))
     }
 }
@@ -76,13 +76,13 @@ impl Closing {
     ///
     /// # Errors
     /// Fails if the node is sealed, a row cannot be decrypted or the write fails. Earlier steps are not rolled back.
-    pub async fn step(&mut self, worker: &Worker, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
+    pub async fn step(&mut self, worker: &Worker, facts: &RefCell<AuditContext>) -> Result<StepResult, Refusal> {
         let opened = worker.app.barrier.read(worker.reader(), Table::Mounts, &key_of(self.mount))?;
         let mount = opened.map(|opened| decode(opened.body.expose())).transpose()?;
         match mount.and_then(|mount| mount.closed) {
-            Some(Closed::Raising) => self.raise_some(worker, facts).await,
-            Some(Closed::Removing) => self.remove_some(worker, facts).await,
-            None | Some(Closed::Moving) => Ok(Left::Nothing),
+            Some(Closed::Raising) => self.upgrade_batch(worker, facts).await,
+            Some(Closed::Removing) => self.remove_batch(worker, facts).await,
+            None | Some(Closed::Moving) => Ok(StepResult::Idle),
         }
     }
 
@@ -90,28 +90,28 @@ impl Closing {
     ///
     /// # Errors
     /// See [`Closing::step`]. A background job finishes the remaining work.
-    pub async fn finish(mut self, worker: &Worker, facts: &RefCell<Facts>) -> Result<(), Refusal> {
-        while self.step(worker, facts).await? == Left::Some {}
+    pub async fn finish(mut self, worker: &Worker, facts: &RefCell<AuditContext>) -> Result<(), Refusal> {
+        while self.step(worker, facts).await? == StepResult::Continue {}
         Ok(())
     }
 
     /// Converts a batch of KV v1 entries to version 1 of KV v2 secrets. Reopens the mount as v2 when none remain.
-    async fn raise_some(&mut self, worker: &Worker, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
+    async fn upgrade_batch(&mut self, worker: &Worker, facts: &RefCell<AuditContext>) -> Result<StepResult, Refusal> {
         let mut walk = self.walk.clone();
         let paths = SecretStore::next_paths(worker, &mut walk, LEAVES_PER_COMMAND)?;
         let (left, _) = worker
             .write(facts, |draft| {
-                let Some(mut mount) = self.still(draft, Closed::Raising)? else { return Ok(Left::Nothing) };
+                let Some(mut mount) = self.mount_if_closed(draft, Closed::Raising)? else { return Ok(StepResult::Idle) };
                 for path in &paths {
                     SecretStore::upgrade_entry(draft, self.operator, path)?;
                 }
                 if !paths.is_empty() {
-                    return Ok(Left::Some);
+                    return Ok(StepResult::Continue);
                 }
                 mount.kind = kv2::KIND.into();
                 mount.closed = None;
                 put(draft, &mount)?;
-                Ok(Left::Nothing)
+                Ok(StepResult::Idle)
             })
             .await?;
         self.walk = walk;
@@ -119,34 +119,34 @@ impl Closing {
     }
 
     /// Removes a batch of the mount's data, and the mount itself once it is empty.
-    async fn remove_some(&self, worker: &Worker, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
+    async fn remove_batch(&self, worker: &Worker, facts: &RefCell<AuditContext>) -> Result<StepResult, Refusal> {
         let (left, _) = worker
             .write(facts, |draft| {
-                let Some(mount) = self.still(draft, Closed::Removing)? else { return Ok(Left::Nothing) };
+                let Some(mount) = self.mount_if_closed(draft, Closed::Removing)? else { return Ok(StepResult::Idle) };
                 let mut left = LEAVES_PER_COMMAND;
-                if !token::revoke_of_method(draft, self.mount, &mut left)?
+                if !token::revoke_by_auth_mount(draft, self.mount, &mut left)?
                     || !subjects::change::remove_aliases_of_method(draft, self.mount, &mut left)?
                 {
-                    return Ok(Left::Some);
+                    return Ok(StepResult::Continue);
                 }
                 if !SecretStore::clear(draft, self.operator, &mut left)? {
-                    return Ok(Left::Some);
+                    return Ok(StepResult::Continue);
                 }
                 if !migration::forget(draft, self.mount, &mut left)? || !ledger::clear(draft, self.mount, &mut left)? {
-                    return Ok(Left::Some);
+                    return Ok(StepResult::Continue);
                 }
                 if mount.is_auth() {
-                    credentials::end(draft, self.mount)?;
+                    credentials::expire(draft, self.mount)?;
                 }
                 draft.remove(Table::Mounts, &key_of(self.mount))?;
-                Ok(Left::Nothing)
+                Ok(StepResult::Idle)
             })
             .await?;
         Ok(left)
     }
 
     /// Returns the mount if it is still closed for the given reason.
-    fn still(&self, draft: &mut Draft<'_>, closed: Closed) -> Result<Option<Mount>, Refusal> {
+    fn mount_if_closed(&self, draft: &mut Draft<'_>, closed: Closed) -> Result<Option<Mount>, Refusal> {
         let Some(opened) = draft.get(Table::Mounts, &key_of(self.mount))? else { return Ok(None) };
         Ok(Some(decode(opened.body.expose())?).filter(|mount| mount.closed == Some(closed)))
     }

@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
-use keyward_core::tables::lock_rules::LockRules;
+use keyward_core::tables::lockout::LockoutConfig;
 use keyward_core::tables::mounts::SYSTEM_LEASE_S;
 use keyward_wire::duration;
 use keyward_wire::json::{Kind, Raw};
 
-use super::LISTS;
+use super::LIST_SETTINGS;
 
 /// Settings of a new mount.
 #[derive(Debug, Default, PartialEq)]
@@ -40,7 +40,7 @@ impl Config {
     /// Fails if a field has the wrong type, or the TTLs are invalid or inconsistent.
     pub(super) fn of(object: Option<Raw<'_>>, what: &str) -> Result<Self, Refusal> {
         let Some(object) = object else { return Ok(Self::default()) };
-        let members = Members::of(object)
+        let members = RawConfig::of(object)
             .ok_or_else(|| Refusal::malformed(format!("unable to convert given {what} config information")))?;
         let config = Self {
             default_lease_s: lease("default", &members.default_lease)?,
@@ -70,19 +70,19 @@ fn lease(which: &str, text: &str) -> Result<i64, Refusal> {
 }
 
 /// The type-checked fields, with TTLs not yet parsed.
-struct Members {
+struct RawConfig {
     default_lease: String,
     max_lease: String,
     rest: Config,
 }
 
-impl Members {
+impl RawConfig {
     /// Returns `None` if a field has the wrong type.
     fn of(object: Raw<'_>) -> Option<Self> {
         let text = |name| text(member(object, name)).map(Cow::into_owned);
         lockout(member(object, "user_lockout_config"))?;
         let mut lists = BTreeMap::new();
-        for name in LISTS {
+        for name in LIST_SETTINGS {
             let exact = object.get(name).is_some();
             let list = list(member(object, name), exact)?;
             if !list.is_empty() {
@@ -115,14 +115,14 @@ fn member<'a>(object: Raw<'a>, name: &str) -> Option<Raw<'a>> {
 
 /// User lockout settings of a tune request. Empty fields leave the current value unchanged.
 #[derive(Debug)]
-pub(super) struct LockWish {
+pub(super) struct LockoutParams {
     threshold: String,
     duration: String,
     reset: String,
     disabled: Option<bool>,
 }
 
-impl LockWish {
+impl LockoutParams {
     /// Parses the object. Returns `None` if a field has the wrong type.
     pub(super) fn of(object: Raw<'_>) -> Option<Self> {
         let text = |name| text(member(object, name)).map(Cow::into_owned);
@@ -139,7 +139,7 @@ impl LockWish {
     ///
     /// # Errors
     /// Fails if a number or duration is malformed or out of range.
-    pub(super) fn change(&self, rules: &mut LockRules) -> Result<(), Refusal> {
+    pub(super) fn apply(&self, rules: &mut LockoutConfig) -> Result<(), Refusal> {
         let refused = |what: &str, why: &str| Refusal::malformed(format!("unable to parse user lockout {what}: {why}"));
         if !self.threshold.is_empty() {
             let threshold = self.threshold.parse().ok().filter(|threshold| *threshold > 0);

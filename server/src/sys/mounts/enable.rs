@@ -9,16 +9,16 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::runtime::worker::Worker;
-use keyward_core::tables::engine::Stands;
-use keyward_core::tables::mounts::{Mount, accessor_of, current, put};
-use keyward_core::tables::rules::rows::Seen;
+use keyward_core::tables::engine::MountPoint;
+use keyward_core::tables::mounts::{Mount, generate_accessor, current, put};
+use keyward_core::tables::rules::rows::RulesView;
 use keyward_kv::KvConfig;
 use keyward_model::Id;
 use keyward_secrets::engines::{kv1, kv2};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::json::Raw;
 
-use super::{check_place, check_reachable, plugin, shown};
+use super::{check_mount_path, check_reachable, plugin, shown};
 use crate::sys::mounts::config::Config;
 
 /// Mount options as strings; `None` if null.
@@ -31,34 +31,34 @@ pub(super) const TOKEN_TYPES: [&str; 5] = ["", "default-service", "default-batch
 ///
 /// # Errors
 /// Fails if the parameters are invalid or the path is in use.
-pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Result<Answer, Refusal> {
-    let mut mount = wanted(context, auth, place)?;
+pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<ApiResponse, Refusal> {
+    let mut mount = mount_from_request(context, auth, mount_path)?;
     let entropy = context.worker.app.barrier.entropy();
     mount.id = Id::random(entropy);
     let prefix = if auth { "auth_" } else { "" };
-    mount.accessor = accessor_of(&format!("{prefix}{}", mount.type_name()), entropy);
-    let settled = match Registry::of(&context.worker.app).engine(&mount.kind).and_then(|engine| engine.elsewhere) {
+    mount.accessor = generate_accessor(&format!("{prefix}{}", mount.type_name()), entropy);
+    let settled = match Registry::of(&context.worker.app).engine(&mount.kind).and_then(|engine| engine.external_store) {
         Some(elsewhere) => {
             mount.scheme = Some(elsewhere.scheme.into());
             let store = context.params.map("store")?.unwrap_or_default();
-            Some((elsewhere.settle)(context, None, &store).await?)
+            Some((elsewhere.validate)(context, None, &store).await?)
         }
         None if context.params.get("store").is_some() => {
             return Err(Refusal::malformed(format!("mount type \"{}\" has no external store", mount.type_name())));
         }
         None => None,
     };
-    check_rules(context.worker, place, mount.scheme())?;
-    let place = place.to_owned();
+    check_rules(context.worker, mount_path, mount.scheme())?;
+    let mount_path = mount_path.to_owned();
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
                 let table = current(draft)?;
-                if let Some(taken) = table.iter().find(|m| m.path.starts_with(&place) || place.starts_with(&m.path)) {
+                if let Some(taken) = table.iter().find(|m| m.path.starts_with(&mount_path) || mount_path.starts_with(&m.path)) {
                     return Err(Refusal::malformed(format!("path is already in use at {}", shown(taken))));
                 }
                 if let Some(method) = Registry::of(&context.worker.app).engine(&mount.kind).filter(|_| auth) {
-                    formats::demand(draft, method.format)?;
+                    formats::require(draft, method.min_format)?;
                 }
                 let mut mount = mount.clone();
                 if let Some(settled) = &settled {
@@ -66,7 +66,7 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Re
                 }
                 put(draft, &mount)
             },
-            |()| Ok(Answer::no_content()),
+            |()| Ok(ApiResponse::no_content()),
         )
         .await
 }
@@ -75,14 +75,14 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Re
 ///
 /// # Errors
 /// Fails if a rule uses another scheme and would stop applying.
-pub(super) fn check_rules(worker: &Worker, place: &str, scheme: &str) -> Result<(), Refusal> {
+pub(super) fn check_rules(worker: &Worker, mount_path: &str, scheme: &str) -> Result<(), Refusal> {
     let (rules, keyring) = (Arc::clone(&worker.tables()?.rules), worker.app.barrier.keyring()?);
-    let mut seen = Seen { keyring: &keyring, reader: worker.reader() };
-    rules.check_scheme(&mut seen, place.trim_end_matches('/'), scheme)
+    let mut seen = RulesView { keyring: &keyring, reader: worker.reader() };
+    rules.check_scheme(&mut seen, mount_path.trim_end_matches('/'), scheme)
 }
 
 /// Builds the mount from the request, validating in the same order as Vault.
-fn wanted(context: &Context<'_>, auth: bool, place: &str) -> Result<Mount, Refusal> {
+fn mount_from_request(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<Mount, Refusal> {
     let params = context.params;
     let text = |name: &str| params.string(name).map(|text| text.unwrap_or_default().into_owned());
     let flag = |name: &str| params.bool(name).map(|value| value.unwrap_or(false));
@@ -91,34 +91,34 @@ fn wanted(context: &Context<'_>, auth: bool, place: &str) -> Result<Mount, Refus
     if auth && !TOKEN_TYPES.contains(&config.token_type.as_str()) {
         return Err(Refusal::malformed("invalid value for 'token_type'"));
     }
-    let asked = match text("type")? {
+    let requested = match text("type")? {
         kind if kind.is_empty() => return Err(Refusal::malformed("backend type must be specified as a string")),
         kind if kind != "plugin" => kind,
         _ if !config.plugin_name.is_empty() => config.plugin_name.clone(),
         _ => text("plugin_name")?,
     };
-    if asked.is_empty() {
+    if requested.is_empty() {
         return Err(Refusal::malformed("plugin_name must be provided for plugin backend"));
     }
     let mut options = options(context)?;
-    let name = settle_version(auth, &asked, &mut options)?;
-    refuse_other_version(auth, name, &config.plugin_version)?;
+    let name = normalise_type(auth, &requested, &mut options)?;
+    check_plugin_version(auth, name, &config.plugin_version)?;
     if !["", "hidden", "unauth"].contains(&config.listing_visibility.as_str()) {
         return Err(Refusal::malformed(format!("invalid listing_visibility {}", config.listing_visibility)));
     }
-    check_place(auth, place, name)?;
+    check_mount_path(auth, mount_path, name)?;
     if auth && name == "token" {
         return Err(Refusal::malformed("token credential backend cannot be instantiated"));
     }
     // The path is checked before the type.
-    if let Some(taken) = context.worker.tables()?.mounts.conflict(place) {
+    if let Some(taken) = context.worker.tables()?.mounts.conflict(mount_path) {
         return Err(Refusal::malformed(format!("path is already in use at {}", shown(taken))));
     }
     let kind = engine(Registry::of(&context.worker.app), auth, name, version(&options))?;
-    check_reachable(place, kind)?;
+    check_reachable(mount_path, kind)?;
     Ok(Mount {
         id: Id::ZERO,
-        path: place.to_owned(),
+        path: mount_path.to_owned(),
         kind: kind.into(),
         engine: None,
         description: text("description")?,
@@ -138,7 +138,7 @@ fn wanted(context: &Context<'_>, auth: bool, place: &str) -> Result<Mount, Refus
         closed: None,
         moves: Vec::new(),
         scheme: None,
-        told: 0,
+        store_revision: 0,
     })
 }
 
@@ -154,8 +154,8 @@ fn version(options: &Options) -> &str {
 }
 
 /// Normalises the type name: `kv-v1` and `kv-v2` become `kv` with a `version` option. No other type has versions.
-fn settle_version<'a>(auth: bool, asked: &'a str, options: &mut Options) -> Result<&'a str, Refusal> {
-    let settled = match asked {
+fn normalise_type<'a>(auth: bool, requested: &'a str, options: &mut Options) -> Result<&'a str, Refusal> {
+    let settled = match requested {
         "kv" if !auth => return Ok("kv"),
         "kv-v1" if !auth => "1",
         "kv-v2" if !auth => "2",
@@ -170,11 +170,11 @@ fn settle_version<'a>(auth: bool, asked: &'a str, options: &mut Options) -> Resu
 }
 
 /// Rejects any plugin version other than the built-in one.
-fn refuse_other_version(auth: bool, name: &str, asked: &str) -> Result<(), Refusal> {
-    if asked.is_empty() {
+fn check_plugin_version(auth: bool, name: &str, requested: &str) -> Result<(), Refusal> {
+    if requested.is_empty() {
         return Ok(());
     }
-    let Some(version) = plugin::other_version(asked)? else { return Ok(()) };
+    let Some(version) = plugin::non_builtin_version(requested)? else { return Ok(()) };
     let built_in = match (auth, name) {
         (false, "kv" | "generic") => "secrets plugin kv",
         (false, "cubbyhole") => "secrets plugin cubbyhole",
@@ -198,11 +198,11 @@ fn engine(registry: &Registry, auth: bool, name: &str, version: &str) -> Result<
         (false, "kv", _) => Err(Refusal::malformed("nil backend of type \"kv\" returned from factory")),
         (false, "generic", _) => Ok(kv1::GENERIC.kind),
         (true, name, _) => {
-            let engine = registry.engine(name).filter(|engine| engine.stands == Stands::Auth);
+            let engine = registry.engine(name).filter(|engine| engine.mount_point == MountPoint::Auth);
             engine.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, name))
         }
         (false, other, _) => {
-            let is_other = |engine: &&&Engine| engine.elsewhere.is_some_and(|elsewhere| elsewhere.name == other);
+            let is_other = |engine: &&&Engine| engine.external_store.is_some_and(|elsewhere| elsewhere.name == other);
             let found = registry.engines.iter().find(is_other);
             found.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, other))
         }

@@ -6,13 +6,13 @@ use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::identity::credentials;
 use keyward_core::identity::subjects::rows;
-use keyward_core::identity::subjects::rows::Named;
-use keyward_core::pipeline::import::{At, Given, Importer, Prepared, mount_of, state_of, taken, unknown_form, waits};
+use keyward_core::identity::subjects::rows::AliasKind;
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, mount_of, state_of, conflict, unknown_format, missing_dependency};
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::runtime::worker::Worker;
-use keyward_core::tables::engine::Stands;
-use keyward_core::tables::ledger::Fact;
-use keyward_core::tables::lock_rules::LockRules;
+use keyward_core::tables::engine::MountPoint;
+use keyward_core::tables::ledger::SourceProperty;
+use keyward_core::tables::lockout::LockoutConfig;
 use keyward_core::tables::mounts::{Mount, current, current_at, key_of};
 use keyward_core::tables::{ledger, mounts};
 use keyward_model::{Id, SecretBytes, Table};
@@ -21,27 +21,27 @@ use keyward_secrets::store::SecretStore;
 use keyward_state::Draft;
 
 use super::enable::{self, TOKEN_TYPES};
-use super::{LISTS, check_place, check_reachable, shown};
+use super::{LIST_SETTINGS, check_mount_path, check_reachable, shown};
 
 /// Importer for mounts, keyed by their UUID at the source.
 pub const MOUNT: Importer =
-    Importer { below: "mounts/", object: "imported mounts", look, prepare, remove, keeps_removals: false, tell: None };
+    Importer { prefix: "mounts/", object: "imported mounts", read_state, prepare, remove, keeps_removals: false, audit: None };
 
 /// Importer for the token store's TTLs. System defaults count as absent.
 pub const TOKEN_STORE: Importer = Importer {
-    below: "auth/token/tune",
+    prefix: "auth/token/tune",
     object: "imported mounts",
-    look: |draft, _| {
+    read_state: |draft, _| {
         let found = current_at(draft, "auth/token/")?.map(|mount| lifetimes(&mount));
         found.filter(|found| *found != Lifetimes::default()).as_ref().map(state_of).transpose()
     },
     prepare: |_, given| {
-        let wanted: Lifetimes = given.read()?;
-        Ok(Prepared { state: Some(state_of(&wanted)?), ..Prepared::new(move |draft| tune_tokens(draft, wanted)) })
+        let desired: Lifetimes = given.parse()?;
+        Ok(Prepared { state: Some(state_of(&desired)?), ..Prepared::new(move |draft| tune_tokens(draft, desired)) })
     },
     remove: |draft, _| tune_tokens(draft, Lifetimes::default()),
     keeps_removals: false,
-    tell: None,
+    audit: None,
 };
 
 /// Builds the mount that an item describes, with a new id.
@@ -50,23 +50,23 @@ pub const TOKEN_STORE: Importer = Importer {
 /// Fails if the item does not describe a valid mount.
 pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal> {
     let auth = given.path.starts_with("auth/");
-    let stands = if auth { Stands::Auth } else { Stands::Secrets };
+    let stands = if auth { MountPoint::Auth } else { MountPoint::Secrets };
     let engine = Registry::of(&worker.app).engine(&given.kind);
     let engine =
-        engine.filter(|engine| engine.stands == stands && !engine.imports.is_empty()).ok_or_else(unknown_form)?;
+        engine.filter(|engine| engine.mount_point == stands && !engine.importers.is_empty()).ok_or_else(unknown_format)?;
     if !given.path.ends_with('/') || given.path == "auth/" || !TOKEN_TYPES.contains(&given.token_type.as_str()) {
-        return Err(unknown_form());
+        return Err(unknown_format());
     }
-    check_place(auth, &given.path, engine.kind)?;
+    check_mount_path(auth, &given.path, engine.kind)?;
     check_reachable(&given.path, engine.kind)?;
     let mut lists = given.lists.clone();
-    lists.retain(|name, values| LISTS.contains(&name.as_str()) && !values.is_empty());
-    let usual = LockRules::default();
-    let or_usual = |given: i64, usual: i64| if given > 0 { given } else { usual };
-    let lockout = given.lockout.filter(|_| engine.locks).map(|given| LockRules {
-        threshold: if given.threshold > 0 { given.threshold } else { usual.threshold },
-        duration_s: or_usual(given.duration_s, usual.duration_s),
-        reset_s: or_usual(given.reset_s, usual.reset_s),
+    lists.retain(|name, values| LIST_SETTINGS.contains(&name.as_str()) && !values.is_empty());
+    let defaults = LockoutConfig::default();
+    let or_default = |given: i64, defaults: i64| if given > 0 { given } else { defaults };
+    let lockout = given.lockout.filter(|_| engine.supports_lockout).map(|given| LockoutConfig {
+        threshold: if given.threshold > 0 { given.threshold } else { defaults.threshold },
+        duration_s: or_default(given.duration_s, defaults.duration_s),
+        reset_s: or_default(given.reset_s, defaults.reset_s),
         disabled: given.disabled,
     });
     Ok(Mount {
@@ -91,75 +91,75 @@ pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal
         closed: None,
         moves: Vec::new(),
         scheme: None,
-        told: 0,
+        store_revision: 0,
     })
 }
 
-fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
+fn local_state(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<Option<SecretBytes>, Refusal> {
     mount_of(draft, at, at.name)?.map(|mount| mount.encode().map(SecretBytes::new)).transpose()
 }
 
-fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
-    let wanted = planned(at.worker, &given.read()?)?;
-    enable::check_rules(at.worker, &wanted.path, wanted.scheme())?;
-    Ok(Prepared::new(move |draft| put(draft, at, &wanted)))
+fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let desired = planned(at.worker, &given.parse()?)?;
+    enable::check_rules(at.worker, &desired.path, desired.scheme())?;
+    Ok(Prepared::new(move |draft| put(draft, at, &desired)))
 }
 
 /// Stores the imported mount. An empty mount at the same path, such as a development server's `secret/`, is taken over.
-fn put(draft: &mut Draft<'_>, at: At<'_>, wanted: &Mount) -> Result<(), Refusal> {
+fn put(draft: &mut Draft<'_>, at: ImportTarget<'_>, desired: &Mount) -> Result<(), Refusal> {
     let mut own = mount_of(draft, at, at.name)?;
     for other in current(draft)? {
         if own.as_ref().is_some_and(|own| own.id == other.id) {
             continue;
         }
-        let in_the_way = other.path.starts_with(&wanted.path) || wanted.path.starts_with(&other.path);
-        if in_the_way
+        let overlaps = other.path.starts_with(&desired.path) || desired.path.starts_with(&other.path);
+        if overlaps
             && own.is_none()
-            && other.path == wanted.path
-            && is_alike(&other, wanted)
+            && other.path == desired.path
+            && is_compatible(&other, desired)
             && is_empty(draft, &other)?
         {
-            own = Some(Mount { kind: wanted.kind.clone(), ..other });
-        } else if in_the_way && Fact::Owns(other.id).get(draft, at.source)?.is_some() {
+            own = Some(Mount { kind: desired.kind.clone(), ..other });
+        } else if overlaps && SourceProperty::Owns(other.id).get(draft, at.source)?.is_some() {
             // The source has removed or moved the conflicting mount; that change must be imported first.
-            return Err(waits(format!("its path conflicts with {} from an earlier snapshot", other.path)));
-        } else if in_the_way {
-            return Err(taken(format!("the path is in use here by {}", shown(&other))));
-        } else if other.accessor == wanted.accessor {
+            return Err(missing_dependency(format!("its path conflicts with {} from an earlier snapshot", other.path)));
+        } else if overlaps {
+            return Err(conflict(format!("the path is in use here by {}", shown(&other))));
+        } else if other.accessor == desired.accessor {
             return Err(Refusal::malformed(format!("its accessor is in use here by {}", shown(&other))));
         }
     }
-    let mut mount = wanted.clone();
+    let mut mount = desired.clone();
     if let Some(own) = own {
-        own.serving()?;
-        if own.kind != wanted.kind {
+        own.ensure_open()?;
+        if own.kind != desired.kind {
             return Err(Refusal::malformed(
                 "the local mount has a different KV version: disable it, and open the snapshot again",
             ));
         }
         (mount.id, mount.moves) = (own.id, own.moves);
     }
-    Fact::Mount(at.name).put(draft, at.source, Some(&mount.id.0))?;
-    Fact::Owns(mount.id).put(draft, at.source, Some(b""))?;
+    SourceProperty::Mount(at.name).put(draft, at.source, Some(&mount.id.0))?;
+    SourceProperty::Owns(mount.id).put(draft, at.source, Some(b""))?;
     mounts::put(draft, &mount)
 }
 
 /// Removes an imported mount, after its items were removed individually. A mount with locally created data is not
 /// removed.
-fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
+fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
     let Some(mount) = mount_of(draft, at, at.name)? else { return Ok(()) };
     if !is_empty(draft, &mount)? || !ledger::clear(draft, mount.id, &mut 0)? {
-        return Err(waits(format!("{} contains data created or changed locally: disable it to remove it", mount.path)));
+        return Err(missing_dependency(format!("{} contains data created or changed locally: disable it to remove it", mount.path)));
     }
     if mount.is_auth() {
-        credentials::end(draft, mount.id)?;
+        credentials::expire(draft, mount.id)?;
     }
-    Fact::Mount(at.name).put(draft, at.source, None)?;
-    Fact::Owns(mount.id).put(draft, at.source, None)?;
+    SourceProperty::Mount(at.name).put(draft, at.source, None)?;
+    SourceProperty::Owns(mount.id).put(draft, at.source, None)?;
     Ok(draft.remove(Table::Mounts, &key_of(mount.id))?)
 }
 
-fn is_alike(one: &Mount, other: &Mount) -> bool {
+fn is_compatible(one: &Mount, other: &Mount) -> bool {
     let is_kv = |mount: &Mount| [kv1::KIND, kv2::KIND].contains(&&*mount.kind) && mount.scheme.is_none();
     one.closed.is_none() && ((is_kv(one) && is_kv(other)) || (one.is_auth() && one.kind == other.kind))
 }
@@ -169,7 +169,7 @@ fn is_empty(draft: &mut Draft<'_>, mount: &Mount) -> Result<bool, Refusal> {
     if !SecretStore::is_empty(draft, OperatorAuthorization::assume(mount.id))? {
         return Ok(false);
     }
-    for folder in [Named::Aliases, Named::Groups].map(|of| rows::places(draft.keyring(), of, mount.id)) {
+    for folder in [AliasKind::Aliases, AliasKind::Groups].map(|of| rows::alias_prefix(draft.keyring(), of, mount.id)) {
         if !draft.keys_below(Table::Subjects, &folder.0, None, 1)?.is_empty() {
             return Ok(false);
         }
@@ -181,7 +181,7 @@ fn lifetimes(mount: &Mount) -> Lifetimes {
     Lifetimes { default_s: mount.default_lease_s, max_s: mount.max_lease_s }
 }
 
-fn tune_tokens(draft: &mut Draft<'_>, wanted: Lifetimes) -> Result<(), Refusal> {
+fn tune_tokens(draft: &mut Draft<'_>, desired: Lifetimes) -> Result<(), Refusal> {
     let mount = current_at(draft, "auth/token/")?.ok_or_else(|| Refusal::internal("there is no token store"))?;
-    mounts::put(draft, &Mount { default_lease_s: wanted.default_s, max_lease_s: wanted.max_s, ..mount })
+    mounts::put(draft, &Mount { default_lease_s: desired.default_s, max_lease_s: desired.max_s, ..mount })
 }

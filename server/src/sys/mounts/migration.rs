@@ -7,16 +7,16 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::Mount;
 use keyward_secrets::migration;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 
-pub(super) fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+pub(super) fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     match mount(context, path)? {
         Some(mount) => migration::read(context, &mount),
         None => super::read(context, false, &format!("{path}/migration")),
     }
 }
 
-pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     match mount(context, path)? {
         Some(mount) => migration::write(context, &mount).await,
         None => super::change(context, false, &format!("{path}/migration")).await,

@@ -5,11 +5,11 @@ use keyward_node::build::PLUGIN_VERSION;
 use keyward_wire::gotext::quote;
 
 /// Auth methods that are built into Vault or OpenBao but not into Keyward.
-const METHODS: [&str; 11] =
+const UNSUPPORTED_AUTH_METHODS: [&str; 11] =
     ["alicloud", "aws", "azure", "cf", "gcp", "github", "kerberos", "ldap", "oci", "okta", "radius"];
 
 /// Secrets engines that are built into Vault or OpenBao but not into Keyward.
-const ENGINES: [&str; 21] = [
+const UNSUPPORTED_ENGINES: [&str; 21] = [
     "ad",
     "alicloud",
     "aws",
@@ -37,10 +37,10 @@ const ENGINES: [&str; 21] = [
 /// adds that there is nothing to install.
 pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
     let why = match auth {
-        true if METHODS.contains(&name) => {
+        true if UNSUPPORTED_AUTH_METHODS.contains(&name) => {
             ": Keyward does not offer this login method, there is nothing to install; use `approle`, `cert`, `jwt`, `kubernetes`, `oidc`, `userpass` or tokens"
         }
-        false if ENGINES.contains(&name) => {
+        false if UNSUPPORTED_ENGINES.contains(&name) => {
             ": Keyward does not offer this secrets engine, there is nothing to install; use `kv`"
         }
         _ => "",
@@ -52,11 +52,11 @@ pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
 ///
 /// # Errors
 /// Fails if it is not a valid version.
-pub(super) fn other_version(asked: &str) -> Result<Option<String>, Refusal> {
-    let version = canonical(asked).ok_or_else(|| {
+pub(super) fn non_builtin_version(requested: &str) -> Result<Option<String>, Refusal> {
+    let version = canonical(requested).ok_or_else(|| {
         Refusal::malformed(format!(
-            "version {} is not a valid semantic version: malformed version: {asked}",
-            quote(asked)
+            "version {} is not a valid semantic version: malformed version: {requested}",
+            quote(requested)
         ))
     })?;
     Ok((version != PLUGIN_VERSION).then_some(version))
@@ -70,22 +70,22 @@ fn canonical(text: &str) -> Option<String> {
         None => (text, None),
     };
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (numbers, before) = text.split_at(end);
+    let (numbers, pre_release) = text.split_at(end);
     let mut numbers = numbers.split('.').map(|number| number.parse::<i64>().ok()).collect::<Option<Vec<_>>>()?;
     numbers.resize(numbers.len().max(3), 0);
-    let before = (!before.is_empty()).then(|| before.strip_prefix('-').unwrap_or(before));
-    let marks = |marks: &str| {
+    let pre_release = (!pre_release.is_empty()).then(|| pre_release.strip_prefix('-').unwrap_or(pre_release));
+    let identifiers = |identifiers: &str| {
         let allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '~';
-        marks.split('.').all(|mark| !mark.is_empty() && mark.chars().all(allowed))
+        identifiers.split('.').all(|identifier| !identifier.is_empty() && identifier.chars().all(allowed))
     };
-    if !before.is_none_or(marks) || !build.is_none_or(marks) {
+    if !pre_release.is_none_or(identifiers) || !build.is_none_or(identifiers) {
         return None;
     }
     let mut out = format!("v{}", numbers.iter().map(i64::to_string).collect::<Vec<_>>().join("."));
-    for (sign, marks) in [('-', before), ('+', build)] {
-        if let Some(marks) = marks {
+    for (sign, identifiers) in [('-', pre_release), ('+', build)] {
+        if let Some(identifiers) = identifiers {
             out.push(sign);
-            out.push_str(marks);
+            out.push_str(identifiers);
         }
     }
     Some(out)
@@ -97,37 +97,37 @@ mod tests {
 
     #[test]
     fn normalises_versions() {
-        for (asked, version) in [
+        for (requested, version) in [
             ("1", "v1.0.0"),
             ("v1.2", "v1.2.0"),
             ("01.2.3.4", "v1.2.3.4"),
             ("1.0.0-rc.1+linux", "v1.0.0-rc.1+linux"),
             ("1.0beta", "v1.0.0-beta"),
         ] {
-            assert_eq!(other_version(asked).unwrap().as_deref(), Some(version), "{asked}");
+            assert_eq!(non_builtin_version(requested).unwrap().as_deref(), Some(version), "{requested}");
         }
-        for asked in
+        for requested in
             ["", "x", "v", "1.", ".1", "1..2", "1.0-", "1.0+", "1.0-a..b", "1 ", "1.0-ä", "99999999999999999999"]
         {
-            assert!(other_version(asked).is_err(), "{asked}");
+            assert!(non_builtin_version(requested).is_err(), "{requested}");
         }
     }
 
     #[test]
     fn explains_unsupported_vault_builtins() {
-        let told = |auth, name| match not_found(auth, name) {
+        let message = |auth, name| match not_found(auth, name) {
             Refusal::Malformed(text) => text.into_owned(),
             other => unreachable!("{other:?}"),
         };
-        assert!(told(true, "ldap").starts_with("plugin not found in the catalog: ldap: Keyward does not offer"));
-        assert!(told(false, "transit").contains("does not offer this secrets engine"));
+        assert!(message(true, "ldap").starts_with("plugin not found in the catalog: ldap: Keyward does not offer"));
+        assert!(message(false, "transit").contains("does not offer this secrets engine"));
         for (auth, name) in [(false, "ldap-x"), (true, "transit"), (true, "nope")] {
-            assert_eq!(told(auth, name), format!("plugin not found in the catalog: {name}"));
+            assert_eq!(message(auth, name), format!("plugin not found in the catalog: {name}"));
         }
     }
 
     #[test]
     fn accepts_builtin_version() {
-        assert_eq!(other_version(PLUGIN_VERSION).unwrap(), None);
+        assert_eq!(non_builtin_version(PLUGIN_VERSION).unwrap(), None);
     }
 }

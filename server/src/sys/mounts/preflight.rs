@@ -4,7 +4,7 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::Mount;
 use keyward_policy::Operation;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use serde_json::{Map, Value, json};
 
@@ -14,7 +14,7 @@ const PATH: Field = Field::captured("path");
 ///
 /// # Errors
 /// Fails if there is no token, or it has no access to the mount.
-pub(super) fn one(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     let session = context.session()?;
     let path = if path.ends_with('/') { path.to_owned() } else { format!("{path}/") };
     let refused = || {
@@ -30,20 +30,20 @@ pub(super) fn one(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> 
     let rights = context.worker.rights(session)?;
     // Rules can grant access where no ACL policy does.
     let is_permitted =
-        || rights.others().is_some() && rights.permit(Operation::Read, &format!("{}data/{rest}", mount.path));
-    if !rights.reach(&mount.path) && !is_permitted() {
+        || rights.rule_evaluator().is_some() && rights.allows(Operation::Read, &format!("{}data/{rest}", mount.path));
+    if !rights.has_access_under(&mount.path) && !is_permitted() {
         return Err(refused());
     }
     let mut info = mount.info();
     info["path"] = json!(mount.path.strip_prefix("auth/").unwrap_or(&mount.path));
-    Ok(context.with_parameter_warnings(Answer::data(&info), &[PATH]))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&info), &[PATH]))
 }
 
 /// Lists the mounts that the token can access, plus those with unauthenticated listing visibility.
 ///
 /// # Errors
 /// Fails if the token is invalid.
-pub(super) fn all(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) fn list_mounts(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if context.request.token().is_some() && context.permit.session().is_none() {
         return Err(Refusal::Unauthenticated);
     }
@@ -53,7 +53,7 @@ pub(super) fn all(context: &Context<'_>) -> Result<Answer, Refusal> {
     for mount in tables.mounts.iter() {
         let open = mount.listing_visibility == "unauth";
         let info = match &rights {
-            Some(rights) if open || rights.reach(&mount.path) => mount.info(),
+            Some(rights) if open || rights.has_access_under(&mount.path) => mount.info(),
             None if open => brief(mount),
             _ => continue,
         };
@@ -62,7 +62,7 @@ pub(super) fn all(context: &Context<'_>) -> Result<Answer, Refusal> {
             None => secret.insert(mount.path.clone(), info),
         };
     }
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "auth": auth, "secret": secret })), &[]))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "auth": auth, "secret": secret })), &[]))
 }
 
 fn brief(mount: &Mount) -> Value {

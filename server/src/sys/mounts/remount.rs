@@ -4,14 +4,14 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::{current, put};
 use keyward_model::Id;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::{is_printable, quote};
 use keyward_wire::path;
 use serde_json::json;
 
 use super::enable::check_rules;
-use super::{PROTECTED, check_place, check_reachable};
+use super::{PROTECTED, check_mount_path, check_reachable};
 
 /// Parameters of `sys/remount`.
 const FIELDS: [Field; 2] = [Field::text("from"), Field::text("to")];
@@ -24,13 +24,13 @@ const TOKENS: &str = "auth/token";
 ///
 /// # Errors
 /// Fails if the id is unknown.
-pub(super) fn status(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+pub(super) fn status(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     if id.is_empty() {
         return Err(Refusal::UnsupportedPath);
     }
     let tables = context.worker.tables()?;
-    let moved = Id::from_uuid(id).and_then(|id| tables.mounts.moved(id)).ok_or(Refusal::Absent)?;
-    let answer = Answer::data(&json!({
+    let moved = Id::from_uuid(id).and_then(|id| tables.mounts.find_remount(id)).ok_or(Refusal::Absent)?;
+    let answer = ApiResponse::data(&json!({
         "migration_id": id,
         "migration_info": { "source_mount": moved.from, "target_mount": moved.to, "status": "success" },
     }));
@@ -41,15 +41,15 @@ pub(super) fn status(context: &Context<'_>, id: &str) -> Result<Answer, Refusal>
 ///
 /// # Errors
 /// Fails if the mount does not exist, or a path is in use or protected.
-pub(super) async fn remount(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
-    let (from, to) = places(context)?;
+    let (from, to) = paths(context)?;
     if let Some(mount) = context.worker.tables()?.mounts.get(&from) {
         check_rules(context.worker, &to, mount.scheme())?;
     }
     let id = Id::random(context.worker.app.barrier.entropy());
     context
-        .write_answer(
+        .write_with_response(
             |draft| {
                 let mounts = current(draft)?;
                 let mut mount = mounts
@@ -57,12 +57,12 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<Answer, Refusal> {
                     .find(|mount| mount.path == from)
                     .cloned()
                     .ok_or_else(|| Refusal::malformed(format!("no matching mount at \"{from}\"")))?;
-                mount.serving()?;
+                mount.ensure_open()?;
                 let taken = mounts.iter().find(|m| m.path.starts_with(&to) || to.starts_with(&m.path));
                 if let Some(taken) = taken {
                     return Err(Refusal::malformed(format!("path already in use at \"{}\"", taken.path)));
                 }
-                check_place(to.starts_with("auth/"), &to, mount.type_name())?;
+                check_mount_path(to.starts_with("auth/"), &to, mount.type_name())?;
                 check_reachable(&to, &mount.kind)?;
                 mount.move_to(&to, id);
                 put(draft, &mount)
@@ -73,7 +73,7 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<Answer, Refusal> {
 }
 
 /// Returns the source and destination paths, each with a trailing slash.
-fn places(context: &Context<'_>) -> Result<(String, String), Refusal> {
+fn paths(context: &Context<'_>) -> Result<(String, String), Refusal> {
     let text = |name: &str| context.params.string(name).map(|text| text.unwrap_or_default().into_owned());
     let (from, to) = (text("from")?, text("to")?);
     if from.is_empty() || to.is_empty() {
@@ -84,12 +84,12 @@ fn places(context: &Context<'_>) -> Result<(String, String), Refusal> {
             return Err(Refusal::malformed(format!("'{name}' path cannot contain trailing whitespace")));
         }
     }
-    let place = |text: &str| {
+    let normalise = |text: &str| {
         let ended = if text.ends_with('/') { text.to_owned() } else { format!("{text}/") };
         ended.strip_prefix('/').map_or(ended.clone(), str::to_owned)
     };
-    let (from, to) = (place(&from), place(&to));
-    refuse_unclean(&to)?;
+    let (from, to) = (normalise(&from), normalise(&to));
+    check_destination(&to)?;
     if from.starts_with("auth/") {
         if !to.starts_with("auth/") {
             return Err(Refusal::malformed(format!("cannot remount auth mount to non-auth mount {}", quote(&to))));
@@ -114,7 +114,7 @@ fn places(context: &Context<'_>) -> Result<(String, String), Refusal> {
 }
 
 /// Rejects a destination that is not canonical or contains non-printable characters.
-fn refuse_unclean(to: &str) -> Result<(), Refusal> {
+fn check_destination(to: &str) -> Result<(), Refusal> {
     if to.is_empty() {
         return Err(Refusal::malformed("invalid destination mount path \"/\""));
     }
@@ -130,8 +130,8 @@ fn refuse_unclean(to: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn moved(id: Id) -> Answer {
-    let mut answer = Answer::injected(&json!({ "migration_id": id.to_uuid() }));
+fn moved(id: Id) -> ApiResponse {
+    let mut answer = ApiResponse::injected(&json!({ "migration_id": id.to_uuid() }));
     answer.warn(
         "Mount move has been queued. Progress will be reported in OpenBao's server log, tagged with the returned migration_id"
             .into(),
@@ -144,26 +144,26 @@ mod tests {
     use keyward_core::tables::mounts::MOVES_MAX;
     use serde_json::json;
 
-    use crate::testing::{ask, on_a_node};
+    use crate::testing::{send_request, on_a_node};
 
     #[test]
     fn status_is_retained_for_most_recent_remounts() {
         on_a_node(async |worker, _| {
             let mut ids = Vec::new();
-            let places: Vec<String> = (0..=MOVES_MAX).map(|number| format!("place-{number}")).collect();
+            let paths: Vec<String> = (0..=MOVES_MAX).map(|number| format!("place-{number}")).collect();
             let mut from = "secret".to_owned();
-            for to in &places {
+            for to in &paths {
                 let body = json!({ "from": from, "to": to }).to_string();
-                let (status, told) = ask(worker, "root", "POST", "sys/remount", &body).await;
-                assert_eq!(status, 200, "{told}");
-                ids.push(told["data"]["migration_id"].as_str().unwrap().to_owned());
+                let (status, response) = send_request(worker, "root", "POST", "sys/remount", &body).await;
+                assert_eq!(status, 200, "{response}");
+                ids.push(response["data"]["migration_id"].as_str().unwrap().to_owned());
                 from.clone_from(to);
             }
-            let known = async |id: &str| ask(worker, "root", "GET", &format!("sys/remount/status/{id}"), "").await;
+            let known = async |id: &str| send_request(worker, "root", "GET", &format!("sys/remount/status/{id}"), "").await;
             assert_eq!(known(&ids[0]).await.0, 404);
-            let (status, told) = known(&ids[1]).await;
+            let (status, response) = known(&ids[1]).await;
             let moved = json!({ "source_mount": "place-0/", "target_mount": "place-1/", "status": "success" });
-            assert_eq!((status, &told["data"]["migration_info"]), (200, &moved), "{told}");
+            assert_eq!((status, &response["data"]["migration_info"]), (200, &moved), "{response}");
             assert_eq!(known(&ids[MOVES_MAX]).await.0, 200);
             assert_eq!(known("no-id").await.0, 404);
         });

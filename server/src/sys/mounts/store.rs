@@ -5,58 +5,58 @@ use std::sync::Arc;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::pipeline::provider::Elsewhere;
+use keyward_core::pipeline::provider::ExternalStore;
 use keyward_core::tables::mounts::{Mount, current_at, put};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::gotext::quote;
 
 use super::place;
 
 /// Returns the mount at `path` and its external store. `None` means that there is no such mount, so the request
 /// addresses a mount whose path ends in `store`.
-fn mount(context: &Context<'_>, path: &str) -> Result<Option<(Arc<Mount>, &'static Elsewhere)>, Refusal> {
+fn mount(context: &Context<'_>, path: &str) -> Result<Option<(Arc<Mount>, &'static ExternalStore)>, Refusal> {
     let place = place(false, path);
     let tables = context.worker.tables()?;
     let Some(mount) = tables.mounts.get(&place) else { return Ok(None) };
-    let elsewhere = Engine::of(mount)
-        .and_then(|engine| engine.elsewhere)
+    let external = Engine::of(mount)
+        .and_then(|engine| engine.external_store)
         .ok_or_else(|| Refusal::malformed(format!("mount {} has no external store", quote(&place))))?;
-    mount.serving()?;
-    Ok(Some((Arc::clone(mount), elsewhere)))
+    mount.ensure_open()?;
+    Ok(Some((Arc::clone(mount), external)))
 }
 
 /// Returns the store's location and status, without credentials.
 ///
 /// # Errors
 /// Fails if the mount does not exist or has no external store.
-pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
-    let Some((mount, elsewhere)) = mount(context, path)? else {
+pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
+    let Some((mount, external)) = mount(context, path)? else {
         return super::read(context, false, &format!("{path}/store"));
     };
-    let shown = (elsewhere.show)(context, &mount).await?;
-    Ok(context.with_parameter_warnings(Answer::data(&shown), &[]))
+    let shown = (external.describe)(context, &mount).await?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&shown), &[]))
 }
 
 /// Verifies and stores new credentials or a new address.
 ///
 /// # Errors
 /// Fails if verification fails or the mount does not exist.
-pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
-    let Some((mount, elsewhere)) = mount(context, path)? else {
+pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
+    let Some((mount, external)) = mount(context, path)? else {
         return super::change(context, false, &format!("{path}/store")).await;
     };
     let store = context.body_text().unwrap_or_default();
-    let settled = (elsewhere.settle)(context, Some(&mount), &store).await?;
-    let change = context.write_answer(
+    let verified = (external.validate)(context, Some(&mount), &store).await?;
+    let change = context.write_with_response(
         |draft| {
-            let now = current_at(draft, &mount.path)?.filter(|now| now.id == mount.id && now.told == mount.told);
+            let now = current_at(draft, &mount.path)?.filter(|now| now.id == mount.id && now.store_revision == mount.store_revision);
             let mut now =
                 now.ok_or_else(|| Refusal::Unavailable("the mount was modified concurrently; try again".into()))?;
-            now.serving()?;
-            settled.put(draft, &mut now)?;
+            now.ensure_open()?;
+            verified.put(draft, &mut now)?;
             put(draft, &now)
         },
-        |()| Ok(Answer::no_content()),
+        |()| Ok(ApiResponse::no_content()),
     );
     change.await
 }

@@ -7,17 +7,17 @@ use keyward_core::formats;
 use keyward_core::identity::subjects;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::registry::Registry;
-use keyward_core::tables::lock_rules::LockRules;
+use keyward_core::tables::lockout::LockoutConfig;
 use keyward_core::tables::mounts::{Closed, IDENTITY, Mount, current, put};
 use keyward_secrets::engines::{kv1, kv2};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::duration;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
 use keyward_wire::json::Raw;
 use serde_json::{Map, Value, json};
 
-use super::{LISTS, config, enable, plugin};
+use super::{LIST_SETTINGS, config, enable, plugin};
 use crate::sys::mounts::closing::Closing;
 
 /// Parameters of the tune endpoint.
@@ -45,13 +45,13 @@ const NOT_FIXED: [&str; 3] = ["path", "audit_non_hmac_request_keys", "audit_non_
 ///
 /// # Errors
 /// Fails if the mount does not exist.
-pub(super) fn read(context: &Context<'_>, place: &str) -> Result<Answer, Refusal> {
+pub(super) fn read(context: &Context<'_>, mount_path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let tables = context.worker.tables()?;
     let (mount, _) = tables
         .mounts
-        .resolve(place)
-        .ok_or_else(|| Refusal::malformed(format!("cannot fetch sysview for path {}", quote(place))))?;
+        .resolve(mount_path)
+        .ok_or_else(|| Refusal::malformed(format!("cannot fetch sysview for path {}", quote(mount_path))))?;
     let mut out = Map::new();
     out.insert("default_lease_ttl".into(), json!(mount.default_lease()));
     out.insert("max_lease_ttl".into(), json!(mount.max_lease()));
@@ -66,22 +66,22 @@ pub(super) fn read(context: &Context<'_>, place: &str) -> Result<Answer, Refusal
     if mount.external_entropy_access {
         out.insert("external_entropy_access".into(), json!(true));
     }
-    for (name, values) in mount.shown_lists() {
+    for (name, values) in mount.reported_lists() {
         out.insert(name, json!(values));
     }
     if let Some(kind) = &mount.token_type {
         out.insert("token_type".into(), json!(kind));
     }
-    out.extend(mount.lockout.iter().flat_map(LockRules::shown));
-    Ok(context.with_parameter_warnings(Answer::injected(&Value::Object(out)), &FIELDS))
+    out.extend(mount.lockout.iter().flat_map(LockoutConfig::to_json));
+    Ok(context.with_parameter_warnings(ApiResponse::injected(&Value::Object(out)), &FIELDS))
 }
 
 /// Parameters of a tune request. Omitted settings are unchanged.
-struct Wish {
+struct TuneParams {
     default_lease_s: Option<i64>,
     max_lease_s: Option<i64>,
     /// User lockout settings.
-    lockout: Option<config::LockWish>,
+    lockout: Option<config::LockoutParams>,
     description: Option<String>,
     /// Not yet validated.
     plugin_version: Option<String>,
@@ -91,7 +91,7 @@ struct Wish {
     options: BTreeMap<String, String>,
 }
 
-impl Wish {
+impl TuneParams {
     fn of(context: &Context<'_>) -> Result<Self, Refusal> {
         let params = context.params;
         let ttl = |name: &str| -> Result<Option<i64>, Refusal> {
@@ -109,7 +109,7 @@ impl Wish {
             Ok(params.string(name)?.map(std::borrow::Cow::into_owned).or_else(|| given.then(String::new)))
         };
         let mut lists = BTreeMap::new();
-        for name in LISTS {
+        for name in LIST_SETTINGS {
             if let Some(list) = params.strings(name)? {
                 lists.insert(name, list);
             }
@@ -117,7 +117,7 @@ impl Wish {
         let lockout = params.map("user_lockout_config")?;
         let lockout = lockout.as_deref().map(Raw::trusted).filter(|object| object.members().next().is_some());
         let lockout = lockout.map(|object| {
-            let wish = config::LockWish::of(object);
+            let wish = config::LockoutParams::of(object);
             wish.ok_or(Refusal::malformed("unable to convert given user lockout config information"))
         });
         Ok(Self {
@@ -135,13 +135,13 @@ impl Wish {
 }
 
 /// Rejects parameters that cannot be tuned on a system mount.
-fn refuse_fixed(context: &Context<'_>, place: &str) -> Result<(), Refusal> {
-    if !FIXED.iter().any(|fixed| place.starts_with(fixed)) {
+fn check_tunable(context: &Context<'_>, mount_path: &str) -> Result<(), Refusal> {
+    if !FIXED.iter().any(|fixed| mount_path.starts_with(fixed)) {
         return Ok(());
     }
     let named = FIELDS.iter().map(|field| field.name()).filter(|name| context.params.get(name).is_some());
     match named.into_iter().find(|name| !NOT_FIXED.contains(name)) {
-        Some(name) => Err(Refusal::malformed(format!("cannot tune parameter {name} of {place}"))),
+        Some(name) => Err(Refusal::malformed(format!("cannot tune parameter {name} of {mount_path}"))),
         None => Ok(()),
     }
 }
@@ -150,56 +150,56 @@ fn refuse_fixed(context: &Context<'_>, place: &str) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// Fails if the mount does not exist or the values are inconsistent.
-pub(super) async fn write(context: &Context<'_>, place: &str) -> Result<Answer, Refusal> {
+pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
-    refuse_fixed(context, place)?;
-    let absent = || Refusal::malformed(format!("tune of path {} failed: no mount entry found", quote(place)));
+    check_tunable(context, mount_path)?;
+    let absent = || Refusal::malformed(format!("tune of path {} failed: no mount entry found", quote(mount_path)));
     // Require the exact mount path. Accepting a path inside the mount would bypass a policy that denies the mount's own
     // path.
     let tables = context.worker.tables()?;
-    tables.mounts.resolve(place).filter(|(_, below)| below.is_empty()).ok_or_else(absent)?;
-    let wish = Wish::of(context)?;
+    tables.mounts.resolve(mount_path).filter(|(_, below)| below.is_empty()).ok_or_else(absent)?;
+    let params = TuneParams::of(context)?;
     let mut closed = None;
     let answer = context
-        .write_answer(
+        .write_with_response(
             |draft| {
-                let mut mount = current(draft)?.into_iter().find(|mount| mount.path == place).ok_or_else(absent)?;
-                mount.serving()?;
+                let mut mount = current(draft)?.into_iter().find(|mount| mount.path == mount_path).ok_or_else(absent)?;
+                mount.ensure_open()?;
                 let from = mount.kind.clone();
                 let engine = Registry::of(&context.worker.app).engine(&mount.kind);
-                let step = change(&mut mount, &wish, engine.is_some_and(|engine| engine.locks))?;
-                let raised = from != mount.kind;
-                if raised {
+                let upgrade = change(&mut mount, &params, engine.is_some_and(|engine| engine.supports_lockout))?;
+                let upgraded = from != mount.kind;
+                if upgraded {
                     mount.kind = from; // becomes version 2 once its entries are upgraded
                     mount.closed = Some(Closed::Raising);
                 }
                 if mount.kind == IDENTITY {
-                    formats::demand(draft, subjects::FORMAT)?;
+                    formats::require(draft, subjects::FORMAT)?;
                 }
                 put(draft, &mount)?;
-                closed = raised.then_some(mount);
-                Ok(step)
+                closed = upgraded.then_some(mount);
+                Ok(upgrade)
             },
-            |step| {
-                let answer = Answer::warned(step.map(|step| step.warning()).into_iter().collect());
+            |upgrade| {
+                let answer = ApiResponse::with_warnings(upgrade.map(|upgrade| upgrade.warning()).into_iter().collect());
                 Ok(context.with_parameter_warnings(answer, &FIELDS))
             },
         )
         .await?;
     if let Some(mount) = closed {
-        Closing::of(&mount).finish(context.worker, context.facts()).await?;
+        Closing::of(&mount).finish(context.worker, context.audit()).await?;
     }
     Ok(answer)
 }
 
 /// A KV version upgrade: from unspecified (0) to 1, or from either to 2.
 #[derive(Clone, Copy)]
-struct Step {
+struct Upgrade {
     from: i64,
     to: i64,
 }
 
-impl Step {
+impl Upgrade {
     fn warning(self) -> String {
         format!(
             "Upgrading mount from version {} to version {}. This mount will be unavailable for a brief period and will resume service shortly.",
@@ -209,33 +209,33 @@ impl Step {
 }
 
 /// Applies `params` to `mount`. `locks` is whether its engine supports user lockout.
-fn change(mount: &mut Mount, wish: &Wish, locks: bool) -> Result<Option<Step>, Refusal> {
-    leases(mount, wish)?;
-    if let Some(lockout) = &wish.lockout {
+fn change(mount: &mut Mount, params: &TuneParams, locks: bool) -> Result<Option<Upgrade>, Refusal> {
+    leases(mount, params)?;
+    if let Some(lockout) = &params.lockout {
         if !locks {
             return Err(Refusal::malformed(format!(
                 "tuning of user lockout configuration for auth type \"{}\" not allowed",
                 mount.type_name()
             )));
         }
-        lockout.change(mount.lockout.get_or_insert_default())?;
+        lockout.apply(mount.lockout.get_or_insert_default())?;
     }
-    if let Some(description) = &wish.description {
+    if let Some(description) = &params.description {
         mount.description.clone_from(description);
     }
-    if let Some(asked) = &wish.plugin_version
-        && let Some(version) = plugin::other_version(asked)?
+    if let Some(requested) = &params.plugin_version
+        && let Some(version) = plugin::non_builtin_version(requested)?
     {
         let name = mount.type_name();
         return Err(Refusal::malformed(format!("plugin not found in the catalog: {name}, version={version}")));
     }
-    if let Some(visibility) = &wish.listing_visibility {
+    if let Some(visibility) = &params.listing_visibility {
         if !["", "hidden", "unauth"].contains(&visibility.as_str()) {
             return Err(Refusal::malformed(format!("invalid listing_visibility {visibility}")));
         }
         mount.listing_visibility.clone_from(visibility);
     }
-    if let Some(kind) = &wish.token_type {
+    if let Some(kind) = &params.token_type {
         if !mount.is_auth() {
             return Err(Refusal::malformed("'token_type' can only be modified on auth mounts"));
         }
@@ -247,22 +247,22 @@ fn change(mount: &mut Mount, wish: &Wish, locks: bool) -> Result<Option<Step>, R
         }
         mount.token_type = Some(enable::token_type(kind.clone()));
     }
-    for (name, values) in &wish.lists {
+    for (name, values) in &params.lists {
         mount.lists.insert((*name).to_owned(), values.clone());
     }
     mount.lists.retain(|_, values| !values.is_empty());
-    options(mount, &wish.options)
+    options(mount, &params.options)
 }
 
-fn leases(mount: &mut Mount, wish: &Wish) -> Result<(), Refusal> {
+fn leases(mount: &mut Mount, params: &TuneParams) -> Result<(), Refusal> {
     let is_token = mount.is_auth();
-    if is_token && [wish.default_lease_s, wish.max_lease_s].into_iter().flatten().any(|lease_s| lease_s < 0) {
+    if is_token && [params.default_lease_s, params.max_lease_s].into_iter().flatten().any(|lease_s| lease_s < 0) {
         return Err(Refusal::malformed("the lease of a token cannot be negative: no token would live"));
     }
     // A negative TTL may have been stored before such values were rejected.
-    let stands = |lease_s: i64| if is_token { lease_s.max(0) } else { lease_s };
-    let default = wish.default_lease_s.unwrap_or_else(|| stands(mount.default_lease_s));
-    let max = wish.max_lease_s.unwrap_or_else(|| stands(mount.max_lease_s));
+    let sanitise = |lease_s: i64| if is_token { lease_s.max(0) } else { lease_s };
+    let default = params.default_lease_s.unwrap_or_else(|| sanitise(mount.default_lease_s));
+    let max = params.max_lease_s.unwrap_or_else(|| sanitise(mount.max_lease_s));
     if (default, max) != (mount.default_lease_s, mount.max_lease_s) && default != 0 && max != 0 && max < default {
         return Err(Refusal::malformed(format!(
             "backend max lease TTL of {max} would be less than backend default lease TTL of {default}"
@@ -273,30 +273,30 @@ fn leases(mount: &mut Mount, wish: &Wish) -> Result<(), Refusal> {
 }
 
 /// Sets options with non-empty values and removes those with empty values.
-fn options(mount: &mut Mount, wanted: &BTreeMap<String, String>) -> Result<Option<Step>, Refusal> {
-    let step = match wanted.get("version") {
+fn options(mount: &mut Mount, requested: &BTreeMap<String, String>) -> Result<Option<Upgrade>, Refusal> {
+    let upgrade = match requested.get("version") {
         Some(text) => version(mount, text)?,
         None => None,
     };
-    if wanted.is_empty() {
-        return Ok(step);
+    if requested.is_empty() {
+        return Ok(upgrade);
     }
     let options = mount.options.get_or_insert_default();
-    for (name, value) in wanted.iter().filter(|(name, _)| *name != "version") {
+    for (name, value) in requested.iter().filter(|(name, _)| *name != "version") {
         if value.is_empty() {
             options.remove(name);
         } else {
             options.insert(name.clone(), value.clone());
         }
     }
-    if let Some(step) = step {
-        options.insert("version".into(), step.to.to_string());
+    if let Some(upgrade) = upgrade {
+        options.insert("version".into(), upgrade.to.to_string());
     }
-    Ok(step)
+    Ok(upgrade)
 }
 
 /// Applies the requested KV version and returns the upgrade, if the version changes.
-fn version(mount: &mut Mount, text: &str) -> Result<Option<Step>, Refusal> {
+fn version(mount: &mut Mount, text: &str) -> Result<Option<Upgrade>, Refusal> {
     let named = mount.options.as_ref().and_then(|options| options.get("version"));
     let from = match &*mount.kind {
         kv2::KIND => 2,
@@ -320,5 +320,5 @@ fn version(mount: &mut Mount, text: &str) -> Result<Option<Step>, Refusal> {
     if to == 2 {
         mount.kind = kv2::KIND.into();
     }
-    Ok((to > from).then_some(Step { from, to }))
+    Ok((to > from).then_some(Upgrade { from, to }))
 }

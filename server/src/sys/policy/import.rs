@@ -2,9 +2,9 @@
 
 use keyward_api::import::content::Policy;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{At, Given, Importer, Prepared, state_of};
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, state_of};
 use keyward_core::tables::policies;
-use keyward_core::tables::policies::Stored;
+use keyward_core::tables::policies::StoredPolicy;
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::DEFAULT_POLICY;
 use keyward_state::Draft;
@@ -13,22 +13,22 @@ use super::write::NAME_BYTES_MAX;
 
 /// Importer for policies, keyed by local name.
 pub const POLICY: Importer = Importer {
-    below: "policies/acl/",
+    prefix: "policies/acl/",
     object: "imported policies",
-    look,
+    read_state,
     prepare,
     remove,
     keeps_removals: false,
-    tell: Some(|keys, at, _, facts| {
+    audit: Some(|keys, at, _, facts| {
         facts.object = Some("policy");
         facts.resource_ref = Some(policies::reference(keys, at.name));
     }),
 };
 
 /// Returns the policy's local state. An unmodified `default` policy counts as absent.
-fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
+fn local_state(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<Option<SecretBytes>, Refusal> {
     let found = policies::get(draft, at.name)?.filter(|found| at.name != "default" || found.text != DEFAULT_POLICY);
-    let Some(Stored { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, .. }) = found else {
+    let Some(StoredPolicy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, .. }) = found else {
         return Ok(None);
     };
     state_of(&Policy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates }).map(Some)
@@ -36,8 +36,8 @@ fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusa
 
 /// A policy that fails to parse is still stored: it may contain a deny, so its holders must lose all access instead of
 /// keeping that of their other policies.
-fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
-    let (name, policy): (_, Policy) = (at.name, given.read()?);
+fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (name, policy): (_, Policy) = (at.name, given.parse()?);
     let is_built_in = matches!(name, "root" | "response-wrapping");
     if is_built_in || name.is_empty() || name.len() > NAME_BYTES_MAX || name != name.trim().to_lowercase() {
         return Err(Refusal::malformed("this policy name is reserved or invalid"));
@@ -51,11 +51,11 @@ fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
 }
 
 fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy) -> Result<(), Refusal> {
-    let mut next = Stored {
+    let mut next = StoredPolicy {
         expires: policy.expires,
         allow_slashes_in_templates: policy.allow_slashes_in_templates,
         allow_wildcards_in_templates: policy.allow_wildcards_in_templates,
-        ..Stored::new(name, policy.text.clone(), draft.now())
+        ..StoredPolicy::new(name, policy.text.clone(), draft.now())
     };
     if let Some(before) = policies::get(draft, name)? {
         (next.version, next.versioned, next.cas_required) = (before.version + 1, before.versioned, before.cas_required);
@@ -63,7 +63,7 @@ fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy) -> Result<(), Refusal
     policies::put(draft, &next)
 }
 
-fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
+fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
     if at.name == "default" {
         return put(draft, at.name, &Policy { text: DEFAULT_POLICY.to_owned(), ..Policy::default() });
     }

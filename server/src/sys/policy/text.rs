@@ -7,7 +7,7 @@ use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use keyward_core::error::Refusal;
 
 /// Standard base64, tolerating trailing bits as other tools do.
-const ENCODED: GeneralPurpose =
+const LENIENT_BASE64: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
 /// Returns the policy text. Input that is valid base64, ignoring line breaks, is decoded.
@@ -16,18 +16,18 @@ const ENCODED: GeneralPurpose =
 /// Fails if the decoded bytes are not UTF-8.
 pub(super) fn decoded(given: &str) -> Result<String, Refusal> {
     let dense: Vec<u8> = given.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
-    let Ok(bytes) = ENCODED.decode(dense) else { return Ok(given.to_owned()) };
+    let Ok(bytes) = LENIENT_BASE64.decode(dense) else { return Ok(given.to_owned()) };
     String::from_utf8(bytes).map_err(|error| {
         let (good, _) = error.as_bytes().split_at(error.utf8_error().valid_up_to());
         let good = String::from_utf8_lossy(good);
         // If the invalid byte also causes a syntax error, report that instead.
         let text = String::from_utf8_lossy(error.as_bytes());
-        keyward_policy::accept(&text).map_or_else(|error| Refusal::malformed(error.to_string()), |_| stray_byte(&good))
+        keyward_policy::parse_strict(&text).map_or_else(|error| Refusal::malformed(error.to_string()), |_| invalid_utf8_error(&good))
     })
 }
 
 /// Returns the error for an invalid byte after the valid prefix `good`.
-fn stray_byte(good: &str) -> Refusal {
+fn invalid_utf8_error(good: &str) -> Refusal {
     let line = 1 + good.matches('\n').count();
     let column = 1 + good.rsplit('\n').next().map_or(0, |last| last.chars().count());
     Refusal::malformed(format!("failed to parse policy: At {line}:{column}: illegal UTF-8 encoding"))

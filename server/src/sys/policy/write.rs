@@ -3,22 +3,22 @@
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::policies;
-use keyward_core::tables::policies::Stored;
+use keyward_core::tables::policies::StoredPolicy;
 use keyward_model::Timestamp;
 use keyward_policy::Operation;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 
-use super::{Face, stored, text};
+use super::{PolicyApi, stored, text};
 
 /// Maximum length of a policy name, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 512;
 
 /// The `cas` value that requires the policy not to exist.
-const NONE_YET: i64 = -1;
+const CAS_MUST_NOT_EXIST: i64 = -1;
 
 /// Parameters of a policy write.
-struct Wish<'a> {
+struct PolicyParams<'a> {
     name: &'a str,
     /// If set, omitted fields are unchanged; otherwise they are reset.
     patch: bool,
@@ -26,14 +26,14 @@ struct Wish<'a> {
     /// The expected current version.
     cas: Option<i64>,
     cas_required: Option<bool>,
-    end: Option<End>,
+    expiry: Option<Expiry>,
     wildcards: Option<bool>,
     slashes: Option<bool>,
 }
 
 /// When the policy expires.
 #[derive(Clone, Copy)]
-enum End {
+enum Expiry {
     At(Timestamp),
     /// Seconds after the write.
     After(i64),
@@ -43,31 +43,31 @@ enum End {
 ///
 /// # Errors
 /// Fails if the parameters are invalid or the check-and-set fails.
-pub(super) async fn write(context: &Context<'_>, face: Face, given: &str, name: &str) -> Result<Answer, Refusal> {
+pub(super) async fn write(context: &Context<'_>, api: PolicyApi, given: &str, name: &str) -> Result<ApiResponse, Refusal> {
     let mut warnings = Vec::new();
     let lower = given.to_lowercase();
     if given != lower {
         warnings.push(format!("policy name was converted to {lower}"));
     }
-    let wish = Wish::read(context, face, name, &mut warnings)?;
+    let params = PolicyParams::read(context, api, name, &mut warnings)?;
     // Warnings about unknown parameters are added only if the response has a body anyway.
-    if wish.patch || !warnings.is_empty() {
-        warnings.extend(context.params.warnings(face.fields()));
+    if params.patch || !warnings.is_empty() {
+        warnings.extend(context.params.warnings(api.fields()));
     }
     let answer = |()| {
-        let warned = Answer::warned(warnings.clone());
-        Ok(if wish.patch && warnings.is_empty() { Answer::done() } else { warned })
+        let warned = ApiResponse::with_warnings(warnings.clone());
+        Ok(if params.patch && warnings.is_empty() { ApiResponse::done() } else { warned })
     };
     let decide = |draft: &mut Draft<'_>| {
-        let settled = wish.settle(draft)?;
-        policies::put(draft, &settled)
+        let policy = params.build(draft)?;
+        policies::put(draft, &policy)
     };
-    context.write_answer(decide, answer).await
+    context.write_with_response(decide, answer).await
 }
 
-impl<'a> Wish<'a> {
+impl<'a> PolicyParams<'a> {
     /// Parses the parameters and runs the checks that do not depend on the stored version, in the API's order.
-    fn read(context: &Context<'_>, face: Face, name: &'a str, warnings: &mut Vec<String>) -> Result<Self, Refusal> {
+    fn read(context: &Context<'_>, api: PolicyApi, name: &'a str, warnings: &mut Vec<String>) -> Result<Self, Refusal> {
         let (params, patch) = (context.params, context.request.operation == Operation::Patch);
         let is_built_in = matches!(name, "root" | "response-wrapping");
         if name.is_empty() {
@@ -77,24 +77,24 @@ impl<'a> Wish<'a> {
             return Err(not_found());
         }
         let mut given = params.string("policy")?;
-        if face == Face::Old && given.as_ref().is_none_or(|text| text.is_empty()) {
+        if api == PolicyApi::Legacy && given.as_ref().is_none_or(|text| text.is_empty()) {
             given = params.string("rules")?;
             warnings.push("'rules' is deprecated, please use 'policy' instead".into());
         }
         // A patch with `null` counts as empty text, and the text of `root` is empty.
-        let keeps = patch && name != "root" && params.get("policy").is_none();
-        if !keeps && given.as_ref().is_none_or(|text| text.is_empty()) {
+        let keeps_text = patch && name != "root" && params.get("policy").is_none();
+        if !keeps_text && given.as_ref().is_none_or(|text| text.is_empty()) {
             return Err(Refusal::malformed("'policy' parameter not supplied or empty"));
         }
-        let end = match (params.time("expiration")?, params.duration("ttl")?) {
+        let expiry = match (params.time("expiration")?, params.duration("ttl")?) {
             (Some(_), Some(_)) => {
                 return Err(Refusal::malformed("cannot supply both 'expiration' and 'ttl' for policies"));
             }
-            (at, after) => at.map(End::At).or(after.map(End::After)),
+            (at, after) => at.map(Expiry::At).or(after.map(Expiry::After)),
         };
-        let elapsed = match end {
-            Some(End::At(at)) => at <= context.worker.app.barrier.judged_at(),
-            Some(End::After(seconds)) => seconds <= 0,
+        let elapsed = match expiry {
+            Some(Expiry::At(at)) => at <= context.worker.app.barrier.effective_now(),
+            Some(Expiry::After(seconds)) => seconds <= 0,
             None => false,
         };
         if elapsed {
@@ -102,13 +102,13 @@ impl<'a> Wish<'a> {
         }
         let text = given.map(|given| text::decoded(&given)).transpose()?;
         if let Some(text) = &text {
-            keyward_policy::accept(text).map_err(|error| Refusal::malformed(error.to_string()))?;
+            keyward_policy::parse_strict(text).map_err(|error| Refusal::malformed(error.to_string()))?;
         }
         if is_built_in {
             return Err(Refusal::malformed(format!("cannot update \"{name}\" policy")));
         }
         // Nor can it be deleted: the baseline access of every token remains until the policy is rewritten.
-        if name == "default" && end.is_some() {
+        if name == "default" && expiry.is_some() {
             return Err(Refusal::malformed("cannot set an end for default policy"));
         }
         if name.len() > NAME_BYTES_MAX {
@@ -120,33 +120,33 @@ impl<'a> Wish<'a> {
             text,
             cas: params.int("cas")?,
             cas_required: params.bool("cas_required")?,
-            end,
+            expiry,
             wildcards: params.bool("allow_wildcards_in_identity_templates")?,
             slashes: params.bool("allow_slashes_in_identity_templates")?,
         })
     }
 
     /// Returns the policy to store.
-    fn settle(&self, draft: &mut Draft<'_>) -> Result<Stored, Refusal> {
+    fn build(&self, draft: &mut Draft<'_>) -> Result<StoredPolicy, Refusal> {
         let before = policies::get(draft, self.name)?;
         if self.patch && before.is_none() {
             return Err(not_found());
         }
-        self.is_for(before.as_ref())?;
+        self.check_cas(before.as_ref())?;
         let now = draft.now();
-        let mut next = Stored::new(self.name, String::new(), now);
+        let mut next = StoredPolicy::new(self.name, String::new(), now);
         if let Some(before) = before {
             (next.version, next.versioned) = (before.version + 1, before.versioned);
             if self.patch {
-                next = Stored { version: next.version, modified: now, ..before };
+                next = StoredPolicy { version: next.version, modified: now, ..before };
             }
         }
         if let Some(text) = &self.text {
             next.text.clone_from(text);
         }
-        match self.end {
-            Some(End::At(at)) => next.expires = Some(at),
-            Some(End::After(seconds)) => next.expires = Some(now.plus_seconds(seconds)),
+        match self.expiry {
+            Some(Expiry::At(at)) => next.expires = Some(at),
+            Some(Expiry::After(seconds)) => next.expires = Some(now.plus_seconds(seconds)),
             None => {}
         }
         next.versioned |= self.cas.is_some();
@@ -157,17 +157,17 @@ impl<'a> Wish<'a> {
     }
 
     /// Checks `cas` against the stored version. A patch does not require `cas`.
-    fn is_for(&self, before: Option<&Stored>) -> Result<(), Refusal> {
+    fn check_cas(&self, before: Option<&StoredPolicy>) -> Result<(), Refusal> {
         let required = self.cas_required == Some(true) || before.is_some_and(|before| before.cas_required);
         let version = before.map_or(0, |before| before.version);
         match self.cas {
             None if required && !self.patch => {
                 Err(Refusal::malformed("check-and-set parameter required for this call"))
             }
-            Some(NONE_YET) if before.is_some() => {
+            Some(CAS_MUST_NOT_EXIST) if before.is_some() => {
                 Err(Refusal::malformed("check-and-set parameter set to -1 on existing entry"))
             }
-            None | Some(NONE_YET) => Ok(()),
+            None | Some(CAS_MUST_NOT_EXIST) => Ok(()),
             Some(cas) if u64::try_from(cas) == Ok(version) => Ok(()),
             Some(_) => Err(Refusal::malformed("check-and-set parameter did not match the current version")),
         }

@@ -4,20 +4,20 @@ use keyward_core::pipeline::pep;
 use serde_json::Value;
 
 use super::*;
-use crate::testing::{ask, on_a_node, records, request};
+use crate::testing::{send_request, on_a_node, records, request};
 
 /// A wrapping token whose content is `{"about": about}`.
 async fn wrapped(worker: &Rc<Worker>, about: &str) -> String {
     let body = json!({ "about": about }).to_string();
-    let mut asked = request(worker, "root", "POST", "sys/wrapping/wrap", &body);
-    asked.wrap_ttl = Some(Duration::from_secs(60));
-    let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
+    let mut req = request(worker, "root", "POST", "sys/wrapping/wrap", &body);
+    req.wrap_ttl = Some(Duration::from_secs(60));
+    let answer = pep::enforce(worker, &Rc::new(req)).await.unwrap();
     let answer: Value = serde_json::from_slice(&answer.body(keyward_model::Id::ZERO)).unwrap();
     answer["wrap_info"]["token"].as_str().unwrap().to_owned()
 }
 
 async fn unwrap(worker: &Rc<Worker>, caller: &str, token: &str) -> (u16, Value) {
-    ask(worker, caller, "POST", "sys/wrapping/unwrap", &json!({ "token": token }).to_string()).await
+    send_request(worker, caller, "POST", "sys/wrapping/unwrap", &json!({ "token": token }).to_string()).await
 }
 
 #[test]
@@ -42,10 +42,10 @@ fn wrong_token_in_body_does_not_consume_callers_use() {
         let own = wrapped(worker, "own").await;
         assert_eq!(unwrap(worker, &own, "typo").await.0, 400);
         let body = json!({ "token": "typo" }).to_string();
-        let mut asked = request(worker, &own, "POST", "sys/wrapping/unwrap", &body);
-        asked.callers_id = Some(keyward_core::request::idempotency_key::CallersId::read(b"0123456789abcdef").unwrap());
-        assert_eq!(pep::enforce(worker, &Rc::new(asked)).await.unwrap().status, 400);
-        assert_eq!(ask(worker, &own, "POST", "sys/wrapping/unwrap", "").await.1["data"]["about"], json!("own"));
+        let mut req = request(worker, &own, "POST", "sys/wrapping/unwrap", &body);
+        req.idempotency_key = Some(keyward_core::request::idempotency_key::IdempotencyKey::read(b"0123456789abcdef").unwrap());
+        assert_eq!(pep::enforce(worker, &Rc::new(req)).await.unwrap().status, 400);
+        assert_eq!(send_request(worker, &own, "POST", "sys/wrapping/unwrap", "").await.1["data"]["about"], json!("own"));
     });
 }
 
@@ -53,23 +53,23 @@ fn wrong_token_in_body_does_not_consume_callers_use() {
 fn rejected_unwrap_is_audited_with_caller() {
     on_a_node(async |worker, _| {
         let weak = json!({ "id": "weak", "policies": ["none"], "no_default_policy": true }).to_string();
-        assert_eq!(ask(worker, "root", "POST", "auth/token/create", &weak).await.0, 200);
+        assert_eq!(send_request(worker, "root", "POST", "auth/token/create", &weak).await.0, 200);
         let good = wrapped(worker, "good").await;
         assert_eq!(unwrap(worker, "weak", "guessed").await.0, 400);
         assert_eq!(unwrap(worker, "weak", &good).await.0, 403);
         assert_eq!(unwrap(worker, "nobody", &good).await.0, 403);
-        assert_eq!(ask(worker, "weak", "GET", "sys/wrapping/unwrap", "").await.0, 400);
-        let told: Vec<_> = records(worker)
+        assert_eq!(send_request(worker, "weak", "GET", "sys/wrapping/unwrap", "").await.0, 400);
+        let events: Vec<_> = records(worker)
             .into_iter()
             .rev()
             .take(4)
             .map(|record| (record["event"].clone(), record["subject"]["id"].is_string()))
             .collect();
         let consumed = json!("WRAP_CONSUMED");
-        assert_eq!(told[3], (consumed.clone(), true), "{told:?}");
-        assert_eq!(told[2], (consumed, true), "{told:?}");
-        assert_eq!(told[1], (json!("AUTH_FAILURE"), false), "{told:?}");
-        assert!(told[0].0 != json!("WRAP_CONSUMED") && told[0].1, "{told:?}");
+        assert_eq!(events[3], (consumed.clone(), true), "{events:?}");
+        assert_eq!(events[2], (consumed, true), "{events:?}");
+        assert_eq!(events[1], (json!("AUTH_FAILURE"), false), "{events:?}");
+        assert!(events[0].0 != json!("WRAP_CONSUMED") && events[0].1, "{events:?}");
         assert_eq!(unwrap(worker, "root", &good).await.0, 200);
     });
 }

@@ -5,77 +5,77 @@ use keyward_core::runtime::worker::Worker;
 use keyward_model::Table;
 use serde_json::{Value, json};
 
-use crate::testing::{ask, on_a_node};
+use crate::testing::{send_request, on_a_node};
 
-const WRONG: &str = "invalid role or secret ID";
+const INVALID_CREDENTIALS: &str = "invalid role or secret ID";
 
 /// Enables the auth method at `auth/approle/` and creates the role `web` from the JSON body `role`.
-async fn enabled(worker: &Rc<Worker>, role: &str) {
-    assert_eq!(ask(worker, "root", "POST", "sys/auth/approle", r#"{"type":"approle"}"#).await.0, 204);
+async fn enable(worker: &Rc<Worker>, role: &str) {
+    assert_eq!(send_request(worker, "root", "POST", "sys/auth/approle", r#"{"type":"approle"}"#).await.0, 204);
     assert_eq!(post(worker, "role/web", role).await, (204, Value::Null));
 }
 
 async fn post(worker: &Rc<Worker>, path: &str, body: &str) -> (u16, Value) {
-    ask(worker, "root", "POST", &format!("auth/approle/{path}"), body).await
+    send_request(worker, "root", "POST", &format!("auth/approle/{path}"), body).await
 }
 
 /// Generates a secret ID for the role `web`.
 async fn secret_id(worker: &Rc<Worker>, body: &str) -> String {
-    let (status, made) = post(worker, "role/web/secret-id", body).await;
-    assert_eq!(status, 200, "{made}");
-    made["data"]["secret_id"].as_str().unwrap().to_owned()
+    let (status, created) = post(worker, "role/web/secret-id", body).await;
+    assert_eq!(status, 200, "{created}");
+    created["data"]["secret_id"].as_str().unwrap().to_owned()
 }
 
 async fn log_in(worker: &Rc<Worker>, role_id: &str, secret_id: &str) -> (u16, Value) {
     let body = json!({ "role_id": role_id, "secret_id": secret_id }).to_string();
-    ask(worker, "", "POST", "auth/approle/login", &body).await
+    send_request(worker, "", "POST", "auth/approle/login", &body).await
 }
 
-fn refused(text: &str) -> (u16, Value) {
+fn rejection(text: &str) -> (u16, Value) {
     (400, json!({ "errors": [text] }))
 }
 
 #[test]
 fn single_use_secret_id_issues_one_token() {
     on_a_node(async |worker, _| {
-        enabled(worker, r#"{"role_id":"web-id","token_policies":"app"}"#).await;
+        enable(worker, r#"{"role_id":"web-id","token_policies":"app"}"#).await;
         let secret = Rc::new(secret_id(worker, r#"{"num_uses":1}"#).await);
         let tokens = || worker.reader().count(Table::Tokens).unwrap();
         let before = tokens();
-        let at_once: Vec<_> = (0..100)
+        let attempts: Vec<_> = (0..100)
             .map(|_| {
                 let (worker, secret) = (Rc::clone(worker), Rc::clone(&secret));
                 tokio::task::spawn_local(async move { log_in(&worker, "web-id", &secret).await })
             })
             .collect();
-        let mut made = 0;
-        for attempt in at_once {
+        let mut created = 0;
+        for attempt in attempts {
             match attempt.await.unwrap() {
-                (200, _) => made += 1,
+                (200, _) => created += 1,
                 (403, _) => {} // locked out after five failures
-                other => assert_eq!(other, refused(WRONG)),
+                other => assert_eq!(other, rejection(INVALID_CREDENTIALS)),
             }
         }
-        assert_eq!((made, tokens() - before), (1, 1));
+        assert_eq!((created, tokens() - before), (1, 1));
     });
 }
 
 #[test]
 fn secret_id_expires_on_time_and_is_tidied() {
     on_a_node(async |worker, clock| {
-        enabled(worker, r#"{"role_id":"web-id"}"#).await;
+        enable(worker, r#"{"role_id":"web-id"}"#).await;
         let rows = || worker.reader().count(Table::Credentials).unwrap();
-        let of_role = rows();
+        let role_rows = rows();
         let secret = secret_id(worker, r#"{"ttl":"10s"}"#).await;
         clock.advance(9);
         assert_eq!(log_in(worker, "web-id", &secret).await.0, 200);
         clock.advance(1);
-        assert_eq!(log_in(worker, "web-id", &secret).await, refused(WRONG));
+        assert_eq!(log_in(worker, "web-id", &secret).await, rejection(INVALID_CREDENTIALS));
         assert_eq!(post(worker, "role/web/secret-id/lookup", &json!({ "secret_id": secret }).to_string()).await.0, 204);
-        assert_eq!(ask(worker, "root", "LIST", "auth/approle/role/web/secret-id", "").await.0, 404);
-        assert_eq!(rows(), of_role + 2);
+        assert_eq!(send_request(worker, "root", "LIST", "auth/approle/role/web/secret-id", "").await.0, 404);
+        assert_eq!(rows(), role_rows + 2);
         assert_eq!(post(worker, "tidy/secret-id", "{}").await.0, 202);
-        assert_eq!(rows(), of_role);
+        assert_eq!(rows(), role_rows);
     });
 }
 
@@ -83,18 +83,18 @@ fn secret_id_expires_on_time_and_is_tidied() {
 fn deleting_role_deletes_its_secret_ids() {
     on_a_node(async |worker, _| {
         let role = r#"{"role_id":"web-id"}"#;
-        enabled(worker, role).await;
+        enable(worker, role).await;
         let secret = secret_id(worker, "{}").await;
         for _ in 0..300 {
             secret_id(worker, "{}").await;
         }
-        assert_eq!(ask(worker, "root", "DELETE", "auth/approle/role/WEB", "").await.0, 204);
-        assert_eq!(log_in(worker, "web-id", &secret).await, refused(WRONG));
+        assert_eq!(send_request(worker, "root", "DELETE", "auth/approle/role/WEB", "").await.0, 204);
+        assert_eq!(log_in(worker, "web-id", &secret).await, rejection(INVALID_CREDENTIALS));
         assert_eq!(post(worker, "role/web", role).await.0, 204);
-        assert_eq!(log_in(worker, "web-id", &secret).await, refused(WRONG));
-        let own = secret_id(worker, "{}").await;
+        assert_eq!(log_in(worker, "web-id", &secret).await, rejection(INVALID_CREDENTIALS));
+        let new_secret = secret_id(worker, "{}").await;
         while credentials::reap(worker, credentials::REAP_ROWS_MAX).await.unwrap() > 0 {}
-        assert_eq!(log_in(worker, "web-id", &own).await.0, 200);
+        assert_eq!(log_in(worker, "web-id", &new_secret).await.0, 200);
         // The role, its role ID, its secret ID and that secret ID's accessor.
         assert_eq!(worker.reader().count(Table::Credentials).unwrap(), 4);
     });
@@ -103,15 +103,15 @@ fn deleting_role_deletes_its_secret_ids() {
 #[test]
 fn invalid_credentials_get_identical_errors() {
     on_a_node(async |worker, _| {
-        enabled(worker, r#"{"role_id":"web-id"}"#).await;
+        enable(worker, r#"{"role_id":"web-id"}"#).await;
         let secret = secret_id(worker, "{}").await;
         for (role_id, secret_id) in
             [("web-id", "no"), ("no", "no"), ("no", secret.as_str()), ("WEB-ID", secret.as_str())]
         {
-            assert_eq!(log_in(worker, role_id, secret_id).await, refused(WRONG), "{role_id}");
+            assert_eq!(log_in(worker, role_id, secret_id).await, rejection(INVALID_CREDENTIALS), "{role_id}");
         }
         for role_id in ["web-id", "no"] {
-            assert_eq!(log_in(worker, role_id, "").await, refused("missing secret_id"), "{role_id}");
+            assert_eq!(log_in(worker, role_id, "").await, rejection("missing secret_id"), "{role_id}");
         }
         assert_eq!(
             log_in(worker, " web-id\n", &format!(" {secret}\n")).await.0,
@@ -124,11 +124,11 @@ fn invalid_credentials_get_identical_errors() {
 #[test]
 fn lockout_is_identical_for_known_and_unknown_role_ids() {
     on_a_node(async |worker, _| {
-        enabled(worker, r#"{"role_id":"web-id"}"#).await;
+        enable(worker, r#"{"role_id":"web-id"}"#).await;
         let secret = secret_id(worker, "{}").await;
         for role_id in ["web-id", "no"] {
             for _ in 0..5 {
-                assert_eq!(log_in(worker, role_id, "wrong").await, refused(WRONG), "{role_id}");
+                assert_eq!(log_in(worker, role_id, "wrong").await, rejection(INVALID_CREDENTIALS), "{role_id}");
             }
             let locked = (403, json!({ "errors": ["permission denied"] }));
             assert_eq!(log_in(worker, role_id, &secret).await, locked, "{role_id}");
@@ -139,19 +139,19 @@ fn lockout_is_identical_for_known_and_unknown_role_ids() {
 #[test]
 fn renewal_uses_current_role_settings() {
     on_a_node(async |worker, _| {
-        enabled(worker, r#"{"role_id":"web-id","token_policies":"a","token_ttl":"10m"}"#).await;
+        enable(worker, r#"{"role_id":"web-id","token_policies":"a","token_ttl":"10m"}"#).await;
         let secret = secret_id(worker, "{}").await;
         let login = log_in(worker, "web-id", &secret).await.1;
         let token = login["auth"]["client_token"].as_str().unwrap();
-        let renew = async || ask(worker, token, "POST", "auth/token/renew-self", "{}").await;
+        let renew = async || send_request(worker, token, "POST", "auth/token/renew-self", "{}").await;
         assert_eq!(post(worker, "role/web", r#"{"token_policies":"b","token_ttl":"20m"}"#).await.0, 204);
         let (status, renewed) = renew().await;
         assert_eq!((status, &renewed["auth"]["lease_duration"]), (200, &json!(1200)), "{renewed}");
         assert_eq!(renewed["auth"]["token_policies"], json!(["a", "default"]), "the token keeps its policies");
-        assert_eq!(ask(worker, "root", "DELETE", "auth/approle/role/web", "").await.0, 204);
-        let (status, refused) = renew().await;
+        assert_eq!(send_request(worker, "root", "DELETE", "auth/approle/role/web", "").await.0, 204);
+        let (status, rejection) = renew().await;
         assert_eq!(status, 500);
-        assert!(refused["errors"][0].as_str().unwrap().contains("role \"web\" does not exist during renewal"));
+        assert!(rejection["errors"][0].as_str().unwrap().contains("role \"web\" does not exist during renewal"));
     });
 }
 
@@ -161,9 +161,9 @@ fn disabling_auth_method_removes_its_rows() {
         let rows =
             || [Table::Credentials, Table::Entries, Table::Folders].map(|table| worker.reader().count(table).unwrap());
         let before = rows();
-        enabled(worker, r#"{"role_id":"web-id"}"#).await;
+        enable(worker, r#"{"role_id":"web-id"}"#).await;
         let secret = secret_id(worker, "{}").await;
-        assert_eq!(ask(worker, "root", "DELETE", "sys/auth/approle", "").await.0, 204);
+        assert_eq!(send_request(worker, "root", "DELETE", "sys/auth/approle", "").await.0, 204);
         assert_eq!(log_in(worker, "web-id", &secret).await.0, 403);
         while credentials::reap(worker, credentials::REAP_ROWS_MAX).await.unwrap() > 0 {}
         assert_eq!(rows(), before);
@@ -173,10 +173,10 @@ fn disabling_auth_method_removes_its_rows() {
 #[test]
 fn secret_ids_are_not_stored_or_audited() {
     on_a_node(async |worker, _| {
-        enabled(worker, r#"{"role_id":"web-id"}"#).await;
+        enable(worker, r#"{"role_id":"web-id"}"#).await;
         let secret = secret_id(worker, "{}").await;
-        let made = post(worker, "role/web/custom-secret-id", r#"{"secret_id":"chosen-by-hand"}"#).await;
-        assert_eq!((made.0, &made.1["data"]["secret_id"]), (200, &json!("chosen-by-hand")));
+        let created = post(worker, "role/web/custom-secret-id", r#"{"secret_id":"chosen-by-hand"}"#).await;
+        assert_eq!((created.0, &created.1["data"]["secret_id"]), (200, &json!("chosen-by-hand")));
         assert_eq!(log_in(worker, "web-id", &secret).await.0, 200);
         assert_eq!(log_in(worker, "web-id", "chosen-by-hand").await.0, 200);
         let keys = worker.app.barrier.keyring().unwrap();
@@ -193,30 +193,30 @@ fn secret_ids_are_not_stored_or_audited() {
 #[test]
 fn per_setting_endpoints_change_only_their_setting() {
     on_a_node(async |worker, _| {
-        enabled(worker, r#"{"token_ttl":"10m","token_max_ttl":"30m"}"#).await;
-        for (path, body, answer) in [
+        enable(worker, r#"{"token_ttl":"10m","token_max_ttl":"30m"}"#).await;
+        for (path, body, expected) in [
             ("role/web/token-ttl", r#"{"token_ttl":"5m","token_max_ttl":"1m"}"#, (204, Value::Null)),
-            ("role/web/token-ttl", "{}", refused("missing token_ttl")),
-            ("role/web/policies", "{}", refused("missing token_policies")),
-            ("role/web/period", "{}", refused("missing period")),
+            ("role/web/token-ttl", "{}", rejection("missing token_ttl")),
+            ("role/web/policies", "{}", rejection("missing token_policies")),
+            ("role/web/period", "{}", rejection("missing period")),
             ("role/web/secret-id-bound-cidrs", "{}", (204, Value::Null)),
             (
                 "role/web/secret-id-bound-cidrs",
                 r#"{"secret_id_bound_cidrs":"10.0.0.1"}"#,
-                refused("failed to validate CIDR blocks: invalid CIDR address: 10.0.0.1"),
+                rejection("failed to validate CIDR blocks: invalid CIDR address: 10.0.0.1"),
             ),
             ("role/web/policies", r#"{"policies":"a"}"#, (204, Value::Null)),
         ] {
-            assert_eq!(post(worker, path, body).await, answer, "{path} {body}");
+            assert_eq!(post(worker, path, body).await, expected, "{path} {body}");
         }
-        let read = async |path: &str| ask(worker, "root", "GET", &format!("auth/approle/role/web/{path}"), "").await.1;
+        let read = async |path: &str| send_request(worker, "root", "GET", &format!("auth/approle/role/web/{path}"), "").await.1;
         assert_eq!(read("token-ttl").await["data"], json!({ "token_ttl": 300 }));
         assert_eq!(read("token-max-ttl").await["data"], json!({ "token_max_ttl": 1800 }));
         assert_eq!(read("policies").await["data"], json!({ "token_policies": ["a"], "policies": ["a"] }));
         assert_eq!(read("token-bound-cidrs").await["data"], json!({ "token_bound_cidrs": null }));
         assert_eq!(read("bound-cidr-list").await["data"], json!({ "bound_cidr_list": null }));
         let absent = async |method: &str| {
-            ask(worker, "root", method, "auth/approle/role/no/token-ttl", r#"{"token_ttl":1}"#).await.0
+            send_request(worker, "root", method, "auth/approle/role/no/token-ttl", r#"{"token_ttl":1}"#).await.0
         };
         assert_eq!((absent("GET").await, absent("POST").await, absent("DELETE").await), (404, 404, 204));
     });
@@ -225,9 +225,9 @@ fn per_setting_endpoints_change_only_their_setting() {
 #[test]
 fn role_names_are_lowercased_and_validated() {
     on_a_node(async |worker, _| {
-        enabled(worker, "{}").await;
+        enable(worker, "{}").await;
         assert_eq!(post(worker, "role/Nightly-Jobs", "{}").await.0, 204);
-        let listed = ask(worker, "root", "LIST", "auth/approle/role", "").await.1;
+        let listed = send_request(worker, "root", "LIST", "auth/approle/role", "").await.1;
         assert_eq!(listed["data"]["keys"], json!(["nightly-jobs", "web"]));
         for path in ["role/-a", "role/a-/secret-id", "role/a%20b"] {
             assert_eq!(post(worker, path, "{}").await.0, 404, "{path}");
@@ -238,21 +238,21 @@ fn role_names_are_lowercased_and_validated() {
 #[test]
 fn acl_rule_on_role_is_case_insensitive() {
     on_a_node(async |worker, _| {
-        enabled(worker, "{}").await;
+        enable(worker, "{}").await;
         let policy = r#"path "auth/approle/role/*" { capabilities = ["create", "read", "update", "delete"] }
                         path "auth/approle/role/web" { capabilities = ["deny"] }
                         path "auth/approle/role/web/*" { capabilities = ["deny"] }"#;
         let policy = json!({ "policy": policy }).to_string();
-        assert_eq!(ask(worker, "root", "PUT", "sys/policies/acl/roles", &policy).await.0, 204);
-        let made = ask(worker, "root", "POST", "auth/token/create", r#"{"policies":["roles"]}"#).await.1;
-        let token = made["auth"]["client_token"].as_str().unwrap();
+        assert_eq!(send_request(worker, "root", "PUT", "sys/policies/acl/roles", &policy).await.0, 204);
+        let created = send_request(worker, "root", "POST", "auth/token/create", r#"{"policies":["roles"]}"#).await.1;
+        let token = created["auth"]["client_token"].as_str().unwrap();
         for (method, rest) in [("POST", ""), ("GET", ""), ("DELETE", ""), ("GET", "/role-id"), ("POST", "/secret-id")] {
             for (name, status) in [("web", 403), ("Web", 403)] {
                 let path = format!("auth/approle/role/{name}{rest}");
-                assert_eq!(ask(worker, token, method, &path, "{}").await.0, status, "{method} {path}");
+                assert_eq!(send_request(worker, token, method, &path, "{}").await.0, status, "{method} {path}");
             }
         }
-        assert_eq!(ask(worker, token, "POST", "auth/approle/role/Other", "{}").await.0, 204);
-        assert_eq!(ask(worker, token, "GET", "auth/approle/role/OTHER/role-id", "").await.0, 200);
+        assert_eq!(send_request(worker, token, "POST", "auth/approle/role/Other", "{}").await.0, 204);
+        assert_eq!(send_request(worker, token, "GET", "auth/approle/role/OTHER/role-id", "").await.0, 200);
     });
 }

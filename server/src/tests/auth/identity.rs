@@ -1,25 +1,25 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::identity::subjects::admit::admit;
 use keyward_core::identity::token;
-use keyward_core::identity::token::{Origin, Token, TokenKind};
+use keyward_core::identity::token::{LoginOrigin, Token, TokenKind};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table};
 use serde_json::{Value, json};
 
-use crate::testing::{ask, on_a_node, records};
+use crate::testing::{send_request, on_a_node, records};
 
 /// Sends a request as root, asserts the status and returns the response body.
 async fn root(worker: &Rc<Worker>, status: u16, method: &str, path: &str, body: Value) -> Value {
-    let (got, answer) = ask(worker, "root", method, path, &body.to_string()).await;
-    assert_eq!(got, status, "{method} {path} {body}: {answer}");
-    answer
+    let (got, response) = send_request(worker, "root", method, path, &body.to_string()).await;
+    assert_eq!(got, status, "{method} {path} {body}: {response}");
+    response
 }
 
 /// Sends a POST that must fail with 400 and returns the error message.
-async fn refused(worker: &Rc<Worker>, path: &str, body: Value) -> String {
+async fn post_error(worker: &Rc<Worker>, path: &str, body: Value) -> String {
     root(worker, 400, "POST", path, body).await["errors"][0].as_str().unwrap().to_owned()
 }
 
@@ -27,13 +27,13 @@ async fn refused(worker: &Rc<Worker>, path: &str, body: Value) -> String {
 async fn log_in(worker: &Worker, name: &str, text: &str) -> Id {
     let tables = worker.tables().unwrap();
     let mount = tables.mounts.get("auth/token/").unwrap();
-    let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
-    let write = worker.write(&facts, |draft| {
+    let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
+    let write = worker.write(&audit, |draft| {
         let (entity, _) = admit(draft, mount, name)?;
         let policies = vec!["default".into()];
         let token = Token::new(TokenKind::Service, "auth/token/create", policies, draft.now(), draft.entropy());
         let key = token::key_of(draft.keyring(), text);
-        let login = Some(Origin { mount: mount.id, alias: name.to_owned() });
+        let login = Some(LoginOrigin { mount: mount.id, alias: name.to_owned() });
         token::put(draft, &key, &Token { entity: Some(entity), login, ..token }, b"")?;
         Ok(entity)
     });
@@ -41,7 +41,7 @@ async fn log_in(worker: &Worker, name: &str, text: &str) -> Id {
 }
 
 async fn status(worker: &Rc<Worker>, token: &str, path: &str) -> u16 {
-    ask(worker, token, "GET", path, "").await.0
+    send_request(worker, token, "GET", path, "").await.0
 }
 
 fn accessor(worker: &Worker) -> String {
@@ -71,11 +71,11 @@ fn entity_and_group_changes_apply_to_existing_tokens() {
         }
         let write = |site: &str| (format!("secret/data/{site}"), r#"{"data":{"a":"b"}}"#);
         let (path, body) = write("kiel");
-        assert_eq!(ask(worker, "a", "POST", &path, body).await.0, 200);
-        let looked = ask(worker, "a", "GET", "auth/token/lookup-self", "").await.1;
-        assert_eq!(looked["data"]["identity_policies"], json!(["home"]));
-        assert_eq!(looked["data"]["policies"], json!(["default"]));
-        assert_eq!(looked["data"]["entity_id"], json!(ann.to_uuid()));
+        assert_eq!(send_request(worker, "a", "POST", &path, body).await.0, 200);
+        let lookup = send_request(worker, "a", "GET", "auth/token/lookup-self", "").await.1;
+        assert_eq!(lookup["data"]["identity_policies"], json!(["home"]));
+        assert_eq!(lookup["data"]["policies"], json!(["default"]));
+        assert_eq!(lookup["data"]["entity_id"], json!(ann.to_uuid()));
         let record = records(worker).into_iter().rfind(|record| record["action"] == "read").unwrap();
         assert_eq!(record["subject"], json!({ "type": "entity", "id": ann.to_uuid() }), "{record}");
         assert!(record["auth"]["token_jti_hash"].is_string(), "{record}");
@@ -96,19 +96,19 @@ fn disabling_entity_blocks_tokens_and_deleting_invalidates_them() {
         let path = format!("identity/entity/id/{ann}");
         for (disabled, expected) in [(true, 403), (false, 200), (true, 403)] {
             root(worker, 204, "POST", &path, json!({ "disabled": disabled })).await;
-            let (got, answer) = ask(worker, "a", "GET", "auth/token/lookup-self", "").await;
+            let (got, response) = send_request(worker, "a", "GET", "auth/token/lookup-self", "").await;
             assert_eq!(got, expected);
-            assert!(got == 200 || answer == json!({ "errors": ["permission denied"] }), "{answer}");
+            assert!(got == 200 || response == json!({ "errors": ["permission denied"] }), "{response}");
             // An administrator still finds the token, and can revoke it.
             root(worker, 200, "POST", "auth/token/lookup", json!({ "token": "a" })).await;
-            let may =
+            let capabilities =
                 root(worker, 200, "POST", "sys/capabilities", json!({ "token": "a", "path": "cubbyhole/a" })).await;
-            assert_eq!(may["data"]["capabilities"][0] == "deny", disabled, "{may}");
+            assert_eq!(capabilities["data"]["capabilities"][0] == "deny", disabled, "{capabilities}");
         }
-        let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+        let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
         let tables = worker.tables().unwrap();
         let mount = tables.mounts.get("auth/token/").unwrap();
-        worker.write(&facts, |draft| admit(draft, mount, "ann")).await.unwrap_err();
+        worker.write(&audit, |draft| admit(draft, mount, "ann")).await.unwrap_err();
 
         root(worker, 204, "DELETE", &path, json!({})).await;
         assert_eq!(status(worker, "a", "auth/token/lookup-self").await, 403);
@@ -128,7 +128,7 @@ fn token_is_blocked_when_its_alias_moved_to_disabled_entity() {
         log_in(worker, "dan", "d").await;
         let other = root(worker, 200, "POST", "identity/entity", json!({ "name": "dan" })).await["data"]["id"].clone();
         let alias = json!({ "name": "dan", "canonical_id": other, "mount_accessor": accessor(worker) });
-        let moved = ask(worker, "root", "POST", "identity/entity-alias", &alias.to_string()).await;
+        let moved = send_request(worker, "root", "POST", "identity/entity-alias", &alias.to_string()).await;
         assert!(matches!(moved.0, 200 | 204), "{}", moved.1);
         assert_eq!(status(worker, "d", "auth/token/lookup-self").await, 200);
         root(worker, 204, "POST", "identity/entity/name/dan", json!({ "disabled": true })).await;
@@ -146,7 +146,7 @@ fn merge_combines_entities() {
             let (from, to) = ([other.to_uuid()], ann.to_uuid());
             json!({ "from_entity_ids": from, "to_entity_id": to, "conflicting_alias_ids_to_keep": keep })
         };
-        let text = refused(worker, "identity/entity/merge", merge(json!([]))).await;
+        let text = post_error(worker, "identity/entity/merge", merge(json!([]))).await;
         assert!(text.contains("`ann`") && text.contains("`anna`"), "{text}");
         let path = format!("identity/entity/id/{other}");
         let alias = root(worker, 200, "GET", &path, json!({})).await["data"]["aliases"][0]["id"].clone();
@@ -154,8 +154,8 @@ fn merge_combines_entities() {
 
         root(worker, 404, "GET", &path, json!({})).await;
         for token in ["a", "b"] {
-            let looked = ask(worker, token, "GET", "auth/token/lookup-self", "").await.1;
-            assert_eq!(looked["data"]["identity_policies"], json!(["crew"]), "{token}");
+            let lookup = send_request(worker, token, "GET", "auth/token/lookup-self", "").await.1;
+            assert_eq!(lookup["data"]["identity_policies"], json!(["crew"]), "{token}");
         }
         assert_eq!(log_in(worker, "anna", "c").await, ann);
         assert_ne!(log_in(worker, "ann", "d").await, ann, "its alias was removed");
@@ -171,22 +171,22 @@ fn merge_combines_entities() {
 #[test]
 fn rejects_invalid_groups_and_aliases_without_leaving_rows() {
     on_a_node(async |worker, _| {
-        let made = async |path: &str, body: Value| root(worker, 200, "POST", path, body).await["data"]["id"].clone();
-        let entity = made("identity/entity", json!({ "name": "e" })).await;
-        let inner = made("identity/group", json!({ "name": "inner" })).await;
-        let outer = made("identity/group", json!({ "name": "outer", "member_group_ids": [inner] })).await;
-        let external = made("identity/group", json!({ "name": "x", "type": "external" })).await;
+        let created = async |path: &str, body: Value| root(worker, 200, "POST", path, body).await["data"]["id"].clone();
+        let entity = created("identity/entity", json!({ "name": "e" })).await;
+        let inner = created("identity/group", json!({ "name": "inner" })).await;
+        let outer = created("identity/group", json!({ "name": "outer", "member_group_ids": [inner] })).await;
+        let external = created("identity/group", json!({ "name": "x", "type": "external" })).await;
         let mount = accessor(worker);
-        let nobody = Id::ZERO.to_uuid();
+        let unknown_id = Id::ZERO.to_uuid();
         for (path, body, text) in [
             ("entity", json!({ "name": "r", "policies": ["a", "Root"] }), "policies cannot contain root"),
             ("group", json!({ "name": "r", "policies": "root" }), "policies cannot contain root"),
             ("entity", json!({ "name": "E" }), "entity name is already in use"),
-            ("entity", json!({ "id": nobody }), "entity not found from id"),
+            ("entity", json!({ "id": unknown_id }), "entity not found from id"),
             ("group/name/inner", json!({ "member_group_ids": [outer] }), "a group cannot be in itself"),
             ("group/name/inner", json!({ "member_group_ids": [inner] }), "a group cannot be in itself"),
             ("group/name/inner", json!({ "member_entity_ids": ["none"] }), "invalid entity ID \"none\""),
-            ("group", json!({ "name": "new", "member_entity_ids": [nobody] }), "invalid entity ID"),
+            ("group", json!({ "name": "new", "member_entity_ids": [unknown_id] }), "invalid entity ID"),
             (
                 "group",
                 json!({ "name": "new", "type": "external", "member_entity_ids": [entity] }),
@@ -195,7 +195,7 @@ fn rejects_invalid_groups_and_aliases_without_leaving_rows() {
             ("group/name/inner", json!({ "type": "external" }), "group type cannot be changed"),
             (
                 "entity-alias",
-                json!({ "name": "n", "mount_accessor": mount, "canonical_id": nobody }),
+                json!({ "name": "n", "mount_accessor": mount, "canonical_id": unknown_id }),
                 "invalid canonical ID",
             ),
             (
@@ -206,16 +206,16 @@ fn rejects_invalid_groups_and_aliases_without_leaving_rows() {
             ("lookup/entity", json!({ "alias_name": "n" }), "both 'alias_name'"),
             ("lookup/group", json!({}), "query parameter not supplied"),
         ] {
-            let got = refused(worker, &format!("identity/{path}"), body.clone()).await;
+            let got = post_error(worker, &format!("identity/{path}"), body.clone()).await;
             assert!(got.starts_with(text), "{path} {body}: {got}");
         }
         root(worker, 404, "GET", "identity/group/name/new", json!({})).await;
 
         let alias = json!({ "name": "Ann", "mount_accessor": mount, "canonical_id": entity });
-        made("identity/entity-alias", alias).await;
+        created("identity/entity-alias", alias).await;
         assert_eq!(log_in(worker, "ann", "a").await.to_uuid(), entity);
         let alias = json!({ "name": "admins", "mount_accessor": mount, "canonical_id": external });
-        made("identity/group-alias", alias).await;
+        created("identity/group-alias", alias).await;
         let found = json!({ "alias_name": "admins", "alias_mount_accessor": mount });
         assert_eq!(root(worker, 200, "POST", "identity/lookup/group", found).await["data"]["name"], "x");
         for group in ["inner", "outer", "x"] {
@@ -231,11 +231,11 @@ fn group_alias_without_group_creates_one_group() {
     on_a_node(async |worker, _| {
         let mount = worker.tables().unwrap().mounts.get("auth/token/").unwrap().accessor.clone();
         let alias = json!({ "name": "admins", "mount_accessor": mount });
-        let made = root(worker, 200, "POST", "identity/group-alias", alias.clone()).await["data"].clone();
-        assert_eq!(root(worker, 200, "POST", "identity/group-alias", alias).await["data"], made);
-        let path = format!("identity/group/id/{}", made["canonical_id"].as_str().unwrap());
+        let created = root(worker, 200, "POST", "identity/group-alias", alias.clone()).await["data"].clone();
+        assert_eq!(root(worker, 200, "POST", "identity/group-alias", alias).await["data"], created);
+        let path = format!("identity/group/id/{}", created["canonical_id"].as_str().unwrap());
         let group = root(worker, 200, "GET", &path, json!({})).await["data"].clone();
-        assert_eq!((&group["type"], &group["alias"]["id"]), (&json!("external"), &made["id"]));
+        assert_eq!((&group["type"], &group["alias"]["id"]), (&json!("external"), &created["id"]));
     });
 }
 
@@ -258,7 +258,7 @@ fn lists_are_paginated() {
                 let (mut seen, mut after) = (Vec::new(), String::new());
                 loop {
                     let (status, page) =
-                        ask(worker, "root", "LIST", &format!("{path}?limit=2&after={after}"), "").await;
+                        send_request(worker, "root", "LIST", &format!("{path}?limit=2&after={after}"), "").await;
                     if status == 404 {
                         break;
                     }
@@ -274,8 +274,8 @@ fn lists_are_paginated() {
         }
         let mounts = root(worker, 200, "GET", "sys/mounts", json!({})).await;
         assert_eq!(mounts["data"]["identity/"]["type"], "identity");
-        let wanted = json!({ "audit_non_hmac_request_keys": ["a"] });
-        root(worker, 204, "POST", "sys/mounts/identity/tune", wanted).await;
+        let params = json!({ "audit_non_hmac_request_keys": ["a"] });
+        root(worker, 204, "POST", "sys/mounts/identity/tune", params).await;
         let tuned = root(worker, 200, "GET", "sys/mounts", json!({})).await;
         assert_eq!(tuned["data"]["identity/"]["accessor"], mounts["data"]["identity/"]["accessor"]);
         assert_eq!(tuned["data"]["identity/"]["config"]["audit_non_hmac_request_keys"], json!(["a"]));
@@ -310,14 +310,14 @@ fn token_role_restricts_entity_aliases() {
     on_a_node(async |worker, _| {
         let role = json!({ "allowed_entity_aliases": ["Ci-*"], "orphan": true });
         root(worker, 204, "POST", "auth/token/roles/ci", role).await;
-        let made = async |alias: &str| {
-            let made = root(worker, 200, "POST", "auth/token/create/ci", json!({ "entity_alias": alias })).await;
-            made["auth"]["entity_id"].clone()
+        let created = async |alias: &str| {
+            let created = root(worker, 200, "POST", "auth/token/create/ci", json!({ "entity_alias": alias })).await;
+            created["auth"]["entity_id"].clone()
         };
-        let entity = made("ci-web").await;
-        assert_eq!(made("CI-Web").await, entity);
-        assert_ne!(made("ci-api").await, entity);
-        let text = refused(worker, "auth/token/create/ci", json!({ "entity_alias": "ann" })).await;
+        let entity = created("ci-web").await;
+        assert_eq!(created("CI-Web").await, entity);
+        assert_ne!(created("ci-api").await, entity);
+        let text = post_error(worker, "auth/token/create/ci", json!({ "entity_alias": "ann" })).await;
         assert_eq!(text, "invalid 'entity_alias' value");
     });
 }

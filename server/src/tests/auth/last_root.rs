@@ -3,20 +3,20 @@ use std::rc::Rc;
 use http::HeaderValue;
 use keyward_core::pipeline::pep;
 
-use crate::testing::{ask, on_a_node, request};
+use crate::testing::{send_request, on_a_node, request};
 
 #[test]
 fn last_root_token_is_protected_on_request() {
     on_a_node(async |worker, _| {
-        let revoke = async |path: &str, body: &str, spare: bool| {
-            let mut asked = request(worker, "root", "PUT", path, body);
-            if spare {
-                asked.headers.insert(keyward_auth::token::last_root::SPARE, HeaderValue::from_static("true"));
+        let revoke = async |path: &str, body: &str, protect: bool| {
+            let mut req = request(worker, "root", "PUT", path, body);
+            if protect {
+                req.headers.insert(keyward_auth::token::last_root::SPARE_LAST_ROOT_HEADER, HeaderValue::from_static("true"));
             }
-            let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
-            (answer.status, String::from_utf8(answer.body(keyward_model::Id::ZERO)).unwrap())
+            let response = pep::enforce(worker, &Rc::new(req)).await.unwrap();
+            (response.status, String::from_utf8(response.body(keyward_model::Id::ZERO)).unwrap())
         };
-        let create = async |path: &str| ask(worker, "root", "POST", path, r#"{"id":"other"}"#).await;
+        let create = async |path: &str| send_request(worker, "root", "POST", path, r#"{"id":"other"}"#).await;
         let other = r#"{"token":"other"}"#;
 
         let (status, text) = revoke("auth/token/revoke-self", "{}", true).await;
@@ -30,7 +30,7 @@ fn last_root_token_is_protected_on_request() {
         assert_eq!(create("auth/token/create-orphan").await.0, 200);
         assert_eq!(revoke("auth/token/revoke-self", "{}", true).await.0, 204, "the orphan remains");
         assert_eq!(
-            ask(worker, "other", "PUT", "auth/token/revoke-self", "{}").await.0,
+            send_request(worker, "other", "PUT", "auth/token/revoke-self", "{}").await.0,
             204,
             "no protection without the header"
         );

@@ -3,32 +3,32 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
-use crate::testing::{ask, on_a_node};
+use crate::testing::{send_request, on_a_node};
 
-async fn done(worker: &Rc<Worker>, path: &str, body: &Value) -> Value {
-    let (status, answer) = ask(worker, "root", "POST", path, &body.to_string()).await;
-    assert!(matches!(status, 200 | 204), "{path}: {answer}");
-    answer
+async fn post_ok(worker: &Rc<Worker>, path: &str, body: &Value) -> Value {
+    let (status, response) = send_request(worker, "root", "POST", path, &body.to_string()).await;
+    assert!(matches!(status, 200 | 204), "{path}: {response}");
+    response
 }
 
 #[test]
 fn renewal_uses_stricter_of_token_and_role_max_ttl() {
     on_a_node(async |worker, _| {
-        for (own, of_role, seconds) in [("10m", "0", 600), ("0", "20m", 1200), ("10m", "20m", 600), ("1h", "20m", 1200)]
+        for (token_max, role_max, seconds) in [("10m", "0", 600), ("0", "20m", 1200), ("10m", "20m", 600), ("1h", "20m", 1200)]
         {
-            done(worker, "auth/token/roles/r", &json!({ "token_explicit_max_ttl": of_role })).await;
-            let call = json!({ "policies": ["default"], "ttl": "1m", "explicit_max_ttl": own });
-            let made = done(worker, "auth/token/create/r", &call).await;
-            assert_eq!(made["auth"]["lease_duration"], 60);
-            let token = &made["auth"]["client_token"];
-            let renewed = done(worker, "auth/token/renew", &json!({ "token": token, "increment": "5h" })).await;
-            assert_eq!(renewed["auth"]["lease_duration"], seconds, "{own} {of_role}");
+            post_ok(worker, "auth/token/roles/r", &json!({ "token_explicit_max_ttl": role_max })).await;
+            let params = json!({ "policies": ["default"], "ttl": "1m", "explicit_max_ttl": token_max });
+            let created = post_ok(worker, "auth/token/create/r", &params).await;
+            assert_eq!(created["auth"]["lease_duration"], 60);
+            let token = &created["auth"]["client_token"];
+            let renewed = post_ok(worker, "auth/token/renew", &json!({ "token": token, "increment": "5h" })).await;
+            assert_eq!(renewed["auth"]["lease_duration"], seconds, "{token_max} {role_max}");
         }
         // The role becomes stricter after the token was issued.
-        let made = done(worker, "auth/token/create/r", &json!({ "policies": ["default"], "ttl": "1m" })).await;
-        done(worker, "auth/token/roles/r", &json!({ "token_explicit_max_ttl": "5m" })).await;
-        let token = json!({ "token": made["auth"]["client_token"], "increment": "5h" });
-        assert_eq!(done(worker, "auth/token/renew", &token).await["auth"]["lease_duration"], 300);
+        let created = post_ok(worker, "auth/token/create/r", &json!({ "policies": ["default"], "ttl": "1m" })).await;
+        post_ok(worker, "auth/token/roles/r", &json!({ "token_explicit_max_ttl": "5m" })).await;
+        let token = json!({ "token": created["auth"]["client_token"], "increment": "5h" });
+        assert_eq!(post_ok(worker, "auth/token/renew", &token).await["auth"]["lease_duration"], 300);
     });
 }
 
@@ -36,11 +36,11 @@ fn renewal_uses_stricter_of_token_and_role_max_ttl() {
 fn role_grants_policies_caller_lacks_except_root() {
     on_a_node(async |worker, _| {
         let policy = r#"path "auth/token/create/*" { capabilities = ["update"] }"#;
-        done(worker, "sys/policies/acl/starter", &json!({ "policy": policy })).await;
-        done(worker, "auth/token/create", &json!({ "id": "ci", "policies": ["starter"] })).await;
-        done(worker, "auth/token/roles/batch", &json!({ "token_type": "batch", "orphan": true, "renewable": false }))
+        post_ok(worker, "sys/policies/acl/starter", &json!({ "policy": policy })).await;
+        post_ok(worker, "auth/token/create", &json!({ "id": "ci", "policies": ["starter"] })).await;
+        post_ok(worker, "auth/token/roles/batch", &json!({ "token_type": "batch", "orphan": true, "renewable": false }))
             .await;
-        done(worker, "auth/token/roles/any", &json!({ "disallowed_policies": "x", "path_suffix": "wave" })).await;
+        post_ok(worker, "auth/token/roles/any", &json!({ "disallowed_policies": "x", "path_suffix": "wave" })).await;
         for (role, policies, status) in [
             ("any", json!(["app"]), 200),
             ("any", json!(["root"]), 400),
@@ -48,14 +48,14 @@ fn role_grants_policies_caller_lacks_except_root() {
             ("none", json!([]), 400),
         ] {
             let body = json!({ "policies": policies }).to_string();
-            let (came, answer) = ask(worker, "ci", "POST", &format!("auth/token/create/{role}"), &body).await;
-            assert_eq!(came, status, "{role} {policies}: {answer}");
+            let (actual, response) = send_request(worker, "ci", "POST", &format!("auth/token/create/{role}"), &body).await;
+            assert_eq!(actual, status, "{role} {policies}: {response}");
         }
-        let made = ask(worker, "ci", "POST", "auth/token/create/batch", "{}").await.1;
-        assert_eq!((&made["auth"]["token_type"], &made["auth"]["orphan"]), (&json!("batch"), &json!(true)));
-        assert_eq!(ask(worker, "root", "GET", "auth/token/roles/none", "").await.0, 404);
+        let created = send_request(worker, "ci", "POST", "auth/token/create/batch", "{}").await.1;
+        assert_eq!((&created["auth"]["token_type"], &created["auth"]["orphan"]), (&json!("batch"), &json!(true)));
+        assert_eq!(send_request(worker, "root", "GET", "auth/token/roles/none", "").await.0, 404);
         assert_eq!(
-            ask(worker, "root", "LIST", "auth/token/roles", "").await.1["data"]["keys"],
+            send_request(worker, "root", "LIST", "auth/token/roles", "").await.1["data"]["keys"],
             json!(["any", "batch"])
         );
     });

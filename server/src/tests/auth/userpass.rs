@@ -3,10 +3,10 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
-use crate::testing::{ask, on_a_node, records};
+use crate::testing::{send_request, on_a_node, records};
 
 async fn write(worker: &Rc<Worker>, path: &str, body: Value) -> (u16, Value) {
-    ask(worker, "root", "POST", path, &body.to_string()).await
+    send_request(worker, "root", "POST", path, &body.to_string()).await
 }
 
 async fn enable(worker: &Rc<Worker>) {
@@ -15,7 +15,7 @@ async fn enable(worker: &Rc<Worker>) {
 
 async fn login(worker: &Rc<Worker>, name: &str, password: &str) -> (u16, Value) {
     let body = json!({ "password": password }).to_string();
-    ask(worker, "", "POST", &format!("auth/people/login/{name}"), &body).await
+    send_request(worker, "", "POST", &format!("auth/people/login/{name}"), &body).await
 }
 
 #[test]
@@ -24,26 +24,26 @@ fn password_login_issues_token_and_is_audited() {
         enable(worker).await;
         let ann = json!({ "password": "correct horse", "token_policies": "app", "token_ttl": "1h" });
         assert_eq!(write(worker, "auth/people/users/Ann", ann).await, (204, Value::Null));
-        let (status, told) = login(worker, "ANN", "correct horse").await;
-        let auth = &told["auth"];
+        let (status, actual) = login(worker, "ANN", "correct horse").await;
+        let auth = &actual["auth"];
         assert_eq!(
             (status, &auth["policies"], &auth["lease_duration"]),
             (200, &json!(["app", "default"]), &json!(3600))
         );
         let token = auth["client_token"].as_str().unwrap();
-        let (_, own) = ask(worker, token, "GET", "auth/token/lookup-self", "").await;
-        assert_eq!((&own["data"]["display_name"], &own["data"]["orphan"]), (&json!("people-ann"), &json!(true)));
+        let (_, lookup) = send_request(worker, token, "GET", "auth/token/lookup-self", "").await;
+        assert_eq!((&lookup["data"]["display_name"], &lookup["data"]["orphan"]), (&json!("people-ann"), &json!(true)));
 
-        let (status, told) = login(worker, "ann", "correct horsf").await;
-        assert_eq!((status, told["errors"][0].as_str()), (400, Some("invalid username or password")));
-        let wrong = records(worker).pop().unwrap();
-        assert_eq!((&wrong["event"], &wrong["outcome"]), (&json!("AUTH_FAILURE"), &json!("deny")), "{wrong}");
-        let told = (&wrong["auth"]["method"], &wrong["subject"]["type"], &wrong["code"]);
-        assert_eq!(told, (&json!("userpass"), &json!("alias"), &json!("AUTH_FAILED")), "{wrong}");
+        let (status, actual) = login(worker, "ann", "correct horsf").await;
+        assert_eq!((status, actual["errors"][0].as_str()), (400, Some("invalid username or password")));
+        let failure = records(worker).pop().unwrap();
+        assert_eq!((&failure["event"], &failure["outcome"]), (&json!("AUTH_FAILURE"), &json!("deny")), "{failure}");
+        let actual = (&failure["auth"]["method"], &failure["subject"]["type"], &failure["code"]);
+        assert_eq!(actual, (&json!("userpass"), &json!("alias"), &json!("AUTH_FAILED")), "{failure}");
         let all = records(worker);
-        let right = all.iter().find(|record| record["event"] == "AUTH_SUCCESS").unwrap();
-        let told = (&right["auth"]["method"], &right["subject"]["type"], &right["outcome"]);
-        assert_eq!(told, (&json!("userpass"), &json!("entity"), &json!("success")), "{right}");
+        let success = all.iter().find(|record| record["event"] == "AUTH_SUCCESS").unwrap();
+        let actual = (&success["auth"]["method"], &success["subject"]["type"], &success["outcome"]);
+        assert_eq!(actual, (&json!("userpass"), &json!("entity"), &json!("success")), "{success}");
         let unknown = login(worker, "nobody", "correct horse").await;
         assert_eq!(unknown, (status, json!({ "errors": ["invalid username or password"] })));
         assert_eq!(login(worker, "ann", "").await.0, 400);
@@ -86,21 +86,21 @@ fn renewal_uses_current_user_settings() {
         let user = "auth/people/users/ann";
         let settings = json!({ "password": "x", "token_policies": "a", "token_ttl": 600 });
         assert_eq!(write(worker, user, settings).await.0, 204);
-        let (_, told) = login(worker, "ann", "x").await;
-        let token = told["auth"]["client_token"].as_str().unwrap();
-        let renew = async || ask(worker, token, "POST", "auth/token/renew-self", "{}").await;
+        let (_, actual) = login(worker, "ann", "x").await;
+        let token = actual["auth"]["client_token"].as_str().unwrap();
+        let renew = async || send_request(worker, token, "POST", "auth/token/renew-self", "{}").await;
         assert_eq!(write(worker, user, json!({ "token_ttl": 300 })).await.0, 204);
         assert_eq!(renew().await.1["auth"]["lease_duration"], 300);
         assert_eq!(write(worker, user, json!({ "token_policies": "a,b" })).await.0, 204);
-        let (status, told) = renew().await;
+        let (status, actual) = renew().await;
         assert_eq!(status, 500);
-        assert!(told["errors"][0].as_str().unwrap().contains("policies have changed, not renewing"), "{told}");
-        assert_eq!(ask(worker, "root", "DELETE", user, "").await.0, 204);
-        let (status, told) = renew().await;
+        assert!(actual["errors"][0].as_str().unwrap().contains("policies have changed, not renewing"), "{actual}");
+        assert_eq!(send_request(worker, "root", "DELETE", user, "").await.0, 204);
+        let (status, actual) = renew().await;
         assert_eq!(status, 400);
-        assert!(told["errors"][0].as_str().unwrap().contains("failed to renew entry"), "{told}");
+        assert!(actual["errors"][0].as_str().unwrap().contains("failed to renew entry"), "{actual}");
         assert_eq!(
-            ask(worker, token, "GET", "auth/token/lookup-self", "").await.0,
+            send_request(worker, token, "GET", "auth/token/lookup-self", "").await.0,
             200,
             "the token stays valid until it expires"
         );
@@ -117,17 +117,17 @@ fn disabling_auth_method_revokes_its_tokens() {
         );
         let policy = json!({ "policy": "path \"auth/token/create\" { capabilities = [\"update\"] }" });
         assert_eq!(write(worker, "sys/policies/acl/p", policy).await.0, 204);
-        let (_, told) = login(worker, "ann", "x").await;
-        let token = told["auth"]["client_token"].as_str().unwrap();
-        let (_, told) = ask(worker, token, "POST", "auth/token/create", "{}").await;
-        let child = told["auth"]["client_token"].as_str().unwrap();
+        let (_, actual) = login(worker, "ann", "x").await;
+        let token = actual["auth"]["client_token"].as_str().unwrap();
+        let (_, actual) = send_request(worker, token, "POST", "auth/token/create", "{}").await;
+        let child = actual["auth"]["client_token"].as_str().unwrap();
         assert_eq!(write(worker, "sys/remount", json!({ "from": "auth/people", "to": "auth/staff" })).await.0, 200);
         for token in [token, child] {
-            assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200);
+            assert_eq!(send_request(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200);
         }
-        assert_eq!(ask(worker, "root", "DELETE", "sys/auth/staff", "").await.0, 204);
+        assert_eq!(send_request(worker, "root", "DELETE", "sys/auth/staff", "").await.0, 204);
         for token in [token, child] {
-            assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 403);
+            assert_eq!(send_request(worker, token, "GET", "auth/token/lookup-self", "").await.0, 403);
         }
         enable(worker).await;
         assert_eq!(login(worker, "ann", "x").await.0, 400, "a new mount does not inherit the old mount's users");
@@ -141,7 +141,7 @@ fn locked_users_are_listed_and_unlocked() {
         assert_eq!(write(worker, "auth/people/users/ann", json!({ "password": "x" })).await.0, 204);
         let rules = json!({ "user_lockout_config": { "lockout_threshold": "2", "lockout_duration": "1m" } });
         assert_eq!(write(worker, "sys/auth/people/tune", rules).await, (204, Value::Null));
-        let (_, tuned) = ask(worker, "root", "GET", "sys/auth/people/tune", "").await;
+        let (_, tuned) = send_request(worker, "root", "GET", "sys/auth/people/tune", "").await;
         assert_eq!((&tuned["user_lockout_threshold"], &tuned["user_lockout_duration"]), (&json!(2), &json!(60)));
         for name in ["ann", "nobody"] {
             for status in [400, 400, 403] {
@@ -149,9 +149,9 @@ fn locked_users_are_listed_and_unlocked() {
             }
         }
         assert_eq!(login(worker, "Ann", "x").await, (403, json!({ "errors": ["permission denied"] })));
-        let (_, told) = ask(worker, "root", "GET", "sys/locked-users", "").await;
-        let mount = &told["data"]["by_namespace"][0]["mount_accessors"][0];
-        assert_eq!((&mount["alias_identifiers"], &told["data"]["total"]), (&json!(["ann", "nobody"]), &json!(2)));
+        let (_, actual) = send_request(worker, "root", "GET", "sys/locked-users", "").await;
+        let mount = &actual["data"]["by_namespace"][0]["mount_accessors"][0];
+        assert_eq!((&mount["alias_identifiers"], &actual["data"]["total"]), (&json!(["ann", "nobody"]), &json!(2)));
         let accessor = mount["mount_accessor"].as_str().unwrap();
         assert!(accessor.starts_with("auth_userpass_"), "{accessor}");
         assert_eq!(write(worker, &format!("sys/locked-users/{accessor}/unlock/ann"), json!({})).await.0, 204);

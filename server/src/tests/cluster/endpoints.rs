@@ -3,7 +3,7 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use keyward_raft::Role;
 
-use crate::testing::{ask, on_a_node};
+use crate::testing::{send_request, on_a_node};
 
 #[test]
 fn promotion_fails_if_it_cannot_be_audited_first() {
@@ -15,7 +15,7 @@ fn promotion_fails_if_it_cannot_be_audited_first() {
         // A worker that has not written to the audit file yet and can no longer open it.
         let other = Rc::new(Worker::new(std::sync::Arc::clone(&worker.app)).unwrap());
         let path = "sys/cluster/members/0000000000000009/promote";
-        assert_eq!(ask(&other, "root", "POST", path, r#"{"force":true}"#).await.0, 503);
+        assert_eq!(send_request(&other, "root", "POST", path, r#"{"force":true}"#).await.0, 503);
         let members = node.members();
         let learner = members.iter().find(|member| member.node == 9).unwrap();
         assert_eq!(learner.role, Role::Learner, "nothing took effect");

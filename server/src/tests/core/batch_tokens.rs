@@ -2,10 +2,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use keyward_core::audit::record::Facts as Recorded;
-use keyward_core::audit::token_name::SessionName;
+use keyward_core::audit::record::AuditContext as Recorded;
+use keyward_core::audit::token_name::TokenAuditId;
 use keyward_core::identity::token::batch::*;
-use keyward_core::identity::token::{Origin, Token, TokenKind};
+use keyward_core::identity::token::{LoginOrigin, Token, TokenKind};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Clock as _, Id, SeededEntropy, Table};
 use keyward_peers::rows;
@@ -14,18 +14,18 @@ use keyward_state::Draft;
 use keyward_state::tenant::Tenant;
 use serde_json::json;
 
-use crate::testing::{ask, on_a_node, records};
+use crate::testing::{send_request, on_a_node, records};
 
 /// Creates a batch token using the token `parent`.
-async fn made(worker: &Rc<Worker>, parent: &str, path: &str, ttl: &str) -> String {
+async fn create_token(worker: &Rc<Worker>, parent: &str, path: &str, ttl: &str) -> String {
     let body = json!({ "type": "batch", "policies": ["default"], "ttl": ttl }).to_string();
-    let (status, answer) = ask(worker, parent, "POST", path, &body).await;
-    assert_eq!(status, 200, "{answer}");
-    answer["auth"]["client_token"].as_str().unwrap().to_owned()
+    let (status, response) = send_request(worker, parent, "POST", path, &body).await;
+    assert_eq!(status, 200, "{response}");
+    response["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
 async fn status(worker: &Rc<Worker>, token: &str) -> u16 {
-    ask(worker, token, "GET", "auth/token/lookup-self", "").await.0
+    send_request(worker, token, "GET", "auth/token/lookup-self", "").await.0
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn encodes_all_token_fields() {
     on_a_node(async |worker, clock| {
         let entropy = SeededEntropy::new(1);
         let policies = vec!["a".into(), "default".into()];
-        let whole = Token {
+        let expected_token = Token {
             accessor: String::new(),
             meta: Some(BTreeMap::from([("job".into(), "nightly".into())])),
             display_name: "ci".into(),
@@ -42,25 +42,25 @@ fn encodes_all_token_fields() {
             ttl_s: 60,
             expires: Some(clock.now().plus_seconds(60)),
             bound_cidrs: vec!["10.0.0.0/8".into()],
-            login: Some(Origin { mount: Id([3; 16]), alias: "web".into() }),
+            login: Some(LoginOrigin { mount: Id([3; 16]), alias: "web".into() }),
             role: Some("web".into()),
             entity: Some(Id([4; 16])),
             cubbyhole: Id::ZERO,
             ..Token::new(TokenKind::Batch, "auth/x/login", policies, clock.now(), &entropy)
         };
         // Issuing clears the fields that batch tokens do not support.
-        let asked =
-            Token { renewable: true, period_s: 5, explicit_max_ttl_s: 7, accessor: "x".into(), ..whole.clone() };
-        let facts = RefCell::new(Recorded::of_server(&worker.app.barrier));
+        let requested =
+            Token { renewable: true, period_s: 5, explicit_max_ttl_s: 7, accessor: "x".into(), ..expected_token.clone() };
+        let audit = RefCell::new(Recorded::for_server(&worker.app.barrier));
         let issue = |draft: &mut Draft<'_>| {
-            let mut token = asked.clone();
+            let mut token = requested.clone();
             let text = issue(draft, &mut token, &[9; 32])?;
             Ok((text, token))
         };
-        let (text, token) = worker.write(&facts, issue).await.unwrap().0;
-        assert_eq!(token, whole);
+        let (text, token) = worker.write(&audit, issue).await.unwrap().0;
+        assert_eq!(token, expected_token);
         let keyring = worker.app.barrier.keyring().unwrap();
-        assert_eq!(open(&keyring, text.expose()), Some((whole, vec![9; 32])));
+        assert_eq!(open(&keyring, text.expose()), Some((expected_token, vec![9; 32])));
         assert!(text.expose().len() < 350, "{} characters", text.expose().len());
     });
 }
@@ -70,9 +70,9 @@ fn is_not_stored_and_detects_tampering() {
     on_a_node(async |worker, _| {
         let rows = || [Table::Tokens, Table::Accessors].map(|table| worker.reader().count(table).unwrap());
         let before = rows();
-        let token = made(worker, "root", "auth/token/create", "1h").await;
+        let token = create_token(worker, "root", "auth/token/create", "1h").await;
         assert_eq!((rows(), status(worker, &token).await), (before, 200));
-        assert_eq!(ask(worker, "root", "PUT", "sys/rotate/keyring", "").await.0, 204);
+        assert_eq!(send_request(worker, "root", "PUT", "sys/rotate/keyring", "").await.0, 204);
         assert_eq!(status(worker, &token).await, 200, "tokens survive key rotation");
         for at in [2, token.len() / 2, token.len() - 1] {
             let other = if &token[at..=at] == "A" { "B" } else { "A" };
@@ -88,21 +88,21 @@ fn is_not_stored_and_detects_tampering() {
 #[test]
 fn expires_with_its_ttl_and_its_parent() {
     on_a_node(async |worker, clock| {
-        for (parent, ends) in [("a", "revoke"), ("b", "revoke-orphan"), ("c", "")] {
+        for (parent, revoke_path) in [("a", "revoke"), ("b", "revoke-orphan"), ("c", "")] {
             let body = json!({ "id": parent, "policies": ["root"], "ttl": "20m" }).to_string();
-            assert_eq!(ask(worker, "root", "POST", "auth/token/create", &body).await.0, 200);
-            let child = made(worker, parent, "auth/token/create", "1h").await;
-            let orphan = made(worker, parent, "auth/token/create-orphan", "1h").await;
+            assert_eq!(send_request(worker, "root", "POST", "auth/token/create", &body).await.0, 200);
+            let child = create_token(worker, parent, "auth/token/create", "1h").await;
+            let orphan = create_token(worker, parent, "auth/token/create-orphan", "1h").await;
             assert_eq!((status(worker, &child).await, status(worker, &orphan).await), (200, 200));
-            if ends.is_empty() {
+            if revoke_path.is_empty() {
                 clock.advance(1200);
             } else {
                 let body = json!({ "token": parent }).to_string();
-                assert_eq!(ask(worker, "root", "POST", &format!("auth/token/{ends}"), &body).await.0, 204);
+                assert_eq!(send_request(worker, "root", "POST", &format!("auth/token/{revoke_path}"), &body).await.0, 204);
             }
             assert_eq!((status(worker, &child).await, status(worker, &orphan).await), (403, 200), "{parent}");
         }
-        let short = made(worker, "root", "auth/token/create", "1m").await;
+        let short = create_token(worker, "root", "auth/token/create", "1m").await;
         assert_eq!(status(worker, &short).await, 200);
         clock.advance(60);
         assert_eq!(status(worker, &short).await, 403);
@@ -114,14 +114,14 @@ fn is_invalid_without_its_auth_mount() {
     on_a_node(async |worker, _| {
         let mounts = worker.tables().unwrap().mounts.iter().map(|mount| mount.id).collect::<Vec<_>>();
         for (mount, expected) in [(mounts[0], 200), (Id([9; 16]), 403)] {
-            let facts = RefCell::new(Recorded::of_server(&worker.app.barrier));
+            let audit = RefCell::new(Recorded::for_server(&worker.app.barrier));
             let issue = |draft: &mut Draft<'_>| {
-                let login = Some(Origin { mount, alias: "web".into() });
+                let login = Some(LoginOrigin { mount, alias: "web".into() });
                 let policies = vec!["default".into()];
                 let fresh = Token::new(TokenKind::Batch, "auth/x/login", policies, draft.now(), draft.entropy());
                 issue(draft, &mut Token { login, creation_ttl_s: 60, ..fresh }, b"")
             };
-            let text = worker.write(&facts, issue).await.unwrap().0;
+            let text = worker.write(&audit, issue).await.unwrap().0;
             assert_eq!(status(worker, text.expose()).await, expected);
         }
     });
@@ -130,42 +130,42 @@ fn is_invalid_without_its_auth_mount() {
 #[test]
 fn works_with_audit_and_token_endpoints() {
     on_a_node(async |worker, _| {
-        let token = made(worker, "root", "auth/token/create", "1h").await;
+        let token = create_token(worker, "root", "auth/token/create", "1h").await;
         assert_eq!(records(worker).pop().unwrap()["event"], json!("TOKEN_ISSUED"));
         assert_eq!(status(worker, &token).await, 200);
         let name = records(worker).pop().unwrap()["subject"]["id"].clone();
         let input = json!({ "input": token }).to_string();
-        let (_, hashed) = ask(worker, "root", "POST", "sys/audit-hash/file", &input).await;
+        let (_, hashed) = send_request(worker, "root", "POST", "sys/audit-hash/file", &input).await;
         assert_eq!(hashed["hash"], name, "{hashed}");
-        assert_eq!(name, json!(SessionName::of(&token).hex), "the hash can also be computed offline");
+        assert_eq!(name, json!(TokenAuditId::of(&token).hex), "the hash can also be computed offline");
 
         let paths = json!({ "paths": ["auth/token/lookup-self"], "token": token }).to_string();
         for (caller, path) in [("root", "sys/capabilities"), (token.as_str(), "sys/capabilities-self")] {
-            let (status, answer) = ask(worker, caller, "POST", path, &paths).await;
-            assert_eq!((status, &answer["capabilities"]), (200, &json!(["read"])), "{path}");
+            let (status, response) = send_request(worker, caller, "POST", path, &paths).await;
+            assert_eq!((status, &response["capabilities"]), (200, &json!(["read"])), "{path}");
         }
-        let (status, answer) =
-            ask(worker, "root", "POST", "auth/token/lookup", &json!({ "token": token }).to_string()).await;
-        assert_eq!((status, &answer["data"]["type"], &answer["data"]["accessor"]), (200, &json!("batch"), &json!("")));
+        let (status, response) =
+            send_request(worker, "root", "POST", "auth/token/lookup", &json!({ "token": token }).to_string()).await;
+        assert_eq!((status, &response["data"]["type"], &response["data"]["accessor"]), (200, &json!("batch"), &json!("")));
         let long = json!({ "type": "batch", "policies": ["default"], "meta": { "k": "v".repeat(TEXT_BYTES_MAX) } });
-        assert_eq!(ask(worker, "root", "POST", "auth/token/create", &long.to_string()).await.0, 400);
+        assert_eq!(send_request(worker, "root", "POST", "auth/token/create", &long.to_string()).await.0, 400);
     });
 }
 
 #[test]
 fn requires_all_members_to_be_upgraded() {
     on_a_node(async |worker, _| {
-        let facts = RefCell::new(Recorded::of_server(&worker.app.barrier));
+        let audit = RefCell::new(Recorded::for_server(&worker.app.barrier));
         let put = |draft: &mut Draft<'_>| {
             draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?; // the state before an upgrade
             let old = NodeRow { name: "old".into(), format: None, ..NodeRow::sample(2, "h:1") };
             Ok(rows::put_node(draft, 2, &old)?)
         };
-        worker.write(&facts, put).await.unwrap();
+        worker.write(&audit, put).await.unwrap();
         let batch = json!({ "type": "batch", "policies": ["default"] }).to_string();
         for (path, body) in [("auth/token/create", batch.as_str()), ("auth/token/roles/r", "{}")] {
-            let (status, answer) = ask(worker, "root", "POST", path, body).await;
-            assert!(status == 400 && answer.to_string().contains("`old`"), "{path}: {answer}");
+            let (status, response) = send_request(worker, "root", "POST", path, body).await;
+            assert!(status == 400 && response.to_string().contains("`old`"), "{path}: {response}");
         }
     });
 }

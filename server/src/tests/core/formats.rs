@@ -1,6 +1,6 @@
 use std::cell::RefCell;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::formats::*;
 use keyward_core::runtime::worker::Worker;
@@ -12,8 +12,8 @@ use keyward_state::Draft;
 use crate::testing::on_a_node;
 
 async fn write<T>(worker: &Worker, decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>) -> Result<T, Refusal> {
-    let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
-    worker.write(&facts, decide).await.map(|(done, _)| done)
+    let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
+    worker.write(&audit, decide).await.map(|(done, _)| done)
 }
 
 #[test]
@@ -29,15 +29,15 @@ fn format_upgrade_requires_support_from_all_members() {
         write(worker, put(3, member("older", Some(build::FORMAT)))).await.unwrap();
         write(worker, put(4, member("new", Some(next)))).await.unwrap();
 
-        let Err(Refusal::Malformed(text)) = write(worker, |draft| demand(draft, next)).await else { panic!() };
+        let Err(Refusal::Malformed(text)) = write(worker, |draft| require(draft, next)).await else { panic!() };
         assert!(text.contains(&format!("format {next} of the data")) && text.contains("`old`, `older`\n"), "{text}");
         assert!(!text.contains("leads") && !text.contains("new`"), "{text}");
         assert_eq!(worker.tables().unwrap().format, build::FORMAT);
-        write(worker, |draft| demand(draft, build::FORMAT)).await.unwrap();
+        write(worker, |draft| require(draft, build::FORMAT)).await.unwrap();
 
         write(worker, put(2, member("old", Some(next)))).await.unwrap();
         write(worker, put(3, member("older", Some(next)))).await.unwrap();
-        write(worker, |draft| demand(draft, next)).await.unwrap();
+        write(worker, |draft| require(draft, next)).await.unwrap();
         assert_eq!(write(worker, in_use).await.unwrap(), next);
         // This release does not support the new format.
         let Err(Refusal::Unavailable(text)) = worker.tables() else { panic!("an unknown format was accepted") };

@@ -1,11 +1,11 @@
 use keyward_core::pipeline::login::Logins;
 
-use crate::testing::{ask, on_a_node};
+use crate::testing::{send_request, on_a_node};
 
 #[test]
 fn non_login_request_counts_no_failure() {
     on_a_node(async |worker, _| {
-        assert_eq!(ask(worker, "root", "GET", "auth/token/lookup-self", "").await.0, 200);
+        assert_eq!(send_request(worker, "root", "GET", "auth/token/lookup-self", "").await.0, 200);
         assert!(worker.app.state::<Logins>().failures.is_empty());
     });
 }

@@ -5,14 +5,14 @@ use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Table;
 use keyward_state::Columns;
 use rcgen::{KeyPair, SigningKey as _};
 use serde_json::{Value, json};
 
-use crate::testing::{answer, ask, on_a_node, records, request};
+use crate::testing::{execute_request, send_request, on_a_node, records, request};
 
 /// A client that has logged in often enough to fill the login caches.
 struct Caller<'a> {
@@ -26,21 +26,21 @@ impl<'a> Caller<'a> {
     /// Enables a new auth mount with a role `web` that issues batch tokens, and logs in repeatedly.
     async fn new(worker: &'a Rc<Worker>, method: &str, number: usize) -> Self {
         let mount = format!("auth/{method}{number}");
-        done(worker, "POST", &format!("sys/{mount}"), &json!({"type": method})).await;
+        send_ok(worker, "POST", &format!("sys/{mount}"), &json!({"type": method})).await;
         let credentials = if method == "jwt" {
             let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
             let config = json!({"jwt_validation_pubkeys": [key.public_key_pem()]});
-            done(worker, "POST", &format!("{mount}/config"), &config).await;
+            send_ok(worker, "POST", &format!("{mount}/config"), &config).await;
             let role = json!({"role_type": "jwt", "user_claim": "sub", "bound_subject": "ann", "token_type": "batch"});
-            done(worker, "POST", &format!("{mount}/role/web"), &role).await;
+            send_ok(worker, "POST", &format!("{mount}/role/web"), &role).await;
             let claims = json!({"sub": "ann", "iat": worker.app.barrier.now().seconds()});
             let signed =
                 [json!({"alg": "EdDSA"}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
             let signature = URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()).unwrap());
             json!({"role": "web", "jwt": format!("{signed}.{signature}")})
         } else {
-            done(worker, "POST", &format!("{mount}/role/web"), &json!({"role_id": "id", "token_type": "batch"})).await;
-            done(worker, "POST", &format!("{mount}/role/web/custom-secret-id"), &json!({"secret_id": "secret"})).await;
+            send_ok(worker, "POST", &format!("{mount}/role/web"), &json!({"role_id": "id", "token_type": "batch"})).await;
+            send_ok(worker, "POST", &format!("{mount}/role/web/custom-secret-id"), &json!({"secret_id": "secret"})).await;
             json!({"role_id": "id", "secret_id": "secret"})
         };
         let mut caller = Self { worker, mount, credentials, entity: String::new() };
@@ -51,13 +51,13 @@ impl<'a> Caller<'a> {
     }
 
     async fn log_in(&self) -> (u16, Value) {
-        ask(self.worker, "", "POST", &format!("{}/login", self.mount), &self.credentials.to_string()).await
+        send_request(self.worker, "", "POST", &format!("{}/login", self.mount), &self.credentials.to_string()).await
     }
 
     /// Makes a change and returns the responses to two logins: one while the change is in flight, one after it.
-    async fn around(&self, verb: &str, path: &str, body: &Value) -> [(u16, Value); 2] {
+    async fn log_in_around(&self, verb: &str, path: &str, body: &Value) -> [(u16, Value); 2] {
         let path = path.replace("MOUNT", &self.mount).replace("ENTITY", &format!("identity/entity/id/{}", self.entity));
-        let change = done(self.worker, verb, &path, body);
+        let change = send_ok(self.worker, verb, &path, body);
         let (after, during) = tokio::join!(
             biased;
             async {
@@ -70,9 +70,9 @@ impl<'a> Caller<'a> {
     }
 }
 
-async fn done(worker: &Rc<Worker>, verb: &str, path: &str, body: &Value) {
-    let (status, answer) = ask(worker, "root", verb, path, &body.to_string()).await;
-    assert!(status < 300, "{path}: {answer}");
+async fn send_ok(worker: &Rc<Worker>, verb: &str, path: &str, body: &Value) {
+    let (status, response) = send_request(worker, "root", verb, path, &body.to_string()).await;
+    assert!(status < 300, "{path}: {response}");
 }
 
 #[test]
@@ -91,8 +91,8 @@ fn revoking_access_takes_effect_immediately() {
     ];
     on_a_node(async |worker, _| {
         for (number, (method, verb, path, body)) in changes.iter().enumerate() {
-            for (status, answer) in Caller::new(worker, method, number).await.around(verb, path, body).await {
-                assert!(status >= 400, "{method}, {verb} {path}: {answer}");
+            for (status, response) in Caller::new(worker, method, number).await.log_in_around(verb, path, body).await {
+                assert!(status >= 400, "{method}, {verb} {path}: {response}");
             }
         }
     });
@@ -102,9 +102,9 @@ fn revoking_access_takes_effect_immediately() {
 fn cached_secret_id_matches_only_same_mount_role_and_source() {
     on_a_node(async |worker, _| {
         let caller = Caller::new(worker, "approle", 0).await;
-        let bound = caller.around("POST", "MOUNT/role/web", &json!({"secret_id_bound_cidrs": "127.0.0.1/32"})).await;
+        let bound = caller.log_in_around("POST", "MOUNT/role/web", &json!({"secret_id_bound_cidrs": "127.0.0.1/32"})).await;
         assert_eq!(bound.map(|(status, _)| status), [200; 2]);
-        done(worker, "POST", "sys/auth/other", &json!({"type": "approle"})).await;
+        send_ok(worker, "POST", "sys/auth/other", &json!({"type": "approle"})).await;
         for (mount, role_id, secret_id, source, status) in [
             ("approle0", "id", "secret", [127, 0, 0, 1], 200),
             ("approle0", "id", "secret", [127, 0, 0, 2], 400),
@@ -113,9 +113,9 @@ fn cached_secret_id_matches_only_same_mount_role_and_source() {
             ("other", "id", "secret", [127, 0, 0, 1], 400),
         ] {
             let body = json!({"role_id": role_id, "secret_id": secret_id}).to_string();
-            let mut asked = request(worker, "", "POST", &format!("auth/{mount}/login"), &body);
-            asked.source = source.into();
-            assert_eq!(answer(worker, asked).await.0, status, "{mount} {body} {source:?}");
+            let mut req = request(worker, "", "POST", &format!("auth/{mount}/login"), &body);
+            req.source = source.into();
+            assert_eq!(execute_request(worker, req).await.0, status, "{mount} {body} {source:?}");
         }
     });
 }
@@ -125,16 +125,16 @@ fn login_uses_current_entity_and_policies() {
     on_a_node(async |worker, _| {
         for method in ["jwt", "approle"] {
             let caller = Caller::new(worker, method, 0).await;
-            for (_, answer) in caller.around("POST", "ENTITY", &json!({"policies": ["own"]})).await {
-                assert_eq!(answer["auth"]["identity_policies"], json!(["own"]), "{answer}");
+            for (_, response) in caller.log_in_around("POST", "ENTITY", &json!({"policies": ["own"]})).await {
+                assert_eq!(response["auth"]["identity_policies"], json!(["own"]), "{response}");
             }
             let group = json!({"policies": ["team"], "member_entity_ids": [caller.entity]});
-            for (_, answer) in caller.around("POST", "identity/group", &group).await {
-                assert_eq!(answer["auth"]["identity_policies"], json!(["own", "team"]), "{answer}");
+            for (_, response) in caller.log_in_around("POST", "identity/group", &group).await {
+                assert_eq!(response["auth"]["identity_policies"], json!(["own", "team"]), "{response}");
             }
-            for (_, answer) in caller.around("DELETE", "ENTITY", &json!({})).await {
-                assert_ne!(answer["auth"]["entity_id"].as_str().unwrap(), caller.entity);
-                assert_eq!(answer["auth"]["policies"], json!(["default"]));
+            for (_, response) in caller.log_in_around("DELETE", "ENTITY", &json!({})).await {
+                assert_ne!(response["auth"]["entity_id"].as_str().unwrap(), caller.entity);
+                assert_eq!(response["auth"]["policies"], json!(["default"]));
             }
         }
     });
@@ -146,13 +146,13 @@ fn batch_login_writes_audit_record_but_no_raft_command() {
         for method in ["jwt", "approle"] {
             let caller = Caller::new(worker, method, 0).await;
             let (applied, recorded) = (worker.reader().meta().unwrap().applied, records(worker).len());
-            let (_, answer) = caller.log_in().await;
+            let (_, response) = caller.log_in().await;
             assert_eq!(worker.reader().meta().unwrap().applied, applied);
             let [record] = &records(worker)[recorded..] else { panic!("expected exactly one record") };
             assert_eq!(record["subject"]["id"], caller.entity, "{record}");
-            let token = answer["auth"]["client_token"].as_str().unwrap();
-            let (_, known) = ask(worker, token, "GET", "auth/token/lookup-self", "").await;
-            assert_eq!(known["data"]["meta"], answer["auth"]["metadata"]);
+            let token = response["auth"]["client_token"].as_str().unwrap();
+            let (_, lookup) = send_request(worker, token, "GET", "auth/token/lookup-self", "").await;
+            assert_eq!(lookup["data"]["meta"], response["auth"]["metadata"]);
         }
     });
 }
@@ -160,11 +160,11 @@ fn batch_login_writes_audit_record_but_no_raft_command() {
 #[test]
 fn put_new_does_not_overwrite_existing_row() {
     on_a_node(async |worker, _| {
-        let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
-        let mut drawn = [b"a", b"a", b"b"].into_iter();
+        let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
+        let mut keys = [b"a", b"a", b"b"].into_iter();
         for body in [b"first", b"other"] {
-            let put = worker.write(&facts, |draft| {
-                Ok(draft.put_new(Table::Accessors, drawn.next().unwrap(), Columns::default(), body)?)
+            let put = worker.write(&audit, |draft| {
+                Ok(draft.put_new(Table::Accessors, keys.next().unwrap(), Columns::default(), body)?)
             });
             put.await.unwrap();
         }

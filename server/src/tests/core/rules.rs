@@ -3,17 +3,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use keyward_cedar::{Document, Language};
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::worker::Worker;
-use keyward_core::tables::rules::active::Active;
-use keyward_core::tables::rules::change::{Edit, Maker};
-use keyward_core::tables::rules::drafts::Wanted;
-use keyward_core::tables::rules::rows::{Origin, Seen, Text, Version};
+use keyward_core::tables::rules::active::ActiveRules;
+use keyward_core::tables::rules::change::{Edit, VersionInfo};
+use keyward_core::tables::rules::drafts::ProposedChange;
+use keyward_core::tables::rules::rows::{Origin, RulesView, Text, Version};
 use keyward_core::tables::rules::{change, drafts};
 use keyward_state::Draft;
 
-use crate::testing::{ask, on_a_node};
+use crate::testing::{send_request, on_a_node};
 
 const FORBID: &str = "@id(\"NAME\")\nforbid (principal, action == Keyward::Action::\"read\", resource in \
                       Keyward::Folder::\"default|keyward+kv2://secret/FOLDER/\");";
@@ -25,21 +25,21 @@ fn forbid(name: &str, folder: &str) -> Edit {
 }
 
 async fn write<T>(worker: &Worker, decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>) -> Result<T, Refusal> {
-    let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
-    worker.write(&facts, decide).await.map(|(done, _)| done)
+    let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
+    worker.write(&audit, decide).await.map(|(done, _)| done)
 }
 
 async fn apply(worker: &Worker, edits: &[(&str, Edit)]) -> Result<Version, Refusal> {
     let edits: BTreeMap<String, Edit> = edits.iter().map(|(name, edit)| ((*name).to_owned(), edit.clone())).collect();
     let base = worker.tables()?.rules.version;
-    let maker = Maker { by: "root".into(), origin: Origin::Rollback(0), reason: None };
-    write(worker, |draft| change::apply(draft, base, &edits, &maker)).await
+    let author = VersionInfo { by: "root".into(), origin: Origin::Rollback(0), reason: None };
+    write(worker, |draft| change::apply(draft, base, &edits, &author)).await
 }
 
-async fn back(worker: &Worker, to: u64) -> Version {
+async fn roll_back(worker: &Worker, to: u64) -> Version {
     let keyring = worker.app.barrier.keyring().unwrap();
     let base = worker.tables().unwrap().rules.version;
-    let edits = change::back(&mut Seen { keyring: &keyring, reader: worker.reader() }, base, to).unwrap();
+    let edits = change::rollback_edits(&mut RulesView { keyring: &keyring, reader: worker.reader() }, base, to).unwrap();
     let edits: Vec<_> = edits.iter().map(|(name, edit)| (name.as_str(), edit.clone())).collect();
     apply(worker, &edits).await.unwrap()
 }
@@ -60,12 +60,12 @@ fn rolls_back_to_any_version() {
         assert_eq!(third.changes.len(), 1, "only what changed");
         assert!(third.hashes().before.is_some() && third.hashes().before != third.hashes().after);
 
-        let fourth = back(worker, 1).await;
+        let fourth = roll_back(worker, 1).await;
         assert_eq!((fourth.number, names(worker)), (4, vec!["a".to_owned(), "b".to_owned()]));
-        assert_eq!(worker.tables().unwrap().rules.documents["a"].place.version, 1);
-        assert_eq!(back(worker, 2).await.hashes().after, second.hashes().after);
+        assert_eq!(worker.tables().unwrap().rules.documents["a"].location.version, 1);
+        assert_eq!(roll_back(worker, 2).await.hashes().after, second.hashes().after);
         assert_eq!(names(worker), ["a", "c"]);
-        assert_eq!(back(worker, 0).await.number, 6);
+        assert_eq!(roll_back(worker, 0).await.number, 6);
         assert!(names(worker).is_empty());
         assert!(!worker.tables().unwrap().guarded, "rule evaluation is off without rules");
     });
@@ -76,8 +76,8 @@ fn change_based_on_stale_version_conflicts() {
     on_a_node(async |worker, _| {
         apply(worker, &[("a", forbid("a", "one"))]).await.unwrap();
         let edits = BTreeMap::from([("b".to_owned(), forbid("b", "two"))]);
-        let maker = Maker { by: "root".into(), origin: Origin::Rollback(0), reason: None };
-        let late = write(worker, |draft| change::apply(draft, 0, &edits, &maker)).await;
+        let author = VersionInfo { by: "root".into(), origin: Origin::Rollback(0), reason: None };
+        let late = write(worker, |draft| change::apply(draft, 0, &edits, &author)).await;
         assert_eq!(late, Err(Refusal::Problem(Problem::POLICY_VERSION_CONFLICT)));
         assert_eq!(names(worker), ["a"]);
     });
@@ -98,25 +98,25 @@ fn reloads_only_changed_documents() {
         assert!(std::sync::Arc::ptr_eq(&before.mounts, &after.mounts));
         // Loading from scratch gives the same result.
         let keyring = worker.app.barrier.keyring().unwrap();
-        let anew = Active::load(&mut Seen { keyring: &keyring, reader: worker.reader() }, None, false).unwrap();
-        assert_eq!(anew.documents.keys().collect::<Vec<_>>(), after.rules.documents.keys().collect::<Vec<_>>());
-        assert_eq!(anew.documents["b"].place, after.rules.documents["b"].place);
+        let reloaded = ActiveRules::load(&mut RulesView { keyring: &keyring, reader: worker.reader() }, None, false).unwrap();
+        assert_eq!(reloaded.documents.keys().collect::<Vec<_>>(), after.rules.documents.keys().collect::<Vec<_>>());
+        assert_eq!(reloaded.documents["b"].location, after.rules.documents["b"].location);
     });
 }
 
 #[test]
 fn drafts_are_stored_limited_and_expire() {
     on_a_node(async |worker, clock| {
-        let wanted = || vec![Wanted::Remove("a".into())];
-        let first = write(worker, |draft| drafts::add(draft, 0, "root", wanted())).await.unwrap();
+        let changes = || vec![ProposedChange::Remove("a".into())];
+        let first = write(worker, |draft| drafts::add(draft, 0, "root", changes())).await.unwrap();
         assert!(first.id.starts_with("pd_"));
-        assert_eq!(write(worker, |draft| drafts::find(draft, &first.id)).await.unwrap().changes, wanted());
+        assert_eq!(write(worker, |draft| drafts::find(draft, &first.id)).await.unwrap().changes, changes());
         for _ in 1..100 {
-            write(worker, |draft| drafts::add(draft, 0, "root", wanted())).await.unwrap();
+            write(worker, |draft| drafts::add(draft, 0, "root", changes())).await.unwrap();
         }
-        assert!(write(worker, |draft| drafts::add(draft, 0, "root", wanted())).await.is_err());
+        assert!(write(worker, |draft| drafts::add(draft, 0, "root", changes())).await.is_err());
         clock.advance(8 * 86_400);
-        write(worker, |draft| drafts::add(draft, 0, "root", wanted())).await.unwrap();
+        write(worker, |draft| drafts::add(draft, 0, "root", changes())).await.unwrap();
         for id in ["pd_", "x", "pd_01ARYZ6S41ZZZZZZZZZZZZZZZZ"] {
             let missing = write(worker, |draft| drafts::find(draft, id)).await;
             assert!(matches!(missing, Err(Refusal::Problem(Problem::POLICY_NOT_FOUND))), "{id}");
@@ -126,7 +126,7 @@ fn drafts_are_stored_limited_and_expire() {
 
 /// Sends a request with `token` and returns the status.
 async fn status(worker: &Rc<Worker>, token: &str, verb: &str, path: &str) -> u16 {
-    ask(worker, token, verb, path, "{}").await.0
+    send_request(worker, token, verb, path, "{}").await.0
 }
 
 #[test]
@@ -134,13 +134,13 @@ fn forbid_overrides_acl_and_permit_extends_it() {
     on_a_node(async |worker, _| {
         for path in ["prod/a", "prod/sub/b", "dev/a"] {
             let body = r#"{"data":{"x":"1"}}"#;
-            assert_eq!(ask(worker, "root", "POST", &format!("secret/data/{path}"), body).await.0, 200);
+            assert_eq!(send_request(worker, "root", "POST", &format!("secret/data/{path}"), body).await.0, 200);
         }
         for (id, text) in [("none", ""), ("denied", "path \"secret/data/dev/*\" { capabilities = [\"deny\"] }")] {
             let policy = serde_json::json!({ "policy": text }).to_string();
-            ask(worker, "root", "PUT", &format!("sys/policies/acl/{id}"), &policy).await;
+            send_request(worker, "root", "PUT", &format!("sys/policies/acl/{id}"), &policy).await;
             let token = serde_json::json!({ "id": id, "policies": [id], "no_default_policy": true }).to_string();
-            assert_eq!(ask(worker, "root", "POST", "auth/token/create", &token).await.0, 200);
+            assert_eq!(send_request(worker, "root", "POST", "auth/token/create", &token).await.0, 200);
         }
         assert_eq!(status(worker, "none", "GET", "secret/data/dev/a").await, 403);
         let permit = "@id(\"p\") permit (principal in Keyward::Group::\"default|policy:none\", action in \
@@ -191,12 +191,12 @@ fn precompiled_document_is_reused_only_for_same_text() {
         for (offered, written, is_reused) in [("one", "one", true), ("two", "three", false)] {
             let base = std::sync::Arc::clone(&worker.tables().unwrap().rules);
             let Edit::Write(text) = forbid("a", offered) else { panic!("not a text") };
-            let place = keyward_core::tables::rules::rows::Place {
+            let place = keyward_core::tables::rules::rows::TextLocation {
                 version: base.version + 1,
                 at: 0,
                 sha256: change::hash(&text),
             };
-            let loaded = keyward_core::tables::rules::active::Loaded::compile(&text, place);
+            let loaded = keyward_core::tables::rules::active::LoadedDocument::compile(&text, place);
             base.offer(BTreeMap::from([("a".to_owned(), (text, loaded.clone()))]));
             apply(worker, &[("a", forbid("a", written))]).await.unwrap();
             let rules = worker.tables().unwrap().rules.documents["a"].rules.clone().unwrap();

@@ -5,18 +5,18 @@ use keyward_core::error::Problem;
 use keyward_core::identity::sender::proofs::Proofs;
 use keyward_core::identity::sender::*;
 use keyward_core::pipeline::pep;
-use keyward_core::request::evidence::Evidence;
+use keyward_core::request::evidence::DpopContext;
 use keyward_core::runtime::worker::Worker;
 use keyward_dpop::Key;
 use keyward_model::{Id, SeededEntropy};
 use serde_json::Value;
 
-use crate::testing::{ask, on_a_node, records, request};
+use crate::testing::{send_request, on_a_node, records, request};
 
 const HOST: &str = "127.0.0.1:8200";
 const PATH: &str = "secret/data/app";
 
-fn fields(fields: &[(&'static str, &str)]) -> HeaderMap {
+fn header_map(fields: &[(&'static str, &str)]) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in fields {
         headers.append(*name, value.parse().unwrap());
@@ -26,14 +26,14 @@ fn fields(fields: &[(&'static str, &str)]) -> HeaderMap {
 
 /// Sends a request with the given headers. Returns the status, the first error message and the DPoP nonce.
 async fn send(worker: &Rc<Worker>, sent: &[(&'static str, &str)]) -> (u16, String, Option<String>) {
-    let mut asked = request(worker, "", "GET", PATH, "");
-    asked.headers = fields(sent);
+    let mut req = request(worker, "", "GET", PATH, "");
+    req.headers = header_map(sent);
     let uri = format!("/v1/{PATH}?version=1").parse().unwrap();
-    asked.evidence = Evidence::find(&Method::GET, &asked.headers, || address(&worker.app, &uri, &asked.headers));
-    let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
-    let body: Value = serde_json::from_slice(&answer.body(Id::ZERO)).unwrap();
-    let nonce = answer.headers.iter().find(|(name, _)| *name == NONCE).map(|(_, value)| value.to_str().unwrap().into());
-    (answer.status, body["errors"][0].as_str().unwrap_or_default().to_owned(), nonce)
+    req.dpop = DpopContext::find(&Method::GET, &req.headers, || address(&worker.app, &uri, &req.headers));
+    let response = pep::enforce(worker, &Rc::new(req)).await.unwrap();
+    let body: Value = serde_json::from_slice(&response.body(Id::ZERO)).unwrap();
+    let nonce = response.headers.iter().find(|(name, _)| *name == NONCE).map(|(_, value)| value.to_str().unwrap().into());
+    (response.status, body["errors"][0].as_str().unwrap_or_default().to_owned(), nonce)
 }
 
 fn proof(worker: &Worker, key: &Key, token: &str, nonce: Option<&str>) -> String {
@@ -44,7 +44,7 @@ fn proof(worker: &Worker, key: &Key, token: &str, nonce: Option<&str>) -> String
 #[test]
 fn dpop_proof_is_single_use_and_needs_nonce() {
     on_a_node(async |worker, clock| {
-        assert_eq!(ask(worker, "root", "PUT", PATH, r#"{"data":{"a":"b"}}"#).await.0, 200);
+        assert_eq!(send_request(worker, "root", "PUT", PATH, r#"{"data":{"a":"b"}}"#).await.0, 200);
         let (key, other) =
             (Key::generate(&SeededEntropy::new(1)).unwrap(), Key::generate(&SeededEntropy::new(2)).unwrap());
         let with =

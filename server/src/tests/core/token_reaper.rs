@@ -1,20 +1,20 @@
 use std::cell::RefCell;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::identity::token;
 use keyward_core::identity::token::reaper::*;
 use keyward_core::identity::token::{Token, TokenKind};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Secret, Table};
 
-use crate::testing::{ask, on_a_node};
+use crate::testing::{send_request, on_a_node};
 
 fn key(worker: &Worker, name: &str) -> [u8; 32] {
     token::key_of(&worker.app.barrier.keyring().unwrap(), name)
 }
 
-fn facts(worker: &Worker) -> RefCell<Facts> {
-    RefCell::new(Facts::of_server(&worker.app.barrier))
+fn audit_context(worker: &Worker) -> RefCell<AuditContext> {
+    RefCell::new(AuditContext::for_server(&worker.app.barrier))
 }
 
 /// Issues tokens `name-0` … `name-<count - 1>` as children of `parent`, with a TTL of `ttl_s` seconds.
@@ -22,7 +22,7 @@ async fn issue(worker: &Worker, name: &str, count: usize, parent: &str, ttl_s: O
     let parent = key(worker, parent);
     for start in (0..count).step_by(200) {
         worker
-            .write(&facts(worker), |draft| {
+            .write(&audit_context(worker), |draft| {
                 for number in start..count.min(start + 200) {
                     let now = draft.now();
                     let policies = vec!["default".into()];
@@ -41,7 +41,7 @@ async fn issue(worker: &Worker, name: &str, count: usize, parent: &str, ttl_s: O
     }
 }
 
-fn lives(worker: &Worker, name: &str) -> bool {
+fn is_valid(worker: &Worker, name: &str) -> bool {
     worker.session(name).unwrap().is_some()
 }
 
@@ -51,14 +51,14 @@ fn large_token_tree_is_revoked_at_once_and_reaped_in_batches() {
         issue(worker, "parent", 1, "root", None).await;
         issue(worker, "child", 700, "parent-0", None).await;
         issue(worker, "grandchild", 3, "child-699", Some(3600)).await;
-        assert!(lives(worker, "grandchild-2"));
+        assert!(is_valid(worker, "grandchild-2"));
         let before = worker.reader().count(Table::Tokens).unwrap();
 
         let parent = key(worker, "parent-0");
-        let (revoked, _) = worker.write(&facts(worker), |draft| token::revoke_tree(draft, &parent)).await.unwrap();
+        let (revoked, _) = worker.write(&audit_context(worker), |draft| token::revoke_tree(draft, &parent)).await.unwrap();
         assert_eq!(revoked, ());
         for name in ["parent-0", "child-0", "child-699", "grandchild-0", "grandchild-2"] {
-            assert!(!lives(worker, name), "{name}");
+            assert!(!is_valid(worker, name), "{name}");
         }
         assert_eq!(before - worker.reader().count(Table::Tokens).unwrap(), 256);
 
@@ -72,7 +72,7 @@ fn large_token_tree_is_revoked_at_once_and_reaped_in_batches() {
         assert_eq!(steps, [300, 148]);
         assert_eq!(worker.reader().count(Table::Tokens).unwrap(), 1);
         assert_eq!(worker.reader().count(Table::Accessors).unwrap(), 1);
-        assert!(lives(worker, "root"));
+        assert!(is_valid(worker, "root"));
     });
 }
 
@@ -83,10 +83,10 @@ fn revoked_token_tree_stays_revoked_despite_clock_skew() {
         issue(worker, "child", 300, "parent-0", None).await;
         // The leader's clock was ahead, beyond the skew that timestamps follow.
         clock.advance(20 * 86_400);
-        assert_eq!(ask(worker, "root", "POST", "auth/token/revoke", r#"{"token":"parent-0"}"#).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "auth/token/revoke", r#"{"token":"parent-0"}"#).await.0, 204);
         clock.advance(-20 * 86_400);
         for name in ["parent-0", "child-0", "child-299"] {
-            assert_eq!(ask(worker, name, "GET", "auth/token/lookup-self", "").await.0, 403, "{name}");
+            assert_eq!(send_request(worker, name, "GET", "auth/token/lookup-self", "").await.0, 403, "{name}");
         }
         assert_eq!(reap(worker, 300).await, Ok(45));
     });
@@ -98,21 +98,21 @@ fn token_expires_and_renews_with_its_ancestors() {
         issue(worker, "a", 1, "root", Some(3600)).await;
         issue(worker, "b", 1, "a-0", None).await;
         issue(worker, "c", 1, "b-0", Some(7200)).await;
-        assert!(lives(worker, "c-0"));
+        assert!(is_valid(worker, "c-0"));
         clock.advance(3600);
-        assert!(!lives(worker, "a-0") && !lives(worker, "b-0") && !lives(worker, "c-0"));
-        assert!(!lives(worker, "c-0"), "also when cached");
+        assert!(!is_valid(worker, "a-0") && !is_valid(worker, "b-0") && !is_valid(worker, "c-0"));
+        assert!(!is_valid(worker, "c-0"), "also when cached");
         for (more, alive) in [(60, true), (0, false)] {
             let key = key(worker, "a-0");
             worker
-                .write(&facts(worker), |draft| {
+                .write(&audit_context(worker), |draft| {
                     let (mut token, parent) = token::get(draft, &key)?.unwrap();
                     token.expires = Some(draft.now().plus_seconds(more));
                     token::put(draft, &key, &token, &parent)
                 })
                 .await
                 .unwrap();
-            assert_eq!((lives(worker, "b-0"), lives(worker, "c-0")), (alive, alive), "{more}");
+            assert_eq!((is_valid(worker, "b-0"), is_valid(worker, "c-0")), (alive, alive), "{more}");
         }
         assert_eq!(reap(worker, REAP_ROWS_MAX).await.unwrap(), 3);
         assert_eq!(reap(worker, REAP_ROWS_MAX).await.unwrap(), 0);
@@ -126,7 +126,7 @@ fn cubbyhole_is_reaped_with_its_token() {
         issue(worker, "t", 1, "root", Some(5)).await;
         let key = key(worker, secret.expose());
         worker
-            .write(&facts(worker), |draft| {
+            .write(&audit_context(worker), |draft| {
                 let (token, _) = token::get(draft, &key)?.unwrap();
                 let tree = keyward_state::tree::Tree { mount: token.cubbyhole, leaves: Table::Entries };
                 for path in ["x", "f/y", "f/g/z"] {

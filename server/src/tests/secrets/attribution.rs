@@ -1,7 +1,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::identity::token::{Token, TokenKind};
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
@@ -15,11 +15,11 @@ use keyward_state::tenant::Tenant;
 use keyward_state::tree::Tree;
 use serde_json::{Value, json};
 
-use crate::testing::{ask, on_a_node, request};
+use crate::testing::{send_request, on_a_node, request};
 
 /// Reads a secret's metadata, including `destroyed_by`.
 async fn metadata(worker: &Rc<Worker>, path: &str) -> Value {
-    let body = ask(worker, "root", "GET", &format!("secret/metadata/{path}?destroyed_by=true"), "").await.1;
+    let body = send_request(worker, "root", "GET", &format!("secret/metadata/{path}?destroyed_by=true"), "").await.1;
     body["data"].clone()
 }
 
@@ -27,15 +27,15 @@ async fn metadata(worker: &Rc<Worker>, path: &str) -> Value {
 async fn token(worker: &Rc<Worker>, name: &str) -> String {
     let rules = r#"path "secret/*" { capabilities = ["create", "read", "update", "patch", "delete"] }"#;
     let policy = json!({ "policy": rules }).to_string();
-    assert_eq!(ask(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
+    assert_eq!(send_request(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
     let body = json!({ "policies": [name], "display_name": name, "ttl": "1h" });
-    let (status, made) = ask(worker, "root", "POST", "auth/token/create", &body.to_string()).await;
-    assert_eq!(status, 200, "{made}");
-    made["auth"]["client_token"].as_str().unwrap().to_owned()
+    let (status, response) = send_request(worker, "root", "POST", "auth/token/create", &body.to_string()).await;
+    assert_eq!(status, 200, "{response}");
+    response["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
 /// Formats an attribution as actor and operation; empty if there is none.
-fn who(by: &Value) -> String {
+fn attribution(by: &Value) -> String {
     by.as_object().map_or_else(String::new, |by| format!("{} {}", by["actor"], by["operation"]).replace('"', ""))
 }
 
@@ -62,20 +62,20 @@ fn each_change_is_attributed_to_its_caller() {
             (&ann, "POST", "undelete", json!({ "versions": [2] }), "token-ann undelete"),
         ];
         for (token, method, family, body, last) in steps {
-            let (status, answer) = ask(worker, token, method, &format!("secret/{family}/a"), &body.to_string()).await;
-            assert!(status < 300, "{method} {family}: {answer}");
-            assert_eq!(who(&metadata(worker, "a").await["last_updated_by"]), last, "{method} {family}");
+            let (status, response) = send_request(worker, token, method, &format!("secret/{family}/a"), &body.to_string()).await;
+            assert!(status < 300, "{method} {family}: {response}");
+            assert_eq!(attribution(&metadata(worker, "a").await["last_updated_by"]), last, "{method} {family}");
         }
-        let known = metadata(worker, "a").await;
+        let shown = metadata(worker, "a").await;
         let of = |number: &str| {
-            let version = &known["versions"][number];
-            ["created_by", "deleted_by", "destroyed_by"].map(|by| who(&version[by]))
+            let version = &shown["versions"][number];
+            ["created_by", "deleted_by", "destroyed_by"].map(|by| attribution(&version[by]))
         };
         assert_eq!(of("1"), ["token-ben update", "token-ann update", "token-ben destroy"]);
         assert_eq!(of("2"), ["token-ann update", "", ""]);
-        let (created, destroyed) = (&known["versions"]["1"]["created_by"], &known["versions"]["1"]["destroyed_by"]);
+        let (created, destroyed) = (&shown["versions"]["1"]["created_by"], &shown["versions"]["1"]["destroyed_by"]);
         assert_eq!(created["client_id"], destroyed["client_id"], "the same policies");
-        assert_ne!(created["client_id"], known["versions"]["2"]["created_by"]["client_id"]);
+        assert_ne!(created["client_id"], shown["versions"]["2"]["created_by"]["client_id"]);
         assert_eq!(created["client_id"].as_str().unwrap().len(), 32);
     });
 }
@@ -84,21 +84,21 @@ fn each_change_is_attributed_to_its_caller() {
 fn changes_without_known_caller_have_no_attribution() {
     on_a_node(async |worker, clock| {
         let write = json!({ "data": { "n": 1 } }).to_string();
-        assert_eq!(ask(worker, "root", "POST", "secret/metadata/a", r#"{"delete_version_after":"1s"}"#).await.0, 204);
-        assert_eq!(ask(worker, "root", "POST", "secret/data/a", &write).await.0, 200);
+        assert_eq!(send_request(worker, "root", "POST", "secret/metadata/a", r#"{"delete_version_after":"1s"}"#).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "secret/data/a", &write).await.0, 200);
         clock.advance(2);
-        assert_eq!(ask(worker, "root", "GET", "secret/data/a", "").await.0, 404);
-        let known = metadata(worker, "a").await;
-        assert_eq!(who(&known["versions"]["1"]["created_by"]), "token update");
-        assert_eq!(known["versions"]["1"]["deleted_by"], Value::Null);
+        assert_eq!(send_request(worker, "root", "GET", "secret/data/a", "").await.0, 404);
+        let shown = metadata(worker, "a").await;
+        assert_eq!(attribution(&shown["versions"]["1"]["created_by"]), "token update");
+        assert_eq!(shown["versions"]["1"]["deleted_by"], Value::Null);
 
         // KV version 1 does not record the writer, and the caller that upgrades the mount is not the writer.
-        assert_eq!(ask(worker, "root", "POST", "sys/mounts/old", r#"{"type":"kv"}"#).await.0, 204);
-        assert_eq!(ask(worker, "root", "POST", "old/a", r#"{"n":1}"#).await.0, 204);
-        assert!(ask(worker, "root", "POST", "sys/mounts/old/tune", r#"{"options":{"version":"2"}}"#).await.0 < 300);
-        let (status, raised) = ask(worker, "root", "GET", "old/metadata/a", "").await;
-        assert_eq!((status, &raised["data"]["last_updated_by"]), (200, &Value::Null));
-        assert_eq!(raised["data"]["versions"]["1"]["created_by"], Value::Null);
+        assert_eq!(send_request(worker, "root", "POST", "sys/mounts/old", r#"{"type":"kv"}"#).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "old/a", r#"{"n":1}"#).await.0, 204);
+        assert!(send_request(worker, "root", "POST", "sys/mounts/old/tune", r#"{"options":{"version":"2"}}"#).await.0 < 300);
+        let (status, upgraded) = send_request(worker, "root", "GET", "old/metadata/a", "").await;
+        assert_eq!((status, &upgraded["data"]["last_updated_by"]), (200, &Value::Null));
+        assert_eq!(upgraded["data"]["versions"]["1"]["created_by"], Value::Null);
     });
 }
 
@@ -106,12 +106,12 @@ fn changes_without_known_caller_have_no_attribution() {
 fn attribution_is_not_stored_until_all_nodes_support_it() {
     on_a_node(async |worker, _| {
         let write = r#"{"data":{"n":1}}"#;
-        assert_eq!(ask(worker, "root", "POST", "secret/data/a", write).await.0, 200);
+        assert_eq!(send_request(worker, "root", "POST", "secret/data/a", write).await.0, 200);
         // Simulate a data directory from a release that predates format versions.
-        let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+        let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
         let older = |draft: &mut Draft<'_>| Ok(draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?);
-        worker.write(&facts, older).await.unwrap();
-        assert_eq!(ask(worker, "root", "POST", "secret/data/b", write).await.0, 200);
+        worker.write(&audit, older).await.unwrap();
+        assert_eq!(send_request(worker, "root", "POST", "secret/data/b", write).await.0, 200);
         let key = |path| {
             Tree { mount: worker.tables().unwrap().mounts.get("secret/").unwrap().id, leaves: Table::Secrets }
                 .key(&worker.app.barrier.keyring().unwrap(), path)
@@ -128,14 +128,14 @@ fn attribution_is_not_stored_until_all_nodes_support_it() {
 #[test]
 fn patch_is_attributed_as_patch() {
     on_a_node(async |worker, _| {
-        assert_eq!(ask(worker, "root", "POST", "secret/data/a", r#"{"data":{"n":1}}"#).await.0, 200);
+        assert_eq!(send_request(worker, "root", "POST", "secret/data/a", r#"{"data":{"n":1}}"#).await.0, 200);
         for (path, body) in [("secret/data/a", r#"{"data":{"m":1}}"#), ("secret/metadata/a", r#"{"max_versions":3}"#)] {
-            let mut asked = request(worker, "root", "PUT", path, body);
-            asked.operation = Operation::Patch;
-            assert!(pep::enforce(worker, &Rc::new(asked)).await.unwrap().status < 300);
-            assert_eq!(who(&metadata(worker, "a").await["last_updated_by"]), "token patch", "{path}");
+            let mut req = request(worker, "root", "PUT", path, body);
+            req.operation = Operation::Patch;
+            assert!(pep::enforce(worker, &Rc::new(req)).await.unwrap().status < 300);
+            assert_eq!(attribution(&metadata(worker, "a").await["last_updated_by"]), "token patch", "{path}");
         }
-        assert_eq!(who(&metadata(worker, "a").await["versions"]["2"]["created_by"]), "token patch");
+        assert_eq!(attribution(&metadata(worker, "a").await["versions"]["2"]["created_by"]), "token patch");
     });
 }
 

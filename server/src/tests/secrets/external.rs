@@ -7,23 +7,23 @@ use keyward_node::config::{Config, Tls};
 use serde_json::{Value, json};
 
 use crate::boot::{self, Dev, Running};
-use crate::testing::{answer, ask, on_a_node, records, request_with};
+use crate::testing::{execute_request, send_request, on_a_node, records, request_with};
 
 /// A second server in this process that acts as the external store.
 struct Store {
     running: Option<Running>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Store {
     fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let mut config = Config { data: folder.path().to_owned(), ..Config::default() };
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = Config { data: dir.path().to_owned(), ..Config::default() };
         config.listen.address = "127.0.0.1:0".parse().unwrap();
         config.listen.tls = Tls::Plain;
         config.listen.workers = 1;
         let running = boot::start(config, Some(&Dev { root_token: Some("there".into()) })).unwrap();
-        Self { running: Some(running), _folder: folder }
+        Self { running: Some(running), _dir: dir }
     }
 
     fn address(&self) -> String {
@@ -37,9 +37,9 @@ impl Store {
         let head =
             format!("POST /v1/sys/mounts/{name} HTTP/1.1\r\nhost: x\r\nconnection: close\r\nx-vault-token: there\r\n");
         stream.write_all(format!("{head}content-length: {length}\r\n\r\n{body}").as_bytes()).unwrap();
-        let mut told = String::new();
-        stream.read_to_string(&mut told).unwrap();
-        assert!(told.starts_with("HTTP/1.1 204"), "{told}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 204"), "{response}");
     }
 
     fn stop(&mut self) {
@@ -50,7 +50,7 @@ impl Store {
     }
 
     /// Returns the request body that enables a mount backed by `mount` in this store.
-    fn enable(&self, mount: &str) -> Value {
+    fn mount_body(&self, mount: &str) -> Value {
         json!({ "type": "openbao", "store": { "address": self.address(), "mount": mount, "token": "there" } })
     }
 }
@@ -62,22 +62,22 @@ impl Drop for Store {
 }
 
 async fn post(worker: &Rc<Worker>, path: &str, body: &Value) -> (u16, Value) {
-    ask(worker, "root", "POST", path, &body.to_string()).await
+    send_request(worker, "root", "POST", path, &body.to_string()).await
 }
 
 /// Runs `test` with a mount `legacy/` backed by `secret/` on another server.
-fn in_front_of_a_store(test: impl AsyncFnOnce(&Rc<Worker>, &mut Store)) {
+fn with_external_store(test: impl AsyncFnOnce(&Rc<Worker>, &mut Store)) {
     let mut store = Store::start();
     on_a_node(async |worker, _| {
-        let made = post(worker, "sys/mounts/legacy", &store.enable("secret")).await;
-        assert_eq!(made, (204, Value::Null));
+        let mounted = post(worker, "sys/mounts/legacy", &store.mount_body("secret")).await;
+        assert_eq!(mounted, (204, Value::Null));
         test(worker, &mut store).await;
     });
 }
 
 /// Strips the fields that vary by request or by caller.
-fn plain(mut told: Value) -> Value {
-    match &mut told {
+fn normalize(mut response: Value) -> Value {
+    match &mut response {
         Value::Object(members) => {
             let differs = |name: &str| {
                 name == "request_id" || name.ends_with("_time") && name != "deletion_time" || name.ends_with("_by")
@@ -85,17 +85,17 @@ fn plain(mut told: Value) -> Value {
             members.retain(|name, _| !differs(name));
             for (name, value) in members.iter_mut() {
                 let is_time = name == "deletion_time" && *value != json!("");
-                *value = if is_time { json!("some time") } else { plain(value.take()) };
+                *value = if is_time { json!("some time") } else { normalize(value.take()) };
             }
-            told
+            response
         }
-        _ => told,
+        _ => response,
     }
 }
 
 #[test]
 fn external_kv2_mount_responds_like_local_mount() {
-    in_front_of_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         for (method, path, body) in [
             ("GET", "data/a/b", ""),
             ("POST", "data/a/b", r#"{"data":{"n":1.50,"s":"x"}}"#),
@@ -148,19 +148,19 @@ fn external_kv2_mount_responds_like_local_mount() {
         ] {
             let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
             let fields = [("x-vault-token", "root"), ("content-type", kind)];
-            let asked = |mount: &str| request_with(worker, &fields, method, &format!("{mount}/{path}"), body);
-            let (here, there) = (answer(worker, asked("secret")).await, answer(worker, asked("legacy")).await);
-            assert_eq!((there.0, plain(there.1)), (here.0, plain(here.1)), "{method} {path} {body}");
+            let req = |mount: &str| request_with(worker, &fields, method, &format!("{mount}/{path}"), body);
+            let (local, external) = (execute_request(worker, req("secret")).await, execute_request(worker, req("legacy")).await);
+            assert_eq!((external.0, normalize(external.1)), (local.0, normalize(local.1)), "{method} {path} {body}");
         }
     });
 }
 
 #[test]
 fn external_kv1_mount_responds_like_local_mount() {
-    in_front_of_a_store(async |worker, store| {
+    with_external_store(async |worker, store| {
         assert_eq!(post(worker, "sys/mounts/plain", &json!({ "type": "kv" })).await.0, 204);
         store.mount("plain", r#"{"type":"kv"}"#);
-        assert_eq!(post(worker, "sys/mounts/old", &store.enable("plain")).await, (204, Value::Null));
+        assert_eq!(post(worker, "sys/mounts/old", &store.mount_body("plain")).await, (204, Value::Null));
         for (method, path, body) in [
             ("GET", "a/b", ""),
             ("POST", "a/b", r#"{"n":1.50,"ttl":"5m"}"#),
@@ -172,38 +172,38 @@ fn external_kv1_mount_responds_like_local_mount() {
             ("DELETE", "a/b", ""),
             ("GET", "a/b", ""),
         ] {
-            let here = ask(worker, "root", method, &format!("plain/{path}"), body).await;
-            let there = ask(worker, "root", method, &format!("old/{path}"), body).await;
-            assert_eq!((there.0, plain(there.1)), (here.0, plain(here.1)), "{method} {path} {body}");
+            let local = send_request(worker, "root", method, &format!("plain/{path}"), body).await;
+            let external = send_request(worker, "root", method, &format!("old/{path}"), body).await;
+            assert_eq!((external.0, normalize(external.1)), (local.0, normalize(local.1)), "{method} {path} {body}");
         }
-        let (_, told) = ask(worker, "root", "GET", "sys/mounts/old", "").await;
-        let (data, version) = (&told["data"], &told["data"]["options"]["version"]);
+        let (_, response) = send_request(worker, "root", "GET", "sys/mounts/old", "").await;
+        let (data, version) = (&response["data"], &response["data"]["options"]["version"]);
         assert_eq!((&data["type"], &data["provider"], version), (&json!("kv"), &json!("openbao"), &json!("1")));
     });
 }
 
 #[test]
 fn create_and_update_capabilities_are_distinct() {
-    in_front_of_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         for (name, capability) in [("makes", "create"), ("changes", "update")] {
             let policy = format!("path \"legacy/data/*\" {{ capabilities = [\"{capability}\"] }}");
             post(worker, &format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).await;
             post(worker, "auth/token/create", &json!({ "id": name, "policies": [name] })).await;
         }
         for (token, status) in [("changes", 403), ("makes", 200), ("makes", 403), ("changes", 200)] {
-            let told = ask(worker, token, "POST", "legacy/data/a", r#"{"data":{"a":1}}"#).await;
-            assert_eq!(told.0, status, "{token}: {}", told.1);
+            let response = send_request(worker, token, "POST", "legacy/data/a", r#"{"data":{"a":1}}"#).await;
+            assert_eq!(response.0, status, "{token}: {}", response.1);
         }
-        let (_, told) = ask(worker, "root", "GET", "legacy/data/a", "").await;
-        assert_eq!(told["data"]["metadata"]["version"], 2);
+        let (_, response) = send_request(worker, "root", "GET", "legacy/data/a", "").await;
+        assert_eq!(response["data"]["metadata"]["version"], 2);
     });
 }
 
 #[test]
 fn rejects_mount_with_invalid_store_config() {
-    in_front_of_a_store(async |worker, store| {
+    with_external_store(async |worker, store| {
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        for (name, value, why) in [
+        for (name, value, expected) in [
             ("address", json!(format!("http://{free}")), "nothing answers"),
             ("address", json!("http://10.0.0.1:8200"), "nothing was changed"),
             ("address", json!(""), "`store.address`"),
@@ -215,81 +215,81 @@ fn rejects_mount_with_invalid_store_config() {
             ("adress", json!("x"), "no member `adress`"),
             ("mount", json!(7), "must be a string"),
         ] {
-            let mut body = store.enable("secret");
+            let mut body = store.mount_body("secret");
             body["store"][name] = value;
-            let (status, told) = post(worker, "sys/mounts/other", &body).await;
-            let text = told["errors"][0].as_str().unwrap_or_default();
-            assert!(status == 400 && text.contains(why) && !text.contains("there\""), "{name}: {status} {told}");
+            let (status, response) = post(worker, "sys/mounts/other", &body).await;
+            let text = response["errors"][0].as_str().unwrap_or_default();
+            assert!(status == 400 && text.contains(expected) && !text.contains("there\""), "{name}: {status} {response}");
         }
         assert!(worker.tables().unwrap().mounts.get("other/").is_none());
-        let (status, told) = post(worker, "sys/mounts/x", &json!({ "type": "kv", "store": {} })).await;
-        assert!(status == 400 && told["errors"][0].as_str().unwrap().contains("no external store"), "{told}");
+        let (status, response) = post(worker, "sys/mounts/x", &json!({ "type": "kv", "store": {} })).await;
+        assert!(status == 400 && response["errors"][0].as_str().unwrap().contains("no external store"), "{response}");
     });
 }
 
 #[test]
 fn credentials_are_never_shown_or_sent_to_another_address() {
-    in_front_of_a_store(async |worker, store| {
-        let (status, told) = ask(worker, "root", "GET", "sys/mounts/legacy/store", "").await;
-        let shown = &told["data"];
+    with_external_store(async |worker, store| {
+        let (status, response) = send_request(worker, "root", "GET", "sys/mounts/legacy/store", "").await;
+        let shown = &response["data"];
         assert_eq!((status, &shown["address"], &shown["state"]["ready"]), (200, &json!(store.address()), &json!(true)));
         assert_eq!(shown["auth"], json!({ "method": "token" }));
         for path in ["sys/mounts/legacy/store", "sys/mounts/legacy", "sys/mounts", "sys/internal/ui/mounts/legacy"] {
-            let (_, told) = ask(worker, "root", "GET", path, "").await;
-            assert!(!told.to_string().contains("\"there\""), "{path}: {told}");
+            let (_, response) = send_request(worker, "root", "GET", path, "").await;
+            assert!(!response.to_string().contains("\"there\""), "{path}: {response}");
         }
-        let (status, told) = post(worker, "sys/mounts/legacy/store", &json!({ "address": "http://127.0.0.1:9" })).await;
-        assert!(status == 400 && told["errors"][0].as_str().unwrap().contains("only to the address"), "{told}");
+        let (status, response) = post(worker, "sys/mounts/legacy/store", &json!({ "address": "http://127.0.0.1:9" })).await;
+        assert!(status == 400 && response["errors"][0].as_str().unwrap().contains("only to the address"), "{response}");
         let (status, _) = post(worker, "sys/mounts/legacy/store", &json!({ "token": "wrong" })).await;
         assert_eq!(status, 400);
         assert_eq!(post(worker, "sys/mounts/legacy/store", &json!({ "token": "there" })).await.0, 204);
         assert_eq!(post(worker, "legacy/data/a", &json!({ "data": {} })).await.0, 200);
         // A mount path ending in `/store` is not mistaken for the store endpoint.
         assert_eq!(post(worker, "sys/mounts/team/store", &json!({ "type": "kv" })).await.0, 204);
-        assert_eq!(ask(worker, "root", "GET", "sys/mounts/team/store", "").await.1["data"]["type"], "kv");
-        assert_eq!(ask(worker, "root", "GET", "sys/mounts/secret/store", "").await.0, 400);
+        assert_eq!(send_request(worker, "root", "GET", "sys/mounts/team/store", "").await.1["data"]["type"], "kv");
+        assert_eq!(send_request(worker, "root", "GET", "sys/mounts/secret/store", "").await.0, 400);
         assert!(!records(worker).iter().any(|record| record.to_string().contains("\"there\"")));
     });
 }
 
 #[test]
 fn unavailable_store_is_distinct_from_missing_secret() {
-    in_front_of_a_store(async |worker, store| {
+    with_external_store(async |worker, store| {
         post(worker, "legacy/data/a", &json!({ "data": { "k": "v", "l": "w" } })).await;
         let uri = "openbao+kv2://legacy/a#k";
-        let wanted = json!({ "uri": uri, "max_uses": 2 });
-        let (status, grant) = post(worker, "grants", &wanted).await;
+        let params = json!({ "uri": uri, "max_uses": 2 });
+        let (status, grant) = post(worker, "grants", &params).await;
         assert_eq!(status, 201, "{grant}");
         let handle = grant["handle"].as_str().unwrap();
         let body = json!({ "uri": uri }).to_string();
         let fields = [("x-vault-token", "root"), ("keyward-grant", handle)];
-        let read = async || answer(worker, request_with(worker, &fields, "POST", "secrets/read", &body)).await;
-        let (status, told) = read().await;
-        assert_eq!((status, &told["data"], &told["version"]), (200, &json!({ "k": "v" }), &json!(1)), "{told}");
-        assert_eq!(told["grant"]["uses_remaining"], 1);
+        let read = async || execute_request(worker, request_with(worker, &fields, "POST", "secrets/read", &body)).await;
+        let (status, response) = read().await;
+        assert_eq!((status, &response["data"], &response["version"]), (200, &json!({ "k": "v" }), &json!(1)), "{response}");
+        assert_eq!(response["grant"]["uses_remaining"], 1);
         let last = records(worker).pop().unwrap();
         assert_eq!((&last["event"], &last["provider"]), (&json!("GRANT_USED"), &json!("openbao")), "{last}");
 
         store.stop();
-        let (status, told) = ask(worker, "root", "GET", "legacy/data/a", "").await;
-        assert_eq!(status, 503, "{told}");
-        assert_eq!(ask(worker, "root", "POST", "legacy/data/a", r#"{"data":{}}"#).await.0, 503);
-        assert_eq!(ask(worker, "root", "GET", "secret/data/a", "").await.0, 404);
-        let (status, told) = read().await;
-        assert_eq!((status, &told["code"]), (503, &json!("PROVIDER_UNAVAILABLE")), "{told}");
-        let (_, told) = ask(worker, "root", "GET", "sys/mounts/legacy/store", "").await;
-        assert!(told["data"]["state"]["since"].is_string(), "{told}");
-        let (_, told) =
-            ask(worker, "root", "GET", &format!("grants/{}", grant["grant_id"].as_str().unwrap()), "").await;
-        assert_eq!(told["uses"], 1, "a failed read consumes no grant use: {told}");
+        let (status, response) = send_request(worker, "root", "GET", "legacy/data/a", "").await;
+        assert_eq!(status, 503, "{response}");
+        assert_eq!(send_request(worker, "root", "POST", "legacy/data/a", r#"{"data":{}}"#).await.0, 503);
+        assert_eq!(send_request(worker, "root", "GET", "secret/data/a", "").await.0, 404);
+        let (status, response) = read().await;
+        assert_eq!((status, &response["code"]), (503, &json!("PROVIDER_UNAVAILABLE")), "{response}");
+        let (_, response) = send_request(worker, "root", "GET", "sys/mounts/legacy/store", "").await;
+        assert!(response["data"]["state"]["since"].is_string(), "{response}");
+        let (_, response) =
+            send_request(worker, "root", "GET", &format!("grants/{}", grant["grant_id"].as_str().unwrap()), "").await;
+        assert_eq!(response["uses"], 1, "a failed read consumes no grant use: {response}");
     });
 }
 
 #[test]
 fn audit_records_name_the_provider() {
-    in_front_of_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         post(worker, "legacy/data/a", &json!({ "data": {} })).await;
-        ask(worker, "root", "GET", "legacy/data/a", "").await;
+        send_request(worker, "root", "GET", "legacy/data/a", "").await;
         let records = records(worker);
         let [intent, written, read] = records.last_chunk().unwrap();
         for (record, event, outcome) in [
@@ -302,21 +302,21 @@ fn audit_records_name_the_provider() {
         }
         assert!(read["latency_us"]["provider"].is_number() && read["kv_version"] == 1, "{read}");
         assert_eq!(read["resource_ref"], written["resource_ref"]);
-        let (_, told) = post(worker, "audit/resolve", &json!({ "uri": "legacy/a" })).await;
-        assert_eq!(told["data"]["refs"][0], read["resource_ref"]);
+        let (_, response) = post(worker, "audit/resolve", &json!({ "uri": "legacy/a" })).await;
+        assert_eq!(response["data"]["refs"][0], read["resource_ref"]);
     });
 }
 
 /// Covers both bulk operations that write a value to the store.
 #[test]
 fn changes_are_audited_before_they_are_sent() {
-    in_front_of_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         let set = json!({ "op": "set", "uri": "openbao+kv2://legacy/b", "value": { "k": "v" }, "expected_version": 0 });
         let copy = json!({ "op": "copy", "from": "openbao+kv2://legacy/b", "to": "openbao+kv2://legacy/c" });
         for operation in [set, copy] {
             let before = records(worker).len();
-            let (status, told) = post(worker, "bulk", &json!({ "operations": [operation] })).await;
-            assert_eq!((status, &told["results"][0]["status"]), (200, &json!("done")), "{told}");
+            let (status, response) = post(worker, "bulk", &json!({ "operations": [operation] })).await;
+            assert_eq!((status, &response["results"][0]["status"]), (200, &json!("done")), "{response}");
             let written = records(worker).split_off(before).into_iter();
             let written = written.filter(|record| record["event"] == "VERSION_CREATED");
             let outcomes: Vec<_> = written.map(|record| record["outcome"].clone()).collect();
@@ -327,19 +327,19 @@ fn changes_are_audited_before_they_are_sent() {
 
 #[test]
 fn uris_resolve_to_external_store() {
-    in_front_of_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         for value in ["one", "two"] {
             post(worker, "legacy/data/app/db", &json!({ "data": { "password": value, "user": "u" } })).await;
         }
         let read = async |uri: &str| post(worker, "secrets/read", &json!({ "uri": uri })).await;
-        let (status, told) = read("openbao+kv2://legacy/app/db#password?version=1").await;
+        let (status, response) = read("openbao+kv2://legacy/app/db#password?version=1").await;
         assert_eq!(
-            (status, &told["data"], &told["version"]),
+            (status, &response["data"], &response["version"]),
             (200, &json!({ "password": "one" }), &json!(1)),
-            "{told}"
+            "{response}"
         );
-        let (_, told) = read("openbao+kv2://legacy/app/db?alias=current").await;
-        assert_eq!((&told["uri"], &told["version"]), (&json!("openbao+kv2://legacy/app/db"), &json!(2)), "{told}");
+        let (_, response) = read("openbao+kv2://legacy/app/db?alias=current").await;
+        assert_eq!((&response["uri"], &response["version"]), (&json!("openbao+kv2://legacy/app/db"), &json!(2)), "{response}");
         post(worker, "legacy/delete/app/db", &json!({ "versions": [1] })).await;
         for (uri, status, code) in [
             ("openbao+kv2://legacy/app/db#none", 404, "SECRET_KEY_NOT_FOUND"),
@@ -349,30 +349,30 @@ fn uris_resolve_to_external_store() {
             ("keyward+kv2://legacy/app/db", 403, "TENANT_MOUNT_MISMATCH"),
             ("openbao+kv2://secret/app/db", 403, "TENANT_MOUNT_MISMATCH"),
         ] {
-            let told = read(uri).await;
-            assert_eq!((told.0, &told.1["code"]), (status, &json!(code)), "{uri}");
+            let response = read(uri).await;
+            assert_eq!((response.0, &response.1["code"]), (status, &json!(code)), "{uri}");
         }
-        let (_, told) = ask(worker, "root", "GET", "secrets?prefix=openbao+kv2://legacy/app/", "").await;
-        assert_eq!(told["secrets"], json!([{ "uri": "openbao+kv2://legacy/app/db" }]), "{told}");
-        let asked = json!({ "uri": "openbao+kv2://legacy/app/db" });
-        assert_eq!(post(worker, "policies/explain", &asked).await.1["decision"], "allow");
-        assert_eq!(post(worker, "policies/who-can", &asked).await.0, 200);
+        let (_, response) = send_request(worker, "root", "GET", "secrets?prefix=openbao+kv2://legacy/app/", "").await;
+        assert_eq!(response["secrets"], json!([{ "uri": "openbao+kv2://legacy/app/db" }]), "{response}");
+        let req = json!({ "uri": "openbao+kv2://legacy/app/db" });
+        assert_eq!(post(worker, "policies/explain", &req).await.1["decision"], "allow");
+        assert_eq!(post(worker, "policies/who-can", &req).await.0, 200);
     });
 }
 
 #[test]
 fn remount_and_unmount_leave_external_secrets_intact() {
-    in_front_of_a_store(async |worker, store| {
+    with_external_store(async |worker, store| {
         post(worker, "legacy/data/a", &json!({ "data": {} })).await;
         assert_eq!(post(worker, "sys/remount", &json!({ "from": "legacy", "to": "later" })).await.0, 200);
-        assert_eq!(ask(worker, "root", "GET", "later/data/a", "").await.0, 200);
+        assert_eq!(send_request(worker, "root", "GET", "later/data/a", "").await.0, 200);
         assert_eq!(post(worker, "sys/mounts/later/tune", &json!({ "description": "x" })).await.0, 204);
         let entries = || worker.reader().count(keyward_model::Table::Entries).unwrap();
         assert_eq!(entries(), 1);
-        assert_eq!(ask(worker, "root", "DELETE", "sys/mounts/later", "").await.0, 204);
+        assert_eq!(send_request(worker, "root", "DELETE", "sys/mounts/later", "").await.0, 204);
         assert_eq!(entries(), 0, "the credentials are deleted with the mount");
-        assert_eq!(post(worker, "sys/mounts/again", &store.enable("secret")).await.0, 204);
-        assert_eq!(ask(worker, "root", "GET", "again/data/a", "").await.0, 200);
+        assert_eq!(post(worker, "sys/mounts/again", &store.mount_body("secret")).await.0, 204);
+        assert_eq!(send_request(worker, "root", "GET", "again/data/a", "").await.0, 200);
     });
 }
 
@@ -385,17 +385,17 @@ async fn token_with(worker: &Rc<Worker>, policy: &str) -> &'static str {
 
 #[test]
 fn concurrent_creates_do_not_overwrite_each_other() {
-    in_front_of_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         let token = token_with(worker, r#"path "legacy/data/*" { capabilities = ["create"] }"#).await;
-        let writes = (0..4).map(|_| ask(worker, token, "POST", "legacy/data/a", r#"{"data":{"k":"v"}}"#));
-        let answers = futures_util::future::join_all(writes).await;
-        assert_eq!(answers.iter().filter(|(status, _)| *status == 200).count(), 1, "{answers:?}");
+        let writes = (0..4).map(|_| send_request(worker, token, "POST", "legacy/data/a", r#"{"data":{"k":"v"}}"#));
+        let responses = futures_util::future::join_all(writes).await;
+        assert_eq!(responses.iter().filter(|(status, _)| *status == 200).count(), 1, "{responses:?}");
     });
 }
 
 #[test]
 fn copy_denied_by_parameter_rule_sends_no_version() {
-    in_front_of_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         // The large versions exceed what a batch checks before it begins.
         let large = "x".repeat(900_000);
         let writes = [
@@ -414,16 +414,16 @@ fn copy_denied_by_parameter_rule_sends_no_version() {
         for (source, status, list) in [("small", 403, "errors"), ("large", 200, "results")] {
             let copy = json!({ "op": "copy", "from": format!("keyward+kv2://secret/{source}"),
                 "to": "openbao+kv2://legacy/a", "all_versions": true, "expected_version": null });
-            let (got, answer) = ask(worker, token, "POST", "bulk", &json!({ "operations": [copy] }).to_string()).await;
+            let (got, answer) = send_request(worker, token, "POST", "bulk", &json!({ "operations": [copy] }).to_string()).await;
             assert_eq!((got, &answer[list][0]["code"]), (status, &json!("ACCESS_DENIED")), "{answer}");
-            assert_eq!(ask(worker, "root", "GET", "legacy/data/a", "").await.1["data"]["data"]["k"], "live");
+            assert_eq!(send_request(worker, "root", "GET", "legacy/data/a", "").await.1["data"]["data"]["k"], "live");
         }
     });
 }
 
 #[test]
 fn repeated_move_sends_missing_labels() {
-    in_front_of_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         for path in ["secret/data/a", "legacy/data/a"] {
             assert_eq!(post(worker, path, &json!({ "data": { "k": "v" } })).await.0, 200);
         }
@@ -431,7 +431,7 @@ fn repeated_move_sends_missing_labels() {
         let moved = json!({ "op": "move", "from": "keyward+kv2://secret/a", "to": "openbao+kv2://legacy/a" });
         assert_eq!(post(worker, "bulk", &json!({ "operations": [moved] })).await.1["results"][0]["status"], "done");
         assert_eq!(
-            ask(worker, "root", "GET", "legacy/metadata/a", "").await.1["data"]["custom_metadata"]["team"],
+            send_request(worker, "root", "GET", "legacy/metadata/a", "").await.1["data"]["custom_metadata"]["team"],
             "red"
         );
     });

@@ -3,35 +3,35 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::testing::{ask, on_a_node, on_a_node_with, records};
+use crate::testing::{send_request, on_a_node, on_a_node_with, records};
 
-fn folders(enforcement: &mut keyward_node::config::Enforcement, folder: &Path) {
-    fs::create_dir_all(folder.join("run/db")).unwrap();
-    fs::write(folder.join("secrets.yaml"), "prod/app:\n  password: hunter2\n  port: 5432\n").unwrap();
-    fs::write(folder.join("run/db/password"), "hunter2\n").unwrap();
-    enforcement.yaml_vault_path = Some(folder.to_owned());
-    enforcement.file_mount_path = Some(folder.to_owned());
+fn create_files(enforcement: &mut keyward_node::config::Enforcement, dir: &Path) {
+    fs::create_dir_all(dir.join("run/db")).unwrap();
+    fs::write(dir.join("secrets.yaml"), "prod/app:\n  password: hunter2\n  port: 5432\n").unwrap();
+    fs::write(dir.join("run/db/password"), "hunter2\n").unwrap();
+    enforcement.yaml_vault_path = Some(dir.to_owned());
+    enforcement.file_mount_path = Some(dir.to_owned());
 }
 
 #[test]
 fn files_are_served_read_only_as_version_1() {
-    let folder = tempfile::tempdir().unwrap();
-    let set = |config: &mut keyward_node::config::Config| folders(&mut config.enforcement, folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let set = |config: &mut keyward_node::config::Config| create_files(&mut config.enforcement, dir.path());
     on_a_node_with(set, async |worker, _| {
         let enable = async |path: &str, body: serde_json::Value| {
-            ask(worker, "root", "POST", &format!("sys/mounts/{path}"), &body.to_string()).await
+            send_request(worker, "root", "POST", &format!("sys/mounts/{path}"), &body.to_string()).await
         };
         let yaml = json!({ "type": "yaml", "store": { "path": "secrets.yaml" } });
         assert_eq!(enable("dev", yaml).await.0, 204);
         assert_eq!(
-            enable("run", json!({ "type": "file", "store": { "path": folder.path().join("run") } })).await.0,
+            enable("run", json!({ "type": "file", "store": { "path": dir.path().join("run") } })).await.0,
             204
         );
-        let get = async |path: &str| ask(worker, "root", "GET", path, "").await;
+        let get = async |path: &str| send_request(worker, "root", "GET", path, "").await;
 
-        let (status, answer) = get("dev/data/prod/app").await;
-        assert_eq!((status, &answer["data"]["data"]), (200, &json!({ "password": "hunter2", "port": "5432" })));
-        assert_eq!(answer["data"]["metadata"]["version"], 1);
+        let (status, response) = get("dev/data/prod/app").await;
+        assert_eq!((status, &response["data"]["data"]), (200, &json!({ "password": "hunter2", "port": "5432" })));
+        assert_eq!(response["data"]["metadata"]["version"], 1);
         assert_eq!(get("run/data/db/password?version=1").await.1["data"]["data"], json!({ "value": "hunter2" }));
         for absent in ["dev/data/prod/app?version=2", "run/data/db/password?version=2", "dev/data/prod", "run/data/db"]
         {
@@ -48,25 +48,25 @@ fn files_are_served_read_only_as_version_1() {
             ("POST", "run/data/db/password"),
             ("POST", "run/data/new"),
         ] {
-            let (status, answer) = ask(worker, "root", method, path, r#"{"data":{"a":"b"}}"#).await;
-            let why = answer["errors"][0].as_str().unwrap_or_default();
-            assert!(status == 405 && why.contains("change them there"), "{method} {path}: {status} {why}");
+            let (status, response) = send_request(worker, "root", method, path, r#"{"data":{"a":"b"}}"#).await;
+            let message = response["errors"][0].as_str().unwrap_or_default();
+            assert!(status == 405 && message.contains("change them there"), "{method} {path}: {status} {message}");
         }
         assert!(!format!("{:?}", records(worker)).contains("hunter2"));
 
-        fs::write(folder.path().join("secrets.yaml"), "prod/app: &hunter2 {x: y}\n").unwrap();
-        let (status, answer) = get("dev/data/prod/app").await;
-        let why = answer["errors"][0].as_str().unwrap();
-        assert!(status == 502 && why.contains("secrets.yaml, line 1, column 11: an anchor"), "{status} {why}");
+        fs::write(dir.path().join("secrets.yaml"), "prod/app: &hunter2 {x: y}\n").unwrap();
+        let (status, response) = get("dev/data/prod/app").await;
+        let message = response["errors"][0].as_str().unwrap();
+        assert!(status == 502 && message.contains("secrets.yaml, line 1, column 11: an anchor"), "{status} {message}");
     });
 }
 
 #[test]
 fn rejects_invalid_mount_with_reason() {
-    let folder = tempfile::tempdir().unwrap();
-    let set = |config: &mut keyward_node::config::Config| folders(&mut config.enforcement, folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let set = |config: &mut keyward_node::config::Config| create_files(&mut config.enforcement, dir.path());
     on_a_node_with(set, async |worker, _| {
-        for (kind, path, why) in [
+        for (kind, path, message) in [
             ("yaml", json!(""), "must name a YAML file"),
             ("yaml", json!("other.yaml"), "other.yaml: the YAML file is not there"),
             ("yaml", json!("../secrets.yaml"), "must lie below"),
@@ -76,32 +76,32 @@ fn rejects_invalid_mount_with_reason() {
             ("file", json!(1), "must be a string"),
         ] {
             let body = json!({ "type": kind, "store": { "path": path } }).to_string();
-            let (status, answer) = ask(worker, "root", "POST", "sys/mounts/dev", &body).await;
-            let told = answer["errors"][0].as_str().unwrap();
-            assert!(status == 400 && told.contains(why), "{body}: {status} {told}");
+            let (status, response) = send_request(worker, "root", "POST", "sys/mounts/dev", &body).await;
+            let error = response["errors"][0].as_str().unwrap();
+            assert!(status == 400 && error.contains(message), "{body}: {status} {error}");
         }
     });
     on_a_node(async |worker, _| {
         for (kind, setting) in [("yaml", "enforcement.yaml_vault_path"), ("file", "enforcement.file_mount_path")] {
             let body = json!({ "type": kind, "store": { "path": "x" } }).to_string();
-            let (status, answer) = ask(worker, "root", "POST", "sys/mounts/dev", &body).await;
-            assert!(status == 400 && answer.to_string().contains(setting), "{answer}");
+            let (status, response) = send_request(worker, "root", "POST", "sys/mounts/dev", &body).await;
+            assert!(status == 400 && response.to_string().contains(setting), "{response}");
         }
     });
 }
 
 #[test]
 fn strict_mode_rejects_yaml_mounts() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let set = |config: &mut keyward_node::config::Config| {
-        folders(&mut config.enforcement, folder.path());
+        create_files(&mut config.enforcement, dir.path());
         config.enforcement.strict = true;
     };
     on_a_node_with(set, async |worker, _| {
         let body = json!({ "type": "yaml", "store": { "path": "secrets.yaml" } }).to_string();
-        let (status, answer) = ask(worker, "root", "POST", "sys/mounts/dev", &body).await;
-        assert_eq!((status, &answer["errors"][0]), (403, &json!("The provider is not allowed in this environment")));
+        let (status, response) = send_request(worker, "root", "POST", "sys/mounts/dev", &body).await;
+        assert_eq!((status, &response["errors"][0]), (403, &json!("The provider is not allowed in this environment")));
         let body = json!({ "type": "file" }).to_string();
-        assert_eq!(ask(worker, "root", "POST", "sys/mounts/run", &body).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "sys/mounts/run", &body).await.0, 204);
     });
 }

@@ -13,22 +13,22 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
-use crate::testing::ask;
+use crate::testing::send_request;
 
 async fn call(worker: &Rc<Worker>, token: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    ask(worker, token, method, path, &body).await
+    send_request(worker, token, method, path, &body).await
 }
 
 async fn get(worker: &Rc<Worker>, token: &str, path: &str) -> (u16, Value) {
-    ask(worker, token, "GET", path, "").await
+    send_request(worker, token, "GET", path, "").await
 }
 
 /// Sends a request as root and asserts that it succeeds.
 async fn root(worker: &Rc<Worker>, method: &str, path: &str, body: &Value) -> Value {
-    let (status, answer) = call(worker, "root", method, path, body).await;
-    assert!(status < 300, "{method} {path}: {status} {answer}");
-    answer
+    let (status, response) = call(worker, "root", method, path, body).await;
+    assert!(status < 300, "{method} {path}: {status} {response}");
+    response
 }
 
 /// Adds a version `{"k": value}` for each value.
@@ -80,7 +80,7 @@ fn uri(path: &str) -> String {
 /// Sends a bulk request with one operation and returns the status, or 409 if the operation was authorised but failed.
 async fn bulk(worker: &Rc<Worker>, token: &str, operation: Value) -> u16 {
     match call(worker, token, "POST", "bulk", &json!({ "operations": [operation] })).await {
-        (200, answer) if answer["results"][0]["status"] != "done" => 409,
+        (200, response) if response["results"][0]["status"] != "done" => 409,
         (status, _) => status,
     }
 }

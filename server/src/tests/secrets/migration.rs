@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{
     Authorization, Change, List, OperatorAuthorization, Read, ReadMetadata, Reason, VersionSelector,
 };
@@ -14,10 +14,10 @@ use keyward_core::pipeline::registry::Registry;
 use keyward_core::request::Reply;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::Runner;
-use keyward_core::tables::mounts::{Closed, Mount, facts_of_server, put};
+use keyward_core::tables::mounts::{Closed, Mount, background_audit_context, put};
 use keyward_kv::{MetadataChange, Verb, to_stored};
 use keyward_model::{ManualClock, Table};
-use keyward_providers::kv::{self, Changed, Metadata, Value as Found, Which};
+use keyward_providers::kv::{self, ChangeResult, Metadata, Value as Found, WhichVersion};
 use keyward_secrets::engines::external;
 use keyward_secrets::migration::*;
 use keyward_secrets::store::SecretStore;
@@ -27,26 +27,26 @@ use keyward_wire::json::{Limits, Object};
 use serde_json::{Value, json};
 
 use crate::plugins::REGISTRY;
-use crate::testing::{ask, on_a_node_of};
+use crate::testing::{send_request, on_a_node_of};
 
 /// A fake external store backed by the mount `there` on the same node, so tests can also access its paths directly.
-struct There(Arc<Mount>, RefCell<Facts>);
+struct FakeStore(Arc<Mount>, RefCell<AuditContext>);
 
-static THERE: Engine = Engine {
+static FAKE_STORE: Engine = Engine {
     kind: "there",
     endpoints: &[external::kv2::ENDPOINTS],
-    otherwise: &external::kv2::OTHER,
+    fallback: &external::kv2::OTHER,
     provider: Some(|worker, _| {
         let tables = worker.tables()?;
-        Ok(Rc::new(There(
+        Ok(Rc::new(FakeStore(
             Arc::clone(tables.mounts.get("there/").ok_or(Refusal::Absent)?),
-            RefCell::new(facts_of_server(worker)),
+            RefCell::new(background_audit_context(worker)),
         )))
     }),
     ..Engine::SECRETS
 };
 
-impl There {
+impl FakeStore {
     fn authorize<'a, O>(&'a self, worker: &'a Worker, path: &'a str, operation: O) -> Authorization<'a, O> {
         #[expect(clippy::disallowed_methods, reason = "this stands in for an external store")]
         let operator = OperatorAuthorization::assume(self.0.id);
@@ -54,10 +54,10 @@ impl There {
     }
 }
 
-impl Provider for There {
-    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Found> {
+impl Provider for FakeStore {
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: WhichVersion) -> Reply<'a, Found> {
         let version =
-            if let Which::Version(number) = which { VersionSelector::Number(number) } else { VersionSelector::Current };
+            if let WhichVersion::Version(number) = which { VersionSelector::Number(number) } else { VersionSelector::Current };
         Box::pin(
             async move { SecretStore::read(&self.authorize(worker, path, Read::new(version, Reason::Disclose))).await },
         )
@@ -71,7 +71,7 @@ impl Provider for There {
         Box::pin(async move { SecretStore::list(&self.authorize(worker, folder, List::Folder)).await })
     }
 
-    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: kv::Change<'a>) -> Reply<'a, Changed> {
+    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: kv::Change<'a>) -> Reply<'a, ChangeResult> {
         let signed = |numbers: &[u64]| numbers.iter().map(|number| i64::try_from(*number).unwrap()).collect();
         let change = match change {
             kv::Change::Write { data, cas } => {
@@ -81,7 +81,7 @@ impl Provider for There {
             kv::Change::Delete(Some(numbers)) => Change::DeleteVersions(signed(numbers)),
             kv::Change::Destroy(numbers) => Change::Destroy(signed(numbers)),
             kv::Change::Remove => Change::Remove,
-            kv::Change::Describe { settings, patch: false } => {
+            kv::Change::UpdateMetadata { settings, patch: false } => {
                 let params =
                     Params::from_body(Object::parse(settings.as_bytes(), &Limits::DEFAULT).unwrap(), Check::Handler);
                 Change::UpdateMetadata(
@@ -95,14 +95,14 @@ impl Provider for There {
             let authorization = self.authorize(worker, path, change);
             let (mut applied, _) =
                 worker.write(&self.1, |draft| Ok(SecretStore::apply(draft, &authorization)?)).await?;
-            Ok(Changed { version: applied.versions.pop(), ..Changed::default() })
+            Ok(ChangeResult { version: applied.versions.pop(), ..ChangeResult::default() })
         })
     }
 }
 
 /// Runs `test` with a mount `m` whose external store is the mount `there`.
-fn with_a_store(test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
-    let engines: Vec<_> = REGISTRY.engines.iter().copied().chain([&THERE]).collect();
+fn with_external_store(test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
+    let engines: Vec<_> = REGISTRY.engines.iter().copied().chain([&FAKE_STORE]).collect();
     let registry = Registry { engines: engines.leak(), ..REGISTRY };
     on_a_node_of(
         Box::leak(Box::new(registry)),
@@ -110,63 +110,63 @@ fn with_a_store(test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
         async |worker, clock| {
             for name in ["there", "m"] {
                 let path = format!("sys/mounts/{name}");
-                assert_eq!(ask(worker, "root", "POST", &path, r#"{"type":"kv-v2"}"#).await.0, 204);
+                assert_eq!(send_request(worker, "root", "POST", &path, r#"{"type":"kv-v2"}"#).await.0, 204);
             }
             let mut mount = Mount::clone(worker.tables().unwrap().mounts.get("m/").unwrap());
-            mount.kind = THERE.kind.into();
+            mount.kind = FAKE_STORE.kind.into();
             mount.scheme = Some("openbao+kv2".into());
-            worker.write(&RefCell::new(facts_of_server(worker)), |draft| put(draft, &mount)).await.unwrap();
+            worker.write(&RefCell::new(background_audit_context(worker)), |draft| put(draft, &mount)).await.unwrap();
             test(worker, clock).await;
         },
     );
 }
 
-async fn done(worker: &Rc<Worker>, method: &str, path: &str, body: &str) -> Value {
-    let (status, answer) = ask(worker, "root", method, path, body).await;
-    assert!(status < 300, "{method} {path}: {status} {answer}");
-    answer["data"].clone()
+async fn send_ok(worker: &Rc<Worker>, method: &str, path: &str, body: &str) -> Value {
+    let (status, response) = send_request(worker, "root", method, path, body).await;
+    assert!(status < 300, "{method} {path}: {status} {response}");
+    response["data"].clone()
 }
 
 async fn write(worker: &Rc<Worker>, path: &str, value: &str) {
-    done(worker, "PUT", path, &json!({ "data": { "k": value } }).to_string()).await;
+    send_ok(worker, "PUT", path, &json!({ "data": { "k": value } }).to_string()).await;
 }
 
 async fn read(worker: &Rc<Worker>, path: &str) -> (u16, Value) {
-    let (status, answer) = ask(worker, "root", "GET", path, "").await;
-    (status, answer["data"]["data"]["k"].clone())
+    let (status, response) = send_request(worker, "root", "GET", path, "").await;
+    (status, response["data"]["data"]["k"].clone())
 }
 
 /// Starts a migration step.
-async fn begin(worker: &Rc<Worker>, step: &str) -> (u16, Value) {
-    ask(worker, "root", "POST", "sys/mounts/m/migration", &json!({ "step": step }).to_string()).await
+async fn start_step(worker: &Rc<Worker>, step: &str) -> (u16, Value) {
+    send_request(worker, "root", "POST", "sys/mounts/m/migration", &json!({ "step": step }).to_string()).await
 }
 
 /// Runs a migration step with a fresh runner, like a new leader that has only the stored rows.
 async fn step(worker: &Rc<Worker>, step: &str) -> Value {
-    let (status, answer) = begin(worker, step).await;
-    assert_eq!(status, 200, "{answer}");
+    let (status, response) = start_step(worker, step).await;
+    assert_eq!(status, 200, "{response}");
     finish(worker, Runner::new(&WORKFLOW)).await
 }
 
 /// Drives the runner until the step completes or reports a problem.
-async fn finish(worker: &Rc<Worker>, mut works: Runner) -> Value {
+async fn finish(worker: &Rc<Worker>, mut runner: Runner) -> Value {
     loop {
-        works.turn(worker).await.unwrap();
+        runner.turn(worker).await.unwrap();
         let state = state(worker).await;
-        let is_work = state["state"].as_str().unwrap().ends_with("ing");
-        if !is_work || !state["trouble"].is_null() {
+        let is_running = state["state"].as_str().unwrap().ends_with("ing");
+        if !is_running || !state["trouble"].is_null() {
             return state;
         }
     }
 }
 
 async fn state(worker: &Rc<Worker>) -> Value {
-    done(worker, "GET", "sys/mounts/m/migration", "").await
+    send_ok(worker, "GET", "sys/mounts/m/migration", "").await
 }
 
 /// Returns a secret's metadata without attribution, which is not migrated.
 async fn metadata(worker: &Rc<Worker>, path: &str) -> Value {
-    let mut shown = done(worker, "GET", path, "").await;
+    let mut shown = send_ok(worker, "GET", path, "").await;
     shown["last_updated_by"] = Value::Null;
     for (_, version) in shown["versions"].as_object_mut().unwrap() {
         (version["created_by"], version["deleted_by"]) = (Value::Null, Value::Null);
@@ -183,31 +183,31 @@ async fn fill(worker: &Rc<Worker>) {
     for number in 1..=12 {
         write(worker, "there/data/app/db", &format!("v{number}")).await;
     }
-    done(worker, "POST", "there/destroy/app/db", r#"{"versions":[5]}"#).await;
+    send_ok(worker, "POST", "there/destroy/app/db", r#"{"versions":[5]}"#).await;
     let settings = r#"{"max_versions":20,"cas_required":true,"custom_metadata":{"owner":"ann"}}"#;
-    done(worker, "POST", "there/metadata/app/db", settings).await;
+    send_ok(worker, "POST", "there/metadata/app/db", settings).await;
     write(worker, "there/data/app", "both a secret and a folder").await;
     write(worker, "there/data/app/deep/er/still", "x").await;
-    done(worker, "POST", "there/metadata/empty", r#"{"max_versions":3}"#).await;
-    let there = There(
+    send_ok(worker, "POST", "there/metadata/empty", r#"{"max_versions":3}"#).await;
+    let source = FakeStore(
         Arc::clone(worker.tables().unwrap().mounts.get("there/").unwrap()),
-        RefCell::new(facts_of_server(worker)),
+        RefCell::new(background_audit_context(worker)),
     );
     let many = |draft: &mut Draft<'_>| {
         for number in 0..300 {
             let value = to_stored(format!(r#"{{"k":"value {number}"}}"#).as_bytes());
-            SecretStore::apply(draft, &there.authorize(worker, &format!("many/{number}"), Change::write(value, None)))?;
+            SecretStore::apply(draft, &source.authorize(worker, &format!("many/{number}"), Change::write(value, None)))?;
         }
         Ok(())
     };
-    worker.write(&RefCell::new(facts_of_server(worker)), many).await.unwrap();
+    worker.write(&RefCell::new(background_audit_context(worker)), many).await.unwrap();
 }
 
 #[test]
 fn migration_is_transparent_to_clients() {
-    with_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         fill(worker).await;
-        let plan = begin(worker, "plan").await.1["data"].clone();
+        let plan = start_step(worker, "plan").await.1["data"].clone();
         assert_eq!((&plan["secrets"], &plan["complete"]), (&json!(304), &json!(true)), "{plan}");
         let copied = step(worker, "copy").await;
         assert_eq!(
@@ -226,33 +226,33 @@ fn migration_is_transparent_to_clients() {
             (&json!("switched"), &json!(true), &json!(2))
         );
         for path in ["app/db", "app", "app/deep/er/still", "empty", "many/299", "late"] {
-            let [here, there] = ["m", "there"].map(|mount| format!("{mount}/metadata/{path}"));
-            assert_eq!(metadata(worker, &here).await, metadata(worker, &there).await, "{path}");
+            let [local, source] = ["m", "there"].map(|mount| format!("{mount}/metadata/{path}"));
+            assert_eq!(metadata(worker, &local).await, metadata(worker, &source).await, "{path}");
         }
         for (path, value) in [("app", "through the mount"), ("app/db?version=7", "v7"), ("many/299", "value 299")] {
             assert_eq!(read(worker, &format!("m/data/{path}")).await, (200, json!(value)));
         }
         let body = r#"{"data":{"k":"v13"},"options":{"cas":12}}"#;
-        assert_eq!(done(worker, "PUT", "m/data/app/db", body).await["version"], 13);
+        assert_eq!(send_ok(worker, "PUT", "m/data/app/db", body).await["version"], 13);
         assert_eq!(read(worker, "there/data/app/db").await.1, "v12");
-        let listed = done(worker, "LIST", "m/metadata/app", "").await;
+        let listed = send_ok(worker, "LIST", "m/metadata/app", "").await;
         assert_eq!(listed["keys"], json!(["db", "deep/"]));
     });
 }
 
 #[test]
 fn second_copy_transfers_only_changes() {
-    with_a_store(async |worker, clock| {
+    with_external_store(async |worker, clock| {
         fill(worker).await;
         step(worker, "copy").await;
         clock.advance(1);
         let before = rows(worker);
         write(worker, "there/data/app/db2", "new").await;
-        done(worker, "POST", "there/undelete/many/1", r#"{"versions":[1]}"#).await;
-        done(worker, "DELETE", "there/metadata/many/2", "").await;
-        done(worker, "DELETE", "there/metadata/app/deep/er/still", "").await;
+        send_ok(worker, "POST", "there/undelete/many/1", r#"{"versions":[1]}"#).await;
+        send_ok(worker, "DELETE", "there/metadata/many/2", "").await;
+        send_ok(worker, "DELETE", "there/metadata/app/deep/er/still", "").await;
         write(worker, "there/data/many/3", "anew").await;
-        done(worker, "DELETE", "there/metadata/many/4", "").await;
+        send_ok(worker, "DELETE", "there/metadata/many/4", "").await;
         write(worker, "there/data/many/4", "made anew").await;
         let notes = step(worker, "verify").await["notes"].clone();
         let noted: BTreeSet<_> = notes.as_array().unwrap().iter().map(|note| note["path"].as_str().unwrap()).collect();
@@ -268,15 +268,15 @@ fn second_copy_transfers_only_changes() {
 
 #[test]
 fn interrupted_copy_resumes() {
-    with_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         fill(worker).await;
-        begin(worker, "copy").await;
+        start_step(worker, "copy").await;
         let mut first = Runner::new(&WORKFLOW);
         first.round(worker).await.unwrap();
-        let cut = state(worker).await;
-        assert_eq!((&cut["state"], &cut["secrets"]), (&json!("copying"), &json!(256)));
+        let interrupted = state(worker).await;
+        assert_eq!((&interrupted["state"], &interrupted["secrets"]), (&json!("copying"), &json!(256)));
         // The copied data is not visible yet.
-        assert_eq!(done(worker, "GET", "sys/mounts/m", "").await["type"], "there");
+        assert_eq!(send_ok(worker, "GET", "sys/mounts/m", "").await["type"], "there");
         let copied = finish(worker, Runner::new(&WORKFLOW)).await;
         assert_eq!(
             (&copied["state"], &copied["secrets"], &copied["copied"]),
@@ -284,7 +284,7 @@ fn interrupted_copy_resumes() {
         );
         assert_eq!(step(worker, "verify").await["notes"], json!([]));
         // The interrupted runner detects that its pass is obsolete.
-        begin(worker, "copy").await;
+        start_step(worker, "copy").await;
         assert_eq!(finish(worker, first).await["secrets"], 304);
         assert_eq!(step(worker, "verify").await["notes"], json!([]));
     });
@@ -292,19 +292,19 @@ fn interrupted_copy_resumes() {
 
 #[test]
 fn writes_during_switch_are_preserved() {
-    with_a_store(async |worker, clock| {
+    with_external_store(async |worker, clock| {
         fill(worker).await;
         step(worker, "copy").await;
         clock.advance(1);
-        begin(worker, "switch").await;
-        let mut works = Runner::new(&WORKFLOW);
-        works.round(worker).await.unwrap();
+        start_step(worker, "switch").await;
+        let mut runner = Runner::new(&WORKFLOW);
+        runner.round(worker).await.unwrap();
         // The pass has already visited these paths.
         write(worker, "m/data/app/deep/er/still", "written meanwhile").await;
         write(worker, "m/data/app/new", "made meanwhile").await;
-        done(worker, "DELETE", "m/metadata/many/1", "").await;
+        send_ok(worker, "DELETE", "m/metadata/many/1", "").await;
         assert_eq!(read(worker, "m/data/app/new").await, (200, json!("made meanwhile")));
-        assert_eq!(finish(worker, works).await["state"], "switched");
+        assert_eq!(finish(worker, runner).await["state"], "switched");
         assert_eq!(read(worker, "m/data/app/deep/er/still").await, (200, json!("written meanwhile")));
         assert_eq!(read(worker, "m/data/app/new").await, (200, json!("made meanwhile")));
         assert_eq!(read(worker, "m/data/many/1").await.0, 404);
@@ -313,7 +313,7 @@ fn writes_during_switch_are_preserved() {
 
 #[test]
 fn secret_larger_than_a_command_is_copied_in_chunks() {
-    with_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         for _ in 0..9 {
             write(worker, "there/data/large", &"x".repeat(600 << 10)).await;
         }
@@ -325,7 +325,7 @@ fn secret_larger_than_a_command_is_copied_in_chunks() {
 
 #[test]
 fn cancelled_migration_leaves_no_rows() {
-    with_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         let before = rows(worker);
         fill(worker).await;
         let filled = rows(worker);
@@ -333,29 +333,29 @@ fn cancelled_migration_leaves_no_rows() {
         assert_eq!(step(worker, "cancel").await["state"], "none");
         assert_eq!(rows(worker), filled);
         step(worker, "copy").await;
-        done(worker, "DELETE", "sys/mounts/m", "").await;
-        done(worker, "DELETE", "sys/mounts/there", "").await;
+        send_ok(worker, "DELETE", "sys/mounts/m", "").await;
+        send_ok(worker, "DELETE", "sys/mounts/there", "").await;
         assert_eq!(rows(worker), before);
     });
 }
 
 #[test]
 fn rollback_copies_local_changes_to_external_store() {
-    with_a_store(async |worker, clock| {
+    with_external_store(async |worker, clock| {
         fill(worker).await;
         step(worker, "copy").await;
         clock.advance(1);
         step(worker, "switch").await;
         for number in 13..=14 {
             let body = json!({ "data": { "k": format!("v{number}") }, "options": { "cas": number - 1 } });
-            done(worker, "PUT", "m/data/app/db", &body.to_string()).await;
+            send_ok(worker, "PUT", "m/data/app/db", &body.to_string()).await;
         }
         write(worker, "m/data/new", "one").await;
         write(worker, "m/data/new", "two").await;
-        done(worker, "POST", "m/destroy/new", r#"{"versions":[1]}"#).await;
-        done(worker, "DELETE", "m/data/many/7", "").await;
-        done(worker, "DELETE", "m/metadata/many/8", "").await;
-        done(worker, "POST", "m/metadata/many/9", r#"{"custom_metadata":{"a":"b"}}"#).await;
+        send_ok(worker, "POST", "m/destroy/new", r#"{"versions":[1]}"#).await;
+        send_ok(worker, "DELETE", "m/data/many/7", "").await;
+        send_ok(worker, "DELETE", "m/metadata/many/8", "").await;
+        send_ok(worker, "POST", "m/metadata/many/9", r#"{"custom_metadata":{"a":"b"}}"#).await;
         // Changed on both sides.
         write(worker, "m/data/many/10", "ours").await;
         clock.advance(1);
@@ -363,16 +363,16 @@ fn rollback_copies_local_changes_to_external_store() {
         // Changed only in the external store: no conflict.
         write(worker, "there/data/many/11", "theirs").await;
 
-        let refused = step(worker, "back").await;
+        let rejected = step(worker, "back").await;
         assert_eq!(
-            (&refused["state"], &refused["notes"][0]["path"]),
+            (&rejected["state"], &rejected["notes"][0]["path"]),
             (&json!("switched"), &json!("many/10")),
-            "{refused}"
+            "{rejected}"
         );
-        assert_eq!(refused["notes_in_all"], 1);
+        assert_eq!(rejected["notes_in_all"], 1);
         assert_eq!(read(worker, "there/data/new").await.0, 404, "nothing was changed");
         write(worker, "m/data/still", "written here").await;
-        done(worker, "DELETE", "there/metadata/many/10", "").await;
+        send_ok(worker, "DELETE", "there/metadata/many/10", "").await;
         write(worker, "there/data/many/10", "value 10").await;
 
         let back = step(worker, "back").await;
@@ -388,17 +388,17 @@ fn rollback_copies_local_changes_to_external_store() {
             assert_eq!(read(worker, &path("new?version=1")).await.0, 404);
             assert_eq!(read(worker, &path("new")).await, (200, json!("two")));
             assert_eq!(read(worker, &path("many/7")).await.0, 404);
-            assert_eq!(ask(worker, "root", "GET", &format!("{mount}/metadata/many/8"), "").await.0, 404);
+            assert_eq!(send_request(worker, "root", "GET", &format!("{mount}/metadata/many/8"), "").await.0, 404);
             assert_eq!(read(worker, &path("many/10")).await, (200, json!("ours")));
             assert_eq!(read(worker, &path("many/11")).await, (200, json!("theirs")));
             assert_eq!(read(worker, &path("still")).await, (200, json!("written here")));
         }
-        assert_eq!(done(worker, "GET", "there/metadata/many/9", "").await["custom_metadata"], json!({ "a": "b" }));
+        assert_eq!(send_ok(worker, "GET", "there/metadata/many/9", "").await["custom_metadata"], json!({ "a": "b" }));
         // Switch to local storage again.
         assert_eq!(step(worker, "switch").await["state"], "switched");
         assert_eq!(read(worker, "m/data/many/11").await, (200, json!("theirs")));
         assert_eq!(step(worker, "finish").await["state"], "none");
-        assert_eq!(begin(worker, "back").await.0, 400);
+        assert_eq!(start_step(worker, "back").await.0, 400);
         assert_eq!(rows(worker)[3], 0);
     });
 }
@@ -406,16 +406,16 @@ fn rollback_copies_local_changes_to_external_store() {
 /// The leader that blocked writes may have failed, and the external store too.
 #[test]
 fn writes_are_not_blocked_while_store_is_unavailable() {
-    with_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         write(worker, "m/data/a", "1").await;
         step(worker, "copy").await;
         step(worker, "switch").await;
         write(worker, "m/data/changed", "so that the store is needed").await;
-        assert_eq!(begin(worker, "back").await.0, 200);
+        assert_eq!(start_step(worker, "back").await.0, 200);
         let mut mount = Mount::clone(worker.tables().unwrap().mounts.get("m/").unwrap());
         mount.closed = Some(Closed::Moving);
-        worker.write(&RefCell::new(facts_of_server(worker)), |draft| put(draft, &mount)).await.unwrap();
-        done(worker, "POST", "sys/remount", r#"{"from":"there","to":"away"}"#).await;
+        worker.write(&RefCell::new(background_audit_context(worker)), |draft| put(draft, &mount)).await.unwrap();
+        send_ok(worker, "POST", "sys/remount", r#"{"from":"there","to":"away"}"#).await;
         Runner::new(&WORKFLOW).round(worker).await.unwrap();
         assert_eq!(worker.tables().unwrap().mounts.get("m/").unwrap().closed, None);
         write(worker, "m/data/a", "2").await;
@@ -424,18 +424,18 @@ fn writes_are_not_blocked_while_store_is_unavailable() {
 
 #[test]
 fn rejects_steps_out_of_order() {
-    with_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         write(worker, "there/data/a", "x").await;
         for step in ["verify", "switch", "back", "cancel", "finish", "nonsense", ""] {
-            assert_eq!(begin(worker, step).await.0, 400, "{step}");
+            assert_eq!(start_step(worker, step).await.0, 400, "{step}");
         }
         assert_eq!(state(worker).await["state"], "none");
-        assert_eq!(ask(worker, "root", "POST", "sys/mounts/there/migration", r#"{"step":"copy"}"#).await.0, 400);
-        assert_eq!(ask(worker, "root", "GET", "sys/mounts/nowhere/migration", "").await.0, 400);
+        assert_eq!(send_request(worker, "root", "POST", "sys/mounts/there/migration", r#"{"step":"copy"}"#).await.0, 400);
+        assert_eq!(send_request(worker, "root", "GET", "sys/mounts/nowhere/migration", "").await.0, 400);
         step(worker, "copy").await;
         step(worker, "switch").await;
         for step in ["copy", "verify", "switch", "cancel"] {
-            assert_eq!(begin(worker, step).await.0, 400, "{step}");
+            assert_eq!(start_step(worker, step).await.0, 400, "{step}");
         }
     });
 }
@@ -443,14 +443,14 @@ fn rejects_steps_out_of_order() {
 /// The external store has no attributes, so any of its readers would get the value.
 #[test]
 fn protected_secrets_conflict_on_rollback() {
-    with_a_store(async |worker, _| {
+    with_external_store(async |worker, _| {
         write(worker, "there/data/imported", "known there").await;
         step(worker, "copy").await;
         step(worker, "switch").await;
         let classify = async |path: &str, body: &str| {
-            let aliases = done(worker, "GET", &format!("m/aliases/{path}"), "").await;
+            let aliases = send_ok(worker, "GET", &format!("m/aliases/{path}"), "").await;
             let target = format!("secrets/{}/classification", aliases["secret_id"].as_str().unwrap());
-            done(worker, "PUT", &target, body).await;
+            send_ok(worker, "PUT", &target, body).await;
         };
         let egress_only = r#"{"classification":2,"egressOnly":true}"#;
         for path in ["egress", "critical"] {
@@ -462,8 +462,8 @@ fn protected_secrets_conflict_on_rollback() {
             classify(path, body).await;
         }
 
-        let refused = step(worker, "back").await;
-        assert_eq!((&refused["state"], &refused["notes_in_all"]), (&json!("switched"), &json!(3)), "{refused}");
+        let rejected = step(worker, "back").await;
+        assert_eq!((&rejected["state"], &rejected["notes_in_all"]), (&json!("switched"), &json!(3)), "{rejected}");
         for path in ["egress", "critical"] {
             assert_eq!(read(worker, &format!("there/data/{path}")).await.0, 404, "{path}");
         }

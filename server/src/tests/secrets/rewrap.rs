@@ -2,7 +2,7 @@ use keyward_crypto::keyring::row_epoch;
 use keyward_model::Table;
 use keyward_secrets::rewrap::*;
 
-use crate::testing::{ask, on_a_node};
+use crate::testing::{send_request, on_a_node};
 
 #[test]
 fn interrupted_pass_is_finished_by_the_next() {
@@ -10,11 +10,11 @@ fn interrupted_pass_is_finished_by_the_next() {
         let secrets = 2 * ROWS_PER_COMMAND;
         for number in 0..secrets {
             let path = format!("secret/data/{number}");
-            assert_eq!(ask(worker, "root", "PUT", &path, r#"{"data":{"a":1}}"#).await.0, 200);
+            assert_eq!(send_request(worker, "root", "PUT", &path, r#"{"data":{"a":1}}"#).await.0, 200);
         }
-        assert_eq!(ask(worker, "root", "PUT", "sys/rotate", "{}").await.0, 204);
-        let of_secrets = || worker.reader().scan(Table::Secrets, None, usize::MAX).unwrap();
-        let done = || of_secrets().iter().filter(|row| row_epoch(&row.body) == Some(2)).count();
+        assert_eq!(send_request(worker, "root", "PUT", "sys/rotate", "{}").await.0, 204);
+        let secret_rows = || worker.reader().scan(Table::Secrets, None, usize::MAX).unwrap();
+        let done = || secret_rows().iter().filter(|row| row_epoch(&row.body) == Some(2)).count();
         let mut first = Progress::default();
         while done() == 0 {
             assert!(first.step(worker).await.unwrap());
@@ -24,7 +24,7 @@ fn interrupted_pass_is_finished_by_the_next() {
         let mut next = Progress::default();
         while next.step(worker).await.unwrap() {}
         assert!(is_done(worker.reader(), 2));
-        assert_eq!(ask(worker, "root", "GET", "secret/data/0", "").await.0, 200);
+        assert_eq!(send_request(worker, "root", "GET", "secret/data/0", "").await.0, 200);
     });
 }
 

@@ -32,31 +32,31 @@ impl Seals {
     /// # Errors
     /// [`StateError::Invalid`], with the reason and the remedy.
     pub fn check(&self, change: &Change, members: &[Id]) -> Result<(), StateError> {
-        let refuse = |text: &'static str| Err(StateError::invalid(text));
-        let authority = self.demand(change.with)?;
+        let reject = |text: &'static str| Err(StateError::invalid(text));
+        let authority = self.require(change.with)?;
         if [change.set, change.remove].contains(&Some(SealName::Previous)) {
-            return refuse("previous shares end when the new ones are entered: keyward operator seals check");
+            return reject("previous shares end when the new ones are entered: keyward operator seals check");
         }
         if change.with == SealName::Previous && (change.set, change.remove) != (Some(authority.name()), None) {
-            return refuse("previous shares can only repeat the rekey that replaced them");
+            return reject("previous shares can only repeat the rekey that replaced them");
         }
         let Some(remove) = change.remove else { return Ok(()) };
         if remove != SealName::KeyFile || !self.has_rollout() {
-            self.demand(remove)?;
+            self.require(remove)?;
         }
-        let opens_all = |name: SealName| match name {
+        let unseals_all = |name: SealName| match name {
             SealName::KeyFile => members.iter().all(|member| self.key_file_of(*member).is_some()),
             other => other.is_regular(),
         };
         match change.set {
             Some(set) if set != remove && set.is_regular() && remove.is_regular() => Ok(()),
-            Some(_) => refuse("only one of key_file, shamir and passphrase can replace another of them"),
-            None if !self.names().into_iter().any(|name| name != remove && opens_all(name)) => refuse(
+            Some(_) => reject("only one of key_file, shamir and passphrase can replace another of them"),
+            None if !self.names().into_iter().any(|name| name != remove && unseals_all(name)) => reject(
                 "without this seal a node would have no key file, shares or passphrase: add another seal first, or replace \
                  this one with `keyward operator rekey -seal=KIND`",
             ),
             None if change.with == remove => {
-                refuse("a seal is removed with the keys of a seal that stays: name that one in `with`")
+                reject("a seal is removed with the keys of a seal that stays: name that one in `with`")
             }
             None => Ok(()),
         }
@@ -71,9 +71,9 @@ impl Seals {
         self.update_previous(change);
         if change.set == Some(SealName::KeyFile) {
             let rollout = self.transition.rollout.get_or_insert_default();
-            let meant = |member: &Id| change.node.is_none_or(|node| node == *member);
-            rollout.outdated.retain(|member| !meant(member));
-            rollout.outdated.extend(members.iter().copied().filter(meant));
+            let is_selected = |member: &Id| change.node.is_none_or(|node| node == *member);
+            rollout.outdated.retain(|member| !is_selected(member));
+            rollout.outdated.extend(members.iter().copied().filter(is_selected));
             rollout.retiring.retain(|name| Some(*name) != change.remove);
             rollout.retiring.extend(change.remove);
             return Ok(());
@@ -208,8 +208,8 @@ mod tests {
             if !seen.insert(format!("{seals:?}")) {
                 continue;
             }
-            let by_people = seals.has(Shamir) || seals.has(Passphrase);
-            assert!(by_people || MEMBERS.iter().all(|member| seals.key_file_of(*member).is_some()), "{seals:?}");
+            let has_operator_seal = seals.has(Shamir) || seals.has(Passphrase);
+            assert!(has_operator_seal || MEMBERS.iter().all(|member| seals.key_file_of(*member).is_some()), "{seals:?}");
             assert!(seals.get(Previous).is_none_or(|previous| seals.has(previous.name())), "{seals:?}");
             open.extend(successors(&seals));
         }

@@ -15,7 +15,7 @@ pub fn root_key<'a>(records: &'a [SealRecord], domain: Id, keys: &[SecretBytes])
 }
 
 /// Returns whether this is a key-file record, with which a node unseals itself.
-pub fn is_of_a_node(record: &SealRecord) -> bool {
+pub fn is_key_file(record: &SealRecord) -> bool {
     record.name() == SealName::KeyFile
 }
 
@@ -23,7 +23,7 @@ pub fn is_of_a_node(record: &SealRecord) -> bool {
 ///
 /// # Errors
 /// The root key cannot be wrapped.
-pub fn adopted(
+pub fn with_key_files(
     records: &[SealRecord],
     (root, domain): (&RootKey, Id),
     node: Id,
@@ -35,8 +35,8 @@ pub fn adopted(
         Ok(SealRecord { node: Some(node.to_uuid()), ..record })
     });
     // Preserve the order, which determines the primary seal.
-    let (before, after) = records.split_at(records.iter().position(is_of_a_node).unwrap_or(records.len()));
-    let after = after.iter().filter(|record| !is_of_a_node(record));
+    let (before, after) = records.split_at(records.iter().position(is_key_file).unwrap_or(records.len()));
+    let after = after.iter().filter(|record| !is_key_file(record));
     before.iter().cloned().map(Ok).chain(own).chain(after.cloned().map(Ok)).collect()
 }
 
@@ -63,7 +63,7 @@ pub fn replace(store: &Store, keyring: &Keyring, records: &[SealRecord]) -> Resu
 ///
 /// # Errors
 /// The database fails.
-pub fn keep(store: &Store, keyring: &Keyring, present: &Seals) -> Result<(), StateError> {
+pub fn carry_over(store: &Store, keyring: &Keyring, present: &Seals) -> Result<(), StateError> {
     replace(store, keyring, &present.records)?;
     rewrite(store, keyring, TRANSITION, &present.transition)
 }
@@ -91,5 +91,5 @@ fn rewrite(store: &Store, keyring: &Keyring, key: &[u8], body: &impl serde::Seri
     {
         return Err(StateError::internal("the seals of a backup could not be replaced"));
     }
-    store.settle().map_err(storage)
+    store.flush().map_err(storage)
 }

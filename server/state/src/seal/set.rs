@@ -119,7 +119,7 @@ impl SealRecord {
     /// # Errors
     /// [`OpenError::Keys`] or [`OpenError::Seal`].
     pub fn unlock(&self, domain: Id, keys: &[SecretBytes]) -> Result<RootKey, OpenError> {
-        let seal = super::of_keys(&self.kind, keys).map_err(OpenError::Keys)?;
+        let seal = super::from_keys(&self.kind, keys).map_err(OpenError::Keys)?;
         let wrapped = STANDARD.decode(&self.wrapped).map_err(|_| CryptoError::Malformed);
         wrapped.and_then(|wrapped| seal.unwrap(&wrapped, &super::context(domain))).map_err(OpenError::Seal)
     }
@@ -183,7 +183,7 @@ impl Seals {
     ///
     /// # Errors
     /// The seal does not exist. The message lists those that do.
-    pub fn demand(&self, name: SealName) -> Result<&SealRecord, StateError> {
+    pub fn require(&self, name: SealName) -> Result<&SealRecord, StateError> {
         self.get(name).ok_or_else(|| {
             StateError::invalid(format!("this installation has no seal `{name}`; its seals are: {}", self.listed()))
         })
@@ -204,7 +204,7 @@ impl Seals {
     }
 
     /// The seal that a submitted share applies to by default.
-    pub fn of_shares(&self) -> Option<SealName> {
+    pub fn default_share_seal(&self) -> Option<SealName> {
         [SealName::Shamir, SealName::Recovery].into_iter().find(|name| self.has(*name))
     }
 

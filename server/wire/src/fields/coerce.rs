@@ -10,7 +10,7 @@ use crate::duration;
 use crate::gotext::quote;
 use crate::json::{Kind, Raw, write_string};
 
-type Why = Cow<'static, str>;
+type Reason = Cow<'static, str>;
 
 /// Maximum number of items in a string list or key-value map. Each takes far more memory than its text, and most
 /// processing is done per item.
@@ -20,7 +20,7 @@ const ITEMS_MAX: usize = 1000;
 ///
 /// # Errors
 /// The part of the message that follows the field name.
-pub fn weak_int(raw: Raw<'_>) -> Result<i64, Why> {
+pub fn weak_int(raw: Raw<'_>) -> Result<i64, Reason> {
     int(Input::Json(raw))
 }
 
@@ -28,7 +28,7 @@ pub fn weak_int(raw: Raw<'_>) -> Result<i64, Why> {
 ///
 /// # Errors
 /// The part of the message that follows the field name.
-pub fn weak_string(raw: Raw<'_>) -> Result<Cow<'_, str>, Why> {
+pub fn weak_string(raw: Raw<'_>) -> Result<Cow<'_, str>, Reason> {
     string(Input::Json(raw))
 }
 
@@ -41,32 +41,32 @@ pub fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-pub(super) fn string(input: Input<'_>) -> Result<Cow<'_, str>, Why> {
+pub(super) fn string(input: Input<'_>) -> Result<Cow<'_, str>, Reason> {
     scalar(input).ok_or_else(|| unconvertible("", "string", input))
 }
 
-pub(super) fn int(input: Input<'_>) -> Result<i64, Why> {
+pub(super) fn int(input: Input<'_>) -> Result<i64, Reason> {
     int_at("", input)
 }
 
 /// Like `int`, but error messages name the type `int64`.
-pub(super) fn int64(input: Input<'_>) -> Result<i64, Why> {
+pub(super) fn int64(input: Input<'_>) -> Result<i64, Reason> {
     named_int("", "int64", input)
 }
 
-fn int_at(place: &str, input: Input<'_>) -> Result<i64, Why> {
-    named_int(place, "int", input)
+fn int_at(location: &str, input: Input<'_>) -> Result<i64, Reason> {
+    named_int(location, "int", input)
 }
 
-fn named_int(place: &str, name: &'static str, input: Input<'_>) -> Result<i64, Why> {
-    let text = scalar(input).ok_or_else(|| unconvertible(place, name, input))?;
+fn named_int(location: &str, name: &'static str, input: Input<'_>) -> Result<i64, Reason> {
+    let text = scalar(input).ok_or_else(|| unconvertible(location, name, input))?;
     if text.is_empty() {
         return Ok(0);
     }
-    parse_int(&text).map_err(|why| format!("'{place}' cannot parse value as '{name}': strconv.ParseInt: {why}").into())
+    parse_int(&text).map_err(|reason| format!("'{location}' cannot parse value as '{name}': strconv.ParseInt: {reason}").into())
 }
 
-pub(super) fn bool(input: Input<'_>) -> Result<bool, Why> {
+pub(super) fn bool(input: Input<'_>) -> Result<bool, Reason> {
     let text = scalar(input).ok_or_else(|| unconvertible("", "bool", input))?;
     if text.is_empty() {
         return Ok(false);
@@ -75,7 +75,7 @@ pub(super) fn bool(input: Input<'_>) -> Result<bool, Why> {
 }
 
 /// Whole seconds.
-pub(super) fn duration(input: Input<'_>) -> Result<Option<i64>, Why> {
+pub(super) fn duration(input: Input<'_>) -> Result<Option<i64>, Reason> {
     let text = match input {
         Input::Json(raw) => match raw.kind() {
             Kind::Null => return Ok(None),
@@ -92,8 +92,8 @@ pub(super) fn duration(input: Input<'_>) -> Result<Option<i64>, Why> {
 /// The last second of the year 9999, in Unix seconds.
 const SECONDS_MAX: i64 = 253_402_300_799;
 
-pub(super) fn time(input: Input<'_>) -> Result<Option<Timestamp>, Why> {
-    let bad = || Why::Borrowed("could not parse string as date and time");
+pub(super) fn time(input: Input<'_>) -> Result<Option<Timestamp>, Reason> {
+    let bad = || Reason::Borrowed("could not parse string as date and time");
     let (text, is_number) = match input {
         Input::Json(raw) => match raw.kind() {
             Kind::Null => return Ok(None),
@@ -107,55 +107,55 @@ pub(super) fn time(input: Input<'_>) -> Result<Option<Timestamp>, Why> {
     match duration::decimal(&text) {
         Ok(seconds) if seconds > SECONDS_MAX => return Err(bad()),
         Ok(seconds) => return Ok(Some(Timestamp(seconds.saturating_mul(1_000_000_000)))),
-        Err(why) if is_number => return Err(format!("strconv.ParseInt: parsing {}: {why}", quote(&text)).into()),
+        Err(reason) if is_number => return Err(format!("strconv.ParseInt: parsing {}: {reason}", quote(&text)).into()),
         Err(_) => {}
     }
     // The model's parser accepts more RFC 3339 spellings than Go does.
     let strict = text.as_bytes().get(10) == Some(&b'T') && text.is_ascii();
-    Timestamp::parse_end(&text).filter(|_| strict).map(Some).ok_or_else(bad)
+    Timestamp::parse_expiry(&text).filter(|_| strict).map(Some).ok_or_else(bad)
 }
 
-pub(super) fn ints(input: Input<'_>) -> Result<Vec<i64>, Why> {
+pub(super) fn ints(input: Input<'_>) -> Result<Vec<i64>, Reason> {
     match input {
         Input::Json(raw) => match raw.kind() {
             Kind::Null => Ok(Vec::new()),
-            Kind::Array => each(raw.elements().map(Input::Json), int_at),
+            Kind::Array => coerce_each(raw.elements().map(Input::Json), int_at),
             Kind::Object if raw.members().next().is_none() => Ok(Vec::new()),
             Kind::String => split_ints(&raw.string().unwrap_or_default()),
             Kind::Number => split_ints(raw.text()),
-            Kind::Bool | Kind::Object => each([input], int_at),
+            Kind::Bool | Kind::Object => coerce_each([input], int_at),
         },
         Input::Query([one]) => split_ints(one),
-        Input::Query(many) => each(many.chunks(1).map(Input::Query), int_at),
+        Input::Query(many) => coerce_each(many.chunks(1).map(Input::Query), int_at),
     }
 }
 
-fn split_ints(text: &str) -> Result<Vec<i64>, Why> {
+fn split_ints(text: &str) -> Result<Vec<i64>, Reason> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
     let items: Vec<String> = split(text)?.map(str::to_owned).collect();
-    each(items.chunks(1).map(Input::Query), int_at)
+    coerce_each(items.chunks(1).map(Input::Query), int_at)
 }
 
 /// Splits a comma-separated list.
-fn split(text: &str) -> Result<std::str::Split<'_, char>, Why> {
+fn split(text: &str) -> Result<std::str::Split<'_, char>, Reason> {
     if text.matches(',').count() < ITEMS_MAX { Ok(text.split(',')) } else { Err(too_many()) }
 }
 
 /// Returns the items of a JSON string list.
-fn texts(list: Raw<'_>) -> Result<impl Iterator<Item = Input<'_>>, Why> {
+fn string_items(list: Raw<'_>) -> Result<impl Iterator<Item = Input<'_>>, Reason> {
     if list.elements().nth(ITEMS_MAX).is_none() { Ok(list.elements().map(Input::Json)) } else { Err(too_many()) }
 }
 
-fn too_many() -> Why {
+fn too_many() -> Reason {
     format!("more than {ITEMS_MAX} items").into()
 }
 
 // OpenBao's message for a bad item echoes its value. This one does not, because values must not appear in errors.
-pub(super) fn strings(input: Input<'_>) -> Result<Vec<String>, Why> {
-    let item = |place: &str, input| {
-        scalar(input).map(|text| text.trim().to_owned()).ok_or_else(|| unconvertible(place, "string", input))
+pub(super) fn strings(input: Input<'_>) -> Result<Vec<String>, Reason> {
+    let item = |location: &str, input| {
+        scalar(input).map(|text| text.trim().to_owned()).ok_or_else(|| unconvertible(location, "string", input))
     };
     let parts = |text: &str| match text {
         "" => Ok(Vec::new()),
@@ -163,19 +163,19 @@ pub(super) fn strings(input: Input<'_>) -> Result<Vec<String>, Why> {
     };
     Ok(match input {
         Input::Json(raw) => match raw.kind() {
-            Kind::Array => each(texts(raw)?, item)?,
+            Kind::Array => coerce_each(string_items(raw)?, item)?,
             Kind::Object if raw.members().next().is_none() => Vec::new(),
             Kind::String => parts(&raw.string().unwrap_or_default())?,
             Kind::Null => Vec::new(),
-            Kind::Bool | Kind::Number | Kind::Object => each([input], item)?,
+            Kind::Bool | Kind::Number | Kind::Object => coerce_each([input], item)?,
         },
         Input::Query([one]) => parts(one)?,
-        Input::Query(many) => each(many.chunks(1).map(Input::Query), item)?,
+        Input::Query(many) => coerce_each(many.chunks(1).map(Input::Query), item)?,
     })
 }
 
 /// The text of an object, or `null`.
-pub(super) fn map(input: Input<'_>) -> Result<Cow<'_, str>, Why> {
+pub(super) fn map(input: Input<'_>) -> Result<Cow<'_, str>, Reason> {
     let raw = match input {
         Input::Json(raw) if matches!(raw.kind(), Kind::Object | Kind::Null) => return Ok(Cow::Borrowed(raw.text())),
         Input::Json(raw) if raw.kind() == Kind::Array => raw,
@@ -198,7 +198,7 @@ pub(super) fn map(input: Input<'_>) -> Result<Cow<'_, str>, Why> {
 }
 
 /// Merges the members of the objects in a list and its nested lists. Returns `None` if there are only nulls.
-fn merge_objects(list: Raw<'_>) -> Result<Option<BTreeMap<Cow<'_, str>, Raw<'_>>>, Why> {
+fn merge_objects(list: Raw<'_>) -> Result<Option<BTreeMap<Cow<'_, str>, Raw<'_>>>, Reason> {
     const DEPTH_MAX: usize = 64;
     let mut merged: Option<BTreeMap<_, _>> = None;
     let mut open = vec![(list.elements(), 0usize)];
@@ -224,23 +224,23 @@ fn merge_objects(list: Raw<'_>) -> Result<Option<BTreeMap<Cow<'_, str>, Raw<'_>>
                 open.push((item.elements(), 0));
             }
             Kind::Array | Kind::String | Kind::Bool | Kind::Number => {
-                let place: String = open.iter().map(|(_, index)| format!("[{}]", index - 1)).collect();
-                return Err(unconvertible(&place, "map[string]interface {}", Input::Json(item)));
+                let location: String = open.iter().map(|(_, index)| format!("[{}]", index - 1)).collect();
+                return Err(unconvertible(&location, "map[string]interface {}", Input::Json(item)));
             }
         }
     }
     Ok(merged)
 }
 
-pub(super) fn pairs(input: Input<'_>) -> Result<BTreeMap<String, String>, Why> {
+pub(super) fn pairs(input: Input<'_>) -> Result<BTreeMap<String, String>, Reason> {
     if let Some(pairs) = scalar_members(input) {
         return if pairs.len() <= ITEMS_MAX { Ok(pairs) } else { Err(too_many()) };
     }
-    let item = |place: &str, input| scalar(input).ok_or_else(|| unconvertible(place, "string", input));
+    let item = |location: &str, input| scalar(input).ok_or_else(|| unconvertible(location, "string", input));
     let list = match input {
-        Input::Json(raw) if raw.kind() == Kind::Array => each(texts(raw)?, item)?,
-        Input::Query(many @ [_, _, ..]) => each(many.chunks(1).map(Input::Query), item)?,
-        one => each([one], item)?,
+        Input::Json(raw) if raw.kind() == Kind::Array => coerce_each(string_items(raw)?, item)?,
+        Input::Query(many @ [_, _, ..]) => coerce_each(many.chunks(1).map(Input::Query), item)?,
+        one => coerce_each([one], item)?,
     };
     list.into_iter()
         .map(|pair| match pair.split_once('=') {
@@ -271,24 +271,24 @@ fn scalar_members(input: Input<'_>) -> Option<BTreeMap<String, String>> {
 const BAD_ITEMS_MAX: usize = 100;
 
 /// Coerces every item. The error has a line for each bad one.
-fn each<'a, T>(
+fn coerce_each<'a, T>(
     items: impl IntoIterator<Item = Input<'a>>,
-    coerce: impl Fn(&str, Input<'a>) -> Result<T, Why>,
-) -> Result<Vec<T>, Why> {
+    coerce: impl Fn(&str, Input<'a>) -> Result<T, Reason>,
+) -> Result<Vec<T>, Reason> {
     let mut good = Vec::new();
     let mut bad = String::new();
     let mut count = 0;
     for (i, item) in items.into_iter().enumerate() {
         match coerce(&format!("[{i}]"), item) {
             Ok(value) => good.push(value),
-            Err(why) => {
+            Err(reason) => {
                 if count == BAD_ITEMS_MAX {
                     bad.push_str("\nand more");
                     break;
                 }
                 count += 1;
                 bad.push('\n');
-                bad.push_str(&why);
+                bad.push_str(&reason);
             }
         }
     }
@@ -310,7 +310,7 @@ fn scalar(input: Input<'_>) -> Option<Cow<'_, str>> {
     }
 }
 
-fn unconvertible(place: &str, wanted: &str, got: Input<'_>) -> Why {
+fn unconvertible(location: &str, wanted: &str, got: Input<'_>) -> Reason {
     let got = match got {
         Input::Json(raw) => match raw.kind() {
             Kind::Null => "<nil>",
@@ -323,7 +323,7 @@ fn unconvertible(place: &str, wanted: &str, got: Input<'_>) -> Why {
         Input::Query([_]) => "string",
         Input::Query(_) => "[]string",
     };
-    format!("'{place}' expected type '{wanted}', got unconvertible type '{got}'").into()
+    format!("'{location}' expected type '{wanted}', got unconvertible type '{got}'").into()
 }
 
 /// Go's `ParseInt(text, 0, 64)`: a prefix selects the base, and `_` may separate digits.

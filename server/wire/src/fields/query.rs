@@ -37,8 +37,8 @@ pub(super) fn parse_form(body: &[u8]) -> Result<BTreeMap<String, Vec<String>>, B
         return Err(BadForm::Malformed);
     }
     let mut pairs: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (before, pair) in body.split(|b| *b == b'&').filter(|pair| !pair.is_empty()).enumerate() {
-        if before == FORM_PAIRS_MAX {
+    for (index, pair) in body.split(|b| *b == b'&').filter(|pair| !pair.is_empty()).enumerate() {
+        if index == FORM_PAIRS_MAX {
             return Err(BadForm::TooMany);
         }
         let (name, value) = split(pair).ok_or(BadForm::Malformed)?;

@@ -146,9 +146,9 @@ impl Params<'_> {
         if let Some(unknown) = chosen(|field| field.is_none()) {
             warnings.push(format!("Endpoint ignored these unrecognized parameters: [{unknown}]"));
         }
-        if let Some(twice) = chosen(|field| field.is_some_and(|field| field.kind == Kind::Captured)) {
+        if let Some(overridden) = chosen(|field| field.is_some_and(|field| field.kind == Kind::Captured)) {
             warnings.push(format!(
-                "Endpoint replaced the value of these parameters with the values captured from the endpoint's path: [{twice}]"
+                "Endpoint replaced the value of these parameters with the values captured from the endpoint's path: [{overridden}]"
             ));
         }
         warnings

@@ -194,14 +194,14 @@ fn maps() {
     ] {
         assert_eq!(map(value), Ok(Some(text.into())), "{value}");
     }
-    for (value, place, kind) in [
+    for (value, location, kind) in [
         ("\"text\"", "", "string"),
         ("7", "", "json.Number"),
         ("true", "", "bool"),
         ("[\"a\",\"b\"]", "[0]", "string"),
         ("[{},[{},1]]", "[1][1]", "json.Number"),
     ] {
-        let why = format!("'{place}' expected type 'map[string]interface {{}}', got unconvertible type '{kind}'");
+        let why = format!("'{location}' expected type 'map[string]interface {{}}', got unconvertible type '{kind}'");
         assert_eq!(map(value), Err(why), "{value}");
     }
 }
@@ -276,17 +276,17 @@ fn error_message_length_is_bounded() {
 fn lists_and_forms_are_limited_to_1000_items() {
     let form = |pairs: usize| Params::from_form("a&".repeat(pairs).as_bytes(), Check::Handler).err();
     assert_eq!((form(1000), form(1001)), (None, Some(BadForm::TooMany)));
-    for (items, are_taken) in [(1000, true), (1001, false)] {
+    for (items, accepted) in [(1000, true), (1001, false)] {
         let list = vec!["1"; items].join(",");
         let query = format!("f={list}");
         let query = Params::from_query(&query, Check::Handler);
-        assert_eq!(query.strings("f").is_ok(), are_taken);
-        assert_eq!(query.ints("f").is_ok(), are_taken);
+        assert_eq!(query.strings("f").is_ok(), accepted);
+        assert_eq!(query.ints("f").is_ok(), accepted);
         for value in [format!("\"{list}\""), format!("[{list}]")] {
-            assert_eq!(with(&value, |params| params.strings("f")).is_ok(), are_taken);
+            assert_eq!(with(&value, |params| params.strings("f")).is_ok(), accepted);
         }
         let members: Vec<_> = (0..items).map(|item| format!("\"k{item}\":1")).collect();
-        assert_eq!(with(&format!("{{{}}}", members.join(",")), |params| params.pairs("f")).is_ok(), are_taken);
+        assert_eq!(with(&format!("{{{}}}", members.join(",")), |params| params.pairs("f")).is_ok(), accepted);
     }
 }
 

@@ -7,7 +7,7 @@ use super::{JsonError, Limits, Member, text};
 use crate::gotext::quote_byte;
 
 /// The result of scanning a body that is within the limits.
-pub(super) struct Found {
+pub(super) struct ScanResult {
     /// The range of the first value, if it is an object; `None` for no value or `null`.
     pub(super) object: Option<Range<usize>>,
     /// The members of that object.
@@ -17,7 +17,7 @@ pub(super) struct Found {
 }
 
 /// Reads `body` to its end.
-pub(super) fn scan(body: &[u8], limits: &Limits) -> Result<Found, JsonError> {
+pub(super) fn scan(body: &[u8], limits: &Limits) -> Result<ScanResult, JsonError> {
     let mut scanner = Scanner {
         bytes: body,
         at: 0,
@@ -29,7 +29,7 @@ pub(super) fn scan(body: &[u8], limits: &Limits) -> Result<Found, JsonError> {
         open: Vec::new(),
         names: Vec::new(),
         state: State::TopValue,
-        first: First::Awaited,
+        first: First::NotStarted,
         members: Vec::new(),
         name: 0..0,
         too_deep: None,
@@ -62,7 +62,7 @@ struct Open {
 
 /// Scan progress of the first top-level value.
 enum First {
-    Awaited,
+    NotStarted,
     Open(usize),
     Object(Range<usize>),
     Other(&'static str),
@@ -108,9 +108,9 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    fn finish(self) -> Result<Found, JsonError> {
+    fn finish(self) -> Result<ScanResult, JsonError> {
         let object = match self.first {
-            First::Awaited | First::Other("null") => None,
+            First::NotStarted | First::Other("null") => None,
             First::Open(_) => return Err(end_of_input()),
             _ if self.too_deep.is_some() => {
                 let byte = quote_byte(self.too_deep.unwrap_or(b'['));
@@ -123,7 +123,7 @@ impl Scanner<'_> {
             }
             First::Object(range) => Some(range),
         };
-        Ok(Found { object, members: self.members, exact: self.exact && self.utf8 })
+        Ok(ScanResult { object, members: self.members, exact: self.exact && self.utf8 })
     }
 
     fn value_allowed(&self) -> bool {
@@ -141,8 +141,8 @@ impl Scanner<'_> {
     }
 
     fn push(&mut self, byte: u8, inside: State, cost: u64) -> Result<(), JsonError> {
-        self.pay(cost)?;
-        if matches!(self.first, First::Awaited) {
+        self.charge_memory(cost)?;
+        if matches!(self.first, First::NotStarted) {
             self.first = First::Open(self.at);
         } else if self.in_first() && self.open.len() == 1 && self.state == State::ObjectValue {
             self.members.push(Member { name: self.name.clone(), value: self.at..self.at });
@@ -160,7 +160,7 @@ impl Scanner<'_> {
         self.at += 1;
         let Some(Open { outer, names }) = self.open.pop() else { return };
         if is_object {
-            self.exact &= !any_twice(self.names.get_mut(names..).unwrap_or_default());
+            self.exact &= !has_duplicates(self.names.get_mut(names..).unwrap_or_default());
             self.names.truncate(names);
         }
         self.state = outer;
@@ -217,7 +217,7 @@ impl Scanner<'_> {
             other => return Err(invalid(other, " looking for beginning of value")),
         };
         match self.first {
-            First::Awaited => self.first = First::Other(kind),
+            First::NotStarted => self.first = First::Other(kind),
             First::Open(_) if self.open.len() == 1 && self.state == State::ObjectValue => {
                 self.members.push(Member { name: self.name.clone(), value: start..self.at });
             }
@@ -241,8 +241,8 @@ impl Scanner<'_> {
                 Some(b'"') => break at,
                 Some(b'\\') => {
                     escaped = true;
-                    let (used, stands_for) = self.escape(at)?;
-                    saved += used - stands_for;
+                    let (used, decoded_len) = self.escape(at)?;
+                    saved += used - decoded_len;
                     at += used;
                 }
                 Some(&control) => return Err(invalid(control, " in string literal")),
@@ -251,10 +251,10 @@ impl Scanner<'_> {
         let mut length = (end - start - saved) as u64;
         if !self.utf8 {
             let inside = self.bytes.get(start..end).unwrap_or_default();
-            length += 2 * stray_bytes(inside);
+            length += 2 * invalid_utf8_bytes(inside);
         }
         self.at = end + 1;
-        self.pay(16 + 16 + length)?;
+        self.charge_memory(16 + 16 + length)?;
         self.strings += 1;
         if self.strings > self.limits.strings_max {
             return Err(JsonError::TooComplex("exceeded maximum number of strings"));
@@ -294,7 +294,7 @@ impl Scanner<'_> {
                 }
             }
         }
-        self.pay(cost)?;
+        self.charge_memory(cost)?;
         Ok(if word == "null" { "null" } else { "bool" })
     }
 
@@ -327,15 +327,15 @@ impl Scanner<'_> {
                 return Err(malformed(format!("json: cannot unmarshal number {text} into Go value of type float64")));
             }
         }
-        self.pay(16 + 8)?;
+        self.charge_memory(16 + 8)?;
         Ok("number")
     }
 
-    fn digits(&mut self, place: &str) -> Result<(), JsonError> {
+    fn digits(&mut self, context: &str) -> Result<(), JsonError> {
         match self.bytes.get(self.at) {
             None => return Err(end_of_input()),
             Some(digit) if digit.is_ascii_digit() => {}
-            Some(&other) => return Err(invalid(other, place)),
+            Some(&other) => return Err(invalid(other, context)),
         }
         while self.bytes.get(self.at).is_some_and(u8::is_ascii_digit) {
             self.at += 1;
@@ -343,7 +343,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    fn pay(&mut self, cost: u64) -> Result<(), JsonError> {
+    fn charge_memory(&mut self, cost: u64) -> Result<(), JsonError> {
         self.memory += cost;
         if self.memory > self.limits.memory_bytes_max {
             return Err(JsonError::TooComplex("exceeded maximum estimated memory limits"));
@@ -352,7 +352,7 @@ impl Scanner<'_> {
     }
 
     fn unexpected(&self, byte: u8) -> JsonError {
-        let place = match self.state {
+        let context = match self.state {
             State::TopValue | State::ArrayStart | State::ArrayValue | State::ObjectValue => {
                 " looking for beginning of value"
             }
@@ -362,7 +362,7 @@ impl Scanner<'_> {
             State::ObjectColon => " after object key",
             State::ObjectComma => " after object key:value pair",
         };
-        invalid(byte, place)
+        invalid(byte, context)
     }
 }
 
@@ -389,7 +389,7 @@ pub(super) fn next_special(bytes: &[u8], mut at: usize) -> usize {
 }
 
 /// Counts the bytes that are not valid UTF-8.
-fn stray_bytes(mut bytes: &[u8]) -> u64 {
+fn invalid_utf8_bytes(mut bytes: &[u8]) -> u64 {
     let mut count = 0;
     while let Err(error) = std::str::from_utf8(bytes) {
         count += 1;
@@ -404,7 +404,7 @@ fn hash(name: &[u8]) -> u64 {
     name.iter().fold(0xcbf2_9ce4_8422_2325, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-fn any_twice(hashes: &mut [u64]) -> bool {
+fn has_duplicates(hashes: &mut [u64]) -> bool {
     if hashes.len() > 32 {
         hashes.sort_unstable();
         return hashes.windows(2).any(|pair| pair.first() == pair.last());
@@ -412,14 +412,14 @@ fn any_twice(hashes: &mut [u64]) -> bool {
     hashes.iter().enumerate().any(|(i, one)| hashes.iter().skip(i + 1).any(|other| one == other))
 }
 
-fn invalid(byte: u8, place: &str) -> JsonError {
-    malformed(format!("invalid character {}{place}", quote_byte(byte)))
+fn invalid(byte: u8, context: &str) -> JsonError {
+    malformed(format!("invalid character {}{context}", quote_byte(byte)))
 }
 
 fn end_of_input() -> JsonError {
     malformed("unexpected EOF".to_owned())
 }
 
-fn malformed(why: String) -> JsonError {
-    JsonError::Malformed(why)
+fn malformed(reason: String) -> JsonError {
+    JsonError::Malformed(reason)
 }

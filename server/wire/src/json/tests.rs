@@ -9,7 +9,7 @@ fn parse(body: &[u8]) -> Result<Option<String>, String> {
     }
 }
 
-fn refused(body: &[u8]) -> String {
+fn error_message(body: &[u8]) -> String {
     parse(body).unwrap_err()
 }
 
@@ -43,7 +43,7 @@ fn trailing_values_are_validated_and_ignored() {
 
 #[test]
 fn unstorable_body_is_reencoded() {
-    for (body, kept) in [
+    for (body, expected) in [
         (&b"{\"data\":{\"b\":1,\"a\":\"first\",\"a\":\"second\"}}"[..], "{\"data\":{\"a\":\"second\",\"b\":1}}"),
         (b"{\"data\":{\"a\":1},\"data\":{\"b\": 2.0}}", "{\"data\":{\"b\":2.0}}"),
         (b"{\"a\":\"x\xffy\"}", "{\"a\":\"x\u{fffd}y\"}"),
@@ -51,7 +51,7 @@ fn unstorable_body_is_reencoded() {
         (b"{\"\\u0061\":1,\"a\":2}", "{\"a\":2}"),
         (b"{\"a\":[{\"x\":{\"q\":1,\"q\":[]}},null,true]}", "{\"a\":[{\"x\":{\"q\":[]}},null,true]}"),
     ] {
-        assert_eq!(parse(body), Ok(Some(kept.into())));
+        assert_eq!(parse(body), Ok(Some(expected.into())));
     }
 }
 
@@ -90,7 +90,7 @@ fn error_messages_match_openbao() {
         (b"{\"a\":1e400}", "json: cannot unmarshal number 1e400 into Go value of type float64"),
         (b"{}-1e999", "json: cannot unmarshal number -1e999 into Go value of type float64"),
     ] {
-        assert_eq!(refused(body), format!("failed to decode JSON input: {why}"), "{}", String::from_utf8_lossy(body));
+        assert_eq!(error_message(body), format!("failed to decode JSON input: {why}"), "{}", String::from_utf8_lossy(body));
     }
 }
 
@@ -110,16 +110,16 @@ fn limits_are_exact() {
     let deep = |n: usize| format!("{{\"a\":{}{}}}", "[".repeat(n), "]".repeat(n));
     assert!(parse(deep(9_999).as_bytes()).is_ok());
     assert_eq!(
-        refused(deep(10_000).as_bytes()),
+        error_message(deep(10_000).as_bytes()),
         "failed to decode JSON input: invalid character '[' exceeded max depth"
     );
 
     // An object, its name of one byte, and one string: 88 + 33 + 32 + its length.
     let wide = |n: usize| format!("{{\"a\":\"{}\"}}", "x".repeat(n));
-    let room = 34_078_720 - 88 - 33 - 32;
-    assert!(parse(wide(room).as_bytes()).is_ok());
+    let capacity = 34_078_720 - 88 - 33 - 32;
+    assert!(parse(wide(capacity).as_bytes()).is_ok());
     assert_eq!(
-        refused(wide(room + 1).as_bytes()),
+        error_message(wide(capacity + 1).as_bytes()),
         "refused JSON input due to high complexity: exceeded maximum estimated memory limits"
     );
 }
@@ -188,8 +188,8 @@ proptest! {
             let parsed = Object::parse(text.as_bytes(), &Limits::DEFAULT).unwrap().unwrap();
             let data = parsed.get("data").unwrap();
             prop_assert_eq!(&serde_json::from_str::<serde_json::Value>(data.text()).unwrap(), &value);
-            let anew = tape::normalise(text.as_bytes()).unwrap();
-            prop_assert_eq!(&serde_json::from_str::<serde_json::Value>(&anew).unwrap(), &object);
+            let reencoded = tape::normalise(text.as_bytes()).unwrap();
+            prop_assert_eq!(&serde_json::from_str::<serde_json::Value>(&reencoded).unwrap(), &object);
         }
     }
 
@@ -235,8 +235,8 @@ proptest! {
     fn sorting_is_idempotent(value in json()) {
         let text = value.to_string(); // sorted by the library
         prop_assert!(matches!(in_order(text.as_bytes()), Cow::Borrowed(_)));
-        let turned = turned(&value);
-        let found = in_order(turned.as_bytes());
+        let reversed = turned(&value);
+        let found = in_order(reversed.as_bytes());
         prop_assert_eq!(serde_json::from_slice::<serde_json::Value>(&found).unwrap(), value);
         prop_assert!(matches!(in_order(&found), Cow::Borrowed(_)));
     }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 pub fn write_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     let bytes = text.as_bytes();
-    let mut kept = 0;
+    let mut copied = 0;
     for (i, &byte) in bytes.iter().enumerate() {
         let long;
         let (escape, width): (&[u8], usize) = match byte {
@@ -27,11 +27,11 @@ pub fn write_string(out: &mut Vec<u8>, text: &str) {
             0xe2 if bytes.get(i + 1..i + 3) == Some(&[0x80, 0xa9]) => (b"\\u2029", 3),
             _ => continue,
         };
-        out.extend_from_slice(&bytes[kept..i]);
+        out.extend_from_slice(&bytes[copied..i]);
         out.extend_from_slice(escape);
-        kept = i + width;
+        copied = i + width;
     }
-    out.extend_from_slice(&bytes[kept..]);
+    out.extend_from_slice(&bytes[copied..]);
     out.push(b'"');
 }
 

@@ -39,7 +39,7 @@ impl Database {
     /// Like [`Self::change`], then flushes the changes to SQLite.
     pub(crate) fn settle(&mut self, changes: Vec<Change>) -> Outcome {
         let outcome = self.change(changes);
-        self.store.settle().unwrap();
+        self.store.flush().unwrap();
         outcome
     }
 

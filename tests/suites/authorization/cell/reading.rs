@@ -33,14 +33,14 @@ impl Cell<'_> {
 
         let text = first.text() + &last.as_ref().map(Response::text).unwrap_or_default();
         let mut may = if expected.verdict == Verdict::Refused { BTreeSet::new() } else { expected.may.clone() };
-        may.extend(self.knows(&secret).then(|| secret.marker("name")));
+        may.extend(self.can_read_metadata(&secret).then(|| secret.marker("name")));
         let missing = &expected.must - &self.check_shown(&request, &text, &may);
         if result == Status::Done && self.is_supported() && expected.verdict == Verdict::Allowed && !missing.is_empty()
         {
             self.fail(Fault::ShowsLess, format!("{missing:?}"));
         }
         if expected.verdict == Verdict::Refused && status(&first) != Status::Done {
-            self.check_refusal(&first, &secret, build);
+            self.check_denial(&first, &secret, build);
         }
         let mut claims = self.claims(status(&first), &[(&secret, route.action)]);
         if matches!(steps, Steps::UseGrant | Steps::RenewAndUseGrant) && result == Status::Done {
@@ -113,8 +113,8 @@ impl Cell<'_> {
         let request = build(&top);
         let first = self.send(&request);
         // Vault's list responses do not indicate whether more pages follow.
-        let may_go_on = route.context.channel == "native" || self.oracle.caller.kind.policy.limits_pages();
-        let (mut text, mut next) = (first.text(), next_page(&request, &first).filter(|_| may_go_on));
+        let may_have_more = route.context.channel == "native" || self.oracle.caller.kind.policy.limits_pages();
+        let (mut text, mut next) = (first.text(), next_page(&request, &first).filter(|_| may_have_more));
         self.check_page_size(listing, &top, &secrets, &text);
         for _ in 0..PAGES_MAX {
             let Some(following) = next else { break };
@@ -129,7 +129,7 @@ impl Cell<'_> {
             self.fail(fault, format!("{missing:?}"));
         }
         if listing.scope != Scope::AllMounts && may.is_empty() && status(&first) == Status::Refused {
-            self.check_refusal(&first, &top, build);
+            self.check_denial(&first, &top, build);
         }
         self.claims(status(&first), &[(&top, route.action)])
     }

@@ -58,7 +58,7 @@ impl Cell<'_> {
             }
         }
         if verdict == Verdict::Refused && result != Status::Done {
-            self.check_refusal(&response, &target, |target| (route.request)(target, &other));
+            self.check_denial(&response, &target, |target| (route.request)(target, &other));
         }
         claims
     }
@@ -78,13 +78,13 @@ impl Cell<'_> {
         let (route, shared) = (self.route, self.oracle.shared);
         let build = |folder: &Target| Request { body: Some(shared.backup.clone()), ..(route.request)(folder, folder) };
         let secrets: Vec<_> = shared.secrets.iter().filter(|secret| secret.mount == self.mount).collect();
-        let spoiled: Vec<_> = secrets.iter().map(|secret| self.spoil(secret)).collect();
+        let diverged: Vec<_> = secrets.iter().map(|secret| self.diverge_from_backup(secret)).collect();
         let request = build(&Target::new(self.mount, "", ""));
         let response = self.send(&request);
 
         let (mut claims, mut may) = (Vec::new(), BTreeSet::new());
         let (mut best, mut known) = (Verdict::Refused, 0);
-        for (secret, before) in secrets.iter().zip(spoiled) {
+        for (secret, before) in secrets.iter().zip(diverged) {
             let readable = self.oracle.value(secret, Selector::Current).verdict();
             may.extend((readable != Verdict::Refused).then(|| secret.marker("name")));
             known += u64::from(readable != Verdict::Refused || self.may_count(secret));
@@ -129,11 +129,11 @@ impl Cell<'_> {
             secret.stem == EGRESS && oracle.value(&Target::new(KV2, "dev/b", ""), Selector::Current).authorized;
         // A write with `cas` reveals whether the secret exists.
         let updates = oracle.change(secret, &Change::write("update", NEW, None)) != Verdict::Refused;
-        self.knows(secret) || lists_all || meets_guard || updates
+        self.can_read_metadata(secret) || lists_all || meets_guard || updates
     }
 
     /// Makes a secret differ from the backup. KV version 1 restores only missing secrets.
-    fn spoil(&self, secret: &Target) -> Scratch {
+    fn diverge_from_backup(&self, secret: &Target) -> Scratch {
         if secret.mount == KV2 {
             self.root.write(secret, &json!({ KEY: NEW }));
         } else {

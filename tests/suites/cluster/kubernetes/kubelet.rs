@@ -32,14 +32,14 @@ pub(crate) struct Kubelet {
     pods: Vec<Pod>,
     used: usize,
     network: Network,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 #[derive(Default)]
 struct Pod {
     process: Option<Child>,
     /// Index of the pod's network namespace.
-    place: usize,
+    namespace: usize,
 }
 
 impl Kubelet {
@@ -56,7 +56,7 @@ impl Kubelet {
             pods: (0..replicas).map(|_| Pod::default()).collect(),
             used: 0,
             network,
-            folder: tempfile::tempdir().unwrap(),
+            dir: tempfile::tempdir().unwrap(),
         };
         kubelet.publish(&[]);
         Some(kubelet)
@@ -67,7 +67,7 @@ impl Kubelet {
     }
 
     pub(crate) fn address(&self, pod: usize) -> Ipv4Addr {
-        self.network.address(self.pods[pod].place)
+        self.network.address(self.pods[pod].namespace)
     }
 
     /// Replaces the DNS records. For each pair, the first pod's name resolves to the second pod's address; no other
@@ -75,7 +75,7 @@ impl Kubelet {
     pub(crate) fn publish(&self, names: &[(usize, usize)]) {
         let line =
             |(name, at): &(usize, usize)| format!("{} {}\n", self.address(*at), self.manifest.host(&self.name(*name)));
-        fs::write(self.folder.path().join("hosts"), names.iter().map(line).collect::<String>()).unwrap();
+        fs::write(self.dir.path().join("hosts"), names.iter().map(line).collect::<String>()).unwrap();
     }
 
     /// Makes every pod's name resolve to its own address.
@@ -85,31 +85,31 @@ impl Kubelet {
 
     /// Starts a pod with a previously unused address.
     pub(crate) fn start(&mut self, pod: usize) {
-        self.pods[pod].place = self.used;
+        self.pods[pod].namespace = self.used;
         self.used += 1;
-        let words = self.manifest.command(&self.name(pod)).1;
+        let args = self.manifest.command(&self.name(pod)).1;
         let log = fs::OpenOptions::new().create(true).append(true).open(self.log_file(pod)).unwrap();
-        let mut command = self.container(pod, &words);
+        let mut command = self.container(pod, &args);
         self.pods[pod].process = Some(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
     }
 
     /// Runs a command in place of the server, on the volume of a pod that is stopped.
-    pub(crate) fn run_instead(&self, pod: usize, words: &[&str]) -> Output {
-        self.container(pod, &words.iter().map(ToString::to_string).collect::<Vec<_>>()).output().unwrap()
+    pub(crate) fn run_instead(&self, pod: usize, args: &[&str]) -> Output {
+        self.container(pod, &args.iter().map(ToString::to_string).collect::<Vec<_>>()).output().unwrap()
     }
 
-    fn container(&self, pod: usize, words: &[String]) -> Command {
+    fn container(&self, pod: usize, args: &[String]) -> Command {
         let (name, security) = (self.name(pod), &self.manifest.pod()["securityContext"]);
-        let own = tempfile::tempdir_in(self.folder.path()).unwrap().keep();
+        let own = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
         let root = own.join("root");
-        for folder in ["etc", "usr/bin", "proc"] {
-            fs::create_dir_all(root.join(folder)).unwrap();
+        for dir in ["etc", "usr/bin", "proc"] {
+            fs::create_dir_all(root.join(dir)).unwrap();
         }
         for (file, content) in [("etc/nsswitch.conf", "hosts: files\n"), ("etc/hosts", ""), ("usr/bin/keyward", "")] {
             fs::write(root.join(file), content).unwrap();
         }
         let mut mounts = vec![(binary().to_owned(), "/usr/bin/keyward", true)];
-        mounts.push((self.folder.path().join("hosts"), "/etc/hosts", true));
+        mounts.push((self.dir.path().join("hosts"), "/etc/hosts", true));
         // The binary under test is not the static one.
         mounts
             .extend(["/lib", "/lib64"].into_iter().filter(|at| Path::new(at).exists()).map(|at| (at.into(), at, true)));
@@ -127,10 +127,10 @@ impl Kubelet {
         assert_eq!(self.manifest.container()["securityContext"]["readOnlyRootFilesystem"], "true");
         script += "mount -t proc proc proc; mount -o remount,bind,ro .\n";
         script += r#"exec env -i "$@""#;
-        let mut command = self.network.command(self.pods[pod].place, Path::new("unshare"));
+        let mut command = self.network.command(self.pods[pod].namespace, Path::new("unshare"));
         command.args(["--mount", "--uts", "sh", "-c", &script, "sh"]).args(self.variables(pod));
         command.args(["/usr/bin/unshare", "--root=.", "--wd=/", "--setuid", text(&security["runAsUser"])]);
-        command.args(["--setgid", text(&security["runAsGroup"])]).args(words).stdin(Stdio::null());
+        command.args(["--setgid", text(&security["runAsGroup"])]).args(args).stdin(Stdio::null());
         command
     }
 
@@ -142,18 +142,18 @@ impl Kubelet {
     /// Creates the directory of a volume, owned by root and the pod's `fsGroup`.
     fn volume(&self, pod: usize, name: &str, own: &Path) -> PathBuf {
         let group = text(&self.manifest.pod()["securityContext"]["fsGroup"]).parse().unwrap();
-        let give = |path: &Path, mode| {
+        let set_owner_and_mode = |path: &Path, mode| {
             chown(path, Some(0), Some(group)).unwrap();
             fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
         };
         let volume = list(&self.manifest.pod()["volumes"]).find(|volume| volume["name"] == name);
-        let folder = if volume.is_some() { own.join(name) } else { self.claim(pod) };
-        fs::create_dir_all(&folder).unwrap();
-        give(&folder, 0o2775);
+        let dir = if volume.is_some() { own.join(name) } else { self.claim(pod) };
+        fs::create_dir_all(&dir).unwrap();
+        set_owner_and_mode(&dir, 0o2775);
         let Some(volume) = volume else {
             assert_eq!(self.manifest.set()["spec"]["volumeClaimTemplates"][0]["metadata"]["name"], name);
-            fs::create_dir_all(folder.join("lost+found")).unwrap();
-            return folder;
+            fs::create_dir_all(dir.join("lost+found")).unwrap();
+            return dir;
         };
         let (files, mode) = match (volume["configMap"]["name"].as_str(), volume["secret"]["defaultMode"].as_str()) {
             (Some(map), _) => {
@@ -161,25 +161,25 @@ impl Kubelet {
                 (files.map(|(name, content)| (name.as_str(), (self.configure)(text(content)))).collect(), 0o644)
             }
             (_, Some(mode)) => (self.secret.clone(), mode.parse().unwrap()),
-            _ => return folder,
+            _ => return dir,
         };
-        fs::create_dir(folder.join("..1")).unwrap();
-        symlink("..1", folder.join("..data")).unwrap();
+        fs::create_dir(dir.join("..1")).unwrap();
+        symlink("..1", dir.join("..data")).unwrap();
         for (name, content) in files {
-            fs::write(folder.join("..1").join(name), content).unwrap();
-            give(&folder.join("..1").join(name), mode);
-            symlink(Path::new("..data").join(name), folder.join(name)).unwrap();
+            fs::write(dir.join("..1").join(name), content).unwrap();
+            set_owner_and_mode(&dir.join("..1").join(name), mode);
+            symlink(Path::new("..data").join(name), dir.join(name)).unwrap();
         }
-        folder
+        dir
     }
 
     fn claim(&self, pod: usize) -> PathBuf {
-        self.folder.path().join(format!("claim-{pod}"))
+        self.dir.path().join(format!("claim-{pod}"))
     }
 
     /// Simulates a machine failure: the pod's address drops all traffic, so peers do not even see connections close.
     pub(crate) fn kill(&mut self, pod: usize) {
-        self.network.unplug(self.pods[pod].place);
+        self.network.unplug(self.pods[pod].namespace);
         let mut process = self.pods[pod].process.take().unwrap();
         process.kill().unwrap();
         process.wait().unwrap();
@@ -200,20 +200,20 @@ impl Kubelet {
     }
 
     /// `kubectl exec POD -- keyward …`, with this token.
-    pub(crate) fn exec(&self, pod: usize, token: &str, words: &[&str]) -> Output {
+    pub(crate) fn exec(&self, pod: usize, token: &str, args: &[&str]) -> Output {
         let security = &self.manifest.pod()["securityContext"];
         let mut command = Command::new("/usr/bin/nsenter");
         command.env_clear().envs(self.variables(pod).iter().filter_map(|pair| pair.split_once('=')));
         let root = self.pods[pod].process.as_ref().unwrap().id().to_string();
         command.env("KEYWARD_TOKEN", token).args(["--target", &root, "--net", "--mount", "--uts", "--root", "--wd"]);
         command.args(["--setuid", text(&security["runAsUser"]), "--setgid", text(&security["runAsGroup"])]);
-        command.arg("keyward").args(words).stdin(Stdio::null()).output().unwrap()
+        command.arg("keyward").args(args).stdin(Stdio::null()).output().unwrap()
     }
 
     /// Whether a probe of the manifest succeeds.
     pub(crate) fn passes(&self, pod: usize, probe: &str) -> bool {
-        let answer = self.http.get(self.manifest.probe(probe, self.address(pod))).send();
-        answer.is_ok_and(|answer| answer.status().is_success())
+        let response = self.http.get(self.manifest.probe(probe, self.address(pod))).send();
+        response.is_ok_and(|response| response.status().is_success())
     }
 
     /// Returns the output of all runs of a pod.
@@ -222,7 +222,7 @@ impl Kubelet {
     }
 
     fn log_file(&self, pod: usize) -> PathBuf {
-        self.folder.path().join(format!("log-{pod}"))
+        self.dir.path().join(format!("log-{pod}"))
     }
 }
 

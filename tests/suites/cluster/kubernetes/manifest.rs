@@ -64,12 +64,12 @@ impl Manifest {
                 _ => (text(&variable["name"]), text(&variable["value"]).to_owned()),
             })
             .collect();
-        let words = list(&container["command"]).chain(list(&container["args"])).map(|word| {
-            let put = |word: String, (name, value): &(&str, String)| word.replace(&format!("$({name})"), value);
-            variables.iter().fold(text(word).to_owned(), put)
+        let args = list(&container["command"]).chain(list(&container["args"])).map(|arg| {
+            let substitute = |arg: String, (name, value): &(&str, String)| arg.replace(&format!("$({name})"), value);
+            variables.iter().fold(text(arg).to_owned(), substitute)
         });
-        let words = words.collect();
-        (variables, words)
+        let args = args.collect();
+        (variables, args)
     }
 
     /// Returns the URL that a probe requests at this address.

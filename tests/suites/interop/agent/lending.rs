@@ -8,7 +8,7 @@ use keyward_tests::server::ROOT;
 
 use super::*;
 
-const LENDS: &str = r#"listener "tcp" { address = "127.0.0.1:0" tls_disable = true }
+const PROXY_CONFIG: &str = r#"listener "tcp" { address = "127.0.0.1:0" tls_disable = true }
 cache {}
 api_proxy { use_auto_auth_token = true }"#;
 const WRAP: (&str, &str) = ("X-Vault-Wrap-TTL", "1m");
@@ -17,7 +17,7 @@ const MOCK_TOKEN: &str = "s.token-of-the-agent";
 
 /// Starts an agent that adds `token` to proxied requests, and returns it with a client that has no token.
 fn lending(address: &str, token: &str) -> (Process, Client) {
-    let agent = Process::with(&[("token", token)]).agent(address, &format!("{BY_TOKEN}\n{LENDS}"));
+    let agent = Process::with(&[("token", token)]).agent(address, &format!("{BY_TOKEN}\n{PROXY_CONFIG}"));
     let client = Client::new(&format!("http://{}", agent.logged_after("listening on ")), "");
     agent.wait("log", "the agent is ready");
     (agent, client)
@@ -28,8 +28,8 @@ fn token_of(server: &Server) -> String {
     let rule = |path| format!(r#"path "auth/token/{path}" {{ capabilities = ["read", "update"] }}"#);
     let policy = json!({"policy": (["*", "lookup-self"].map(rule).join("\n"))});
     server.client().put("sys/policies/acl/tokens", &policy).expect(204);
-    let made = server.client().post("auth/token/create", &json!({"policies": ["app", "tokens"], "ttl": "1h"}));
-    text(&made.expect(200).json()["auth"]["client_token"])
+    let created = server.client().post("auth/token/create", &json!({"policies": ["app", "tokens"], "ttl": "1h"}));
+    text(&created.expect(200).json()["auth"]["client_token"])
 }
 
 /// The body of a response, unwrapped first if it is wrapped.

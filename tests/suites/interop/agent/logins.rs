@@ -37,7 +37,7 @@ fn revoke(server: &Server, agent: &Process, meanwhile: impl FnOnce()) {
     let token = agent.read("sink");
     server.client().post("auth/token/revoke", &json!({"token": token})).expect(204);
     meanwhile();
-    until("another token", || agent.read("sink") != token);
+    wait_until("another token", || agent.read("sink") != token);
     server.client().with_token(&agent.read("sink")).get("secret/data/db").expect(200);
 }
 
@@ -73,7 +73,7 @@ fn token_is_renewed_and_replaced_before_its_max_ttl() {
         Process::with(&[("role", &role), ("secret", &secret_id(&server))]).agent(&server.address, &by_approle(""));
     agent.wait("log", "the agent is ready");
     let first = agent.read("sink");
-    until("another token", || agent.read("sink") != first);
+    wait_until("another token", || agent.read("sink") != first);
     let log = agent.read("log");
     assert!(log.contains("renewed the token") && !log.contains("does not accept"), "{log}");
     server.client().with_token(&agent.read("sink")).get("secret/data/db").expect(200);
@@ -84,8 +84,8 @@ fn wrapped_secret_id_is_unwrapped_once_after_checking_its_creation_path() {
     let server = server();
     let role = role(&server, json!({}));
     let wrapped = |path: &str, body: Value| {
-        let answer = server.client().call_with("POST", path, &[("X-Vault-Wrap-TTL", "5m")], Some(&body));
-        text(&answer.json()["wrap_info"]["token"])
+        let response = server.client().call_with("POST", path, &[("X-Vault-Wrap-TTL", "5m")], Some(&body));
+        text(&response.json()["wrap_info"]["token"])
     };
     let by_hand = wrapped("sys/wrapping/wrap", json!({"secret_id": secret_id(&server)}));
     let config = by_approle(
@@ -159,7 +159,7 @@ fn every_method_logs_in_over_tls_under_every_name() {
         let config = json!({"vault": vault, "auto_auth": {"method": method}, "pid_file": "pid"});
         let mut agent = Process::with(&[("a.json", &config.to_string()), ("b.hcl", PASSWORD), ("jwt", &jwt)]);
         agent.start(program, &["agent", "-config", ".", "-exit-after-auth"]);
-        agent.ends_with(0);
+        agent.expect_exit(0);
         assert_eq!(agent.read("password"), "hunter1");
         assert_eq!((agent.path("jwt").exists(), agent.path("pid").exists()), (method["type"] != "jwt", false));
     }

@@ -35,8 +35,8 @@ fn listeners_use_the_auto_auth_token_without_revealing_it() {
     client.with_token("wrong").get(DB).expect(403);
     client.with_token(ROOT).put("secret/data/a%20b", &json!({"data": {"long": "x".repeat(100_000)}})).expect(200);
     assert_eq!(client.list("secret/metadata").json()["data"]["keys"], json!(["a b", "db"]));
-    for answer in [client.get("auth/token/lookup-self"), client.post("auth/token/renew-self", &json!({}))] {
-        assert!(!answer.expect(200).text().contains(&first.read("token")));
+    for response in [client.get("auth/token/lookup-self"), client.post("auth/token/renew-self", &json!({}))] {
+        assert!(!response.expect(200).text().contains(&first.read("token")));
     }
     client.call_with("GET", DB, &[("Origin", "https://example.com")], None).expect(403);
     let rebound = client.raw(b"GET /v1/secret/data/db HTTP/1.1\r\nHost: example.com\r\n\r\n", false);
@@ -45,15 +45,15 @@ fn listeners_use_the_auto_auth_token_without_revealing_it() {
     let status = client.send("GET", "/agent/v1/status", &[], None).unwrap().json();
     assert_eq!((&status["logged_in"], &status["files"]["password"]["secrets"][DB]), (&json!(true), &json!(1)));
 
-    let ask = |agent: &Process, path: &str, header: &str| {
+    let request = |agent: &Process, path: &str, header: &str| {
         let mut stream = UnixStream::connect(agent.path("sock")).unwrap();
         stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         write!(stream, "GET /v1/{path} HTTP/1.1\r\nHost: agent\r\n{header}\r\n").unwrap();
         BufReader::new(stream).lines().map(Result::unwrap)
     };
     assert_eq!(first.mode("sock"), 0o660);
-    assert!(ask(&first, DB, "").next().unwrap().contains("412"));
-    let mut events = ask(&first, "events", "X-Vault-Request: true\r\n");
+    assert!(request(&first, DB, "").next().unwrap().contains("412"));
+    let mut events = request(&first, "events", "X-Vault-Request: true\r\n");
     assert!(events.any(|line| line.starts_with("id: ")));
     put(&server, "db", &json!({"password": "hunter2"}));
     assert!(events.any(|line| line == "event: version_created"));
@@ -67,9 +67,9 @@ fn listeners_use_the_auto_auth_token_without_revealing_it() {
     let mut third =
         first.agent(&server.address, &format!("{BY_TOKEN}\n{unix}\ncache {{ use_auto_auth_token = \"force\" }}"));
     third.wait("log", "the agent is ready");
-    assert!(ask(&third, DB, "X-Vault-Request: true\r\nX-Vault-Token: wrong\r\n").next().unwrap().contains("200"));
+    assert!(request(&third, DB, "X-Vault-Request: true\r\nX-Vault-Token: wrong\r\n").next().unwrap().contains("200"));
     third.signal("-TERM");
-    third.ends_with(0);
+    third.expect_exit(0);
     assert!(!third.path("sock").exists());
 }
 
@@ -89,11 +89,11 @@ fn cache_serves_during_an_outage_except_revoked_access() {
         client.get(DB).expect(200);
         client
     };
-    let [mut kept, mut revoked, revoked_silent] = [(); 3].map(|()| reader(json!({"policies": ["app"]})));
+    let [mut valid, mut revoked, revoked_silent] = [(); 3].map(|()| reader(json!({"policies": ["app"]})));
     let [mut denied, mut denied_silent] = ["asks", "silent"].map(|name| reader(json!({"policies": [name]})));
     let mut counted = reader(json!({"policies": ["app"], "num_uses": 3}));
-    let mut stranger = own.with_token(&token(&mut server.client(), &json!({"policies": ["app"]})));
-    stranger.get(DB).expect(200);
+    let mut foreign = own.with_token(&token(&mut server.client(), &json!({"policies": ["app"]})));
+    foreign.get(DB).expect(200);
     let wrap = |client: &mut Client| client.call_with("GET", DB, &[("X-Vault-Wrap-TTL", "1m")], None);
     wrap(&mut own).expect(200);
     let mount = "sys/internal/ui/mounts/secret/db";
@@ -103,36 +103,36 @@ fn cache_serves_during_an_outage_except_revoked_access() {
     denied_silent.get("secret/data/second").expect(200);
 
     server.client().delete("secret/data/deleted").expect(204);
-    let take_back = |client: &Client, policy: &str| {
+    let revoke_access = |client: &Client, policy: &str| {
         server.client().post("auth/token/revoke", &json!({"token": client.token()})).expect(204);
         server.client().delete(&format!("sys/policies/acl/{policy}")).expect(204);
     };
-    take_back(&revoked_silent, "silent");
+    revoke_access(&revoked_silent, "silent");
     agent.wait("log", "dropped the cached responses of a token");
     agent.wait("log", "dropped 2 cached responses that their token may no longer read");
-    take_back(&revoked, "asks");
+    revoke_access(&revoked, "asks");
     revoked.get(DB).expect(403);
     denied.get(DB).expect(403);
     // The agent has not consumed any of this token's uses.
     counted.get(DB).expect(200);
 
     server.kill();
-    for client in [&mut own, &mut kept] {
-        let answer = client.get(DB).expect(200);
+    for client in [&mut own, &mut valid] {
+        let response = client.get(DB).expect(200);
         assert_eq!(
-            (answer.header("x-cache"), &answer.json()["data"]["data"]["password"]),
+            (response.header("x-cache"), &response.json()["data"]["data"]["password"]),
             (Some("HIT"), &json!("hunter1"))
         );
     }
     own.get(mount).expect(200);
-    for (n, mut client) in [revoked, revoked_silent, denied, denied_silent, counted, stranger].into_iter().enumerate() {
+    for (n, mut client) in [revoked, revoked_silent, denied, denied_silent, counted, foreign].into_iter().enumerate() {
         assert_eq!(client.get(DB).status, 502, "client {n}");
     }
-    for answer in [own.get("secret/data/deleted"), own.get("secret/data/unread"), wrap(&mut own)] {
-        answer.expect(502);
+    for response in [own.get("secret/data/deleted"), own.get("secret/data/unread"), wrap(&mut own)] {
+        response.expect(502);
     }
-    kept.post("auth/token/revoke-self", &json!({})).expect(502);
-    kept.get(DB).expect(502);
+    valid.post("auth/token/revoke-self", &json!({})).expect(502);
+    valid.get(DB).expect(502);
 }
 
 #[test]
@@ -141,10 +141,10 @@ fn cache_entries_expire_after_max_stale() {
     let (_agent, mut client) = agent(&server, "cache { use_auto_auth_token = true, max_stale = \"1s\" }");
     client.get(DB).expect(200);
     server.kill();
-    until("the cached response expires", || {
-        let answer = client.get(DB);
-        assert!(answer.status == 502 || answer.header("age") == Some("0"), "{}", answer.text());
-        answer.status == 502
+    wait_until("the cached response expires", || {
+        let response = client.get(DB);
+        assert!(response.status == 502 || response.header("age") == Some("0"), "{}", response.text());
+        response.status == 502
     });
 }
 
@@ -154,7 +154,7 @@ fn unresponsive_server_is_an_outage_but_a_sealed_one_is_not() {
     let (_agent, mut client) = agent(&server, "cache { use_auto_auth_token = true }");
     client.get(DB).expect(200);
     server.signal("STOP");
-    until("the server process is stopped", || server.state() == 'T');
+    wait_until("the server process is stopped", || server.state() == 'T');
     assert_eq!(client.get(DB).expect(200).header("x-cache"), Some("HIT"));
     server.signal("CONT");
     server.client().put("sys/seal", &json!({})).expect(204);

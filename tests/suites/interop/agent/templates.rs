@@ -6,7 +6,7 @@ use keyward_tests::server::ROOT;
 use super::*;
 
 /// Common template patterns, each rendered to its own file.
-const FORMS: &[&str] = &[
+const TEMPLATES: &[&str] = &[
     r#"{{ with secret "secret/data/app/db" }}{{ .Data.data.user }}:{{ .Data.data.password }}@{{ .Data.data.port }}{{ end }}"#,
     "{{- with secret \"/secret/app/db\" -}}\n  {{/* all */ -}}\n{{ range $k, $v := .Data.data }}{{ $k | toUpper }}={{ $v }}\n{{ end }}\n{{- end }}\n",
     r#"{{ with secret "secret/app/db" }}{{ range $k, $v := .Data }}{{ $k }}: {{ $v }}; {{ end }}{{ .LeaseDuration }} {{ .Renewable }} [{{ .LeaseID }}]{{ end }}"#,
@@ -42,9 +42,9 @@ fn templates_render_like_hashicorps_agent() {
     server.client().put("sys/mounts/one", &json!({"type": "kv"})).expect(204);
     server.client().put("one/mail", &json!({"url": "smtp"})).expect(204);
     let block = |(n, form)| json!({"destination": format!("out/{n}"), "contents": form, "error_on_missing_key": false});
-    let mut templates: Vec<_> = FORMS.iter().enumerate().map(block).collect();
+    let mut templates: Vec<_> = TEMPLATES.iter().enumerate().map(block).collect();
     templates.push(json!({
-        "destination": format!("out/{}", FORMS.len()), "source": "source", "left_delimiter": "[[", "right_delimiter": "]]",
+        "destination": format!("out/{}", TEMPLATES.len()), "source": "source", "left_delimiter": "[[", "right_delimiter": "]]",
     }));
     let config = json!({
         "vault": {"address": server.address}, "exit_after_auth": true, "template": templates,
@@ -57,13 +57,13 @@ fn templates_render_like_hashicorps_agent() {
     let [ours, theirs] = [binary(), &vault].map(|program| {
         let mut agent = Process::with(&[("agent.json", &config.to_string()), ("token", ROOT), ("source", source)]);
         agent.start(program, &["agent", "-config=agent.json"]);
-        agent.ends_with(0);
+        agent.expect_exit(0);
         agent
     });
-    for n in 0..=FORMS.len() {
+    for n in 0..=TEMPLATES.len() {
         let content = |agent: &Process| fs::read(agent.path(&format!("out/{n}"))).unwrap().escape_ascii().to_string();
         assert!(!content(&ours).is_empty());
-        assert_eq!(content(&ours), content(&theirs), "{:?}", FORMS.get(n));
+        assert_eq!(content(&ours), content(&theirs), "{:?}", TEMPLATES.get(n));
     }
 }
 
@@ -116,15 +116,15 @@ fn files_are_updated_on_new_versions_and_survive_errors() {
     assert_eq!((inode(), agent.read("runs").as_str()), (before, "hunter1.\nhunter2.\n"));
     assert!(!agent.read("log").contains("hunter"));
     agent.signal("-TERM");
-    agent.ends_with(0);
+    agent.expect_exit(0);
     assert!(!agent.path("pid").exists());
 }
 
 #[test]
 fn without_events_files_are_updated_by_polling_and_sighup() {
     let server = server();
-    let deaf = json!({"policy": r#"path "events" { capabilities = ["deny"] }"#});
-    server.client().put("sys/policies/acl/deaf", &deaf).expect(204);
+    let deny_events = json!({"policy": r#"path "events" { capabilities = ["deny"] }"#});
+    server.client().put("sys/policies/acl/deaf", &deny_events).expect(204);
     let auth = server.client().post("auth/token/create", &json!({"policies": ["app", "deaf"]})).json();
     let [polling, waiting] = ["200ms", "1h"].map(|interval| {
         let config =
@@ -162,7 +162,7 @@ fn exit_after_auth_reports_template_failures() {
     ] {
         let config = format!("{start}\ntemplate {{ destination = \"out\" {template} }}");
         let mut agent = Process::with(&[("token", ROOT)]).agent(&server.address, &config);
-        agent.ends_with(1);
+        agent.expect_exit(1);
         let log = agent.read("log");
         assert!(log.contains(message) && !log.contains("hunter"), "{template}: {log}");
         assert_eq!(agent.path("out").exists(), is_written, "{template}");

@@ -29,7 +29,7 @@ pub(super) struct Names {
     tokens: HashMap<String, Option<Token>>,
     nodes: Option<HashMap<String, String>>,
     /// Set once resolution has failed and the user was warned.
-    silent: bool,
+    unavailable: bool,
 }
 
 impl Names {
@@ -41,7 +41,7 @@ impl Names {
         if secret.starts_with("rr1.") {
             return Ok(vec![secret.to_owned()]);
         }
-        let told = session.client()?.post(RESOLVE, &json!({ "uri": secret })).inspect_err(|error| {
+        let response = session.client()?.post(RESOLVE, &json!({ "uri": secret })).inspect_err(|error| {
             if matches!(error, Error::Refused(refusal) if refusal.status == 403) {
                 session.output.hint(
                     "records name a secret by a keyed reference, and resolving it requires a policy with \
@@ -49,7 +49,7 @@ impl Names {
                 );
             }
         })?;
-        let references = told.data::<Resolved>().unwrap_or_default().refs;
+        let references = response.data::<Resolved>().unwrap_or_default().refs;
         if references.is_empty() {
             return Err(CliError::Unexpected("the server returned no reference".into()));
         }
@@ -60,11 +60,11 @@ impl Names {
     }
 
     /// Resolves the references in these records that are not cached yet.
-    pub(super) fn learn(&mut self, session: &mut Session, records: &[Value]) {
+    pub(super) fn resolve(&mut self, session: &mut Session, records: &[Value]) {
         if self.nodes.is_none() && !records.is_empty() {
             self.nodes = Some(nodes(session).unwrap_or_default());
         }
-        if self.silent {
+        if self.unavailable {
             return;
         }
         if self.secrets.len() + self.tokens.len() > KNOWN_MAX {
@@ -81,12 +81,12 @@ impl Names {
         if refs.is_empty() && tokens.is_empty() {
             return;
         }
-        let told =
+        let response =
             session.client().and_then(|client| Ok(client.post(RESOLVE, &json!({ "refs": refs, "tokens": tokens }))?));
-        let mut data: Resolved = match told {
-            Ok(told) => told.data().unwrap_or_default(),
+        let mut data: Resolved = match response {
+            Ok(response) => response.data().unwrap_or_default(),
             Err(error) => {
-                self.silent = true;
+                self.unavailable = true;
                 let why = error.explain();
                 let why = why.lines().next().unwrap_or_default().trim_start_matches("error: ");
                 session
@@ -132,8 +132,8 @@ pub(super) fn token(record: &Value) -> Option<&str> {
 
 /// Node names by ID, if the cluster has any.
 fn nodes(session: &Session) -> Option<HashMap<String, String>> {
-    let told = session.client().ok()?.get("sys/audit-heads", &[]).ok()??;
-    let named = told.data::<Heads>()?.heads.into_iter().filter_map(|head| {
+    let response = session.client().ok()?.get("sys/audit-heads", &[]).ok()??;
+    let named = response.data::<Heads>()?.heads.into_iter().filter_map(|head| {
         let (node, _) = head.stream.as_deref()?.rsplit_once('-')?;
         Some((node.to_owned(), head.name?))
     });

@@ -93,12 +93,12 @@ pub(super) fn check(session: &mut Session, arguments: &Check) -> Result<(), CliE
     };
     let changes = json!([document(&name, file)?]);
     let client = session.client()?.plain();
-    let found = validate(&client, &changes)?;
+    let validated = validate(&client, &changes)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        session.output.document(&found.body)?;
-        return if found.decode::<Validation>().valid { Ok(()) } else { Err(CliError::Quiet(1)) };
+        session.output.document(&validated.body)?;
+        return if validated.decode::<Validation>().valid { Ok(()) } else { Err(CliError::Quiet(1)) };
     }
-    tell(session, &found, &[(&name, file)])?;
+    report_validation(session, &validated, &[(&name, file)])?;
     session.output.say("it can be written; nothing was changed")
 }
 
@@ -107,23 +107,23 @@ pub(super) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     let Write { name, file, .. } = arguments;
     let changes = json!([document(name, file)?]);
     let client = session.client()?.plain();
-    let found = validate(&client, &changes)?;
-    tell(session, &found, &[(name, file)])?;
+    let validated = validate(&client, &changes)?;
+    report_validation(session, &validated, &[(name, file)])?;
     if arguments.draft {
-        let id = propose(&client, &changes, &found)?;
+        let id = propose(&client, &changes, &validated)?;
         session.output.hint(&format!("activate it: `keyward authz policy activate {id}`"));
         return session.output.say(&format!("saved as draft {id}; nothing was changed"));
     }
-    put_in_force(session, &client, &arguments.consent, &changes, &found)
+    apply(session, &client, &arguments.consent, &changes, &validated)
 }
 
 /// `authz policy delete`.
 pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), CliError> {
     let changes = json!([{"name": arguments.name, "remove": true}]);
     let client = session.client()?.plain();
-    let found = validate(&client, &changes)?;
-    tell(session, &found, &[])?;
-    put_in_force(session, &client, &arguments.consent, &changes, &found)
+    let validated = validate(&client, &changes)?;
+    report_validation(session, &validated, &[])?;
+    apply(session, &client, &arguments.consent, &changes, &validated)
 }
 
 /// `authz policy activate`.
@@ -137,16 +137,16 @@ pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<()
         Err(Error::Refused(refusal)) if refusal.status == 404 => return Err(absent()),
         draft => draft?.ok_or_else(absent)?.decode(),
     };
-    let found = validate(&client, &draft.changes)?;
-    tell(session, &found, &[])?;
-    consent(session, &arguments.consent, &found)?;
-    let answer = start(
+    let validated = validate(&client, &draft.changes)?;
+    report_validation(session, &validated, &[])?;
+    consent(session, &arguments.consent, &validated)?;
+    let response = start(
         &client,
         &arguments.id,
         &arguments.consent,
         "a draft applies only to the version it was written for; write it again",
     )?;
-    done(session, &answer)
+    done(session, &response)
 }
 
 /// `authz policy rollback`.
@@ -155,7 +155,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     let to = arguments.version.as_deref().unwrap_or("the version before");
     let Consent { yes, force } = arguments.consent;
     if !(yes || force) {
-        agree(&format!("go back to {to}? (yes/no)"))?;
+        confirm(&format!("go back to {to}? (yes/no)"))?;
     }
     let mut body = json!({ "force": force });
     for (name, value) in [("to", &arguments.version), ("reason", &arguments.reason)] {
@@ -163,8 +163,8 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
             body[name] = value.as_str().into();
         }
     }
-    let answer = client.post("policies/rollback", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    done(session, &answer)
+    let response = client.post("policies/rollback", &body).map_err(|error| explain(error.into(), AGAIN))?;
+    done(session, &response)
 }
 
 /// Builds a document for the server. CRLF becomes LF, which preserves line and column numbers.
@@ -195,8 +195,8 @@ fn validate(client: &Client, changes: &Value) -> Result<Response, CliError> {
 ///
 /// # Errors
 /// The change is invalid; the error lists the locations.
-fn tell(session: &mut Session, found: &Response, files: &[(&str, &str)]) -> Result<(), CliError> {
-    let validation: Validation = found.decode();
+fn report_validation(session: &mut Session, validated: &Response, files: &[(&str, &str)]) -> Result<(), CliError> {
+    let validation: Validation = validated.decode();
     let place = |of: &Diagnostic| {
         let name = of.name.as_str();
         let file = files.iter().find(|(known, _)| *known == name).map_or(name, |(_, file)| *file);
@@ -224,7 +224,7 @@ fn tell(session: &mut Session, found: &Response, files: &[(&str, &str)]) -> Resu
         let lines = if lines.is_empty() { vec!["the server gave no details".into()] } else { lines };
         return Err(CliError::Server(format!("nothing was changed because of errors\n{}", lines.join("\n"))));
     }
-    effects(session, &validation, &found.body)
+    effects(session, &validation, &validated.body)
 }
 
 fn effects(session: &mut Session, validation: &Validation, body: &Value) -> Result<(), CliError> {
@@ -246,54 +246,54 @@ fn effects(session: &mut Session, validation: &Validation, body: &Value) -> Resu
     Ok(())
 }
 
-fn put_in_force(
+fn apply(
     session: &mut Session,
     client: &Client,
     given: &Consent,
     changes: &Value,
-    found: &Response,
+    validated: &Response,
 ) -> Result<(), CliError> {
-    consent(session, given, found)?;
-    let id = propose(client, changes, found)?;
-    let answer = start(client, &id, given, AGAIN).inspect_err(|_| {
+    consent(session, given, validated)?;
+    let id = propose(client, changes, validated)?;
+    let response = start(client, &id, given, AGAIN).inspect_err(|_| {
         // Withdraw the unused draft. If that fails too, `list -drafts` shows it.
         client.post(&format!("policies/drafts/{id}/withdraw"), &json!({})).ok();
     })?;
-    done(session, &answer)
+    done(session, &response)
 }
 
 /// Obtains confirmation for the change.
-fn consent(session: &mut Session, given: &Consent, found: &Response) -> Result<(), CliError> {
-    if found.decode::<Validation>().loses_own && !given.force {
+fn consent(session: &mut Session, given: &Consent, validated: &Response) -> Result<(), CliError> {
+    if validated.decode::<Validation>().loses_own && !given.force {
         session.output.hint("your own token would lose permissions");
         return Err(CliError::Usage("nothing was changed; pass -force to proceed anyway".into()));
     }
-    if given.yes || given.force { Ok(()) } else { agree("activate it? (yes/no)") }
+    if given.yes || given.force { Ok(()) } else { confirm("activate it? (yes/no)") }
 }
 
-fn agree(question: &str) -> Result<(), CliError> {
-    if !input::is_attended() {
+fn confirm(question: &str) -> Result<(), CliError> {
+    if !input::is_interactive() {
         return Err(CliError::Usage("nothing was changed: no terminal to confirm; pass -yes".into()));
     }
     if input::agreed(question, "yes")? { Ok(()) } else { Err(CliError::Usage("nothing was changed".into())) }
 }
 
 /// Creates a draft of the validated changes, based on the version they were validated against.
-fn propose(client: &Client, changes: &Value, found: &Response) -> Result<String, CliError> {
-    let body = json!({"changes": changes, "base_version": found.decode::<Validation>().base_version});
-    let answer = client.post("policies/drafts", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    answer.decode::<Draft>().id.ok_or_else(|| CliError::Unexpected("the draft has no id".into()))
+fn propose(client: &Client, changes: &Value, validated: &Response) -> Result<String, CliError> {
+    let body = json!({"changes": changes, "base_version": validated.decode::<Validation>().base_version});
+    let response = client.post("policies/drafts", &body).map_err(|error| explain(error.into(), AGAIN))?;
+    response.decode::<Draft>().id.ok_or_else(|| CliError::Unexpected("the draft has no id".into()))
 }
 
-fn start(client: &Client, id: &str, given: &Consent, late: &str) -> Result<Response, CliError> {
+fn start(client: &Client, id: &str, given: &Consent, conflict_hint: &str) -> Result<Response, CliError> {
     let path = format!("policies/drafts/{id}/activate");
-    client.post(&path, &json!({"force": given.force})).map_err(|error| explain(error.into(), late))
+    client.post(&path, &json!({"force": given.force})).map_err(|error| explain(error.into(), conflict_hint))
 }
 
-fn explain(error: CliError, late: &str) -> CliError {
+fn explain(error: CliError, conflict_hint: &str) -> CliError {
     match error {
         CliError::Refused(refusal) if refusal.is("POLICY_VERSION_CONFLICT") => {
-            CliError::Absent("the rules were changed concurrently; nothing was changed".into(), Some(late.to_owned()))
+            CliError::Absent("the rules were changed concurrently; nothing was changed".into(), Some(conflict_hint.to_owned()))
         }
         CliError::Refused(refusal) if refusal.is("POLICY_NEEDS_FORCE") => CliError::Absent(
             "your own token would lose permissions; nothing was changed".into(),
@@ -307,8 +307,8 @@ fn explain(error: CliError, late: &str) -> CliError {
     }
 }
 
-fn done(session: &mut Session, answer: &Response) -> Result<(), CliError> {
-    let version = printable(answer.decode::<ActiveVersion>().version.as_deref().unwrap_or("null"));
+fn done(session: &mut Session, response: &Response) -> Result<(), CliError> {
+    let version = printable(response.decode::<ActiveVersion>().version.as_deref().unwrap_or("null"));
     session.output.hint("undo it: `keyward authz policy rollback`");
     session.output.say(&format!("version {version} is in force"))
 }

@@ -56,18 +56,18 @@ pub(super) fn open(session: &mut Session, open: &Open) -> Result<Snapshot, CliEr
                 (1, _) => "sealed by one key".to_owned(),
                 _ => format!("sealed by {shares} shares, {threshold} are needed"),
             });
-            sealed.unseal(&ask(session, *threshold)?)?
+            sealed.unseal(&prompt_keys(session, *threshold)?)?
         }
         Seal::Shamir { .. } => sealed.unseal(&read_keys(open.unseal_keys.as_deref().unwrap_or("-"))?)?,
     };
-    let about = snapshot.about();
+    let about = snapshot.info();
     let version = about.version.as_ref().map(|version| format!(" {version}")).unwrap_or_default();
     let taken = about.taken.map(|taken| format!(", {}", taken.rounded_to_second().rfc3339())).unwrap_or_default();
     session.output.say(&printable(&format!("{}{version}, {}{taken}", about.product, about.cluster_name)))?;
     Ok(snapshot)
 }
 
-fn ask(session: &mut Session, needed: u8) -> Result<Vec<Secret<String>>, CliError> {
+fn prompt_keys(session: &mut Session, needed: u8) -> Result<Vec<Secret<String>>, CliError> {
     let mut keys: Vec<Secret<String>> = Vec::new();
     while keys.len() < needed.into() {
         let key = input::secret(&format!("unseal key {}", keys.len() + 1))?;
@@ -138,7 +138,7 @@ impl Transit {
             timeout: TRANSIT_TIMEOUT,
         })?;
         let path = format!("{}/decrypt/{key}", trim(&self.transit_mount));
-        let answer = client.post(&path, &DecryptRequest { ciphertext }).map_err(|error| match error {
+        let response = client.post(&path, &DecryptRequest { ciphertext }).map_err(|error| match error {
             keyward_sdk::Error::Refused(refusal) => CliError::Server(format!(
                 "the transit server refused to decrypt the snapshot's key ({}): {}\n\
                  check -transit-key and -transit-mount, and that the token may update {path}",
@@ -147,7 +147,7 @@ impl Transit {
             )),
             other => other.into(),
         })?;
-        let plaintext = answer.data::<Decrypted>().and_then(|data| data.plaintext);
+        let plaintext = response.data::<Decrypted>().and_then(|data| data.plaintext);
         Ok(plaintext.ok_or(CliError::Unexpected("the transit server gave no plaintext".into()))?.0)
     }
 }

@@ -16,12 +16,12 @@ use crate::input;
 ///
 /// # Errors
 /// No key was given, or the keys match no seal of the backup.
-pub(crate) fn ask(manifest: &Manifest, key_file: Option<&Path>) -> Result<Vec<SecretBytes>, CliError> {
+pub(crate) fn read_keys(manifest: &Manifest, key_file: Option<&Path>) -> Result<Vec<SecretBytes>, CliError> {
     let missing = || {
         CliError::Usage(format!(
             "no key is available: this backup needs {}\n\
              name a file with -key-file=FILE; shares or a passphrase can also be read from standard input, one per line",
-            manifest.opened_by()
+            manifest.required_keys()
         ))
     };
     let needed = manifest.seals.iter().filter(|seal| seal.kind != "keyfile").map(|seal| seal.threshold).max();

@@ -39,33 +39,33 @@ pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, 
         request["with"] = with.name().into();
     }
     let response = client.put(INIT, &request)?;
-    let begun: RekeyStatus = response.decode();
+    let started: RekeyStatus = response.decode();
     if proof.init {
         show(session, &response.body)?;
-        session.output.hint(&format!("\nEach holder runs: keyward operator rekey -nonce={}", cell_of(&begun.nonce)));
+        session.output.hint(&format!("\nEach holder runs: keyward operator rekey -nonce={}", cell_of(&started.nonce)));
         return Ok(());
     }
-    let (what, required) = (cell_of(&begun.keyward_key), begun.required.unwrap_or(1));
+    let (what, required) = (cell_of(&started.keyward_key), started.required.unwrap_or(1));
     let authorised = read_keys(session, client, &what, required, proof)
-        .and_then(|keys| send(session, client, UPDATE, begun.nonce.as_deref(), &keys))
-        .and_then(|answer| match decode::<RekeyStatus>(&answer).complete {
-            true => Ok(answer),
+        .and_then(|keys| send(session, client, UPDATE, started.nonce.as_deref(), &keys))
+        .and_then(|last_response| match decode::<RekeyStatus>(&last_response).complete {
+            true => Ok(last_response),
             false => Err(CliError::Usage(format!("too few keys: {required} are needed ({what}), one per line"))),
         });
-    let answer = authorised.inspect_err(|_| {
+    let last_response = authorised.inspect_err(|_| {
         // Another client may have started a different rekey in the meantime.
-        if status(client, false).is_ok_and(|now| decode::<RekeyStatus>(&now).nonce == begun.nonce) {
+        if status(client, false).is_ok_and(|now| decode::<RekeyStatus>(&now).nonce == started.nonce) {
             client.send(Method::Delete, INIT, &[], None).ok();
         }
     })?;
-    report(session, client, &begun, &answer)?;
-    let RekeyStatus { verification_required, verification_nonce, .. } = decode(&answer);
-    if !verification_required || !input::is_attended() {
+    report(session, client, &started, &last_response)?;
+    let RekeyStatus { verification_required, verification_nonce, .. } = decode(&last_response);
+    if !verification_required || !input::is_interactive() {
         return Ok(());
     }
-    let keys = read_keys(session, client, NEW_SHARE, begun.threshold.unwrap_or(1), proof)?;
-    let answer = send(session, client, VERIFY, verification_nonce.as_deref(), &keys)?;
-    report(session, client, &begun, &answer)
+    let keys = read_keys(session, client, NEW_SHARE, started.threshold.unwrap_or(1), proof)?;
+    let last_response = send(session, client, VERIFY, verification_nonce.as_deref(), &keys)?;
+    report(session, client, &started, &last_response)
 }
 
 /// Submits keys to the rekey in progress: current keys, or new shares with `-verify`.
@@ -80,19 +80,19 @@ pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rek
     }
     let (path, what) =
         if arguments.verify { (VERIFY, NEW_SHARE.into()) } else { (UPDATE, cell_of(&running.keyward_key)) };
-    if input::is_attended() {
+    if input::is_interactive() {
         session.output.hint(&format!("This key authorises: {}", cell_of(&running.keyward_change)));
     }
     let keys = match arguments.key.as_deref() {
         None | Some("-") => read_keys(session, client, &what, 1, &arguments.proof)?,
         Some(key) => {
-            session.exposed(&["the key".to_owned()], "leave it out and it is asked for");
+            session.warn_exposed(&["the key".to_owned()], "leave it out and it is asked for");
             vec![Zeroizing::new(key.trim().to_owned())]
         }
     };
     let nonce = arguments.nonce.as_deref().or(running.verification_nonce.as_deref());
-    let answer = send(session, client, path, nonce, &keys)?;
-    report(session, client, &running, &answer)
+    let last_response = send(session, client, path, nonce, &keys)?;
+    report(session, client, &running, &last_response)
 }
 
 /// Ends the rekey, or restarts its verification.
@@ -103,7 +103,7 @@ pub(super) fn cancel(session: &mut Session, client: &Client, verification: bool)
 
 /// The state of the rekey, or of its verification.
 pub(super) fn status(client: &Client, verification: bool) -> Result<Value, CliError> {
-    Ok(client.get(if verification { VERIFY } else { INIT }, &[])?.map_or(Value::Null, |answer| answer.body))
+    Ok(client.get(if verification { VERIFY } else { INIT }, &[])?.map_or(Value::Null, |last_response| last_response.body))
 }
 
 /// Prints the result of [`status`].
@@ -132,7 +132,7 @@ fn read_keys(session: &Session, client: &Client, what: &str, count: u64, proof: 
         return Ok(vec![key_file(session, client, proof.key_file.as_deref())?]);
     }
     let file = proof.key_file.as_deref().filter(|_| what != NEW_SHARE);
-    if (file.is_none() && io::stdin().is_terminal()) || input::stand_in(what).is_some() {
+    if (file.is_none() && io::stdin().is_terminal()) || input::placeholder(what).is_some() {
         let prompt = |number| if count == 1 { what.to_owned() } else { format!("{what} {number} of {count}") };
         return (1..=count).map(|number| input::secret(&prompt(number))).collect();
     }
@@ -156,7 +156,7 @@ fn send(
     nonce: Option<&str>,
     keys: &Keys,
 ) -> Result<Value, CliError> {
-    let mut answer = Value::Null;
+    let mut last_response = Value::Null;
     for key in keys {
         let sent = client.put(path, &json!({ "key": key.as_str(), "nonce": nonce })).inspect_err(|error| {
             if !matches!(error, Error::Refused(refusal) if matches!(refusal.status, 400 | 403 | 429)) {
@@ -167,22 +167,22 @@ fn send(
                 );
             }
         });
-        answer = sent?.body;
-        if decode::<RekeyStatus>(&answer).complete {
+        last_response = sent?.body;
+        if decode::<RekeyStatus>(&last_response).complete {
             break;
         }
     }
-    Ok(answer)
+    Ok(last_response)
 }
 
 /// Prints the response to a key: the progress, the new shares or a confirmation.
-fn report(session: &mut Session, client: &Client, rekey: &RekeyStatus, answer: &Value) -> Result<(), CliError> {
-    let result: RekeyStatus = decode(answer);
+fn report(session: &mut Session, client: &Client, rekey: &RekeyStatus, last_response: &Value) -> Result<(), CliError> {
+    let result: RekeyStatus = decode(last_response);
     if !result.complete {
-        return show(session, answer);
+        return show(session, last_response);
     }
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        session.output.document(answer)?;
+        session.output.document(last_response)?;
     } else {
         let label =
             if rekey.keyward_seal.as_deref() == Some(Seal::Recovery.name()) { "Recovery Key" } else { "Unseal Key" };

@@ -20,11 +20,11 @@ pub(super) fn run(
     manifest: &Manifest,
     path: &str,
 ) -> Result<(), CliError> {
-    let keys = arguments.key_file.as_deref().map(|key_file| keys::ask(manifest, Some(key_file))).transpose()?;
+    let keys = arguments.key_file.as_deref().map(|key_file| keys::read_keys(manifest, Some(key_file))).transpose()?;
     let query = [("path", path), ("dry_run", if arguments.dry_run { "true" } else { "false" })];
-    let answer = session.client()?.plain().upload("sys/restore/secrets", &query, file, &keys.unwrap_or_default())?;
-    let warnings = answer.decode::<Envelope<()>>().warnings;
-    let (restored, data) = split_data::<RestoredSecrets>(answer);
+    let response = session.client()?.plain().upload("sys/restore/secrets", &query, file, &keys.unwrap_or_default())?;
+    let warnings = response.decode::<Envelope<()>>().warnings;
+    let (restored, data) = split_data::<RestoredSecrets>(response);
     let word = |result: &str| if arguments.dry_run && result == "restored" { "to restore" } else { result }.to_owned();
     let row = |secret: &RestoredSecret| {
         let detail = match (secret.version, &secret.reason) {

@@ -158,7 +158,7 @@ impl Settings {
     }
 
     /// Logs the names of the unused settings. Their values may be credentials.
-    pub(super) fn warn_of_the_rest(self) {
+    pub(super) fn warn_of_unused(self) {
         let warning = |Setting { name, value, .. }: Setting| {
             let hint = match name.as_str() {
                 "disable_mlock" => return None,

@@ -5,7 +5,7 @@ fn update(role: &mut Role, body: &Value, is_new: bool) -> Result<Vec<String>, St
     let body = keyward_wire::json::Object::parse(text.as_bytes(), &keyward_wire::json::Limits::DEFAULT).unwrap();
     let params = Params::from_body(body, keyward_wire::fields::Check::Existence);
     role.update(&params, is_new).map_err(|refusal| match refusal {
-        Refusal::Malformed(text) | Refusal::Unnamed(text) => text.into_owned(),
+        Refusal::Malformed(text) | Refusal::MalformedAs500(text) => text.into_owned(),
         other => format!("{other:?}"),
     })
 }
@@ -30,13 +30,13 @@ fn update_changes_only_given_parameters() {
 #[test]
 fn networks_are_null_until_some_are_set() {
     let mut role = role();
-    assert_eq!(role.shown()["secret_id_bound_cidrs"], Value::Null);
+    assert_eq!(role.to_response()["secret_id_bound_cidrs"], Value::Null);
     update(&mut role, &json!({ "bound_cidr_list": "10.0.0.0/8" }), false).unwrap();
-    assert_eq!(role.shown()["secret_id_bound_cidrs"], json!(["10.0.0.0/8"]));
+    assert_eq!(role.to_response()["secret_id_bound_cidrs"], json!(["10.0.0.0/8"]));
     update(&mut role, &json!({ "bound_cidr_list": "10.0.0.0/8", "secret_id_bound_cidrs": [] }), false).unwrap();
-    assert_eq!(role.shown()["secret_id_bound_cidrs"], json!([]), "the new name wins");
+    assert_eq!(role.to_response()["secret_id_bound_cidrs"], json!([]), "the new name wins");
     update(&mut role, &json!({ "secret_id_bound_cidrs": null }), false).unwrap();
-    assert_eq!(role.shown()["secret_id_bound_cidrs"], Value::Null);
+    assert_eq!(role.to_response()["secret_id_bound_cidrs"], Value::Null);
 }
 
 #[test]

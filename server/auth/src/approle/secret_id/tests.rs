@@ -12,11 +12,11 @@ fn role(change: impl FnOnce(&mut Role)) -> Role {
     role
 }
 
-fn ask(role: &Role, body: &Value) -> Result<SecretId, String> {
+fn create(role: &Role, body: &Value) -> Result<SecretId, String> {
     let text = body.to_string();
     let params = Params::from_body(Object::parse(text.as_bytes(), &Limits::DEFAULT).unwrap(), Check::Handler);
-    SecretId::asked(&params, role, "a1".into(), 3600, NOW).map_err(|refusal| match refusal {
-        Refusal::Malformed(text) | Refusal::Unnamed(text) => text.into_owned(),
+    SecretId::from_params(&params, role, "a1".into(), 3600, NOW).map_err(|refusal| match refusal {
+        Refusal::Malformed(text) | Refusal::MalformedAs500(text) => text.into_owned(),
         other => format!("{other:?}"),
     })
 }
@@ -24,13 +24,13 @@ fn ask(role: &Role, body: &Value) -> Result<SecretId, String> {
 #[test]
 fn limits_default_to_the_roles() {
     let limited = role(|role| (role.secret_id_uses, role.secret_id_ttl_s) = (5, 600));
-    let secret = ask(&limited, &json!({})).unwrap();
+    let secret = create(&limited, &json!({})).unwrap();
     assert_eq!((secret.uses, secret.ttl_s, secret.expires), (5, 600, Some(NOW.plus_seconds(600))));
-    let secret = ask(&limited, &json!({ "num_uses": 1, "ttl": "1m" })).unwrap();
+    let secret = create(&limited, &json!({ "num_uses": 1, "ttl": "1m" })).unwrap();
     assert_eq!((secret.uses, secret.ttl_s), (1, 60));
-    let secret = ask(&role(|_| {}), &json!({})).unwrap();
+    let secret = create(&role(|_| {}), &json!({})).unwrap();
     assert_eq!((secret.uses, secret.ttl_s, secret.expires), (0, 0, None));
-    let secret = ask(&role(|_| {}), &json!({ "ttl": "9h" })).unwrap();
+    let secret = create(&role(|_| {}), &json!({ "ttl": "9h" })).unwrap();
     assert_eq!((secret.ttl_s, secret.expires), (3600, Some(NOW.plus_seconds(3600))), "no longer than the mount allows");
 }
 
@@ -57,50 +57,50 @@ fn rejects_values_beyond_role_limits() {
             "failed to parse metadata: failed to parse the input: invalid <key,value> format",
         ),
     ] {
-        assert_eq!(ask(&limited, &body).unwrap_err(), text);
+        assert_eq!(create(&limited, &body).unwrap_err(), text);
     }
     let open = role(|role| role.bind_secret_id = false);
-    assert_eq!(ask(&open, &json!({})).unwrap_err(), "bind_secret_id is not set on the role");
+    assert_eq!(create(&open, &json!({})).unwrap_err(), "bind_secret_id is not set on the role");
 }
 
 #[test]
 fn parses_json_and_key_value_metadata() {
     for text in [r#"{"a":"1","b":"x=y"}"#, "a=1, b=x=y"] {
-        let secret = ask(&role(|_| {}), &json!({ "metadata": text })).unwrap();
+        let secret = create(&role(|_| {}), &json!({ "metadata": text })).unwrap();
         assert_eq!(json!(secret.metadata), json!({ "a": "1", "b": "x=y" }));
     }
 }
 
 #[test]
 fn each_login_consumes_one_use() {
-    let mut secret = ask(&role(|_| {}), &json!({ "num_uses": 2 })).unwrap();
+    let mut secret = create(&role(|_| {}), &json!({ "num_uses": 2 })).unwrap();
     let later = NOW.plus_seconds(5);
-    assert_eq!((secret.take_use(later), secret.uses, secret.updated), (Left::Less, 1, later));
-    assert_eq!(secret.take_use(later), Left::Nothing);
-    let mut secret = ask(&role(|_| {}), &json!({})).unwrap();
-    assert_eq!((secret.take_use(later), secret.updated), (Left::Same, NOW));
+    assert_eq!((secret.take_use(later), secret.uses, secret.updated), (UseOutcome::Decremented, 1, later));
+    assert_eq!(secret.take_use(later), UseOutcome::Exhausted);
+    let mut secret = create(&role(|_| {}), &json!({})).unwrap();
+    assert_eq!((secret.take_use(later), secret.updated), (UseOutcome::Unlimited, NOW));
 }
 
 #[test]
 fn expires_exactly_at_ttl() {
-    let secret = ask(&role(|_| {}), &json!({ "ttl": 10 })).unwrap();
+    let secret = create(&role(|_| {}), &json!({ "ttl": 10 })).unwrap();
     let end = NOW.plus_seconds(10);
     assert!(!secret.is_expired(Timestamp(end.0 - 1)) && secret.is_expired(end));
 }
 
 #[test]
 fn enforces_cidr_restrictions() {
-    let secret = ask(&role(|_| {}), &json!({ "cidr_list": "10.0.0.0/8" })).unwrap();
-    assert_eq!(secret.admit("10.1.2.3".parse().unwrap()), Ok(()));
-    assert!(secret.admit("11.1.2.3".parse().unwrap()).is_err());
+    let secret = create(&role(|_| {}), &json!({ "cidr_list": "10.0.0.0/8" })).unwrap();
+    assert_eq!(secret.check_source("10.1.2.3".parse().unwrap()), Ok(()));
+    assert!(secret.check_source("11.1.2.3".parse().unwrap()).is_err());
     let role = role(|role| role.secret_id_bound_cidrs = Some(vec!["10.0.0.0/8".into()]));
-    assert_eq!(admit_by_role(&role, "10.1.2.3".parse().unwrap()), Ok(()));
-    assert!(admit_by_role(&role, "::1".parse().unwrap()).is_err());
+    assert_eq!(check_role_source(&role, "10.1.2.3".parse().unwrap()), Ok(()));
+    assert!(check_role_source(&role, "::1".parse().unwrap()).is_err());
 }
 
 #[test]
 fn round_trips_through_json() {
-    let secret = ask(&role(|_| {}), &json!({ "ttl": 10, "metadata": "a=1" })).unwrap();
+    let secret = create(&role(|_| {}), &json!({ "ttl": 10, "metadata": "a=1" })).unwrap();
     let body = serde_json::to_string(&secret).unwrap();
     assert!(body.contains("\"digest\":\"keyring\""), "{body}");
     assert_eq!(serde_json::from_str::<SecretId>(&body).unwrap(), secret);

@@ -6,9 +6,9 @@ use keyward_model::Timestamp;
 
 use super::*;
 
-fn read(body: &str) -> Result<Call, Refusal> {
+fn read(body: &str) -> Result<CreateRequest, Refusal> {
     let object = Object::parse(body.as_bytes(), &Limits::DEFAULT).unwrap();
-    Call::read(&Params::from_body(object, Check::Handler))
+    CreateRequest::read(&Params::from_body(object, Check::Handler))
 }
 
 #[test]
@@ -22,7 +22,7 @@ fn policies_are_a_list_or_one_name() {
         (r#"{"policies":[""]}"#, &[""]),
         (r#"{"policies":[7,true]}"#, &["7", "1"]),
     ] {
-        assert_eq!(read(body).map(|call| call.policies), Ok(names.iter().map(|n| (*n).to_owned()).collect()), "{body}");
+        assert_eq!(read(body).map(|request| request.policies), Ok(names.iter().map(|n| (*n).to_owned()).collect()), "{body}");
     }
     for body in [r#"{"policies":[[]]}"#, r#"{"policies":{"a":1}}"#] {
         assert!(
@@ -43,7 +43,7 @@ fn parses_meta_in_all_forms() {
         (r#"{"meta":["k=v","l="]}"#, Some(&[("k", "v"), ("l", "")])),
     ] {
         let meta = meta.map(|pairs| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect());
-        assert_eq!(read(body).map(|call| call.meta), Ok(meta), "{body}");
+        assert_eq!(read(body).map(|request| request.meta), Ok(meta), "{body}");
     }
 }
 
@@ -68,17 +68,17 @@ fn parses_requested_lifetimes() {
         (r#"{"ttl":"soon"}"#, true, Err("time: invalid duration \"soon\"")),
         (r#"{"ttl":1.5}"#, true, Err("time: missing unit in duration \"1.5\"")),
     ];
-    for &(body, sudo, answer) in table {
-        let lives = read(body).unwrap().lives(sudo).map(|l| [l.explicit_max, l.period, l.ttl]);
-        assert_eq!(lives, answer.map_err(Refusal::malformed), "{body}");
+    for &(body, sudo, expected) in table {
+        let lifetimes = read(body).unwrap().lifetimes(sudo).map(|l| [l.explicit_max, l.period, l.ttl]);
+        assert_eq!(lifetimes, expected.map_err(Refusal::malformed), "{body}");
     }
 }
 
 #[test]
 fn rejects_invalid_options() {
     let check = |body, sudo| {
-        let call = read(body).unwrap();
-        call.check(&call.kind, sudo, Line::Child)
+        let request = read(body).unwrap();
+        request.check(&request.kind, sudo, Parentage::Child)
     };
     for (body, sudo, text) in [
         (r#"{"type":"batch","num_uses":2}"#, true, "batch tokens cannot have \"num_uses\" set"),
@@ -111,12 +111,12 @@ fn computes_initial_ttl_and_expiry() {
         ("root", 0,          2 * HOUR, 0,         7200, Some(2 * HOUR),   true),
         ("root", 0,          0,        HOUR,      3600, Some(HOUR),       true),
     ];
-    for (policy, wanted, explicit_max, period, seconds, end, renewable) in table {
+    for (policy, requested, explicit_max, period, seconds, end, renewable) in table {
         let fresh = Token::new(TokenKind::Service, "auth/token/create", vec![policy.into()], now, &entropy);
         let mut token = Token { renewable: true, ..fresh };
-        let bounds = Bounds { default: 768 * HOUR, max: 768 * HOUR, explicit_max, period };
-        assert_eq!(token.begin(&bounds, wanted, now), Ok(None));
-        assert_eq!((token.creation_ttl_s, token.renewable), (seconds, renewable), "{policy} {wanted}");
-        assert_eq!(token.expires, end.map(|end| Timestamp(now.0 + end)), "{policy} {wanted}");
+        let bounds = TtlLimits { default: 768 * HOUR, max: 768 * HOUR, explicit_max, period };
+        assert_eq!(token.start_lease(&bounds, requested, now), Ok(None));
+        assert_eq!((token.creation_ttl_s, token.renewable), (seconds, renewable), "{policy} {requested}");
+        assert_eq!(token.expires, end.map(|end| Timestamp(now.0 + end)), "{policy} {requested}");
     }
 }

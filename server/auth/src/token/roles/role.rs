@@ -158,11 +158,11 @@ impl Role {
             check_suffix(&suffix)?;
             self.path_suffix = suffix.into_owned();
         }
-        let period = self.either("period", &mut warnings, |name| Ok(params.duration(name)?))?;
+        let period = self.read_with_legacy_name("period", &mut warnings, |name| Ok(params.duration(name)?))?;
         set(&mut self.period_s, period);
-        let longest = self.either("explicit_max_ttl", &mut warnings, |name| Ok(params.duration(name)?))?;
-        set(&mut self.explicit_max_ttl_s, longest);
-        let bounds = self.either("bound_cidrs", &mut warnings, |name| networks(params, name))?;
+        let explicit_max = self.read_with_legacy_name("explicit_max_ttl", &mut warnings, |name| Ok(params.duration(name)?))?;
+        set(&mut self.explicit_max_ttl_s, explicit_max);
+        let bounds = self.read_with_legacy_name("bound_cidrs", &mut warnings, |name| networks(params, name))?;
         set(&mut self.bound_cidrs, bounds);
         set(&mut self.no_default_policy, params.bool("token_no_default_policy")?);
         set(&mut self.uses, params.int("token_num_uses")?);
@@ -179,7 +179,7 @@ impl Role {
     }
 
     /// Reads a parameter under its `token_`-prefixed name or its legacy name. The prefixed name takes precedence.
-    fn either<T>(
+    fn read_with_legacy_name<T>(
         &mut self,
         old: &'static str,
         warnings: &mut Vec<String>,
@@ -211,7 +211,7 @@ impl Role {
         if self.uses < 0 {
             return Err(Refusal::malformed("error parsing role fields: 'token_num_uses' cannot be negative"));
         }
-        let never = match self.kind {
+        let conflict = match self.kind {
             Kind::Service | Kind::DefaultService | Kind::DefaultBatch => return Ok(()),
             Kind::Batch if !self.orphan => "non-orphan tokens",
             Kind::Batch if self.period_s != 0 => "periodic tokens",
@@ -220,11 +220,11 @@ impl Role {
             Kind::Batch if self.uses != 0 => "tokens with limited use count",
             Kind::Batch => return Ok(()),
         };
-        Err(Refusal::malformed(format!("'token_type' cannot be 'batch' when role is set to generate {never}")))
+        Err(Refusal::malformed(format!("'token_type' cannot be 'batch' when role is set to generate {conflict}")))
     }
 
     /// Returns the data of a read response.
-    pub(super) fn shown(&self, name: &str) -> Value {
+    pub(super) fn to_response(&self, name: &str) -> Value {
         let old = |name: &str| self.by_old_name.iter().any(|old| old == name);
         let mut shown = json!({
             "allowed_entity_aliases": self.allowed_entity_aliases,
@@ -256,18 +256,18 @@ impl Role {
     }
 
     /// Returns the effective explicit max TTL for a `requested` one, both in nanoseconds; 0 for none.
-    pub(in crate::token) fn explicit_max(&self, asked: i64, warn: impl FnOnce(String)) -> i64 {
-        Self::stricter("Explicit max TTL", asked, self.explicit_max_ttl_s, warn)
+    pub(in crate::token) fn explicit_max(&self, requested: i64, warn: impl FnOnce(String)) -> i64 {
+        Self::stricter("Explicit max TTL", requested, self.explicit_max_ttl_s, warn)
     }
 
     /// Like [`Self::explicit_max`], for the period.
-    pub(in crate::token) fn period(&self, asked: i64, warn: impl FnOnce(String)) -> i64 {
-        Self::stricter("Period", asked, self.period_s, warn)
+    pub(in crate::token) fn period(&self, requested: i64, warn: impl FnOnce(String)) -> i64 {
+        Self::stricter("Period", requested, self.period_s, warn)
     }
 
-    fn stricter(what: &str, asked: i64, own_s: i64, warn: impl FnOnce(String)) -> i64 {
-        let least = lesser(asked, own_s.saturating_mul(SECOND));
-        if asked > 0 && own_s > 0 {
+    fn stricter(what: &str, requested: i64, own_s: i64, warn: impl FnOnce(String)) -> i64 {
+        let least = lesser(requested, own_s.saturating_mul(SECOND));
+        if requested > 0 && own_s > 0 {
             let seconds = least / SECOND;
             warn(format!(
                 "{what} specified both during creation call and in role; using the lesser value of {seconds} seconds"
@@ -277,17 +277,17 @@ impl Role {
     }
 
     /// Returns the effective token type for a `requested` one.
-    pub(in crate::token) fn kind<'a>(&self, asked: &'a str) -> &'a str {
-        match (self.kind, asked) {
+    pub(in crate::token) fn kind<'a>(&self, requested: &'a str) -> &'a str {
+        match (self.kind, requested) {
             (Kind::Service, _) => "service",
             (Kind::Batch, _) | (Kind::DefaultBatch, "") => "batch",
-            (Kind::DefaultService | Kind::DefaultBatch, _) => asked,
+            (Kind::DefaultService | Kind::DefaultBatch, _) => requested,
         }
     }
 
     /// Returns whether a token may be tied to the entity with this lower-case alias.
     pub(in crate::token) fn allows_alias(&self, alias: &str) -> bool {
-        self.allowed_entity_aliases.iter().flatten().any(|allowed| fits(&allowed.to_ascii_lowercase(), alias))
+        self.allowed_entity_aliases.iter().flatten().any(|allowed| matches_pattern(&allowed.to_ascii_lowercase(), alias))
     }
 
     /// Returns whether the role, rather than the caller's policies, determines which policies are allowed.
@@ -308,7 +308,7 @@ impl Role {
         no_default: bool,
     ) -> Result<Vec<String>, String> {
         let is_banned = |name: &String| {
-            self.disallowed_policies.contains(name) || self.disallowed_policies_glob.iter().any(|glob| fits(glob, name))
+            self.disallowed_policies.contains(name) || self.disallowed_policies_glob.iter().any(|glob| matches_pattern(glob, name))
         };
         let with_default = !no_default && !self.no_default_policy && !is_banned(&"default".to_owned());
         let allowed = sanitize_policies(&self.allowed_policies, with_default);
@@ -318,10 +318,10 @@ impl Role {
             [] => sanitize_policies(parent, with_default),
             given => {
                 let wanted = sanitize_policies(given, with_default);
-                let may = |name: &String| {
-                    allowed.contains(name) || self.allowed_policies_glob.iter().any(|glob| fits(glob, name))
+                let is_allowed = |name: &String| {
+                    allowed.contains(name) || self.allowed_policies_glob.iter().any(|glob| matches_pattern(glob, name))
                 };
-                if has_allowed && !wanted.iter().all(may) {
+                if has_allowed && !wanted.iter().all(is_allowed) {
                     let [wanted, allowed, globs] = [&wanted, &allowed, &self.allowed_policies_glob].map(|l| quoted(l));
                     return Err(format!(
                         "token policies ({wanted}) must be subset of the role's allowed policies ({allowed}) or glob \
@@ -343,9 +343,9 @@ pub(in crate::token) fn lesser(one: i64, other: i64) -> i64 {
     if one == 0 || other == 0 { one + other } else { one.min(other) }
 }
 
-fn set<T>(place: &mut T, given: Option<T>) {
+fn set<T>(setting: &mut T, given: Option<T>) {
     if let Some(given) = given {
-        *place = given;
+        *setting = given;
     }
 }
 
@@ -361,11 +361,11 @@ fn networks(params: &Params<'_>, name: &str) -> Result<Option<Vec<String>>, Refu
 /// Validates `path_suffix`. The pattern is unanchored, so three consecutive name characters are enough.
 fn check_suffix(suffix: &str) -> Result<(), Refusal> {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let fits = suffix.split(|c| !is_word(c) && c != '-' && c != '.').any(|part| {
+    let matches_pattern = suffix.split(|c| !is_word(c) && c != '-' && c != '.').any(|part| {
         let (first, last) = (part.find(is_word), part.rfind(is_word));
         first.zip(last).is_some_and(|(first, last)| last - first >= 2)
     });
-    if !suffix.is_empty() && !fits {
+    if !suffix.is_empty() && !matches_pattern {
         return Err(Refusal::malformed(
             "given role path suffix contains invalid characters; must match \\w[\\w-.]+\\w",
         ));
@@ -377,7 +377,7 @@ fn check_suffix(suffix: &str) -> Result<(), Refusal> {
 }
 
 /// Returns whether a name matches a pattern in which each `*` matches any text.
-fn fits(pattern: &str, name: &str) -> bool {
+fn matches_pattern(pattern: &str, name: &str) -> bool {
     let Some((head, mut rest)) = pattern.split_once('*') else { return pattern == name };
     let Some(mut name) = name.strip_prefix(head) else { return false };
     while let Some((part, after)) = rest.split_once('*') {

@@ -5,11 +5,11 @@ use super::*;
 #[test]
 fn login_record_has_method_principal_and_outcome() {
     let entropy = SeededEntropy::new(4);
-    let made = Facts::new(Id::random(&entropy), Timestamp(0), None, "vault");
-    let said = |principal, token: Option<&str>, outcome, code| {
+    let base = AuditContext::new(Id::random(&entropy), Timestamp(0), None, "vault");
+    let recorded = |principal, token: Option<&str>, outcome, code| {
         let login = Some(Login { method: "userpass", principal });
-        let token = token.map(|accessor| Arc::new(SessionName::of(accessor)));
-        let facts = Facts { kind: EventKind::AuthSuccess, login, token, ..made.clone() };
+        let token = token.map(|accessor| Arc::new(TokenAuditId::of(accessor)));
+        let facts = AuditContext { kind: EventKind::AuthSuccess, login, token, ..base.clone() };
         let event = facts.event("r", &entropy, Timestamp(0), outcome, code);
         let subject = event.subject.map(|subject| (subject.kind, subject.id.into_owned()));
         let auth = event.auth.unwrap();
@@ -17,16 +17,16 @@ fn login_record_has_method_principal_and_outcome() {
     };
     let (alias, entity) = (|| Some(Principal::Alias("rr1.1.x".into())), Id([7; 16]));
     assert_eq!(
-        said(Some(Principal::Entity(entity)), Some("accessor"), EventOutcome::Success, None),
+        recorded(Some(Principal::Entity(entity)), Some("accessor"), EventOutcome::Success, None),
         (EventKind::AuthSuccess, Some(("entity", entity.to_uuid())), "userpass".into(), true)
     );
     let refusal = Refusal::LoginFailed("invalid username or password");
     assert!(refusal.is_denial());
     for (outcome, code) in [(EventOutcome::Deny, refusal.parts().code), (EventOutcome::Error, "UNAVAILABLE")] {
         let failed = (EventKind::AuthFailure, Some(("alias", "rr1.1.x".into())), "userpass".into(), false);
-        assert_eq!(said(alias(), None, outcome, Some(code)), failed);
+        assert_eq!(recorded(alias(), None, outcome, Some(code)), failed);
     }
-    assert_eq!(said(None, None, EventOutcome::Deny, Some("AUTH_FAILED")).1, None);
+    assert_eq!(recorded(None, None, EventOutcome::Deny, Some("AUTH_FAILED")).1, None);
 }
 
 #[test]

@@ -6,12 +6,12 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use super::Place;
+use super::StreamPosition;
 
 /// The name that selects standard output.
 pub const STDOUT: &str = "stdout";
 /// Bytes at the end of a file that are searched for its last record; far more than any record.
-const END_BYTES: u64 = 256 << 10;
+const TAIL_BYTES: u64 = 256 << 10;
 
 /// A file or standard output, with its write buffer.
 pub(super) struct Target {
@@ -22,13 +22,13 @@ pub(super) struct Target {
     lines: Vec<u8>,
     written: usize,
     /// The incomplete last line of the file, left by a crash.
-    begun: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 impl Target {
     pub(super) fn new(path: &Path) -> Self {
         let path = (path != Path::new(STDOUT)).then(|| path.to_path_buf());
-        Self { path, file: None, lines: Vec::new(), written: 0, begun: Vec::new() }
+        Self { path, file: None, lines: Vec::new(), written: 0, partial_line: Vec::new() }
     }
 
     /// Opens the file, or reopens it if it was renamed. A renamed file is left unchanged.
@@ -41,13 +41,13 @@ impl Target {
         };
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         if let Some(file) = &self.file {
-            let (open, there) = (file.metadata()?, path.metadata());
-            if there.is_ok_and(|there| (there.dev(), there.ino()) == (open.dev(), open.ino())) {
+            let (open, on_disk) = (file.metadata()?, path.metadata());
+            if on_disk.is_ok_and(|on_disk| (on_disk.dev(), on_disk.ino()) == (open.dev(), open.ino())) {
                 return Ok(());
             }
             // The old file has the stream's only copy of its last records.
             file.sync_data().map_err(named)?;
-            self.begun.clear();
+            self.partial_line.clear();
         }
         // Log shippers are often in the file's group.
         let file = OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(path).map_err(named)?;
@@ -59,22 +59,22 @@ impl Target {
     }
 
     /// Returns the position of the file's last record, if any. The next record completes a partial line after it.
-    pub(super) fn last(&mut self) -> io::Result<Option<Place>> {
+    pub(super) fn last(&mut self) -> io::Result<Option<StreamPosition>> {
         let (Some(file), Some(_)) = (&self.file, &self.path) else { return Ok(None) };
         let length = file.metadata()?.len();
-        let from = length.saturating_sub(END_BYTES);
+        let from = length.saturating_sub(TAIL_BYTES);
         let mut end = vec![0; usize::try_from(length - from).unwrap_or_default()];
         file.read_exact_at(&mut end, from)?;
         let whole = end.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        self.begun = end.split_off(whole);
+        self.partial_line = end.split_off(whole);
         let mut lines = end.split(|byte| *byte == b'\n').rev();
         Ok(lines.find_map(|line| serde_json::from_slice(line).ok()))
     }
 
     /// Buffers a line.
     pub(super) fn push(&mut self, line: &[u8]) {
-        let begun = std::mem::take(&mut self.begun);
-        match line.strip_prefix(begun.as_slice()) {
+        let partial_line = std::mem::take(&mut self.partial_line);
+        match line.strip_prefix(partial_line.as_slice()) {
             Some(rest) => self.lines.extend_from_slice(rest),
             None => {
                 self.lines.push(b'\n');
@@ -84,13 +84,13 @@ impl Target {
     }
 
     /// Returns the number of buffered bytes.
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn buffered(&self) -> usize {
         self.lines.len() - self.written
     }
 
     /// Writes the buffer. After a failure, the next call resumes at the same byte.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        if self.waiting() > 0 {
+        if self.buffered() > 0 {
             self.open()?;
         }
         let Some(file) = &mut self.file else { return Ok(()) };

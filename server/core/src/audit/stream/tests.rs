@@ -10,17 +10,17 @@ use super::*;
 
 /// A node that only records.
 struct Node {
-    place: TempDir,
+    dir: TempDir,
     incarnation: u64,
 }
 
 impl Node {
     fn new() -> Self {
-        Self { place: TempDir::new().unwrap(), incarnation: 1 }
+        Self { dir: TempDir::new().unwrap(), incarnation: 1 }
     }
 
     fn file(&self) -> PathBuf {
-        self.place.path().join("audit.log")
+        self.dir.path().join("audit.log")
     }
 
     fn text(&self) -> String {
@@ -30,17 +30,17 @@ impl Node {
     fn journal(&self) -> Arc<Journal> {
         let key = AuditKey::from_seed(&Secret::new([1; 32])).unwrap();
         let options = Options { segment_bytes: 1 << 20, durability: Durability::Kernel, key };
-        Arc::new(Journal::open(&self.place.path().join("audit"), Id([1; 16]), self.incarnation, options).unwrap())
+        Arc::new(Journal::open(&self.dir.path().join("audit"), Id([1; 16]), self.incarnation, options).unwrap())
     }
 
     fn stream(&self, journal: &Arc<Journal>) -> AuditStream {
-        let mut config = Config { data: self.place.path().to_owned(), ..Config::default() };
+        let mut config = Config { data: self.dir.path().to_owned(), ..Config::default() };
         config.audit.stream = Some(self.file());
         AuditStream::start(&config, journal).unwrap().unwrap()
     }
 
     /// Starts the node, writes `records` records, and stops it once the stream has caught up.
-    fn live(&self, records: u64) {
+    fn run_once(&self, records: u64) {
         let journal = self.journal();
         let stream = self.stream(&journal);
         write(&journal, records);
@@ -60,7 +60,7 @@ fn write(journal: &Journal, records: u64) {
 /// Returns the `seq` of each line of `text`.
 fn numbers(text: &str) -> Vec<u64> {
     assert!(text.is_empty() || text.ends_with('\n'));
-    text.lines().map(|line| serde_json::from_str::<Place>(line).unwrap().seq).collect()
+    text.lines().map(|line| serde_json::from_str::<StreamPosition>(line).unwrap().seq).collect()
 }
 
 fn wait(until: impl Fn() -> bool) {
@@ -74,20 +74,20 @@ fn wait(until: impl Fn() -> bool) {
 #[test]
 fn streams_each_record_once_across_restarts_and_rotations() {
     let node = Node::new();
-    node.live(3000);
-    node.live(1);
+    node.run_once(3000);
+    node.run_once(1);
     let before = node.text();
     // Renamed while the node runs, and while it does not.
     let journal = node.journal();
     let stream = node.stream(&journal);
-    fs::rename(node.file(), node.place.path().join("1")).unwrap();
+    fs::rename(node.file(), node.dir.path().join("1")).unwrap();
     write(&journal, 10);
     wait(|| stream.behind() == 0);
-    fs::rename(node.file(), node.place.path().join("2")).unwrap();
+    fs::rename(node.file(), node.dir.path().join("2")).unwrap();
     stream.finish();
     drop((stream, journal));
-    node.live(5);
-    let renamed = ["1", "2"].map(|name| fs::read_to_string(node.place.path().join(name)).unwrap());
+    node.run_once(5);
+    let renamed = ["1", "2"].map(|name| fs::read_to_string(node.dir.path().join(name)).unwrap());
     assert_eq!(renamed[0], before);
     let all = numbers(&(renamed.concat() + &node.text()));
     assert!(all.iter().copied().eq(1..=all.len() as u64) && all.len() >= 3016, "{}", all.len());
@@ -96,24 +96,24 @@ fn streams_each_record_once_across_restarts_and_rotations() {
 #[test]
 fn completes_a_line_truncated_by_a_crash() {
     let node = Node::new();
-    node.live(100);
+    node.run_once(100);
     let whole = node.text();
     for cut in [1, 100, whole.lines().last().unwrap().len() + 1, whole.len()] {
         let file = OpenOptions::new().write(true).open(node.file()).unwrap();
         file.set_len((whole.len() - cut) as u64).unwrap();
         // The position is saved only periodically, so a crash can leave it stale.
-        fs::write(node.place.path().join("audit").join(PLACE), r#"{"stream":"0","seq":1}"#).unwrap();
+        fs::write(node.dir.path().join("audit").join(POSITION_FILE), r#"{"stream":"0","seq":1}"#).unwrap();
         if cut == whole.len() {
             let stream = node.journal().stream().to_owned();
-            let place = Place { stream, seq: 0 };
-            fs::write(node.place.path().join("audit").join(PLACE), serde_json::to_vec(&place).unwrap()).unwrap();
+            let place = StreamPosition { stream, seq: 0 };
+            fs::write(node.dir.path().join("audit").join(POSITION_FILE), serde_json::to_vec(&place).unwrap()).unwrap();
         }
-        node.live(0);
+        node.run_once(0);
         assert_eq!(node.text(), whole, "{cut}");
     }
     // Something else at the end is left alone.
     OpenOptions::new().append(true).open(node.file()).unwrap().write_all(b"hello").unwrap();
-    node.live(1);
+    node.run_once(1);
     assert!(node.text().starts_with(&(whole.clone() + "hello\n{")));
 }
 
@@ -121,13 +121,13 @@ fn completes_a_line_truncated_by_a_crash() {
 fn starts_at_new_records_and_continues_in_the_next_incarnation() {
     let mut node = Node::new();
     write(&node.journal(), 50);
-    node.live(2);
+    node.run_once(2);
     assert_eq!(numbers(&node.text())[0], 51);
     let first = numbers(&node.text()).len();
     // Recorded without a stream.
     write(&node.journal(), 3);
     node.incarnation = 2;
-    node.live(2);
+    node.run_once(2);
     let all = numbers(&node.text());
     assert_eq!(&all[first..], [first as u64 + 51, first as u64 + 52, first as u64 + 53, 1, 2]);
 }

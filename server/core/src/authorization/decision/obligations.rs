@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use keyward_cedar::{Action, Obligation};
 use serde::Deserialize;
 
-use crate::request::question::Question;
+use crate::request::access::AccessRequest;
 
 /// A Keyward-specific obligation.
 #[derive(Deserialize)]
-struct Own {
+struct CustomObligation {
     vendor: String,
     name: String,
     #[serde(default)]
@@ -17,18 +17,18 @@ struct Own {
 }
 
 /// Whether all obligations can be met. An unknown obligation cannot.
-pub(super) fn can_be_met(obligations: &[Obligation], question: &Question<'_>) -> bool {
+pub(super) fn can_be_met(obligations: &[Obligation], question: &AccessRequest<'_>) -> bool {
     obligations.iter().all(|obligation| {
-        let own = serde_json::from_str::<Own>(&obligation.properties).ok();
-        let Some(own) = own.filter(|own| obligation.kind == "custom" && own.vendor == "keyward") else { return false };
-        match own.name.as_str() {
+        let custom = serde_json::from_str::<CustomObligation>(&obligation.properties).ok();
+        let Some(custom) = custom.filter(|custom| obligation.kind == "custom" && custom.vendor == "keyward") else { return false };
+        match custom.name.as_str() {
             // Audit records are never omitted.
             "audit_full" => true,
             // These actions disclose the value to the caller.
             "egress_only" => !matches!(question.action, Action::Read | Action::IssueLease | Action::RenewLease),
             "keys" => {
-                let is_one = |key: &Cow<'_, str>| own.keys.iter().any(|known| known == key);
-                question.action != Action::Read || question.key.as_ref().is_some_and(is_one)
+                let is_listed = |key: &Cow<'_, str>| custom.keys.iter().any(|known| known == key);
+                question.action != Action::Read || question.key.as_ref().is_some_and(is_listed)
             }
             _ => false,
         }

@@ -9,9 +9,9 @@ use crate::runtime::worker::Worker;
 use crate::tables::Tables;
 
 /// Auth methods for human users.
-const OF_PEOPLE: &[&str] = &["userpass", "ldap", "oidc"];
+const HUMAN_AUTH_METHODS: &[&str] = &["userpass", "ldap", "oidc"];
 /// Prefix of workload names, which include the environment: `service:<environment>:<name>`.
-const SERVICE: &str = "service:";
+const SERVICE_PREFIX: &str = "service:";
 
 /// Returns the principal of a token. `identity` is the resolved identity of the token's entity.
 pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: &Tables) -> Principal {
@@ -20,21 +20,21 @@ pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: 
     let entity = subject.and_then(|subject| subject.entity.as_ref());
     let name = match entity {
         Some(entity) => entity.name.clone(),
-        None if token.accessor.is_empty() => format!("token:{}", session.name.hex),
+        None if token.accessor.is_empty() => format!("token:{}", session.audit_id.hex),
         None => format!("token:{}", token.accessor),
     };
-    let is_of_people = |accessor: &str| OF_PEOPLE.iter().any(|kind| accessor.starts_with(&format!("auth_{kind}_")));
+    let is_human_method = |accessor: &str| HUMAN_AUTH_METHODS.iter().any(|kind| accessor.starts_with(&format!("auth_{kind}_")));
     let kind = match &token.login {
         Some(login) => tables
             .mounts
             .iter()
             .find(|mount| mount.id == login.mount)
-            .is_some_and(|mount| OF_PEOPLE.contains(&&*mount.kind)),
+            .is_some_and(|mount| HUMAN_AUTH_METHODS.contains(&&*mount.kind)),
         // A token created by a user belongs to that user, too.
-        None => entity.is_some_and(|entity| entity.aliases.iter().any(|alias| is_of_people(&alias.mount_accessor))),
+        None => entity.is_some_and(|entity| entity.aliases.iter().any(|alias| is_human_method(&alias.mount_accessor))),
     };
-    let own = token.policies.iter();
-    let policies = own.chain(identity.into_iter().flat_map(|identity| &identity.policies));
+    let token_policies = token.policies.iter();
+    let policies = token_policies.chain(identity.into_iter().flat_map(|identity| &identity.policies));
     let teams: Vec<String> =
         subject.into_iter().flat_map(|subject| &subject.groups).map(|group| group.name.clone()).collect();
     let mut groups: Vec<String> = policies.map(|name| format!("policy:{name}")).chain(teams.iter().cloned()).collect();
@@ -43,11 +43,11 @@ pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: 
     Principal {
         tenant: None,
         kind: if kind { PrincipalKind::User } else { PrincipalKind::Workload },
-        environment: name.strip_prefix(SERVICE).and_then(|rest| rest.split_once(':')).map(|(at, _)| at.to_owned()),
+        environment: name.strip_prefix(SERVICE_PREFIX).and_then(|rest| rest.split_once(':')).map(|(at, _)| at.to_owned()),
         name,
         groups,
         teams,
-        disabled: identity.is_some_and(|identity| !identity.open),
+        disabled: identity.is_some_and(|identity| !identity.enabled),
     }
 }
 

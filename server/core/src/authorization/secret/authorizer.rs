@@ -7,18 +7,18 @@ use std::sync::Arc;
 
 use keyward_cedar::{Decision, Effect, Sender};
 use keyward_model::SecretUri;
-use keyward_policy::{Ask, Operation, Verdict};
+use keyward_policy::{AclRequest, Operation, Verdict};
 
 use super::{Authorization, Change, KvRequest, KvRoute, Read, Reason, SecretOperation, Terms, VersionSelector};
 use crate::audit::denial::Outcome;
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::audit::references;
 use crate::authorization::decision;
 use crate::authorization::rights::Rights;
 use crate::error::{Problem, Refusal};
 use crate::identity::token::Session;
-use crate::request::question::Question;
-use crate::request::{Face, Request};
+use crate::request::access::AccessRequest;
+use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
 
@@ -30,7 +30,7 @@ pub struct Authorizer<'a> {
     request: &'a Request,
     sender: Sender,
     purpose: Option<&'a str>,
-    facts: &'a RefCell<Facts>,
+    audit: &'a RefCell<AuditContext>,
 }
 
 /// A secret or folder, by the names that policies use. The mount need not exist.
@@ -43,10 +43,10 @@ struct Resource<'r> {
 }
 
 /// The result of a decision.
-struct Decided {
+struct AccessDecision {
     outcome: Outcome,
     /// Whether a policy or rule denies the operation explicitly, as opposed to none permitting it.
-    refused: bool,
+    explicitly_denied: bool,
     /// The route that decided.
     route: KvRoute,
     rules: Option<Decision>,
@@ -54,7 +54,7 @@ struct Decided {
 }
 
 impl<'r> Resource<'r> {
-    fn of(mount: &'r Mount, path: &'r str) -> Self {
+    fn new(mount: &'r Mount, path: &'r str) -> Self {
         Self { mount: mount.path.trim_end_matches('/'), versioned: mount.has_uris(), path }
     }
 
@@ -63,11 +63,11 @@ impl<'r> Resource<'r> {
         if self.versioned { format!("{mount}/{}/{path}", route.family) } else { format!("{mount}/{path}") }
     }
 
-    fn question<'q>(self, operation: &'q impl SecretOperation, route: KvRoute) -> Question<'q>
+    fn question<'q>(self, operation: &'q impl SecretOperation, route: KvRoute) -> AccessRequest<'q>
     where
         'r: 'q,
     {
-        Question {
+        AccessRequest {
             action: operation.action(),
             scheme: None,
             mount: self.mount.into(),
@@ -90,8 +90,8 @@ impl<'a> Authorizer<'a> {
         operation: O,
         terms: Terms,
     ) -> Authorization<'a, O> {
-        let (worker, facts, mount, path) = (self.worker, self.facts, Cow::Borrowed(mount), Cow::Borrowed(path));
-        Authorization { worker, authorizer: Some(self), mount, path, secret_id, operation, terms, facts }
+        let (worker, audit, mount, path) = (self.worker, self.audit, Cow::Borrowed(mount), Cow::Borrowed(path));
+        Authorization { worker, authorizer: Some(self), mount, path, secret_id, operation, terms, audit }
     }
 
     /// Creates an authorizer for a caller that the enforcement point authenticated. `sender` is the request's sender
@@ -101,9 +101,9 @@ impl<'a> Authorizer<'a> {
         session: &'a Arc<Session>,
         request: &'a Request,
         sender: Sender,
-        facts: &'a RefCell<Facts>,
+        audit: &'a RefCell<AuditContext>,
     ) -> Self {
-        Self { worker, session, request, sender, purpose: None, facts }
+        Self { worker, session, request, sender, purpose: None, audit }
     }
 
     /// Sets the purpose that the caller stated.
@@ -114,8 +114,8 @@ impl<'a> Authorizer<'a> {
 
     /// Sets the audit context, for an operation that has its own audit record.
     #[must_use]
-    pub fn with_record(self, facts: &'a RefCell<Facts>) -> Self {
-        Self { facts, ..self }
+    pub fn with_record(self, audit: &'a RefCell<AuditContext>) -> Self {
+        Self { audit, ..self }
     }
 
     /// The worker of this thread.
@@ -129,8 +129,8 @@ impl<'a> Authorizer<'a> {
     }
 
     /// The fields of the audit record.
-    pub fn facts(self) -> &'a RefCell<Facts> {
-        self.facts
+    pub fn audit(self) -> &'a RefCell<AuditContext> {
+        self.audit
     }
 
     /// The caller's rights.
@@ -154,18 +154,18 @@ impl<'a> Authorizer<'a> {
         let (tables, path) = (self.worker.tables()?, uri.stored_path());
         let mount = tables.mounts.get(&format!("{}/", uri.mount()));
         {
-            let mut facts = self.facts.borrow_mut();
-            let named = references::of_uri(&*self.worker.app.barrier.keyring()?, &uri.to_string());
-            facts.tell_secret(named);
+            let mut audit = self.audit.borrow_mut();
+            let secret_refs = references::of_uri(&*self.worker.app.barrier.keyring()?, &uri.to_string());
+            audit.set_secret(secret_refs);
             if let Some(mount) = mount {
-                facts.provider = mount.keeper();
+                audit.provider = mount.provider_name();
             }
         }
         let no_mount = Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH);
-        if !tables.mounts.knows(&uri.scheme(), uri.mount()) {
+        if !tables.mounts.accepts_scheme(&uri.scheme(), uri.mount()) {
             return Err(no_mount);
         }
-        let terms = self.demand(Resource { mount: uri.mount(), versioned: true, path: &path }, &operation)?;
+        let terms = self.require(Resource { mount: uri.mount(), versioned: true, path: &path }, &operation)?;
         Ok(self.authorization(mount.ok_or(no_mount)?, path, operation, terms))
     }
 
@@ -179,9 +179,9 @@ impl<'a> Authorizer<'a> {
         path: &str,
         operation: O,
     ) -> Result<Authorization<'a, O>, Refusal> {
-        let named = mount.references(&*self.worker.app.barrier.keyring()?, path, None);
-        self.facts.borrow_mut().tell_secret(named);
-        let terms = self.demand(Resource::of(mount, path), &operation)?;
+        let secret_refs = mount.references(&*self.worker.app.barrier.keyring()?, path, None);
+        self.audit.borrow_mut().set_secret(secret_refs);
+        let terms = self.require(Resource::new(mount, path), &operation)?;
         Ok(self.authorization(mount, path.to_owned(), operation, terms))
     }
 
@@ -195,7 +195,7 @@ impl<'a> Authorizer<'a> {
         path: &str,
         operation: O,
     ) -> Result<Option<Authorization<'a, O>>, Refusal> {
-        let Decided { outcome, terms, .. } = self.decide(Resource::of(mount, path), &operation, None)?;
+        let AccessDecision { outcome, terms, .. } = self.decide(Resource::new(mount, path), &operation, None)?;
         Ok((outcome == Outcome::Allowed).then(|| self.authorization(mount, path.to_owned(), operation, terms)))
     }
 
@@ -204,48 +204,48 @@ impl<'a> Authorizer<'a> {
     ///
     /// # Errors
     /// The server is sealed, or a row cannot be read.
-    pub fn is_refused(self, mount: &Mount, path: &str, operation: &impl SecretOperation) -> Result<bool, Refusal> {
-        Ok(self.decide(Resource::of(mount, path), operation, None)?.refused)
+    pub fn is_explicitly_denied(self, mount: &Mount, path: &str, operation: &impl SecretOperation) -> Result<bool, Refusal> {
+        Ok(self.decide(Resource::new(mount, path), operation, None)?.explicitly_denied)
     }
 
     fn authorization<O>(self, mount: &Arc<Mount>, path: String, operation: O, terms: Terms) -> Authorization<'a, O> {
         let (mount, path) = (Cow::Owned(Arc::clone(mount)), Cow::Owned(path));
-        let Self { worker, facts, .. } = self;
-        Authorization { worker, authorizer: Some(self), mount, path, secret_id: None, operation, terms, facts }
+        let Self { worker, audit, .. } = self;
+        Authorization { worker, authorizer: Some(self), mount, path, secret_id: None, operation, terms, audit }
     }
 
-    fn demand(self, resource: Resource<'_>, operation: &impl SecretOperation) -> Result<Terms, Refusal> {
+    fn require(self, resource: Resource<'_>, operation: &impl SecretOperation) -> Result<Terms, Refusal> {
         if let Some(purpose) = self.purpose {
-            self.facts.borrow_mut().tell_purpose(purpose);
+            self.audit.borrow_mut().set_purpose(purpose);
         }
-        let decided = self.decide(resource, operation, None)?;
-        self.note_rules(&decided)?;
-        self.conclude(resource, operation, decided)
+        let access = self.decide(resource, operation, None)?;
+        self.audit_decision(&access)?;
+        self.into_terms(resource, operation, access)
     }
 
     /// Returns the terms of an allowed operation, or saves the denial for the audit record and its explanation.
-    fn conclude(
+    fn into_terms(
         self,
         resource: Resource<'_>,
         operation: &impl SecretOperation,
-        decided: Decided,
+        access: AccessDecision,
     ) -> Result<Terms, Refusal> {
-        let Some(refusal) = decided.outcome.refusal(Face::Native) else { return Ok(decided.terms) };
-        self.note_rules(&decided)?;
-        self.note_refused(resource, operation, decided.route);
+        let Some(refusal) = access.outcome.refusal(Api::Native) else { return Ok(access.terms) };
+        self.audit_decision(&access)?;
+        self.audit_denial(resource, operation, access.route);
         Err(refusal)
     }
 
-    fn note_rules(self, decided: &Decided) -> Result<(), Refusal> {
-        if let Some(rules) = &decided.rules {
+    fn audit_decision(self, access: &AccessDecision) -> Result<(), Refusal> {
+        if let Some(rules) = &access.rules {
             let id = decision::id(self.request.id, self.request.received);
-            self.facts.borrow_mut().tell_decision(rules, self.worker.tables()?.rules.version, id);
+            self.audit.borrow_mut().set_decision(rules, self.worker.tables()?.rules.version, id);
         }
         Ok(())
     }
 
-    fn note_refused(self, resource: Resource<'_>, operation: &impl SecretOperation, route: KvRoute) {
-        let question = Question {
+    fn audit_denial(self, resource: Resource<'_>, operation: &impl SecretOperation, route: KvRoute) {
+        let question = AccessRequest {
             action: operation.action(),
             scheme: None,
             mount: resource.mount.to_owned().into(),
@@ -256,7 +256,7 @@ impl<'a> Authorizer<'a> {
             sender: self.sender,
             acl: (route.verb, resource.acl_path(route).into()),
         };
-        self.facts.borrow_mut().refused_question = Some(Arc::new(question));
+        self.audit.borrow_mut().denied_access = Some(Arc::new(question));
     }
 
     /// The decision that all methods share. `by_rule` is the earlier result if the rules already evaluated the same
@@ -266,7 +266,7 @@ impl<'a> Authorizer<'a> {
         resource: Resource<'_>,
         operation: &O,
         by_rule: Option<bool>,
-    ) -> Result<Decided, Refusal> {
+    ) -> Result<AccessDecision, Refusal> {
         let rights = self.rights()?;
         let verdicts = operation.routes().iter().map(|route| (*route, self.acl(&rights, resource, operation, *route)));
         let mut verdicts: Vec<_> = verdicts.collect();
@@ -283,13 +283,13 @@ impl<'a> Authorizer<'a> {
         let &(route, verdict) =
             allowed.or(verdicts.first()).ok_or_else(|| Refusal::internal("an operation has no route"))?;
 
-        let (outcome, rules, by_rule) = match (by_rule, rights.others()) {
-            (None, Some(others)) => {
+        let (outcome, rules, by_rule) = match (by_rule, rights.rule_evaluator()) {
+            (None, Some(evaluator)) => {
                 let question =
-                    Question { purpose: self.purpose, sender: self.sender, ..resource.question(operation, route) };
-                let (outcome, rules) = others.weigh(&verdict, Some(self.request), &question)?;
+                    AccessRequest { purpose: self.purpose, sender: self.sender, ..resource.question(operation, route) };
+                let (outcome, rules) = evaluator.evaluate(&verdict, Some(self.request), &question)?;
                 let permits = rules.as_ref().is_some_and(|rules| rules.effect == Effect::Permit);
-                (outcome, rules, permits && others.denied_route(&question).is_none())
+                (outcome, rules, permits && evaluator.denied_route(&question).is_none())
             }
             (by_rule, _) => {
                 let by_rule = by_rule.unwrap_or(false);
@@ -299,7 +299,7 @@ impl<'a> Authorizer<'a> {
         };
         let veto = self.veto(&rights, resource, operation, by_rule).filter(|_| outcome == Outcome::Allowed);
         let is_limited = |route: &KvRoute| rights.grants_or_denies(route.verb, &resource.acl_path(*route));
-        let refused = match outcome {
+        let explicitly_denied = match outcome {
             Outcome::Allowed => veto.is_some(),
             Outcome::NotPermitted => operation.routes().iter().any(is_limited),
             Outcome::Forbidden | Outcome::Unfulfillable | Outcome::OtherMount => true,
@@ -312,7 +312,7 @@ impl<'a> Authorizer<'a> {
         let terms = Terms {
             by_rule: Some(by_rule),
             by_acl: verdict.allowed,
-            only: (has_choice && creates != updates).then_some(if creates {
+            only_operation: (has_choice && creates != updates).then_some(if creates {
                 Operation::Create
             } else {
                 Operation::Update
@@ -324,7 +324,7 @@ impl<'a> Authorizer<'a> {
             mounts_generation: None,
         };
         let outcome = if veto.is_some() { Outcome::NotPermitted } else { outcome };
-        Ok(Decided { outcome, refused, route: veto.unwrap_or(route), rules, terms })
+        Ok(AccessDecision { outcome, explicitly_denied, route: veto.unwrap_or(route), rules, terms })
     }
 
     /// The combined ACL verdict on all KV requests that are equivalent to the operation on one route.
@@ -338,12 +338,12 @@ impl<'a> Authorizer<'a> {
         let (path, versioned, wrap_ttl) = (resource.acl_path(route), resource.versioned, self.request.wrap_ttl);
         let verdict = |index| {
             let parameters = KvRequest { operation, route, index, versioned };
-            rights.acl(&Ask { operation: route.verb, path: &path, parameters: Some(&parameters), wrap_ttl })
+            rights.acl(&AclRequest { operation: route.verb, path: &path, parameters: Some(&parameters), wrap_ttl })
         };
         if !operation.has_all_parameters() {
             let allowed =
-                rights.policies().is_root() || rights.deciding(route.verb, &path).is_some_and(|rule| rule.grants);
-            let verdict = rights.acl(&Ask { operation: route.verb, path: &path, parameters: None, wrap_ttl });
+                rights.policies().is_root() || rights.deciding_rule(route.verb, &path).is_some_and(|rule| rule.grants);
+            let verdict = rights.acl(&AclRequest { operation: route.verb, path: &path, parameters: None, wrap_ttl });
             return Verdict { allowed, ..verdict };
         }
         (1..operation.request_count())
@@ -373,12 +373,12 @@ impl<'a> Authorizer<'a> {
         path: &str,
         operation: &impl SecretOperation,
     ) -> Result<(), Refusal> {
-        let resource = Resource::of(mount, path);
+        let resource = Resource::new(mount, path);
         // The rules are evaluated again only if their result matters.
         if self.veto(&self.rights()?, resource, operation, false).is_none() {
             return Ok(());
         }
-        self.conclude(resource, operation, self.decide(resource, operation, None)?).map(drop)
+        self.into_terms(resource, operation, self.decide(resource, operation, None)?).map(drop)
     }
 }
 
@@ -392,21 +392,21 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
         let mut terms = Terms::default();
         if let Some(authorizer) = self.authorizer {
             let by_rule = self.terms.by_rule.filter(|_| is_same_question(&self.operation, &operation));
-            terms = authorizer.conclude(
+            terms = authorizer.into_terms(
                 self.resource(),
                 &operation,
                 authorizer.decide(self.resource(), &operation, by_rule)?,
             )?;
         }
-        let Self { worker, authorizer, secret_id, facts, .. } = *self;
+        let Self { worker, authorizer, secret_id, audit, .. } = *self;
         let (mount, path) = (self.mount.clone(), self.path.clone());
-        Ok(Authorization { worker, authorizer, mount, path, secret_id, operation, terms, facts })
+        Ok(Authorization { worker, authorizer, mount, path, secret_id, operation, terms, audit })
     }
 
     /// Whether the caller may also perform another operation on the same secret. Does not change the audit record.
     pub fn may(&self, operation: &impl SecretOperation) -> bool {
         self.authorizer.is_none_or(|authorizer| {
-            authorizer.decide(self.resource(), operation, None).is_ok_and(|decided| decided.outcome == Outcome::Allowed)
+            authorizer.decide(self.resource(), operation, None).is_ok_and(|access| access.outcome == Outcome::Allowed)
         })
     }
 
@@ -414,14 +414,14 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
     ///
     /// # Errors
     /// [`Refusal::Denied`]: see [`Authorizer::is_explicitly_denied`].
-    pub fn check_not_refused(&self, operation: &impl SecretOperation) -> Result<(), Refusal> {
+    pub fn check_not_denied(&self, operation: &impl SecretOperation) -> Result<(), Refusal> {
         let Some(authorizer) = self.authorizer else { return Ok(()) };
-        let decided = authorizer.decide(self.resource(), operation, None)?;
-        if decided.refused { authorizer.conclude(self.resource(), operation, decided).map(drop) } else { Ok(()) }
+        let access = authorizer.decide(self.resource(), operation, None)?;
+        if access.explicitly_denied { authorizer.into_terms(self.resource(), operation, access).map(drop) } else { Ok(()) }
     }
 
     fn resource(&self) -> Resource<'_> {
-        Resource::of(&self.mount, &self.path)
+        Resource::new(&self.mount, &self.path)
     }
 }
 
@@ -432,12 +432,12 @@ impl Authorization<'_, Change> {
     /// [`Refusal::Denied`]: the caller may only create the secret and it exists, or the other way round.
     pub fn check_existence(&self, exists: bool) -> Result<(), Refusal> {
         let needed = if exists { Operation::Update } else { Operation::Create };
-        if self.terms.only.is_none_or(|only| only == needed) {
+        if self.terms.only_operation.is_none_or(|only| only == needed) {
             return Ok(());
         }
         let route = self.operation.routes().iter().find(|route| (route.verb == Operation::Create) != exists);
         if let Some((authorizer, route)) = self.authorizer.zip(route) {
-            authorizer.note_refused(self.resource(), &self.operation, *route);
+            authorizer.audit_denial(self.resource(), &self.operation, *route);
         }
         Err(Refusal::Denied)
     }
@@ -453,10 +453,10 @@ impl Authorization<'_, Read> {
         let Some(authorizer) = self.authorizer else { return Ok(()) };
         let pinned = Read { version: VersionSelector::Number(number), ..self.operation.clone() };
         let (rights, value) = (authorizer.rights()?, number.to_string().into());
-        let refuses = |route: &KvRoute| {
-            rights.policies().refuses_parameter(route.verb, &self.resource().acl_path(*route), "version", &value)
+        let rejects = |route: &KvRoute| {
+            rights.policies().rejects_parameter(route.verb, &self.resource().acl_path(*route), "version", &value)
         };
-        if pinned.routes().iter().any(refuses) { self.reauthorize(pinned).map(drop) } else { Ok(()) }
+        if pinned.routes().iter().any(rejects) { self.reauthorize(pinned).map(drop) } else { Ok(()) }
     }
 }
 

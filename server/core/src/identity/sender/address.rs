@@ -15,11 +15,11 @@ pub fn address(app: &App, uri: &Uri, headers: &HeaderMap) -> Option<Url> {
         Some(host) => host,
         None => headers.get(header::HOST)?.to_str().ok()?,
     };
-    bases(app).iter().find_map(|base| joined(base, host, uri.path()))
+    base_urls(app).iter().find_map(|base| join_if_host_matches(base, host, uri.path()))
 }
 
 /// The addresses at which clients reach this server: as configured, or else by the names in its certificate.
-fn bases(app: &App) -> Vec<String> {
+fn base_urls(app: &App) -> Vec<String> {
     let config = &app.config;
     if !config.enforcement.public_base_urls.is_empty() {
         return config.enforcement.public_base_urls.clone();
@@ -37,15 +37,15 @@ fn bases(app: &App) -> Vec<String> {
 }
 
 /// Joins `path` to `base` if `host` matches `base`. As in a certificate, `*.` matches one label.
-fn joined(base: &str, host: &str, path: &str) -> Option<Url> {
+fn join_if_host_matches(base: &str, host: &str, path: &str) -> Option<Url> {
     let (scheme, name) = base.split_once("://")?;
-    let asked = Url::parse(&format!("{scheme}://{host}"))?;
+    let requested = Url::parse(&format!("{scheme}://{host}"))?;
     let base = match name.strip_prefix("*.") {
         Some(below) => Url::parse(&format!("{scheme}://{}.{below}", host.split_once('.')?.0))?,
         None => Url::parse(base)?,
     };
-    let is_its = asked.origin() == base.origin() && !host.contains(['/', '?', '#']);
-    is_its.then(|| Url::parse(&format!("{}{path}", base.origin()))).flatten()
+    let host_matches = requested.origin() == base.origin() && !host.contains(['/', '?', '#']);
+    host_matches.then(|| Url::parse(&format!("{}{path}", base.origin()))).flatten()
 }
 
 #[cfg(test)]
@@ -72,7 +72,7 @@ mod tests {
             ("http://[::1]:8200", "[::1]:8200", Some("http://[::1]:8200/v1/a")),
             ("http://127.0.0.1:8200", "127.0.0.1:8200", Some("http://127.0.0.1:8200/v1/a")),
         ] {
-            let found = joined(base, host, "/v1/a").map(|url| url.to_string());
+            let found = join_if_host_matches(base, host, "/v1/a").map(|url| url.to_string());
             assert_eq!(found.as_deref(), address, "{host} at {base}");
         }
     }

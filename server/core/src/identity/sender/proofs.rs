@@ -12,46 +12,46 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use keyward_dpop::{Failure, Proof};
 use keyward_model::{Entropy, Id, Secret};
-use keyward_node::metrics::Count;
+use keyward_node::metrics::Counter;
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 
 /// Lifetime of a nonce.
-const LIFE_MS: u64 = 120_000;
+const NONCE_TTL_MS: u64 = 120_000;
 /// Age of a nonce from which the response carries a new one.
-const RENEWED_MS: u64 = 60_000;
+const RENEW_AFTER_MS: u64 = 60_000;
 /// Width of a bucket. Proofs whose nonces fall in the same bucket are evicted together.
-const SPAN_MS: u64 = 10_000;
+const BUCKET_MS: u64 = 10_000;
 /// Most proofs in the cache.
 const PROOFS_MAX: usize = 2_000_000;
 /// Most proofs per key in the cache.
-const OF_KEY_MAX: usize = 20_000;
+const PER_KEY_MAX: usize = 20_000;
 /// Domain separator of the nonce MAC.
 const PURPOSE: &[u8] = b"keyward:dpop-nonce:v1";
 
 /// Part of a SHA-256.
-type Short = [u8; 16];
+type ShortHash = [u8; 16];
 
 /// Issues nonces and detects replayed proofs.
 pub struct Proofs {
     mac: Hmac<Sha256>,
     /// Time since the process started.
     elapsed: Box<dyn Fn() -> Duration + Send + Sync>,
-    taken: Mutex<Taken>,
+    used: Mutex<UsedProofs>,
     /// Number of replayed proofs.
-    pub replayed: Count,
-    failures: [Count; Failure::ALL.len()],
+    pub replayed: Counter,
+    failures: [Counter; Failure::ALL.len()],
 }
 
 /// The reason a proof was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NotTaken {
+pub enum ProofRejection {
     /// Its nonce has expired or was not issued by this process.
     Nonce,
     /// It was already used.
-    Again,
+    Replayed,
     /// The cache is full, for this key or overall.
     Full,
 }
@@ -70,8 +70,8 @@ impl Proofs {
         Self {
             mac: Hmac::new(key.expose().into()),
             elapsed: Box::new(elapsed),
-            taken: Mutex::new(Taken { spans: Vec::new(), proofs_max: PROOFS_MAX, of_key_max: OF_KEY_MAX }),
-            replayed: Count::default(),
+            used: Mutex::new(UsedProofs { buckets: Vec::new(), proofs_max: PROOFS_MAX, per_key_max: PER_KEY_MAX }),
+            replayed: Counter::default(),
             failures: Default::default(),
         }
     }
@@ -88,37 +88,37 @@ impl Proofs {
     ///
     /// # Errors
     /// [`ProofRejection`]; nothing is cached then.
-    pub fn take(&self, proof: &Proof, request: Id) -> Result<bool, NotTaken> {
-        let issued_ms = self.issued_ms(&proof.nonce).ok_or(NotTaken::Nonce)?;
-        let (key, id) = (short(&[&proof.jkt]), short(&[&proof.jkt, &proof.jti]));
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn accept(&self, proof: &Proof, request: Id) -> Result<bool, ProofRejection> {
+        let issued_ms = self.issued_ms(&proof.nonce).ok_or(ProofRejection::Nonce)?;
+        let (key, id) = (short_hash(&[&proof.jkt]), short_hash(&[&proof.jkt, &proof.jti]));
+        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         // INVARIANT: the clock is read under the lock. With an earlier time, a waiting thread could accept a proof that
         // was evicted meanwhile.
         let now_ms = self.now_ms();
         let age_ms = now_ms.saturating_sub(issued_ms);
-        if age_ms > LIFE_MS {
-            return Err(NotTaken::Nonce);
+        if age_ms > NONCE_TTL_MS {
+            return Err(ProofRejection::Nonce);
         }
-        taken.forget(now_ms);
-        let outcome = taken.insert(issued_ms / SPAN_MS, key, id, request);
-        drop(taken);
-        if outcome == Err(NotTaken::Again) {
-            self.replayed.note();
+        used.evict_expired(now_ms);
+        let outcome = used.insert(issued_ms / BUCKET_MS, key, id, request);
+        drop(used);
+        if outcome == Err(ProofRejection::Replayed) {
+            self.replayed.increment();
         }
-        outcome.map(|()| age_ms >= RENEWED_MS)
+        outcome.map(|()| age_ms >= RENEW_AFTER_MS)
     }
 
     /// Returns the number of cached proofs.
-    pub fn remembered(&self) -> usize {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        taken.forget(self.now_ms());
-        taken.spans.iter().map(|span| span.proofs.len()).sum()
+    pub fn cached_count(&self) -> usize {
+        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        used.evict_expired(self.now_ms());
+        used.buckets.iter().map(|bucket| bucket.proofs.len()).sum()
     }
 
     /// Counts a rejected proof.
-    pub fn note(&self, failure: Failure) {
+    pub fn count_failure(&self, failure: Failure) {
         if let Some(count) = self.failures.get(failure as usize) {
-            count.note();
+            count.increment();
         }
     }
 
@@ -141,52 +141,52 @@ impl Proofs {
 }
 
 /// Used proofs, bucketed by the issue time of their nonce, so that eviction drops whole buckets.
-struct Taken {
-    spans: Vec<Span>,
+struct UsedProofs {
+    buckets: Vec<Bucket>,
     proofs_max: usize,
-    of_key_max: usize,
+    per_key_max: usize,
 }
 
-struct Span {
+struct Bucket {
     number: u64,
     /// The request id of each proof.
-    proofs: HashMap<Short, Id>,
+    proofs: HashMap<ShortHash, Id>,
     /// The number of proofs per key.
-    of_key: HashMap<Short, usize>,
+    per_key: HashMap<ShortHash, usize>,
 }
 
-impl Taken {
+impl UsedProofs {
     /// Drops the buckets whose last nonce has expired.
-    fn forget(&mut self, now_ms: u64) {
-        self.spans.retain(|span| (span.number + 1).saturating_mul(SPAN_MS).saturating_add(LIFE_MS) > now_ms);
+    fn evict_expired(&mut self, now_ms: u64) {
+        self.buckets.retain(|bucket| (bucket.number + 1).saturating_mul(BUCKET_MS).saturating_add(NONCE_TTL_MS) > now_ms);
     }
 
-    fn insert(&mut self, number: u64, key: Short, id: Short, request: Id) -> Result<(), NotTaken> {
-        if let Some(before) = self.spans.iter().find_map(|span| span.proofs.get(&id)) {
-            return if *before == request { Ok(()) } else { Err(NotTaken::Again) };
+    fn insert(&mut self, number: u64, key: ShortHash, id: ShortHash, request: Id) -> Result<(), ProofRejection> {
+        if let Some(before) = self.buckets.iter().find_map(|bucket| bucket.proofs.get(&id)) {
+            return if *before == request { Ok(()) } else { Err(ProofRejection::Replayed) };
         }
-        let all: usize = self.spans.iter().map(|span| span.proofs.len()).sum();
-        let of_key: usize = self.spans.iter().filter_map(|span| span.of_key.get(&key)).sum();
-        if all >= self.proofs_max || of_key >= self.of_key_max {
-            return Err(NotTaken::Full);
+        let all: usize = self.buckets.iter().map(|bucket| bucket.proofs.len()).sum();
+        let per_key: usize = self.buckets.iter().filter_map(|bucket| bucket.per_key.get(&key)).sum();
+        if all >= self.proofs_max || per_key >= self.per_key_max {
+            return Err(ProofRejection::Full);
         }
-        let place = match self.spans.iter().position(|span| span.number == number) {
-            Some(place) => place,
+        let index = match self.buckets.iter().position(|bucket| bucket.number == number) {
+            Some(index) => index,
             None => {
-                self.spans.push(Span { number, proofs: HashMap::new(), of_key: HashMap::new() });
-                self.spans.len() - 1
+                self.buckets.push(Bucket { number, proofs: HashMap::new(), per_key: HashMap::new() });
+                self.buckets.len() - 1
             }
         };
-        if let Some(span) = self.spans.get_mut(place) {
-            span.proofs.insert(id, request);
-            *span.of_key.entry(key).or_default() += 1;
+        if let Some(bucket) = self.buckets.get_mut(index) {
+            bucket.proofs.insert(id, request);
+            *bucket.per_key.entry(key).or_default() += 1;
         }
         Ok(())
     }
 }
 
 /// The first half of the SHA-256 of texts, with a zero between them.
-fn short(texts: &[&str]) -> Short {
+fn short_hash(texts: &[&str]) -> ShortHash {
     let digest = Sha256::digest(texts.join("\0"));
     let mut short = [0; 16];
     short.copy_from_slice(&digest[..16]);
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     /// Returns a cache with a manual clock, in milliseconds.
-    fn memory(seed: u64) -> (Proofs, Arc<AtomicU64>) {
+    fn cache(seed: u64) -> (Proofs, Arc<AtomicU64>) {
         let clock = Arc::new(AtomicU64::new(5_000));
         let read = Arc::clone(&clock);
         let elapsed = move || Duration::from_millis(read.load(Ordering::SeqCst));
@@ -231,87 +231,87 @@ mod tests {
 
     #[test]
     fn proof_is_accepted_once() {
-        let (proofs, clock) = memory(1);
+        let (proofs, clock) = cache(1);
         let nonce = proofs.nonce();
-        assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false));
-        assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Again));
-        assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false), "a retry of the same request");
-        assert_eq!(proofs.take(&proof("k", "b", &nonce), SECOND), Ok(false));
-        assert_eq!(proofs.take(&proof("l", "a", &nonce), SECOND), Ok(false));
-        clock.fetch_add(LIFE_MS, Ordering::SeqCst);
+        assert_eq!(proofs.accept(&proof("k", "a", &nonce), FIRST), Ok(false));
+        assert_eq!(proofs.accept(&proof("k", "a", &nonce), SECOND), Err(ProofRejection::Replayed));
+        assert_eq!(proofs.accept(&proof("k", "a", &nonce), FIRST), Ok(false), "a retry of the same request");
+        assert_eq!(proofs.accept(&proof("k", "b", &nonce), SECOND), Ok(false));
+        assert_eq!(proofs.accept(&proof("l", "a", &nonce), SECOND), Ok(false));
+        clock.fetch_add(NONCE_TTL_MS, Ordering::SeqCst);
         let renewed = proofs.nonce();
-        assert_eq!(proofs.take(&proof("k", "a", &renewed), SECOND), Err(NotTaken::Again), "also with another nonce");
-        assert_eq!(proofs.take(&proof("k", "c", &nonce), SECOND), Ok(true), "the last moment");
-        assert_eq!((proofs.remembered(), proofs.replayed.get()), (4, 2));
+        assert_eq!(proofs.accept(&proof("k", "a", &renewed), SECOND), Err(ProofRejection::Replayed), "also with another nonce");
+        assert_eq!(proofs.accept(&proof("k", "c", &nonce), SECOND), Ok(true), "the last moment");
+        assert_eq!((proofs.cached_count(), proofs.replayed.get()), (4, 2));
     }
 
     #[test]
     fn proofs_expire_with_their_nonce() {
-        let (proofs, clock) = memory(1);
+        let (proofs, clock) = cache(1);
         let nonce = proofs.nonce();
-        assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false));
-        clock.fetch_add(RENEWED_MS, Ordering::SeqCst);
-        assert_eq!(proofs.take(&proof("k", "b", &nonce), FIRST), Ok(true));
-        clock.fetch_add(LIFE_MS - RENEWED_MS + 1, Ordering::SeqCst);
-        assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Nonce));
-        assert_eq!(proofs.take(&proof("k", "c", &nonce), SECOND), Err(NotTaken::Nonce));
-        clock.fetch_add(SPAN_MS, Ordering::SeqCst);
-        assert_eq!(proofs.remembered(), 0);
-        assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Nonce));
+        assert_eq!(proofs.accept(&proof("k", "a", &nonce), FIRST), Ok(false));
+        clock.fetch_add(RENEW_AFTER_MS, Ordering::SeqCst);
+        assert_eq!(proofs.accept(&proof("k", "b", &nonce), FIRST), Ok(true));
+        clock.fetch_add(NONCE_TTL_MS - RENEW_AFTER_MS + 1, Ordering::SeqCst);
+        assert_eq!(proofs.accept(&proof("k", "a", &nonce), SECOND), Err(ProofRejection::Nonce));
+        assert_eq!(proofs.accept(&proof("k", "c", &nonce), SECOND), Err(ProofRejection::Nonce));
+        clock.fetch_add(BUCKET_MS, Ordering::SeqCst);
+        assert_eq!(proofs.cached_count(), 0);
+        assert_eq!(proofs.accept(&proof("k", "a", &nonce), SECOND), Err(ProofRejection::Nonce));
     }
 
     #[test]
     fn rejects_nonce_of_another_process() {
-        let ((proofs, _), (other, _)) = (memory(1), memory(2));
+        let ((proofs, _), (other, _)) = (cache(1), cache(2));
         let nonce = other.nonce();
         for nonce in
             [nonce.as_str(), "", "x", &nonce[1..], &format!("{nonce}A"), &nonce.replace(&nonce[..8], "AAAAAAAA")]
         {
-            assert_eq!(proofs.take(&proof("k", "a", nonce), FIRST), Err(NotTaken::Nonce), "{nonce}");
+            assert_eq!(proofs.accept(&proof("k", "a", nonce), FIRST), Err(ProofRejection::Nonce), "{nonce}");
         }
-        assert_eq!(proofs.remembered(), 0);
+        assert_eq!(proofs.cached_count(), 0);
     }
 
     #[test]
     fn full_cache_rejects_without_evicting() {
-        let (proofs, clock) = memory(1);
+        let (proofs, clock) = cache(1);
         {
-            let mut taken = proofs.taken.lock().unwrap();
-            (taken.proofs_max, taken.of_key_max) = (5, 2);
+            let mut used = proofs.used.lock().unwrap();
+            (used.proofs_max, used.per_key_max) = (5, 2);
         }
         let nonce = proofs.nonce();
         let take = |jkt: &str, jti: &str, nonce: &str| {
-            proofs.take(&proof(jkt, jti, nonce), Id::random(&SeededEntropy::new(3)))
+            proofs.accept(&proof(jkt, jti, nonce), Id::random(&SeededEntropy::new(3)))
         };
         assert_eq!([take("k", "a", &nonce), take("k", "b", &nonce)], [Ok(false); 2]);
-        clock.fetch_add(SPAN_MS * 3, Ordering::SeqCst);
+        clock.fetch_add(BUCKET_MS * 3, Ordering::SeqCst);
         let later = proofs.nonce();
-        assert_eq!(take("k", "c", &later), Err(NotTaken::Full), "the key is at its limit");
+        assert_eq!(take("k", "c", &later), Err(ProofRejection::Full), "the key is at its limit");
         assert_eq!([take("l", "a", &later), take("l", "b", &later), take("m", "a", &later)], [Ok(false); 3]);
-        assert_eq!(take("n", "a", &later), Err(NotTaken::Full));
-        assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Again));
-        clock.fetch_add(LIFE_MS - SPAN_MS, Ordering::SeqCst);
+        assert_eq!(take("n", "a", &later), Err(ProofRejection::Full));
+        assert_eq!(proofs.accept(&proof("k", "a", &nonce), SECOND), Err(ProofRejection::Replayed));
+        clock.fetch_add(NONCE_TTL_MS - BUCKET_MS, Ordering::SeqCst);
         assert_eq!(take("k", "c", &later), Ok(true), "expired proofs free capacity");
-        assert_eq!(proofs.remembered(), 4);
+        assert_eq!(proofs.cached_count(), 4);
     }
 
     #[test]
     fn only_one_concurrent_use_is_accepted() {
-        let proofs = memory(1).0;
+        let proofs = cache(1).0;
         let nonce = proofs.nonce();
         for round in 0..100 {
             let id = format!("id{round}");
-            let taken = std::thread::scope(|scope| {
+            let used = std::thread::scope(|scope| {
                 let take = |number: u8| (&proofs, &nonce, &id, number);
                 let threads: Vec<_> = (0..4)
                     .map(take)
                     .map(|(proofs, nonce, id, number)| {
-                        scope.spawn(move || proofs.take(&proof("k", id, nonce), Id([number; 16])).is_ok())
+                        scope.spawn(move || proofs.accept(&proof("k", id, nonce), Id([number; 16])).is_ok())
                     })
                     .collect();
-                threads.into_iter().filter(|_| true).map(|thread| thread.join().unwrap()).filter(|taken| *taken).count()
+                threads.into_iter().filter(|_| true).map(|thread| thread.join().unwrap()).filter(|used| *used).count()
             });
-            assert_eq!(taken, 1);
+            assert_eq!(used, 1);
         }
     }
 }

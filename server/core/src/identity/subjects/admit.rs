@@ -6,7 +6,7 @@ use keyward_model::Id;
 use keyward_state::Draft;
 
 use super::identity::Identity;
-use super::records::{Alias, Entity, Place};
+use super::records::{Alias, Entity, AliasName};
 use super::{change, rows};
 use crate::error::Refusal;
 use crate::tables::mounts::Mount;
@@ -19,16 +19,16 @@ pub fn admit(draft: &mut Draft<'_>, mount: &Mount, name: &str) -> Result<(Id, Id
     let id = match rows::entity_at(draft, mount.id, name)? {
         Some(id) => id,
         None => {
-            let (now, name_of_its_own) = (draft.now(), free_name(draft)?);
-            let entity = Entity::new(name_of_its_own, now, draft.entropy());
-            let alias = Alias::new(entity.id, Place::at(mount, name), now, draft.entropy());
+            let (now, entity_name) = (draft.now(), unused_name(draft)?);
+            let entity = Entity::new(entity_name, now, draft.entropy());
+            let alias = Alias::new(entity.id, AliasName::at(mount, name), now, draft.entropy());
             change::put_entity(draft, &entity)?;
             change::put_alias(draft, &alias)?;
             entity.id
         }
     };
     let identity = Identity::of(draft, id)?;
-    if identity.open { Ok((id, identity)) } else { Err(Refusal::Forbidden("permission denied".into())) }
+    if identity.enabled { Ok((id, identity)) } else { Err(Refusal::Forbidden("permission denied".into())) }
 }
 
 /// Replaces the metadata of the alias `name` at `mount`. Writes nothing if it is the same.
@@ -41,7 +41,7 @@ pub fn set_alias_metadata(
     name: &str,
     metadata: &BTreeMap<String, String>,
 ) -> Result<(), Refusal> {
-    let Some(alias) = rows::alias_at(draft, &Place::at(mount, name))?.filter(|alias| alias.metadata != *metadata)
+    let Some(alias) = rows::alias_at(draft, &AliasName::at(mount, name))?.filter(|alias| alias.metadata != *metadata)
     else {
         return Ok(());
     };
@@ -53,11 +53,11 @@ pub fn set_alias_metadata(
 ///
 /// # Errors
 /// A row cannot be read.
-pub fn free_name(draft: &mut Draft<'_>) -> Result<String, Refusal> {
+pub fn unused_name(draft: &mut Draft<'_>) -> Result<String, Refusal> {
     loop {
-        let mut drawn = [0; 4];
-        draft.entropy().fill(&mut drawn);
-        let name = format!("entity_{}", hex::encode(drawn));
+        let mut random = [0; 4];
+        draft.entropy().fill(&mut random);
+        let name = format!("entity_{}", hex::encode(random));
         if rows::entity_named(draft, &name)?.is_none() {
             return Ok(name);
         }

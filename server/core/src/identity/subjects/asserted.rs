@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::admit::set_alias_metadata;
 use super::identity::Identity;
 use super::records::Alias;
-use super::{change, rows, rules};
+use super::{change, rows, validation};
 use crate::error::Refusal;
 use crate::tables::mounts::Mount;
 
@@ -49,7 +49,7 @@ impl Asserted {
         )?;
         let mut changed = known.metadata != self.metadata;
         if changed {
-            rules::metadata(&self.metadata)?;
+            validation::metadata(&self.metadata)?;
             set_alias_metadata(draft, mount, name, &self.metadata)?;
         }
         if !self.groups.is_empty() || !identity.subject.groups.is_empty() {
@@ -67,7 +67,7 @@ impl Asserted {
             missing.extend(exact.map(|group| group.id));
         }
         let mut has_left = false;
-        for group in rows::belongings(draft, entity)?.groups {
+        for group in rows::relations(draft, entity)?.groups {
             if !missing.remove(&group)
                 && rows::group(draft, group)?.and_then(|group| group.alias).is_some_and(|at| at.place.mount == mount)
             {

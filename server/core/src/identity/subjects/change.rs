@@ -4,9 +4,9 @@ use keyward_model::{Id, Table};
 use keyward_state::{Columns, Draft};
 use serde::Serialize;
 
-use super::records::{Alias, Entity, Group, GroupAlias, GroupKind, Place};
-use super::rows::{self, Named, Rows as _};
-use super::{FORMAT, above, asserted, merge, rules};
+use super::records::{Alias, Entity, Group, GroupAlias, GroupKind, AliasName};
+use super::rows::{self, AliasKind, Rows as _};
+use super::{FORMAT, ancestors, asserted, merge, validation};
 use crate::error::Refusal;
 use crate::formats;
 
@@ -15,13 +15,13 @@ use crate::formats;
 /// # Errors
 /// Another one has its name; a member of the cluster runs a release without entities.
 pub fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> Result<(), Refusal> {
-    formats::demand(draft, FORMAT)?;
-    rules::name(&entity.name)?;
-    rules::metadata(&entity.metadata)?;
+    formats::require(draft, FORMAT)?;
+    validation::name(&entity.name)?;
+    validation::metadata(&entity.metadata)?;
     let name = |draft: &Draft<'_>, name: &str| rows::name_key(draft.keyring(), rows::ENTITY_NAMES, name);
     let before = rows::entity(draft, entity.id)?.map(|before| name(draft, &before.name));
     let now = name(draft, &entity.name);
-    point(draft, before, &now, &[entity.id], "entity name is already in use")?;
+    update_name_index(draft, before, &now, &[entity.id], "entity name is already in use")?;
     put(draft, rows::ENTITIES, entity.id, Id::ZERO, entity)
 }
 
@@ -31,7 +31,7 @@ pub fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> Result<(), Refusal>
 /// A row cannot be read.
 pub fn remove_entity(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
     let Some(entity) = rows::entity(draft, id)? else { return Ok(()) };
-    let belongings = rows::belongings(draft, id)?;
+    let belongings = rows::relations(draft, id)?;
     for alias in belongings.aliases {
         if let Some(alias) = rows::alias(draft, alias)? {
             remove_alias(draft, &alias)?;
@@ -53,8 +53,8 @@ pub fn remove_entity(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
 /// # Errors
 /// The entity has another alias at the same auth method, or the name is in use there.
 pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
-    rules::name(&alias.place.name)?;
-    rules::metadata(&alias.custom_metadata)?;
+    validation::name(&alias.place.name)?;
+    validation::metadata(&alias.custom_metadata)?;
     // `alias.metadata` is not checked: it may be that of a secret id, which has no such limits.
     let others = rows::aliases_of(draft, alias.entity)?;
     if others.iter().any(|other| other.id != alias.id && other.place.mount == alias.place.mount) {
@@ -66,9 +66,9 @@ pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     {
         asserted::withdraw(draft, moved)?;
     }
-    let before = before.map(|before| place(draft, Named::Aliases, &before.place));
-    let now = place(draft, Named::Aliases, &alias.place);
-    point(draft, before, &now, &[alias.entity, alias.id], "another alias has this name and mount accessor")?;
+    let before = before.map(|before| place(draft, AliasKind::Aliases, &before.place));
+    let now = place(draft, AliasKind::Aliases, &alias.place);
+    update_name_index(draft, before, &now, &[alias.entity, alias.id], "another alias has this name and mount accessor")?;
     put(draft, rows::ALIASES, alias.id, alias.entity, alias)
 }
 
@@ -78,7 +78,7 @@ pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
 /// A row cannot be read.
 pub fn remove_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     asserted::withdraw(draft, alias)?;
-    let name = place(draft, Named::Aliases, &alias.place);
+    let name = place(draft, AliasKind::Aliases, &alias.place);
     draft.remove(Table::Subjects, &name)?;
     Ok(draft.remove(Table::Subjects, &rows::key(rows::ALIASES, alias.id))?)
 }
@@ -89,20 +89,20 @@ pub fn remove_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal>
 /// # Errors
 /// A row cannot be read.
 pub fn remove_aliases_of_method(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
-    for of in [Named::Aliases, Named::Groups] {
-        let names = rows::places(draft.keyring(), of, mount);
+    for of in [AliasKind::Aliases, AliasKind::Groups] {
+        let names = rows::alias_prefix(draft.keyring(), of, mount);
         for key in draft.keys_below(Table::Subjects, &names.0, None, left.saturating_add(1))? {
-            if *left == 0 || !draft.has_room(0) {
+            if *left == 0 || !draft.has_capacity(0) {
                 return Ok(false);
             }
             *left -= 1;
             match of {
-                Named::Aliases => {
+                AliasKind::Aliases => {
                     if let Some(alias) = rows::alias_by_key(draft, &key)? {
                         remove_alias(draft, &alias)?;
                     }
                 }
-                Named::Groups => {
+                AliasKind::Groups => {
                     if let Some(group) = rows::group_by_key(draft, &key)? {
                         put_group(draft, &Group { alias: None, ..group })?;
                     }
@@ -118,13 +118,13 @@ pub fn remove_aliases_of_method(draft: &mut Draft<'_>, mount: Id, left: &mut usi
 /// # Errors
 /// Another one has its name or its alias; a member of the cluster runs a release without groups.
 pub fn put_group(draft: &mut Draft<'_>, group: &Group) -> Result<(), Refusal> {
-    formats::demand(draft, FORMAT)?;
-    rules::name(&group.name)?;
-    rules::metadata(&group.metadata)?;
+    formats::require(draft, FORMAT)?;
+    validation::name(&group.name)?;
+    validation::metadata(&group.metadata)?;
     let name = |draft: &Draft<'_>, name: &str| rows::name_key(draft.keyring(), rows::GROUP_NAMES, name);
     let before = rows::group(draft, group.id)?;
     let (old, now) = (before.as_ref().map(|before| name(draft, &before.name)), name(draft, &group.name));
-    point(draft, old, &now, &[group.id], "group name is already in use")?;
+    update_name_index(draft, old, &now, &[group.id], "group name is already in use")?;
     let old = before.and_then(|before| before.alias);
     if old != group.alias {
         if let Some(old) = old {
@@ -134,9 +134,9 @@ pub fn put_group(draft: &mut Draft<'_>, group: &Group) -> Result<(), Refusal> {
             }
         }
         if let Some(alias) = &group.alias {
-            rules::name(&alias.place.name)?;
-            let now = place(draft, Named::Groups, &alias.place);
-            point(draft, None, &now, &[group.id], "another group has this alias")?;
+            validation::name(&alias.place.name)?;
+            let now = place(draft, AliasKind::Groups, &alias.place);
+            update_name_index(draft, None, &now, &[group.id], "another group has this alias")?;
             let key = rows::key(rows::GROUP_ALIASES, alias.id);
             draft.put(Table::Subjects, &key, Columns::default(), &group.id.0)?;
         }
@@ -155,7 +155,7 @@ pub fn remove_group(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
             draft.remove(Table::Subjects, &rows::member_key(of, id, member))?;
         }
     }
-    for above in rows::belongings(draft, id)?.groups {
+    for above in rows::relations(draft, id)?.groups {
         draft.remove(Table::Subjects, &rows::member_key(rows::GROUP_MEMBERS, above, id))?;
     }
     if let Some(alias) = &group.alias {
@@ -167,7 +167,7 @@ pub fn remove_group(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
 }
 
 fn remove_group_alias(draft: &mut Draft<'_>, alias: &GroupAlias) -> Result<(), Refusal> {
-    let name = place(draft, Named::Groups, &alias.place);
+    let name = place(draft, AliasKind::Groups, &alias.place);
     draft.remove(Table::Subjects, &name)?;
     Ok(draft.remove(Table::Subjects, &rows::key(rows::GROUP_ALIASES, alias.id))?)
 }
@@ -176,39 +176,39 @@ fn remove_group_alias(draft: &mut Draft<'_>, alias: &GroupAlias) -> Result<(), R
 ///
 /// # Errors
 /// An entity does not exist, or the group is external.
-pub fn set_entities(draft: &mut Draft<'_>, group: &Group, wanted: &[Id]) -> Result<(), Refusal> {
+pub fn set_entities(draft: &mut Draft<'_>, group: &Group, members: &[Id]) -> Result<(), Refusal> {
     if group.kind == GroupKind::External {
         return Err(Refusal::malformed("member entities can't be set manually for external groups"));
     }
-    for id in wanted {
+    for id in members {
         rows::entity(draft, *id)?.ok_or_else(|| Refusal::malformed(format!("invalid entity ID \"{id}\"")))?;
     }
-    set_members(draft, rows::ENTITY_MEMBERS, group.id, wanted)
+    set_members(draft, rows::ENTITY_MEMBERS, group.id, members)
 }
 
 /// Sets the member groups of a group.
 ///
 /// # Errors
 /// A member does not exist or would create a cycle, or the group is external.
-pub fn set_groups(draft: &mut Draft<'_>, group: &Group, wanted: &[Id]) -> Result<(), Refusal> {
+pub fn set_groups(draft: &mut Draft<'_>, group: &Group, members: &[Id]) -> Result<(), Refusal> {
     if group.kind == GroupKind::External {
         return Err(Refusal::malformed("member groups can't be set for external groups"));
     }
-    for id in wanted {
+    for id in members {
         rows::group(draft, *id)?.ok_or_else(|| Refusal::malformed(format!("invalid group ID \"{id}\"")))?;
     }
-    if above::closes_circle(group.id, wanted, |of| Ok::<_, Refusal>(rows::belongings(draft, of)?.groups))? {
+    if ancestors::creates_cycle(group.id, members, |of| Ok::<_, Refusal>(rows::relations(draft, of)?.groups))? {
         return Err(Refusal::malformed("a group cannot be in itself, nor in a group that it contains"));
     }
-    set_members(draft, rows::GROUP_MEMBERS, group.id, wanted)
+    set_members(draft, rows::GROUP_MEMBERS, group.id, members)
 }
 
-fn set_members(draft: &mut Draft<'_>, of: Id, group: Id, wanted: &[Id]) -> Result<(), Refusal> {
+fn set_members(draft: &mut Draft<'_>, of: Id, group: Id, members: &[Id]) -> Result<(), Refusal> {
     let present = rows::members(draft, of, group)?;
-    for member in present.iter().filter(|member| !wanted.contains(member)) {
+    for member in present.iter().filter(|member| !members.contains(member)) {
         draft.remove(Table::Subjects, &rows::member_key(of, group, *member))?;
     }
-    for member in wanted.iter().filter(|member| !present.contains(member)) {
+    for member in members.iter().filter(|member| !present.contains(member)) {
         put_member(draft, of, group, *member)?;
     }
     Ok(())
@@ -238,7 +238,7 @@ pub fn merge_entities(draft: &mut Draft<'_>, mut to: Entity, from: &[Entity], ke
         remove_alias(draft, alias)?;
     }
     for entity in from {
-        for group in rows::belongings(draft, entity.id)?.groups {
+        for group in rows::relations(draft, entity.id)?.groups {
             put_member(draft, rows::ENTITY_MEMBERS, group, to.id)?;
         }
     }
@@ -257,22 +257,22 @@ pub fn merge_entities(draft: &mut Draft<'_>, mut to: Entity, from: &[Entity], ke
     put_entity(draft, &to)
 }
 
-fn place(draft: &Draft<'_>, of: Named, place: &Place) -> Vec<u8> {
-    rows::place_key(draft.keyring(), of, place.mount, &place.name)
+fn place(draft: &Draft<'_>, of: AliasKind, place: &AliasName) -> Vec<u8> {
+    rows::alias_name_key(draft.keyring(), of, place.mount, &place.name)
 }
 
 /// Points the name index row `now` at `to`, and removes the row `before` on a rename.
-fn point(
+fn update_name_index(
     draft: &mut Draft<'_>,
     before: Option<Vec<u8>>,
     now: &[u8],
     to: &[Id],
-    taken: &'static str,
+    conflict_message: &'static str,
 ) -> Result<(), Refusal> {
     let renamed = before.as_deref() != Some(now);
     let body: Vec<u8> = to.iter().flat_map(|id| id.0).collect();
     match draft.row(now)? {
-        Some(_) if renamed => return Err(Refusal::malformed(taken)),
+        Some(_) if renamed => return Err(Refusal::malformed(conflict_message)),
         Some(row) if *row.body.expose() == body => return Ok(()),
         _ => draft.put(Table::Subjects, now, Columns::default(), &body)?,
     }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use keyward_model::{Id, Table};
 use keyward_policy::{Subject, template};
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 
-use super::above;
-use super::rows::{self, Rows, Seen};
+use super::ancestors;
+use super::rows::{self, Rows, StateView};
 use crate::error::Refusal;
 use crate::identity::token::{Session, Token};
 use crate::runtime::worker::Worker;
@@ -18,7 +18,7 @@ use crate::tables::mounts::MountTable;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// Whether the entity exists and is enabled. Otherwise its tokens and logins are rejected.
-    pub open: bool,
+    pub enabled: bool,
     /// Sorted policy names of the entity and all its direct and indirect groups.
     pub policies: Vec<String>,
     /// The values for policy templates.
@@ -31,13 +31,13 @@ impl Identity {
     /// # Errors
     /// A row cannot be read.
     pub fn of(rows: &mut impl Rows, id: Id) -> Result<Self, Refusal> {
-        let Some(entity) = rows::entity_now(rows, id)? else {
-            return Ok(Self { open: false, policies: Vec::new(), subject: Subject::default() });
+        let Some(entity) = rows::resolve_entity(rows, id)? else {
+            return Ok(Self { enabled: false, policies: Vec::new(), subject: Subject::default() });
         };
         let open = !entity.disabled;
         let mut policies = BTreeSet::from_iter(entity.policies);
         let mut groups = Vec::new();
-        for id in above::all(entity.id, |of| Ok::<_, Refusal>(rows::belongings(rows, of)?.groups))? {
+        for id in ancestors::all(entity.id, |of| Ok::<_, Refusal>(rows::relations(rows, of)?.groups))? {
             // A membership row implies its group: both are removed in one command.
             let group = rows::group(rows, id)?.ok_or_else(|| Refusal::internal("a member of a group that is gone"))?;
             policies.extend(group.policies);
@@ -57,7 +57,7 @@ impl Identity {
             aliases: aliases.collect(),
         };
         let subject = Subject { entity: Some(entity), groups };
-        Ok(Self { open, policies: policies.into_iter().collect(), subject })
+        Ok(Self { enabled: open, policies: policies.into_iter().collect(), subject })
     }
 
     /// Lets templates see the metadata of the login that made `token`. A later login under the same name, such as a job of
@@ -85,23 +85,23 @@ impl Worker {
         let Some(entity) = session.token.entity else { return Ok(None) };
         // Read the generation first: a concurrent change then makes the result stale, never wrongly current.
         let generation = self.app.barrier.generations().of(Table::Subjects);
-        let known = session.identity.load_full();
-        if let Some(known) = known.as_ref().filter(|known| known.0 == generation) {
-            return Ok(Some(Arc::clone(&known.1)));
+        let cached = session.identity.load_full();
+        if let Some(cached) = cached.as_ref().filter(|cached| cached.0 == generation) {
+            return Ok(Some(Arc::clone(&cached.1)));
         }
         let mut found = self.identity_of(entity)?;
-        if let Some(login) = session.token.login.as_ref().filter(|_| found.open) {
+        if let Some(login) = session.token.login.as_ref().filter(|_| found.enabled) {
             // The login alias may belong to another entity by now. Disabling that entity must block this token too.
             let keyring = self.app.barrier.keyring()?;
             let owner =
-                rows::entity_at(&mut Seen { keyring: &keyring, reader: self.reader() }, login.mount, &login.alias)?;
+                rows::entity_at(&mut StateView { keyring: &keyring, reader: self.reader() }, login.mount, &login.alias)?;
             if let Some(owner) = owner.filter(|owner| *owner != entity) {
-                found.open = self.identity_of(owner)?.open;
+                found.enabled = self.identity_of(owner)?.enabled;
             }
             found.use_login_metadata(&self.tables()?.mounts, &session.token);
         }
-        let identity = match known {
-            Some(known) if *known.1 == found => Arc::clone(&known.1),
+        let identity = match cached {
+            Some(cached) if *cached.1 == found => Arc::clone(&cached.1),
             _ => Arc::new(found),
         };
         session.identity.store(Some(Arc::new((generation, Arc::clone(&identity)))));
@@ -114,15 +114,15 @@ impl Worker {
     /// Sealed, or a row cannot be read.
     pub fn identity_of(&self, entity: Id) -> Result<Identity, Refusal> {
         let keyring = self.app.barrier.keyring()?;
-        Identity::of(&mut Seen { keyring: &keyring, reader: self.reader() }, entity)
+        Identity::of(&mut StateView { keyring: &keyring, reader: self.reader() }, entity)
     }
 
     /// Builds the `auth` response of a token ([`Token::auth_response`]), including its identity policies.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
-    pub fn shown(&self, token: &Token, shown: &str, ttl_s: i64) -> Result<Answer, Refusal> {
+    pub fn auth_response(&self, token: &Token, shown: &str, ttl_s: i64) -> Result<ApiResponse, Refusal> {
         let identity = token.entity.map(|entity| self.identity_of(entity)).transpose()?;
-        Ok(token.shown(shown, ttl_s, &identity.map(|identity| identity.policies).unwrap_or_default()))
+        Ok(token.auth_response(shown, ttl_s, &identity.map(|identity| identity.policies).unwrap_or_default()))
     }
 }

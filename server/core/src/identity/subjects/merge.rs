@@ -27,20 +27,20 @@ pub fn aliases(to: Id, all: Vec<Alias>, keep: &[Id]) -> Result<Aliases, String> 
     let mut after = Aliases::default();
     for aliases in by_mount.into_values() {
         let several = aliases.len() > 1;
-        let (stay, go): (Vec<_>, Vec<_>) = aliases.into_iter().partition(|alias| !several || keep.contains(&alias.id));
-        let [alias] = stay.as_slice() else { return Err(clash(stay.iter().chain(&go))) };
+        let (retained, removed): (Vec<_>, Vec<_>) = aliases.into_iter().partition(|alias| !several || keep.contains(&alias.id));
+        let [alias] = retained.as_slice() else { return Err(conflict_message(retained.iter().chain(&removed))) };
         let mut alias = alias.clone();
         if alias.entity != to {
             alias.merged_from.push(alias.entity);
             alias.entity = to;
         }
         after.kept.push(alias);
-        after.dropped.extend(go);
+        after.dropped.extend(removed);
     }
     Ok(after)
 }
 
-fn clash<'a>(aliases: impl Iterator<Item = &'a Alias>) -> String {
+fn conflict_message<'a>(aliases: impl Iterator<Item = &'a Alias>) -> String {
     let named: Vec<String> =
         aliases.map(|alias| format!("{} of {} (`{}`)", alias.id, alias.place.accessor, alias.place.name)).collect();
     format!(
@@ -55,13 +55,13 @@ mod tests {
     use keyward_model::Timestamp;
 
     use super::*;
-    use crate::identity::subjects::records::Place;
+    use crate::identity::subjects::records::AliasName;
 
     fn alias(id: u8, entity: u8, mount: u8) -> Alias {
         Alias {
             id: Id([id; 16]),
             entity: Id([entity; 16]),
-            place: Place { mount: Id([mount; 16]), accessor: format!("auth_{mount}"), name: format!("name-{id}") },
+            place: AliasName { mount: Id([mount; 16]), accessor: format!("auth_{mount}"), name: format!("name-{id}") },
             custom_metadata: BTreeMap::new(),
             metadata: BTreeMap::new(),
             created: Timestamp(0),

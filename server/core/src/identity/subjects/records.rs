@@ -36,7 +36,7 @@ pub struct Alias {
     /// The entity that it belongs to.
     pub entity: Id,
     /// The auth mount and the name there.
-    pub place: Place,
+    pub place: AliasName,
     /// Metadata set by an administrator.
     pub custom_metadata: BTreeMap<String, String>,
     /// Metadata set by the auth method at the last login.
@@ -52,7 +52,7 @@ pub struct Alias {
 
 /// A name at an auth method.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Place {
+pub struct AliasName {
     /// The method's mount.
     pub mount: Id,
     /// The accessor of that mount. It never changes, and is known here after the mount is gone.
@@ -98,7 +98,7 @@ pub struct GroupAlias {
     /// Its own id.
     pub id: Id,
     /// The auth mount and the name there.
-    pub place: Place,
+    pub place: AliasName,
     /// Creation time.
     pub created: Timestamp,
     /// When it was last changed.
@@ -123,7 +123,7 @@ impl Entity {
 
 impl Alias {
     /// Creates an alias of `entity`.
-    pub fn new(entity: Id, place: Place, now: Timestamp, entropy: &dyn Entropy) -> Self {
+    pub fn new(entity: Id, place: AliasName, now: Timestamp, entropy: &dyn Entropy) -> Self {
         Self {
             id: Id::random(entropy),
             entity,
@@ -137,7 +137,7 @@ impl Alias {
     }
 }
 
-impl Place {
+impl AliasName {
     /// Returns `name` at the auth method `mount`.
     pub fn at(mount: &Mount, name: &str) -> Self {
         Self { mount: mount.id, accessor: mount.accessor.clone(), name: name.to_owned() }

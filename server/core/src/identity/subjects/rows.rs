@@ -24,7 +24,7 @@ use keyward_state::{Draft, Opened};
 use keyward_storage::Reader;
 use serde::de::DeserializeOwned;
 
-use super::records::{Alias, Entity, Group, Place};
+use super::records::{Alias, Entity, Group, AliasName};
 use crate::error::Refusal;
 
 /// Key prefix of entities.
@@ -49,7 +49,7 @@ pub const GROUP_MEMBERS: Id = Id(*b"identity-subgrps");
 /// The kind of alias names stored under an auth mount. No path starts with a slash, so they cannot collide with the
 /// mount's own rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Named {
+pub enum AliasKind {
     /// Names of aliases.
     Aliases,
     /// Names of groups' aliases.
@@ -77,7 +77,7 @@ pub trait Rows {
     ///
     /// # Errors
     /// They cannot be read.
-    fn keys_below(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal>;
+    fn keys_with_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal>;
 }
 
 impl Rows for Draft<'_> {
@@ -93,20 +93,20 @@ impl Rows for Draft<'_> {
         Ok(self.keys_in_group(Table::Subjects, &owner.0, usize::MAX >> 1)?)
     }
 
-    fn keys_below(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
+    fn keys_with_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
         Ok(Draft::keys_below(self, Table::Subjects, prefix, None, usize::MAX >> 1)?)
     }
 }
 
 /// A view of the applied state through one thread's reader.
-pub struct Seen<'a> {
+pub struct StateView<'a> {
     /// Decrypts the rows.
     pub keyring: &'a Keyring,
     /// Reads a consistent state.
     pub reader: &'a Reader,
 }
 
-impl Rows for Seen<'_> {
+impl Rows for StateView<'_> {
     fn keyring(&self) -> &Keyring {
         self.keyring
     }
@@ -121,13 +121,13 @@ impl Rows for Seen<'_> {
         Ok(rows.into_iter().map(|row| row.key).collect())
     }
 
-    fn keys_below(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
+    fn keys_with_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
         let rows = self.reader.children(Table::Subjects, prefix, None, usize::MAX).map_err(storage)?;
         Ok(rows.into_iter().map(|row| row.key).collect())
     }
 }
 
-impl std::fmt::Debug for Seen<'_> {
+impl std::fmt::Debug for StateView<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("StateView").finish_non_exhaustive()
     }
@@ -144,17 +144,17 @@ pub fn name_key(keyring: &Keyring, of: Id, name: &str) -> Vec<u8> {
 }
 
 /// Returns the key prefix of alias names at an auth method.
-pub fn places(keyring: &Keyring, of: Named, mount: Id) -> Id {
+pub fn alias_prefix(keyring: &Keyring, of: AliasKind, mount: Id) -> Id {
     let folder: &[u8] = match of {
-        Named::Aliases => b"/aliases",
-        Named::Groups => b"/groups",
+        AliasKind::Aliases => b"/aliases",
+        AliasKind::Groups => b"/groups",
     };
     keyring.names().folder(mount, folder)
 }
 
 /// Returns the key of an alias name at an auth method.
-pub fn place_key(keyring: &Keyring, of: Named, mount: Id, name: &str) -> Vec<u8> {
-    name_key(keyring, places(keyring, of, mount), name)
+pub fn alias_name_key(keyring: &Keyring, of: AliasKind, mount: Id, name: &str) -> Vec<u8> {
+    name_key(keyring, alias_prefix(keyring, of, mount), name)
 }
 
 /// The key of a member of a group, which is an entity or a group.
@@ -174,11 +174,11 @@ pub fn entity(rows: &mut impl Rows, id: Id) -> Result<Option<Entity>, Refusal> {
 ///
 /// # Errors
 /// A row cannot be read.
-pub fn entity_now(rows: &mut impl Rows, id: Id) -> Result<Option<Entity>, Refusal> {
+pub fn resolve_entity(rows: &mut impl Rows, id: Id) -> Result<Option<Entity>, Refusal> {
     if let Some(found) = entity(rows, id)? {
         return Ok(Some(found));
     }
-    named(rows, &key(MERGED, id))?.map_or(Ok(None), |id| entity(rows, id))
+    indexed_id(rows, &key(MERGED, id))?.map_or(Ok(None), |id| entity(rows, id))
 }
 
 /// An entity by its name.
@@ -187,7 +187,7 @@ pub fn entity_now(rows: &mut impl Rows, id: Id) -> Result<Option<Entity>, Refusa
 /// A row cannot be read.
 pub fn entity_named(rows: &mut impl Rows, name: &str) -> Result<Option<Entity>, Refusal> {
     let key = name_key(rows.keyring(), ENTITY_NAMES, name);
-    let found = named(rows, &key)?.map_or(Ok(None), |id| entity(rows, id))?;
+    let found = indexed_id(rows, &key)?.map_or(Ok(None), |id| entity(rows, id))?;
     Ok(found.filter(|entity| entity.name == name))
 }
 
@@ -196,8 +196,8 @@ pub fn entity_named(rows: &mut impl Rows, name: &str) -> Result<Option<Entity>, 
 /// # Errors
 /// A row cannot be read.
 pub fn entity_at(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option<Id>, Refusal> {
-    let key = place_key(rows.keyring(), Named::Aliases, mount, name);
-    named(rows, &key)
+    let key = alias_name_key(rows.keyring(), AliasKind::Aliases, mount, name);
+    indexed_id(rows, &key)
 }
 
 /// An alias by its id.
@@ -212,8 +212,8 @@ pub fn alias(rows: &mut impl Rows, id: Id) -> Result<Option<Alias>, Refusal> {
 ///
 /// # Errors
 /// A row cannot be read.
-pub fn alias_at(rows: &mut impl Rows, place: &Place) -> Result<Option<Alias>, Refusal> {
-    let key = place_key(rows.keyring(), Named::Aliases, place.mount, &place.name);
+pub fn alias_at(rows: &mut impl Rows, place: &AliasName) -> Result<Option<Alias>, Refusal> {
+    let key = alias_name_key(rows.keyring(), AliasKind::Aliases, place.mount, &place.name);
     alias_by_key(rows, &key)
 }
 
@@ -243,7 +243,7 @@ pub fn group(rows: &mut impl Rows, id: Id) -> Result<Option<Group>, Refusal> {
 /// A row cannot be read.
 pub fn group_named(rows: &mut impl Rows, name: &str) -> Result<Option<Group>, Refusal> {
     let key = name_key(rows.keyring(), GROUP_NAMES, name);
-    let found = named(rows, &key)?.map_or(Ok(None), |id| group(rows, id))?;
+    let found = indexed_id(rows, &key)?.map_or(Ok(None), |id| group(rows, id))?;
     Ok(found.filter(|group| group.name == name))
 }
 
@@ -252,7 +252,7 @@ pub fn group_named(rows: &mut impl Rows, name: &str) -> Result<Option<Group>, Re
 /// # Errors
 /// A row cannot be read.
 pub fn group_with_alias(rows: &mut impl Rows, alias: Id) -> Result<Option<Group>, Refusal> {
-    named(rows, &key(GROUP_ALIASES, alias))?.map_or(Ok(None), |id| group(rows, id))
+    indexed_id(rows, &key(GROUP_ALIASES, alias))?.map_or(Ok(None), |id| group(rows, id))
 }
 
 /// A group by its alias name at an auth method.
@@ -260,7 +260,7 @@ pub fn group_with_alias(rows: &mut impl Rows, alias: Id) -> Result<Option<Group>
 /// # Errors
 /// A row cannot be read.
 pub fn group_at(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option<Group>, Refusal> {
-    let key = place_key(rows.keyring(), Named::Groups, mount, name);
+    let key = alias_name_key(rows.keyring(), AliasKind::Groups, mount, name);
     group_by_key(rows, &key)
 }
 
@@ -269,12 +269,12 @@ pub fn group_at(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option<Gr
 /// # Errors
 /// A row cannot be read.
 pub fn group_by_key(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Group>, Refusal> {
-    named(rows, key)?.map_or(Ok(None), |id| group(rows, id))
+    indexed_id(rows, key)?.map_or(Ok(None), |id| group(rows, id))
 }
 
 /// The aliases and memberships of an entity or group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Belongings {
+pub struct Relations {
     /// Ids of an entity's aliases, sorted.
     pub aliases: Vec<Id>,
     /// Ids of the groups that it is in directly, sorted.
@@ -285,8 +285,8 @@ pub struct Belongings {
 ///
 /// # Errors
 /// The rows cannot be read.
-pub fn belongings(rows: &mut impl Rows, owner: Id) -> Result<Belongings, Refusal> {
-    let mut found = Belongings::default();
+pub fn relations(rows: &mut impl Rows, owner: Id) -> Result<Relations, Refusal> {
+    let mut found = Relations::default();
     for key in rows.keys_of(owner)? {
         match ids(&key).as_slice() {
             [ALIASES, alias] => found.aliases.push(*alias),
@@ -304,7 +304,7 @@ pub fn belongings(rows: &mut impl Rows, owner: Id) -> Result<Belongings, Refusal
 /// # Errors
 /// A row cannot be read.
 pub fn aliases_of(rows: &mut impl Rows, entity: Id) -> Result<Vec<Alias>, Refusal> {
-    let ids = belongings(rows, entity)?.aliases;
+    let ids = relations(rows, entity)?.aliases;
     let found: Result<Vec<_>, _> = ids.into_iter().map(|id| alias(rows, id)).collect();
     Ok(found?.into_iter().flatten().collect())
 }
@@ -314,7 +314,7 @@ pub fn aliases_of(rows: &mut impl Rows, entity: Id) -> Result<Vec<Alias>, Refusa
 /// # Errors
 /// The rows cannot be read.
 pub fn members(rows: &mut impl Rows, of: Id, group: Id) -> Result<Vec<Id>, Refusal> {
-    let keys = rows.keys_below(&key(of, group))?;
+    let keys = rows.keys_with_prefix(&key(of, group))?;
     Ok(keys.iter().filter_map(|key| ids(key).get(2).copied()).collect())
 }
 
@@ -331,7 +331,7 @@ pub fn decode<T: DeserializeOwned>(opened: &Opened) -> Result<T, Refusal> {
 }
 
 /// The first id in the row of a name.
-fn named(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Id>, Refusal> {
+fn indexed_id(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Id>, Refusal> {
     let Some(row) = rows.row(key)? else { return Ok(None) };
     let first = ids(row.body.expose()).first().copied();
     first.map(Some).ok_or_else(|| Refusal::internal("malformed index row of an entity or group name"))

@@ -14,7 +14,7 @@ use keyward_model::{Id, Secret, Timestamp};
 use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
-use super::{Origin, Token, TokenKind};
+use super::{LoginOrigin, Token, TokenKind};
 use crate::error::Refusal;
 use crate::formats;
 
@@ -29,13 +29,13 @@ const FORMAT: u32 = 2;
 
 /// The encrypted payload. To extend it, add a variant: existing tokens outlive an upgrade.
 #[derive(Serialize, Deserialize)]
-enum Sealed {
-    First(Facts),
+enum Payload {
+    First(BatchClaims),
 }
 
 /// The fields of [`Token`] that a batch token has.
 #[derive(Serialize, Deserialize)]
-struct Facts {
+struct BatchClaims {
     policies: Vec<String>,
     path: String,
     display_name: String,
@@ -79,9 +79,9 @@ pub fn issue_in(
         return Err(Refusal::malformed("batch tokens cannot have \"num_uses\" set"));
     }
     if format < FORMAT {
-        formats::demand(draft, FORMAT)?;
+        formats::require(draft, FORMAT)?;
     }
-    let facts = Sealed::First(Facts {
+    let claims = Payload::First(BatchClaims {
         policies: take(&mut token.policies),
         path: take(&mut token.path),
         display_name: take(&mut token.display_name),
@@ -95,9 +95,9 @@ pub fn issue_in(
         entity: token.entity,
         parent: parent.to_vec(),
     });
-    let body = postcard::to_extend(&facts, Vec::with_capacity(512));
+    let body = postcard::to_extend(&claims, Vec::with_capacity(512));
     let body = body.map_err(|error| Refusal::internal(error.to_string()))?;
-    (*token, _) = facts.into_token();
+    (*token, _) = claims.into_token();
     let mut text = Secret::new(PREFIX.to_owned());
     URL_SAFE_NO_PAD.encode_string(draft.keyring().seal_token(&body, draft.entropy()), text.expose_mut());
     if text.expose().len() > TEXT_BYTES_MAX {
@@ -109,7 +109,7 @@ pub fn issue_in(
 }
 
 /// Returns whether `text` has the batch token prefix.
-pub fn is_like(text: &str) -> bool {
+pub fn has_prefix(text: &str) -> bool {
     text.starts_with(PREFIX)
 }
 
@@ -117,40 +117,40 @@ pub fn is_like(text: &str) -> bool {
 pub fn open(keyring: &Keyring, text: &str) -> Option<(Token, Vec<u8>)> {
     let sealed = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
     let body = keyring.open_token(&sealed).ok()?;
-    postcard::from_bytes(body.expose()).ok().map(Sealed::into_token)
+    postcard::from_bytes(body.expose()).ok().map(Payload::into_token)
 }
 
-impl Sealed {
+impl Payload {
     /// The token, and the row key of its parent.
     fn into_token(self) -> (Token, Vec<u8>) {
-        let Self::First(facts) = self;
-        let created = Timestamp(0).plus_seconds(facts.created_s);
+        let Self::First(claims) = self;
+        let created = Timestamp(0).plus_seconds(claims.created_s);
         let token = Token {
             accessor: String::new(),
             kind: TokenKind::Batch,
-            policies: facts.policies,
-            path: facts.path,
-            display_name: facts.display_name,
-            meta: facts.meta,
-            orphan: facts.orphan,
+            policies: claims.policies,
+            path: claims.path,
+            display_name: claims.display_name,
+            meta: claims.meta,
+            orphan: claims.orphan,
             created,
             issued: Some(created),
             renewed: None,
-            creation_ttl_s: facts.ttl_s,
-            ttl_s: facts.ttl_s,
-            expires: Some(created.plus_seconds(facts.ttl_s)),
+            creation_ttl_s: claims.ttl_s,
+            ttl_s: claims.ttl_s,
+            expires: Some(created.plus_seconds(claims.ttl_s)),
             explicit_max_ttl_s: 0,
             period_s: 0,
             uses: 0,
             uses_made: 0,
-            bound_cidrs: facts.bound_cidrs,
-            login: facts.login.map(|(mount, alias)| Origin { mount, alias }),
-            role: facts.role,
-            entity: facts.entity,
+            bound_cidrs: claims.bound_cidrs,
+            login: claims.login.map(|(mount, alias)| LoginOrigin { mount, alias }),
+            role: claims.role,
+            entity: claims.entity,
             renewable: false,
             cubbyhole: Id::ZERO,
             imported: None,
         };
-        (token, facts.parent)
+        (token, claims.parent)
     }
 }

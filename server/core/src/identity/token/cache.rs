@@ -5,7 +5,7 @@ use std::sync::Arc;
 use keyward_crypto::Keyring;
 use keyward_model::{Table, Timestamp};
 
-use super::imported::Long;
+use super::imported::LongToken;
 use super::{Session, Sessions, batch};
 use crate::error::Refusal;
 use crate::runtime::app::App;
@@ -35,7 +35,7 @@ impl NodeState for TokenCache {
 
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Tokens {
-            self.sessions.forget(key);
+            self.sessions.invalidate(key);
         }
     }
 
@@ -52,9 +52,9 @@ impl Worker {
     pub fn session(&self, token: &str) -> Result<Option<Arc<Session>>, Refusal> {
         let keyring = self.app.barrier.keyring()?;
         let key = super::key_of(&keyring, token);
-        match self.opened_batch(&keyring, &key, token) {
-            Some(session) => Ok(self.batch_lives(&session)?.then_some(session)),
-            None => match (self.session_by_key(&key)?, Long::read(token)) {
+        match self.load_batch(&keyring, &key, token) {
+            Some(session) => Ok(self.is_batch_valid(&session)?.then_some(session)),
+            None => match (self.session_by_key(&key)?, LongToken::read(token)) {
                 (Some(session), Some(long)) => Ok(long.is_signed_for(self, &session.token)?.then_some(session)),
                 (session, _) => Ok(session),
             },
@@ -62,8 +62,8 @@ impl Worker {
     }
 
     /// Decrypts a batch token; `None` if `token` is not one.
-    fn opened_batch(&self, keyring: &Keyring, key: &[u8; 32], token: &str) -> Option<Arc<Session>> {
-        if !batch::is_like(token) {
+    fn load_batch(&self, keyring: &Keyring, key: &[u8; 32], token: &str) -> Option<Arc<Session>> {
+        if !batch::has_prefix(token) {
             return None;
         }
         let (found, generation) = self.app.state::<TokenCache>().batches.get(key);
@@ -72,7 +72,7 @@ impl Worker {
             if pause::is_revoked(self, opened.created).unwrap_or(true) {
                 return None;
             }
-            let session = Arc::new(Session::of_batch(*key, opened, parent, token));
+            let session = Arc::new(Session::for_batch(*key, opened, parent, token));
             self.app.state::<TokenCache>().batches.put(*key, Arc::clone(&session), generation);
             Some(session)
         })
@@ -80,9 +80,9 @@ impl Worker {
 
     /// Returns whether a batch token is valid: it has not expired, its ancestors are valid, and its auth method is
     /// still enabled.
-    fn batch_lives(&self, session: &Session) -> Result<bool, Refusal> {
-        let (now, generation) = (self.app.barrier.judged_at(), self.app.state::<TokenCache>().sessions.generation());
-        if session.token.is_expired(now) || !self.family_lives(session, generation, now)? {
+    fn is_batch_valid(&self, session: &Session) -> Result<bool, Refusal> {
+        let (now, generation) = (self.app.barrier.effective_now(), self.app.state::<TokenCache>().sessions.generation());
+        if session.token.is_expired(now) || !self.are_ancestors_valid(session, generation, now)? {
             return Ok(false);
         }
         let Some(login) = &session.token.login else { return Ok(true) };
@@ -94,15 +94,15 @@ impl Worker {
     /// # Errors
     /// Sealed, or the row cannot be read.
     pub fn session_by_key(&self, key: &[u8; 32]) -> Result<Option<Arc<Session>>, Refusal> {
-        let now = self.app.barrier.judged_at();
-        let (session, generation) = self.opened_token(key)?;
+        let now = self.app.barrier.effective_now();
+        let (session, generation) = self.load_token(key)?;
         let Some(session) = session else { return Ok(None) };
-        let ended = session.token.uses < 0 || session.token.is_expired(now);
-        Ok((!ended && self.family_lives(&session, generation, now)?).then_some(session))
+        let invalid = session.token.uses < 0 || session.token.is_expired(now);
+        Ok((!invalid && self.are_ancestors_valid(&session, generation, now)?).then_some(session))
     }
 
     /// Returns the decrypted token row, and a token generation at which it was current.
-    fn opened_token(&self, key: &[u8; 32]) -> Result<(Option<Arc<Session>>, u64), Refusal> {
+    fn load_token(&self, key: &[u8; 32]) -> Result<(Option<Arc<Session>>, u64), Refusal> {
         let sessions = &self.app.state::<TokenCache>().sessions;
         let (found, generation) = sessions.get(key);
         if found.is_some() {
@@ -118,29 +118,29 @@ impl Worker {
 
     /// Returns whether all ancestors of a token are valid. A token expires with the first of them, even before its row
     /// is removed. The result is cached until any token changes.
-    fn family_lives(&self, session: &Session, generation: u64, now: Timestamp) -> Result<bool, Refusal> {
+    fn are_ancestors_valid(&self, session: &Session, generation: u64, now: Timestamp) -> Result<bool, Refusal> {
         if session.parent.is_empty() {
             return Ok(true);
         }
-        let remembered = |session: &Session| {
-            session.family.load().as_ref().filter(|known| known.0 == generation).map(|known| known.1)
+        let cached = |session: &Session| {
+            session.ancestor_expiry.load().as_ref().filter(|known| known.0 == generation).map(|known| known.1)
         };
-        let until = match remembered(session) {
+        let until = match cached(session) {
             Some(until) => until,
             None => {
                 let mut until: Option<Timestamp> = None;
-                let mut above = session.parent.clone();
-                while !above.is_empty() {
-                    let key = <[u8; 32]>::try_from(above.as_slice())
+                let mut parent_key = session.parent.clone();
+                while !parent_key.is_empty() {
+                    let key = <[u8; 32]>::try_from(parent_key.as_slice())
                         .map_err(|_| Refusal::internal("a token's parent is not a token's key"))?;
-                    let Some(ancestor) = self.opened_token(&key)?.0 else { return Ok(false) };
-                    let known = remembered(&ancestor);
+                    let Some(ancestor) = self.load_token(&key)?.0 else { return Ok(false) };
+                    let known = cached(&ancestor);
                     for end in [ancestor.token.expires, known.flatten()].into_iter().flatten() {
                         until = Some(until.map_or(end, |until| until.min(end)));
                     }
-                    above = if known.is_some() { Vec::new() } else { ancestor.parent.clone() };
+                    parent_key = if known.is_some() { Vec::new() } else { ancestor.parent.clone() };
                 }
-                session.family.store(Some(Arc::new((generation, until))));
+                session.ancestor_expiry.store(Some(Arc::new((generation, until))));
                 until
             }
         };

@@ -10,10 +10,10 @@ use sha2::Sha256;
 use super::Token;
 use crate::error::Refusal;
 use crate::runtime::worker::Worker;
-use crate::tables::ledger::{Fact, Ledger};
+use crate::tables::ledger::{SourceProperty, Ledger};
 
 /// The prefix of imported token names, below the token store.
-pub const BELOW: &str = "accessors/";
+pub const NAME_PREFIX: &str = "accessors/";
 
 /// Characters after the prefix. The signature alone takes 46; a stored token has 24.
 const LONG_CHARS: std::ops::RangeInclusive<usize> = 64..=512;
@@ -24,9 +24,9 @@ const STORED: u64 = 1;
 
 /// A token in its long form, decoded.
 #[derive(Debug)]
-pub struct Long(SecretBytes);
+pub struct LongToken(SecretBytes);
 
-impl Long {
+impl LongToken {
     /// `None` for every other text.
     pub fn read(text: &str) -> Option<Self> {
         let encoded = text.strip_prefix("hvs.").or_else(|| text.strip_prefix("s."))?;
@@ -46,7 +46,7 @@ impl Long {
     /// # Errors
     /// Sealed, or the row of the key cannot be read.
     pub fn is_signed_for(&self, worker: &Worker, token: &Token) -> Result<bool, Refusal> {
-        let key = token.imported.map(|source| Fact::TokenKey.load(worker, source)).transpose()?.flatten();
+        let key = token.imported.map(|source| SourceProperty::TokenKey.load(worker, source)).transpose()?.flatten();
         Ok(key.and_then(|key| self.verify(key.expose())).is_some())
     }
 
@@ -58,9 +58,9 @@ impl Long {
 
 /// Removes an expired token from the import ledger: it may have been renewed at its source, so a later snapshot imports
 /// it again. A token that was revoked or used up here stays in the ledger and is never reimported.
-pub(super) fn lapse(draft: &mut Draft<'_>, token: &Token) -> Result<(), Refusal> {
-    match token.imported.filter(|_| !token.is_withdrawn()) {
-        Some(source) => Ledger::forget(draft, source, &format!("auth/token/{BELOW}{}", token.accessor)),
+pub(super) fn allow_reimport(draft: &mut Draft<'_>, token: &Token) -> Result<(), Refusal> {
+    match token.imported.filter(|_| !token.is_revoked_or_used_up()) {
+        Some(source) => Ledger::forget(draft, source, &format!("auth/token/{NAME_PREFIX}{}", token.accessor)),
         None => Ok(()),
     }
 }
@@ -107,12 +107,12 @@ mod tests {
     fn the_long_form_holds_the_stored_token_under_a_signature() {
         let stored = "hvs.0123456789abcdefghijklmn";
         let text = long(stored, "key");
-        let read = Long::read(&text).unwrap();
+        let read = LongToken::read(&text).unwrap();
         assert_eq!(read.stored(), Some(stored.as_bytes()));
         assert_eq!((read.verify(b"key"), read.verify(b"other")), (Some(()), None));
-        assert!(Long::read(stored).is_none());
+        assert!(LongToken::read(stored).is_none());
         for end in 0..text.len() {
-            assert!(Long::read(&text[..end]).and_then(|cut| cut.verify(b"key")).is_none(), "{end}");
+            assert!(LongToken::read(&text[..end]).and_then(|cut| cut.verify(b"key")).is_none(), "{end}");
         }
     }
 }

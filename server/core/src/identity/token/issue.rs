@@ -9,7 +9,7 @@ const RESPONSE_WRAPPING: &str = "response-wrapping";
 
 /// The inputs that determine the policies of a new token.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish<'a> {
+pub struct TokenParams<'a> {
     /// The requested policies; empty to inherit the parent's.
     pub given: &'a [String],
     /// The parent's policies.
@@ -24,23 +24,23 @@ pub struct Wish<'a> {
 ///
 /// # Errors
 /// The error message.
-pub fn policies(wish: &Wish<'_>) -> Result<Vec<String>, Cow<'static, str>> {
-    let add_default = match (wish.given, wish.sudo) {
+pub fn policies(params: &TokenParams<'_>) -> Result<Vec<String>, Cow<'static, str>> {
+    let add_default = match (params.given, params.sudo) {
         ([], _) => false,
         (given, false) => {
-            let held = sanitize_policies(wish.parent, false);
+            let held = sanitize_policies(params.parent, false);
             if !sanitize_policies(given, false).iter().all(|name| held.contains(name)) {
                 return Err("child policies must be subset of parent".into());
             }
-            !wish.no_default && held.iter().any(|name| name == "default")
+            !params.no_default && held.iter().any(|name| name == "default")
         }
-        (_, true) => !wish.no_default,
+        (_, true) => !params.no_default,
     };
-    let mut policies = sanitize_policies(if wish.given.is_empty() { wish.parent } else { wish.given }, add_default);
-    if wish.no_default {
+    let mut policies = sanitize_policies(if params.given.is_empty() { params.parent } else { params.given }, add_default);
+    if params.no_default {
         policies.retain(|name| name != "default");
     }
-    check(&policies, wish.parent)?;
+    check(&policies, params.parent)?;
     Ok(policies)
 }
 
@@ -73,7 +73,7 @@ pub fn display_name(given: &str) -> String {
 ///
 /// # Errors
 /// The error message.
-pub fn check_chosen(id: &str) -> Result<(), &'static str> {
+pub fn check_custom_id(id: &str) -> Result<(), &'static str> {
     if id.starts_with("hvs.") {
         Err("custom token ID cannot have the 'hvs.' prefix")
     } else if id.starts_with("s.") {
@@ -116,10 +116,10 @@ mod tests {
             ("reserved",              &["response-wrapping"], &["root"],           true,  false, Err(WRAPPING)),
         ];
         let owned = |names: Names| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        for &(what, given, parent, sudo, no_default, answer) in cases {
+        for &(what, given, parent, sudo, no_default, expected) in cases {
             let (given, parent) = (owned(given), owned(parent));
-            let resolved = policies(&Wish { given: &given, parent: &parent, sudo, no_default });
-            assert_eq!(resolved, answer.map(owned).map_err(Cow::Borrowed), "{what}");
+            let resolved = policies(&TokenParams { given: &given, parent: &parent, sudo, no_default });
+            assert_eq!(resolved, expected.map(owned).map_err(Cow::Borrowed), "{what}");
         }
     }
 
@@ -139,10 +139,10 @@ mod tests {
 
     #[test]
     fn validates_custom_ids() {
-        for (id, fine) in
+        for (id, valid) in
             [("given-1", true), ("a b/c", true), ("s.x", false), ("hvs.x", false), ("a.b", false), ("hvs", true)]
         {
-            assert_eq!(check_chosen(id).is_ok(), fine, "{id}");
+            assert_eq!(check_custom_id(id).is_ok(), valid, "{id}");
         }
     }
 }

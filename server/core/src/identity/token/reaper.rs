@@ -9,7 +9,7 @@ use keyward_model::Table;
 use keyward_model::event::EventKind;
 use keyward_state::error::storage;
 
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::error::Refusal;
 use crate::identity::token;
 use crate::runtime::worker::Worker;
@@ -27,15 +27,15 @@ pub async fn reap(worker: &Worker, limit: usize) -> Result<usize, Refusal> {
     if barrier.is_sealed() {
         return Ok(0);
     }
-    let due = worker.reader().due(Table::Tokens, barrier.judged_at().0, limit).map_err(storage)?;
+    let due = worker.reader().due(Table::Tokens, barrier.effective_now().0, limit).map_err(storage)?;
     if due.is_empty() {
         return Ok(0);
     }
-    let mut facts = Facts::of_server(barrier);
-    facts.set(EventKind::TokenRevoked, "", "token");
-    facts.object = Some("expired tokens");
+    let mut audit = AuditContext::for_server(barrier);
+    audit.set(EventKind::TokenRevoked, "", "token");
+    audit.object = Some("expired tokens");
     let (removed, _) = worker
-        .write(&RefCell::new(facts), |draft| {
+        .write(&RefCell::new(audit), |draft| {
             let mut left = limit;
             for row in &due {
                 // It may have been renewed, or removed with its parent, since it was found.

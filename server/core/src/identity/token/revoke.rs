@@ -37,17 +37,17 @@ pub fn revoke_tree(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<(), Refusal>
 /// A row cannot be read.
 pub fn revoke_some(draft: &mut Draft<'_>, key: &[u8], left: &mut usize) -> Result<bool, Refusal> {
     let now = draft.now();
-    let lapsed = get(draft, key)?.is_some_and(|(token, _)| token.is_expired(now) && !token.is_withdrawn());
-    let mut family = vec![key.to_vec()];
-    while let Some(key) = family.last() {
-        if *left == 0 || !draft.has_room(0) {
+    let expired = get(draft, key)?.is_some_and(|(token, _)| token.is_expired(now) && !token.is_revoked_or_used_up());
+    let mut stack = vec![key.to_vec()];
+    while let Some(key) = stack.last() {
+        if *left == 0 || !draft.has_capacity(0) {
             return Ok(false);
         }
         let children = draft.keys_in_group(Table::Tokens, key, *left)?;
         if !children.is_empty() {
-            family.extend(children);
-        } else if remove(draft, &key.clone(), lapsed, left)? {
-            family.pop();
+            stack.extend(children);
+        } else if remove(draft, &key.clone(), expired, left)? {
+            stack.pop();
         }
     }
     Ok(true)
@@ -58,7 +58,7 @@ pub fn revoke_some(draft: &mut Draft<'_>, key: &[u8], left: &mut usize) -> Resul
 ///
 /// # Errors
 /// A row cannot be read.
-pub fn revoke_of_method(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
+pub fn revoke_by_auth_mount(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
     loop {
         let tokens = draft.keys_in_group(Table::Tokens, &mount.0, (*left).max(1))?;
         if tokens.is_empty() {
@@ -85,7 +85,7 @@ pub fn revoke_one(draft: &mut Draft<'_>, key: &[u8]) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// A row cannot be read.
-pub fn adopt(draft: &mut Draft<'_>, key: &[u8]) -> Result<bool, Refusal> {
+pub fn orphan_children(draft: &mut Draft<'_>, key: &[u8]) -> Result<bool, Refusal> {
     let mut children = draft.keys_in_group(Table::Tokens, key, REVOKE_ROWS_MAX + 1)?;
     let all = children.len() <= REVOKE_ROWS_MAX;
     children.truncate(REVOKE_ROWS_MAX);
@@ -101,14 +101,14 @@ pub fn adopt(draft: &mut Draft<'_>, key: &[u8]) -> Result<bool, Refusal> {
 
 /// Removes a childless token after clearing its cubbyhole. Returns `false` if `left` or the command ran out first.
 /// `expired` means that it or an ancestor expired.
-fn remove(draft: &mut Draft<'_>, key: &[u8], lapsed: bool, left: &mut usize) -> Result<bool, Refusal> {
+fn remove(draft: &mut Draft<'_>, key: &[u8], expired: bool, left: &mut usize) -> Result<bool, Refusal> {
     let Some((token, _)) = get(draft, key)? else { return Ok(true) };
     let entries = Tree { mount: token.cubbyhole, leaves: Table::Entries };
     if !entries.clear(draft, left, |_, _, _| Ok::<_, Refusal>(()))? || *left == 0 {
         return Ok(false);
     }
-    if lapsed {
-        imported::lapse(draft, &token)?;
+    if expired {
+        imported::allow_reimport(draft, &token)?;
     }
     let accessor = draft.keyring().accessor_hash(token.accessor.as_bytes());
     draft.remove(Table::Accessors, &accessor)?;

@@ -14,7 +14,7 @@ pub const SECOND: i64 = 1_000_000_000;
 
 /// The limits of a token's TTL, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
-pub struct Bounds {
+pub struct TtlLimits {
     /// The TTL when none is requested.
     pub default: i64,
     /// The mount's maximum TTL, counted from creation; not for periodic tokens.
@@ -27,7 +27,7 @@ pub struct Bounds {
 
 /// A granted TTL.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Granted {
+pub struct GrantedTtl {
     /// Nanoseconds from now.
     pub ttl: i64,
     /// The warning for the caller if the TTL was capped.
@@ -36,25 +36,25 @@ pub struct Granted {
 
 /// Grants `requested` nanoseconds from `now` (0: the default) to a token created at `created_at`. Returns `None` if no
 /// time is left or allowed.
-pub fn grant(bounds: &Bounds, wanted: i64, born: Timestamp, now: Timestamp) -> Option<Granted> {
-    let explicit_max = Some(bounds.explicit_max).filter(|max| *max > 0);
-    let max = explicit_max.map_or(bounds.max, |explicit| explicit.min(bounds.max));
+pub fn grant(limits: &TtlLimits, requested: i64, created_at: Timestamp, now: Timestamp) -> Option<GrantedTtl> {
+    let explicit_max = Some(limits.explicit_max).filter(|max| *max > 0);
+    let max = explicit_max.map_or(limits.max, |explicit| explicit.min(limits.max));
     let mut warning = None;
-    let (mut ttl, end) = if bounds.period > 0 {
-        if bounds.period > max {
+    let (mut ttl, end) = if limits.period > 0 {
+        if limits.period > max {
             warning = Some(format!(
                 "period of \"{}\" exceeded the effective max_ttl of \"{}\"; period value is capped accordingly",
-                short(bounds.period),
-                short(max)
+                format_duration(limits.period),
+                format_duration(max)
             ));
         }
-        (bounds.period.min(max), explicit_max)
+        (limits.period.min(max), explicit_max)
     } else {
-        (if wanted > 0 { wanted } else { bounds.default }, Some(max))
+        (if requested > 0 { requested } else { limits.default }, Some(max))
     };
     if let Some(end) = end {
         // A token created by a clock that was far ahead gets no more than a new one.
-        let age = now.seconds().saturating_sub(born.seconds()).max(0).saturating_mul(SECOND);
+        let age = now.seconds().saturating_sub(created_at.seconds()).max(0).saturating_mul(SECOND);
         let left = end.saturating_sub(age);
         if left <= 0 {
             return None;
@@ -62,19 +62,19 @@ pub fn grant(bounds: &Bounds, wanted: i64, born: Timestamp, now: Timestamp) -> O
         if ttl > left {
             warning = Some(format!(
                 "TTL of \"{}\" exceeded the effective max_ttl of \"{}\"; TTL value is capped accordingly",
-                short(ttl),
-                short(left)
+                format_duration(ttl),
+                format_duration(left)
             ));
             ttl = left;
         }
     }
-    (ttl > 0).then_some(Granted { ttl, warning })
+    (ttl > 0).then_some(GrantedTtl { ttl, warning })
 }
 
 /// Returns the expiry for `ttl` nanoseconds, capped exactly at `explicit_max` nanoseconds (0: no cap) from creation.
-pub fn end(ttl: i64, explicit_max: i64, born: Timestamp, now: Timestamp) -> Timestamp {
+pub fn end(ttl: i64, explicit_max: i64, created_at: Timestamp, now: Timestamp) -> Timestamp {
     let end = now.0.saturating_add(ttl);
-    Timestamp(if explicit_max > 0 { end.min(born.0.saturating_add(explicit_max)) } else { end })
+    Timestamp(if explicit_max > 0 { end.min(created_at.0.saturating_add(explicit_max)) } else { end })
 }
 
 /// Truncates to whole seconds, for display.
@@ -92,25 +92,25 @@ impl Token {
     ///
     /// # Errors
     /// The mount allows no positive TTL.
-    pub fn begin(&mut self, bounds: &Bounds, wanted: i64, now: Timestamp) -> Result<Option<String>, Refusal> {
+    pub fn start_lease(&mut self, limits: &TtlLimits, requested: i64, now: Timestamp) -> Result<Option<String>, Refusal> {
         (self.created, self.issued) = (now, Some(now));
-        let (ttl, warning) = if bounds.period == 0 && wanted == 0 && self.is_root() {
-            (bounds.explicit_max, None)
+        let (ttl, warning) = if limits.period == 0 && requested == 0 && self.is_root() {
+            (limits.explicit_max, None)
         } else {
-            let granted = grant(bounds, wanted, now, now);
+            let granted = grant(limits, requested, now, now);
             let granted = granted.ok_or(Refusal::internal("the token mount allows no positive TTL"))?;
             (granted.ttl, granted.warning)
         };
         self.creation_ttl_s = seconds(ttl);
         self.ttl_s = self.creation_ttl_s;
-        self.expires = (ttl > 0).then(|| end(ttl, bounds.explicit_max, now, now));
+        self.expires = (ttl > 0).then(|| end(ttl, limits.explicit_max, now, now));
         self.renewable &= ttl > 0;
         Ok(warning)
     }
 }
 
 /// A duration as Go prints it, without the parts that are zero: `1h`, `9m59s`, `1h5s`.
-fn short(nanos: i64) -> String {
+fn format_duration(nanos: i64) -> String {
     let full = duration::format(nanos);
     let full = full.strip_suffix("m0s").map_or_else(|| full.clone(), |minutes| format!("{minutes}m"));
     full.replacen("h0m", "h", 1)
@@ -121,13 +121,13 @@ mod tests {
     use super::*;
 
     const HOUR: i64 = 3600 * SECOND;
-    const BORN: Timestamp = Timestamp(1_700_000_000 * SECOND + 700_000_000);
+    const CREATED_AT: Timestamp = Timestamp(1_700_000_000 * SECOND + 700_000_000);
 
     #[test]
     fn grants_and_caps_ttls() {
         struct Case {
             name: &'static str,
-            wanted: i64,
+            requested: i64,
             period: i64,
             explicit_max: i64,
             /// Seconds since creation.
@@ -137,7 +137,7 @@ mod tests {
         }
         let none = Case {
             name: "the default",
-            wanted: 0,
+            requested: 0,
             period: 0,
             explicit_max: 0,
             age: 0,
@@ -145,11 +145,11 @@ mod tests {
             warning: None,
         };
         for case in [
-            Case { name: "as asked", wanted: HOUR, ttl: Some(HOUR), ..none },
-            Case { name: "part of a second", wanted: SECOND / 3, ttl: Some(SECOND / 3), ..none },
+            Case { name: "as asked", requested: HOUR, ttl: Some(HOUR), ..none },
+            Case { name: "part of a second", requested: SECOND / 3, ttl: Some(SECOND / 3), ..none },
             Case {
                 name: "over the system's",
-                wanted: 9000 * HOUR,
+                requested: 9000 * HOUR,
                 warning: Some(
                     "TTL of \"9000h\" exceeded the effective max_ttl of \"768h\"; TTL value is capped accordingly",
                 ),
@@ -157,7 +157,7 @@ mod tests {
             },
             Case {
                 name: "over its own maximum",
-                wanted: 2 * HOUR,
+                requested: 2 * HOUR,
                 explicit_max: HOUR,
                 ttl: Some(HOUR),
                 warning: Some(
@@ -176,7 +176,7 @@ mod tests {
             },
             Case {
                 name: "renewed near its maximum",
-                wanted: 5 * HOUR,
+                requested: 5 * HOUR,
                 explicit_max: HOUR,
                 age: 3001,
                 ttl: Some(599 * SECOND),
@@ -187,7 +187,7 @@ mod tests {
             },
             Case {
                 name: "created by a clock that was ahead",
-                wanted: 2 * HOUR,
+                requested: 2 * HOUR,
                 explicit_max: HOUR,
                 age: -400 * 86_400,
                 ttl: Some(HOUR),
@@ -196,10 +196,10 @@ mod tests {
                 ),
                 ..none
             },
-            Case { name: "its maximum is over", wanted: SECOND, explicit_max: HOUR, age: 3600, ttl: None, ..none },
+            Case { name: "its maximum is over", requested: SECOND, explicit_max: HOUR, age: 3600, ttl: None, ..none },
             Case {
                 name: "a period, whatever is asked",
-                wanted: 3 * HOUR,
+                requested: 3 * HOUR,
                 period: 900 * SECOND,
                 ttl: Some(900 * SECOND),
                 ..none
@@ -232,9 +232,9 @@ mod tests {
             },
             none,
         ] {
-            let bounds =
-                Bounds { default: 768 * HOUR, max: 768 * HOUR, explicit_max: case.explicit_max, period: case.period };
-            let granted = grant(&bounds, case.wanted, BORN, BORN.plus_seconds(case.age));
+            let limits =
+                TtlLimits { default: 768 * HOUR, max: 768 * HOUR, explicit_max: case.explicit_max, period: case.period };
+            let granted = grant(&limits, case.requested, CREATED_AT, CREATED_AT.plus_seconds(case.age));
             assert_eq!(granted.as_ref().map(|g| g.ttl), case.ttl, "{}", case.name);
             assert_eq!(granted.and_then(|g| g.warning).as_deref(), case.warning, "{}", case.name);
         }
@@ -242,10 +242,10 @@ mod tests {
 
     #[test]
     fn expiry_never_exceeds_explicit_max_ttl() {
-        let now = Timestamp(BORN.0 + HOUR - 1);
-        assert_eq!(end(2 * SECOND, HOUR, BORN, now), Timestamp(BORN.0 + HOUR));
-        assert_eq!(end(2 * SECOND, 0, BORN, now), Timestamp(now.0 + 2 * SECOND));
-        assert_eq!(end(i64::MAX, 0, BORN, now), Timestamp(i64::MAX));
+        let now = Timestamp(CREATED_AT.0 + HOUR - 1);
+        assert_eq!(end(2 * SECOND, HOUR, CREATED_AT, now), Timestamp(CREATED_AT.0 + HOUR));
+        assert_eq!(end(2 * SECOND, 0, CREATED_AT, now), Timestamp(now.0 + 2 * SECOND));
+        assert_eq!(end(i64::MAX, 0, CREATED_AT, now), Timestamp(i64::MAX));
     }
 
     #[test]
@@ -253,7 +253,7 @@ mod tests {
         for (seconds, text) in
             [(3600, "1h"), (3605, "1h5s"), (599, "9m59s"), (600, "10m"), (36_000, "10h"), (45, "45s")]
         {
-            assert_eq!(short(seconds * SECOND), text);
+            assert_eq!(format_duration(seconds * SECOND), text);
         }
         assert_eq!((seconds(1_999_999_999), seconds_up(1), seconds_up(SECOND)), (1, 1, 1));
     }

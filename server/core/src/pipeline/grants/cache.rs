@@ -4,14 +4,14 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-use keyward_cedar::{Action, Ask, Attributes, Circumstances, Place, Resource};
+use keyward_cedar::{Action, RuleRequest, Attributes, RuleContext, SecretLocation, Resource};
 use keyward_model::secret_uri::Form;
 use keyward_model::{SecretUri, Timestamp};
 use keyward_policy::grant::{Grant, Revalidate};
 
 use super::inputs::Inputs;
 use crate::error::Refusal;
-use crate::identity::token::{Compiled, Session};
+use crate::identity::token::{CompiledAcl, Session};
 use crate::request::Request;
 use crate::request::evidence::Sender;
 use crate::runtime::worker::Worker;
@@ -33,7 +33,7 @@ pub(super) struct CacheKey {
     pub(super) inputs: Inputs,
     /// The token's compiled ACL policies. Each token has its own, and they are recompiled when a policy or a path in
     /// one expires, which changes no table.
-    acl: Option<Weak<Compiled>>,
+    acl: Option<Weak<CompiledAcl>>,
     /// `None` where there are no rules.
     rule_inputs: Option<RuleInputs>,
 }
@@ -53,19 +53,19 @@ impl CacheKey {
     ///
     /// # Errors
     /// The server is sealed, or a row cannot be read.
-    pub(super) fn of(
+    pub(super) fn new(
         worker: &Worker,
         request: &Request,
         session: &Session,
         sender: &Sender,
         grant: &Grant,
     ) -> Result<Self, Refusal> {
-        let inputs = Inputs::now(worker.app.barrier.generations());
+        let inputs = Inputs::current(worker.app.barrier.generations());
         // This also replaces `session.compiled` if it is out of date.
-        let has_rules = worker.rights(session)?.others().is_some();
+        let has_rules = worker.rights(session)?.rule_evaluator().is_some();
         let acl = session.compiled.load().as_ref().map(Arc::downgrade);
         let rule_inputs = if has_rules {
-            let (source, channel, sender) = (request.source, request.face.channel(), sender.proof());
+            let (source, channel, sender) = (request.source, request.api.channel(), sender.proof());
             Some(RuleInputs { source, channel, sender, secret: attributes(worker, grant)? })
         } else {
             None
@@ -124,14 +124,14 @@ fn attributes(worker: &Worker, grant: &Grant) -> Result<Option<Attributes>, Refu
 /// Whether a rule about reads of `uri` by this caller has a condition on the time.
 fn depends_on_time(worker: &Worker, session: &Session, uri: &SecretUri, now: Timestamp) -> Result<bool, Refusal> {
     let rights = worker.rights(session)?;
-    let Some(others) = rights.others() else { return Ok(false) };
-    let Some(rules) = &others.rules.set else { return Ok(true) };
-    let place = Place { scheme: &uri.scheme(), mount: uri.mount(), path: uri.path() };
+    let Some(evaluator) = rights.rule_evaluator() else { return Ok(false) };
+    let Some(rules) = &evaluator.rules.set else { return Ok(true) };
+    let location = SecretLocation { scheme: &uri.scheme(), mount: uri.mount(), path: uri.path() };
     // Attributes and context do not affect which rules are in scope.
-    Ok(rules.depends_on_time(&Ask {
-        principal: others.principal,
+    Ok(rules.depends_on_time(&RuleRequest {
+        principal: evaluator.principal,
         action: Action::Read,
-        resource: Resource::Secret(place, &Attributes::DEFAULT),
-        circumstances: &Circumstances::at(now),
+        resource: Resource::Secret(location, &Attributes::DEFAULT),
+        context: &RuleContext::at(now),
     }))
 }

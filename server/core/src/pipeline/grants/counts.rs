@@ -1,32 +1,32 @@
 //! Per-node counters of grant events.
 
-use keyward_node::metrics::Count;
-use keyward_policy::grant::Standing;
+use keyward_node::metrics::Counter;
+use keyward_policy::grant::GrantStatus;
 
 /// Counters of grant events on this node.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Grants issued.
-    pub issued: Count,
+    pub issued: Counter,
     /// Presented grants that authorized the request.
-    pub hit: Count,
+    pub hit: Counter,
     /// Presented grants that were unknown, belonged to another holder, or did not match the request.
-    pub miss: Count,
+    pub miss: Counter,
     /// Grants presented after their last use.
-    pub exhausted: Count,
+    pub exhausted: Counter,
     /// Grants presented after they expired.
-    pub expired: Count,
+    pub expired: Counter,
     /// Grants presented after revocation, or revoked by a new decision.
-    pub revoked: Count,
+    pub revoked: Counter,
 }
 
 impl Counts {
     /// Counts the presentation of a grant that is no longer active.
-    pub fn note_ended(&self, standing: Standing) {
-        match standing {
-            Standing::Active | Standing::Exhausted => self.exhausted.note(),
-            Standing::Revoked => self.revoked.note(),
-            Standing::Expired => self.expired.note(),
+    pub fn count_inactive(&self, status: GrantStatus) {
+        match status {
+            GrantStatus::Active | GrantStatus::Exhausted => self.exhausted.increment(),
+            GrantStatus::Revoked => self.revoked.increment(),
+            GrantStatus::Expired => self.expired.increment(),
         }
     }
 

@@ -9,31 +9,31 @@ use sha2::{Digest as _, Sha256};
 const PREFIX: &str = "kgr1_";
 /// Length of 32 bytes in base64.
 const RANDOM_CHARS: usize = 43;
-const CHECK_CHARS: usize = 6;
+const CHECKSUM_CHARS: usize = 6;
 
 /// The secret that the holder of a grant presents. Only its hash is stored.
 pub struct Handle(Secret<String>);
 
 impl Handle {
     /// Generates a random handle.
-    pub fn fresh(entropy: &dyn Entropy) -> Self {
+    pub fn generate(entropy: &dyn Entropy) -> Self {
         let mut octets = [0; 32];
         entropy.fill(&mut octets);
-        let mut text = String::with_capacity(PREFIX.len() + RANDOM_CHARS + 1 + CHECK_CHARS);
+        let mut text = String::with_capacity(PREFIX.len() + RANDOM_CHARS + 1 + CHECKSUM_CHARS);
         text.push_str(PREFIX);
         URL_SAFE_NO_PAD.encode_string(octets, &mut text);
-        let check = check(text.as_bytes());
+        let checksum = check(text.as_bytes());
         text.push('_');
-        text.extend(check.map(char::from));
+        text.extend(checksum.map(char::from));
         Self(Secret::new(text))
     }
 
     /// Parses a presented handle; `None` if it is malformed.
-    pub fn read(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (body, given) = text.rsplit_once('_')?;
         let random = body.strip_prefix(PREFIX)?;
-        let fits = random.len() == RANDOM_CHARS && given.as_bytes() == check(body.as_bytes());
-        fits.then(|| Self(Secret::new(text.to_owned())))
+        let is_valid = random.len() == RANDOM_CHARS && given.as_bytes() == check(body.as_bytes());
+        is_valid.then(|| Self(Secret::new(text.to_owned())))
     }
 
     /// The secret text, to be given only to the holder.
@@ -63,9 +63,9 @@ pub fn prefix_of(id: Ulid) -> [u8; 10] {
 }
 
 /// The first 30 bits of the CRC-32C, in base 32.
-fn check(text: &[u8]) -> [u8; CHECK_CHARS] {
+fn check(text: &[u8]) -> [u8; CHECKSUM_CHARS] {
     let mut sum = crc32c::crc32c(text) >> 2;
-    let mut out = [0; CHECK_CHARS];
+    let mut out = [0; CHECKSUM_CHARS];
     for c in out.iter_mut().rev() {
         *c = b"abcdefghijklmnopqrstuvwxyz234567"[(sum & 31) as usize];
         sum >>= 5;
@@ -87,16 +87,16 @@ mod tests {
 
     #[test]
     fn handle_round_trips_and_rejects_changed_characters() {
-        let handle = Handle::fresh(&SeededEntropy::new(1));
+        let handle = Handle::generate(&SeededEntropy::new(1));
         let text = handle.expose();
         assert!(text.len() == 55 && text.starts_with("kgr1_"), "{text}");
-        assert_eq!(Handle::read(text).map(|read| read.key()), Some(handle.key()));
+        assert_eq!(Handle::parse(text).map(|read| read.key()), Some(handle.key()));
         let id = id_of(&handle.key(), Timestamp(1_700_000_000_000_000_000));
         assert_eq!(prefix_of(id), handle.key()[..10]);
         for at in 0..text.len() {
             let mut wrong = text.as_bytes().to_vec();
             wrong[at] = if wrong[at] == b'a' { b'b' } else { b'a' };
-            assert!(Handle::read(std::str::from_utf8(&wrong).unwrap()).is_none(), "{at}");
+            assert!(Handle::parse(std::str::from_utf8(&wrong).unwrap()).is_none(), "{at}");
         }
     }
 }

@@ -12,13 +12,13 @@ pub struct Inputs([u64; TABLES.len()]);
 
 impl Inputs {
     /// Captures the current generations. Call it before the decision.
-    pub fn now(generations: &Generations) -> Self {
+    pub fn current(generations: &Generations) -> Self {
         Self(TABLES.map(|table| generations.of(table)))
     }
 
     /// Whether none of the tables has changed since, including by commands in flight, so that the decision still holds
     /// for `draft`.
-    pub fn stand(&self, draft: &Draft<'_>) -> bool {
-        TABLES.iter().zip(self.0).all(|(table, generation)| draft.stands(*table, generation))
+    pub fn is_unchanged(&self, draft: &Draft<'_>) -> bool {
+        TABLES.iter().zip(self.0).all(|(table, generation)| draft.is_unchanged_since(*table, generation))
     }
 }

@@ -13,18 +13,18 @@ use keyward_state::Draft;
 use super::handle::{self, Handle};
 use super::{FORMAT, audit, rows};
 use crate::audit::denial::Outcome;
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::audit::references;
 use crate::authorization::decision::Ruling;
 use crate::error::{Problem, Refusal};
 use crate::formats;
 use crate::pipeline::context::Context;
 use crate::pipeline::grants::GrantState;
-use crate::request::question::Question;
+use crate::request::access::AccessRequest;
 
 /// The parameters of a requested grant.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct GrantParams {
     /// The secret, its key and version.
     pub uri: SecretUri,
     /// The action on the secret.
@@ -47,21 +47,21 @@ pub struct Wanted {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Uses {
     /// Not specified: the rule's limit or the configured default applies.
-    Unsaid,
+    Unspecified,
     /// Unlimited.
-    Any,
+    Unlimited,
     /// At most this many.
     Count(u32),
 }
 
 /// A grant that is approved but not yet written.
 #[derive(Debug)]
-pub struct Judged {
+pub struct ApprovedGrant {
     grant: Grant,
     ttl_s: u32,
     ruling: Ruling,
     /// Its audit record.
-    facts: Facts,
+    record: AuditContext,
 }
 
 /// A grant that was written.
@@ -80,32 +80,32 @@ pub struct Issued {
 ///
 /// # Errors
 /// [`Refusal::Denied`], or the caller's tenant may not use the mount.
-pub fn judge(context: &Context<'_>, wanted: Wanted, facts: &mut Facts) -> Result<Judged, Refusal> {
+pub fn approve(context: &Context<'_>, params: GrantParams, record: &mut AuditContext) -> Result<ApprovedGrant, Refusal> {
     let (session, enforcement) = (context.session()?, &context.worker.app.config.enforcement);
-    facts.tell_secret(references::of_uri(&*context.keys()?, &wanted.uri.to_string()));
-    facts.action = Some(wanted.action.name());
-    facts.details.get_or_insert_default().purpose_of_use = wanted.purpose.clone().map(Cow::Owned);
-    let ruling = decide(context, &wanted)?;
-    facts.details.get_or_insert_default().decision_id = Some(Cow::Owned(ruling.id()));
+    record.set_secret(references::of_uri(&*context.keys()?, &params.uri.to_string()));
+    record.action = Some(params.action.name());
+    record.details.get_or_insert_default().purpose_of_use = params.purpose.clone().map(Cow::Owned);
+    let ruling = decide(context, &params)?;
+    record.details.get_or_insert_default().decision_id = Some(Cow::Owned(ruling.id()));
     if let Some(decision) = &ruling.rules {
-        facts.tell_decision(decision, ruling.rules_version, ruling.id());
+        record.set_decision(decision, ruling.rules_version, ruling.id());
     }
-    let ruling = ruling.demand()?;
+    let ruling = ruling.require_allowed()?;
     let terms = ruling.terms().unwrap_or_default();
-    let ttl_s = wanted.ttl_s.unwrap_or(enforcement.grant_ttl_default).min(terms.ttl_s.unwrap_or(GRANT_TTL_S_MAX));
-    let max_uses = match (wanted.uses, terms.max_uses) {
-        (Uses::Any, None) => None,
-        (Uses::Any | Uses::Unsaid, Some(bound)) => Some(bound),
-        (Uses::Unsaid, None) => Some(enforcement.grant_max_uses_default),
+    let ttl_s = params.ttl_s.unwrap_or(enforcement.grant_ttl_default).min(terms.ttl_s.unwrap_or(GRANT_TTL_S_MAX));
+    let max_uses = match (params.uses, terms.max_uses) {
+        (Uses::Unlimited, None) => None,
+        (Uses::Unlimited | Uses::Unspecified, Some(bound)) => Some(bound),
+        (Uses::Unspecified, None) => Some(enforcement.grant_max_uses_default),
         (Uses::Count(count), bound) => Some(count.min(bound.unwrap_or(GRANT_USES_MAX))),
     };
     let grant = Grant {
         id: Ulid(0),
         holder: rows::holder(session),
         made_with: session.key,
-        action: wanted.action.name().to_owned(),
-        uri: wanted.uri.to_string(),
-        purpose: wanted.purpose,
+        action: params.action.name().to_owned(),
+        uri: params.uri.to_string(),
+        purpose: params.purpose,
         audience: enforcement.secrets_audience.clone(),
         jkt: context.permit.sender().jkt().map(str::to_owned),
         x5t: context.permit.sender().x5t().map(str::to_owned),
@@ -118,35 +118,35 @@ pub fn judge(context: &Context<'_>, wanted: Wanted, facts: &mut Facts) -> Result
         decision: ruling.id(),
         policy_version: ruling.rules_version,
         drifts: 0,
-        batch: wanted.batch,
-        workflow_run: wanted.workflow_run,
-        workflow_node: wanted.workflow_node,
+        batch: params.batch,
+        workflow_run: params.workflow_run,
+        workflow_node: params.workflow_node,
         revoked: false,
     };
-    Ok(Judged { grant, ttl_s, ruling, facts: facts.clone() })
+    Ok(ApprovedGrant { grant, ttl_s, ruling, record: record.clone() })
 }
 
 /// Makes the same decision as for a plain read. The first denial of a request is cached for `authz explain`.
-fn decide(context: &Context<'_>, wanted: &Wanted) -> Result<Ruling, Refusal> {
+fn decide(context: &Context<'_>, params: &GrantParams) -> Result<Ruling, Refusal> {
     let (worker, session, request) = (context.worker, context.session()?, context.request);
-    let mut question = Question {
-        purpose: wanted.purpose.as_deref(),
+    let mut question = AccessRequest {
+        purpose: params.purpose.as_deref(),
         sender: context.permit.sender().proof(),
-        ..Question::of_uri(&wanted.uri, wanted.action)
+        ..AccessRequest::from_uri(&params.uri, params.action)
     };
-    let mut ruling = worker.rule(session, request, &question)?;
+    let mut ruling = worker.decide_secret(session, request, &question)?;
     if ruling.outcome == Outcome::OtherMount {
         // A scheme mismatch reveals whether the mount exists, so it is reported only to a caller with rights on the
         // path.
-        let on_path = Question { scheme: None, ..question.clone() };
-        let ruling_on_path = worker.rule(session, request, &on_path)?;
+        let on_path = AccessRequest { scheme: None, ..question.clone() };
+        let ruling_on_path = worker.decide_secret(session, request, &on_path)?;
         if !ruling_on_path.is_allowed() {
             (question, ruling) = (on_path, ruling_on_path);
         }
     }
-    if !ruling.is_allowed() && context.facts().borrow().refused.is_none() {
-        let refused = worker.note_refused(session, request, None, Some(&question));
-        context.note(|facts| facts.refused = Some(refused));
+    if !ruling.is_allowed() && context.audit().borrow().denial.is_none() {
+        let refused = worker.cache_denial(session, request, None, Some(&question));
+        context.update_audit(|record| record.denial = Some(refused));
     }
     Ok(ruling)
 }
@@ -158,49 +158,49 @@ fn decide(context: &Context<'_>, wanted: &Wanted) -> Result<Ruling, Refusal> {
 /// [`Problem::JTI_REPLAYED`], [`Problem::GRANT_NOT_RENEWABLE`], and the errors of [`Context::write`].
 pub async fn write(
     context: &Context<'_>,
-    judged: Vec<Judged>,
+    approved: Vec<ApprovedGrant>,
     jti: Option<&str>,
     renews: Option<&[u8; 32]>,
 ) -> Result<Vec<Issued>, Refusal> {
     let (session, entropy) = (context.session()?, context.worker.app.barrier.entropy());
-    let ends = session.token.expires;
-    let handles: Vec<Handle> = judged.iter().map(|_| Handle::fresh(entropy)).collect();
-    let (keys, request) = (context.keys()?, context.facts().borrow().clone());
+    let token_expiry = session.token.expires;
+    let handles: Vec<Handle> = approved.iter().map(|_| Handle::generate(entropy)).collect();
+    let (keys, request) = (context.keys()?, context.audit().borrow().clone());
     let grants = context
         .write(|draft| {
-            formats::demand(draft, if context.permit.sender().x5t().is_some() { client::FORMAT } else { FORMAT })?;
-            let mut written = Vec::with_capacity(judged.len());
-            for (judged, handle) in judged.iter().zip(&handles) {
+            formats::require(draft, if context.permit.sender().x5t().is_some() { client::FORMAT } else { FORMAT })?;
+            let mut written = Vec::with_capacity(approved.len());
+            for (approved, handle) in approved.iter().zip(&handles) {
                 let key = handle.key();
-                let (issued, mut expires) = (draft.now(), draft.now().plus_seconds(i64::from(judged.ttl_s)));
+                let (issued, mut expires) = (draft.now(), draft.now().plus_seconds(i64::from(approved.ttl_s)));
                 // A grant does not outlive the token that requested it.
-                expires = ends.map_or(expires, |end| end.min(expires));
-                let grant = Grant { id: handle::id_of(&key, issued), issued, expires, ..judged.grant.clone() };
+                expires = token_expiry.map_or(expires, |end| end.min(expires));
+                let grant = Grant { id: handle::id_of(&key, issued), issued, expires, ..approved.grant.clone() };
                 rows::put(draft, &key, &grant)?;
                 written.push(grant);
             }
             if let (Some(jti), Some(first)) = (jti, written.first()) {
-                once(draft, jti, first)?;
+                consume_jti(draft, jti, first)?;
             }
             let revoked = renews.map(|key| revoke_renewed(draft, key)).transpose()?.flatten();
             // Done last, so that the record of a failure never names a grant that was not issued.
-            for (at, (judged, grant)) in judged.iter().zip(&written).enumerate() {
-                let mut facts = judged.facts.clone();
-                facts.tell_grant(grant);
+            for (at, (approved, grant)) in approved.iter().zip(&written).enumerate() {
+                let mut record = approved.record.clone();
+                record.set_grant(grant);
                 if at == 0 {
-                    context.note(|own| own.tell_as(facts));
+                    context.update_audit(|own| own.copy_resource_from(record));
                 } else {
-                    context.also(draft, facts)?;
+                    context.add_audit_record(draft, record)?;
                 }
             }
             if let Some(grant) = &revoked {
-                context.also(draft, audit::revocation(&request, &keys, grant))?;
+                context.add_audit_record(draft, audit::revocation(&request, &keys, grant))?;
             }
             Ok(written)
         })
         .await?;
-    grants.iter().for_each(|_| context.worker.app.state::<GrantState>().counts.issued.note());
-    let rulings = judged.into_iter().map(|judged| judged.ruling);
+    grants.iter().for_each(|_| context.worker.app.state::<GrantState>().counts.issued.increment());
+    let rulings = approved.into_iter().map(|approved| approved.ruling);
     Ok(handles
         .into_iter()
         .zip(grants)
@@ -222,13 +222,13 @@ fn revoke_renewed(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>
 }
 
 /// Consumes a `jti`. It can issue only one grant or batch for as long as that grant is retained.
-fn once(draft: &mut Draft<'_>, jti: &str, grant: &Grant) -> Result<(), Refusal> {
+fn consume_jti(draft: &mut Draft<'_>, jti: &str, grant: &Grant) -> Result<(), Refusal> {
     let key = rows::key_of_jti(&grant.holder, jti, |text| draft.keyring().token_hash(text));
     let now = draft.now();
     if draft.get(Table::Grants, &key)?.is_some_and(|row| row.due.is_some_and(|due| due > now.0)) {
         return Err(Refusal::Problem(Problem::JTI_REPLAYED));
     }
-    rows::remember_jti(draft, &key, grant)
+    rows::put_jti(draft, &key, grant)
 }
 
 /// The limits that rules put on a grant.
@@ -240,8 +240,8 @@ pub(super) fn bounds(terms: &Terms) -> Bounds {
     }
 }
 
-fn revalidate(demanded: Demanded) -> Revalidate {
-    match demanded {
+fn revalidate(required: Demanded) -> Revalidate {
+    match required {
         Demanded::OnChange => Revalidate::OnChange,
         Demanded::Interval(seconds) => Revalidate::Interval(seconds),
         Demanded::EachUse => Revalidate::EachUse,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use keyward_cedar::Action;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
-use keyward_policy::grant::{Bounds, Grant, Standing};
+use keyward_policy::grant::{Bounds, Grant, GrantStatus};
 
 use super::cache::{CacheKey, CachedDecision};
 use super::counts::Counts;
@@ -18,9 +18,9 @@ use crate::error::{Problem, Refusal};
 use crate::identity::token::Session;
 use crate::pipeline::grants::GrantState;
 use crate::request::evidence::Sender;
-use crate::request::question::{Question, Wanted};
+use crate::request::access::{AccessRequest, ReadTarget};
 use crate::request::{GRANT_HEADER, Request};
-use crate::runtime::idempotency::Mark;
+use crate::runtime::idempotency::RequestFingerprint;
 use crate::runtime::worker::Worker;
 
 /// Header that names the request's workflow run.
@@ -30,22 +30,22 @@ const WORKFLOW_NODE: &str = "keyward-workflow-node";
 
 /// A grant presented by its holder.
 #[derive(Clone, Debug)]
-pub struct Presented {
+pub struct PresentedGrant {
     /// The grant as stored in its row.
     pub opened: Arc<OpenedGrant>,
     /// The write required before the request proceeds.
-    pub owed: Owed,
+    pub pending_write: PendingWrite,
 }
 
 /// The write required before a request that presents a grant can proceed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Owed {
+pub enum PendingWrite {
     /// No write is needed.
-    Nothing,
+    None,
     /// Record a use, and any limits that a new decision narrowed, provided that the decision's inputs are unchanged.
     Use(Inputs, Option<Bounds>),
     /// Record that the grant was presented without its bound key.
-    Drift,
+    SenderMismatch,
     /// Revoke the grant, because a new decision denies its action.
     Revocation,
 }
@@ -56,46 +56,46 @@ impl Worker {
     /// # Errors
     /// The grant is unknown, belongs to another holder, is no longer active, or does not cover the request. Only its
     /// holder, with the bound key, learns the details.
-    pub fn present(
+    pub fn check_presented_grant(
         &self,
         request: &Request,
         session: &Session,
         sender: &Sender,
-        wanted: &Wanted<'_>,
-    ) -> Result<Presented, Refusal> {
+        wanted: &ReadTarget<'_>,
+    ) -> Result<PresentedGrant, Refusal> {
         let counts = &self.app.state::<GrantState>().counts;
-        let refuse = |problem| {
-            counts.miss.note();
+        let reject = |problem| {
+            counts.miss.increment();
             Err(Refusal::Problem(problem))
         };
-        let field = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
-        let handle = field(GRANT_HEADER).and_then(Handle::read);
+        let header = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
+        let handle = header(GRANT_HEADER).and_then(Handle::parse);
         let opened = handle.map(|handle| self.grant(&handle.key())).transpose()?.flatten();
-        let Some(opened) = opened else { return refuse(Problem::GRANT_NOT_FOUND) };
+        let Some(opened) = opened else { return reject(Problem::GRANT_NOT_FOUND) };
         let grant = &opened.grant;
         if !rows::is_holder(session, &grant.holder) {
-            return refuse(Problem::GRANT_SUBJECT_MISMATCH);
+            return reject(Problem::GRANT_SUBJECT_MISMATCH);
         }
-        if !sender.fits(grant) {
-            return Ok(Presented { opened, owed: Owed::Drift });
+        if !sender.satisfies_binding(grant) {
+            return Ok(PresentedGrant { opened, pending_write: PendingWrite::SenderMismatch });
         }
         let barrier = &self.app.barrier;
-        let now = barrier.judged_at();
-        let standing = grant.standing(now);
-        if matches!(standing, Standing::Revoked | Standing::Expired) {
-            return Err(ended(counts, standing));
+        let now = barrier.effective_now();
+        let status = grant.status(now);
+        if matches!(status, GrantStatus::Revoked | GrantStatus::Expired) {
+            return Err(inactive_error(counts, status));
         }
         let purpose = wanted.purpose.is_none_or(|purpose| grant.purpose.as_deref() == Some(purpose));
         let audience = grant.audience == self.app.config.enforcement.secrets_audience;
         if grant.uri != *wanted.uri || grant.action != Action::Read.name() || !purpose || !audience {
-            return refuse(Problem::GRANT_MISMATCH);
+            return reject(Problem::GRANT_MISMATCH);
         }
-        let elsewhere = |bound: &Option<String>, name| bound.as_ref().is_some_and(|bound| field(name) != Some(bound));
-        if elsewhere(&grant.workflow_run, WORKFLOW_RUN) || elsewhere(&grant.workflow_node, WORKFLOW_NODE) {
-            return refuse(Problem::GRANT_CONTEXT_MISMATCH);
+        let mismatches = |bound: &Option<String>, name| bound.as_ref().is_some_and(|bound| header(name) != Some(bound));
+        if mismatches(&grant.workflow_run, WORKFLOW_RUN) || mismatches(&grant.workflow_node, WORKFLOW_NODE) {
+            return reject(Problem::GRANT_CONTEXT_MISMATCH);
         }
-        let key = CacheKey::of(self, request, session, sender, grant)?;
-        let (inputs, cached) = (key.inputs, opened.decided.load_full());
+        let key = CacheKey::new(self, request, session, sender, grant)?;
+        let (inputs, cached) = (key.inputs, opened.cached_decision.load_full());
         let mut bounds = None;
         if !cached.as_ref().is_some_and(|cached| cached.covers(&key, now, grant.revalidate)) {
             let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
@@ -104,34 +104,34 @@ impl Worker {
                 return Err(Refusal::Denied); // the grant stays valid for the entity's other tokens
             }
             if !ruling.is_allowed() {
-                return Ok(Presented { opened, owed: Owed::Revocation });
+                return Ok(PresentedGrant { opened, pending_write: PendingWrite::Revocation });
             }
             let found = issue::bounds(&ruling.terms().unwrap_or_default());
             bounds = Some(found).filter(|bounds| grant.exceeds(bounds));
             // A cache hit would skip new bounds that are not written yet, and a counted use drops the cache with its row.
             if bounds.is_none() && grant.max_uses.is_none() {
                 let decision = CachedDecision::new(self, session, &uri, key, now, cached.as_deref())?;
-                opened.decided.store(Some(Arc::new(decision)));
+                opened.cached_decision.store(Some(Arc::new(decision)));
             }
         }
-        if standing == Standing::Exhausted {
+        if status == GrantStatus::Exhausted {
             // An earlier attempt of this same request may have consumed the last use.
-            let (_, done) = Mark::find(self, request, true, &session.key)?;
-            return if done.is_some() { refuse(Problem::USE_ALREADY_CONSUMED) } else { Err(ended(counts, standing)) };
+            let (_, done) = RequestFingerprint::find(self, request, true, &session.key)?;
+            return if done.is_some() { reject(Problem::USE_ALREADY_CONSUMED) } else { Err(inactive_error(counts, status)) };
         }
         let writes = grant.max_uses.is_some() || bounds.is_some();
-        let owed = if writes { Owed::Use(inputs, bounds) } else { Owed::Nothing };
-        Ok(Presented { opened, owed })
+        let pending_write = if writes { PendingWrite::Use(inputs, bounds) } else { PendingWrite::None };
+        Ok(PresentedGrant { opened, pending_write })
     }
 }
 
 impl Worker {
     /// Whether a request presents a limited-use grant, according to this node's state. Only the leader counts uses.
-    pub fn counts_a_use(&self, request: &Request) -> bool {
+    pub fn consumes_grant_use(&self, request: &Request) -> bool {
         if !request.presents_grant {
             return false;
         }
-        let handle = request.headers.get(GRANT_HEADER).and_then(|value| value.to_str().ok()).and_then(Handle::read);
+        let handle = request.headers.get(GRANT_HEADER).and_then(|value| value.to_str().ok()).and_then(Handle::parse);
         let found = handle.and_then(|handle| self.grant(&handle.key()).ok().flatten());
         found.is_some_and(|found| found.grant.max_uses.is_some())
     }
@@ -147,7 +147,7 @@ impl Worker {
     ) -> Result<Ruling, Refusal> {
         let decide = |sender: &Sender| {
             let (purpose, sender) = (grant.purpose.as_deref(), sender.proof());
-            self.rule(session, request, &Question { purpose, sender, ..Question::of_uri(uri, Action::Read) })
+            self.decide_secret(session, request, &AccessRequest { purpose, sender, ..AccessRequest::from_uri(uri, Action::Read) })
         };
         let ruling = decide(sender)?;
         let is_bound = grant.jkt.is_some() || grant.x5t.is_some();
@@ -161,11 +161,11 @@ impl Worker {
 }
 
 /// Counts and returns the error for a grant that is no longer active.
-pub(super) fn ended(counts: &Counts, standing: Standing) -> Refusal {
-    counts.note_ended(standing);
-    Refusal::Problem(match standing {
-        Standing::Active | Standing::Exhausted => Problem::GRANT_EXHAUSTED,
-        Standing::Revoked => Problem::GRANT_REVOKED,
-        Standing::Expired => Problem::GRANT_EXPIRED,
+pub(super) fn inactive_error(counts: &Counts, status: GrantStatus) -> Refusal {
+    counts.count_inactive(status);
+    Refusal::Problem(match status {
+        GrantStatus::Active | GrantStatus::Exhausted => Problem::GRANT_EXHAUSTED,
+        GrantStatus::Revoked => Problem::GRANT_REVOKED,
+        GrantStatus::Expired => Problem::GRANT_EXPIRED,
     })
 }

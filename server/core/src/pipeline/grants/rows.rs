@@ -18,7 +18,7 @@ use crate::pipeline::grants::GrantState;
 use crate::runtime::worker::Worker;
 
 /// Seconds for which an expired grant is retained, so that a caller who presents it gets a specific error.
-const REMEMBERED_S: i64 = 600;
+const RETENTION_S: i64 = 600;
 
 /// A decrypted grant and its cached decision.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub struct OpenedGrant {
     /// The grant as stored in its row.
     pub grant: Grant,
     /// The last decision of this process that permitted a use.
-    pub decided: ArcSwapOption<CachedDecision>,
+    pub cached_decision: ArcSwapOption<CachedDecision>,
 }
 
 /// A page of grants with their row keys, and the key after which the next page starts, if there may be one.
@@ -53,7 +53,7 @@ pub fn get(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>, Refus
 /// The previous row cannot be read.
 pub fn put(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
     let body = serde_json::to_vec(grant).map_err(|error| Refusal::internal(format!("grant: {error}")))?;
-    let due = Some(grant.expires.plus_seconds(REMEMBERED_S).0);
+    let due = Some(grant.expires.plus_seconds(RETENTION_S).0);
     Ok(draft.put(Table::Grants, key, Columns { group: grant.holder.group().to_vec(), due, head: None }, &body)?)
 }
 
@@ -66,8 +66,8 @@ pub fn key_of_jti(holder: &Holder, jti: &str, hash: impl FnOnce(&[u8]) -> [u8; 3
 ///
 /// # Errors
 /// The previous row cannot be read.
-pub fn remember_jti(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
-    let due = Some(grant.expires.plus_seconds(REMEMBERED_S).0);
+pub fn put_jti(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
+    let due = Some(grant.expires.plus_seconds(RETENTION_S).0);
     Ok(draft.put(Table::Grants, key, Columns { due, ..Columns::default() }, b"")?)
 }
 
@@ -81,16 +81,16 @@ impl Worker {
     /// # Errors
     /// The server is sealed, or the row cannot be read.
     pub fn grant(&self, key: &[u8; 32]) -> Result<Option<Arc<OpenedGrant>>, Refusal> {
-        let copies = &self.app.state::<GrantState>().opened;
-        let (found, generation) = copies.get(key);
+        let cache = &self.app.state::<GrantState>().opened;
+        let (found, generation) = cache.get(key);
         if found.is_some() {
             return Ok(found);
         }
         let opened = self.app.barrier.read(self.reader(), Table::Grants, key)?;
         let Some(opened) = opened.filter(|opened| !opened.group.is_empty()) else { return Ok(None) };
         let grant = decode(opened.body.expose())?;
-        let opened = Arc::new(OpenedGrant { key: *key, grant, decided: ArcSwapOption::empty() });
-        copies.put(*key, Arc::clone(&opened), generation);
+        let opened = Arc::new(OpenedGrant { key: *key, grant, cached_decision: ArcSwapOption::empty() });
+        cache.put(*key, Arc::clone(&opened), generation);
         Ok(Some(opened))
     }
 

@@ -9,13 +9,13 @@ use std::cell::RefCell;
 use keyward_model::event::EventKind;
 use keyward_policy::grant::Grant;
 
-use super::present::{Owed, ended};
-use super::{Presented, audit, rows};
-use crate::audit::record::Facts;
+use super::present::{PendingWrite, inactive_error};
+use super::{PresentedGrant, audit, rows};
+use crate::audit::record::AuditContext;
 use crate::error::{Problem, Refusal};
 use crate::pipeline::context::Context;
 use crate::pipeline::grants::GrantState;
-use crate::request::question::Wanted;
+use crate::request::access::ReadTarget;
 
 /// Maximum number of attempts when the inputs of the decision keep changing.
 const ATTEMPTS_MAX: usize = 8;
@@ -25,37 +25,37 @@ const ATTEMPTS_MAX: usize = 8;
 /// # Errors
 /// The grant is no longer active, was presented without its key, or is denied by a new decision; the errors of
 /// [`Context::write`].
-pub async fn settle(context: &Context<'_>, presented: &Presented, wanted: &Wanted<'_>) -> Result<Grant, Refusal> {
+pub async fn settle(context: &Context<'_>, presented: &PresentedGrant, wanted: &ReadTarget<'_>) -> Result<Grant, Refusal> {
     let mut presented = presented.clone();
     let counts = &context.worker.app.state::<GrantState>().counts;
     for _ in 0..ATTEMPTS_MAX {
         let opened = &presented.opened;
-        match presented.owed {
-            Owed::Nothing => {
-                note(context, &opened.grant);
-                counts.hit.note();
+        match presented.pending_write {
+            PendingWrite::None => {
+                audit_use(context, &opened.grant);
+                counts.hit.increment();
                 return Ok(opened.grant.clone());
             }
-            Owed::Drift => {
-                context.note(|facts| facts.tell_grant(&opened.grant));
-                let facts = Facts { kind: EventKind::BindingDrift, ..context.facts().borrow().clone() };
-                change(context, &presented, facts, |grant, now| grant.drift(now)).await?;
+            PendingWrite::SenderMismatch => {
+                context.update_audit(|facts| facts.set_grant(&opened.grant));
+                let facts = AuditContext { kind: EventKind::BindingDrift, ..context.audit().borrow().clone() };
+                update(context, &presented, facts, |grant, now| grant.record_sender_mismatch(now)).await?;
                 return Err(Refusal::Problem(Problem::BINDING_DRIFT));
             }
-            Owed::Revocation => {
-                context.note(|facts| facts.tell_grant(&opened.grant));
-                let facts = audit::revocation(&context.facts().borrow(), &*context.keys()?, &opened.grant);
-                change(context, &presented, facts, |grant, now| {
+            PendingWrite::Revocation => {
+                context.update_audit(|facts| facts.set_grant(&opened.grant));
+                let facts = audit::revocation(&context.audit().borrow(), &*context.keys()?, &opened.grant);
+                update(context, &presented, facts, |grant, now| {
                     grant.revoke(now);
                 })
                 .await?;
-                counts.revoked.note();
+                counts.revoked.increment();
                 return Err(Refusal::Denied);
             }
-            Owed::Use(inputs, bounds) => {
+            PendingWrite::Use(inputs, bounds) => {
                 let used = context
                     .write(|draft| {
-                        if !inputs.stand(draft) {
+                        if !inputs.is_unchanged(draft) {
                             return Ok(None);
                         }
                         let grant = rows::get(draft, &opened.key)?;
@@ -63,40 +63,40 @@ pub async fn settle(context: &Context<'_>, presented: &Presented, wanted: &Wante
                         if let Some(bounds) = &bounds {
                             grant.narrow(bounds);
                         }
-                        grant.take(draft.now()).map_err(|standing| ended(counts, standing))?;
+                        grant.consume_use(draft.now()).map_err(|status| inactive_error(counts, status))?;
                         rows::put(draft, &opened.key, &grant)?;
-                        note(context, &grant);
+                        audit_use(context, &grant);
                         Ok(Some(grant))
                     })
                     .await?;
                 if let Some(grant) = used {
-                    counts.hit.note();
+                    counts.hit.increment();
                     return Ok(grant);
                 }
             }
         }
         // An input of the decision changed. The attempt consumed the request's idempotency fingerprint, so compute it
         // again.
-        context.refuse_again()?;
+        context.check_idempotency()?;
         let sender = context.permit.sender();
-        presented = context.worker.present(context.request, context.session()?, sender, wanted)?;
+        presented = context.worker.check_presented_grant(context.request, context.session()?, sender, wanted)?;
     }
     Err(Refusal::Unavailable("the policies for this grant changed too often; try again".into()))
 }
 
 /// Adds the use of the grant to the request's audit record.
-fn note(context: &Context<'_>, grant: &Grant) {
-    context.note(|facts| {
+fn audit_use(context: &Context<'_>, grant: &Grant) {
+    context.update_audit(|facts| {
         facts.kind = EventKind::GrantUsed;
-        facts.tell_grant(grant);
+        facts.set_grant(grant);
     });
 }
 
 /// Updates a grant that does not authorize the request, with a separate audit record.
-async fn change(
+async fn update(
     context: &Context<'_>,
-    presented: &Presented,
-    facts: Facts,
+    presented: &PresentedGrant,
+    facts: AuditContext,
     change: impl Fn(&mut Grant, keyward_model::Timestamp),
 ) -> Result<(), Refusal> {
     let key = &presented.opened.key;

@@ -14,7 +14,7 @@ use crate::pipeline::login::Logins;
 
 /// Maximum number of causes cached on a node. They are separate from policy denials, which unauthenticated callers must
 /// not be able to evict.
-const KEPT_MAX: usize = 4096;
+const CAUSES_MAX: usize = 4096;
 /// Maximum length of a cause, in characters.
 const TEXT_CHARS_MAX: usize = 512;
 /// Maximum number of log lines per second.
@@ -41,7 +41,7 @@ pub struct Causes(Mutex<State>);
 
 #[derive(Default, Debug)]
 struct State {
-    kept: VecDeque<Cause>,
+    recent: VecDeque<Cause>,
     /// The current second, and the number of failures in it.
     second: (i64, u32),
 }
@@ -49,21 +49,21 @@ struct State {
 impl Causes {
     /// Returns the cause with this decision id.
     pub fn find(&self, id: &str) -> Option<Cause> {
-        self.lock().kept.iter().rev().find(|cause| cause.id == id).cloned()
+        self.lock().recent.iter().rev().find(|cause| cause.id == id).cloned()
     }
 
     /// Removes all causes.
     pub fn clear(&self) {
-        self.lock().kept.clear();
+        self.lock().recent.clear();
     }
 
     /// Caches a cause and returns whether the log's rate limit allows a line for it.
-    fn keep(&self, cause: Cause, now: Timestamp) -> bool {
+    fn push(&self, cause: Cause, now: Timestamp) -> bool {
         let mut state = self.lock();
-        if state.kept.len() >= KEPT_MAX {
-            state.kept.pop_front();
+        if state.recent.len() >= CAUSES_MAX {
+            state.recent.pop_front();
         }
-        state.kept.push_back(cause);
+        state.recent.push_back(cause);
         let before = if state.second.0 == now.seconds() { state.second.1 } else { 0 };
         state.second = (now.seconds(), before.saturating_add(1));
         before < LINES_PER_SECOND_MAX
@@ -75,13 +75,13 @@ impl Causes {
 }
 
 /// Records why this login failed and returns `error`.
-pub fn refuse(context: &Context<'_>, answer: Refusal, cause: &str) -> Refusal {
-    note(context, cause);
-    answer
+pub fn reject(context: &Context<'_>, error: Refusal, cause: &str) -> Refusal {
+    record(context, cause);
+    error
 }
 
 /// Records why this login failed.
-pub fn note(context: &Context<'_>, cause: &str) {
+pub fn record(context: &Context<'_>, cause: &str) {
     let (request, app) = (context.request, &context.worker.app);
     let cause = Cause {
         id: decision::id(request.id, request.received),
@@ -90,9 +90,9 @@ pub fn note(context: &Context<'_>, cause: &str) {
         mount: context.mount().map(|mount| mount.path.clone()).unwrap_or_default(),
         text: cause.chars().take(TEXT_CHARS_MAX).map(|c| if c.is_control() { '?' } else { c }).collect(),
     };
-    if app.state::<Logins>().causes.keep(cause.clone(), app.barrier.now()) {
+    if app.state::<Logins>().causes.push(cause.clone(), app.barrier.now()) {
         let Cause { id, source, mount, text, .. } = &cause;
         tracing::warn!(decision = %id, %mount, %source, cause = %text, "login rejected");
     }
-    context.note(|facts| facts.details.get_or_insert_default().decision_id = Some(cause.id.into()));
+    context.update_audit(|facts| facts.details.get_or_insert_default().decision_id = Some(cause.id.into()));
 }

@@ -39,9 +39,9 @@ struct Key {
 #[derive(Debug)]
 struct Count {
     mount: Id,
-    wrong: u32,
+    failures: u32,
     /// When both the count and the lock expire.
-    over: Timestamp,
+    expires: Timestamp,
     /// The name, once it is locked.
     locked: Option<Box<str>>,
 }
@@ -70,8 +70,8 @@ pub async fn guard<T>(
     let (mount, key) = (context.mount()?, key_of(context, name)?);
     let failures = &context.worker.app.state::<Logins>().failures;
     match &outcome {
-        Ok(_) => failures.forget(key),
-        Err(Refusal::LoginFailed(_)) => failures.note(mount, key, name, context.worker.app.barrier.now()),
+        Ok(_) => failures.reset(key),
+        Err(Refusal::LoginFailed(_)) => failures.record(mount, key, name, context.worker.app.barrier.now()),
         Err(_) => {}
     }
     outcome
@@ -84,9 +84,9 @@ pub async fn guard<T>(
 /// [`Refusal::Forbidden`], with the message that clients expect.
 pub fn check(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
     let mount = context.mount()?;
-    let place = mount.path.strip_prefix("auth/").unwrap_or(&mount.path);
-    let reference = references::reference(&*context.keys()?, references::LOGINS, place, name);
-    super::note_caller(context, Principal::Alias(reference));
+    let mount_path = mount.path.strip_prefix("auth/").unwrap_or(&mount.path);
+    let reference = references::reference(&*context.keys()?, references::LOGINS, mount_path, name);
+    super::audit_caller(context, Principal::Alias(reference));
     let now = context.worker.app.barrier.now();
     let is_locked = context.worker.app.state::<Logins>().failures.is_locked(mount, key_of(context, name)?, now);
     if is_locked { Err(Refusal::Forbidden("permission denied".into())) } else { Ok(()) }
@@ -94,7 +94,7 @@ pub fn check(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
 
 /// The key by which clients are grouped: an IPv4 address, or an IPv6 /64 network, since a client usually controls a
 /// whole one.
-pub fn party(source: IpAddr) -> Ipv6Addr {
+pub fn source_key(source: IpAddr) -> Ipv6Addr {
     match source.to_canonical() {
         IpAddr::V4(address) => address.to_ipv6_mapped(),
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64),
@@ -103,7 +103,7 @@ pub fn party(source: IpAddr) -> Ipv6Addr {
 
 fn key_of(context: &Context<'_>, name: &str) -> Result<Key, Refusal> {
     let name = digest(&*context.keys()?, context.mount()?.id, name);
-    Ok(Key { source: party(context.request.source), name })
+    Ok(Key { source: source_key(context.request.source), name })
 }
 
 fn digest(keyring: &Keyring, mount: Id, name: &str) -> Id {
@@ -121,35 +121,35 @@ impl Failures {
     }
 
     fn is_locked(&self, mount: &Mount, key: Key, now: Timestamp) -> bool {
-        let is_on = mount.lockout.as_ref().is_none_or(|rules| !rules.disabled);
-        is_on && self.lock().get(&key).is_some_and(|count| count.locked.is_some() && now < count.over)
+        let is_enabled = mount.lockout.as_ref().is_none_or(|rules| !rules.disabled);
+        is_enabled && self.lock().get(&key).is_some_and(|count| count.locked.is_some() && now < count.expires)
     }
 
-    fn forget(&self, key: Key) {
+    fn reset(&self, key: Key) {
         self.lock().remove(&key);
     }
 
-    fn note(&self, mount: &Mount, key: Key, name: &str, now: Timestamp) {
+    fn record(&self, mount: &Mount, key: Key, name: &str, now: Timestamp) {
         let rules = mount.lockout.clone().unwrap_or_default();
         if rules.disabled {
             return;
         }
         let mut counts = self.lock();
         if counts.len() >= FAILING_NAMES_MAX && !counts.contains_key(&key) {
-            make_room(&mut counts, key);
+            evict(&mut counts, key);
         }
-        let count = counts.entry(key).or_insert(Count { mount: mount.id, wrong: 0, over: now, locked: None });
+        let count = counts.entry(key).or_insert(Count { mount: mount.id, failures: 0, expires: now, locked: None });
         // An expired lock also restarts the count.
-        count.wrong = if now >= count.over { 1 } else { count.wrong.saturating_add(1) };
-        let is_locked = count.wrong >= rules.threshold;
-        count.over = now.plus_seconds(if is_locked { rules.duration_s } else { rules.reset_s });
+        count.failures = if now >= count.expires { 1 } else { count.failures.saturating_add(1) };
+        let is_locked = count.failures >= rules.threshold;
+        count.expires = now.plus_seconds(if is_locked { rules.duration_s } else { rules.reset_s });
         count.locked = is_locked.then(|| name[..name.floor_char_boundary(SHOWN_BYTES_MAX)].into());
     }
 
     /// Returns the locked names, sorted and deduplicated.
     pub fn locked(&self, now: Timestamp) -> Vec<Locked> {
         let counts = self.lock();
-        let locked = counts.values().filter(|count| now < count.over);
+        let locked = counts.values().filter(|count| now < count.expires);
         let locked =
             locked.filter_map(|count| Some(Locked { mount: count.mount, name: count.locked.as_deref()?.into() }));
         let mut locked: Vec<Locked> = locked.collect();
@@ -167,7 +167,7 @@ impl Failures {
 }
 
 /// Evicts the entry after `key`, wrapping around at the end.
-fn make_room(counts: &mut BTreeMap<Key, Count>, key: Key) {
+fn evict(counts: &mut BTreeMap<Key, Count>, key: Key) {
     let next = counts.range((Bound::Excluded(key), Bound::Unbounded)).next().map(|(next, _)| *next);
     if let Some(next) = next.or_else(|| counts.keys().next().copied()) {
         counts.remove(&next);

@@ -20,21 +20,21 @@ use crate::runtime::worker::Worker;
 
 /// Maximum number of cached entries per mount. At the limit its roles are evicted; its configuration, which holds
 /// fetched keys, stays.
-const COPIES_MAX: usize = 4096;
+const ENTRIES_MAX: usize = 4096;
 
 /// The cached entries of one mount, by path.
-type Copies = HashMap<String, Arc<dyn Any + Send + Sync>>;
+type MountCache = HashMap<String, Arc<dyn Any + Send + Sync>>;
 
 /// The cached entries of all mounts, shared by all threads.
 #[derive(Default)]
-pub struct Cache(RwLock<HashMap<Id, Copies>>);
+pub struct Cache(RwLock<HashMap<Id, MountCache>>);
 
 /// A row and its parsed content.
 pub struct Parsed<T> {
     key: Vec<u8>,
     body: SecretBytes,
     /// The last generation of the entries table in which the row was verified to be unchanged.
-    seen: AtomicU64,
+    verified_generation: AtomicU64,
     value: T,
 }
 
@@ -55,24 +55,24 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     path: &str,
 ) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
     let (barrier, cache) = (&worker.app.barrier, &worker.app.state::<Logins>().parsed.0);
-    let kept = |all: &HashMap<Id, Copies>| Arc::clone(all.get(&mount)?.get(path)?).downcast::<Parsed<T>>().ok();
+    let lookup = |all: &HashMap<Id, MountCache>| Arc::clone(all.get(&mount)?.get(path)?).downcast::<Parsed<T>>().ok();
     // Read the generation first: a concurrent change then makes the entry look stale, never falsely fresh.
     let generation = barrier.generations().of(Table::Entries);
-    let copy = kept(&cache.read().unwrap_or_else(PoisonError::into_inner));
-    if copy.as_ref().is_some_and(|copy| copy.seen.load(Ordering::Relaxed) == generation) {
-        return Ok(copy);
+    let entry = lookup(&cache.read().unwrap_or_else(PoisonError::into_inner));
+    if entry.as_ref().is_some_and(|entry| entry.verified_generation.load(Ordering::Relaxed) == generation) {
+        return Ok(entry);
     }
     let key = Tree { mount, leaves: Table::Entries }.key(&*barrier.keyring()?, path);
     let Some(row) = barrier.read(worker.reader(), Table::Entries, &key)? else { return Ok(None) };
-    let is_current = |copy: &Arc<Parsed<T>>| copy.key == key && copy.body.expose() == row.body.expose();
-    if let Some(copy) = copy.filter(is_current) {
-        copy.seen.fetch_max(generation, Ordering::Relaxed);
-        return Ok(Some(copy));
+    let is_current = |entry: &Arc<Parsed<T>>| entry.key == key && entry.body.expose() == row.body.expose();
+    if let Some(entry) = entry.filter(is_current) {
+        entry.verified_generation.fetch_max(generation, Ordering::Relaxed);
+        return Ok(Some(entry));
     }
     let (value, tables) = (decode(&row.body)?, worker.tables()?);
     let mut all = cache.write().unwrap_or_else(PoisonError::into_inner);
-    if let Some(copy) = kept(&all).filter(is_current) {
-        return Ok(Some(copy));
+    if let Some(entry) = lookup(&all).filter(is_current) {
+        return Ok(Some(entry));
     }
     if barrier.is_sealed() {
         return Err(Refusal::Sealed); // the seal has cleared the cache, which must stay empty
@@ -80,13 +80,13 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     if !all.contains_key(&mount) {
         all.retain(|id, _| tables.mounts.iter().any(|mount| mount.id == *id));
     }
-    let copies = all.entry(mount).or_default();
-    if copies.len() >= COPIES_MAX {
-        copies.retain(|path, _| !path.contains('/'));
+    let entries = all.entry(mount).or_default();
+    if entries.len() >= ENTRIES_MAX {
+        entries.retain(|path, _| !path.contains('/'));
     }
-    let copy = Arc::new(Parsed { key, body: row.body, seen: AtomicU64::new(generation), value });
-    copies.insert(path.to_owned(), Arc::<Parsed<T>>::clone(&copy));
-    Ok(Some(copy))
+    let entry = Arc::new(Parsed { key, body: row.body, verified_generation: AtomicU64::new(generation), value });
+    entries.insert(path.to_owned(), Arc::<Parsed<T>>::clone(&entry));
+    Ok(Some(entry))
 }
 
 /// Parses the body of an entry.
@@ -104,7 +104,7 @@ impl<T> Parsed<T> {
     /// # Errors
     /// [`Refusal::Unavailable`]: the row was changed or deleted.
     pub fn confirm(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        if draft.stands(Table::Entries, self.seen.load(Ordering::Relaxed)) {
+        if draft.is_unchanged_since(Table::Entries, self.verified_generation.load(Ordering::Relaxed)) {
             return Ok(());
         }
         match draft.get(Table::Entries, &self.key)? {

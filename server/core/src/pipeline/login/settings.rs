@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use crate::error::Refusal;
 use crate::identity::token::Token;
-use crate::identity::token::ttl::{Bounds, SECOND};
+use crate::identity::token::ttl::{TtlLimits, SECOND};
 use crate::tables::mounts::Mount;
 
 /// The parameters that every method declares for its users or roles.
@@ -86,7 +86,7 @@ impl Kind {
 
     /// Resolves the type against the mount's `token_type`: `service` and `batch` apply to all its tokens,
     /// `default-service` and `default-batch` only to users and roles that specify none.
-    pub fn on(self, mount_type: Option<&str>) -> Self {
+    pub fn resolve(self, mount_type: Option<&str>) -> Self {
         match (mount_type, self) {
             (Some("batch"), _) | (Some("default-batch"), Self::Default) => Self::Batch,
             (Some("service"), _) | (_, Self::Default) => Self::Service,
@@ -99,8 +99,8 @@ impl Kind {
 struct Reader<'a> {
     params: &'a Params<'a>,
     /// The legacy names that the method accepts.
-    takes: &'static [&'static str],
-    noted: Vec<Cow<'static, str>>,
+    accepted: &'static [&'static str],
+    used: Vec<Cow<'static, str>>,
 }
 
 impl<'a> Reader<'a> {
@@ -112,13 +112,13 @@ impl<'a> Reader<'a> {
     ) -> Result<Option<T>, Refusal> {
         let value = get(self.params, name).map_err(Into::into)?;
         let plain = name.strip_prefix(PREFIX).unwrap_or(name);
-        let Some(old) = self.takes.iter().find(|old| **old == plain) else { return Ok(value) };
+        let Some(old) = self.accepted.iter().find(|old| **old == plain) else { return Ok(value) };
         let by_old = get(self.params, old).map_err(Into::into)?;
         if value.is_some() || by_old.is_some() {
-            self.noted.retain(|noted| noted != old);
+            self.used.retain(|used| used != old);
         }
         if by_old.is_some() {
-            self.noted.push(Cow::Borrowed(old));
+            self.used.push(Cow::Borrowed(old));
         }
         Ok(value.or(by_old))
     }
@@ -132,9 +132,9 @@ impl Settings {
     /// A parameter has the wrong type, or the settings conflict. They must not be stored then.
     pub fn update(&mut self, params: &Params<'_>, old_names: &'static [&'static str]) -> Result<Vec<String>, Refusal> {
         let mut warnings = Vec::new();
-        let mut given = Reader { params, takes: old_names, noted: std::mem::take(&mut self.old_names) };
+        let mut given = Reader { params, accepted: old_names, used: std::mem::take(&mut self.old_names) };
         if let Some(networks) = given.read("token_bound_cidrs", Params::strings)? {
-            self.bound_cidrs = read_networks(&networks)?;
+            self.bound_cidrs = parse_networks(&networks)?;
         }
         set(&mut self.explicit_max_ttl_s, given.read("token_explicit_max_ttl", Params::duration)?);
         set(&mut self.max_ttl_s, given.read("token_max_ttl", Params::duration)?);
@@ -145,11 +145,11 @@ impl Settings {
         }
         set(&mut self.strictly_bind_ip, given.read("token_strictly_bind_ip", Params::bool)?);
         if params.get("token_type").is_some() {
-            self.kind = read_kind(params, &mut warnings)?;
+            self.kind = parse_kind(params, &mut warnings)?;
         }
         set(&mut self.ttl_s, given.read("token_ttl", Params::duration)?);
         set(&mut self.uses, given.read("token_num_uses", Params::int)?);
-        self.old_names = given.noted;
+        self.old_names = given.used;
         self.check()?;
         Ok(warnings)
     }
@@ -159,10 +159,10 @@ impl Settings {
     /// # Errors
     /// The value is not a list of names.
     pub fn update_policies(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        let noted = std::mem::take(&mut self.old_names);
-        let mut given = Reader { params, takes: &["policies"], noted };
+        let used = std::mem::take(&mut self.old_names);
+        let mut given = Reader { params, accepted: &["policies"], used };
         let names = given.read("token_policies", Params::strings)?;
-        self.old_names = given.noted;
+        self.old_names = given.used;
         set(&mut self.policies, names.map(|names| sanitize_policies(&names, false)));
         Ok(())
     }
@@ -192,8 +192,8 @@ impl Settings {
     }
 
     /// The settings as returned by a read of the user or role.
-    pub fn shown(&self) -> Map<String, Value> {
-        let mut shown = Map::new();
+    pub fn to_json(&self) -> Map<String, Value> {
+        let mut to_json = Map::new();
         let all = [
             ("token_bound_cidrs", json!(self.bound_cidrs)),
             ("token_explicit_max_ttl", json!(self.explicit_max_ttl_s)),
@@ -210,11 +210,11 @@ impl Settings {
             let plain = name.strip_prefix(PREFIX).unwrap_or(name);
             let is_set = value != json!(0) && value != json!([]);
             if is_set && self.old_names.iter().any(|old| old == plain) {
-                shown.insert(plain.to_owned(), value.clone());
+                to_json.insert(plain.to_owned(), value.clone());
             }
-            shown.insert(name.to_owned(), value);
+            to_json.insert(name.to_owned(), value);
         }
-        shown
+        to_json
     }
 
     /// These settings with the policies that `token` already has, for methods that allow renewal after a change of
@@ -224,9 +224,9 @@ impl Settings {
     }
 
     /// The lifetime limits of a token with these settings on `mount`.
-    pub fn bounds(&self, mount: &Mount) -> Bounds {
+    pub fn bounds(&self, mount: &Mount) -> TtlLimits {
         let max_s = if self.max_ttl_s > 0 { self.max_ttl_s.min(mount.max_lease()) } else { mount.max_lease() };
-        Bounds {
+        TtlLimits {
             default: mount.default_lease().saturating_mul(SECOND),
             max: max_s.saturating_mul(SECOND),
             explicit_max: self.explicit_max_ttl_s.saturating_mul(SECOND),
@@ -240,9 +240,9 @@ impl Settings {
     }
 
     /// Whether a token would be valid from `source`.
-    pub fn permit(&self, source: IpAddr) -> bool {
-        let holds = |text: &String| Cidr::parse(text).is_ok_and(|bound| bound.contains(source));
-        self.bound_cidrs.is_empty() || self.bound_cidrs.iter().any(holds)
+    pub fn allows_source(&self, source: IpAddr) -> bool {
+        let contains = |text: &String| Cidr::parse(text).is_ok_and(|bound| bound.contains(source));
+        self.bound_cidrs.is_empty() || self.bound_cidrs.iter().any(contains)
     }
 }
 
@@ -250,15 +250,15 @@ impl Settings {
 ///
 /// # Errors
 /// [`Refusal::Malformed`] with Vault's message for the first invalid one.
-pub fn read_networks(given: &[String]) -> Result<Vec<String>, Refusal> {
+pub fn parse_networks(given: &[String]) -> Result<Vec<String>, Refusal> {
     let read = |text: &String| Cidr::parse(text).map(|cidr| cidr.to_string()).map_err(Refusal::malformed);
     given.iter().map(read).collect()
 }
 
-fn read_kind(params: &Params<'_>, warnings: &mut Vec<String>) -> Result<Kind, Refusal> {
+fn parse_kind(params: &Params<'_>, warnings: &mut Vec<String>) -> Result<Kind, Refusal> {
     // A value that is not a string, such as a number, is quoted as text in the error.
     let kind = params.string("token_type")?.ok_or(Refusal::malformed("invalid 'token_type' value null"))?;
-    let settled = match &*kind {
+    let adjusted = match &*kind {
         "" | "default" => return Ok(Kind::Default),
         "service" => return Ok(Kind::Service),
         "batch" => return Ok(Kind::Batch),
@@ -266,8 +266,8 @@ fn read_kind(params: &Params<'_>, warnings: &mut Vec<String>) -> Result<Kind, Re
         "default-batch" => Kind::Batch,
         other => return Err(Refusal::malformed(format!("invalid 'token_type' value {}", gotext::quote(other)))),
     };
-    warnings.push(format!("{kind} has no useful meaning; adjusting to {}", settled.name()));
-    Ok(settled)
+    warnings.push(format!("{kind} has no useful meaning; adjusting to {}", adjusted.name()));
+    Ok(adjusted)
 }
 
 fn set<T>(setting: &mut T, given: Option<T>) {

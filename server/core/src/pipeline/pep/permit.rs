@@ -7,19 +7,19 @@ use keyward_policy::{KeysFilter, Operation};
 use super::{Caller, Permit, Target};
 use crate::identity::token::Session;
 use crate::pipeline::endpoint::Call;
-use crate::pipeline::grants::present::Owed;
+use crate::pipeline::grants::present::PendingWrite;
 use crate::pipeline::route::Route;
 use crate::request::evidence::Sender;
 use crate::tables::mounts::Mount;
 
 impl Permit {
     /// Creates a permit with no grant, limits or extra rights.
-    pub(super) fn of(caller: Caller, target: Target) -> Self {
+    pub(super) fn new(caller: Caller, target: Target) -> Self {
         Self {
             caller,
             target,
-            again: false,
-            only: None,
+            replay_only: false,
+            only_operation: None,
             grant: None,
             by_acl: false,
             sudo: false,
@@ -29,13 +29,13 @@ impl Permit {
     }
 
     /// Whether the presented grant requires a write before the request proceeds.
-    pub(super) fn owes(&self) -> bool {
-        self.grant.as_ref().is_some_and(|grant| grant.owed != Owed::Nothing)
+    pub(super) fn has_pending_write(&self) -> bool {
+        self.grant.as_ref().is_some_and(|grant| grant.pending_write != PendingWrite::None)
     }
 
     /// Whether the request may write.
-    pub fn changes(&self) -> bool {
-        self.target.route.changes || self.owes()
+    pub fn writes(&self) -> bool {
+        self.target.route.writes || self.has_pending_write()
     }
 
     /// The sender proof that accompanied the token.
@@ -70,8 +70,8 @@ impl Permit {
 
     /// `Create` or `Update` if the caller may do only one of them; `None` if both are allowed. The secret store checks
     /// it on write.
-    pub fn only(&self) -> Option<Operation> {
-        self.only
+    pub fn only_operation(&self) -> Option<Operation> {
+        self.only_operation
     }
 
     /// Whether the policy grants `sudo` on the path.

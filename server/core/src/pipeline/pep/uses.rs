@@ -6,7 +6,7 @@ use std::sync::Arc;
 use keyward_model::event::EventKind;
 
 use super::Caller;
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::error::Refusal;
 use crate::identity::token;
 use crate::identity::token::Session;
@@ -14,10 +14,10 @@ use crate::request::Request;
 use crate::runtime::worker::Worker;
 
 /// Consumes one use of a token and commits that before the request executes.
-pub(super) async fn count(worker: &Worker, caller: Caller, facts: &RefCell<Facts>) -> Result<Caller, Refusal> {
+pub(super) async fn consume(worker: &Worker, caller: Caller, audit: &RefCell<AuditContext>) -> Result<Caller, Refusal> {
     let Some(key) = caller.session.as_ref().map(|session| session.key) else { return Err(Refusal::Unauthenticated) };
-    facts.borrow_mut().progress.use_taken = true;
-    let mut intent = facts.borrow().clone();
+    audit.borrow_mut().progress.token_use_consumed = true;
+    let mut intent = audit.borrow().clone();
     intent.set(EventKind::TokenRead, "", "token");
     let taken = worker
         .write(&RefCell::new(intent), |draft| {
@@ -32,19 +32,19 @@ pub(super) async fn count(worker: &Worker, caller: Caller, facts: &RefCell<Facts
         })
         .await;
     if matches!(taken, Err(Refusal::NotLeader)) {
-        facts.borrow_mut().progress.use_taken = false;
+        audit.borrow_mut().progress.token_use_consumed = false;
     }
     let ((token, parent), _) = taken?;
     let last_use = token.uses < 0;
     let session = Some(Arc::new(Session::new(key, token, parent)));
-    Ok(Caller { session, counts: false, last_use, ..caller })
+    Ok(Caller { session, consumes_use: false, last_use, ..caller })
 }
 
 /// Revokes a token after its last use.
-pub(super) async fn end_spent(worker: &Worker, request: &Request, session: &Arc<Session>) -> Result<(), Refusal> {
-    let mut intent = Facts::new(request.id, worker.app.barrier.now(), Some(request.source), "system");
+pub(super) async fn revoke_spent(worker: &Worker, request: &Request, session: &Arc<Session>) -> Result<(), Refusal> {
+    let mut intent = AuditContext::new(request.id, worker.app.barrier.now(), Some(request.source), "system");
     intent.set(EventKind::TokenRevoked, "", "token");
-    intent.token = Some(Arc::clone(&session.name));
+    intent.token = Some(Arc::clone(&session.audit_id));
     let key = session.key;
     worker.write(&RefCell::new(intent), |draft| token::revoke_tree(draft, &key)).await.map(|_| ())
 }

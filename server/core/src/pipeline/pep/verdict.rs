@@ -4,12 +4,12 @@ use std::borrow::Cow;
 
 use keyward_cedar::{Action, Effect, Sender};
 use keyward_model::event::EventKind;
-use keyward_policy::{Ask, Operation, Verdict};
+use keyward_policy::{AclRequest, Operation, Verdict};
 use keyward_wire::fields::Params;
 
 use super::Target;
 use crate::audit::denial::Outcome;
-use crate::audit::record::Facts;
+use crate::audit::record::AuditContext;
 use crate::authorization::decision;
 use crate::authorization::rights::Rights;
 use crate::authorization::secret::VersionSelector;
@@ -17,8 +17,8 @@ use crate::error::Refusal;
 use crate::identity::token::Session;
 use crate::pipeline::route::Route;
 use crate::request::Request;
-use crate::request::question::Question;
-use crate::runtime::idempotency::Mark;
+use crate::request::access::AccessRequest;
+use crate::runtime::idempotency::RequestFingerprint;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
 
@@ -26,28 +26,28 @@ use crate::tables::mounts::MountTable;
 ///
 /// # Errors
 /// The request is denied.
-pub(super) fn settle(
+pub(super) fn apply_rules(
     rights: &Rights<'_>,
     verdict: &Verdict<'_>,
     request: &Request,
     params: &Params<'_>,
     target: &Target,
     sender: Sender,
-    facts: &mut Facts,
+    audit: &mut AuditContext,
 ) -> Result<bool, Refusal> {
-    let question = rights.others().and_then(|others| Some((others, question(others.mounts, request, params, target)?)));
-    let Some((others, question)) = question else {
+    let question = rights.rule_evaluator().and_then(|evaluator| Some((evaluator, question(evaluator.mounts, request, params, target)?)));
+    let Some((evaluator, question)) = question else {
         return if verdict.allowed { Ok(false) } else { Err(Refusal::Denied) };
     };
-    let (outcome, decision) = others.weigh(verdict, Some(request), &Question { sender, ..question })?;
+    let (outcome, decision) = evaluator.evaluate(verdict, Some(request), &AccessRequest { sender, ..question })?;
     if let Some(decision) = &decision {
-        facts.tell_decision(decision, others.rules.version, decision::id(request.id, request.received));
+        audit.set_decision(decision, evaluator.rules.version, decision::id(request.id, request.received));
     }
     if outcome == Outcome::OtherMount {
-        facts.kind = EventKind::TenantViolation;
+        audit.kind = EventKind::TenantViolation;
     }
     let permits = decision.is_some_and(|decision| decision.effect == Effect::Permit);
-    outcome.refusal(request.face).map_or(Ok(permits), Err)
+    outcome.refusal(request.api).map_or(Ok(permits), Err)
 }
 
 /// Returns the action and the secret of a request; `None` if it is not about a secret.
@@ -56,86 +56,86 @@ pub(super) fn question<'a>(
     request: &'a Request,
     params: &Params<'_>,
     target: &'a Target,
-) -> Option<Question<'a>> {
+) -> Option<AccessRequest<'a>> {
     let Some(call) = &target.call else {
-        let question = Question::at(mounts, request.operation, &request.path)?;
+        let question = AccessRequest::from_path(mounts, request.operation, &request.path)?;
         // KV version 1 ignores these parameters, and the handler refuses malformed ones.
         let selects =
             question.action == Action::Read && target.route.mount.as_ref().is_some_and(|mount| mount.has_uris());
         let selector = selects.then(|| VersionSelector::from_params(params).ok()?.for_rules()).flatten();
-        return Some(Question { selector, ..question });
+        return Some(AccessRequest { selector, ..question });
     };
-    let question = Question::at(mounts, call.operation(), call.path())?;
-    let question = Question { action: call.action(), ..question };
-    let (Some(wanted), Some(read)) = (call.wanted(), call.read()) else { return Some(question) };
+    let question = AccessRequest::from_path(mounts, call.operation(), call.path())?;
+    let question = AccessRequest { action: call.action(), ..question };
+    let (Some(wanted), Some(read)) = (call.wanted_value(), call.read()) else { return Some(question) };
     let selector = read.version.for_rules();
-    Some(Question { key: wanted.key.map(Cow::Borrowed), selector, purpose: wanted.purpose, ..question })
+    Some(AccessRequest { key: wanted.key.map(Cow::Borrowed), selector, purpose: wanted.purpose, ..question })
 }
 
 /// The result of checking a request against ACL policies.
-pub(super) struct Said<'a> {
+pub(super) struct AclResult<'a> {
     /// Whether the request is allowed, and with which limits.
     pub(super) verdict: Verdict<'a>,
     /// Whether it is allowed only as the retry of a completed request.
-    pub(super) again: bool,
+    pub(super) replay_only: bool,
     /// `Create` or `Update`, if only one is allowed. The handler determines which applies.
-    pub(super) only: Option<Operation>,
+    pub(super) only_operation: Option<Operation>,
 }
 
 /// Checks a request against the caller's ACL policies.
-pub(super) fn of<'a>(
+pub(super) fn check_acl<'a>(
     worker: &Worker,
     request: &Request,
     params: &Params<'_>,
     target: &Target,
     session: &Session,
     rights: &'a Rights<'_>,
-) -> Result<Said<'a>, Refusal> {
-    let (mut again, mut only, route) = (false, None, &target.route);
+) -> Result<AclResult<'a>, Refusal> {
+    let (mut replay_only, mut only_operation, route) = (false, None, &target.route);
     let verdict = match &target.call {
-        Some(call) => rights.acl(&Ask {
+        Some(call) => rights.acl(&AclRequest {
             operation: call.operation(),
             path: call.path(),
             parameters: Some(&*call.parameters(params)),
             wrap_ttl: None,
         }),
         None if request.operation == Operation::Update => {
-            let operation = match only_one(request, params, route, rights) {
-                Some(one) => *only.insert(one),
+            let operation = match sole_allowed_operation(request, params, route, rights) {
+                Some(one) => *only_operation.insert(one),
                 None => {
-                    only = create_or_update(worker, request, params, route, session, rights)?;
-                    only.unwrap_or(Operation::Update)
+                    only_operation = create_or_update(worker, request, params, route, session, rights)?;
+                    only_operation.unwrap_or(Operation::Update)
                 }
             };
-            let mut verdict = judge(rights, request, params, operation);
+            let mut verdict = acl_verdict(rights, request, params, operation);
             // On a retry, the object that the request created already exists. A caller with only `create` must still
             // learn that it succeeded.
-            if !verdict.allowed && matches!(Mark::find(worker, request, route.changes, &session.key), Ok((_, Some(_))))
+            if !verdict.allowed && matches!(RequestFingerprint::find(worker, request, route.writes, &session.key), Ok((_, Some(_))))
             {
-                again = true;
+                replay_only = true;
                 let other = if operation == Operation::Create { Operation::Update } else { Operation::Create };
-                verdict = judge(rights, request, params, other);
+                verdict = acl_verdict(rights, request, params, other);
             }
             verdict
         }
-        None => judge(rights, request, params, request.operation),
+        None => acl_verdict(rights, request, params, request.operation),
     };
-    Ok(Said { verdict, again, only })
+    Ok(AclResult { verdict, replay_only, only_operation })
 }
 
 /// Returns the ACL verdict for one operation on the request's path.
-pub fn judge<'a>(rights: &'a Rights<'_>, request: &Request, params: &Params<'_>, operation: Operation) -> Verdict<'a> {
-    rights.acl(&Ask { operation, path: &request.path, parameters: Some(params), wrap_ttl: request.wrap_ttl })
+pub fn acl_verdict<'a>(rights: &'a Rights<'_>, request: &Request, params: &Params<'_>, operation: Operation) -> Verdict<'a> {
+    rights.acl(&AclRequest { operation, path: &request.path, parameters: Some(params), wrap_ttl: request.wrap_ttl })
 }
 
 /// Returns `Create` or `Update` if the caller may do only one of them, for endpoints whose handler does the existence
 /// check.
-fn only_one(request: &Request, params: &Params<'_>, route: &Route, rights: &Rights<'_>) -> Option<Operation> {
-    if !route.endpoint.looks || route.wrong_verb || route.captured(request).is_empty() {
+fn sole_allowed_operation(request: &Request, params: &Params<'_>, route: &Route, rights: &Rights<'_>) -> Option<Operation> {
+    if !route.endpoint.handler_checks_existence || route.wrong_verb || route.captured(request).is_empty() {
         return None;
     }
     params.check_existence();
-    let may = |operation| judge(rights, request, params, operation).allowed;
+    let may = |operation| acl_verdict(rights, request, params, operation).allowed;
     match (may(Operation::Create), may(Operation::Update)) {
         (true, false) => Some(Operation::Create),
         (false, true) => Some(Operation::Update),
@@ -153,14 +153,14 @@ fn create_or_update(
     session: &Session,
     rights: &Rights<'_>,
 ) -> Result<Option<Operation>, Refusal> {
-    let (Some(exists), Some(mount), false) = (route.endpoint.exists, &route.mount, route.wrong_verb) else {
+    let (Some(exists), Some(mount), false) = (route.endpoint.existence_check, &route.mount, route.wrong_verb) else {
         return Ok(None);
     };
     if route.captured(request).is_empty() {
         return Ok(None);
     }
     params.check_existence();
-    let may = |operation| judge(rights, request, params, operation).allowed;
+    let may = |operation| acl_verdict(rights, request, params, operation).allowed;
     if may(Operation::Create) == may(Operation::Update) {
         return Ok(None);
     }

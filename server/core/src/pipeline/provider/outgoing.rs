@@ -16,18 +16,18 @@ const PATHS_MAX: usize = 100_000;
 /// The writes that this node sends to external stores, by mount.
 #[derive(Default)]
 pub struct Outgoing {
-    mounts: Mutex<BTreeMap<Id, OfMount>>,
+    mounts: Mutex<BTreeMap<Id, MountWrites>>,
     ended: Notify,
 }
 
 #[derive(Default)]
-struct OfMount {
-    under_way: Vec<String>,
-    noted: Option<BTreeSet<String>>,
+struct MountWrites {
+    in_flight: Vec<String>,
+    changed: Option<BTreeSet<String>>,
 }
 
 /// Marks a write as in flight until dropped.
-pub struct Sent<'a> {
+pub struct WriteGuard<'a> {
     outgoing: &'a Outgoing,
     mount: Id,
     path: String,
@@ -35,64 +35,64 @@ pub struct Sent<'a> {
 
 impl Outgoing {
     /// Registers the start of a write to the secret at `path`.
-    pub fn begin(&self, mount: Id, path: &str) -> Sent<'_> {
+    pub fn begin(&self, mount: Id, path: &str) -> WriteGuard<'_> {
         let mut mounts = self.lock();
-        let of_mount = mounts.entry(mount).or_default();
-        of_mount.under_way.push(path.to_owned());
-        if let Some(noted) = &mut of_mount.noted {
-            noted.insert(path.to_owned());
-            if noted.len() > PATHS_MAX {
-                of_mount.noted = None;
+        let writes = mounts.entry(mount).or_default();
+        writes.in_flight.push(path.to_owned());
+        if let Some(changed) = &mut writes.changed {
+            changed.insert(path.to_owned());
+            if changed.len() > PATHS_MAX {
+                writes.changed = None;
             }
         }
-        Sent { outgoing: self, mount, path: path.to_owned() }
+        WriteGuard { outgoing: self, mount, path: path.to_owned() }
     }
 
     /// Starts tracking which secrets of a mount are changed, including writes already in flight.
-    pub fn note(&self, mount: Id) {
+    pub fn start_tracking(&self, mount: Id) {
         let mut mounts = self.lock();
-        let of_mount = mounts.entry(mount).or_default();
-        of_mount.noted = Some(of_mount.under_way.iter().cloned().collect());
+        let writes = mounts.entry(mount).or_default();
+        writes.changed = Some(writes.in_flight.iter().cloned().collect());
     }
 
     /// Stops tracking and returns the changed paths. `None` if tracking was not started or there were too many.
-    pub fn noted(&self, mount: Id) -> Option<BTreeSet<String>> {
+    pub fn take_changed(&self, mount: Id) -> Option<BTreeSet<String>> {
         let mut mounts = self.lock();
-        let noted = mounts.get_mut(&mount)?.noted.take();
-        mounts.retain(|_, of_mount| !of_mount.is_idle());
-        noted
+        let changed = mounts.get_mut(&mount)?.changed.take();
+        mounts.retain(|_, writes| !writes.is_idle());
+        changed
     }
 
     /// Waits until a mount has no writes in flight.
-    pub async fn all_ended(&self, mount: Id) {
+    pub async fn wait_idle(&self, mount: Id) {
         loop {
             let ended = self.ended.notified();
-            if self.lock().get(&mount).is_none_or(|of_mount| of_mount.under_way.is_empty()) {
+            if self.lock().get(&mount).is_none_or(|writes| writes.in_flight.is_empty()) {
                 return;
             }
             ended.await;
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Id, OfMount>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Id, MountWrites>> {
         self.mounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl OfMount {
+impl MountWrites {
     fn is_idle(&self) -> bool {
-        self.under_way.is_empty() && self.noted.is_none()
+        self.in_flight.is_empty() && self.changed.is_none()
     }
 }
 
-impl Drop for Sent<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         let mut mounts = self.outgoing.lock();
-        if let Some(of_mount) = mounts.get_mut(&self.mount) {
-            if let Some(at) = of_mount.under_way.iter().position(|path| *path == self.path) {
-                of_mount.under_way.swap_remove(at);
+        if let Some(writes) = mounts.get_mut(&self.mount) {
+            if let Some(at) = writes.in_flight.iter().position(|path| *path == self.path) {
+                writes.in_flight.swap_remove(at);
             }
-            if of_mount.is_idle() {
+            if writes.is_idle() {
                 mounts.remove(&self.mount);
             }
         }
@@ -107,7 +107,7 @@ impl fmt::Debug for Outgoing {
     }
 }
 
-impl fmt::Debug for Sent<'_> {
+impl fmt::Debug for WriteGuard<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("WriteGuard").field("mount", &self.mount).finish_non_exhaustive()
     }
@@ -132,17 +132,17 @@ mod tests {
         let (outgoing, mount, other) = (Outgoing::default(), Id([1; 16]), Id([2; 16]));
         drop(outgoing.begin(mount, "before"));
         let early = outgoing.begin(mount, "early");
-        outgoing.note(mount);
+        outgoing.start_tracking(mount);
         let _other = outgoing.begin(other, "other");
         let late = outgoing.begin(mount, "late");
-        let mut ended = pin!(outgoing.all_ended(mount));
+        let mut ended = pin!(outgoing.wait_idle(mount));
         drop(early);
         assert!(poll_fn(|context| Poll::Ready(ended.as_mut().poll(context))).await.is_pending());
         drop(late);
         ended.await;
-        let noted = outgoing.noted(mount).unwrap();
-        assert!(noted.iter().eq(["early", "late"]), "{noted:?}");
-        assert_eq!(outgoing.noted(mount), None);
+        let changed = outgoing.take_changed(mount).unwrap();
+        assert!(changed.iter().eq(["early", "late"]), "{changed:?}");
+        assert_eq!(outgoing.take_changed(mount), None);
         assert_eq!(outgoing.lock().len(), 1);
     }
 }

@@ -7,7 +7,7 @@ use keyward_model::event::Ulid;
 use keyward_model::{Change, Command, Id, Row, Table};
 use serde::Deserialize;
 
-use super::place::Place;
+use super::position::LogPosition;
 use crate::error::Refusal;
 
 /// Most rows of one command that are resolved to paths. Above this, changes are reported without paths.
@@ -77,12 +77,12 @@ pub(super) fn is_watched(event: &[u8]) -> bool {
 }
 
 /// A buffered change: its audit record, and the rows that identify its secret.
-pub struct Heard {
+pub struct BufferedChange {
     /// Its position in the log.
-    pub place: Place,
+    pub position: LogPosition,
     record: Box<[u8]>,
     rows: Arc<Rows>,
-    told: OnceLock<Option<Told>>,
+    decoded: OnceLock<Option<ChangeEvent>>,
 }
 
 /// The still encrypted rows of a command that identify the secrets it changes.
@@ -91,7 +91,7 @@ pub(super) struct Rows {
     /// Keys of secrets.
     secrets: Vec<Vec<u8>>,
     /// Rows that map a secret id to its path.
-    places: Vec<Row>,
+    id_rows: Vec<Row>,
     /// Whether a secret was removed.
     removes: bool,
     found: OnceLock<Vec<ChangedSecret>>,
@@ -110,7 +110,7 @@ pub struct ChangedSecret {
 
 /// A decoded change.
 #[derive(Debug)]
-pub struct Told {
+pub struct ChangeEvent {
     /// The kind of change.
     pub kind: Kind,
     /// The time of the change.
@@ -145,16 +145,16 @@ struct Grant {
     id: String,
 }
 
-impl Heard {
-    pub(super) fn new(place: Place, record: &[u8], rows: Arc<Rows>) -> Self {
-        Self { place, record: record.into(), rows, told: OnceLock::new() }
+impl BufferedChange {
+    pub(super) fn new(position: LogPosition, record: &[u8], rows: Arc<Rows>) -> Self {
+        Self { position, record: record.into(), rows, decoded: OnceLock::new() }
     }
 
     /// Returns its approximate size in memory.
     pub(super) fn bytes(&self) -> usize {
         let keys: usize = self.rows.secrets.iter().map(Vec::len).sum();
-        let places: usize = self.rows.places.iter().map(|row| row.key.len() + row.body.len()).sum();
-        OVERHEAD_BYTES + self.record.len() + keys + places
+        let id_rows: usize = self.rows.id_rows.iter().map(|row| row.key.len() + row.body.len()).sum();
+        OVERHEAD_BYTES + self.record.len() + keys + id_rows
     }
 
     /// The secrets that the change's command is about. The first call has `locate` find them, by the keys of the command's records
@@ -169,16 +169,16 @@ impl Heard {
         if let Some(found) = self.rows.found.get() {
             return Ok(found);
         }
-        let found = locate(&self.rows.secrets, &self.rows.places)?;
+        let found = locate(&self.rows.secrets, &self.rows.id_rows)?;
         Ok(self.rows.found.get_or_init(|| found))
     }
 
     /// Decodes the change, without the secret's path; `None` if it is not a watchable event.
-    pub fn open(&self) -> Option<&Told> {
-        self.told.get_or_init(|| self.read()).as_ref()
+    pub fn event(&self) -> Option<&ChangeEvent> {
+        self.decoded.get_or_init(|| self.read()).as_ref()
     }
 
-    fn read(&self) -> Option<Told> {
+    fn read(&self) -> Option<ChangeEvent> {
         let record = serde_json::from_slice::<Record>(&self.record).ok()?;
         let kind = match record.event.as_str() {
             "VERSION_CREATED" => Kind::VersionCreated,
@@ -193,13 +193,13 @@ impl Heard {
             _ => Kind::PolicyActivated,
         };
         let grant = record.grant.and_then(|grant| Ulid::parse(grant.id.strip_prefix("gr_")?));
-        let is_about = match kind {
+        let is_watchable = match kind {
             Kind::GrantRevoked => grant.is_some(),
             Kind::PolicyActivated => true,
             // Cubbyhole entries have no reference in audit records.
             _ => record.resource_ref.is_some(),
         };
-        is_about.then_some(Told {
+        is_watchable.then_some(ChangeEvent {
             kind,
             time: record.ts,
             reference: record.resource_ref,
@@ -217,11 +217,11 @@ impl Rows {
         for change in &command.changes {
             match change {
                 Change::Put { table: Table::Secrets, row } => rows.secrets.push(row.key.clone()),
-                Change::Put { table: Table::SecretIds, row } => rows.places.push(row.clone()),
+                Change::Put { table: Table::SecretIds, row } => rows.id_rows.push(row.clone()),
                 Change::Remove { table: Table::Secrets, .. } => rows.removes = true,
                 _ => {}
             }
-            if rows.secrets.len() + rows.places.len() > ROWS_MAX {
+            if rows.secrets.len() + rows.id_rows.len() > ROWS_MAX {
                 return Self { removes: rows.removes, ..Self::default() };
             }
         }
@@ -230,8 +230,8 @@ impl Rows {
 }
 
 /// Omits the contents.
-impl fmt::Debug for Heard {
+impl fmt::Debug for BufferedChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BufferedChange").field("position", &self.place).finish_non_exhaustive()
+        f.debug_struct("BufferedChange").field("position", &self.position).finish_non_exhaustive()
     }
 }

@@ -15,19 +15,19 @@ fn command(kinds: &[&str]) -> Command {
     }
 }
 
-fn places(news: &News) -> Vec<String> {
-    news.changes.iter().map(|change| change.place.to_string()).collect()
+fn positions(batch: &ChangeBatch) -> Vec<String> {
+    batch.changes.iter().map(|change| change.position.to_string()).collect()
 }
 
 #[test]
 fn position_round_trips() {
-    for (text, place) in [("7", Place::end_of(7)), ("7.1", Place { index: 7, nth: 1 })] {
-        assert_eq!((Place::parse(text), place.to_string().as_str()), (Some(place), text));
+    for (text, position) in [("7", LogPosition::end_of(7)), ("7.1", LogPosition { index: 7, nth: 1 })] {
+        assert_eq!((LogPosition::parse(text), position.to_string().as_str()), (Some(position), text));
     }
     for text in ["", "x", "7.", "7.x", "-1", "7.1.1"] {
-        assert_eq!(Place::parse(text), None, "{text}");
+        assert_eq!(LogPosition::parse(text), None, "{text}");
     }
-    assert!(Place { index: 7, nth: 9 } < Place::end_of(7) && Place::end_of(7) < Place { index: 8, nth: 1 });
+    assert!(LogPosition { index: 7, nth: 9 } < LogPosition::end_of(7) && LogPosition::end_of(7) < LogPosition { index: 8, nth: 1 });
 }
 
 #[test]
@@ -44,19 +44,19 @@ fn positions_match_across_nodes_and_no_change_is_missed() {
         (12, vec![(command(&["GRANT_REVOKED", "GRANT_REVOKED"]), Outcome::Done)]),
     ];
     let events = Events::default();
-    entries.iter().for_each(|(index, commands)| events.hear(*index, commands));
-    assert_eq!(events.now(), Place::end_of(12));
-    let all = events.after(Place::end_of(9), 9);
+    entries.iter().for_each(|(index, commands)| events.on_applied(*index, commands));
+    assert_eq!(events.now(), LogPosition::end_of(12));
+    let all = events.after(LogPosition::end_of(9), 9);
     assert_eq!(
-        (places(&all), all.upto, all.gap),
+        (positions(&all), all.upto, all.gap),
         (vec!["10.2".into(), "12.1".into(), "12.2".into()], events.now(), false)
     );
-    let some = events.after(Place::end_of(9), 2);
-    assert_eq!((some.upto.to_string(), places(&events.after(some.upto, 9))), ("12.1".into(), vec!["12.2".into()]));
+    let some = events.after(LogPosition::end_of(9), 2);
+    assert_eq!((some.upto.to_string(), positions(&events.after(some.upto, 9))), ("12.1".into(), vec!["12.2".into()]));
 
     // A node that starts with the first two entries applied finds them in its log.
     let started = Events::default();
-    started.hear(12, &entries[2].1);
+    started.on_applied(12, &entries[2].1);
     let held = |range: RangeInclusive<u64>| {
         let there = entries[..2].iter().filter(|(index, _)| range.contains(index));
         Ok::<_, ()>(
@@ -71,13 +71,13 @@ fn positions_match_across_nodes_and_no_change_is_missed() {
                 .collect(),
         )
     };
-    started.recall(11, held).unwrap();
-    assert_eq!(places(&started.after(Place::end_of(9), 9)), places(&all));
-    for (after, gap) in [(Place::end_of(8), true), (Place::end_of(12), false), (Place::end_of(13), true)] {
+    started.load_from_log(11, held).unwrap();
+    assert_eq!(positions(&started.after(LogPosition::end_of(9), 9)), positions(&all));
+    for (after, gap) in [(LogPosition::end_of(8), true), (LogPosition::end_of(12), false), (LogPosition::end_of(13), true)] {
         assert_eq!(started.after(after, 9).gap, gap, "{after}");
     }
     started.skip_to(20);
-    assert!(started.after(Place::end_of(12), 9).gap && !started.after(Place::end_of(20), 9).gap);
+    assert!(started.after(LogPosition::end_of(12), 9).gap && !started.after(LogPosition::end_of(20), 9).gap);
 }
 
 #[test]
@@ -87,16 +87,16 @@ fn evicted_changes_are_reported_as_a_gap() {
     for index in 1..=5 {
         let mut command = command(&["VERSION_CREATED"]);
         command.intent.extend_from_slice(long.as_bytes());
-        events.hear(index, &[(command, Outcome::Done)]);
+        events.on_applied(index, &[(command, Outcome::Done)]);
     }
-    assert!(events.after(Place::end_of(0), 9).gap);
-    assert_eq!(places(&events.after(Place { index: 2, nth: 1 }, 9)), ["3.1", "4.1", "5.1"]);
+    assert!(events.after(LogPosition::end_of(0), 9).gap);
+    assert_eq!(positions(&events.after(LogPosition { index: 2, nth: 1 }, 9)), ["3.1", "4.1", "5.1"]);
 }
 
 #[test]
 fn limits_streams_per_subject() {
     let events = Events::default();
-    assert!((0..STREAMS_MAX).all(|_| events.admit(b"a")) && !events.admit(b"a") && events.admit(b"b"));
-    events.leave(b"a");
-    assert!(events.admit(b"a"));
+    assert!((0..STREAMS_MAX).all(|_| events.acquire_stream(b"a")) && !events.acquire_stream(b"a") && events.acquire_stream(b"b"));
+    events.release_stream(b"a");
+    assert!(events.acquire_stream(b"a"));
 }

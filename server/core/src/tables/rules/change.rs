@@ -6,10 +6,10 @@ use keyward_model::Table;
 use keyward_state::Draft;
 use sha2::{Digest as _, Sha256};
 
-use super::active::Active;
-use super::rows::{self, Changed, Origin, Place, Rows, Standing, Text, Version};
+use super::active::ActiveRules;
+use super::rows::{self, DocumentChange, Origin, TextLocation, Rows, DocumentEntry, Text, Version};
 use super::{CHANGES_MAX, DOCUMENTS_MAX, FORMAT};
-use crate::audit::record::Hashes;
+use crate::audit::record::ChangeHashes;
 use crate::error::{Problem, Refusal};
 use crate::formats;
 
@@ -19,14 +19,14 @@ pub enum Edit {
     /// Sets its text.
     Write(Text),
     /// Restores an earlier text.
-    Restore(Place),
+    Restore(TextLocation),
     /// Removes it.
     Remove,
 }
 
 /// The author, origin and reason of a version.
 #[derive(Clone, Debug)]
-pub struct Maker {
+pub struct VersionInfo {
     /// The name of the caller who activates it.
     pub by: String,
     /// The draft or rollback that it comes from.
@@ -43,9 +43,9 @@ pub fn apply(
     draft: &mut Draft<'_>,
     base: u64,
     edits: &BTreeMap<String, Edit>,
-    maker: &Maker,
+    info: &VersionInfo,
 ) -> Result<Version, Refusal> {
-    formats::demand(draft, FORMAT)?;
+    formats::require(draft, FORMAT)?;
     let mut head = rows::head(draft)?;
     if head.version != base {
         return Err(Refusal::Problem(Problem::POLICY_VERSION_CONFLICT));
@@ -54,38 +54,38 @@ pub fn apply(
     let mut changes = Vec::new();
     for (name, edit) in edits {
         let key = rows::key_of_document(draft.keyring(), name);
-        let before = rows::get::<Standing>(draft, &key)?.map(|standing| standing.place);
+        let before = rows::get::<DocumentEntry>(draft, &key)?.map(|current| current.place);
         let at = u32::try_from(changes.len()).unwrap_or(u32::MAX);
         let after = match edit {
             Edit::Remove => None,
-            Edit::Restore(place) => Some(place.clone()),
+            Edit::Restore(location) => Some(location.clone()),
             Edit::Write(text) if before.as_ref().is_some_and(|before| before.sha256 == hash(text)) => before.clone(),
-            Edit::Write(text) => Some(Place { version: head.version, at, sha256: hash(text) }),
+            Edit::Write(text) => Some(TextLocation { version: head.version, at, sha256: hash(text) }),
         };
         if before == after {
             continue;
         }
         match &after {
             None => draft.remove(Table::PolicySets, &key)?,
-            Some(place) => {
+            Some(location) => {
                 if let Edit::Write(text) = edit {
-                    rows::put(draft, &rows::key_of_text(place), text, None)?;
+                    rows::put(draft, &rows::key_of_text(location), text, None)?;
                 }
-                rows::put(draft, &key, &Standing { name: name.clone(), place: place.clone() }, None)?;
+                rows::put(draft, &key, &DocumentEntry { name: name.clone(), place: location.clone() }, None)?;
             }
         }
         head.documents = head.documents + usize::from(before.is_none()) - usize::from(after.is_none());
-        changes.push(Changed { name: name.clone(), before, after });
+        changes.push(DocumentChange { name: name.clone(), before, after });
     }
     if changes.is_empty()
-        && let Some(standing) = rows::version(draft, base)?
+        && let Some(current) = rows::version(draft, base)?
     {
-        return Ok(standing);
+        return Ok(current);
     }
     if head.documents > DOCUMENTS_MAX {
         return Err(Refusal::explained(Problem::POLICY_INVALID, "there would be more than 20000 documents"));
     }
-    let Maker { by, origin, reason } = maker.clone();
+    let VersionInfo { by, origin, reason } = info.clone();
     let version = Version { number: head.version, at: draft.now(), by, origin, reason, changes };
     rows::put(draft, &rows::key_of_version(version.number), &version, None)?;
     rows::put(draft, rows::HEAD, &head, None)?;
@@ -96,12 +96,12 @@ pub fn apply(
 ///
 /// # Errors
 /// A version in between is missing, or a row cannot be read.
-pub fn back(rows: &mut impl Rows, from: u64, to: u64) -> Result<BTreeMap<String, Edit>, Refusal> {
+pub fn rollback_edits(rows: &mut impl Rows, from: u64, to: u64) -> Result<BTreeMap<String, Edit>, Refusal> {
     let mut edits = BTreeMap::new();
     for number in (to + 1..=from).rev() {
         let version =
             rows::version(rows, number)?.ok_or_else(|| Refusal::internal("a version of the rules is gone"))?;
-        for Changed { name, before, .. } in version.changes {
+        for DocumentChange { name, before, .. } in version.changes {
             edits.insert(name, before.map_or(Edit::Remove, Edit::Restore));
         }
     }
@@ -139,24 +139,24 @@ fn is_name(name: &str) -> bool {
 
 impl Version {
     /// The hashes of what it changed.
-    pub fn hashes(&self) -> Hashes {
-        let of = |side: fn(&Changed) -> Option<&Place>| {
+    pub fn hashes(&self) -> ChangeHashes {
+        let of = |side: fn(&DocumentChange) -> Option<&TextLocation>| {
             let texts = self.changes.iter().filter_map(|changed| Some((&*changed.name, &*side(changed)?.sha256)));
             sum(texts, self.changes.len())
         };
-        Hashes { before: of(|changed| changed.before.as_ref()), after: of(|changed| changed.after.as_ref()) }
+        ChangeHashes { before: of(|changed| changed.before.as_ref()), after: of(|changed| changed.after.as_ref()) }
     }
 }
 
-impl Hashes {
+impl ChangeHashes {
     /// Computes the hashes of a pending change.
-    pub fn of(edits: &BTreeMap<String, Edit>, base: &Active) -> Self {
-        let before = edits.keys().filter_map(|name| Some((&**name, &*base.documents.get(name)?.place.sha256)));
+    pub fn of(edits: &BTreeMap<String, Edit>, base: &ActiveRules) -> Self {
+        let before = edits.keys().filter_map(|name| Some((&**name, &*base.documents.get(name)?.location.sha256)));
         let after: Vec<_> = edits
             .iter()
             .filter_map(|(name, edit)| match edit {
                 Edit::Write(text) => Some((&**name, hash(text))),
-                Edit::Restore(place) => Some((&**name, place.sha256.clone())),
+                Edit::Restore(location) => Some((&**name, location.sha256.clone())),
                 Edit::Remove => None,
             })
             .collect();

@@ -14,7 +14,7 @@ use crate::formats;
 /// Most drafts at once.
 const DRAFTS_MAX: usize = 100;
 /// Age in seconds after which a draft may be evicted for a new one.
-const WAITS_S: i64 = 7 * 86_400;
+const EVICTABLE_AFTER_S: i64 = 7 * 86_400;
 /// The prefix of draft ids.
 const PREFIX: &str = "pd_";
 
@@ -30,20 +30,20 @@ pub struct Proposal {
     /// The author's name.
     pub by: String,
     /// The proposed changes.
-    pub changes: Vec<Wanted>,
+    pub changes: Vec<ProposedChange>,
 }
 
 /// A proposed change to one document.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Wanted {
+pub enum ProposedChange {
     /// Writes this document.
     Write(Document),
     /// Removes the document with this name.
     Remove(String),
 }
 
-impl Wanted {
+impl ProposedChange {
     /// The document's name.
     pub fn name(&self) -> &str {
         match self {
@@ -57,13 +57,13 @@ impl Wanted {
 ///
 /// # Errors
 /// There are too many. Some member runs a release without rules.
-pub fn add(draft: &mut Draft<'_>, base_version: u64, by: &str, changes: Vec<Wanted>) -> Result<Proposal, Refusal> {
-    formats::demand(draft, FORMAT)?;
-    change::check(changes.iter().map(Wanted::name))?;
+pub fn add(draft: &mut Draft<'_>, base_version: u64, by: &str, changes: Vec<ProposedChange>) -> Result<Proposal, Refusal> {
+    formats::require(draft, FORMAT)?;
+    change::check(changes.iter().map(ProposedChange::name))?;
     let keys = draft.keys_below(Table::PolicySets, DRAFTS, None, DRAFTS_MAX)?;
     if keys.len() == DRAFTS_MAX {
         let oldest = keys.first().map(|key| rows::get::<Proposal>(draft, key)).transpose()?.flatten();
-        match oldest.filter(|oldest| oldest.created.plus_seconds(WAITS_S) < draft.now()) {
+        match oldest.filter(|oldest| oldest.created.plus_seconds(EVICTABLE_AFTER_S) < draft.now()) {
             Some(oldest) => remove(draft, &oldest.id)?,
             None => {
                 return Err(Refusal::explained(

@@ -46,7 +46,7 @@ pub struct Head {
 
 /// The location and hash of a text.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Place {
+pub struct TextLocation {
     /// The version that added it.
     pub version: u64,
     /// Its index within that version.
@@ -57,11 +57,11 @@ pub struct Place {
 
 /// The entry of an active document.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Standing {
+pub struct DocumentEntry {
     /// Its name.
     pub name: String,
     /// The location of its text.
-    pub place: Place,
+    pub place: TextLocation,
 }
 
 /// A submitted text with the mount schemes of that time, so that it compiles identically on every node and after mounts
@@ -88,7 +88,7 @@ pub struct Version {
     /// The stated reason, if any.
     pub reason: Option<String>,
     /// The documents that differ from the version before, by name.
-    pub changes: Vec<Changed>,
+    pub changes: Vec<DocumentChange>,
 }
 
 /// Where a version came from.
@@ -103,13 +103,13 @@ pub enum Origin {
 
 /// A document that a version changed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Changed {
+pub struct DocumentChange {
     /// Its name.
     pub name: String,
     /// Its text before; `None` if there was no such document.
-    pub before: Option<Place>,
+    pub before: Option<TextLocation>,
     /// Its text since; `None` if it was removed.
-    pub after: Option<Place>,
+    pub after: Option<TextLocation>,
 }
 
 /// Read access to the rule rows, from a reader or a draft.
@@ -128,26 +128,26 @@ impl Rows for Draft<'_> {
 }
 
 /// A view of the applied state through one thread's reader.
-pub struct Seen<'a> {
+pub struct RulesView<'a> {
     /// Decrypts the rows.
     pub keyring: &'a Keyring,
     /// Reads a consistent state.
     pub reader: &'a Reader,
 }
 
-impl Rows for Seen<'_> {
+impl Rows for RulesView<'_> {
     fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
         let row = self.reader.row(Table::PolicySets, key).map_err(storage)?;
         Ok(row.map(|row| open(self.keyring, Table::PolicySets, &row)).transpose()?)
     }
 }
 
-impl Seen<'_> {
+impl RulesView<'_> {
     /// Returns up to `limit` decoded rows with this prefix after the key `after`, in key order.
     ///
     /// # Errors
     /// They cannot be read.
-    pub fn below<T: DeserializeOwned>(
+    pub fn scan<T: DeserializeOwned>(
         &self,
         prefix: &[u8; 16],
         after: Option<&[u8]>,
@@ -158,7 +158,7 @@ impl Seen<'_> {
     }
 }
 
-impl std::fmt::Debug for Seen<'_> {
+impl std::fmt::Debug for RulesView<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RulesView").finish_non_exhaustive()
     }
@@ -184,7 +184,7 @@ pub fn version(rows: &mut impl Rows, number: u64) -> Result<Option<Version>, Ref
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn text(rows: &mut impl Rows, place: &Place) -> Result<Text, Refusal> {
+pub fn text(rows: &mut impl Rows, place: &TextLocation) -> Result<Text, Refusal> {
     get(rows, &key_of_text(place))?.ok_or_else(|| Refusal::internal("a document whose text is gone"))
 }
 
@@ -192,9 +192,9 @@ pub fn text(rows: &mut impl Rows, place: &Place) -> Result<Text, Refusal> {
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn standing(seen: &mut Seen<'_>, name: &str) -> Result<Option<Standing>, Refusal> {
-    let key = key_of_document(seen.keyring, name);
-    get(seen, &key)
+pub fn document_entry(view: &mut RulesView<'_>, name: &str) -> Result<Option<DocumentEntry>, Refusal> {
+    let key = key_of_document(view.keyring, name);
+    get(view, &key)
 }
 
 /// The row with this key.
@@ -220,7 +220,7 @@ pub fn key_of_document(keyring: &Keyring, name: &str) -> Vec<u8> {
 }
 
 /// The key of a text.
-pub fn key_of_text(place: &Place) -> Vec<u8> {
+pub fn key_of_text(place: &TextLocation) -> Vec<u8> {
     [TEXTS.as_slice(), &place.version.to_be_bytes(), &place.at.to_be_bytes()].concat()
 }
 

@@ -3,13 +3,13 @@
 //! A rule with another scheme matches no secret, so what it forbids would be allowed. Such rules are rejected, as are
 //! mounts that would make an active rule mismatch.
 
-use super::active::Active;
-use super::rows::{self, Seen, Text};
+use super::active::ActiveRules;
+use super::rows::{self, RulesView, Text};
 use crate::error::Refusal;
 
 /// A URI in a document whose scheme is not that of its mount.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Misnamed {
+pub struct SchemeMismatch {
     /// Its byte offset in the text; `None` if it comes from a short name.
     pub at: Option<usize>,
     /// The mount.
@@ -17,14 +17,14 @@ pub struct Misnamed {
     /// The scheme that it names.
     pub named: String,
     /// The scheme of the mount.
-    pub own: String,
+    pub expected: String,
 }
 
 /// Returns the first mismatched URI in a document. `scheme_of` returns the scheme of a mount, if it exists.
-pub fn misnamed(text: &Text, scheme_of: &dyn Fn(&str) -> Option<String>) -> Option<Misnamed> {
+pub fn find_mismatch(text: &Text, scheme_of: &dyn Fn(&str) -> Option<String>) -> Option<SchemeMismatch> {
     let differs = |at, mount: &str, named: &str| {
         let own = scheme_of(mount).filter(|own| own != named)?;
-        Some(Misnamed { at, mount: mount.to_owned(), named: named.to_owned(), own })
+        Some(SchemeMismatch { at, mount: mount.to_owned(), named: named.to_owned(), expected: own })
     };
     let by_short_name = || text.mounts.iter().find_map(|(mount, scheme)| differs(None, mount, scheme));
     uris(&text.document.text).find_map(|(at, scheme, mount)| differs(Some(at), mount, scheme)).or_else(by_short_name)
@@ -41,15 +41,15 @@ fn uris(text: &str) -> impl Iterator<Item = (usize, &str, &str)> {
     })
 }
 
-impl Active {
+impl ActiveRules {
     /// Checks that no active document refers to this mount by another scheme.
     ///
     /// # Errors
     /// One does; or a row cannot be read.
-    pub fn check_scheme(&self, seen: &mut Seen<'_>, mount: &str, scheme: &str) -> Result<(), Refusal> {
+    pub fn check_scheme(&self, view: &mut RulesView<'_>, mount: &str, scheme: &str) -> Result<(), Refusal> {
         let scheme_of = |name: &str| (name == mount).then(|| scheme.to_owned());
         for (name, document) in &self.documents {
-            if let Some(Misnamed { named, .. }) = misnamed(&rows::text(seen, &document.place)?, &scheme_of) {
+            if let Some(SchemeMismatch { named, .. }) = find_mismatch(&rows::text(view, &document.location)?, &scheme_of) {
                 return Err(Refusal::malformed(format!(
                     "the rules in `{name}` name secrets of {mount}/ as {named}://{mount}/, and this mount's are {scheme}://{mount}/: \
                      they would not hold any more; change or remove that document first"
@@ -78,8 +78,8 @@ mod tests {
         let found = |text: &str, mounts: &[(&str, &str)]| {
             let mounts: BTreeMap<_, _> = mounts.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();
             let document = Document { name: "test".to_owned(), language: Language::Cedar, text: text.to_owned() };
-            misnamed(&Text { document, mounts }, &scheme_of)
-                .map(|found| (found.at, found.mount, found.named, found.own))
+            find_mismatch(&Text { document, mounts }, &scheme_of)
+                .map(|found| (found.at, found.mount, found.named, found.expected))
         };
         let wrong = |at| Some((at, "legacy".to_owned(), "keyward+kv2".to_owned(), "openbao+kv2".to_owned()));
         assert_eq!(found("resource in Keyward::Folder::\"default|keyward+kv2://legacy/a\"", &[]), wrong(Some(38)));

@@ -3,12 +3,12 @@
 use keyward_core::authorization::secret::{Change, Read};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 
-use super::told;
+use super::change_response;
 use crate::engines::kv1::{list, with_lease};
 use crate::store::{SecretStore, canonical};
 
@@ -16,54 +16,54 @@ use crate::store::{SecretStore, canonical};
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "store.kv1.read",
-        at: "**",
-        told: Told::secret(EventKind::SecretPermit, "read", "kv1"),
-        act: Act::Later(|context, path| Box::pin(read(context, path))),
+        pattern: "**",
+        audit: AuditSpec::secret(EventKind::SecretPermit, "read", "kv1"),
+        handler: Handler::Async(|context, path| Box::pin(read(context, path))),
         ..Endpoint::READ
     },
     Endpoint {
         name: "store.kv1.list",
-        at: "**",
+        pattern: "**",
         verbs: &[Operation::List],
-        told: Told::secret(EventKind::Listed, "list", "kv1"),
-        act: Act::Later(|context, _| Box::pin(list(context))),
+        audit: AuditSpec::secret(EventKind::Listed, "list", "kv1"),
+        handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
     Endpoint {
         name: "store.kv1.write",
-        at: "**",
-        told: Told::secret(EventKind::VersionCreated, "write", "kv1"),
-        looks: true,
-        act: Act::Later(|context, path| Box::pin(write(context, path))),
+        pattern: "**",
+        audit: AuditSpec::secret(EventKind::VersionCreated, "write", "kv1"),
+        handler_checks_existence: true,
+        handler: Handler::Async(|context, path| Box::pin(write(context, path))),
         ..Endpoint::WRITE
     },
     Endpoint {
         name: "store.kv1.delete",
-        at: "**",
+        pattern: "**",
         verbs: &[Operation::Delete],
-        told: Told::secret(EventKind::SecretDeleted, "delete", "kv1"),
-        act: Act::Later(|context, path| Box::pin(delete(context, path))),
+        audit: AuditSpec::secret(EventKind::SecretDeleted, "delete", "kv1"),
+        handler: Handler::Async(|context, path| Box::pin(delete(context, path))),
         ..Endpoint::WRITE
     },
 ];
 
-async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     canonical(path)?;
     with_lease(context, SecretStore::read(&context.authorization::<Read>()?).await?.data.expose())
 }
 
-async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     if path.is_empty() {
         return Err(Refusal::malformed("missing path"));
     }
     let authorization = context.authorization::<Change>()?;
     canonical(path)?;
-    Ok(context.remember(told(SecretStore::send(&authorization).await?)).await)
+    Ok(context.record_external_write(change_response(SecretStore::send(&authorization).await?)).await)
 }
 
-async fn delete(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn delete(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     if canonical(path).is_err() {
-        return Ok(Answer::no_content());
+        return Ok(ApiResponse::no_content());
     }
-    Ok(context.remember(told(SecretStore::send(&context.authorization::<Change>()?).await?)).await)
+    Ok(context.record_external_write(change_response(SecretStore::send(&context.authorization::<Change>()?).await?)).await)
 }

@@ -3,19 +3,19 @@
 use keyward_core::authorization::secret::{Authorization, List, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
 use keyward_core::pipeline::listing;
 use keyward_kv::subkeys;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_providers::Fault;
 use keyward_providers::kv::Value;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use keyward_wire::json::Raw;
 use serde_json::json;
 
-use super::{gone, told};
+use super::{removed_version_metadata, change_response};
 use crate::engines::kv2::{self, CONFIG, DATA, DATA_READ, METADATA, SUBKEYS, VERSIONS, authorized_change, key_path};
 use crate::store::SecretStore;
 
@@ -23,122 +23,122 @@ use crate::store::SecretStore;
 pub const OTHER: Endpoint = Endpoint { name: "store.kv2.other", ..kv2::OTHER };
 
 const READ: Endpoint =
-    Endpoint { told: Told::secret(EventKind::MetadataRead, "read_metadata", "kv2"), ..Endpoint::READ };
+    Endpoint { audit: AuditSpec::secret(EventKind::MetadataRead, "read_metadata", "kv2"), ..Endpoint::READ };
 const WRITE: Endpoint =
-    Endpoint { told: Told::secret(EventKind::MetadataChanged, "write_metadata", "kv2"), ..Endpoint::WRITE };
+    Endpoint { audit: AuditSpec::secret(EventKind::MetadataChanged, "write_metadata", "kv2"), ..Endpoint::WRITE };
 
-const fn told_as(kind: EventKind, action: &'static str) -> Told {
-    Told::secret(kind, action, "kv2")
+const fn audit_spec(kind: EventKind, action: &'static str) -> AuditSpec {
+    AuditSpec::secret(kind, action, "kv2")
 }
 
 /// The KV version 2 endpoints of an external mount.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "store.kv2.data.read",
-        at: "data/**",
-        told: told_as(EventKind::SecretPermit, "read"),
-        act: Act::Later(|context, path| Box::pin(read(context, path))),
+        pattern: "data/**",
+        audit: audit_spec(EventKind::SecretPermit, "read"),
+        handler: Handler::Async(|context, path| Box::pin(read(context, path))),
         ..READ
     },
     Endpoint {
         name: "store.kv2.data.write",
-        at: "data/**",
-        told: told_as(EventKind::VersionCreated, "write"),
-        looks: true,
-        act: Act::Later(|context, path| Box::pin(write(context, path, &DATA))),
+        pattern: "data/**",
+        audit: audit_spec(EventKind::VersionCreated, "write"),
+        handler_checks_existence: true,
+        handler: Handler::Async(|context, path| Box::pin(write(context, path, &DATA))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.data.patch",
-        at: "data/**",
+        pattern: "data/**",
         verbs: &[Operation::Patch],
-        told: told_as(EventKind::VersionCreated, "write"),
-        act: Act::Later(|context, path| Box::pin(write(context, path, &DATA))),
+        audit: audit_spec(EventKind::VersionCreated, "write"),
+        handler: Handler::Async(|context, path| Box::pin(write(context, path, &DATA))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.data.delete",
-        at: "data/**",
+        pattern: "data/**",
         verbs: &[Operation::Delete],
-        told: told_as(EventKind::SecretDeleted, "delete"),
-        act: Act::Later(|context, path| Box::pin(remove(context, path, &DATA))),
+        audit: audit_spec(EventKind::SecretDeleted, "delete"),
+        handler: Handler::Async(|context, path| Box::pin(remove(context, path, &DATA))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.metadata.read",
-        at: "metadata/**",
-        act: Act::Later(|context, path| Box::pin(read_metadata(context, path))),
+        pattern: "metadata/**",
+        handler: Handler::Async(|context, path| Box::pin(read_metadata(context, path))),
         ..READ
     },
     Endpoint {
         name: "store.kv2.metadata.list",
-        at: "metadata/**",
+        pattern: "metadata/**",
         verbs: &[Operation::List],
-        told: told_as(EventKind::Listed, "list"),
-        act: Act::Later(|context, _| Box::pin(list(context))),
+        audit: audit_spec(EventKind::Listed, "list"),
+        handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..READ
     },
     Endpoint {
         name: "store.kv2.metadata.write",
-        at: "metadata/**",
-        looks: true,
-        act: Act::Later(|context, path| Box::pin(write(context, path, &METADATA))),
+        pattern: "metadata/**",
+        handler_checks_existence: true,
+        handler: Handler::Async(|context, path| Box::pin(write(context, path, &METADATA))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.metadata.patch",
-        at: "metadata/**",
+        pattern: "metadata/**",
         verbs: &[Operation::Patch],
-        act: Act::Later(|context, path| Box::pin(write(context, path, &METADATA))),
+        handler: Handler::Async(|context, path| Box::pin(write(context, path, &METADATA))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.metadata.delete",
-        at: "metadata/**",
+        pattern: "metadata/**",
         verbs: &[Operation::Delete],
-        told: told_as(EventKind::VersionDestroyed, "destroy"),
-        act: Act::Later(|context, path| Box::pin(remove(context, path, &METADATA))),
+        audit: audit_spec(EventKind::VersionDestroyed, "destroy"),
+        handler: Handler::Async(|context, path| Box::pin(remove(context, path, &METADATA))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.subkeys.read",
-        at: "subkeys/**",
-        told: told_as(EventKind::SecretPermit, "read"),
-        act: Act::Later(|context, path| Box::pin(read_subkeys(context, path))),
+        pattern: "subkeys/**",
+        audit: audit_spec(EventKind::SecretPermit, "read"),
+        handler: Handler::Async(|context, path| Box::pin(read_subkeys(context, path))),
         ..READ
     },
     Endpoint {
         name: "store.kv2.delete",
-        at: "delete/**",
-        told: told_as(EventKind::SecretDeleted, "delete"),
-        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        pattern: "delete/**",
+        audit: audit_spec(EventKind::SecretDeleted, "delete"),
+        handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.undelete",
-        at: "undelete/**",
-        told: told_as(EventKind::SecretUndeleted, "undelete"),
-        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        pattern: "undelete/**",
+        audit: audit_spec(EventKind::SecretUndeleted, "undelete"),
+        handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.destroy",
-        at: "destroy/**",
-        told: told_as(EventKind::VersionDestroyed, "destroy"),
-        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        pattern: "destroy/**",
+        audit: audit_spec(EventKind::VersionDestroyed, "destroy"),
+        handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.config.read",
-        at: "config",
-        act: Act::Later(|context, _| Box::pin(show_config(context))),
+        pattern: "config",
+        handler: Handler::Async(|context, _| Box::pin(show_config(context))),
         ..READ
     },
     Endpoint {
         name: "store.kv2.config.write",
-        at: "config",
-        told: told_as(EventKind::SysConfig, "administer"),
-        act: Act::Later(|context, _| Box::pin(change_config(context))),
+        pattern: "config",
+        audit: audit_spec(EventKind::SysConfig, "administer"),
+        handler: Handler::Async(|context, _| Box::pin(change_config(context))),
         ..WRITE
     },
 ];
@@ -159,8 +159,8 @@ async fn fetch(
     match SecretStore::read(authorization).await {
         Ok(value) => Ok(Ok(value)),
         Err(refusal) => {
-            let Some(shown) = gone(&refusal) else { return Err(refusal) };
-            context.note(|facts| {
+            let Some(shown) = removed_version_metadata(&refusal) else { return Err(refusal) };
+            context.update_audit(|facts| {
                 facts.version = Raw::trusted(shown).get("version").and_then(|raw| raw.text().parse().ok())
             });
             Ok(Err(shown.as_bytes().to_vec()))
@@ -168,23 +168,23 @@ async fn fetch(
     }
 }
 
-async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&DATA_READ)?;
     let authorization = authorized_read(context)?;
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
     let answer = match fetch(context, &authorization).await? {
-        Ok(Value { data, metadata, .. }) => Answer::json(object(&[
+        Ok(Value { data, metadata, .. }) => ApiResponse::json(object(&[
             ("data", data.expose()),
             ("metadata", metadata.as_deref().unwrap_or("null").as_bytes()),
         ])),
-        Err(shown) => Answer::raw(404, object(&[("data", b"null"), ("metadata", &shown)])),
+        Err(shown) => ApiResponse::raw(404, object(&[("data", b"null"), ("metadata", &shown)])),
     };
     Ok(context.with_parameter_warnings(answer, &DATA_READ))
 }
 
-async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&SUBKEYS)?;
     let (authorization, depth) = (authorized_read(context)?, context.params.int("depth")?.unwrap_or(0));
     if let Some(answer) = key_path(context, path)? {
@@ -195,9 +195,9 @@ async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refus
             let tree = subkeys::of(data.expose(), depth)
                 .map_err(|_| Fault::Protocol("its value is not a JSON object".into()))?;
             let metadata = metadata.as_deref().unwrap_or("null").as_bytes();
-            Answer::json(object(&[("metadata", metadata), ("subkeys", &tree)]))
+            ApiResponse::json(object(&[("metadata", metadata), ("subkeys", &tree)]))
         }
-        Err(shown) => Answer::raw(404, object(&[("metadata", &shown), ("subkeys", b"null")])),
+        Err(shown) => ApiResponse::raw(404, object(&[("metadata", &shown), ("subkeys", b"null")])),
     };
     Ok(context.with_parameter_warnings(answer, &SUBKEYS))
 }
@@ -216,77 +216,77 @@ fn object(members: &[(&str, &[u8])]) -> Vec<u8> {
     out
 }
 
-async fn read_metadata(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn read_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&METADATA)?;
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
     let found = SecretStore::metadata(&context.authorization::<ReadMetadata>()?).await?;
-    Ok(context.with_parameter_warnings(Answer::json(found.shown.into_string().into_bytes()), &METADATA))
+    Ok(context.with_parameter_warnings(ApiResponse::json(found.raw_json.into_string().into_bytes()), &METADATA))
 }
 
-async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&METADATA)?;
-    let names = listing::cut(context, SecretStore::list(&context.authorization::<List>()?).await?)?;
+    let names = listing::paginate(context, SecretStore::list(&context.authorization::<List>()?).await?)?;
     if names.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &METADATA))
+    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": names })), &METADATA))
 }
 
 /// Writes and patches of `data/` and of `metadata/`.
-async fn write(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<Answer, Refusal> {
+async fn write(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
     context.params.check(fields)?;
     let authorization = authorized_change(context)?;
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
     let answer = match SecretStore::send(&authorization).await {
-        Err(refusal) if context.request.operation == Operation::Patch => return patched_nothing(refusal),
-        changed => told(changed?),
+        Err(refusal) if context.request.operation == Operation::Patch => return failed_patch_response(refusal),
+        changed => change_response(changed?),
     };
-    Ok(context.remember(context.with_parameter_warnings(answer, fields)).await)
+    Ok(context.record_external_write(context.with_parameter_warnings(answer, fields)).await)
 }
 
 /// Builds the response to a failed patch, handling a missing, deleted or destroyed secret.
-fn patched_nothing(refusal: Refusal) -> Result<Answer, Refusal> {
-    match gone(&refusal) {
-        Some(shown) => Ok(Answer::raw(404, shown.as_bytes().to_vec())),
+fn failed_patch_response(refusal: Refusal) -> Result<ApiResponse, Refusal> {
+    match removed_version_metadata(&refusal) {
+        Some(shown) => Ok(ApiResponse::raw(404, shown.as_bytes().to_vec())),
         None if matches!(&refusal, Refusal::Store(fault) if **fault == Fault::Absent) => Err(Refusal::AbsentSilent),
         None => Err(refusal),
     }
 }
 
-async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<Answer, Refusal> {
+async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
     context.params.check(fields)?;
     if path.is_empty() {
-        return Ok(Answer::no_content());
+        return Ok(ApiResponse::no_content());
     }
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
-    Ok(context.remember(told(SecretStore::send(&authorized_change(context)?).await?)).await)
+    Ok(context.record_external_write(change_response(SecretStore::send(&authorized_change(context)?).await?)).await)
 }
 
-async fn versions(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&VERSIONS)?;
     let authorization = authorized_change(context)?;
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
     if context.params.ints("versions")?.iter().flatten().all(|number| *number <= 0) {
-        return Ok(Answer::no_content()); // no version has such a number
+        return Ok(ApiResponse::no_content()); // no version has such a number
     }
-    Ok(context.remember(told(SecretStore::send(&authorization).await?)).await)
+    Ok(context.record_external_write(change_response(SecretStore::send(&authorization).await?)).await)
 }
 
-async fn show_config(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn show_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&CONFIG)?;
     let shown = SecretStore::external_config(&context.authorization::<ReadMetadata>()?).await?;
-    Ok(context.with_parameter_warnings(Answer::json(shown.into_string().into_bytes()), &CONFIG))
+    Ok(context.with_parameter_warnings(ApiResponse::json(shown.into_string().into_bytes()), &CONFIG))
 }
 
-async fn change_config(context: &Context<'_>) -> Result<Answer, Refusal> {
+async fn change_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&CONFIG)?;
-    Ok(context.remember(told(SecretStore::send(&authorized_change(context)?).await?)).await)
+    Ok(context.record_external_write(change_response(SecretStore::send(&authorized_change(context)?).await?)).await)
 }

@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::provider::elsewhere::Kept;
-use keyward_core::pipeline::provider::{Elsewhere, Provider, Settled, elsewhere};
+use keyward_core::pipeline::provider::external::ProviderCache;
+use keyward_core::pipeline::provider::{ExternalStore, Provider, ValidatedSettings, external};
 use keyward_core::request::Reply;
 use keyward_core::runtime::pause;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Timestamp;
 use keyward_providers::Fault;
-use keyward_providers::kv::{Change, Changed, Metadata, Value, Which};
+use keyward_providers::kv::{Change, ChangeResult, Metadata, Value, WhichVersion};
 use keyward_providers::vault::{Engine, Vault};
 use serde_json::json;
 
@@ -23,18 +23,18 @@ use super::settings::Settings;
 /// Names of the stores that this module handles.
 const NAMES: [&str; 2] = ["openbao", "hashicorp"];
 /// OpenBao.
-pub(super) static OPENBAO: Elsewhere = Elsewhere {
+pub(super) static OPENBAO: ExternalStore = ExternalStore {
     name: NAMES[0],
     scheme: "openbao+kv2",
     provider,
-    settle: |context, mount, store| Box::pin(settle(context, mount, store, ["openbao-kv1", "openbao"])),
-    show: |context, mount| Box::pin(show(context, mount)),
+    validate: |context, mount, store| Box::pin(validate_settings(context, mount, store, ["openbao-kv1", "openbao"])),
+    describe: |context, mount| Box::pin(show(context, mount)),
 };
 /// HashiCorp Vault.
-pub(super) static HASHICORP: Elsewhere = Elsewhere {
+pub(super) static HASHICORP: ExternalStore = ExternalStore {
     name: NAMES[1],
     scheme: "hashicorp+kv2",
-    settle: |context, mount, store| Box::pin(settle(context, mount, store, ["hashicorp-kv1", "hashicorp"])),
+    validate: |context, mount, store| Box::pin(validate_settings(context, mount, store, ["hashicorp-kv1", "hashicorp"])),
     ..OPENBAO
 };
 
@@ -42,16 +42,16 @@ pub(super) static HASHICORP: Elsewhere = Elsewhere {
 struct Remote {
     vault: Vault,
     /// Whether the last request to the store failed.
-    troubled: AtomicBool,
+    is_failing: AtomicBool,
     /// When the failures began, and their cause.
-    trouble: Mutex<Option<(Timestamp, Box<str>)>>,
+    failure: Mutex<Option<(Timestamp, Box<str>)>>,
     /// Number of failing stores on this node.
     failing: Arc<AtomicU64>,
 }
 
 impl Drop for Remote {
     fn drop(&mut self) {
-        if *self.troubled.get_mut() {
+        if *self.is_failing.get_mut() {
             self.failing.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -69,14 +69,14 @@ pub(super) fn provider(worker: &Worker, mount: &Arc<Mount>) -> Result<Rc<dyn Pro
 }
 
 fn remote(worker: &Worker, mount: &Mount) -> Result<Arc<Remote>, Refusal> {
-    worker.app.state::<Kept>().get(worker, mount, |settings| {
+    worker.app.state::<ProviderCache>().get(worker, mount, |settings| {
         // A restore clears the cache, so every use reaches this check during the pause.
-        pause::refuse(worker)?;
+        pause::ensure_resumed(worker)?;
         // The settings worked when they were saved, but `strict` may have been enabled since.
         let vault = connect(worker, &Settings::decode(&settings)?)
             .map_err(|_| Fault::Unavailable("its settings do not work any more: `keyward secrets store` says why"))?;
-        let failing = Arc::clone(&worker.app.state::<Kept>().failing);
-        Ok(Remote { vault, troubled: AtomicBool::new(false), trouble: Mutex::default(), failing })
+        let failing = Arc::clone(&worker.app.state::<ProviderCache>().failing);
+        Ok(Remote { vault, is_failing: AtomicBool::new(false), failure: Mutex::default(), failing })
     })
 }
 
@@ -87,27 +87,27 @@ fn connect(worker: &Worker, settings: &Settings) -> Result<Vault, Fault> {
 
 impl Store {
     /// Runs a request and records whether the store responded.
-    fn ask<'a, T>(&'a self, worker: &'a Worker, asked: impl Future<Output = Result<T, Fault>> + 'a) -> Reply<'a, T> {
+    fn track<'a, T>(&'a self, worker: &'a Worker, request: impl Future<Output = Result<T, Fault>> + 'a) -> Reply<'a, T> {
         Box::pin(async move {
-            let came = asked.await;
-            self.remote.note(&self.mount, worker.app.barrier.now(), came.as_ref().err());
-            Ok(came?)
+            let result = request.await;
+            self.remote.record_outcome(&self.mount, worker.app.barrier.now(), result.as_ref().err());
+            Ok(result?)
         })
     }
 }
 
 impl Remote {
     /// Logs when a store starts failing and when it recovers.
-    fn note(&self, mount: &Mount, now: Timestamp, fault: Option<&Fault>) {
+    fn record_outcome(&self, mount: &Mount, now: Timestamp, fault: Option<&Fault>) {
         let fault = fault.filter(|fault| {
             matches!(fault, Fault::Forbidden(_) | Fault::Unavailable(_) | Fault::Unconfirmed(_) | Fault::Protocol(_))
         });
-        if fault.is_some() == self.troubled.load(Ordering::Relaxed) {
+        if fault.is_some() == self.is_failing.load(Ordering::Relaxed) {
             return;
         }
-        let mut trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
-        *trouble = fault.map(|fault| (now, fault.to_string().into()));
-        if self.troubled.swap(fault.is_some(), Ordering::Relaxed) == fault.is_some() {
+        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        *failure = fault.map(|fault| (now, fault.to_string().into()));
+        if self.is_failing.swap(fault.is_some(), Ordering::Relaxed) == fault.is_some() {
             return;
         }
         match fault {
@@ -124,35 +124,35 @@ impl Remote {
 }
 
 impl Provider for Store {
-    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Value> {
-        self.ask(worker, self.remote.vault.read(path, which))
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: WhichVersion) -> Reply<'a, Value> {
+        self.track(worker, self.remote.vault.read(path, which))
     }
 
     fn metadata<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, Metadata> {
-        self.ask(worker, self.remote.vault.metadata(path))
+        self.track(worker, self.remote.vault.metadata(path))
     }
 
     fn list<'a>(&'a self, worker: &'a Worker, folder: &'a str) -> Reply<'a, Vec<String>> {
-        self.ask(worker, self.remote.vault.list(folder))
+        self.track(worker, self.remote.vault.list(folder))
     }
 
-    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, Changed> {
-        self.ask(worker, self.remote.vault.change(path, change))
+    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, ChangeResult> {
+        self.track(worker, self.remote.vault.change(path, change))
     }
 
     fn config<'a>(&'a self, worker: &'a Worker) -> Reply<'a, Box<str>> {
-        self.ask(worker, self.remote.vault.config())
+        self.track(worker, self.remote.vault.config())
     }
 
-    fn configure<'a>(&'a self, worker: &'a Worker, settings: &'a str) -> Reply<'a, Changed> {
-        self.ask(worker, self.remote.vault.configure(settings))
+    fn configure<'a>(&'a self, worker: &'a Worker, settings: &'a str) -> Reply<'a, ChangeResult> {
+        self.track(worker, self.remote.vault.configure(settings))
     }
 
     fn exists<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, bool> {
         let vault = &self.remote.vault;
-        self.ask(worker, async move {
-            let found = match vault.ask_engine().await? {
-                Engine::V1 => vault.read(path, Which::Current).await.map(drop),
+        self.track(worker, async move {
+            let found = match vault.detect_engine().await? {
+                Engine::V1 => vault.read(path, WhichVersion::Current).await.map(drop),
                 Engine::V2 => vault.metadata(path).await.map(drop),
             };
             match found {
@@ -165,41 +165,41 @@ impl Provider for Store {
 
 /// Renews the sessions at all stores even when idle. A token that an operator created for Keyward would otherwise
 /// expire permanently.
-pub async fn keep_sessions(worker: &Worker) -> Result<(), Refusal> {
+pub async fn renew_sessions(worker: &Worker) -> Result<(), Refusal> {
     if worker.app.barrier.is_sealed() || pause::is_paused(worker)? {
         return Ok(());
     }
     let mounts = Arc::clone(&worker.tables()?.mounts);
-    worker.app.state::<Kept>().keep_only(&mounts);
+    worker.app.state::<ProviderCache>().retain_external(&mounts);
     let is_ours = |mount: &&Arc<Mount>| mount.external_store().is_some_and(|name| NAMES.contains(&name));
     for mount in mounts.iter().filter(is_ours) {
         let remote = remote(worker, mount)?;
         if let Err(fault) = remote.vault.keep_session().await {
-            remote.note(mount, worker.app.barrier.now(), Some(&fault));
+            remote.record_outcome(mount, worker.app.barrier.now(), Some(&fault));
         }
     }
     Ok(())
 }
 
 /// Validates the settings in a request by logging in and querying the store's mount.
-async fn settle(
+async fn validate_settings(
     context: &Context<'_>,
     mount: Option<&Arc<Mount>>,
     store: &str,
     kinds: [&'static str; 2],
-) -> Result<Settled, Refusal> {
+) -> Result<ValidatedSettings, Refusal> {
     let worker = context.worker;
-    pause::refuse(worker)?;
-    let before = mount.map(|mount| Settings::decode(&elsewhere::settings(worker, mount)?)).transpose()?;
+    pause::ensure_resumed(worker)?;
+    let before = mount.map(|mount| Settings::decode(&external::settings(worker, mount)?)).transpose()?;
     let version = before.as_ref().map(|before| before.version);
     let mut settings = Settings::read(store, before)?;
     settings.version = 0;
-    let vault = connect(worker, &settings).map_err(|fault| refused(&fault))?;
-    let found = vault.ask_engine().await;
+    let vault = connect(worker, &settings).map_err(|fault| settings_error(&fault))?;
+    let found = vault.detect_engine().await;
     // Each node logs in by itself, and again after each start.
     vault.end_session().await;
-    let engine = found.map_err(|fault| refused(&fault))?;
-    if vault.ask_engine().await.is_err() {
+    let engine = found.map_err(|fault| settings_error(&fault))?;
+    if vault.detect_engine().await.is_err() {
         return Err(Refusal::malformed(
             "the store accepted these credentials only once: Keyward logs in again after each start, so give it a secret \
              id without a use limit",
@@ -211,12 +211,12 @@ async fn settle(
         return Err(Refusal::malformed("that is another version of KV than the mount has; enable it as another mount"));
     }
     let (kind, version) = if engine == Engine::V1 { (kinds[0], "1") } else { (kinds[1], "2") };
-    Ok(Settled { kind, version, settings: settings.encode()? })
+    Ok(ValidatedSettings { kind, version, settings: settings.encode()? })
 }
 
 /// Converts a fault into the error for settings that do not work. It does not use the error codes of reads, since
 /// retrying unchanged is pointless.
-fn refused(fault: &Fault) -> Refusal {
+fn settings_error(fault: &Fault) -> Refusal {
     match fault {
         Fault::Invalid(why) => Refusal::malformed(format!("nothing was changed: {why}")),
         fault => Refusal::malformed(format!("nothing was changed: {fault}")),
@@ -226,8 +226,8 @@ fn refused(fault: &Fault) -> Refusal {
 /// Returns a mount's settings and the current status of its store.
 async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::Value, Refusal> {
     let worker = context.worker;
-    let settings = Settings::decode(&elsewhere::settings(worker, mount)?)?;
-    let mut shown = settings.shown();
+    let settings = Settings::decode(&external::settings(worker, mount)?)?;
+    let mut shown = settings.to_public_json();
     if pause::is_paused(worker)? {
         shown["state"] = json!({ "ready": false, "error": "not contacted before `keyward operator resume`" });
         return Ok(shown);
@@ -237,15 +237,15 @@ async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::V
         return Ok(shown);
     }
     let remote = remote(worker, mount)?;
-    let found = remote.vault.ask_engine().await;
-    remote.note(mount, worker.app.barrier.now(), found.as_ref().err());
-    let trouble = remote.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    shown["state"] = match (found, trouble) {
+    let found = remote.vault.detect_engine().await;
+    remote.record_outcome(mount, worker.app.barrier.now(), found.as_ref().err());
+    let failure = remote.failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    shown["state"] = match (found, failure) {
         (Ok(_), _) => {
             json!({ "ready": true, "session_ends": remote.vault.session_ends().map(Timestamp::rfc3339) })
         }
-        (Err(fault), trouble) => {
-            json!({ "ready": false, "error": fault.to_string(), "since": trouble.map(|(since, _)| since.rfc3339()) })
+        (Err(fault), failure) => {
+            json!({ "ready": false, "error": fault.to_string(), "since": failure.map(|(since, _)| since.rfc3339()) })
         }
     };
     Ok(shown)

@@ -44,12 +44,12 @@ enum Auth {
 }
 
 /// The members of `store`.
-const KNOWN: [&str; 8] = ["address", "mount", "namespace", "ca_cert", "auth_mount", "role_id", "secret_id", "token"];
+const KNOWN_MEMBERS: [&str; 8] = ["address", "mount", "namespace", "ca_cert", "auth_mount", "role_id", "secret_id", "token"];
 
 /// The `store` object of a request.
-struct Given<'a>(Object<'a>);
+struct StoreParams<'a>(Object<'a>);
 
-impl Given<'_> {
+impl StoreParams<'_> {
     fn text(&self, name: &str) -> Result<Option<String>, Refusal> {
         let Some(raw) = self.0.get(name).filter(|raw| raw.kind() != Kind::Null) else { return Ok(None) };
         let text = raw.string().ok_or_else(|| Refusal::malformed(format!("`store.{name}` must be a string")))?;
@@ -67,30 +67,30 @@ impl Settings {
     /// # Errors
     /// A member is missing, unknown or conflicts with another.
     pub(super) fn read(store: &str, before: Option<Self>) -> Result<Self, Refusal> {
-        let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
-        let given = Given(
-            given.ok_or_else(|| Refusal::malformed("`store` must be an object that describes the external store"))?,
+        let params = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
+        let params = StoreParams(
+            params.ok_or_else(|| Refusal::malformed("`store` must be an object that describes the external store"))?,
         );
-        if let Some((name, _)) = given.0.members().find(|(name, _)| !KNOWN.contains(&&**name)) {
-            let known = KNOWN.join("`, `");
+        if let Some((name, _)) = params.0.members().find(|(name, _)| !KNOWN_MEMBERS.contains(&&**name)) {
+            let known = KNOWN_MEMBERS.join("`, `");
             return Err(Refusal::malformed(format!("`store` has no member `{name}`; it has `{known}`")));
         }
-        let auth = Auth::read(&given, before.as_ref().map(|before| &before.auth))?;
-        let (address, ca_cert) = (given.text("address")?, given.text("ca_cert")?);
+        let auth = Auth::read(&params, before.as_ref().map(|before| &before.auth))?;
+        let (address, ca_cert) = (params.text("address")?, params.text("ca_cert")?);
         let Some(before) = before else {
             let address = address.ok_or_else(|| Refusal::malformed("`store.address` must be the URL of the store"))?;
-            let mount = given.text("mount")?;
+            let mount = params.text("mount")?;
             let mount =
                 mount.ok_or_else(|| Refusal::malformed("`store.mount` must be the path of a KV engine there"))?;
             let auth = auth.ok_or_else(|| {
                 Refusal::malformed("`store` must have `role_id` and `secret_id` of an AppRole there, or a `token`")
             })?;
-            return Ok(Self { address, mount, namespace: given.text("namespace")?, ca_cert, version: 0, auth });
+            return Ok(Self { address, mount, namespace: params.text("namespace")?, ca_cert, version: 0, auth });
         };
-        let goes_elsewhere = address.as_ref().is_some_and(|address| *address != before.address)
+        let changes_target = address.as_ref().is_some_and(|address| *address != before.address)
             || ca_cert.as_ref().is_some_and(|ca_cert| Some(ca_cert) != before.ca_cert.as_ref());
         // Otherwise anyone allowed to change a mount could redirect the credentials to their own server.
-        if goes_elsewhere && auth.is_none() {
+        if changes_target && auth.is_none() {
             return Err(Refusal::malformed(
                 "credentials are sent only to the address that they were given for: give them with the new address or \
                  certificate",
@@ -98,9 +98,9 @@ impl Settings {
         }
         Ok(Self {
             address: address.unwrap_or(before.address),
-            mount: given.text("mount")?.unwrap_or(before.mount),
-            namespace: if given.0.get("namespace").is_some() { given.text("namespace")? } else { before.namespace },
-            ca_cert: if given.0.get("ca_cert").is_some() { ca_cert } else { before.ca_cert },
+            mount: params.text("mount")?.unwrap_or(before.mount),
+            namespace: if params.0.get("namespace").is_some() { params.text("namespace")? } else { before.namespace },
+            ca_cert: if params.0.get("ca_cert").is_some() { ca_cert } else { before.ca_cert },
             version: before.version,
             auth: auth.unwrap_or(before.auth),
         })
@@ -121,8 +121,8 @@ impl Settings {
     pub(super) fn encode(&self) -> Result<SecretBytes, Refusal> {
         // Reserve enough up front, so that reallocation leaves no credentials in freed buffers.
         let texts = self.address.len() + self.mount.len() + self.ca_cert.as_ref().map_or(0, String::len);
-        let room = 1024 + 6 * (texts + self.namespace.as_ref().map_or(0, String::len) + self.auth.length());
-        let mut out = SecretBytes::new(Vec::with_capacity(room));
+        let capacity = 1024 + 6 * (texts + self.namespace.as_ref().map_or(0, String::len) + self.auth.length());
+        let mut out = SecretBytes::new(Vec::with_capacity(capacity));
         serde_json::to_writer(out.expose_mut(), self).map_err(|error| Refusal::internal(error.to_string()))?;
         Ok(out)
     }
@@ -156,7 +156,7 @@ impl Settings {
     }
 
     /// Returns the settings for display, without credentials.
-    pub(super) fn shown(&self) -> Value {
+    pub(super) fn to_public_json(&self) -> Value {
         let auth = match &self.auth {
             Auth::Token(_) => json!({ "method": "token" }),
             Auth::AppRole { mount, role_id, .. } => {
@@ -176,9 +176,9 @@ impl Settings {
 
 impl Auth {
     /// Returns `None` if the request has no auth settings.
-    fn read(given: &Given<'_>, before: Option<&Self>) -> Result<Option<Self>, Refusal> {
-        let (mount, role_id) = (given.text("auth_mount")?, given.text("role_id")?);
-        let (secret_id, token) = (given.secret("secret_id")?, given.secret("token")?);
+    fn read(params: &StoreParams<'_>, before: Option<&Self>) -> Result<Option<Self>, Refusal> {
+        let (mount, role_id) = (params.text("auth_mount")?, params.text("role_id")?);
+        let (secret_id, token) = (params.secret("secret_id")?, params.secret("token")?);
         if let Some(token) = token {
             if mount.is_some() || role_id.is_some() || secret_id.is_some() {
                 return Err(Refusal::malformed("give `store` either a `token`, or `role_id` and `secret_id`"));

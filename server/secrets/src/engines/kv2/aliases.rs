@@ -3,27 +3,27 @@
 use keyward_core::authorization::secret::{Change, Lifecycle, ReadMetadata};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_wire::answer::Answer;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use crate::store::{ChangeError, SecretStore};
 
 /// Shows the version that each alias points to.
-pub(super) fn show(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+pub(super) fn show(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?.ok_or(Refusal::Absent)?;
     let aliases: Map<String, Value> =
         record.aliases.iter().map(|(name, pointer)| (name.to_owned(), json!(pointer.version))).collect();
-    Ok(Answer::data(&json!({ "aliases": aliases, "secret_id": record.id.to_uuid() })))
+    Ok(ApiResponse::data(&json!({ "aliases": aliases, "secret_id": record.id.to_uuid() })))
 }
 
 /// Points an alias to a version.
-pub(super) async fn set(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+pub(super) async fn set(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let authorization = context.authorization::<Change>()?;
     if let Change::Lifecycle(Lifecycle::SetAlias { name, version, .. }) = authorization.operation() {
-        context.note(|facts| (facts.alias, facts.version) = (Some(name.clone()), Some(*version)));
+        context.update_audit(|facts| (facts.alias, facts.version) = (Some(name.clone()), Some(*version)));
     }
     let refusal = |error| if matches!(error, ChangeError::Missing) { Refusal::Absent } else { error.into() };
     context
-        .write_answer(|draft| SecretStore::apply(draft, &authorization).map_err(refusal), |_| Ok(Answer::no_content()))
+        .write_with_response(|draft| SecretStore::apply(draft, &authorization).map_err(refusal), |_| Ok(ApiResponse::no_content()))
         .await
 }

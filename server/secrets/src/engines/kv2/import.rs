@@ -6,8 +6,8 @@ use std::sync::Arc;
 use keyward_api::import::content;
 use keyward_api::import::content::{Author, Secret};
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{At, Given, Importer, Prepared, unknown_form};
-use keyward_kv::{Attribution, Client, Deed, Imported, ImportedVersion};
+use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, unknown_format};
+use keyward_kv::{Attribution, Client, Operation, Imported, ImportedVersion};
 use keyward_model::Id;
 use sha2::{Digest as _, Sha256};
 
@@ -17,11 +17,11 @@ use crate::store::{Authors, ImportedRecord, Origin, SecretStore};
 /// A secret, by its path.
 pub(super) const SECRET: Importer = Importer { prepare, ..KV1 };
 
-fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_path(at.path)?;
-    let secret: Secret = given.read()?;
+    let secret: Secret = given.parse()?;
     if !secret.versions.is_sorted_by(|one, next| one.number < next.number) {
-        return Err(unknown_form());
+        return Err(unknown_format());
     }
     let values = given.values.iter().map(|(number, text)| Ok((*number, value(text.expose())?)));
     let values = values.collect::<Result<BTreeMap<_, _>, Refusal>>()?;
@@ -67,8 +67,8 @@ fn imported(secret: &Secret) -> Imported {
 /// clients instead.
 fn attribution(author: Option<&Author>) -> Option<Arc<Attribution>> {
     let Author { actor, operation, client } = author?;
-    let deeds = [Deed::Create, Deed::Patch, Deed::Delete, Deed::Undelete, Deed::Destroy];
-    let deed = deeds.into_iter().find(|deed| deed.name() == operation).unwrap_or(Deed::Update);
+    let operations = [Operation::Create, Operation::Patch, Operation::Delete, Operation::Undelete, Operation::Destroy];
+    let parsed = operations.into_iter().find(|parsed| parsed.name() == operation).unwrap_or(Operation::Update);
     let digest = || Client::Policies(Id(Sha256::digest(client).first_chunk().copied().unwrap_or_default()));
-    Some(Arc::new(Attribution::new(actor, Id::from_uuid(client).map_or_else(digest, Client::Entity), deed)))
+    Some(Arc::new(Attribution::new(actor, Id::from_uuid(client).map_or_else(digest, Client::Entity), parsed)))
 }

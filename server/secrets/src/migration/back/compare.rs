@@ -63,7 +63,7 @@ pub(super) async fn compare_secret(
     if remote.as_ref().is_some_and(|remote| remote.current > local.newest) {
         return Ok(Comparison::Conflict("has versions in the store that do not exist locally"));
     }
-    let now = source.worker.app.barrier.judged_at();
+    let now = source.worker.app.barrier.effective_now();
     let (mut delete, mut destroy) = (Vec::new(), Vec::new());
     for remote_version in remote.iter().flat_map(|remote| &remote.versions) {
         let Some(local_version) = local.version(remote_version.number) else { continue };

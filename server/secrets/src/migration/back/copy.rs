@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::Change;
 use keyward_core::error::Refusal;
 use keyward_kv::Verb;
@@ -18,7 +18,7 @@ use crate::store::SecretStore;
 /// The external store rejects a change, or the local secret cannot be read or updated.
 pub(super) async fn copy_secret(
     source: &Source<'_>,
-    facts: &RefCell<Facts>,
+    facts: &RefCell<AuditContext>,
     path: &str,
     operations: Vec<StoreOperation>,
 ) -> Result<(), Refusal> {

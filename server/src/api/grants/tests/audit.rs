@@ -13,7 +13,7 @@ async fn recorded(
 ) -> (u16, Value, Vec<Value>) {
     let request = crate::testing::request(worker, token, method, path, &body.to_string());
     let id = request.id.to_uuid();
-    let (status, body) = answer(worker, request).await;
+    let (status, body) = execute_request(worker, request).await;
     (status, body, records(worker).into_iter().filter(|record| record["request_id"] == id).collect())
 }
 

@@ -1,6 +1,6 @@
 //! A grant gives no more than a plain read, at issue, at every use and at renewal.
 
-use keyward_core::request::{Face, Request};
+use keyward_core::request::{Api, Request};
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn use_request(worker: &Worker, token: &str, grant: &Value) -> Request {
 
 /// The value, or the error code.
 async fn outcome(worker: &Rc<Worker>, request: Request) -> String {
-    let (_, body) = answer(worker, request).await;
+    let (_, body) = execute_request(worker, request).await;
     body["data"]["password"].as_str().or(body["code"].as_str()).unwrap().to_owned()
 }
 
@@ -78,7 +78,7 @@ fn expired_acl_rule_or_policy_no_longer_applies() {
         with_a_secret(worker).await;
         let token = token_with(worker, READS).await;
         let policy = json!({ "policy": READS, "expiration": SOON }).to_string();
-        assert_eq!(ask(worker, "root", "POST", "sys/policies/acl/app", &policy).await.0, 204);
+        assert_eq!(send_request(worker, "root", "POST", "sys/policies/acl/app", &policy).await.0, 204);
         let grant = unlimited(worker, &token).await;
         assert_eq!(use_grant(worker, &token, &grant).await, "s3cr3t");
         clock.advance(101);
@@ -111,9 +111,9 @@ fn a_use_from_a_forbidden_address_is_refused_and_revokes_the_grant() {
 /// No route on the `vault` channel accepts a grant, so this calls `present` directly.
 #[test]
 fn a_decision_for_one_channel_does_not_cover_another() {
-    use keyward_core::pipeline::grants::present::Owed;
+    use keyward_core::pipeline::grants::present::PendingWrite;
     use keyward_core::request::evidence::Sender;
-    use keyward_core::request::question::Wanted;
+    use keyward_core::request::access::ReadTarget;
 
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
@@ -122,11 +122,11 @@ fn a_decision_for_one_channel_does_not_cover_another() {
         let grant = unlimited(worker, &token).await;
         let session = worker.session(&token).unwrap().unwrap();
         let uri = grant["uri"].as_str().unwrap().into();
-        let wanted = Wanted { uri, purpose: None, key: None, version: None, alias: Some("current") };
-        for (face, owed) in [(Face::Native, Owed::Nothing), (Face::Compatible, Owed::Revocation)] {
+        let wanted = ReadTarget { uri, purpose: None, key: None, version: None, alias: Some("current") };
+        for (face, owed) in [(Api::Native, PendingWrite::None), (Api::Vault, PendingWrite::Revocation)] {
             let mut request = use_request(worker, &token, &grant);
-            request.face = face;
-            assert_eq!(worker.present(&request, &session, &Sender::Unbound, &wanted).unwrap().owed, owed);
+            request.api = face;
+            assert_eq!(worker.check_presented_grant(&request, &session, &Sender::Unbound, &wanted).unwrap().pending_write, owed);
         }
     });
 }
@@ -159,11 +159,11 @@ fn a_decision_is_reused_where_no_rule_for_the_read_depends_on_time() {
         activate(worker, &rules.to_string()).await;
         let grant = unlimited(worker, &token).await;
         let key =
-            keyward_core::pipeline::grants::handle::Handle::read(grant["handle"].as_str().unwrap()).unwrap().key();
+            keyward_core::pipeline::grants::handle::Handle::parse(grant["handle"].as_str().unwrap()).unwrap().key();
         let mut decided_at = Vec::new();
         for _ in 0..2 {
             assert_eq!(use_grant(worker, &token, &grant).await, "s3cr3t");
-            decided_at.push(worker.grant(&key).unwrap().unwrap().decided.load().as_ref().unwrap().at);
+            decided_at.push(worker.grant(&key).unwrap().unwrap().cached_decision.load().as_ref().unwrap().at);
             clock.advance(1);
         }
         assert_eq!(decided_at[0], decided_at[1]);
@@ -222,21 +222,21 @@ fn a_grant_gives_a_value_exactly_where_a_plain_read_does() {
         on_a_node(async |worker, _| {
             with_a_secret(worker).await;
             let alias = r#"{"alias":"stable","version":1,"expected_previous_version":null}"#;
-            let (status, body) = ask(worker, "root", "POST", "secret/aliases/prod/app/db", alias).await;
+            let (status, body) = send_request(worker, "root", "POST", "secret/aliases/prod/app/db", alias).await;
             assert!(status < 300, "{body}");
             let token = token_with(worker, &policy).await;
             if let Some(rule) = &rule {
                 activate(worker, &rule.to_string()).await;
             }
             for (selector, readable) in ["", "?version=1", "?alias=stable"].into_iter().zip(readable) {
-                let plain = ask(worker, &token, "GET", &format!("secret/data/prod/app/db{selector}"), "").await;
+                let plain = send_request(worker, &token, "GET", &format!("secret/data/prod/app/db{selector}"), "").await;
                 assert_eq!(plain.0 == 200, readable, "plain read: {policy} {rule:?} {selector}");
                 let body = json!({ "uri": format!("keyward+kv2://secret/prod/app/db{selector}") }).to_string();
                 // A value read with a grant is never wrapped, so requesting wrapping must not be a way to obtain a
                 // grant.
                 for (wrap_ttl, readable) in [("", readable), ("60", false)] {
                     let fields = [("x-vault-token", token.as_str()), ("x-vault-wrap-ttl", wrap_ttl)];
-                    let (_, grant) = answer(worker, request_with(worker, &fields, "POST", "grants", &body)).await;
+                    let (_, grant) = execute_request(worker, request_with(worker, &fields, "POST", "grants", &body)).await;
                     let by_grant = match grant["handle"].as_str() {
                         Some(handle) => read(worker, &token, handle, &body).await.0 == 200,
                         None => false,
@@ -255,9 +255,9 @@ fn grant_cannot_read_an_egress_only_secret() {
         with_a_secret(worker).await;
         let token = token_with(worker, READS).await;
         let grant = unlimited(worker, &token).await;
-        let (_, shown) = answer(worker, use_request(worker, &token, &grant)).await;
+        let (_, shown) = execute_request(worker, use_request(worker, &token, &grant)).await;
         let path = format!("secrets/{}/classification", shown["secretId"].as_str().unwrap());
-        let (status, body) = ask(worker, "root", "PUT", &path, r#"{"classification":4,"egressOnly":true}"#).await;
+        let (status, body) = send_request(worker, "root", "PUT", &path, r#"{"classification":4,"egressOnly":true}"#).await;
         assert!(status < 300, "{body}");
         assert_eq!(use_grant(worker, &token, &grant).await, "ACCESS_DENIED");
     });

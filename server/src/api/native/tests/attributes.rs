@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use http::header;
 use keyward_cedar::Attributes;
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
@@ -24,32 +24,32 @@ fn owner_and_classification_are_fields_of_the_secret() {
     let server = Server::dev();
     let secret = server.secret("a");
     let shown = |secret: &str| {
-        let shown = server.good(200, "GET", secret, &Value::Null);
+        let shown = server.expect_status(200, "GET", secret, &Value::Null);
         json!([shown["ownerTeam"], shown["classification"], shown["egressOnly"]])
     };
     assert_eq!(shown(&secret), json!(["payments", 2, false]));
 
     // Labels change nothing.
     let labels = json!({ "custom_metadata": { "owner_team": "others", "classification": "0" } });
-    server.good(204, "POST", "secret/metadata/prod/a", &labels);
+    server.expect_status(204, "POST", "secret/metadata/prod/a", &labels);
     assert_eq!(shown(&secret), json!(["payments", 2, false]));
-    server.good(200, "POST", "secret/data/prod/b", &json!({ "data": {} }));
-    let other = server.good(200, "GET", "secrets/prod/b", &Value::Null)["secretId"].as_str().unwrap().to_owned();
+    server.expect_status(200, "POST", "secret/data/prod/b", &json!({ "data": {} }));
+    let other = server.expect_status(200, "GET", "secrets/prod/b", &Value::Null)["secretId"].as_str().unwrap().to_owned();
     assert_eq!(shown(&format!("secrets/{other}")), json!([null, 2, false]));
 
     let (owner, class) = (format!("{secret}/owner"), format!("{secret}/classification"));
     let id = secret.trim_start_matches("secrets/");
-    let set = server.good(200, "PUT", &owner, &json!({ "ownerTeam": "billing" }));
+    let set = server.expect_status(200, "PUT", &owner, &json!({ "ownerTeam": "billing" }));
     assert_eq!(set, json!({ "secretId": id, "ownerTeam": "billing", "classification": 2, "egressOnly": false }));
-    server.good(200, "PUT", &class, &json!({ "classification": 3, "egressOnly": true }));
-    server.good(200, "PUT", &class, &json!({ "classification": 4 }));
+    server.expect_status(200, "PUT", &class, &json!({ "classification": 3, "egressOnly": true }));
+    server.expect_status(200, "PUT", &class, &json!({ "classification": 4 }));
     assert_eq!(shown(&secret), json!(["billing", 4, true]));
     // Attributes survive other changes, and the labels stay as written.
     server.version(&secret, "x", "CURRENT");
-    server.good(200, "POST", "secret/data/prod/a", &json!({ "data": { "k": "v" } }));
-    server.good(204, "POST", "secret/metadata/prod/a", &json!({ "max_versions": 3 }));
+    server.expect_status(200, "POST", "secret/data/prod/a", &json!({ "data": { "k": "v" } }));
+    server.expect_status(204, "POST", "secret/metadata/prod/a", &json!({ "max_versions": 3 }));
     assert_eq!(shown(&secret), json!(["billing", 4, true]));
-    let there = server.good(200, "GET", "secret/metadata/prod/a", &Value::Null);
+    let there = server.expect_status(200, "GET", "secret/metadata/prod/a", &Value::Null);
     assert_eq!(there["data"]["custom_metadata"], labels["custom_metadata"]);
 
     for (target, body, code) in [
@@ -64,7 +64,7 @@ fn owner_and_classification_are_fields_of_the_secret() {
         (&format!("{secret}/versions"), json!({}), "METHOD_NOT_ALLOWED"),
         (&secret, json!({}), "METHOD_NOT_ALLOWED"),
     ] {
-        server.bad(code, "PUT", target, &body);
+        server.expect_problem(code, "PUT", target, &body);
     }
     assert_eq!(shown(&secret), json!(["billing", 4, true]));
 
@@ -92,7 +92,7 @@ fn egress_only_secret_cannot_be_read() {
         ("GET", "secret/subkeys/prod/a", &Value::Null),
     ];
     for (egress_only, status) in [(true, 403), (false, 200)] {
-        server.good(200, "PUT", &class, &json!({ "classification": 2, "egressOnly": egress_only }));
+        server.expect_status(200, "PUT", &class, &json!({ "classification": 2, "egressOnly": egress_only }));
         for (method, target, body) in &reads {
             let got = server.root(method, target, body);
             assert_eq!(
@@ -101,8 +101,8 @@ fn egress_only_secret_cannot_be_read() {
                 "{target}"
             );
         }
-        server.good(200, "GET", "secret/metadata/prod/a", &Value::Null);
-        server.good(200, "GET", &secret, &Value::Null);
+        server.expect_status(200, "GET", "secret/metadata/prod/a", &Value::Null);
+        server.expect_status(200, "GET", &secret, &Value::Null);
     }
 }
 
@@ -164,6 +164,6 @@ fn attributes_require_a_format_that_all_nodes_support() {
 }
 
 async fn write(worker: &Worker, decide: impl FnMut(&mut Draft<'_>) -> Result<(), Refusal>) {
-    let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+    let facts = RefCell::new(AuditContext::for_server(&worker.app.barrier));
     worker.write(&facts, decide).await.unwrap();
 }

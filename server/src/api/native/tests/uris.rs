@@ -3,7 +3,7 @@
 use super::*;
 
 /// A request body with only `uri`.
-fn of(uri: &str) -> Value {
+fn uri_body(uri: &str) -> Value {
     json!({ "uri": uri })
 }
 
@@ -13,9 +13,9 @@ fn a_uri_names_secret_key_and_version() {
     let secret = server.secret("app/db");
     server.version(&secret, "one", "CURRENT");
     let two = json!({ "value": { "user": "u", "a b": 2.50 }, "status": "PENDING", "expected_version": 1 });
-    server.good(201, "POST", &format!("{secret}/versions"), &two);
+    server.expect_status(201, "POST", &format!("{secret}/versions"), &two);
     let blue = json!({ "version": 2, "expectedPreviousVersion": null });
-    server.good(200, "POST", &format!("{secret}/aliases/blue"), &blue);
+    server.expect_status(200, "POST", &format!("{secret}/aliases/blue"), &blue);
 
     let base = "keyward+kv2://secret/prod/app/db";
     for (asked, uri, version, alias, data) in [
@@ -25,20 +25,20 @@ fn a_uri_names_secret_key_and_version() {
         ("#user?alias=blue", "#user?alias=blue", 2, json!("blue"), json!({ "user": "u" })),
         ("#a%20b?version=2", "#a%20b?version=2", 2, Value::Null, json!({ "a b": 2.50 })),
     ] {
-        let got = server.good(200, "POST", "secrets/read", &of(&format!("{base}{asked}")));
+        let got = server.expect_status(200, "POST", "secrets/read", &uri_body(&format!("{base}{asked}")));
         assert_eq!(got["uri"], format!("{base}{uri}"), "{asked}");
         assert_eq!((&got["version"], &got["alias"], &got["data"]), (&json!(version), &alias, &data), "{asked}");
         assert_eq!(secret, format!("secrets/{}", got["secretId"].as_str().unwrap()));
         assert!(got["decision_id"].as_str().is_some_and(|id| id.starts_with("ev_") && id.len() == 29), "{got}");
         assert!(got["created"].is_string() && got["status"].is_string() && got.get("value").is_none(), "{got}");
     }
-    server.bad("SECRET_KEY_NOT_FOUND", "POST", "secrets/read", &of(&format!("{base}#user")));
-    server.bad("SECRET_VERSION_NOT_FOUND", "POST", "secrets/read", &of(&format!("{base}?version=9")));
-    server.bad("SECRET_NOT_FOUND", "POST", "secrets/read", &of("keyward+kv2://secret/prod/none"));
+    server.expect_problem("SECRET_KEY_NOT_FOUND", "POST", "secrets/read", &uri_body(&format!("{base}#user")));
+    server.expect_problem("SECRET_VERSION_NOT_FOUND", "POST", "secrets/read", &uri_body(&format!("{base}?version=9")));
+    server.expect_problem("SECRET_NOT_FOUND", "POST", "secrets/read", &uri_body("keyward+kv2://secret/prod/none"));
 
     // Reads by path keep their response members, and also accept a purpose.
     let by_path = json!({ "environment": "prod", "path": "app/db", "key": "value", "purpose": "charge" });
-    let got = server.good(200, "POST", "secrets/read", &by_path);
+    let got = server.expect_status(200, "POST", "secrets/read", &by_path);
     let members: Vec<&String> = got.as_object().unwrap().keys().collect();
     assert_eq!(members, ["secretId", "uri", "version", "status", "created", "value"]);
 }
@@ -62,7 +62,7 @@ fn uri_must_be_canonical_and_excludes_other_members() {
         ("openbao+kv2://secret/prod/a?alias=blue", "VERSION_NOT_SUPPORTED"),
         ("keyward+kv2://sys/prod/a", "RESERVED_MOUNT"),
     ] {
-        server.bad(code, "POST", "secrets/read", &of(uri));
+        server.expect_problem(code, "POST", "secrets/read", &uri_body(uri));
     }
     for (member, value, code) in [
         ("mount", json!("secret"), "DOUBLE_MOUNT_SOURCE"),
@@ -75,25 +75,25 @@ fn uri_must_be_canonical_and_excludes_other_members() {
         ("purpose", json!(1), "INVALID_FIELD"),
         ("grant", json!("x"), "UNKNOWN_FIELD"),
     ] {
-        let mut body = of(base);
+        let mut body = uri_body(base);
         body[member] = value;
-        server.bad(code, "POST", "secrets/read", &body);
+        server.expect_problem(code, "POST", "secrets/read", &body);
     }
-    server.bad(
+    server.expect_problem(
         "UNKNOWN_FIELD",
         "POST",
         "secrets/read",
         &json!({ "environment": "prod", "path": "a", "mount": "secret" }),
     );
-    server.bad("DOUBLE_MOUNT_SOURCE", "GET", "secrets?prefix=keyward+kv2://secret/&mount=secret", &Value::Null);
-    server.bad("AMBIGUOUS_QUERY", "GET", "secrets?prefix=keyward+kv2://a/&prefix=keyward+kv2://a/", &Value::Null);
+    server.expect_problem("DOUBLE_MOUNT_SOURCE", "GET", "secrets?prefix=keyward+kv2://secret/&mount=secret", &Value::Null);
+    server.expect_problem("AMBIGUOUS_QUERY", "GET", "secrets?prefix=keyward+kv2://a/&prefix=keyward+kv2://a/", &Value::Null);
 }
 
 #[test]
 fn mount_mismatch_reveals_no_details() {
     let server = Server::dev();
     server.version(&server.secret("held"), "x", "CURRENT");
-    server.good(204, "POST", "sys/mounts/old", &json!({ "type": "kv" }));
+    server.expect_status(204, "POST", "sys/mounts/old", &json!({ "type": "kv" }));
     let nobody = server.token("nobody", "path \"secret/data/other\" { capabilities = [\"read\"] }");
     for uri in [
         "keyward+kv2://none/prod/held",
@@ -101,20 +101,20 @@ fn mount_mismatch_reveals_no_details() {
         "keyward+db://secret/prod/held",
         "openbao+kv2://secret/prod/held",
     ] {
-        let told = server.bad("TENANT_MOUNT_MISMATCH", "POST", "secrets/read", &of(uri));
-        assert_eq!((&told["status"], told.get("detail")), (&json!(403), None));
-        assert_eq!(server.call(&nobody, "POST", "secrets/read", &of(uri)).body["code"], "TENANT_MOUNT_MISMATCH");
+        let problem = server.expect_problem("TENANT_MOUNT_MISMATCH", "POST", "secrets/read", &uri_body(uri));
+        assert_eq!((&problem["status"], problem.get("detail")), (&json!(403), None));
+        assert_eq!(server.call(&nobody, "POST", "secrets/read", &uri_body(uri)).body["code"], "TENANT_MOUNT_MISMATCH");
     }
     // Callers without read access cannot tell whether a secret exists.
     for path in ["held", "none", "held?version=7", "held#none"] {
-        let denied = server.call(&nobody, "POST", "secrets/read", &of(&format!("keyward+kv2://secret/prod/{path}")));
+        let denied = server.call(&nobody, "POST", "secrets/read", &uri_body(&format!("keyward+kv2://secret/prod/{path}")));
         assert_eq!(
             (denied.status, &denied.body["code"], denied.body.get("detail")),
             (403, &json!("ACCESS_DENIED"), None)
         );
     }
     let reader = server.token("reader", "path \"secret/data/prod/held\" { capabilities = [\"read\"] }");
-    let read = of("keyward+kv2://secret/prod/held#value");
+    let read = uri_body("keyward+kv2://secret/prod/held#value");
     assert_eq!(server.call(&reader, "POST", "secrets/read", &read).body["data"], json!({ "value": "x" }));
 
     let audit = server.stop();

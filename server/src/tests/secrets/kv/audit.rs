@@ -1,7 +1,7 @@
 use keyward_core::audit::references;
 
 use super::*;
-use crate::testing::{answer, on_a_node, records, request_with};
+use crate::testing::{execute_request, on_a_node, records, request_with};
 
 fn reference(worker: &Worker, path: &str) -> String {
     references::of_uri(&worker.app.barrier.keyring().unwrap(), &uri(path)).resource
@@ -64,7 +64,7 @@ fn a_wrapped_read_is_recorded_as_a_read() {
     on_a_node(async |worker, _| {
         write(worker, "db", &["value"]).await;
         let fields = [("x-vault-token", "root"), ("x-vault-wrap-ttl", "60")];
-        assert_eq!(answer(worker, request_with(worker, &fields, "GET", "secret/data/db", "")).await.0, 200);
+        assert_eq!(execute_request(worker, request_with(worker, &fields, "GET", "secret/data/db", "")).await.0, 200);
         let record = recorded(worker, "WRAP_ISSUED").await.pop().unwrap();
         assert_eq!((&record["action"], &record["resource_ref"]), (&json!("read"), &json!(reference(worker, "db"))));
     });

@@ -1,5 +1,5 @@
 use super::*;
-use crate::testing::{answer, on_a_node, request_with};
+use crate::testing::{execute_request, on_a_node, request_with};
 
 const READ_SOURCE: &str = r#"path "secret/data/source" { capabilities = ["read"] }
     path "secret/metadata/source" { capabilities = ["read"] }"#;
@@ -199,7 +199,7 @@ fn create_only_caller_can_retry_request() {
             assert_eq!(bulk(worker, "app", copy("source", "copy", &json!({}))).await, 200);
             let repeated =
                 request_with(worker, &[("x-vault-token", "app"), ("idempotency-key", "once")], "POST", "bulk", &body);
-            assert_eq!(answer(worker, repeated).await.1["results"][0]["version"], 1);
+            assert_eq!(execute_request(worker, repeated).await.1["results"][0]["version"], 1);
         }
         assert_eq!(bulk(worker, "app", copy("new", "copy", &json!({}))).await, 409);
         assert_eq!(metadata(worker, "copy").await["current_version"], 1);

@@ -1,7 +1,7 @@
 use std::cell::RefCell;
 
 use keyward_cedar::Sender;
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorizer, List};
 use keyward_secrets::store::SecretStore;
 
@@ -31,10 +31,10 @@ fn a_long_listing_lets_other_requests_run() {
             |number| json!({ "op": "set", "uri": uri(&format!("{number}/a")), "value": "x", "expected_version": 0 });
         root(worker, "POST", "bulk", &json!({ "operations": (0..200).map(set).collect::<Vec<_>>(), "atomic": true }))
             .await;
-        let (tables, facts) = (worker.tables().unwrap(), RefCell::new(Facts::of_server(&worker.app.barrier)));
-        let (session, asked) =
+        let (tables, audit) = (worker.tables().unwrap(), RefCell::new(AuditContext::for_server(&worker.app.barrier)));
+        let (session, req) =
             (worker.session("root").unwrap().unwrap(), request(worker, "root", "GET", "sys/health", ""));
-        let authorizer = Authorizer::new(worker, &session, &asked, Sender::Unbound, &facts);
+        let authorizer = Authorizer::new(worker, &session, &req, Sender::Unbound, &audit);
         let scan = authorizer.authorize(tables.mounts.get("secret/").unwrap(), "", List::Recursive).unwrap();
 
         let other = tokio::task::spawn_local(async {});

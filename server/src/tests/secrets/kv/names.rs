@@ -1,5 +1,5 @@
 use super::*;
-use crate::testing::{answer, on_a_node, request_with};
+use crate::testing::{execute_request, on_a_node, request_with};
 
 async fn fill(worker: &Rc<Worker>) {
     for (path, team) in [("top", "top-team"), ("dev/a", "dev-team"), ("dev/b", "dev-team"), ("prod/x", "prod-team")] {
@@ -9,9 +9,9 @@ async fn fill(worker: &Rc<Worker>) {
 }
 
 async fn list(worker: &Rc<Worker>, token: &str, method: &str, path: &str) -> Value {
-    let (status, mut answer) = call(worker, token, method, path, &Value::Null).await;
-    assert_eq!(status, 200, "{token} {method} {path}: {answer}");
-    answer["data"].take()
+    let (status, mut response) = call(worker, token, method, path, &Value::Null).await;
+    assert_eq!(status, 200, "{token} {method} {path}: {response}");
+    response["data"].take()
 }
 
 /// Runs a search and returns the paths on each page.
@@ -114,21 +114,21 @@ fn grant_header_does_not_reveal_whether_id_exists() {
     on_a_node(async |worker, _| {
         fill(worker).await;
         token(worker, "app", r#"path "secret/data/dev/a" { capabilities = ["read"] }"#).await;
-        let wanted = json!({ "uri": uri("dev/a"), "purpose": "test" });
-        let (status, issued) = call(worker, "app", "POST", "grants", &wanted).await;
+        let params = json!({ "uri": uri("dev/a"), "purpose": "test" });
+        let (status, issued) = call(worker, "app", "POST", "grants", &params).await;
         assert_eq!(status, 201, "{issued}");
         let (known, unknown) = (id_of(worker, "prod/x").await, "0b9f3a52-3c1e-4f0a-9d55-6f1f1f6b7a10");
         for grant in ["nonsense", issued["handle"].as_str().unwrap()] {
-            let refusals = async |id: &str| {
+            let errors = async |id: &str| {
                 let (fields, mut seen) = ([("x-vault-token", "app"), ("keyward-grant", grant)], Vec::new());
                 let (by_id, read) = (format!("secrets/{id}"), json!({ "secretId": id }).to_string());
                 for (method, path, body) in [("POST", "secrets/read", &*read), ("GET", &by_id, "")] {
-                    let (status, mut problem) = answer(worker, request_with(worker, &fields, method, path, body)).await;
+                    let (status, mut problem) = execute_request(worker, request_with(worker, &fields, method, path, body)).await;
                     seen.push((status, problem["code"].take()));
                 }
                 seen
             };
-            assert_eq!(refusals(&known).await, refusals(unknown).await);
+            assert_eq!(errors(&known).await, errors(unknown).await);
         }
     });
 }

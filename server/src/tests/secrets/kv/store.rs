@@ -1,13 +1,13 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use keyward_core::audit::record::Facts;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{
     Authorization, Change, Lifecycle, List, OperatorAuthorization, Read, ReadMetadata, Reason, VersionSelector,
 };
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
+use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::tables::mounts::Mount;
@@ -25,25 +25,25 @@ use crate::testing::{on_a_node, on_a_node_of, request};
 struct Direct<'a> {
     worker: &'a Worker,
     mount: Arc<Mount>,
-    facts: RefCell<Facts>,
+    audit: RefCell<AuditContext>,
 }
 
 impl<'a> Direct<'a> {
     fn new(worker: &'a Worker) -> Self {
         let mount = Arc::clone(worker.tables().unwrap().mounts.get("secret/").unwrap());
-        Self { worker, mount, facts: RefCell::new(Facts::of_server(&worker.app.barrier)) }
+        Self { worker, mount, audit: RefCell::new(AuditContext::for_server(&worker.app.barrier)) }
     }
 
     #[expect(clippy::disallowed_methods, reason = "these tests are about the store, not about policies")]
     fn authorize<'s, O>(&'s self, path: &'s str, operation: O) -> Authorization<'s, O> {
         let operator = OperatorAuthorization::assume(self.mount.id);
-        operator.authorize(self.worker, &self.mount, path, operation, &self.facts).unwrap()
+        operator.authorize(self.worker, &self.mount, path, operation, &self.audit).unwrap()
     }
 
     /// Applies a change and returns the numbers of the new versions.
     async fn change(&self, path: &str, change: Change) -> Result<Vec<u64>, Refusal> {
         let authorization = self.authorize(path, change);
-        Ok(self.worker.write(&self.facts, |draft| Ok(SecretStore::apply(draft, &authorization)?)).await?.0.versions)
+        Ok(self.worker.write(&self.audit, |draft| Ok(SecretStore::apply(draft, &authorization)?)).await?.0.versions)
     }
 
     async fn read(&self, path: &str, read: Read) -> Result<String, Refusal> {
@@ -78,14 +78,14 @@ fn versions_are_written_read_deleted_and_removed() {
         for change in [Change::DeleteVersions(vec![1]), Change::Destroy(vec![2]), Change::DeleteCurrent] {
             store.change("app/db", change).await.unwrap();
         }
-        let gone = async |version| match store.value("app/db", version).await {
+        let read_fault = async |version| match store.value("app/db", version).await {
             Err(Refusal::Store(fault)) => *fault,
             other => panic!("{other:?}"),
         };
-        assert!(matches!(gone(VersionSelector::Number(1)).await, Fault::Deleted(Some(_))));
-        assert!(matches!(gone(VersionSelector::Number(2)).await, Fault::Destroyed(Some(_))));
-        assert!(matches!(gone(VersionSelector::Current).await, Fault::Deleted(Some(_))));
-        assert_eq!(gone(VersionSelector::Number(9)).await, Fault::Absent);
+        assert!(matches!(read_fault(VersionSelector::Number(1)).await, Fault::Deleted(Some(_))));
+        assert!(matches!(read_fault(VersionSelector::Number(2)).await, Fault::Destroyed(Some(_))));
+        assert!(matches!(read_fault(VersionSelector::Current).await, Fault::Deleted(Some(_))));
+        assert_eq!(read_fault(VersionSelector::Number(9)).await, Fault::Absent);
         store.change("app/db", Change::Undelete(vec![1, 3])).await.unwrap();
         assert!(store.value("app/db", VersionSelector::Number(1)).await.is_ok());
 
@@ -108,18 +108,18 @@ fn attributes_restrict_reads_by_reason() {
     on_a_node(async |worker, _| {
         let store = Direct::new(worker);
         store.change("a", put("{}", None)).await.unwrap();
-        for (classification, egress_only, opens) in [
+        for (classification, egress_only, allowed) in [
             (2, false, [true, true, true, true]),
             (3, false, [true, true, false, true]),
             (2, true, [false, false, false, true]),
         ] {
             let classify = Lifecycle::Classify { classification, egress_only: Some(egress_only) };
             store.change("a", Change::Lifecycle(classify)).await.unwrap();
-            for (reason, opens) in
-                [Reason::Disclose, Reason::Copy, Reason::Export, Reason::Egress].into_iter().zip(opens)
+            for (reason, allowed) in
+                [Reason::Disclose, Reason::Copy, Reason::Export, Reason::Egress].into_iter().zip(allowed)
             {
-                let opened = store.read("a", Read::new(VersionSelector::Current, reason)).await;
-                assert_eq!(opened.err().map(|refusal| refusal.is_denial()), (!opens).then_some(true), "{reason:?}");
+                let result = store.read("a", Read::new(VersionSelector::Current, reason)).await;
+                assert_eq!(result.err().map(|refusal| refusal.is_denial()), (!allowed).then_some(true), "{reason:?}");
             }
         }
     });
@@ -144,13 +144,13 @@ fn rejects_malformed_paths_and_disabled_versions() {
 fn rejects_write_if_mount_changed_after_authorization() {
     on_a_node(async |worker, _| {
         let store = Direct::new(worker);
-        let refused = Err(Refusal::NoRoute("secret/".to_owned()));
+        let rejected = Err(Refusal::NoRoute("secret/".to_owned()));
         root(worker, "POST", "sys/remount", &json!({ "from": "secret", "to": "kv" })).await;
-        assert_eq!(store.change("a", put("{}", None)).await, refused);
+        assert_eq!(store.change("a", put("{}", None)).await, rejected);
         root(worker, "POST", "sys/remount", &json!({ "from": "kv", "to": "secret" })).await;
         assert!(store.change("a", put("{}", None)).await.is_ok());
         root(worker, "DELETE", "sys/mounts/secret", &Value::Null).await;
-        assert_eq!(store.change("a", put("{}", None)).await, refused);
+        assert_eq!(store.change("a", put("{}", None)).await, rejected);
     });
 }
 
@@ -158,13 +158,13 @@ fn rejects_write_if_mount_changed_after_authorization() {
 fn json_keys_are_sorted_regardless_of_stored_order() {
     on_a_node(async |worker, _| {
         let text = async |path: &str| {
-            let asked = Rc::new(request(worker, "root", "GET", path, ""));
-            String::from_utf8(pep::enforce(worker, &asked).await.unwrap().body(asked.id)).unwrap()
+            let req = Rc::new(request(worker, "root", "GET", path, ""));
+            String::from_utf8(pep::enforce(worker, &req).await.unwrap().body(req.id)).unwrap()
         };
         let (written, sorted) =
             (r#"{"b":{"d":1.0,"c":2},"a":[{"z":1,"y":2}]}"#, r#"{"a":[{"y":2,"z":1}],"b":{"c":2,"d":1.0}}"#);
-        assert_eq!(ask(worker, "root", "PUT", "secret/data/new", &format!("{{\"data\":{written}}}")).await.0, 200);
-        assert_eq!(ask(worker, "root", "PUT", "cubbyhole/new", written).await.0, 204);
+        assert_eq!(send_request(worker, "root", "PUT", "secret/data/new", &format!("{{\"data\":{written}}}")).await.0, 200);
+        assert_eq!(send_request(worker, "root", "PUT", "cubbyhole/new", written).await.0, 204);
         // Simulate a value written by an older release that preserved key order.
         Direct::new(worker).change("old", Change::write(SecretBytes::new(written.into()), None)).await.unwrap();
         for path in ["secret/data/new", "secret/data/old", "cubbyhole/new"] {
@@ -181,17 +181,17 @@ fn json_keys_are_sorted_regardless_of_stored_order() {
 /// An endpoint gets no authorization to read a value unless a policy check covered that read.
 #[test]
 fn an_unguarded_endpoint_cannot_read() {
-    fn leak(context: &Context<'_>, _: &str) -> Result<keyward_wire::answer::Answer, Refusal> {
+    fn leak(context: &Context<'_>, _: &str) -> Result<keyward_wire::response::ApiResponse, Refusal> {
         let value = SecretStore::read_entry(&context.authorization::<Read>()?)?;
-        Ok(keyward_wire::answer::Answer::json(value.expose().clone()))
+        Ok(keyward_wire::response::ApiResponse::json(value.expose().clone()))
     }
-    const READ: Told = Told::secret(keyward_model::event::EventKind::SecretPermit, "read", "kv1");
-    const GUARDED: Endpoint = Endpoint { at: "guarded/**", told: READ, act: Act::Now(leak), ..Endpoint::READ };
+    const READ: AuditSpec = AuditSpec::secret(keyward_model::event::EventKind::SecretPermit, "read", "kv1");
+    const GUARDED: Endpoint = Endpoint { pattern: "guarded/**", audit: READ, handler: Handler::Sync(leak), ..Endpoint::READ };
     const ENDPOINTS: &[Endpoint] = &[
         GUARDED,
-        Endpoint { at: "no-policy/**", guard: Guard::Own, ..GUARDED },
-        Endpoint { at: "other-action/**", told: Told { action: "list", ..READ }, ..GUARDED },
-        Endpoint { at: "undeclared/**", told: Told { secret: false, ..READ }, ..GUARDED },
+        Endpoint { pattern: "no-policy/**", guard: Guard::Custom, ..GUARDED },
+        Endpoint { pattern: "other-action/**", audit: AuditSpec { action: "list", ..READ }, ..GUARDED },
+        Endpoint { pattern: "undeclared/**", audit: AuditSpec { secret: false, ..READ }, ..GUARDED },
     ];
     let kv1 = &keyward_secrets::engines::kv1::ENGINE;
     let endpoints: Vec<_> = [ENDPOINTS].into_iter().chain(kv1.endpoints.iter().copied()).collect();

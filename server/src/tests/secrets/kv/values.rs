@@ -120,12 +120,12 @@ fn wildcard_grants_no_more_than_narrower_rules_on_standard_routes() {
         assert_eq!(call(worker, "app", "LIST", "mail-aliases/detailed-metadata/ro/", &Value::Null).await.0, 403);
         assert_eq!(get(worker, "app", "mail-aliases/aliases/ro/x").await.0, 200);
 
-        let asked = json!({ "subject": "policy:app", "action": "promote", "uri": "keyward+kv2://mail-aliases/ro/x" });
-        let explained = root(worker, "POST", "policies/explain", &asked).await;
+        let params = json!({ "subject": "policy:app", "action": "promote", "uri": "keyward+kv2://mail-aliases/ro/x" });
+        let explained = root(worker, "POST", "policies/explain", &params).await;
         assert_eq!(explained["decision"], "deny");
         assert!(explained["other_route"].as_str().unwrap().contains("wildcard"), "{explained}");
-        let asked = json!({ "path": "mail-aliases/aliases/ro/x" });
-        let (_, capabilities) = call(worker, "app", "POST", "sys/capabilities-self", &asked).await;
+        let params = json!({ "path": "mail-aliases/aliases/ro/x" });
+        let (_, capabilities) = call(worker, "app", "POST", "sys/capabilities-self", &params).await;
         assert_eq!(capabilities["capabilities"], json!(["read"]));
     });
 }

@@ -17,15 +17,15 @@ fn role(body: &str) -> Role {
 #[test]
 fn new_names_win_over_old_ones() {
     let mut one = role(r#"{"period":"1h","bound_cidrs":"10.0.0.1/32,::/0"}"#);
-    let shown = one.shown("r");
+    let shown = one.to_response("r");
     assert_eq!((&shown["period"], &shown["token_period"]), (&json!(3600), &json!(3600)));
     assert_eq!(
         (&shown["bound_cidrs"], &shown["token_bound_cidrs"]),
         (&json!(["10.0.0.1", "::/0"]), &shown["bound_cidrs"])
     );
-    let told = update(&mut one, r#"{"period":"1h","token_period":"2h"}"#).unwrap();
-    assert_eq!(told, ["Both 'token_period' and deprecated 'period' value supplied, ignoring the deprecated value"]);
-    assert_eq!((&one.shown("r")["period"], &one.shown("r")["token_period"]), (&json!(0), &json!(7200)));
+    let warnings = update(&mut one, r#"{"period":"1h","token_period":"2h"}"#).unwrap();
+    assert_eq!(warnings, ["Both 'token_period' and deprecated 'period' value supplied, ignoring the deprecated value"]);
+    assert_eq!((&one.to_response("r")["period"], &one.to_response("r")["token_period"]), (&json!(0), &json!(7200)));
     assert_eq!(update(&mut one, r#"{"explicit_max_ttl":"9000h"}"#).unwrap().len(), 1);
 }
 
@@ -49,9 +49,9 @@ fn rejects_invalid_parameters() {
     ] {
         assert_eq!(update(&mut Role::default(), body), Err(Refusal::malformed(why)), "{body}");
     }
-    for (suffix, fine) in [("", true), ("v2", false), ("v.2", true), ("abc/def", true), ("a-", false), ("-a-b-", true)]
+    for (suffix, valid) in [("", true), ("v2", false), ("v.2", true), ("abc/def", true), ("a-", false), ("-a-b-", true)]
     {
-        assert_eq!(check_suffix(suffix).is_ok(), fine, "{suffix}");
+        assert_eq!(check_suffix(suffix).is_ok(), valid, "{suffix}");
     }
 }
 
@@ -76,14 +76,14 @@ fn role_constrains_policies() {
     ];
     let owned = |names: Names| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     for &(body, given, no_default, expected) in cases {
-        let made = role(body).policies(&owned(given), &owned(&["own"]), no_default);
-        assert_eq!(made, expected.map(owned).map_err(str::to_owned), "{body} {given:?}");
+        let actual = role(body).policies(&owned(given), &owned(&["own"]), no_default);
+        assert_eq!(actual, expected.map(owned).map_err(str::to_owned), "{body} {given:?}");
     }
 }
 
 #[test]
 fn matches_glob_patterns() {
-    for (pattern, name, is_like) in [
+    for (pattern, name, expected_match) in [
         ("app-*", "app-x", true),
         ("app-*", "web-x", false),
         ("*-ro", "app-ro", true),
@@ -94,6 +94,6 @@ fn matches_glob_patterns() {
         ("plain", "plain", true),
         ("plain", "plainer", false),
     ] {
-        assert_eq!(fits(pattern, name), is_like, "{pattern} {name}");
+        assert_eq!(matches_pattern(pattern, name), expected_match, "{pattern} {name}");
     }
 }

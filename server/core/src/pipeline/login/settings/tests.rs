@@ -22,7 +22,7 @@ fn update_changes_only_given_parameters() {
     assert_eq!(update(&mut settings, &json!({ "token_ttl": 60, "token_type": "service" })), Ok(vec![]));
     assert_eq!(update(&mut settings, &json!({})), Ok(vec![]));
     assert_eq!(
-        Value::Object(settings.shown()),
+        Value::Object(settings.to_json()),
         json!({
             "token_bound_cidrs": ["10.0.0.1"], "token_explicit_max_ttl": 0, "token_max_ttl": 0,
             "token_no_default_policy": false, "token_num_uses": 3, "token_period": 0, "token_policies": ["a", "b"],
@@ -37,12 +37,12 @@ fn update_changes_only_given_parameters() {
 fn legacy_name_is_returned_if_last_used() {
     let mut settings = Settings::default();
     update(&mut settings, &json!({ "policies": "x", "ttl": 5, "max_ttl": 0 })).unwrap();
-    let shown = settings.shown();
+    let shown = settings.to_json();
     assert_eq!((&shown["policies"], &shown["token_policies"]), (&json!(["x"]), &json!(["x"])));
     assert_eq!((&shown["ttl"], &shown["token_ttl"]), (&json!(5), &json!(5)));
     assert!(!shown.contains_key("max_ttl") && !shown.contains_key("bound_cidrs"));
     update(&mut settings, &json!({ "token_policies": "y", "ttl": 6, "token_ttl": 7 })).unwrap();
-    let shown = settings.shown();
+    let shown = settings.to_json();
     assert_eq!((shown.get("policies"), &shown["token_policies"]), (None, &json!(["y"])));
     assert_eq!((&shown["ttl"], &shown["token_ttl"]), (&json!(7), &json!(7)), "the new name wins");
     // Legacy names that the method does not accept are ignored.
@@ -98,7 +98,7 @@ fn mount_token_type_overrides_or_sets_default() {
         (Some("service"), Batch, Service),
         (Some("batch"), Service, Batch),
     ] {
-        assert_eq!(own.on(mount), kind, "{mount:?} {own:?}");
+        assert_eq!(own.resolve(mount), kind, "{mount:?} {own:?}");
     }
 }
 

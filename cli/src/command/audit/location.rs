@@ -1,0 +1,60 @@
+//! Locates the audit files and explains read errors.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use keyward_api::audit::AuditKey;
+
+use super::Session;
+use crate::error::CliError;
+
+/// Returns the given directories, or else the one that the server reports.
+///
+/// # Errors
+/// The request fails, or the server is on another machine.
+pub(super) fn folders(session: &mut Session, named: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
+    if !named.is_empty() {
+        return Ok(named.to_vec());
+    }
+    let advice = "specify a directory with audit files: -from=PATH";
+    let response = match session.client()?.get("sys/audit-key", &[]) {
+        Ok(response) => response,
+        Err(error) => {
+            session.output.hint(&format!("cannot get the audit directory from the server; {advice}"));
+            return Err(error.into());
+        }
+    };
+    let folder = response.as_ref().and_then(|response| response.data::<AuditKey>()?.folder).map(PathBuf::from);
+    let Some(folder) = folder else {
+        return Err(CliError::Usage(format!("the server does not report its audit directory; {advice}")));
+    };
+    match folder.try_exists() {
+        Ok(false) => Err(CliError::Usage(format!(
+            "the server's audit files are in `{}`, which is not on this machine: run this command there, or copy the files \
+             here and pass their directory with -from=PATH",
+            folder.display()
+        ))),
+        Ok(true) | Err(_) => Ok(vec![folder]),
+    }
+}
+
+/// Explains an error from reading the audit files.
+pub(super) fn unreadable(folders: &[PathBuf], error: &io::Error) -> CliError {
+    let shown = folders.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("`, `");
+    CliError::Local(match error.kind() {
+        io::ErrorKind::PermissionDenied => format!(
+            "cannot read the audit files in `{shown}`: permission denied\n  only the user that runs the server may read them: \
+             run this command as that user (`sudo -u USER …`), or on a copy with -from=PATH"
+        ),
+        _ => format!("cannot read the audit files in `{shown}`: {error}"),
+    })
+}
+
+/// Checks that every path exists and is readable.
+pub(super) fn check(folders: &[PathBuf]) -> Result<(), CliError> {
+    let look = |path: &Path| if path.is_dir() { path.read_dir().map(drop) } else { path.metadata().map(drop) };
+    match folders.iter().find_map(|path| look(path).err()) {
+        Some(error) => Err(unreadable(folders, &error)),
+        None => Ok(()),
+    }
+}

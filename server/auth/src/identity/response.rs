@@ -1,0 +1,209 @@
+//! Entities, aliases and groups in the JSON format of Vault's API.
+
+use std::collections::BTreeMap;
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::records::{Alias, Entity, Group, GroupAlias, AliasName};
+use keyward_core::identity::subjects::rows::{Rows, StateView};
+use keyward_core::identity::subjects::{ancestors, rows};
+use keyward_core::tables::mounts::MountTable;
+use keyward_model::{Id, Timestamp};
+use serde_json::{Value, json};
+
+/// Vault's name for the root namespace, the only one in Keyward.
+const NAMESPACE: &str = "root";
+
+/// An entity, with its aliases and groups.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn entity(rows: &mut impl Rows, mounts: &MountTable, entity: &Entity) -> Result<Value, Refusal> {
+    let direct = rows::relations(rows, entity.id)?.groups;
+    let all = ancestors::all(entity.id, |of| Ok::<_, Refusal>(rows::relations(rows, of)?.groups))?;
+    let inherited = all.iter().filter(|group| !direct.contains(group));
+    let aliases = rows::aliases_of(rows, entity.id)?;
+    Ok(json!({
+        "aliases": aliases.iter().map(|of| alias(mounts, of)).collect::<Vec<_>>(),
+        "creation_time": entity.created.rfc3339(),
+        "direct_group_ids": uuids(&direct),
+        "disabled": entity.disabled,
+        "group_ids": uuids(&all),
+        "id": entity.id.to_uuid(),
+        "inherited_group_ids": uuids(inherited),
+        "last_update_time": entity.updated.rfc3339(),
+        "merged_entity_ids": list_or_null(uuids(&entity.merged)),
+        "metadata": map_or_null(&entity.metadata),
+        "name": entity.name,
+        "namespace_id": NAMESPACE,
+        "policies": entity.policies,
+    }))
+}
+
+/// An alias, returned on its own or as part of its entity.
+pub(super) fn alias(mounts: &MountTable, alias: &Alias) -> Value {
+    let mut data = alias_fields(mounts, alias.id, alias.entity, &alias.place, (alias.created, alias.updated));
+    data["custom_metadata"] = map_or_null(&alias.custom_metadata);
+    data["metadata"] = map_or_null(&alias.metadata);
+    data["local"] = false.into();
+    data["merged_from_canonical_ids"] = list_or_null(uuids(&alias.merged_from));
+    data
+}
+
+/// A group, with its members.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn group(rows: &mut impl Rows, mounts: &MountTable, group: &Group) -> Result<Value, Refusal> {
+    let alias = group.alias.as_ref().map_or_else(|| json!({}), |alias| group_alias(mounts, group.id, alias));
+    Ok(json!({
+        "alias": alias,
+        "creation_time": group.created.rfc3339(),
+        "id": group.id.to_uuid(),
+        "last_update_time": group.updated.rfc3339(),
+        "member_entity_ids": list_or_null(uuids(&rows::members(rows, rows::ENTITY_MEMBERS, group.id)?)),
+        "member_group_ids": list_or_null(uuids(&rows::members(rows, rows::GROUP_MEMBERS, group.id)?)),
+        "metadata": map_or_null(&group.metadata),
+        "name": group.name,
+        "namespace_id": NAMESPACE,
+        "parent_group_ids": list_or_null(uuids(&rows::relations(rows, group.id)?.groups)),
+        "policies": group.policies,
+        "type": group.kind.name(),
+    }))
+}
+
+/// The alias of a group.
+pub(super) fn group_alias(mounts: &MountTable, group: Id, alias: &GroupAlias) -> Value {
+    alias_fields(mounts, alias.id, group, &alias.place, (alias.created, alias.updated))
+}
+
+/// The `key_info` of an entity in a list of IDs.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn entity_by_id(
+    rows: &mut StateView<'_>,
+    mounts: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(entity) = rows::entity(rows, id)? else { return Ok(None) };
+    let aliases = list_or_null(alias_summaries(rows, mounts, id)?);
+    Ok(Some((id.to_uuid(), json!({ "aliases": aliases, "name": entity.name }))))
+}
+
+/// The `key_info` of an entity in a list of names.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn entity_by_name(
+    rows: &mut StateView<'_>,
+    mounts: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(entity) = rows::entity(rows, id)? else { return Ok(None) };
+    let aliases = list_or_null(alias_summaries(rows, mounts, id)?);
+    Ok(Some((entity.name, json!({ "aliases": aliases, "id": id.to_uuid() }))))
+}
+
+/// The `key_info` of an entity alias.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn alias_by_id(
+    rows: &mut StateView<'_>,
+    mounts: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(alias) = rows::alias(rows, id)? else { return Ok(None) };
+    let mut data = alias_summary(mounts, &alias.place);
+    data["canonical_id"] = alias.entity.to_uuid().into();
+    Ok(Some((id.to_uuid(), data)))
+}
+
+/// The `key_info` of a group in a list of IDs.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn group_by_id(rows: &mut StateView<'_>, _: &MountTable, id: Id) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(group) = rows::group(rows, id)? else { return Ok(None) };
+    let mut data = counts(rows, id)?;
+    data["name"] = group.name.into();
+    Ok(Some((id.to_uuid(), data)))
+}
+
+/// The `key_info` of a group in a list of names.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn group_by_name(rows: &mut StateView<'_>, _: &MountTable, id: Id) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(group) = rows::group(rows, id)? else { return Ok(None) };
+    let mut data = counts(rows, id)?;
+    data["id"] = id.to_uuid().into();
+    Ok(Some((group.name, data)))
+}
+
+/// The `key_info` of a group alias.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn group_alias_by_id(
+    rows: &mut StateView<'_>,
+    mounts: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(Group { id: group, alias: Some(alias), .. }) = rows::group_with_alias(rows, id)? else { return Ok(None) };
+    let mut data = alias_summary(mounts, &alias.place);
+    data["canonical_id"] = group.to_uuid().into();
+    Ok(Some((id.to_uuid(), data)))
+}
+
+fn counts(rows: &mut StateView<'_>, group: Id) -> Result<Value, Refusal> {
+    Ok(json!({
+        "num_member_entities": rows::members(rows, rows::ENTITY_MEMBERS, group)?.len(),
+        "num_parent_groups": rows::relations(rows, group)?.groups.len(),
+    }))
+}
+
+fn alias_summaries(rows: &mut StateView<'_>, mounts: &MountTable, entity: Id) -> Result<Vec<Value>, Refusal> {
+    let aliases = rows::aliases_of(rows, entity)?.into_iter().map(|alias| {
+        let mut data = alias_summary(mounts, &alias.place);
+        data["id"] = alias.id.to_uuid().into();
+        data
+    });
+    Ok(aliases.collect())
+}
+
+/// An alias name and its auth mount. For a disabled mount only the accessor remains.
+fn alias_summary(mounts: &MountTable, location: &AliasName) -> Value {
+    let mount = mounts.iter().find(|mount| mount.id == location.mount);
+    json!({
+        "mount_accessor": location.accessor,
+        "mount_path": mount.map_or("", |mount| &mount.path),
+        "mount_type": mount.map_or("", |mount| mount.type_name()),
+        "name": location.name,
+    })
+}
+
+fn alias_fields(mounts: &MountTable, id: Id, of: Id, location: &AliasName, times: (Timestamp, Timestamp)) -> Value {
+    let mut data = alias_summary(mounts, location);
+    data["canonical_id"] = of.to_uuid().into();
+    data["creation_time"] = times.0.rfc3339().into();
+    data["id"] = id.to_uuid().into();
+    data["last_update_time"] = times.1.rfc3339().into();
+    data["merged_from_canonical_ids"] = Value::Null;
+    data["metadata"] = Value::Null;
+    data["namespace_id"] = NAMESPACE.into();
+    data
+}
+
+fn uuids<'a>(ids: impl IntoIterator<Item = &'a Id>) -> Vec<Value> {
+    ids.into_iter().map(|id| id.to_uuid().into()).collect()
+}
+
+/// A JSON array, or `null` if the list is empty.
+fn list_or_null(list: Vec<Value>) -> Value {
+    if list.is_empty() { Value::Null } else { list.into() }
+}
+
+fn map_or_null(notes: &BTreeMap<String, String>) -> Value {
+    if notes.is_empty() { Value::Null } else { json!(notes) }
+}

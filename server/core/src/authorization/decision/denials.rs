@@ -1,0 +1,194 @@
+//! Recent policy denials, cached on each node so that they can be explained later.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use keyward_policy::{AclRequest, Operation};
+
+use super::id;
+use super::explain::{ExplainDepth, ExplainedDecision};
+use crate::audit::denial::{DenialDetails, Outcome, Denial};
+use crate::audit::references;
+use crate::error::Refusal;
+use crate::identity::token::Session;
+use crate::request::Request;
+use crate::request::access::AccessRequest;
+use crate::runtime::app::App;
+use crate::runtime::state::NodeState;
+use crate::runtime::worker::Worker;
+
+/// Maximum number of denials cached on a node.
+pub const DENIALS_MAX: usize = 4096;
+/// Maximum number of determining rules, and of near misses, stored per denial.
+const RULES_MAX: usize = 4;
+/// Maximum length in bytes of a stored rule text or hint.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// The most recent policy denials of this node, oldest first.
+#[derive(Default)]
+pub struct RecentDenials(Mutex<VecDeque<Arc<Denial>>>);
+
+impl RecentDenials {
+    /// Adds a denial, evicting the oldest one if the cache is full.
+    fn push(&self, denial: Arc<Denial>) {
+        let mut denials = self.lock();
+        if denials.len() >= DENIALS_MAX {
+            denials.pop_front();
+        }
+        denials.push_back(denial);
+    }
+
+    /// Returns the denial with this decision id.
+    pub fn find(&self, id: &str) -> Option<Arc<Denial>> {
+        self.lock().iter().rev().find(|denial| denial.id == id).cloned()
+    }
+
+    /// Removes all denials.
+    pub fn clear(&self) {
+        self.lock().clear();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Denial>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Denial {
+    /// Whether the denied caller was this session or another session of the same entity.
+    pub fn belongs_to(&self, session: &Session) -> bool {
+        self.token == session.key || (self.entity.is_some() && self.entity == session.token.entity)
+    }
+
+    /// The hint, if the denied caller may see it.
+    pub fn hint(&self) -> Option<&str> {
+        self.details.as_ref().filter(|details| details.hint_visible)?.hint.as_deref()
+    }
+}
+
+impl Worker {
+    /// Caches the denial of a session's request. `question` is `None` if the secret does not exist; `action` is the
+    /// attempted action in that case.
+    pub fn cache_denial(
+        &self,
+        session: &Session,
+        request: &Request,
+        action: Option<&'static str>,
+        question: Option<&AccessRequest<'_>>,
+    ) -> Arc<Denial> {
+        self.explain_and_cache(session, request, action, question, false)
+    }
+
+    /// Like [`Worker::cache_denial`], for a secret that the request named by id. A hint would reveal that the id
+    /// exists, so only a caller who may read the metadata gets one.
+    pub fn cache_denial_by_id(&self, session: &Session, request: &Request, question: &AccessRequest<'_>) -> Arc<Denial> {
+        self.explain_and_cache(session, request, None, Some(question), true)
+    }
+
+    fn explain_and_cache(
+        &self,
+        session: &Session,
+        request: &Request,
+        action: Option<&'static str>,
+        question: Option<&AccessRequest<'_>>,
+        by_id: bool,
+    ) -> Arc<Denial> {
+        let details = question.and_then(|question| {
+            // The request is denied even if the explanation fails.
+            let found = self.denial_details(session, request, question, by_id);
+            found.inspect_err(|refusal| tracing::warn!(?refusal, "cannot explain a denial")).ok()
+        });
+        let denial = Arc::new(Denial {
+            id: id(request.id, request.received),
+            at: request.received,
+            token: session.key,
+            entity: session.token.entity,
+            action: question.map_or(action, |question| Some(question.action.name())),
+            details,
+        });
+        self.app.state::<RecentDenials>().push(Arc::clone(&denial));
+        denial
+    }
+
+    fn denial_details(
+        &self,
+        session: &Session,
+        request: &Request,
+        question: &AccessRequest<'_>,
+        by_id: bool,
+    ) -> Result<DenialDetails, Refusal> {
+        let explanation = self.explain_decision(session, Some(request), question, ExplainDepth::Brief)?;
+        let hint = explanation.hint(question).unwrap_or_else(|| {
+            "an ACL policy permits it under conditions that do not hold: on parameters, or on wrapping".to_owned()
+        });
+        let near = explanation.rules.as_ref().filter(|_| explanation.outcome == Outcome::NotPermitted);
+        let near = near.map_or(&[][..], |rules| &rules.near_misses).iter().take(RULES_MAX);
+        Ok(DenialDetails {
+            uri: question.uri(self.tables()?.mounts.scheme_of(&question.mount)),
+            purpose: question.purpose.map(str::to_owned),
+            acl: (question.acl.0, question.acl.1.clone().into_owned()),
+            outcome: if explanation.outcome == Outcome::Allowed { Outcome::NotPermitted } else { explanation.outcome },
+            determining: determining(&explanation),
+            near_misses: near
+                .map(|miss| (truncate(&miss.id), miss.wants.iter().take(RULES_MAX).map(|text| truncate(text)).collect()))
+                .collect(),
+            hint: Some(truncate(&hint)),
+            hint_visible: self.may_read_metadata(session, question)? || (!by_id && self.is_allowed_by_acl(session, question)?),
+            rules_version: self.tables()?.rules.version,
+        })
+    }
+
+    /// Whether ACL policies allow the request. If so, only rules can deny it, and saying so reveals nothing.
+    fn is_allowed_by_acl(&self, session: &Session, question: &AccessRequest<'_>) -> Result<bool, Refusal> {
+        let (operation, path) = (question.acl.0, &*question.acl.1);
+        Ok(self.rights(session)?.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None }).allowed)
+    }
+
+    /// Whether a session may read the metadata of the question's secret, and so may learn the reason for a denial.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn may_read_metadata(&self, session: &Session, question: &AccessRequest<'_>) -> Result<bool, Refusal> {
+        let path = format!("{}/metadata/{}", question.mount, question.path);
+        let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
+        Ok(self.rights(session)?.allows(operation, &path))
+    }
+}
+
+impl AccessRequest<'_> {
+    /// The URI of the secret, without key and version.
+    fn uri(&self, scheme: &str) -> String {
+        references::uri(&format!("{scheme}://"), &format!("{}/", self.mount), &self.path)
+    }
+}
+
+fn determining(explanation: &ExplainedDecision) -> Vec<String> {
+    explanation.determining()
+        .into_iter()
+        .filter(|(_, effect)| *effect == "forbid")
+        .take(RULES_MAX)
+        .map(|(id, _)| truncate(id))
+        .collect()
+}
+
+/// Truncates a text to [`TEXT_BYTES_MAX`] at a character boundary.
+fn truncate(text: &str) -> String {
+    let end = text.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= TEXT_BYTES_MAX).last();
+    text.get(..end.unwrap_or(0)).unwrap_or_default().to_owned()
+}
+
+impl fmt::Debug for RecentDenials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Refusals(…)")
+    }
+}
+
+impl NodeState for RecentDenials {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.clear();
+    }
+}

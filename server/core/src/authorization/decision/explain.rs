@@ -1,0 +1,160 @@
+//! Explains a decision and what would change it.
+
+use std::sync::Arc;
+
+use keyward_cedar::{Effect, Explanation, Principal};
+use keyward_policy::{Acl, AclRequest, Verdict};
+use serde_json::{Map, Value};
+
+use super::{RuleEvaluator, RuleVerdict, acl_outcome};
+use crate::audit::denial::Outcome;
+use crate::error::Refusal;
+use crate::identity::token::Session;
+use crate::request::Request;
+use crate::request::access::AccessRequest;
+use crate::runtime::worker::Worker;
+
+/// How thoroughly rules are examined for an explanation.
+#[derive(Clone, Copy, Debug)]
+pub enum ExplainDepth<'a> {
+    /// Examines all rules that could permit the request. The map overrides members of the schema's `Ctx`.
+    Full(&'a Map<String, Value>),
+    /// Examines only a few rules, because the waiting caller did not ask for an explanation.
+    Brief,
+}
+
+/// An explained decision.
+#[derive(Clone, Debug)]
+pub struct ExplainedDecision {
+    /// The outcome of the decision.
+    pub outcome: Outcome,
+    /// The explanation of the rules; `None` if they were not evaluated.
+    pub rules: Option<Box<Explanation>>,
+    /// Whether an ACL policy has `deny`.
+    pub acl_denies: bool,
+    /// The cause of a denial, if it is on a path of the secret other than the requested one.
+    pub other_route: Option<String>,
+}
+
+impl Worker {
+    /// Explains the decision on a question for this session.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn explain_decision(
+        &self,
+        session: &Session,
+        request: Option<&Request>,
+        question: &AccessRequest<'_>,
+        depth: ExplainDepth<'_>,
+    ) -> Result<ExplainedDecision, Refusal> {
+        let (tables, rights) = (self.tables()?, self.rights(session)?);
+        let (operation, path) = (question.acl.0, &*question.acl.1);
+        let wrap_ttl = request.and_then(|request| request.wrap_ttl);
+        let acl = rights.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl });
+        let by_wildcard =
+            rights.policies().decide(&AclRequest { operation, path, parameters: Some(question), wrap_ttl }).allowed;
+        let other_route = (by_wildcard && !acl.allowed).then(|| {
+            format!("a wildcard allows {path} only as far as the secret's `metadata/` and `data/` are allowed: name the path in a policy")
+        });
+        // If the only rules are guards, they matter only for requests that ACL policies allow.
+        if matches!(depth, ExplainDepth::Brief) && !tables.guarded && !acl.allowed {
+            return Ok(ExplainedDecision { outcome: acl_outcome(&acl), rules: None, acl_denies: acl.denied, other_route });
+        }
+        let principal = &self.principal(session)?;
+        let evaluator =
+            RuleEvaluator { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: rights.policies() };
+        let explained = evaluator.explain(&acl, request, question, depth)?;
+        Ok(ExplainedDecision { other_route: other_route.or(explained.other_route), ..explained })
+    }
+}
+
+impl Worker {
+    /// Returns the outcome that a question would have for this session, without updating metrics.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn simulate_decision(&self, session: &Session, question: &AccessRequest<'_>) -> Result<Outcome, Refusal> {
+        let (tables, rights, principal) = (self.tables()?, self.rights(session)?, &self.principal(session)?);
+        let (operation, path) = (question.acl.0, &*question.acl.1);
+        let acl = rights.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None });
+        let evaluator =
+            RuleEvaluator { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: rights.policies() };
+        Ok(evaluator.simulate(&acl, None, question)?.0)
+    }
+
+    /// Returns the rules that permit the action under any conditions: the id of each, and a description of its
+    /// principals.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn permitting_rules(&self, question: &AccessRequest<'_>) -> Result<Vec<(Arc<str>, String)>, Refusal> {
+        let (tables, principal) = (self.tables()?, &Principal::default());
+        let evaluator =
+            RuleEvaluator { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: &Acl::root() };
+        match evaluator.with_rules(None, question, |rules, rule_request| rules.permits(rule_request.action, rule_request.resource))? {
+            RuleVerdict::Evaluated(found) => Ok(found),
+            RuleVerdict::NotApplicable | RuleVerdict::Denied(_) => Ok(Vec::new()),
+        }
+    }
+}
+
+impl RuleEvaluator<'_> {
+    fn explain(
+        &self,
+        acl: &Verdict<'_>,
+        request: Option<&Request>,
+        question: &AccessRequest<'_>,
+        depth: ExplainDepth<'_>,
+    ) -> Result<ExplainedDecision, Refusal> {
+        let result = self.with_rules(request, question, |rules, rule_request| match depth {
+            ExplainDepth::Full(changes) => rules.explain(rule_request, changes),
+            ExplainDepth::Brief => rules.explain_brief(rule_request),
+        })?;
+        let (outcome, rules) = match result {
+            RuleVerdict::NotApplicable => (acl_outcome(acl), None),
+            RuleVerdict::Denied(outcome) => (outcome, None),
+            RuleVerdict::Evaluated(result) => (self.outcome(acl, &result.decision, question), Some(Box::new(result))),
+        };
+        let denied_route = self.denied_route(question).filter(|_| !acl.allowed && !acl.denied);
+        let denied_route =
+            denied_route.filter(|_| rules.as_ref().is_some_and(|rules| rules.decision.effect == Effect::Permit));
+        let other_route = denied_route.map(|path| format!("an ACL policy denies {path}, and no rule overrides that"));
+        Ok(ExplainedDecision { outcome, rules, acl_denies: acl.denied, other_route })
+    }
+}
+
+impl ExplainedDecision {
+    /// A short hint at what is missing or what blocks the request. `None` if it is allowed.
+    pub fn hint(&self, question: &AccessRequest<'_>) -> Option<String> {
+        if self.outcome == Outcome::NotPermitted && self.other_route.is_some() {
+            return self.other_route.clone();
+        }
+        let needs = self.rules.as_ref().map_or(&[][..], |rules| &rules.needs);
+        Some(match self.outcome {
+            Outcome::Allowed => return None,
+            Outcome::NotPermitted if self.acl_denies => format!("an ACL policy denies {}", question.acl.1),
+            Outcome::NotPermitted | Outcome::Forbidden if !needs.is_empty() => format!("needs {}", needs.join(" and ")),
+            Outcome::NotPermitted => {
+                let capability = question.acl.0.capability().unwrap_or_default();
+                format!("needs `{capability}` on {} in an ACL policy", question.acl.1)
+            }
+            Outcome::Forbidden => "a rule forbids it".to_owned(),
+            Outcome::Unfulfillable => "a rule has an obligation that this server cannot meet".to_owned(),
+            Outcome::OtherMount => "the tenant may not use this mount".to_owned(),
+        })
+    }
+
+    /// The ids of the rules that determined the outcome, each with its effect.
+    pub fn determining(&self) -> Vec<(&str, &'static str)> {
+        let Some(rules) = &self.rules else { return Vec::new() };
+        let effect = match self.outcome {
+            Outcome::Allowed | Outcome::Unfulfillable => "permit",
+            Outcome::Forbidden => "forbid",
+            Outcome::NotPermitted | Outcome::OtherMount => return Vec::new(),
+        };
+        // A rule that fails to evaluate also denies the request.
+        let failed = if effect == "forbid" { &rules.decision.errors[..] } else { &[] };
+        rules.decision.determining.iter().chain(failed).map(|id| (&**id, effect)).collect()
+    }
+}

@@ -1,0 +1,54 @@
+//! The `auth` response for an issued or renewed token.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_model::Id;
+use keyward_wire::response::ApiResponse;
+use keyward_wire::go_json;
+use serde::Serialize;
+
+use super::Token;
+
+/// The `auth` object. Its fields are sorted by name, as in all responses.
+#[derive(Serialize)]
+struct Auth<'a> {
+    accessor: &'a str,
+    client_token: &'a str,
+    entity_id: String,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    identity_policies: &'a [String],
+    lease_duration: i64,
+    metadata: Option<&'a BTreeMap<String, String>>,
+    mfa_requirement: (),
+    num_uses: i64,
+    orphan: bool,
+    policies: BTreeSet<&'a String>,
+    renewable: bool,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    token_policies: &'a [String],
+    token_type: &'static str,
+}
+
+impl Token {
+    /// Builds the `auth` response. `shown` is the token itself, empty if only the accessor is known; `identity_policies` are
+    /// inherited from the entity.
+    pub fn auth_response(&self, shown: &str, ttl_s: i64, identity_policies: &[String]) -> ApiResponse {
+        let auth = Auth {
+            accessor: &self.accessor,
+            client_token: shown,
+            entity_id: self.entity.map_or_else(String::new, Id::to_uuid),
+            identity_policies,
+            lease_duration: ttl_s,
+            metadata: self.meta.as_ref(),
+            mfa_requirement: (),
+            // As in Vault: the initial number of uses, even if some are spent.
+            num_uses: self.uses.max(self.uses_made),
+            orphan: self.orphan,
+            policies: self.policies.iter().chain(identity_policies).collect(),
+            renewable: self.renewable,
+            token_policies: &self.policies,
+            token_type: self.kind.name(),
+        };
+        ApiResponse::auth(go_json::ordered_to_vec(&auth, shown.len() + 640), &self.accessor)
+    }
+}

@@ -1,0 +1,128 @@
+//! Revokes grants, individually or by selector, and removes the rows of expired grants.
+
+use std::cell::RefCell;
+
+use keyward_model::event::EventKind;
+use keyward_model::{Table, Timestamp};
+use keyward_policy::grant::{Grant, Holder};
+use keyward_state::error::storage;
+
+use super::{audit, rows};
+use crate::audit::record::AuditContext;
+use crate::error::Refusal;
+use crate::pipeline::context::Context;
+use crate::runtime::worker::Worker;
+
+/// Maximum number of rows that one command removes or changes.
+pub const ROWS_MAX: usize = 256;
+
+/// Selects grants. Every field that is set must match, and at least one is set.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Selector {
+    /// The holder.
+    pub holder: Option<Holder>,
+    /// A prefix of the URI.
+    pub prefix: Option<String>,
+    /// The thumbprint of the key that the grant is bound to.
+    pub jkt: Option<String>,
+    /// The workflow run.
+    pub workflow_run: Option<String>,
+    /// Matches grants decided by a rule set older than this version.
+    pub policy_version_before: Option<u64>,
+}
+
+impl Selector {
+    /// Whether a grant matches.
+    pub fn matches(&self, grant: &Grant) -> bool {
+        let field_matches = |wanted: &Option<String>, has: &Option<String>| wanted.is_none() || wanted == has;
+        self.holder.is_none_or(|holder| holder == grant.holder)
+            && self.prefix.as_ref().is_none_or(|prefix| grant.uri.starts_with(prefix))
+            && field_matches(&self.jkt, &grant.jkt)
+            && field_matches(&self.workflow_run, &grant.workflow_run)
+            && self.policy_version_before.is_none_or(|version| grant.policy_version < version)
+    }
+}
+
+/// Revokes the grants that match a selector, in commands of bounded size, and returns their number. Scans all grants of
+/// the selector's holder, or all grants if it names none.
+///
+/// # Errors
+/// The errors of [`Context::write_step`]. Grants revoked before the error stay revoked.
+pub async fn revoke(context: &Context<'_>, selector: &Selector) -> Result<u64, Refusal> {
+    let (mut after, mut revoked) = (None, 0);
+    loop {
+        let (found, next) = context.worker.grants_of(selector.holder.as_ref(), after.as_deref(), ROWS_MAX)?;
+        let matching: Vec<_> = found.into_iter().filter(|(_, grant)| selector.matches(grant)).map(|(key, _)| key).collect();
+        if !matching.is_empty() {
+            revoked += revoke_rows(context, &matching).await?;
+        }
+        if next.is_none() {
+            return Ok(revoked);
+        }
+        after = next;
+        // A page without a match awaits nothing, and the scan would block the worker's other requests.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Revokes the grants with these row keys in one command, with an audit record for each, and returns how many were
+/// still active.
+///
+/// # Errors
+/// The errors of [`Context::write_step`].
+pub async fn revoke_rows(context: &Context<'_>, row_keys: &[[u8; 32]]) -> Result<u64, Refusal> {
+    let (keys, request) = (context.keys()?, context.audit().borrow().clone());
+    context
+        .write_step(|draft| {
+            let mut revoked = 0;
+            for key in row_keys {
+                let Some(mut grant) = rows::get(draft, key)? else { continue };
+                if grant.revoke(draft.now()) {
+                    rows::put(draft, key, &grant)?;
+                    let record = audit::revocation(&request, &keys, &grant);
+                    if revoked == 0 {
+                        context.update_audit(|own| own.copy_resource_from(record));
+                    } else {
+                        context.add_audit_record(draft, record)?;
+                    }
+                    revoked += 1;
+                }
+            }
+            Ok(revoked)
+        })
+        .await
+}
+
+/// Removes, in one command, the rows of grants that expired long enough ago. Returns their number: 0 if none is due or
+/// the server is sealed.
+///
+/// # Errors
+/// The audit record cannot be written, a row cannot be read, or the write fails.
+pub async fn reap(worker: &Worker) -> Result<usize, Refusal> {
+    let barrier = &worker.app.barrier;
+    if barrier.is_sealed() {
+        return Ok(0);
+    }
+    let due = worker.reader().due(Table::Grants, barrier.effective_now().0, ROWS_MAX).map_err(storage)?;
+    if due.is_empty() {
+        return Ok(0);
+    }
+    let mut record = AuditContext::for_server(barrier);
+    record.set(EventKind::SysConfig, "administer", "system");
+    record.object = Some("expired grants");
+    let is_due = |row: Option<i64>, now: Timestamp| row.is_some_and(|due| due <= now.0);
+    let (removed, _) = worker
+        .write(&RefCell::new(record), |draft| {
+            let mut removed = 0;
+            for row in &due {
+                let now = draft.now();
+                if draft.get(Table::Grants, &row.key)?.is_some_and(|row| is_due(row.due, now)) {
+                    draft.remove(Table::Grants, &row.key)?;
+                    removed += 1;
+                }
+            }
+            Ok(removed)
+        })
+        .await?;
+    Ok(removed)
+}

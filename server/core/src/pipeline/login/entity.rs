@@ -1,0 +1,73 @@
+//! Resolves the entity of a login. This reads about six rows under the barrier's lock, so the result is cached until
+//! any entity, alias or group changes.
+
+use std::sync::Arc;
+
+use keyward_model::{Id, Table};
+use keyward_state::Draft;
+
+use super::{LoginIdentity, causes};
+use crate::error::Refusal;
+use crate::identity::subjects::admit::{admit, set_alias_metadata};
+use crate::pipeline::context::Context;
+use crate::pipeline::login::Logins;
+
+/// The entity of a caller who may log in.
+#[derive(Debug)]
+pub(super) struct ResolvedEntity {
+    pub(super) entity: Id,
+    /// The policies of the entity and all its ancestor groups.
+    pub(super) policies: Vec<String>,
+    /// The generation of the subjects table, captured before its rows were read.
+    generation: u64,
+}
+
+/// Returns the caller's entity, creating it or updating it from the issuer's claims. `generation` is that of the
+/// subjects table before the command began.
+pub(super) fn resolve(
+    context: &Context<'_>,
+    draft: &mut Draft<'_>,
+    caller: &LoginIdentity,
+    generation: u64,
+) -> Result<Arc<ResolvedEntity>, Refusal> {
+    let (cache, key) = (&context.worker.app.state::<Logins>().entities, key(draft, context.mount()?.id, caller)?);
+    let (cached, cache_generation) = cache.get(&key);
+    if let Some(cached) = cached.filter(|cached| draft.is_unchanged_since(Table::Subjects, cached.generation)) {
+        return Ok(cached);
+    }
+    let (entity, policies) = find(context, draft, caller)?;
+    let resolved = Arc::new(ResolvedEntity { entity, policies, generation });
+    if draft.is_unchanged_since(Table::Subjects, generation) {
+        cache.put(key, Arc::clone(&resolved), cache_generation);
+    }
+    Ok(resolved)
+}
+
+/// A keyed hash of all inputs of [`find`] other than the subjects table.
+fn key(draft: &Draft<'_>, mount: Id, caller: &LoginIdentity) -> Result<[u8; 32], Refusal> {
+    let metadata = caller.metadata_on_alias.then_some(&caller.metadata);
+    let text = postcard::to_extend(&("admitted", mount, &caller.alias, &caller.asserted, metadata), Vec::with_capacity(512));
+    Ok(draft.keyring().accessor_hash(&text.map_err(|error| Refusal::internal(error.to_string()))?))
+}
+
+/// Returns the entity's id and the names of its policies.
+fn find(context: &Context<'_>, draft: &mut Draft<'_>, caller: &LoginIdentity) -> Result<(Id, Vec<String>), Refusal> {
+    let mount = context.mount()?;
+    let resolved = admit(draft, mount, &caller.alias);
+    let Some(asserted) = &caller.asserted else {
+        if caller.metadata_on_alias && resolved.is_ok() {
+            set_alias_metadata(draft, mount, &caller.alias, &caller.metadata)?;
+        }
+        return resolved.map(|(id, identity)| (id, identity.policies));
+    };
+    let is_disabled = matches!(resolved, Err(Refusal::Forbidden(_)));
+    let updated = resolved.and_then(|(id, identity)| Ok((id, asserted.apply(draft, mount, &caller.alias, id, identity)?)));
+    if let Err(Refusal::Forbidden(text) | Refusal::Malformed(text)) = &updated {
+        let cause = if is_disabled { "the entity is disabled" } else { text.as_ref() };
+        causes::record(context, &format!("{cause} (alias {:?})", caller.alias));
+    }
+    match updated {
+        Err(Refusal::Forbidden(_)) => Err(Refusal::Forbidden("permission denied".into())),
+        other => other.map(|(id, identity)| (id, identity.policies)),
+    }
+}

@@ -1,0 +1,173 @@
+//! Mounts backed by an external store: their settings and their cached provider state.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use keyward_crypto::Keyring;
+use keyward_model::{Id, SecretBytes, Table};
+use keyward_state::tree::Tree;
+use keyward_state::{Columns, Draft};
+use serde_json::Value;
+
+use crate::error::Refusal;
+use crate::formats;
+use crate::pipeline::context::Context;
+use crate::pipeline::provider::ProviderOf;
+use crate::request::Reply;
+use crate::runtime::app::App;
+use crate::runtime::state::NodeState;
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::{Mount, MountTable};
+
+/// The first data format that supports such mounts.
+const FORMAT: u32 = 4;
+
+/// The part of an engine's declaration that describes its external store.
+pub struct ExternalStore {
+    /// The store's name: the type that its mounts are enabled with, also used in audit records.
+    pub name: &'static str,
+    /// The URI scheme of its secrets, without `://`.
+    pub scheme: &'static str,
+    /// The provider. Also set for stores whose secrets have no URIs, and so no
+    /// [`provider`](crate::pipeline::endpoint::Engine::provider) on the engine.
+    pub provider: ProviderOf,
+    /// Validates the settings in a request against the store.
+    pub validate: Validate,
+    /// Describes a mount's settings and the store's status. Never includes a credential.
+    pub describe: Describe,
+}
+
+/// Validates `store`, the JSON object of that name in a request. Omitted settings keep their values from `mount`, if it
+/// already exists.
+pub type Validate = for<'a> fn(&'a Context<'a>, mount: Option<&'a Arc<Mount>>, store: &'a str) -> Reply<'a, ValidatedSettings>;
+/// Describes the settings of a mount.
+pub type Describe = for<'a> fn(&'a Context<'a>, &'a Arc<Mount>) -> Reply<'a, Value>;
+
+/// Store settings that have been validated.
+#[derive(Debug)]
+pub struct ValidatedSettings {
+    /// The type name of the engine that serves the mount.
+    pub kind: &'static str,
+    /// The KV version that clients see.
+    pub version: &'static str,
+    /// The serialized settings, which the engine reads back with [`settings`].
+    pub settings: SecretBytes,
+}
+
+impl ValidatedSettings {
+    /// Writes the settings under their mount and updates `mount`, which the caller writes afterwards.
+    ///
+    /// # Errors
+    /// A member runs a release that does not support such mounts, or a row cannot be read.
+    pub fn put(&self, draft: &mut Draft<'_>, mount: &mut Mount) -> Result<(), Refusal> {
+        formats::require(draft, FORMAT)?;
+        mount.kind = self.kind.into();
+        mount.options.get_or_insert_default().insert("version".into(), self.version.into());
+        mount.store_revision += 1;
+        Ok(draft.put(Table::Entries, &key(draft.keyring(), mount.id), Columns::default(), self.settings.expose())?)
+    }
+}
+
+/// Reads the store settings of a mount.
+///
+/// # Errors
+/// The server is sealed, or the settings are missing or cannot be read.
+pub fn settings(worker: &Worker, mount: &Mount) -> Result<SecretBytes, Refusal> {
+    let barrier = &worker.app.barrier;
+    let found = barrier.read(worker.reader(), Table::Entries, &key(&*barrier.keyring()?, mount.id))?;
+    found
+        .map(|opened| opened.body)
+        .ok_or_else(|| Refusal::internal("the external store settings of a mount are missing"))
+}
+
+/// Removes the store settings of a mount whose secrets are now stored locally.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn remove_settings(draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
+    let key = key(draft.keyring(), mount);
+    Ok(draft.remove(Table::Entries, &key)?)
+}
+
+/// The key of the settings row: an entry that is removed with the mount, under the empty name, which no secret has.
+fn key(keyring: &Keyring, mount: Id) -> Vec<u8> {
+    Tree { mount, leaves: Table::Entries }.key(keyring, "")
+}
+
+/// Per-mount provider state, such as connections and logins, shared by all threads. Cleared on seal.
+#[derive(Default)]
+pub struct ProviderCache {
+    mounts: RwLock<HashMap<Id, CacheEntry>>,
+    /// The number of stores that did not respond to their last request.
+    pub failing: Arc<AtomicU64>,
+}
+
+/// The version of a mount's store settings, and the state built from them.
+type CacheEntry = (u64, Arc<dyn Any + Send + Sync>);
+
+impl ProviderCache {
+    /// Returns the cached state of a mount, building it with `make` if the settings are new.
+    ///
+    /// # Errors
+    /// The errors of `make`.
+    pub fn get<T: Send + Sync + 'static>(
+        &self,
+        worker: &Worker,
+        mount: &Mount,
+        make: impl FnOnce(SecretBytes) -> Result<T, Refusal>,
+    ) -> Result<Arc<T>, Refusal> {
+        let known = self.mounts.read().unwrap_or_else(PoisonError::into_inner).get(&mount.id).cloned();
+        if let Some(cached) = known.filter(|known| known.0 == mount.store_revision).and_then(|known| known.1.downcast().ok()) {
+            return Ok(cached);
+        }
+        let made = Arc::new(make(settings(worker, mount)?)?);
+        let mounts = Arc::clone(&worker.tables()?.mounts);
+        let mut all = self.mounts.write().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|id, _| mounts.iter().any(|mount| mount.id == *id));
+        if let Some((_, other)) = all.get(&mount.id).filter(|known| known.0 == mount.store_revision) {
+            return Arc::clone(other)
+                .downcast()
+                .map_err(|_| Refusal::internal("two engines cached state for the same mount"));
+        }
+        if !worker.app.barrier.is_sealed() {
+            all.insert(mount.id, (mount.store_revision, Arc::clone(&made) as Arc<dyn Any + Send + Sync>));
+        }
+        Ok(made)
+    }
+
+    /// Drops the state of mounts that no longer use an external store.
+    pub fn retain_external(&self, mounts: &MountTable) {
+        let is_external = |id: &Id| mounts.iter().any(|mount| mount.id == *id && mount.external_store().is_some());
+        self.mounts.write().unwrap_or_else(PoisonError::into_inner).retain(|id, _| is_external(id));
+    }
+
+    /// Drops all cached state.
+    pub fn clear(&self) {
+        self.mounts.write().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+}
+
+impl fmt::Debug for ExternalStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ExternalStore").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for ProviderCache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProviderCache").finish_non_exhaustive()
+    }
+}
+
+impl NodeState for ProviderCache {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.clear();
+    }
+}

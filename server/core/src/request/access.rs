@@ -1,0 +1,56 @@
+//! An access to a secret, in the terms that policies and rules evaluate.
+
+use std::borrow::Cow;
+
+use keyward_cedar::{Action, Sender};
+use keyward_model::secret_uri::Selector;
+use keyward_policy::{Operation, Parameters};
+use serde_json::{Value, json};
+/// A requested access to a secret.
+#[derive(Clone, Debug)]
+pub struct AccessRequest<'a> {
+    /// The action.
+    pub action: Action,
+    /// The scheme given by the caller; `None` for the mount's own. Any other scheme matches no secret.
+    pub scheme: Option<Cow<'a, str>>,
+    /// The mount's path without a slash at its end.
+    pub mount: Cow<'a, str>,
+    /// The stored path below the mount. A folder ends with a slash; the mount itself is empty.
+    pub path: Cow<'a, str>,
+    /// One entry of the value; `None` for all.
+    pub key: Option<Cow<'a, str>>,
+    /// Which version; `None` for the current one.
+    pub selector: Option<Selector>,
+    /// The stated purpose.
+    pub purpose: Option<&'a str>,
+    /// The proof of possession on this request.
+    pub sender: Sender,
+    /// The equivalent operation and path of the Vault API, which ACL policies evaluate.
+    pub acl: (Operation, Cow<'a, str>),
+}
+
+/// The version selector, as parameters of the Vault API.
+impl Parameters for AccessRequest<'_> {
+    fn each(&self, visit: &mut dyn FnMut(&str, &Value) -> bool) {
+        match &self.selector {
+            Some(Selector::Version(number)) => visit("version", &json!(number.to_string())),
+            Some(Selector::Alias(name)) => visit("alias", &json!(name)),
+            None => true,
+        };
+    }
+}
+
+/// The value that a request reads. Rules evaluate it, and a grant must match it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReadTarget<'a> {
+    /// Its canonical URI, with key and selector.
+    pub uri: Cow<'a, str>,
+    /// The stated purpose, if any.
+    pub purpose: Option<&'a str>,
+    /// One entry, by the name that it has in the value; `None` for all.
+    pub key: Option<&'a str>,
+    /// The version, if selected by number.
+    pub version: Option<u64>,
+    /// Otherwise the alias that selects it; `current` by default.
+    pub alias: Option<&'a str>,
+}

@@ -1,0 +1,50 @@
+//! The log position of a change, and the marker row that gives a command's secret path.
+
+use std::fmt;
+
+use keyward_model::{Id, Table};
+use keyward_state::{Columns, Draft};
+
+use crate::error::Refusal;
+
+/// The position of a change in the log, the same on all nodes. Its text form is the event id.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct LogPosition {
+    /// The entry.
+    pub index: u64,
+    /// The number of the change's audit record within the entry, starting at 1.
+    pub nth: u32,
+}
+
+impl LogPosition {
+    /// Returns the position after all changes of an entry.
+    pub const fn end_of(index: u64) -> Self {
+        Self { index, nth: u32::MAX }
+    }
+
+    /// Reads what `Display` writes.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (index, nth) = text.split_once('.').map_or((text, None), |(index, nth)| (index, Some(nth)));
+        let nth = nth.map_or(Some(u32::MAX), |nth| nth.parse().ok())?;
+        Some(Self { index: index.parse().ok()?, nth })
+    }
+}
+
+impl fmt::Display for LogPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.nth == u32::MAX { write!(f, "{}", self.index) } else { write!(f, "{}.{}", self.index, self.nth) }
+    }
+}
+
+/// The fixed key of the marker row, which is never present in the state.
+const KEY: Id = Id::ZERO;
+
+/// Records a secret's path in a command that has no other row with it, because the secret is removed or has no id. The
+/// command adds and removes a marker row, so observers can decrypt it and nothing is stored.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn mark_secret_path(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
+    draft.put(Table::SecretIds, &KEY.0, Columns::default(), &[&mount.0[..], path.as_bytes()].concat())?;
+    Ok(draft.remove(Table::SecretIds, &KEY.0)?)
+}

@@ -1,0 +1,210 @@
+//! The workflow that runs migrations on the leader, one step at a time.
+
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::provider::external;
+use keyward_core::pipeline::provider::outgoing::Outgoing;
+use keyward_core::request::Reply;
+use keyward_core::runtime::job::RunsOn;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::runtime::workflow::{StepResult, Steps, Workflow};
+use keyward_core::tables::mounts::{Closed, Mount, background_audit_context};
+use keyward_model::Id;
+use keyward_providers::Fault;
+use keyward_state::Draft;
+
+use super::pass::{Pass, Task};
+use super::row::{self, Migration, State, load_for_pass};
+use super::source::Source;
+use super::{back, forget, operator, switch};
+use crate::store::SecretStore;
+
+/// How long a node must have been leader before it switches a mount, so that the previous leader's requests have
+/// reached the store.
+const LEADER_TIME_MIN: Duration = Duration::from_secs(10);
+/// Secrets that one command removes at most.
+const SECRETS_PER_COMMAND: usize = 256;
+
+/// The migrations that have a step to do.
+pub static WORKFLOW: Workflow = Workflow {
+    name: "migrations",
+    on: RunsOn::ResumedLeader,
+    unfinished: |worker| {
+        Ok(row::all(worker)?.into_iter().filter(|(_, found)| found.state.is_in_progress()).map(|(mount, _)| mount).collect())
+    },
+    resume: |_, mount, leader_since| Box::new(MigrationSteps { mount, leader_since, pass: None }),
+};
+
+/// The migration of one mount.
+struct MigrationSteps {
+    mount: Id,
+    leader_since: Instant,
+    /// The pass in progress.
+    pass: Option<Pass>,
+}
+
+impl Steps for MigrationSteps {
+    fn step<'a>(&'a mut self, worker: &'a Worker) -> Reply<'a, StepResult> {
+        Box::pin(self.advance(worker))
+    }
+
+    fn failed<'a>(&'a self, worker: &'a Worker, _: &'static str, refusal: &'a Refusal) -> Reply<'a, ()> {
+        Box::pin(record_failure(worker, self.mount, refusal))
+    }
+}
+
+impl MigrationSteps {
+    async fn advance(&mut self, worker: &Worker) -> Result<StepResult, Refusal> {
+        let id = self.mount;
+        let (tables, migration) = (worker.tables()?, row::load(worker, id)?);
+        let mount = tables.mounts.iter().find(|mount| mount.id == id);
+        let (Some(mount), Some(migration)) = (mount, migration) else { return Ok(StepResult::Idle) };
+        if !matches!(mount.closed, None | Some(Closed::Moving)) {
+            return Ok(StepResult::Idle);
+        }
+        let facts = RefCell::new(background_audit_context(worker));
+        match migration.state {
+            State::Copying => self.pass(worker, &facts, mount, &migration, Task::Copy).await,
+            State::Verifying => self.pass(worker, &facts, mount, &migration, Task::Compare).await,
+            State::Switching => Box::pin(self.switch(worker, &facts, mount, &migration)).await,
+            State::Returning => Box::pin(back::switch_back(worker, &facts, mount, &migration)).await,
+            State::Cancelling => cancel(worker, &facts, id, migration.pass).await,
+            State::Finishing => finish(worker, &facts, id, migration.pass).await,
+            State::None | State::Copied | State::Verified | State::Switched => Ok(StepResult::Idle),
+        }
+    }
+
+    async fn pass(
+        &mut self,
+        worker: &Worker,
+        facts: &RefCell<AuditContext>,
+        mount: &Mount,
+        migration: &Migration,
+        task: Task,
+    ) -> Result<StepResult, Refusal> {
+        let source = Source::of(worker, mount, &mount.kind)?;
+        let known = self.pass.take().filter(|pass| pass.number == migration.pass);
+        let mut pass = match known {
+            Some(pass) => pass,
+            None => Pass::from(&source, task, migration.pass, &migration.after).await?,
+        };
+        if pass.step(&source, facts).await? == StepResult::Continue {
+            self.pass = Some(pass);
+            return Ok(StepResult::Continue);
+        }
+        let state = if task == Task::Copy { State::Copied } else { State::Verified };
+        complete_pass(worker, facts, mount.id, migration.pass, state).await?;
+        Ok(StepResult::Idle)
+    }
+
+    /// Runs a copy pass while tracking concurrent changes, so that little remains to copy once writes are blocked.
+    async fn switch(
+        &mut self,
+        worker: &Worker,
+        facts: &RefCell<AuditContext>,
+        mount: &Mount,
+        migration: &Migration,
+    ) -> Result<StepResult, Refusal> {
+        let source = Source::of(worker, mount, &mount.kind)?;
+        let known = self.pass.take().filter(|pass| pass.number == migration.pass);
+        let mut pass = match known {
+            Some(pass) => pass,
+            None => {
+                let led = self.leader_since.elapsed() >= LEADER_TIME_MIN;
+                if !led && !worker.app.barrier.node().is_alone() {
+                    return Ok(StepResult::Idle);
+                }
+                // The previous attempt's tracked changes are lost, so start over.
+                if !switch::begin(worker, facts, mount.id, migration.pass).await? {
+                    return Ok(StepResult::Idle);
+                }
+                worker.app.state::<Outgoing>().start_tracking(mount.id);
+                Pass::from(&source, Task::Copy, migration.pass, "").await?
+            }
+        };
+        if pass.step(&source, facts).await? == StepResult::Continue {
+            self.pass = Some(pass);
+            return Ok(StepResult::Continue);
+        }
+        switch::complete(&source, facts, pass).await?;
+        Ok(StepResult::Idle)
+    }
+}
+
+/// Stores the error in the migration's row for waiting clients. The step is retried.
+async fn record_failure(worker: &Worker, mount: Id, refusal: &Refusal) -> Result<(), Refusal> {
+    let reason = match refusal {
+        Refusal::Store(fault) => match &**fault {
+            Fault::Invalid(_) | Fault::Protocol(_) => "the store's response is invalid".to_owned(),
+            fault => fault.to_string(),
+        },
+        Refusal::Unavailable(reason) => reason.to_string(),
+        Refusal::Sealed | Refusal::NotLeader | Refusal::OutcomeUnknown => return Ok(()),
+        _ => "see the server log".to_owned(),
+    };
+    // The message is not logged, since it may name a secret.
+    let (code, detail) = (refusal.parts().code, if let Refusal::Internal(detail) = refusal { &**detail } else { "" });
+    tracing::warn!(%mount, code, detail, "a migration step failed; retrying");
+    worker.app.note_damage(refusal);
+    let write = |draft: &mut Draft<'_>| {
+        let Some(mut found) = row::current(draft, mount)?.filter(|found| found.state.is_in_progress()) else { return Ok(()) };
+        if found.trouble.as_ref() == Some(&reason) {
+            return Ok(());
+        }
+        found.trouble = Some(reason.clone());
+        found.put(draft, mount)
+    };
+    worker.write(&RefCell::new(background_audit_context(worker)), write).await?;
+    Ok(())
+}
+
+async fn complete_pass(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass: u64, state: State) -> Result<(), Refusal> {
+    let write = |draft: &mut Draft<'_>| {
+        let Some((mut migration, _)) = load_for_pass(draft, mount, pass)? else { return Ok(()) };
+        migration.state = state;
+        migration.trouble = None;
+        migration.put(draft, mount)
+    };
+    worker.write(facts, write).await?;
+    Ok(())
+}
+
+/// Removes a batch of copied secrets. Removes the migration once none are left.
+async fn cancel(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass: u64) -> Result<StepResult, Refusal> {
+    let paths = SecretStore::next_paths(worker, &mut SecretStore::walk_records(operator(mount)), SECRETS_PER_COMMAND)?;
+    let write = |draft: &mut Draft<'_>| {
+        if load_for_pass(draft, mount, pass)?.is_none() {
+            return Ok(StepResult::Idle);
+        }
+        for path in &paths {
+            if !draft.has_capacity(0) {
+                break;
+            }
+            SecretStore::discard(draft, operator(mount), path)?;
+        }
+        if !paths.is_empty() {
+            return Ok(StepResult::Continue);
+        }
+        forget(draft, mount, &mut SECRETS_PER_COMMAND.clone())?;
+        Ok(StepResult::Idle)
+    };
+    Ok(worker.write(facts, write).await?.0)
+}
+
+/// Removes the data needed to switch back.
+async fn finish(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass: u64) -> Result<StepResult, Refusal> {
+    let write = |draft: &mut Draft<'_>| {
+        if load_for_pass(draft, mount, pass)?.is_none() {
+            return Ok(StepResult::Idle);
+        }
+        if !forget(draft, mount, &mut SECRETS_PER_COMMAND.clone())? {
+            return Ok(StepResult::Continue);
+        }
+        external::remove_settings(draft, mount)?;
+        Ok(StepResult::Idle)
+    };
+    Ok(worker.write(facts, write).await?.0)
+}

@@ -1,0 +1,136 @@
+//! Read handlers for the active rules, their versions, and drafts.
+
+use keyward_cedar::Document;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::rules::drafts::{Proposal, ProposedChange};
+use keyward_core::tables::rules::rows::{DocumentChange, DRAFTS, Origin, TextLocation, RulesView, Version};
+use keyward_core::tables::rules::{drafts, rows};
+use keyward_state::keys::Keys;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use super::{require_read, number, version_name};
+use crate::api::input::Query;
+
+/// Versions per page.
+const PAGE: u64 = 100;
+
+pub(super) fn active(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let tables = context.worker.tables()?;
+    let documents = tables.rules.documents.iter().map(|(name, document)| {
+        let ids = document.rules.as_ref().map(|rules| rules.ids().collect::<Vec<_>>());
+        // Null ids mean that the document cannot be compiled, in which case nothing is served.
+        json!({ "name": name, "language": document.language, "policies": ids, "since": version_name(document.location.version) })
+    });
+    let documents: Vec<Value> = documents.collect();
+    Ok(ApiResponse::bare(200, &json!({ "version": version_name(tables.rules.version), "documents": documents })))
+}
+
+pub(super) fn document(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let tables = context.worker.tables()?;
+    let found = tables.rules.documents.get(name).ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
+    let Document { name, language, text } = rows::text(&mut seen(context, &*context.keys()?), &found.location)?.document;
+    let version = version_name(found.location.version);
+    Ok(ApiResponse::bare(200, &json!({ "name": name, "language": language, "text": text, "version": version })))
+}
+
+/// Lists versions, newest first.
+pub(super) fn versions(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    require_read(context)?;
+    let query = Query::read(&context.request.query, &["before"])?;
+    let keys = context.keys()?;
+    let mut row_reader = seen(context, &keys);
+    let newest = rows::head(&mut row_reader)?.version;
+    let last = match query.get("before") {
+        None => newest,
+        Some(name) => {
+            let before = number(name).ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
+            before.saturating_sub(1).min(newest)
+        }
+    };
+    let first = last.saturating_sub(PAGE) + 1;
+    let mut versions = Vec::new();
+    for number in (first..=last).rev() {
+        let Some(version) = rows::version(&mut row_reader, number)? else { continue };
+        let mut summary = told(&version);
+        summary["documents"] = version.changes.iter().map(|changed| changed.name.as_str()).collect();
+        versions.push(summary);
+    }
+    let next = (first > 1).then(|| version_name(first));
+    Ok(ApiResponse::bare(200, &json!({ "versions": versions, "next": next })))
+}
+
+/// A version with the texts that it changed.
+pub(super) fn version(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let keys = context.keys()?;
+    let mut row_reader = seen(context, &keys);
+    let found = number(name).map(|number| rows::version(&mut row_reader, number)).transpose()?.flatten();
+    let version = found.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
+    let mut text = |place: Option<&TextLocation>| -> Result<Value, Refusal> {
+        let text = place.map(|place| rows::text(&mut row_reader, place)).transpose()?;
+        Ok(text.map_or(Value::Null, |text| json!({ "language": text.document.language, "text": text.document.text })))
+    };
+    let mut changes = Vec::new();
+    for DocumentChange { name, before, after } in &version.changes {
+        changes.push(json!({ "name": name, "before": text(before.as_ref())?, "after": text(after.as_ref())? }));
+    }
+    let mut summary = told(&version);
+    summary["changes"] = changes.into();
+    Ok(ApiResponse::bare(200, &summary))
+}
+
+fn told(version: &Version) -> Value {
+    let from = match &version.origin {
+        Origin::Draft(id) => id.clone(),
+        Origin::Rollback(to) => version_name(*to),
+    };
+    json!({
+        "version": version_name(version.number),
+        "at": version.at.rfc3339(),
+        "by": version.by,
+        "from": from,
+        "reason": version.reason,
+    })
+}
+
+pub(super) fn drafts(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let drafts: Vec<Proposal> = seen(context, &*context.keys()?).scan(DRAFTS, None, usize::MAX)?;
+    let drafts: Vec<Value> = drafts.iter().map(proposal).collect();
+    Ok(ApiResponse::bare(200, &json!({ "drafts": drafts })))
+}
+
+pub(super) fn draft(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let found = drafts::find(&mut seen(context, &*context.keys()?), id)?;
+    Ok(ApiResponse::bare(200, &proposal(&found)))
+}
+
+/// A draft as JSON, with its changes in the request format.
+pub(super) fn proposal(draft: &Proposal) -> Value {
+    let change = |wanted: &ProposedChange| match wanted {
+        ProposedChange::Write(document) => json!(document),
+        ProposedChange::Remove(name) => json!({ "name": name, "remove": true }),
+    };
+    json!({
+        "id": draft.id,
+        "base_version": version_name(draft.base_version),
+        "created": draft.created.rfc3339(),
+        "by": draft.by,
+        "changes": draft.changes.iter().map(change).collect::<Vec<_>>(),
+    })
+}
+
+/// A row reader for this request.
+pub(super) fn seen<'a>(context: &'a Context<'_>, keyring: &'a Keys) -> RulesView<'a> {
+    RulesView { keyring, reader: context.reader() }
+}
+
+fn check_request(context: &Context<'_>) -> Result<(), Refusal> {
+    require_read(context)?;
+    Query::read(&context.request.query, &[]).map(drop)
+}
