@@ -74,7 +74,10 @@ impl Config {
     fn from_entries(entries: Vec<(String, Entry)>, exit_after_auth: bool) -> Result<Self, Error> {
         let warnings = Rc::default();
         let mut top = Block::top(entries, &warnings);
-        top.reject_unsupported(&["exec", "env_template"], "`keyward run` starts a program with secrets in its environment")?;
+        top.reject_unsupported(
+            &["exec", "env_template"],
+            "`keyward run` starts a program with secrets in its environment",
+        )?;
         let exit_after_auth = top.flag("exit_after_auth")?.unwrap_or(false) || exit_after_auth;
         let mut vault = top.block("vault")?;
         let mut connection = Vec::new();

@@ -60,8 +60,14 @@ impl Agent {
             spawn(&state, move |state| token::run(state, auth, &login_client, &inboxes.token_checks));
             spawn(&state, move |state| template::run(state, &config.templates, &inboxes.changes));
         }
-        let ended =
-            runtime.block_on(event_loop(&state, signals, inboxes.progress, pending_steps, config.exit_after_auth, on_ready));
+        let ended = runtime.block_on(event_loop(
+            &state,
+            signals,
+            inboxes.progress,
+            pending_steps,
+            config.exit_after_auth,
+            on_ready,
+        ));
         file::stop_writing();
         runtime.shutdown_background();
         ended

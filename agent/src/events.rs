@@ -45,7 +45,9 @@ pub(super) fn listen(state: &State) {
                 // The stream closes when its token expires or is revoked.
                 state.request_token_check();
             }
-            Err(Error::Refused(refusal)) if refusal.status == 401 || refusal.is_about_token() => state.request_token_check(),
+            Err(Error::Refused(refusal)) if refusal.status == 401 || refusal.is_about_token() => {
+                state.request_token_check()
+            }
             Err(Error::Refused(refusal)) if refusal.status < 500 => {
                 if last.take().is_some() {
                     // The event ID may be the cause of the rejection. Events after it are lost.

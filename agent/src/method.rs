@@ -80,7 +80,8 @@ impl Method {
             "jwt" => {
                 let remove_after_reading = config.flag("remove_jwt_after_reading")?.unwrap_or(true);
                 let follow_symlinks = config.flag("remove_jwt_follows_symlinks")?.unwrap_or(false);
-                let jwt = Credential { remove_after_reading, follow_symlinks, ..Credential::new(config.required("path")?) };
+                let jwt =
+                    Credential { remove_after_reading, follow_symlinks, ..Credential::new(config.required("path")?) };
                 Kind::Jwt { role: config.text("role")?, jwt: Some(jwt) }
             }
             "cert" => {
@@ -94,7 +95,8 @@ impl Method {
             }
             "userpass" => {
                 let remove_after_reading = config.flag("remove_password_after_reading")?.unwrap_or(false);
-                let password = Credential { remove_after_reading, ..Credential::new(config.required("password_file_path")?) };
+                let password =
+                    Credential { remove_after_reading, ..Credential::new(config.required("password_file_path")?) };
                 Kind::Userpass { username: config.required("username")?, password }
             }
             "token_file" => Kind::TokenFile(Credential::new(config.required("token_file_path")?)),

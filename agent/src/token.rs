@@ -109,8 +109,14 @@ pub(super) fn run(state: &State, mut auth: AutoAuth, client: &Client, token_chec
         state.set_token(Some(Arc::clone(&token)));
         state.notify_change(Change::All);
         let sink_backoff = auth.backoff.clone();
-        let mut observer =
-            TokenObserver { state, auth: &mut auth, token: &token, token_checks, sink_backoff, has_reported: &mut has_reported };
+        let mut observer = TokenObserver {
+            state,
+            auth: &mut auth,
+            token: &token,
+            token_checks,
+            sink_backoff,
+            has_reported: &mut has_reported,
+        };
         let ended = renewer.run(&token.client, &mut lease, &mut observer);
         if let Ended::Failed(error) = &ended {
             tracing::warn!("cannot renew the token; logging in again: {}", state.cause(error));

@@ -24,6 +24,6 @@ pub mod follow;
 pub mod search;
 
 pub use checkpoint::{AuditKey, HeadError, SignedHead};
-pub use journal::{Truncation, Durability, Flushed, Journal, JournalError, Options, stream_name};
+pub use journal::{Durability, Flushed, Journal, JournalError, Options, Truncation, stream_name};
 pub use record::{Batch, IntentError, event_of, id_of, intent, intents};
 pub use verify::{Expected, Report, verify};

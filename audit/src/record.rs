@@ -259,8 +259,9 @@ impl Pieces {
         let mut ends = [0; 5];
         let mut piece = 0;
         let mut ts = None;
-        let mut inserted =
-            [(&b"index"[..], Some(position.index)), (b"node", None), (b"term", Some(position.term))].into_iter().peekable();
+        let mut inserted = [(&b"index"[..], Some(position.index)), (b"node", None), (b"term", Some(position.term))]
+            .into_iter()
+            .peekable();
         let mut required_members = 0;
         for member in members {
             if CHAIN_MEMBERS.contains(&member.name) {

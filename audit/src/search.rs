@@ -128,8 +128,10 @@ impl Search {
                 return Ok(None);
             };
             let Some(found) = cursor.found.take() else { return Ok(None) };
-            let is_duplicate =
-                self.last_returned.get(&cursor.stream).is_some_and(|(seq, line)| (*seq, line) == (found.seq, &found.line));
+            let is_duplicate = self
+                .last_returned
+                .get(&cursor.stream)
+                .is_some_and(|(seq, line)| (*seq, line) == (found.seq, &found.line));
             if !is_duplicate {
                 self.last_returned.insert(cursor.stream.clone(), (found.seq, found.line.clone()));
                 return Ok(Some(found.line));

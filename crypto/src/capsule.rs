@@ -11,9 +11,9 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use crate::CryptoError;
+use crate::aad::{Aad, Kind};
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
 use crate::kdf::Prf;
-use crate::aad::{Kind, Aad};
 
 /// The capsule's contents and wrapping key. The discriminant is part of the stored format.
 #[derive(Clone, Copy, PartialEq, Eq)]

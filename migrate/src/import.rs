@@ -1,6 +1,6 @@
 //! One import: planned with a dry run on the server, then applied.
 
-use keyward_api::import::{BeginRequest, Hidden, SourceStatus, Source};
+use keyward_api::import::{BeginRequest, Hidden, Source, SourceStatus};
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_sdk::Client;
 use keyward_snapshot::Snapshot;
@@ -70,7 +70,10 @@ impl<'a> Import<'a> {
 
         let mut names = Names::new(snapshot, &known, options)?;
         let now = SystemClock.now();
-        while !names.resolve_conflicts(&pass::name_conflicts(&sender, &Reader::new(snapshot, &names, options, now))?, &mut ask_name)? {}
+        while !names.resolve_conflicts(
+            &pass::name_conflicts(&sender, &Reader::new(snapshot, &names, options, now))?,
+            &mut ask_name,
+        )? {}
         let reader = Reader::new(snapshot, &names, options, now);
         let (plan, mut planned) = Plan::make(reporter, &sender, &reader)?;
         sender.check_replace()?;

@@ -63,7 +63,10 @@ impl Category {
             ("identity/group-member/", Self::Member),
         ];
         match engine {
-            None => fixed.into_iter().find(|(below, _)| name.starts_with(below)).map_or(Self::Mount, |(_, category)| category),
+            None => fixed
+                .into_iter()
+                .find(|(below, _)| name.starts_with(below))
+                .map_or(Self::Mount, |(_, category)| category),
             Some("kv2") => Self::Kv2,
             Some("approle") if name.starts_with("role/") => Self::AppRole,
             Some("approle") => Self::SecretId,

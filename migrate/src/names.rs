@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_api::import::{SourceStatus, Source};
+use keyward_api::import::{Source, SourceStatus};
 use keyward_model::text::printable;
 use keyward_snapshot::Snapshot;
 

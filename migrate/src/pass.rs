@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use keyward_api::import::{ItemResult, Outcome};
 
-use super::item::{ImportItem, Category, State};
+use super::item::{Category, ImportItem, State};
 use super::names::NameConflict;
 use super::read::{Reader, Sink};
 use super::report::Report;

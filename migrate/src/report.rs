@@ -9,7 +9,7 @@ use keyward_model::text::printable;
 use keyward_snapshot::Snapshot;
 use serde_json::{Map, Value, json};
 
-use super::item::{ImportItem, Category, State};
+use super::item::{Category, ImportItem, State};
 use super::send::Scope;
 
 /// Maximum names per remark in the table, and in the JSON output.
@@ -177,7 +177,8 @@ impl Report {
     /// Returns whether the user has to resolve something, or an item that `planned` expected to import was not
     /// imported.
     pub fn needs_attention(&self, planned: &Self) -> bool {
-        self.remarks.keys().any(|(topic, _)| *topic >= Topic::Outdated) || self.unplanned_problems(planned).next().is_some()
+        self.remarks.keys().any(|(topic, _)| *topic >= Topic::Outdated)
+            || self.unplanned_problems(planned).next().is_some()
     }
 
     /// Formats the plan as a table.
@@ -234,7 +235,10 @@ impl Report {
     }
 
     /// Returns the problems that the first pass did not report, or reported for fewer items.
-    fn unplanned_problems<'a>(&'a self, planned: &'a Self) -> impl Iterator<Item = (&'a (Topic, String), &'a NameList)> {
+    fn unplanned_problems<'a>(
+        &'a self,
+        planned: &'a Self,
+    ) -> impl Iterator<Item = (&'a (Topic, String), &'a NameList)> {
         self.remarks.iter().filter(|(key, named)| {
             matches!(key.0, Topic::Refused | Topic::Outdated | Topic::Conflict)
                 && planned.remarks.get(key).is_none_or(|expected| expected.count < named.count)

@@ -123,7 +123,8 @@ pub(super) fn compare(reader: &Reader<'_>, known: &SourceStatus, report: &mut Re
         }
         policies.insert(source_name, Arc::new(policy));
     }
-    let imported: BTreeSet<&str> = policies.keys().map(|source_name| reader.names.policy(source_name)).chain(["default"]).collect();
+    let imported: BTreeSet<&str> =
+        policies.keys().map(|source_name| reader.names.policy(source_name)).chain(["default"]).collect();
     let own: Vec<_> = known.policies.iter().filter(|name| !imported.contains(name.as_str())).collect();
     for role in reader.seen.borrow().open_roles.iter().filter(|_| !own.is_empty()) {
         report.warn(
@@ -166,7 +167,8 @@ fn list_differences(policies: &[Arc<Policy>]) -> BTreeSet<(String, bool)> {
         policies.iter().flat_map(|policy| &policy.rules).map(|rule| rule.path.trim_end_matches('*').trim_matches('/'));
     let differs = |name: &str| {
         let folder = format!("{name}/");
-        let ours = acl.deciding_rule(Operation::List, &folder).filter(|rule| rule.path != folder || name.contains('+'))?;
+        let ours =
+            acl.deciding_rule(Operation::List, &folder).filter(|rule| rule.path != folder || name.contains('+'))?;
         let theirs = acl.deciding_rule(Operation::List, name)?;
         (ours.grants != theirs.grants).then_some((folder, ours.grants))
     };

@@ -2,7 +2,9 @@
 
 use std::cell::Cell;
 
-use keyward_api::import::{Batch, BatchResult, BeginRequest, ItemResult, Hidden, Item, SourceStatus, Names, NamesRequest, Outcome, content};
+use keyward_api::import::{
+    Batch, BatchResult, BeginRequest, Hidden, Item, ItemResult, Names, NamesRequest, Outcome, SourceStatus, content,
+};
 use keyward_model::Id;
 use keyward_sdk::{Client, Error as ClientError, Response};
 use keyward_snapshot::Snapshot;
@@ -189,7 +191,12 @@ impl<'a> Sender<'a> {
         self.batch(scope, items.iter().map(item).collect())
     }
 
-    fn send_in_pieces(&self, scope: &Scope, entry: &ImportItem, mut values: &[(u64, Hidden)]) -> Result<ItemResult, Error> {
+    fn send_in_pieces(
+        &self,
+        scope: &Scope,
+        entry: &ImportItem,
+        mut values: &[(u64, Hidden)],
+    ) -> Result<ItemResult, Error> {
         let mut first: Option<ItemResult> = None;
         loop {
             let count = 1 + (2..=values.len()).take_while(|count| size(&values[..*count]) <= BATCH_BYTES_MAX).count();

@@ -13,7 +13,8 @@ use crate::error::Error;
 pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Error> {
     let snapshot = reader.snapshot;
     for (mounts, prefix) in [(snapshot.mounts(), ""), (snapshot.auth_mounts(), "auth/")] {
-        let is_unsupported = |mount: &&Mount| !mount.is_builtin() && Reader::engine(mount, !prefix.is_empty()).is_none();
+        let is_unsupported =
+            |mount: &&Mount| !mount.is_builtin() && Reader::engine(mount, !prefix.is_empty()).is_none();
         for mount in mounts.iter().filter(is_unsupported) {
             let why = match (mount.tainted, prefix, &mount.kind) {
                 (true, ..) => "it was being removed or moved; take a later snapshot if it is needed".into(),
@@ -56,7 +57,8 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
     }
     let cubbyholes = reader.seen.borrow().cubbyholes;
     if cubbyholes > 0 {
-        report.unsupported("cubbyhole/", format!("entries in the cubbyholes of tokens ({cubbyholes}) are not imported"));
+        report
+            .unsupported("cubbyhole/", format!("entries in the cubbyholes of tokens ({cubbyholes}) are not imported"));
     }
     report.unsupported("batch tokens", "snapshots do not contain them; their holders must log in again".into());
     Ok(())

@@ -44,7 +44,8 @@ impl Breaker {
     pub(crate) fn record(&self, now: Timestamp, outage: Option<Outage>) {
         match outage {
             Some(outage) => {
-                *self.last_failure.lock().unwrap_or_else(PoisonError::into_inner) = (now.plus_seconds(PAUSE), Some(outage));
+                *self.last_failure.lock().unwrap_or_else(PoisonError::into_inner) =
+                    (now.plus_seconds(PAUSE), Some(outage));
                 self.failures.fetch_add(1, Ordering::Relaxed);
             }
             None if self.failures.load(Ordering::Relaxed) > 0 => self.failures.store(0, Ordering::Relaxed),

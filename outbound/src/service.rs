@@ -165,7 +165,8 @@ impl Service {
     /// # Errors
     /// The request fails.
     pub async fn send_now(&self, request: &Request) -> Result<Response, Outage> {
-        let response = timeout_at(request.deadline, self.send_with_failover(request)).await.unwrap_or(Err(Outage::Timeout));
+        let response =
+            timeout_at(request.deadline, self.send_with_failover(request)).await.unwrap_or(Err(Outage::Timeout));
         let failure = response.as_ref().err().copied().filter(|outage| outage.is_unresponsive());
         self.breaker.record(self.clock.now(), failure);
         response
@@ -235,7 +236,8 @@ impl Service {
         };
         if response.status.is_redirection() {
             let location = response.headers.get(LOCATION).and_then(|location| location.to_str().ok());
-            let next = location.and_then(|location| self.addresses.iter().position(|known| known.matches_origin(location)));
+            let next =
+                location.and_then(|location| self.addresses.iter().position(|known| known.matches_origin(location)));
             return next.map(Reply::Redirect).ok_or(Outage::Redirect);
         }
         Ok(Reply::Response(Response { status: response.status, headers: response.headers, body: response.body }))

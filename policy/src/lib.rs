@@ -38,4 +38,4 @@ pub use parameters::Parameters;
 pub use rule::{Limits, Policy, RequiredParameter, Rule};
 pub use sudo::needs_sudo;
 pub use template::{Alias, Entity, Group, Subject};
-pub use text::{PolicyError, parse_strict, format, parse};
+pub use text::{PolicyError, format, parse, parse_strict};

@@ -10,10 +10,10 @@ use keyward_model::SecretBytes;
 use rustix::fs::{Dir, FileType, OFlags};
 
 use crate::Fault;
-use crate::folder::{Folder, ReadAttempt, FileStamp, content, io, open};
+use crate::folder::{FileStamp, Folder, ReadAttempt, content, io, open};
 use crate::kv::{Metadata, Value, WhichVersion};
 use crate::only_version::{self, check_version};
-use crate::text::{decode, push_json_string, json_len_max};
+use crate::text::{decode, json_len_max, push_json_string};
 
 /// Maximum size of a file.
 const BYTES_MAX: usize = 1 << 20;
@@ -63,7 +63,8 @@ impl Files {
     pub async fn metadata(&self, path: &str) -> Result<Metadata, Fault> {
         check_path(path)?;
         let path = path.to_owned();
-        let found = self.folder.read_stable(move |folder| ReadAttempt::Done(folder.file(&path).map(|(_, stamp)| stamp)));
+        let found =
+            self.folder.read_stable(move |folder| ReadAttempt::Done(folder.file(&path).map(|(_, stamp)| stamp)));
         found.await.map(|stamp: FileStamp| only_version::metadata(stamp.modified()))
     }
 

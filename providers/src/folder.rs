@@ -185,7 +185,12 @@ fn open_regular(folder: &File, path: &Path) -> Result<(File, FileStamp), Fault> 
 const NOT_A_FILE: Fault = Fault::Unavailable("this is a pipe, socket or device, not a file");
 
 /// Reads a file's content, unless it changed recently or changes during the read.
-pub(crate) fn content(file: &File, stamp: &FileStamp, bytes_max: usize, too_large: &'static str) -> ReadAttempt<SecretBytes> {
+pub(crate) fn content(
+    file: &File,
+    stamp: &FileStamp,
+    bytes_max: usize,
+    too_large: &'static str,
+) -> ReadAttempt<SecretBytes> {
     let length = usize::try_from(stamp.length).unwrap_or(usize::MAX);
     if length > bytes_max {
         return ReadAttempt::Done(Err(Fault::Protocol(too_large.into())));

@@ -2,8 +2,8 @@
 //!
 //! This file builds the requests, `transport` sends them, `response` parses the responses, and `session` logs in.
 
-mod response;
 mod path;
+mod response;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -223,7 +223,9 @@ impl Vault {
         let body = Some(concat_secret(&[settings.as_bytes()]));
         match self.engine().await? {
             Engine::V1 => Err(Fault::Unsupported("KV version 1 has no settings")),
-            Engine::V2 => response::warnings_only(&self.call(Method::POST, format!("{}config", self.base), body).await?),
+            Engine::V2 => {
+                response::warnings_only(&self.call(Method::POST, format!("{}config", self.base), body).await?)
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use keyward_model::{SecretBytes, Timestamp};
 
 pub use self::tree::{Tree, YamlError};
 use crate::Fault;
-use crate::folder::{Folder, ReadAttempt, FileStamp, content};
+use crate::folder::{FileStamp, Folder, ReadAttempt, content};
 use crate::kv::{Metadata, Value, WhichVersion};
 use crate::only_version::{self, check_version};
 

@@ -19,7 +19,7 @@ use keyward_model::{
     Change, Command, Id, ManualClock, Outcome, Row, SeededEntropy, StateSum, Table, Timestamp, VersionBlob,
 };
 use keyward_raft::fs::OsFs;
-use keyward_raft::log::{LogEnv, Log, Options};
+use keyward_raft::log::{Log, LogEnv, Options};
 use keyward_raft::types::{Batch, Entry, log_id};
 use keyward_raft::{Node, Observer};
 use keyward_storage::{Position, Store, row_digest};

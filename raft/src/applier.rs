@@ -15,16 +15,16 @@ use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 use tokio::sync::{Notify, watch};
 
+use crate::checkpointer::Checkpointer;
 use crate::completion::{Waiter, complete_all};
 use crate::jobs::{Job, Jobs};
 use crate::log::record::{decode_membership, encode_membership};
 use crate::log::{Log, closed};
 use crate::observer::Observer;
-use crate::checkpointer::Checkpointer;
+use crate::retention::LogRetention;
 use crate::snapshot::SnapshotData;
 use crate::store::PurgeState;
 use crate::submit::SubmitResult;
-use crate::retention::LogRetention;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, Types, log_id};
 
 /// Number of state sums retained for comparison with other nodes.
@@ -198,10 +198,16 @@ impl Applier {
         let outcomes = self.write(&entries)?;
         let writer = self.writer.as_ref().ok_or(ApplyError::NoWriter)?;
         let done = outcomes.last().is_some_and(|outcomes| outcomes.iter().all(|outcome| *outcome == Outcome::Done));
-        if done && decoded_entries.last().and_then(|decoded| decoded.expected_sum).is_some_and(|expected_sum| expected_sum != writer.sum()) {
+        if done
+            && decoded_entries
+                .last()
+                .and_then(|decoded| decoded.expected_sum)
+                .is_some_and(|expected_sum| expected_sum != writer.sum())
+        {
             return Err(ApplyError::Damaged { at: last });
         }
-        let membership = writer.membership().filter(|(at, _)| decoded_entries.iter().any(|decoded| to_position(decoded.at) == *at));
+        let membership =
+            writer.membership().filter(|(at, _)| decoded_entries.iter().any(|decoded| to_position(decoded.at) == *at));
         drop(entries);
 
         let membership =
@@ -327,7 +333,8 @@ impl Applier {
 
     /// Returns whether any entries can be purged once `last` is applied.
     fn may_purge(&self, last: LogId) -> bool {
-        let next = if self.retains_for_followers() { self.log.before_last(self.log_bytes_retained) } else { Some(last.index) };
+        let next =
+            if self.retains_for_followers() { self.log.before_last(self.log_bytes_retained) } else { Some(last.index) };
         let members = self.applied_state.state().membership.log_id().map(|id| id.index);
         next > self.log.purged().map(|purged| purged.index) && !self.is_retained(next.max(members))
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use keyward_model::{Command, StateSum};
 
 use crate::completion::{Waiter, complete_all};
-use crate::submit::{Coalescer, SubmitResult, SubmitError};
+use crate::submit::{Coalescer, SubmitError, SubmitResult};
 
 /// The state that accompanies an entry on the node that proposed it. Clones share it, and its commands can be taken
 /// once.

@@ -217,7 +217,8 @@ impl Changes {
         let mut attempted = None;
         let candidates = self.candidates(to, LAG_MAX)?;
         let attempts = [Candidacy::Willing, Candidacy::Reluctant].into_iter().filter(|turn| *turn >= min_candidacy);
-        let attempts: Vec<_> = attempts.flat_map(|turn| candidates.iter().map(move |candidate| (turn, *candidate))).collect();
+        let attempts: Vec<_> =
+            attempts.flat_map(|turn| candidates.iter().map(move |candidate| (turn, *candidate))).collect();
         for (turn, candidate) in attempts {
             // Check first: an openraft leader accepts no more writes once it has started a transfer, whatever the
             // result.

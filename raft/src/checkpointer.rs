@@ -141,7 +141,9 @@ fn commit_applied(store: &Store, log: &Log) -> Result<bool, StoreError> {
 /// Checkpoints the write-ahead log if enough pages have accumulated.
 fn checkpoint_wal(store: &Store) -> Result<(), StoreError> {
     let wal = store.wal()?;
-    if wal.pages.saturating_sub(wal.moved) >= CHECKPOINT_PAGES && store.checkpoint(Kind::Passive)?.pages >= RESTART_PAGES {
+    if wal.pages.saturating_sub(wal.moved) >= CHECKPOINT_PAGES
+        && store.checkpoint(Kind::Passive)?.pages >= RESTART_PAGES
+    {
         // The file can restart only once all of it is checkpointed.
         store.checkpoint(Kind::Restart)?;
     }

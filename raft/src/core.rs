@@ -17,20 +17,20 @@ use crate::change::{ChangeError, Changes};
 use crate::compare::compare;
 use crate::disk_health;
 use crate::jobs::Job;
-use crate::link::{ConnectionTable, CommitThrottle, Dialer, LinkServer};
-use crate::log::Log;
 use crate::leader_loss::LeaderLossDetector;
+use crate::link::{CommitThrottle, ConnectionTable, Dialer, LinkServer};
+use crate::log::Log;
 use crate::machine::Machine;
 use crate::network::Network;
 use crate::node::Stop;
 use crate::observer::Observer;
 use crate::options::{InitMode, StartError, Timing};
 use crate::reads::{Reads, Rounds};
+use crate::retention::LogRetention;
 use crate::roster::{REMOVED, Roster};
 use crate::store::{LogStore, PurgeState};
 use crate::submit::{Coalescer, DRAIN_MAX};
 use crate::transfer::{self, Outgoing, Receiver};
-use crate::retention::LogRetention;
 use crate::types::Types;
 
 /// Delay between leadership transfer attempts when there is no successor.
@@ -86,14 +86,20 @@ impl Core {
 
     async fn run_until_stopped(self, ready: &Ready, stopping: oneshot::Receiver<Stop>) {
         let heartbeat_interval = Duration::from_millis(self.timing.heartbeat_ms);
-        let connections = Arc::new(ConnectionTable::new(self.node_id, Arc::clone(&self.dialer), heartbeat_interval, Arc::clone(&self.retention)));
+        let connections = Arc::new(ConnectionTable::new(
+            self.node_id,
+            Arc::clone(&self.dialer),
+            heartbeat_interval,
+            Arc::clone(&self.retention),
+        ));
         let raft = match self.start(&connections).await {
             Ok(raft) => raft,
             Err(error) => return drop(ready.send(Err(error))),
         };
         self.roster.refresh(&raft, &connections);
         let changes = Arc::new(Changes::new(raft.clone(), Arc::clone(&self.roster), Arc::clone(&connections)));
-        let leader_loss = Arc::new(LeaderLossDetector::new(raft.clone(), Arc::clone(&connections), Arc::clone(&self.roster)));
+        let leader_loss =
+            Arc::new(LeaderLossDetector::new(raft.clone(), Arc::clone(&connections), Arc::clone(&self.roster)));
         let link_server = Arc::new(LinkServer {
             log: self.log.clone(),
             raft: raft.clone(),
@@ -106,7 +112,8 @@ impl Core {
             commits: CommitThrottle::default(),
             heartbeat_interval,
         });
-        let started = Started { raft: raft.clone(), runtime: Handle::current(), link_server, changes: Arc::clone(&changes) };
+        let started =
+            Started { raft: raft.clone(), runtime: Handle::current(), link_server, changes: Arc::clone(&changes) };
         drop(ready.send(Ok(started)));
         let rounds = Rounds {
             reads: Arc::clone(&self.reads),
@@ -117,7 +124,8 @@ impl Core {
         };
         let (roster, alone, handing_over) = (Arc::clone(&self.roster), Arc::clone(&self.roster), Arc::clone(&changes));
         let observer = Arc::clone(&self.observer);
-        let comparing = compare(Arc::clone(&connections), Arc::clone(&self.roster), Arc::clone(&self.applied_state), observer);
+        let comparing =
+            compare(Arc::clone(&connections), Arc::clone(&self.roster), Arc::clone(&self.applied_state), observer);
         let tasks = [
             tokio::spawn(Arc::clone(&self.roster).watch_metrics(raft.clone(), Arc::clone(&connections))),
             tokio::spawn(rounds.run()),
@@ -175,8 +183,9 @@ impl Core {
         transfer::remove_leftovers(&self.applied_state.directory()).map_err(|error| start_error(&error))?;
         let (connections, roster) = (Arc::clone(connections), Arc::clone(&self.roster));
         let network = Network { connections, roster, outgoing: Arc::new(Outgoing::new(self.log.clone())) };
-        let raft =
-            Raft::new(self.node_id, Arc::new(config), network, store, machine).await.map_err(|error| start_error(&error))?;
+        let raft = Raft::new(self.node_id, Arc::new(config), network, store, machine)
+            .await
+            .map_err(|error| start_error(&error))?;
         let started = self.initialize_or_recover(&raft).await;
         if started.is_err() {
             shut_down(&raft).await;
@@ -341,7 +350,11 @@ async fn fail_writes_on_step_down(coalescer: Arc<Coalescer>, roster: Arc<Roster>
 ///
 /// # Errors
 /// The state is ahead of the log, or lacks entries that the log has purged.
-pub(crate) fn check_consistency(log: &Log, applied: Option<Position>, installed: Option<u64>) -> Result<(), StartError> {
+pub(crate) fn check_consistency(
+    log: &Log,
+    applied: Option<Position>,
+    installed: Option<u64>,
+) -> Result<(), StartError> {
     let last = log.last().map(|last| last.index);
     let applied = applied.map(|at| at.index);
     if applied > last && applied != installed {

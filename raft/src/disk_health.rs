@@ -68,7 +68,8 @@ impl Disk {
         if was_slow {
             // Only a leader can compare its disk with the others, so the node becomes eligible again after the penalty.
             // If the disk is still slow then, the penalty doubles.
-            self.penalty_left = if sample == Sample::Late { self.penalty } else { self.penalty_left.saturating_sub(SAMPLE_INTERVAL) };
+            self.penalty_left =
+                if sample == Sample::Late { self.penalty } else { self.penalty_left.saturating_sub(SAMPLE_INTERVAL) };
             return !self.is_slow();
         }
         self.penalty = self.penalty.saturating_sub(SAMPLE_INTERVAL);
@@ -146,7 +147,10 @@ mod tests {
     /// Records `samples` in a cycle for up to `limit`, and returns the time after which the verdict changed.
     fn time_until_change(disk: &mut Disk, samples: &[Sample], limit: Duration) -> Option<Duration> {
         let count = u32::try_from(limit.as_millis() / SAMPLE_INTERVAL.as_millis()).unwrap();
-        (1..=count).zip(samples.iter().cycle()).find(|(_, sample)| disk.record(**sample)).map(|(number, _)| number * SAMPLE_INTERVAL)
+        (1..=count)
+            .zip(samples.iter().cycle())
+            .find(|(_, sample)| disk.record(**sample))
+            .map(|(number, _)| number * SAMPLE_INTERVAL)
     }
 
     #[test]
@@ -155,11 +159,21 @@ mod tests {
         assert_eq!(time_until_change(&mut Disk::default(), &[Sample::Late], hour), Some(LATE_MAX));
         // Rarely used, and late every time.
         assert!(time_until_change(&mut Disk::default(), &[Sample::Late, Sample::Idle, Sample::Idle], hour).is_some());
-        assert!(time_until_change(&mut Disk::default(), &[[Sample::Late; 9].as_slice(), &[Sample::Even]].concat(), hour).is_some());
+        assert!(
+            time_until_change(&mut Disk::default(), &[[Sample::Late; 9].as_slice(), &[Sample::Even]].concat(), hour)
+                .is_some()
+        );
         // All disks are slow, and each is occasionally the slowest.
         assert_eq!(time_until_change(&mut Disk::default(), &[Sample::Late, Sample::Even, Sample::Even], hour), None);
         // An occasional slow flush.
-        assert_eq!(time_until_change(&mut Disk::default(), &[[Sample::Late; 20].as_slice(), &[Sample::Fast; 20]].concat(), hour), None);
+        assert_eq!(
+            time_until_change(
+                &mut Disk::default(),
+                &[[Sample::Late; 20].as_slice(), &[Sample::Fast; 20]].concat(),
+                hour
+            ),
+            None
+        );
     }
 
     #[test]

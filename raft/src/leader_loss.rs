@@ -106,7 +106,9 @@ impl LeaderLossDetector {
     async fn has_exited(&self, node: u64, until: Instant) -> bool {
         while let Some(address) = self.connections.address(node, None) {
             match timeout_at(until, self.connections.dialer().dial(node, &address)).await {
-                Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused && !self.connections.has_inbound(node) => {
+                Ok(Err(error))
+                    if error.kind() == io::ErrorKind::ConnectionRefused && !self.connections.has_inbound(node) =>
+                {
                     return true;
                 }
                 Ok(Err(_)) if Instant::now() < until => sleep(RETRY_DELAY).await,

@@ -75,9 +75,9 @@ mod leader_loss;
 
 mod disk_health;
 
-pub use completion::CompletionQueue;
 pub use candidacy::Candidacy;
 pub use change::ChangeError;
+pub use completion::CompletionQueue;
 pub use link::{Connection, Dialer};
 pub use node::{Node, Status};
 pub use observer::Observer;
@@ -85,7 +85,7 @@ pub use options::{InitMode, Options, StartError, Timing};
 pub use reads::{ReadError, ReadPoint};
 pub use roster::{Leadership, Member, REMOVED, Role};
 pub use submit::{Submission, SubmitError};
-pub use survivor::{SurvivorSummary, Survivor};
+pub use survivor::{Survivor, SurvivorSummary};
 
 #[cfg(test)]
 mod suite;

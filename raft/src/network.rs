@@ -17,10 +17,11 @@ use openraft::raft::{
 };
 
 use crate::link::ConnectionTable;
-use crate::link::call::{ResponseFuture, CallError, Link};
+use crate::link::call::{CallError, Link, ResponseFuture};
 use crate::link::frame::Kind;
 use crate::link::message::{
-    AppendResult, Lane, decode_append_response, decode_transfer_response, decode_vote_response, encode_append, encode_transfer, encode_vote,
+    AppendResult, Lane, decode_append_response, decode_transfer_response, decode_vote_response, encode_append,
+    encode_transfer, encode_vote,
 };
 use crate::roster::Roster;
 use crate::snapshot::SnapshotData;
@@ -133,8 +134,17 @@ impl RaftNetworkV2<Types> for Client {
             let response_timeout = if self.lane == Lane::Heartbeat { HEARTBEAT_MAX } else { APPEND_MAX };
             let (connections, roster, node) = (Arc::clone(&self.connections), Arc::clone(&self.roster), self.node);
             let in_flight = VecDeque::new();
-            let pipeline =
-                AppendPipeline { connections, roster, node, input: Some(input), link, response_timeout, in_flight, bytes: 0, finished: false };
+            let pipeline = AppendPipeline {
+                connections,
+                roster,
+                node,
+                input: Some(input),
+                link,
+                response_timeout,
+                in_flight,
+                bytes: 0,
+                finished: false,
+            };
             let responses: BoxStream<'s, _> = Box::pin(pipeline);
             Ok(responses)
         })
@@ -176,7 +186,8 @@ impl RaftNetworkV2<Types> for Client {
             self.connections.retention().retain_for(self.node, index);
             let file = self.outgoing.file(&store, index).await.map_err(|error| unreachable(&error))?;
             self.unsent = Some(Arc::clone(&file));
-            let sent = file.send(&self.connections, self.node, &address, vote).await.map_err(|error| unreachable(&error))?;
+            let sent =
+                file.send(&self.connections, self.node, &address, vote).await.map_err(|error| unreachable(&error))?;
             self.unsent = None;
             Ok(SnapshotResponse::new(sent))
         };
@@ -192,8 +203,9 @@ impl RaftNetworkV2<Types> for Client {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let response =
-            self.request_and_decode(Kind::Transfer, encode_transfer(&request), option.soft_ttl(), decode_transfer_response).await?;
+        let response = self
+            .request_and_decode(Kind::Transfer, encode_transfer(&request), option.soft_ttl(), decode_transfer_response)
+            .await?;
         response.ok_or_else(|| Unreachable::from_string("the peer declines to campaign").into())
     }
 
@@ -300,7 +312,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for AppendPip
         self.bytes -= first.bytes;
         let decoded = reply.map(|body| decode_append_response(&body));
         let checked = match &decoded {
-            Ok(Some(appended)) => check_acknowledgement(&self.connections, self.node, first.vote, appended, first.prev, first.last),
+            Ok(Some(appended)) => {
+                check_acknowledgement(&self.connections, self.node, first.vote, appended, first.prev, first.last)
+            }
             _ => Ok(()),
         };
         let result = match decoded {
@@ -309,7 +323,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for AppendPip
             Ok(Some(AppendResult::All)) => Ok(Ok(first.last)),
             Ok(Some(AppendResult::UpTo(last))) => Ok(Ok(last)),
             Ok(Some(AppendResult::HigherVote(vote))) => Ok(Err(StreamAppendError::HigherVote(vote))),
-            Ok(Some(AppendResult::Conflict)) if let Some(prev) = first.prev => Ok(Err(StreamAppendError::Conflict(prev))),
+            Ok(Some(AppendResult::Conflict)) if let Some(prev) = first.prev => {
+                Ok(Err(StreamAppendError::Conflict(prev)))
+            }
             Ok(Some(AppendResult::Conflict) | None) => {
                 Err(RPCError::Network(NetworkError::from_string("invalid response")))
             }

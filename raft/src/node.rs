@@ -20,25 +20,25 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::applier::{Applier, AppliedState, to_position};
-use crate::completion::CompletionQueue;
+use crate::applier::{AppliedState, Applier, to_position};
 use crate::candidacy::Candidacy;
 use crate::change::{ChangeError, Changes, members};
+use crate::checkpointer::Checkpointer;
+use crate::completion::CompletionQueue;
 use crate::core::{Core, Started, check_consistency};
 use crate::jobs::Jobs;
 use crate::link::frame::Kind;
 use crate::link::message::Lane;
 use crate::link::{Connection, LinkServer};
-use crate::log::{LogEnv, Log};
+use crate::log::{Log, LogEnv};
 use crate::machine::Machine;
 use crate::observer::Observer;
 use crate::options::{Options, StartError};
 use crate::reads::{ReadPoint, Reads};
+use crate::retention::LogRetention;
 use crate::roster::{Leadership, Member, Roster};
-use crate::checkpointer::Checkpointer;
 use crate::store::PurgeState;
 use crate::submit::{Coalescer, Submission, SubmitError};
-use crate::retention::LogRetention;
 use crate::types::Types;
 
 /// The status of a node. Values may be slightly out of date.
@@ -156,7 +156,8 @@ impl Node {
         let spawn =
             |name: &str, body: Box<dyn FnOnce() + Send>| thread::Builder::new().name(name.to_owned()).spawn(body);
         threads.push(spawn("sm-writer", Box::new(move || applier.run())).map_err(StartError::Thread)?);
-        let (thread_checkpointer, thread_observer, thread_log) = (Arc::clone(&checkpointer), Arc::clone(&observer), log.clone());
+        let (thread_checkpointer, thread_observer, thread_log) =
+            (Arc::clone(&checkpointer), Arc::clone(&observer), log.clone());
         let checkpoint = move || {
             if let Err(error) = thread_checkpointer.run(&store, &thread_log) {
                 thread_observer.failed(&error.to_string());
@@ -455,8 +456,9 @@ impl Node {
         let mut queries = JoinSet::new();
         for node in self.members().into_iter().map(|member| member.node).filter(|node| *node != self.node_id) {
             let changes = Arc::clone(&self.changes);
-            let query =
-                async move { Some((node, tokio::time::timeout(CANDIDACY_QUERY_MAX, changes.candidacy(node)).await.ok()??)) };
+            let query = async move {
+                Some((node, tokio::time::timeout(CANDIDACY_QUERY_MAX, changes.candidacy(node)).await.ok()??))
+            };
             queries.spawn_on(query, &self.runtime);
         }
         let mut candidacies = BTreeMap::from([(self.node_id, self.roster.candidacy())]);

@@ -172,7 +172,9 @@ impl Rounds {
             // The next round need not wait for this round's index to be applied.
             tokio::spawn(async move {
                 let reached = match index {
-                    Ok(index) => timeout_at(until, applied_state.wait_applied(index)).await.map_err(|_| ReadError::Timeout),
+                    Ok(index) => {
+                        timeout_at(until, applied_state.wait_applied(index)).await.map_err(|_| ReadError::Timeout)
+                    }
                     Err(error) => Err(error),
                 };
                 complete_all(local.into_iter().map(|waiter| (waiter, reached)));

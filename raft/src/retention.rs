@@ -57,7 +57,11 @@ mod tests {
         retention.retain_for(3, 9);
         assert_eq!(retention.retained_after(), Some(7));
         retention.acknowledge(2, 7);
-        assert_eq!(retention.retained_after(), Some(7), "the member has the snapshot and still needs the following entries");
+        assert_eq!(
+            retention.retained_after(),
+            Some(7),
+            "the member has the snapshot and still needs the following entries"
+        );
         retention.acknowledge(2, 8);
         assert_eq!(retention.retained_after(), Some(9));
         retention.acknowledge(3, 12);

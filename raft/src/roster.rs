@@ -273,7 +273,8 @@ impl Roster {
         let began = since.1.elapsed();
         drop(since);
         let since_quorum_ack = metrics.last_quorum_acked.as_ref().map_or(began, |at| at.elapsed());
-        metrics.membership_config.voter_ids().eq([self.node_id]) || since_quorum_ack.min(began) <= self.leader_timeout * 2
+        metrics.membership_config.voter_ids().eq([self.node_id])
+            || since_quorum_ack.min(began) <= self.leader_timeout * 2
     }
 
     /// Updates the roster whenever openraft's metrics change. An unresponsive leader counts as no leader.

@@ -18,11 +18,11 @@ use openraft::errors::ClientWriteError;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
-use crate::responder::CallbackResponder;
-use crate::completion::{CompletionQueue, Waiter, complete_all};
 use crate::batch_handle::{BatchHandle, PendingCommands};
+use crate::completion::{CompletionQueue, Waiter, complete_all};
 use crate::log::Log;
 use crate::log::record::BODY_BYTES_MAX;
+use crate::responder::CallbackResponder;
 use crate::roster::Roster;
 use crate::types::{Batch, Types};
 

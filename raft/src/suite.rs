@@ -15,12 +15,12 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 use tokio::sync::Notify;
 
-use crate::applier::{Applier, AppliedState};
+use crate::applier::{AppliedState, Applier};
+use crate::checkpointer::Checkpointer;
 use crate::fs::OsFs;
-use crate::log::{LogEnv, Log, Options};
+use crate::log::{Log, LogEnv, Options};
 use crate::machine::{Machine, MachineSnapshot};
 use crate::observer::Observer;
-use crate::checkpointer::Checkpointer;
 use crate::snapshot::SnapshotData;
 use crate::store::{LogStore, PurgeState};
 use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types};

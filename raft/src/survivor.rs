@@ -17,7 +17,7 @@ use crate::applier::{DecodedEntry, to_log_id, to_position};
 use crate::core::check_consistency;
 use crate::fs::OsFs;
 use crate::log::record::decode_membership;
-use crate::log::{self, Done, LogEnv, Log};
+use crate::log::{self, Done, Log, LogEnv};
 use crate::options::StartError;
 use crate::roster::{Member, Role};
 use crate::types::{Entry, LogId, Membership, Vote, log_id};

@@ -26,7 +26,7 @@ use crate::applier::{read_membership, to_log_id};
 use crate::link::ConnectionTable;
 use crate::link::call::connect;
 use crate::link::frame::{CHUNK_BYTES, Frame, Kind, Wire};
-use crate::link::message::{OfferResponse, InstallResult, Lane, Offer, decode_chunk, encode_chunk};
+use crate::link::message::{InstallResult, Lane, Offer, OfferResponse, decode_chunk, encode_chunk};
 use crate::log::Log;
 use crate::machine::Machine;
 use crate::snapshot::SnapshotData;
@@ -176,16 +176,23 @@ impl SnapshotFile {
     ///
     /// # Errors
     /// The node is unreachable, the link broke, or the snapshot arrived corrupted.
-    pub(crate) async fn send(&self, connections: &ConnectionTable, node: u64, address: &str, vote: Vote) -> io::Result<Vote> {
+    pub(crate) async fn send(
+        &self,
+        connections: &ConnectionTable,
+        node: u64,
+        address: &str,
+        vote: Vote,
+    ) -> io::Result<Vote> {
         let mut wire = connect(connections.dialer(), address, connections.hello(node, Lane::Snapshot)).await?;
         connections.retention().retain_for(node, self.index);
         let offer = Offer { vote, bytes: self.bytes, hash: self.hash };
         wire.queue_request(Kind::Offer, 0, &offer.encode());
-        let mut offset = match OfferResponse::decode(&read_response(&mut wire, Kind::Offer).await?).ok_or_else(protocol_error)? {
-            OfferResponse::HigherVote(vote) => return Ok(vote),
-            OfferResponse::From(offset) if offset <= self.bytes => offset,
-            OfferResponse::From(_) => return Err(protocol_error()),
-        };
+        let mut offset =
+            match OfferResponse::decode(&read_response(&mut wire, Kind::Offer).await?).ok_or_else(protocol_error)? {
+                OfferResponse::HigherVote(vote) => return Ok(vote),
+                OfferResponse::From(offset) if offset <= self.bytes => offset,
+                OfferResponse::From(_) => return Err(protocol_error()),
+            };
         let mut file = tokio::fs::File::open(&self.path).await?;
         file.seek(io::SeekFrom::Start(offset)).await?;
         let mut in_flight = 0;
@@ -264,9 +271,11 @@ impl Receiver {
             return wire.flush().await;
         }
         let mut progress = Arc::clone(&self.progress).lock_owned().await;
-        let received =
-            progress.filter(|(of, _)| of.hash == offer.hash && of.bytes == offer.bytes).map_or(0, |(_, received)| received);
-        let result = match check_space(&self.log, offer.bytes.saturating_sub(received), "receive the leader's snapshot") {
+        let received = progress
+            .filter(|(of, _)| of.hash == offer.hash && of.bytes == offer.bytes)
+            .map_or(0, |(_, received)| received);
+        let result = match check_space(&self.log, offer.bytes.saturating_sub(received), "receive the leader's snapshot")
+        {
             Ok(()) => {
                 wire.queue_response(Kind::Offer, frame.id, &OfferResponse::From(received).encode());
                 self.receive_chunks(&mut wire, &mut progress, offer, received).await

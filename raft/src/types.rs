@@ -5,8 +5,8 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::BasicNode;
 
-use crate::responder::CallbackResponder;
 use crate::batch_handle::BatchHandle;
+use crate::responder::CallbackResponder;
 
 /// The openraft type configuration. No openraft serialisation is stored on disk: `log::record` defines the encodings.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]

@@ -368,7 +368,8 @@ impl Client {
     /// Reads a whole response.
     fn read(&self, response: HttpResponse, method: Method, path: &str) -> Result<Option<Response>, Error> {
         let status = response.status().as_u16();
-        let header_text = |name: &str| response.headers().get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
+        let header_text =
+            |name: &str| response.headers().get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
         let location = header_text("location").map(String::into_boxed_str);
         let details = ErrorDetails::from_headers(header_text);
         let bytes = Secret::new(response.bytes().map_err(|error| self.unreachable(&error))?.to_vec());

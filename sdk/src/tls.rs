@@ -64,7 +64,9 @@ pub fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<ClientCon
         }
         Trust::Directory(path) => builder.with_root_certificates(roots(&read_all(Path::new(path))?, path)?),
         Trust::Text(pem) => builder.with_root_certificates(roots(pem.as_bytes(), "the given authority")?),
-        Trust::SkipVerify => builder.dangerous().with_custom_certificate_verifier(Arc::new(NoCertificateVerification(provider))),
+        Trust::SkipVerify => {
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(NoCertificateVerification(provider)))
+        }
     };
     let Some(identity) = identity else { return Ok(builder.with_no_client_auth()) };
     let unreadable = |path: &str, error: &dyn std::fmt::Display| {

@@ -113,7 +113,13 @@ pub(crate) fn request_with(
 }
 
 /// Builds and executes a request, and returns the response status and body.
-pub(crate) async fn send_request(worker: &Rc<Worker>, token: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
+pub(crate) async fn send_request(
+    worker: &Rc<Worker>,
+    token: &str,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> (u16, Value) {
     execute_request(worker, request(worker, token, method, path, body)).await
 }
 

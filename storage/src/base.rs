@@ -9,7 +9,7 @@ use keyward_model::{Row, Table, Timestamp};
 use rusqlite::{Connection, params};
 
 use crate::checkpoint::{self, Checkpoint, Kind};
-use crate::memtable::{Blob, FrozenLayer, Layer, Memtable, Payload, AppliedState};
+use crate::memtable::{AppliedState, Blob, FrozenLayer, Layer, Memtable, Payload};
 use crate::reader::Meta;
 use crate::scrub::{PAGE_BYTES, Scrub};
 use crate::sql::{PerTable, per_table};
@@ -43,7 +43,18 @@ impl Database {
         let state = AppliedState { meta: lookup::meta(&connection)?, newest: lookup::newest(&connection)?, membership };
         let (wal, version) = (open_private(&wal_path)?, migrate::version(&connection)?);
         let (broken, failed_truncation, retired_layer, scrub) = (false, None, None, Scrub::new());
-        Ok(Self { connection, state, version, wal, wal_path, wal_bytes_max, broken, failed_truncation, retired_layer, scrub })
+        Ok(Self {
+            connection,
+            state,
+            version,
+            wal,
+            wal_path,
+            wal_bytes_max,
+            broken,
+            failed_truncation,
+            retired_layer,
+            scrub,
+        })
     }
 
     /// Returns the applied state that the database contains.
@@ -178,7 +189,8 @@ impl Database {
         let pages = self.wal_status()?.pages;
         if pages * PAGE_BYTES as u64 > self.wal_bytes_max {
             // Back off: each attempt waits for readers, and a full scan takes long.
-            let backing_off = |(at, of): (Instant, u64)| at.elapsed() < TRUNCATE_RETRY_DELAY && pages < of.saturating_mul(2);
+            let backing_off =
+                |(at, of): (Instant, u64)| at.elapsed() < TRUNCATE_RETRY_DELAY && pages < of.saturating_mul(2);
             if !self.failed_truncation.is_some_and(backing_off) {
                 let emptied = self.run_checkpoint(Kind::Truncate)?.complete;
                 self.failed_truncation = (!emptied).then(|| (Instant::now(), pages));
@@ -224,7 +236,9 @@ impl Database {
         let failed = |e: rusqlite::Error| StoreError::at("versions", &id.to_be_bytes(), &e);
         let Some(blob) = blob else { return self.execute(ERASE, [id.cast_signed()]).map(drop).map_err(failed) };
         let touched = match &blob.payload {
-            Payload::InMemory(payload) => self.execute(PUT_VERSION, params![id.cast_signed(), blob.wrapped, &payload[..]]),
+            Payload::InMemory(payload) => {
+                self.execute(PUT_VERSION, params![id.cast_signed(), blob.wrapped, &payload[..]])
+            }
             Payload::InDatabase(_) => self.execute(REWRAP, params![id.cast_signed(), blob.wrapped]),
         };
         one_row(touched.map_err(failed)?, "versions", &id.to_be_bytes())

@@ -8,7 +8,7 @@ use std::fs::{read_dir, read_to_string, remove_file, rename};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use crate::store::{Store, with_suffix, open_private, sync_directory};
+use crate::store::{Store, open_private, sync_directory, with_suffix};
 use crate::{Position, StoreError};
 
 /// The name of the pointer file.

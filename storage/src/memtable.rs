@@ -284,7 +284,8 @@ impl View {
         for layer in self.layers() {
             let changes = layer.read();
             let from = (table, group.to_vec(), Vec::new());
-            let matching = changes.groups.range(from..).take_while(|(matching, of, _)| *matching == table && of == group);
+            let matching =
+                changes.groups.range(from..).take_while(|(matching, of, _)| *matching == table && of == group);
             keys.extend(matching.map(|(.., key)| key.clone()));
         }
         let belongs = |key: Vec<u8>| {

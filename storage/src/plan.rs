@@ -6,7 +6,7 @@ use std::sync::Arc;
 use keyward_model::{Change, Command, StateSum, Table};
 use rusqlite::Connection;
 
-use crate::memtable::{Blob, DigestedRow, Latest, CommandChanges, Payload, View};
+use crate::memtable::{Blob, CommandChanges, DigestedRow, Latest, Payload, View};
 use crate::sql::{PerTable, per_table};
 use crate::{StoreError, lookup, row_digest};
 

@@ -241,7 +241,9 @@ impl Reader {
             let mut from = range_start(&[], after);
             let mut found: BTreeMap<Vec<u8>, Row> = BTreeMap::new();
             let latest = view.group(table, group);
-            found.extend(latest.into_iter().filter(|(key, _)| *key >= from).map(|(key, entry)| (key, entry.row.clone())));
+            found.extend(
+                latest.into_iter().filter(|(key, _)| *key >= from).map(|(key, entry)| (key, entry.row.clone())),
+            );
             let mut from_database = 0;
             while from_database < limit {
                 let page = lookup::group(connection, table, group, &from, limit)?;
@@ -399,7 +401,11 @@ impl Reader {
 impl ReaderConnection {
     fn open(store: &Store) -> Result<Self, StoreError> {
         let generation = store.generation();
-        Ok(Self { connection: connect::open(generation.file(), Role::Reader, store.options())?, pinned: None, generation })
+        Ok(Self {
+            connection: connect::open(generation.file(), Role::Reader, store.options())?,
+            pinned: None,
+            generation,
+        })
     }
 
     /// Pins the latest view, and returns the index of the last entry that is only in the database.

@@ -125,7 +125,9 @@ impl Store {
     pub fn file_bytes(&self) -> Result<u64, StoreError> {
         let generation = self.generation();
         let metadata = std::fs::metadata(generation.file());
-        metadata.map(|metadata| metadata.len()).map_err(|e| StoreError::file("reading the metadata of", generation.file(), &e))
+        metadata
+            .map(|metadata| metadata.len())
+            .map_err(|e| StoreError::file("reading the metadata of", generation.file(), &e))
     }
 
     /// Returns the size of the write-ahead log on disk, without waiting for the database.

@@ -201,8 +201,9 @@ impl Cluster {
 
     /// Returns the node among `nodes` that reports itself as leader, if any.
     pub fn leader_among(&self, nodes: &[usize]) -> Option<usize> {
-        let leads =
-            |node: usize| self.query(node, "sys/leader").is_some_and(|response| response["is_self"] == true).then_some(node);
+        let leads = |node: usize| {
+            self.query(node, "sys/leader").is_some_and(|response| response["is_self"] == true).then_some(node)
+        };
         nodes.iter().copied().find_map(leads)
     }
 
@@ -248,8 +249,9 @@ impl Cluster {
     /// Polls until the closure returns `Some`. On timeout, prints each node's status and panics.
     pub fn wait<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> (T, Duration) {
         suite::try_wait(SETTLE_MAX, poll).unwrap_or_else(|| {
-            let describe =
-                |path: &str, node| self.query(node, path).map_or("no response".to_owned(), |response| response.to_string());
+            let describe = |path: &str, node| {
+                self.query(node, path).map_or("no response".to_owned(), |response| response.to_string())
+            };
             for node in self.awake() {
                 eprintln!("node {node}: {}\n{}", describe("sys/leader", node), describe("sys/cluster/members", node));
             }

@@ -38,7 +38,9 @@ impl Disk {
         for user in [true, false] {
             match Self::hold(folder, mib, user) {
                 Ok(disk) => return Ok(disk),
-                Err(output_text) => why += &format!("{}: {output_text}; ", if user { "a user namespace" } else { "as root" }),
+                Err(output_text) => {
+                    why += &format!("{}: {output_text}; ", if user { "a user namespace" } else { "as root" })
+                }
             }
         }
         Err(why.trim_end_matches("; ").to_owned())
@@ -125,7 +127,11 @@ impl Disk {
         let mut df = self.command(Path::new("df"));
         let output = df.args(["-k", "--output=used"]).arg(&self.folder).output().unwrap();
         let output_text = String::from_utf8_lossy(&output.stdout).into_owned();
-        output_text.lines().nth(1).and_then(|line| line.trim().parse().ok()).unwrap_or_else(|| panic!("df: {output_text}"))
+        output_text
+            .lines()
+            .nth(1)
+            .and_then(|line| line.trim().parse().ok())
+            .unwrap_or_else(|| panic!("df: {output_text}"))
     }
 
     fn resize(&self, size: &str) -> bool {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, Response};
 use crate::cluster::{Cluster, MOUNT};
-use crate::history::{self, Action, Reply, Operation, Outcome};
+use crate::history::{self, Action, Operation, Outcome, Reply};
 use crate::linearizable::{self, CheckStats};
 use crate::order;
 use crate::suite::{self, SeededRng};

@@ -149,6 +149,8 @@ impl Drop for Network {
     fn drop(&mut self) {
         // Ignore errors: the network may be only partly built.
         for node in 0..self.nodes {
+            // The kernel removes the interfaces of a namespace only later, and the next network may have the same name.
+            run("ip", &["link", "del", &format!("{}v{node}", self.name)], "").ok();
             run("ip", &["netns", "del", &self.namespace(node)], "").ok();
         }
         run("ip", &["link", "del", &self.bridge()], "").ok();

@@ -2,7 +2,7 @@
 //!
 //! They detect less than [`crate::linearizable`] but give clearer messages, so run them first.
 
-use crate::history::{Action, Reply, Operation, Outcome, Violation, by_key};
+use crate::history::{Action, Operation, Outcome, Reply, Violation, by_key};
 use crate::owners::Owners;
 
 /// Checks, for each secret, that version numbers are unique, increasing and without gaps; that every value read was

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Action, Reply, Operation, Outcome, Violation};
+use crate::history::{Action, Operation, Outcome, Reply, Violation};
 
 /// The observed mapping between the versions and values of one secret.
 #[derive(Debug, Default)]

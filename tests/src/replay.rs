@@ -16,8 +16,8 @@ mod volatile;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 pub use json_path::{at, dig};
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 pub use scenario::{RecordedResponse, Scenario, Step};
 use serde_json::{Map, Value};
 use volatile::Run;
@@ -61,7 +61,8 @@ pub struct Outcome {
 
 /// Replays a scenario with the root token `root`. `run_id` replaces `${RUN}` and must be unique per server.
 pub fn run(scenario: &Scenario, address: &str, root: &str, run_id: &str) -> Vec<Outcome> {
-    let mut variables = BTreeMap::from([("ROOT".to_owned(), Value::from(root)), ("RUN".to_owned(), Value::from(run_id))]);
+    let mut variables =
+        BTreeMap::from([("ROOT".to_owned(), Value::from(root)), ("RUN".to_owned(), Value::from(run_id))]);
     let run = Run(run_id);
     scenario.steps.iter().map(|step| replay_step(scenario, step, address, &run, &mut variables)).collect()
 }

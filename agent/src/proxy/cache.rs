@@ -122,7 +122,10 @@ impl Cache {
     }
 
     pub(super) fn put(&mut self, reservation: &Reservation, body: &[u8], sent_at: Duration) {
-        let slot = self.slots.get_mut(&reservation.at).filter(|slot| slot.serial == reservation.serial && slot.sent_at <= sent_at);
+        let slot = self
+            .slots
+            .get_mut(&reservation.at)
+            .filter(|slot| slot.serial == reservation.serial && slot.sent_at <= sent_at);
         let Some(slot) = slot else { return };
         (slot.body, slot.sent_at) = (Some(Bytes::copy_from_slice(body)), sent_at);
         while self.slots.values().filter_map(|slot| slot.body.as_ref()).map(Bytes::len).sum::<usize>() > BYTES_MAX {
@@ -221,7 +224,10 @@ mod tests {
             let (mut cache, token) = cache_with(&about);
             let reservation = cache.reserve(&token, key("a/b"), at(0)).unwrap();
             cache.put(&reservation, b"x", at(0));
-            assert!(cache.get(&reservation, at(last)).is_some() && cache.get(&reservation, at(last + 1)).is_none(), "{about}");
+            assert!(
+                cache.get(&reservation, at(last)).is_some() && cache.get(&reservation, at(last + 1)).is_none(),
+                "{about}"
+            );
             assert!(cache.sweep(at(last + 1)).is_empty() && cache.slots.is_empty());
         }
     }

@@ -95,7 +95,8 @@ impl Listener {
         let tls = self.tls.as_ref().map(acceptor).transpose().map_err(Error::Local)?;
         let bound = match &self.address {
             Address::Unix(path, access) => {
-                let bound = bind(path, *access, created).map_err(|error| Error::file(path, "cannot listen on", &error))?;
+                let bound =
+                    bind(path, *access, created).map_err(|error| Error::file(path, "cannot listen on", &error))?;
                 tracing::info!("listening on {}", path.display());
                 Bound::Unix(bound)
             }

@@ -41,7 +41,8 @@ fn recheck(state: &State, client: &Client, token: &Secret<String>, paths: &[Stri
     let paths: Vec<_> = paths.iter().map(String::as_str).filter(|path| !path.starts_with(MOUNT_LOOKUP)).collect();
     for paths in paths.chunks(PATHS_MAX) {
         let capabilities = client.capabilities(paths)?;
-        let denied: Vec<_> = paths.iter().copied().filter(|path| !capabilities.allows(path, required_capability(path))).collect();
+        let denied: Vec<_> =
+            paths.iter().copied().filter(|path| !capabilities.allows(path, required_capability(path))).collect();
         if !denied.is_empty() {
             state.with_cache(|cache| cache.invalidate_paths(token, |path| denied.contains(&path)));
             tracing::debug!("dropped {} cached responses that their token may no longer read", denied.len());

@@ -23,7 +23,7 @@ use keyward_sdk::time::now;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
-use super::cache::{RESPONSE_BYTES_MAX, Key, Reservation};
+use super::cache::{Key, RESPONSE_BYTES_MAX, Reservation};
 use super::{AutoAuthTokenUse, Proxy, redact};
 use crate::state::{Change, lock};
 
@@ -61,7 +61,11 @@ pub(super) struct RequestChecks {
     pub(super) needs_local_host: bool,
 }
 
-pub(super) async fn handle(proxy: Arc<Proxy>, checks: RequestChecks, request: Request<Incoming>) -> Result<Response, Infallible> {
+pub(super) async fn handle(
+    proxy: Arc<Proxy>,
+    checks: RequestChecks,
+    request: Request<Incoming>,
+) -> Result<Response, Infallible> {
     let (head, body) = request.into_parts();
     let body = match tokio::time::timeout(BODY_TIME_MAX, Limited::new(body, REQUEST_BYTES_MAX).collect()).await {
         Ok(Ok(body)) => Vec::from(body.to_bytes()),
@@ -95,7 +99,8 @@ impl Proxy {
         };
         let mut headers = forwarded_headers(&head.headers);
         let has_token = text(&headers, "x-vault-token").is_some() || headers.contains_key("authorization");
-        let uses_agent_token = self.token_use == AutoAuthTokenUse::Always || (self.token_use == AutoAuthTokenUse::IfNone && !has_token);
+        let uses_agent_token =
+            self.token_use == AutoAuthTokenUse::Always || (self.token_use == AutoAuthTokenUse::IfNone && !has_token);
         let shows_token = uses_agent_token && redact::returns_own_token(&headers, path);
         if shows_token && redact::asks_for_wrapping(&headers) {
             return error_response(403, "a wrapped response would hold the agent's token: send no `X-Vault-Wrap-TTL`");
@@ -116,8 +121,10 @@ impl Proxy {
         let token = Secret::new(text(&headers, "x-vault-token").or_else(bearer).unwrap_or_default().to_owned());
         let sent_at = now();
         let key = Key::from_request(head, path, &headers).filter(|_| body.is_empty() && !shows_token);
-        let reservation = key.and_then(|key| self.state.with_cache(|cache| cache.reserve(&token, key, sent_at)).flatten());
-        Exchange { proxy: self, head, path, token, uses_agent_token, shows_token, reservation, sent_at }.run(headers, body)
+        let reservation =
+            key.and_then(|key| self.state.with_cache(|cache| cache.reserve(&token, key, sent_at)).flatten());
+        Exchange { proxy: self, head, path, token, uses_agent_token, shows_token, reservation, sent_at }
+            .run(headers, body)
     }
 }
 
@@ -142,10 +149,13 @@ impl Exchange<'_> {
             // Invalidate even if the request never reaches the server.
             state.with_cache(|cache| cache.invalidate_responses(&self.token));
         }
-        let mut upstream = match self.proxy.client.forward(self.head, headers, body, self.cached_response().map(|_| WAIT_TIMEOUT)) {
-            Ok(upstream) => upstream,
-            Err(error) => return self.cached_response().unwrap_or_else(|| error_response(502, &state.cause(&error))),
-        };
+        let mut upstream =
+            match self.proxy.client.forward(self.head, headers, body, self.cached_response().map(|_| WAIT_TIMEOUT)) {
+                Ok(upstream) => upstream,
+                Err(error) => {
+                    return self.cached_response().unwrap_or_else(|| error_response(502, &state.cause(&error)));
+                }
+            };
         let (status, mut headers) = (upstream.status(), forwarded_headers(upstream.headers()));
         if self.uses_agent_token {
             redact::headers(&mut headers, &self.token);
@@ -157,7 +167,9 @@ impl Exchange<'_> {
         let mut start = Vec::new();
         let is_stream = text(&headers, "content-type").is_some_and(|kind| kind.starts_with("text/event-stream"));
         if !is_stream && upstream.by_ref().take(RESPONSE_BYTES_MAX as u64 + 1).read_to_end(&mut start).is_err() {
-            return self.cached_response().unwrap_or_else(|| error_response(502, "the server's response is incomplete"));
+            return self
+                .cached_response()
+                .unwrap_or_else(|| error_response(502, "the server's response is incomplete"));
         }
         if is_stream || start.len() > RESPONSE_BYTES_MAX {
             self.update_cache(status, &Value::Null, &[]);
@@ -179,7 +191,9 @@ impl Exchange<'_> {
         }
         self.update_cache(status, &json, &start);
         if self.shows_token && status.is_success() && !start.is_empty() {
-            let Some(redacted) = redact::token_response(json, &self.token) else { return error_response(502, CANNOT_REDACT) };
+            let Some(redacted) = redact::token_response(json, &self.token) else {
+                return error_response(502, CANNOT_REDACT);
+            };
             start = redacted;
         }
         respond(status, headers, full(start))
@@ -219,7 +233,11 @@ impl Exchange<'_> {
         state.with_cache(|cache| {
             if let Some(reservation) = &self.reservation {
                 let is_static = lease_id.as_deref() == Some("") && auth.is_none() && wrap_info.is_none();
-                if status == 200 && is_static { cache.put(reservation, body, self.sent_at) } else { cache.remove(reservation) }
+                if status == 200 && is_static {
+                    cache.put(reservation, body, self.sent_at)
+                } else {
+                    cache.remove(reservation)
+                }
             }
             if status == 403 {
                 // The token may have been revoked or lost all its permissions.

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::render::OUTPUT_BYTES_MAX;
 use super::secrets::{Call, Secrets};
-use super::values::{Values, map, from_json};
+use super::values::{Values, from_json, map};
 use crate::state::lock;
 
 /// Maximum indentation width.

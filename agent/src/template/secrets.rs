@@ -76,7 +76,9 @@ impl Secrets {
         let is_same = self.token.secret.expose() == token.secret.expose();
         self.cached.retain(|_, cached| {
             cached.is_used = false;
-            is_same && cached.due > now && (cached.is_issued || !changes.iter().any(|change| change.affects(&cached.path)))
+            is_same
+                && cached.due > now
+                && (cached.is_issued || !changes.iter().any(|change| change.affects(&cached.path)))
         });
         self.failed.clear();
         (self.token, self.outage, self.token_rejected) = (token, None, false);
@@ -110,10 +112,13 @@ impl Secrets {
         match self.fetch(call) {
             Ok((path, fetched)) => {
                 let lifetime = fetched.lifetime();
-                let due = sent_at.saturating_add(jitter(lifetime.map_or(self.interval, |time| time / 3 * 2), &OsEntropy));
+                let due =
+                    sent_at.saturating_add(jitter(lifetime.map_or(self.interval, |time| time / 3 * 2), &OsEntropy));
                 let is_issued = lifetime.is_some() || matches!(call, Call::Write(..));
-                self.cached
-                    .insert(call.clone(), CachedResponse { path, fetched: Arc::new(fetched), due, is_issued, is_used: true });
+                self.cached.insert(
+                    call.clone(),
+                    CachedResponse { path, fetched: Arc::new(fetched), due, is_issued, is_used: true },
+                );
                 self.get(call)
             }
             Err(error) => {

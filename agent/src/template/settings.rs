@@ -58,7 +58,10 @@ impl Templates {
 
 impl Template {
     fn read(mut block: Block) -> Result<Self, Error> {
-        block.reject_unsupported(&["sandbox_path", "function_denylist", "function_blacklist"], "templates are not confined")?;
+        block.reject_unsupported(
+            &["sandbox_path", "function_denylist", "function_blacklist"],
+            "templates are not confined",
+        )?;
         let text = match (block.path("source")?, block.text("contents")?) {
             (Some(path), None) => Text::Source(path),
             (None, Some(text)) => Text::Contents(text),

@@ -139,7 +139,11 @@ struct RecordLocation {
 
 /// Returns the first record that starts in `part` and whose `seq` satisfies `wanted`. If `part` starts mid-line, that
 /// partial line is skipped.
-fn first_record(mut file: &fs::File, part: Range<u64>, wanted: impl Fn(u64) -> bool) -> io::Result<Option<RecordLocation>> {
+fn first_record(
+    mut file: &fs::File,
+    part: Range<u64>,
+    wanted: impl Fn(u64) -> bool,
+) -> io::Result<Option<RecordLocation>> {
     file.seek(SeekFrom::Start(part.start))?;
     let mut reader = Reader::new(file);
     while let Some((at, token)) = reader.token()? {
@@ -220,7 +224,8 @@ fn scan(path: &Path, stream: &str, first: u64) -> Result<Scan, JournalError> {
 
 /// Describes the tail to be truncated, and saves a copy if it contains complete lines.
 fn save_tail(path: &Path, scan: &Scan) -> io::Result<Truncation> {
-    let mut truncation = Truncation { path: path.to_path_buf(), at: scan.end, bytes: scan.used - scan.end, saved_to: None };
+    let mut truncation =
+        Truncation { path: path.to_path_buf(), at: scan.end, bytes: scan.used - scan.end, saved_to: None };
     if scan.lines_after_hole {
         let saved_to = path.with_extension(format!("torn-{}", truncation.at));
         let mut from = fs::File::open(path)?;

@@ -183,8 +183,10 @@ impl<'a> StreamCheck<'a> {
                 if !self.may_sign(&signed.key) {
                     self.add_finding(line.seq, FindingKind::UnknownKey);
                 }
-                let position_matches = contents.stream == line.stream && contents.seq + 1 == line.seq && contents.hash == line.prev;
-                let tree_matches = self.tree.is_none_or(|tree| (tree.count(), tree.root()) == (contents.count, contents.merkle_root));
+                let position_matches =
+                    contents.stream == line.stream && contents.seq + 1 == line.seq && contents.hash == line.prev;
+                let tree_matches =
+                    self.tree.is_none_or(|tree| (tree.count(), tree.root()) == (contents.count, contents.merkle_root));
                 if !position_matches || !tree_matches {
                     self.add_finding(line.seq, FindingKind::MerkleMismatch);
                 }

@@ -38,7 +38,8 @@ impl Bare {
         let endpoint = child.stdout.take().ok_or_else(|| failed("it has no output")).and_then(|stdout| {
             let mut line = String::new();
             BufReader::new(stdout).read_line(&mut line).map_err(|error| failed(&error.to_string()))?;
-            let announcement: Value = serde_json::from_str(&line).map_err(|_| failed("it did not report its address"))?;
+            let announcement: Value =
+                serde_json::from_str(&line).map_err(|_| failed("it did not report its address"))?;
             let port = announcement["port"].as_u64().and_then(|port| u16::try_from(port).ok());
             Endpoint::bare(port.ok_or_else(|| failed("it reported no port"))?, announcement["certificate"].as_str())
         });

@@ -12,7 +12,7 @@ use tokio::runtime;
 use super::endpoint::{Endpoint, Stream};
 use super::histogram::Histogram;
 use super::request::{Operation, Requests};
-use super::response::{ResponseSummary, Reader};
+use super::response::{Reader, ResponseSummary};
 use crate::error::CliError;
 
 /// A connection gives up after this many consecutive failures.

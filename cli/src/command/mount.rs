@@ -21,7 +21,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The user does not confirm, or the server does not respond.
-pub(super) fn confirm_removal(session: &Session, client: &Client, table: &str, path: &str, loss: &str) -> Result<(), CliError> {
+pub(super) fn confirm_removal(
+    session: &Session,
+    client: &Client,
+    table: &str,
+    path: &str,
+    loss: &str,
+) -> Result<(), CliError> {
     if session.global.is_dry_run() || !input::is_interactive() {
         return Ok(());
     }

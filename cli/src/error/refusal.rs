@@ -47,10 +47,14 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             format!("`{path}` demands --cas, the version that the write replaces; nothing was written"),
             vec!["--cas 0 writes only if there is nothing yet".into()],
         ),
-        400 if server_message.contains("root generation aborted") || server_message.contains("failed to read root key") => (
-            "the key material does not open this server; the shares given so far were discarded".into(),
-            vec!["give all of them again".into(), OTHER_SEAL.into()],
-        ),
+        400 if server_message.contains("root generation aborted")
+            || server_message.contains("failed to read root key") =>
+        {
+            (
+                "the key material does not open this server; the shares given so far were discarded".into(),
+                vec!["give all of them again".into(), OTHER_SEAL.into()],
+            )
+        }
         400 if server_message.contains("failed to decrypt keys from storage") => (
             "the key material does not open this server; the shares given so far were discarded".into(),
             vec!["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()],
@@ -67,9 +71,10 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             vec!["see when it expires: `keyward token lookup`; a root token usually never does".into()],
         ),
         400 if server_message.contains("wrapping token is not valid or does not exist") => invalid_wrapping_token(),
-        400 if server_message.contains("sudo privileges required") => {
-            (server_message.clone(), vec![format!("a policy that allows it: {}", rule::line_with_sudo(refusal.method, path))])
-        }
+        400 if server_message.contains("sudo privileges required") => (
+            server_message.clone(),
+            vec![format!("a policy that allows it: {}", rule::line_with_sudo(refusal.method, path))],
+        ),
         400 if server_message.contains("plugin not found in the catalog") => not_offered(path, &server_message),
         413 => ("the request is larger than the server accepts".into(), Vec::new()),
         429 => ("the server asks to slow down".into(), vec!["wait a little, then try again".into()]),
@@ -173,7 +178,8 @@ fn invalid_token(token: &str, origin: Option<&str>, path: &str) -> (String, Vec<
 
 /// The message for an unsupported mount type. The server's wording suggests that a plugin could be installed.
 fn not_offered(path: &str, server_message: &str) -> (String, Vec<String>) {
-    let kind = server_message.split_once("catalog: ").and_then(|(_, kind)| kind.split([':', ',']).next()).unwrap_or_default();
+    let kind =
+        server_message.split_once("catalog: ").and_then(|(_, kind)| kind.split([':', ',']).next()).unwrap_or_default();
     let is_login = path.starts_with("sys/auth/") || path.starts_with("sys/mounts/auth/");
     if is_login {
         let hint = if matches!(kind, "approle" | "userpass" | "jwt" | "oidc" | "kubernetes" | "cert") {

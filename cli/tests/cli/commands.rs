@@ -149,7 +149,8 @@ fn metadata_shows_attribution_when_the_server_reports_it() {
 
     let mut named = version;
     (named["created_by"], named["destroyed_by"]) = (by("token-ci"), by("userpass-ann"));
-    let server = kv().on(METADATA_REQUEST, 200, envelope(&json!({"last_updated_by": by("token-ci"), "versions": {"1": named}})));
+    let server =
+        kv().on(METADATA_REQUEST, 200, envelope(&json!({"last_updated_by": by("token-ci"), "versions": {"1": named}})));
     let run = server.run(&["kv", "metadata", "get", "secret/app/db"], "").expect(0);
     assert!(run.out.contains("last_updated_by    token-ci\n"), "{}", run.out);
     let row = run.out.lines().last().unwrap().split_whitespace().collect::<Vec<_>>();
@@ -866,6 +867,7 @@ fn permission_error_shows_the_server_hint() {
         .with_header("keyward-hint", "needs the purpose `charge`")
         .with_header("keyward-decision", "ev_1");
     let run = server.run(&["kv", "get", "secret/app/db"], "").expect(2);
-    let startup = "may not read `secret/data/app/db`\n  needs the purpose `charge`\n  why: `keyward authz explain ev_1`\n";
+    let startup =
+        "may not read `secret/data/app/db`\n  needs the purpose `charge`\n  why: `keyward authz explain ev_1`\n";
     assert!(run.err.contains(startup), "{}", run.err);
 }

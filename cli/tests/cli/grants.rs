@@ -254,7 +254,8 @@ fn bound_grant_is_used_with_a_dpop_proof() {
         (part(0)["jwk"].clone(), part(1))
     };
     let (key, _) = parts(&server.header("dpop").unwrap());
-    let server = server.with_header("dpop-nonce", "n1").on("POST /v1/secrets/read", 401, problem(401, "USE_DPOP_NONCE"));
+    let server =
+        server.with_header("dpop-nonce", "n1").on("POST /v1/secrets/read", 401, problem(401, "USE_DPOP_NONCE"));
     at(&server, home, &["grant", "read", "secret/prod/app/db"], "").expect(2);
     let proofs = server.headers_of("POST /v1/secrets/read", "dpop");
     let [first, second] = proofs.as_slice() else { panic!("expected exactly one retry with the nonce: {proofs:?}") };

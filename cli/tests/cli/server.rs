@@ -311,7 +311,11 @@ fn key_file_unseals_and_generates_a_root_token() {
     let message = String::from_utf8_lossy(&refused.stderr);
     assert!(message.contains("keyward operator init -recovery-shares=5 -recovery-threshold=3"), "{message}");
     let initialized: Value = serde_json::from_str(&run_ok(home, &["operator", "init", "-format=json"], "")).unwrap();
-    assert_eq!((&initialized["unseal_keys_b64"], &initialized["recovery_keys_threshold"]), (&json!([]), &json!(0)), "{initialized}");
+    assert_eq!(
+        (&initialized["unseal_keys_b64"], &initialized["recovery_keys_threshold"]),
+        (&json!([]), &json!(0)),
+        "{initialized}"
+    );
     let root = initialized["root_token"].as_str().unwrap();
 
     // Create a token that outlives the root token, then check the warning when the root token is revoked.
@@ -399,7 +403,8 @@ fn generate_root_accepts_shares_together_or_one_by_one() {
     let home = home.path();
     let server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=shamir"], "kv get");
     let initialized: Value = serde_json::from_str(&run_ok(home, &["operator", "init", "-format=json"], "")).unwrap();
-    let shares: Vec<&str> = initialized["unseal_keys_b64"].as_array().unwrap().iter().map(|s| s.as_str().unwrap()).collect();
+    let shares: Vec<&str> =
+        initialized["unseal_keys_b64"].as_array().unwrap().iter().map(|s| s.as_str().unwrap()).collect();
     shares[..3].iter().for_each(|share| drop(run_ok(home, &["operator", "unseal"], share)));
     let generate = |more: &[&str], stdin: &str| run(home, &[&["operator", "generate-root"], more].concat(), stdin);
     let text = |output: Output| String::from_utf8(output.stdout).unwrap();

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_model::{Entropy, Secret, Timestamp};
 use serde_json::json;
 
-use crate::sha256_base64url;
 use crate::jwk::Jwk;
+use crate::sha256_base64url;
 
 /// Attempts to draw a valid private scalar. Each fails with a probability of 2^-32.
 const ATTEMPTS_MAX: usize = 16;

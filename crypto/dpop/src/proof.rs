@@ -148,7 +148,8 @@ pub fn verify(proof: &[u8], expected: &Expected<'_>, now: Timestamp) -> Result<P
     if Url::parse(&parsed.htu).as_ref() != Some(expected.url) {
         return Err(Failure::Address);
     }
-    verify_slices_are_equal(parsed.ath.as_bytes(), sha256_base64url(expected.token).as_bytes()).map_err(|_| Failure::Token)?;
+    verify_slices_are_equal(parsed.ath.as_bytes(), sha256_base64url(expected.token).as_bytes())
+        .map_err(|_| Failure::Token)?;
     let nonce = parsed.nonce.ok_or(Failure::NoNonce)?;
     let second = now.seconds();
     if parsed.iat < second.saturating_sub(PAST_S) || parsed.iat > second.saturating_add(FUTURE_S) {

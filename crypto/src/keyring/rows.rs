@@ -6,8 +6,8 @@ use keyward_model::{Entropy, Row, SecretBytes, Table};
 
 use super::Keyring;
 use crate::CryptoError;
+use crate::aad::{Aad, Kind};
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
-use crate::aad::{Kind, Aad};
 
 /// The body of a row under a key derived from its epoch's key.
 const ROW: u8 = 0x01;

@@ -6,8 +6,8 @@ use keyward_model::{Entropy, SecretBytes};
 
 use super::Keyring;
 use crate::CryptoError;
+use crate::aad::{Aad, Kind};
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
-use crate::aad::{Kind, Aad};
 
 /// A token's contents, under a key derived from the sealed-token key.
 const TOKEN: u8 = 0x04;

@@ -12,9 +12,9 @@ use subtle::ConstantTimeEq;
 
 use super::Keyring;
 use crate::CryptoError;
+use crate::aad::{Aad, Kind};
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
 use crate::kdf::derive_once;
-use crate::aad::{Kind, Aad};
 
 /// A value under a data key.
 const PAYLOAD: u8 = 0x02;

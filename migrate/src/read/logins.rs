@@ -53,7 +53,9 @@ impl Reader<'_> {
 
     fn definitions(&self, mount: &Mount, prefix: &str, sink: Sink<'_>) -> Result<(), Error> {
         let mut found = self.snapshot.definitions(mount);
-        found.try_for_each(|definition| sink(or_unreadable(definition, |found| self.definition_item(prefix, &found, &[]))?))
+        found.try_for_each(|definition| {
+            sink(or_unreadable(definition, |found| self.definition_item(prefix, &found, &[]))?)
+        })
     }
 
     fn approles(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), Error> {
@@ -96,7 +98,12 @@ impl Reader<'_> {
     }
 
     /// Builds an item from the parameters of a write, adding `extra` and mapping policy names to the target.
-    fn definition_item(&self, prefix: &str, definition: &Definition, extra: &[(&str, &str)]) -> Result<ImportItem, Error> {
+    fn definition_item(
+        &self,
+        prefix: &str,
+        definition: &Definition,
+        extra: &[(&str, &str)],
+    ) -> Result<ImportItem, Error> {
         let unreadable = || Error::Snapshot(format!("{} of the snapshot cannot be read", definition.path));
         let Ok(Value::Object(mut body)) = serde_json::from_slice(definition.body.expose()) else {
             return Err(unreadable());
@@ -106,7 +113,8 @@ impl Reader<'_> {
             let source_names: Vec<String> = serde_json::from_value(list.take()).map_err(|_| unreadable())?;
             *list = match name {
                 "disallowed_policies" => {
-                    let both: BTreeSet<_> = source_names.iter().flat_map(|name| [name, self.names.policy(name)]).collect();
+                    let both: BTreeSet<_> =
+                        source_names.iter().flat_map(|name| [name, self.names.policy(name)]).collect();
                     both.into_iter().collect()
                 }
                 _ => self.assigned_policies(&source_names).into(),

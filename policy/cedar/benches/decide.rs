@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyward_cedar::{
-    Action, RuleRequest, Attributes, RuleContext, Compiled, Document, Effect, TenantState, Language, SecretLocation, Principal, Resource,
-    RuleSet, CompileContext,
+    Action, Attributes, CompileContext, Compiled, Document, Effect, Language, Principal, Resource, RuleContext,
+    RuleRequest, RuleSet, SecretLocation, TenantState,
 };
 use keyward_model::Timestamp;
 
@@ -22,9 +22,11 @@ fn main() {
     // Every rule applies to all principals, so the principal index does not help.
     let wildcard_rules: Vec<_> = (0..DOCUMENTS).map(wildcard_document).collect();
     let wildcard_rules = RuleSet::new(tenant(), &wildcard_rules);
-    for (name, set) in
-        [("guards alone", &RuleSet::new(tenant(), &[])), ("10,000 rules", set), ("10,000 rules for everybody", &wildcard_rules)]
-    {
+    for (name, set) in [
+        ("guards alone", &RuleSet::new(tenant(), &[])),
+        ("10,000 rules", set),
+        ("10,000 rules for everybody", &wildcard_rules),
+    ] {
         let mut times: Vec<_> = (0..REQUESTS).map(|n| time_decision(set, n)).collect();
         times.sort();
         println!(

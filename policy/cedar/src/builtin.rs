@@ -50,7 +50,8 @@ static BUILTIN_SCHEMA: LazyLock<Option<BuiltinSchema>> = LazyLock::new(|| {
     })
 });
 
-static BUILTIN_GUARDS: LazyLock<Option<Vec<Arc<Rule>>>> = LazyLock::new(|| cedar_text::guards(builtin_schema()?, GUARDS).ok());
+static BUILTIN_GUARDS: LazyLock<Option<Vec<Arc<Rule>>>> =
+    LazyLock::new(|| cedar_text::guards(builtin_schema()?, GUARDS).ok());
 
 /// Returns the built-in schema. A test checks that this is never `None`; if it were, every request would be denied.
 pub(crate) fn builtin_schema() -> Option<&'static BuiltinSchema> {

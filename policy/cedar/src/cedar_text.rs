@@ -6,8 +6,8 @@ use std::sync::Arc;
 use cedar_policy::{Policy, PolicyId, PolicySet, ValidationMode, ValidationWarning};
 use miette::Diagnostic;
 
-use crate::document::{Draft, LocatedRule, CompileContext};
 use crate::builtin::BuiltinSchema;
+use crate::document::{CompileContext, Draft, LocatedRule};
 use crate::rule::{GUARD_PREFIX, Rule};
 use crate::source::{Source, Statement, statements};
 use crate::{RuleDiagnostic, annotations, lint};
@@ -80,7 +80,12 @@ pub(crate) struct PolicyOrigin<'a> {
 }
 
 /// Reads the annotations of a policy whose ID is set, and builds a rule. Returns `None` once the document has an error.
-pub(crate) fn finish(builtin: &BuiltinSchema, policy: Policy, origin: &PolicyOrigin<'_>, draft: &mut Draft) -> Option<Rule> {
+pub(crate) fn finish(
+    builtin: &BuiltinSchema,
+    policy: Policy,
+    origin: &PolicyOrigin<'_>,
+    draft: &mut Draft,
+) -> Option<Rule> {
     let (terms, obligations, faults) = annotations::read(&policy);
     draft.errors.extend(faults.into_iter().map(|text| origin.source.diagnostic(origin.start, text)));
     if draft.errors.is_empty() { Rule::new(builtin, policy, terms, obligations) } else { None }

@@ -42,7 +42,9 @@ fn in_english(expr: &Expr) -> Option<String> {
             .to_owned(),
         ),
         Expr::HasAttr { .. } => attributes(expr).first().and_then(|path| noun(path)).map(|noun| format!("a {noun}")),
-        Expr::BinaryOp { op: BinaryOp::Or, left, right } => Some(format!("{} or {}", in_english(left)?, in_english(right)?)),
+        Expr::BinaryOp { op: BinaryOp::Or, left, right } => {
+            Some(format!("{} or {}", in_english(left)?, in_english(right)?))
+        }
         Expr::BinaryOp { op: BinaryOp::And, .. } => {
             let parts: Option<Vec<_>> = parts(expr).into_iter().map(in_english).collect();
             Some(parts?.join(" and "))

@@ -145,14 +145,21 @@ impl Compiled {
                 format!("the document is too large: {} bytes, the limit is {DOCUMENT_BYTES_MAX}", document.text.len());
             return Err(vec![source.diagnostic(0, text)]);
         }
-        let Some(builtin) = builtin_schema() else { return Err(vec![source.diagnostic(0, "cannot parse the built-in schema")]) };
+        let Some(builtin) = builtin_schema() else {
+            return Err(vec![source.diagnostic(0, "cannot parse the built-in schema")]);
+        };
         let mut draft = match document.language {
             Language::Cedar => cedar_text::read(builtin, &source, compile_context),
             Language::Json => json::read(builtin, &source, compile_context),
         };
         if draft.errors.is_empty() {
             let name = Arc::from(document.name.as_str());
-            Ok(Self { name, rules: draft.rules, warnings: draft.warnings, resolved_resources: draft.resolved_resources })
+            Ok(Self {
+                name,
+                rules: draft.rules,
+                warnings: draft.warnings,
+                resolved_resources: draft.resolved_resources,
+            })
         } else {
             draft.errors.sort_by_key(|fault| (fault.line, fault.column));
             draft.errors.dedup();

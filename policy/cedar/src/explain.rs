@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::input::{CedarInput, context};
 use crate::rule::{Rule, Verdict};
-use crate::{Action, RuleRequest, RuleContext, Decision, Effect, Principal, Resource, RuleSet, describe};
+use crate::{Action, Decision, Effect, Principal, Resource, RuleContext, RuleRequest, RuleSet, describe};
 
 /// Maximum number of near misses reported.
 const NEAR_MISSES_MAX: usize = 20;
@@ -123,17 +123,29 @@ impl RuleSet {
     /// principals.
     pub fn permits(&self, action: Action, resource: Resource<'_>) -> Vec<(Arc<str>, String)> {
         let any_principal = Principal::default();
-        let Ok(input) = CedarInput::new(&self.tenant_state, &any_principal, action, resource, context(&RuleContext::at(Timestamp(0))))
-        else {
+        let Ok(input) = CedarInput::new(
+            &self.tenant_state,
+            &any_principal,
+            action,
+            resource,
+            context(&RuleContext::at(Timestamp(0))),
+        ) else {
             return Vec::new();
         };
         let rules = self.index.for_any_principal(&input).filter(|rule| !rule.forbids);
-        let mut found: Vec<_> = rules.map(|rule| (Arc::clone(&rule.id), rule.scope.describe_principals(&self.tenant_state.tenant))).collect();
+        let mut found: Vec<_> = rules
+            .map(|rule| (Arc::clone(&rule.id), rule.scope.describe_principals(&self.tenant_state.tenant)))
+            .collect();
         found.sort();
         found
     }
 
-    fn explain_with_limit(&self, request: &RuleRequest<'_>, changes: &Map<String, Value>, examined_max: usize) -> Explanation {
+    fn explain_with_limit(
+        &self,
+        request: &RuleRequest<'_>,
+        changes: &Map<String, Value>,
+        examined_max: usize,
+    ) -> Explanation {
         let input = match CedarInput::of(&self.tenant_state, request, changes) {
             Ok(input) => input,
             Err(text) => {
@@ -247,7 +259,9 @@ fn failing(rule: &Rule, input: &CedarInput) -> (Vec<FailedClause>, UnmetConditio
                 expr
             }
         };
-        let observed = describe::attributes(expr).into_iter().filter_map(|path| Some((path.clone(), context_value(input, &path)?)));
+        let observed = describe::attributes(expr)
+            .into_iter()
+            .filter_map(|path| Some((path.clone(), context_value(input, &path)?)));
         failed.push(FailedClause { index, text: expr.to_string(), observed: observed.collect() });
     }
     (failed, unmet)

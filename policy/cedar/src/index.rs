@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cedar_policy::EntityUid;
 
-use crate::input::{CedarInput, EntityPath};
 use crate::builtin::Actions;
+use crate::input::{CedarInput, EntityPath};
 use crate::rule::Rule;
 
 /// Rules indexed by the entity in their principal scope, then by the entity in their resource scope.
@@ -55,6 +55,8 @@ impl Index {
     /// Returns the rules whose scope matches the request.
     pub(crate) fn candidates<'a>(&'a self, input: &'a CedarInput) -> impl Iterator<Item = &'a Arc<Rule>> {
         let rules = self.0.of(&input.principal).flat_map(|rules| rules.of(&input.resource)).flatten();
-        rules.filter(|(actions, rule)| actions.contains(input.action) && rule.scope.matches(input)).map(|(_, rule)| rule)
+        rules
+            .filter(|(actions, rule)| actions.contains(input.action) && rule.scope.matches(input))
+            .map(|(_, rule)| rule)
     }
 }

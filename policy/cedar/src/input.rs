@@ -6,9 +6,11 @@ use cedar_policy::{Context, Entities, Entity, EntityUid, Request, RestrictedExpr
 use keyward_model::Fraction;
 use serde_json::Map;
 
-use crate::request::{RuleRequest, Attributes, RuleContext, SecretLocation, Principal, PrincipalKind, Resource, Sender};
 use crate::builtin::{BuiltinSchema, Kind, builtin_schema};
 use crate::json_request::members;
+use crate::request::{
+    Attributes, Principal, PrincipalKind, Resource, RuleContext, RuleRequest, SecretLocation, Sender,
+};
 use crate::{Action, TenantState};
 
 /// The value of `mfa_age_s` when no second factor was verified.
@@ -37,7 +39,11 @@ impl CedarInput {
     ///
     /// # Errors
     /// The request does not match the schema.
-    pub(crate) fn of(tenant_state: &TenantState, request: &RuleRequest<'_>, changes: &Map<String, serde_json::Value>) -> Result<Self, String> {
+    pub(crate) fn of(
+        tenant_state: &TenantState,
+        request: &RuleRequest<'_>,
+        changes: &Map<String, serde_json::Value>,
+    ) -> Result<Self, String> {
         let mut context = context(request.context);
         if !changes.is_empty() {
             context.retain(|(name, _)| !changes.contains_key(name));
@@ -65,8 +71,8 @@ impl CedarInput {
         let action_uid = builtin.entity(Kind::Action, action.name());
         let (principal_uid, resource_uid) = (principal.uid.clone(), resource.uid.clone());
         let context = Context::from_pairs(context).map_err(|error| error.to_string())?;
-        let request =
-            Request::new(principal_uid, action_uid, resource_uid, context, Some(builtin.schema())).map_err(|error| error.to_string())?;
+        let request = Request::new(principal_uid, action_uid, resource_uid, context, Some(builtin.schema()))
+            .map_err(|error| error.to_string())?;
         // These entities match the schema, as a test checks. Validating them here would double the cost of a decision.
         let entities = builtin.actions.clone().add_entities(entities, None).map_err(|error| error.to_string())?;
         Ok(Self { action, principal, resource, request, entities })
@@ -87,7 +93,12 @@ fn tenants(builtin: &BuiltinSchema, tenant_state: &TenantState, principal: &Prin
 }
 
 /// Groups and teams always belong to the rule set's tenant, even if the principal does not.
-fn principal(builtin: &BuiltinSchema, tenant_state: &TenantState, principal: &Principal, entities: &mut Vec<Entity>) -> Option<EntityPath> {
+fn principal(
+    builtin: &BuiltinSchema,
+    tenant_state: &TenantState,
+    principal: &Principal,
+    entities: &mut Vec<Entity>,
+) -> Option<EntityPath> {
     let tenant = principal.tenant.as_deref().unwrap_or(&tenant_state.tenant);
     let tenant_uid = builtin.entity(Kind::Tenant, tenant);
     let kind = match principal.kind {
@@ -115,7 +126,12 @@ fn principal(builtin: &BuiltinSchema, tenant_state: &TenantState, principal: &Pr
     Some(EntityPath { uid, ancestors })
 }
 
-fn resource(builtin: &BuiltinSchema, tenant_state: &TenantState, resource: Resource<'_>, entities: &mut Vec<Entity>) -> Option<EntityPath> {
+fn resource(
+    builtin: &BuiltinSchema,
+    tenant_state: &TenantState,
+    resource: Resource<'_>,
+    entities: &mut Vec<Entity>,
+) -> Option<EntityPath> {
     let tenant = builtin.entity(Kind::Tenant, &tenant_state.tenant);
     let mut attributes = HashMap::from([("tenant".to_owned(), Value::new_entity_uid(tenant.clone()))]);
     let (uid, mut ancestors) = match resource {
@@ -183,8 +199,10 @@ pub(crate) fn context(values: &RuleContext<'_>) -> Vec<Attribute> {
     context.put("now", Some(Value::new_datetime(String::from_utf8_lossy(&now))));
     context.put("mfa", Some(Value::new_bool(values.mfa_age_s.is_some())));
     context.put("mfa_age_s", Some(Value::new_long(values.mfa_age_s.unwrap_or(NO_MFA_AGE_S))));
-    context
-        .put("sender", record([("method", text(method)), ("bound", Value::new_bool(values.sender != Sender::Unbound))]));
+    context.put(
+        "sender",
+        record([("method", text(method)), ("bound", Value::new_bool(values.sender != Sender::Unbound))]),
+    );
     context.put("version_pinned", Some(Value::new_bool(values.version_pinned)));
     context.put("purpose", values.purpose.map(text));
     context.put("channel", values.channel.map(text));

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::input::{Attribute, CedarInput};
-use crate::{Action, Attributes, Decision, Effect, SecretLocation, Principal, PrincipalKind, Resource, RuleSet};
+use crate::{Action, Attributes, Decision, Effect, Principal, PrincipalKind, Resource, RuleSet, SecretLocation};
 
 /// `{"subject":{"type":"workload","id":"ci"},"action":{"name":"read"},"resource":{"type":"secret","id":"keyward+kv2://…"},
 /// "context":{"now":"2026-11-22T10:00:00Z","mfa":false,…}}`, the context with the members of the schema's `Ctx`.
@@ -75,7 +75,9 @@ impl RuleSet {
             "policy_set" | "audit_log" if resource.id != self.tenant_state.tenant => {
                 return Err(format!("`{}` is another tenant", resource.id));
             }
-            "policy_set" => return CedarInput::new(&self.tenant_state, &principal, action, Resource::PolicySet, context),
+            "policy_set" => {
+                return CedarInput::new(&self.tenant_state, &principal, action, Resource::PolicySet, context);
+            }
             "audit_log" => return CedarInput::new(&self.tenant_state, &principal, action, Resource::AuditLog, context),
             other => return Err(format!("unknown resource type `{other}`")),
         };
@@ -84,7 +86,13 @@ impl RuleSet {
         let location = SecretLocation { scheme, mount: uri.mount(), path: uri.path() };
         if form == Form::Secret {
             let attributes = directory.secret(location);
-            return CedarInput::new(&self.tenant_state, &principal, action, Resource::Secret(location, &attributes), context);
+            return CedarInput::new(
+                &self.tenant_state,
+                &principal,
+                action,
+                Resource::Secret(location, &attributes),
+                context,
+            );
         }
         if (resource.kind == "mount") != location.path.is_empty() {
             return Err(format!("`{}` is not a {}", resource.id, resource.kind));

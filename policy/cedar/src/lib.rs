@@ -41,12 +41,14 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-pub use request::{
-    Action, RuleRequest, Attributes, RuleContext, Destination, Emergency, SecretLocation, Principal, PrincipalKind, Resource, Sender,
-    Ticket,
-};
 pub use decision::{Decision, Effect, Obligation, Revalidate, Terms};
-pub use document::{Compiled, DOCUMENT_BYTES_MAX, Document, Expansion, RuleDiagnostic, Language, ResolvedResource, CompileContext};
+pub use document::{
+    CompileContext, Compiled, DOCUMENT_BYTES_MAX, Document, Expansion, Language, ResolvedResource, RuleDiagnostic,
+};
 pub use explain::{Explanation, FailedClause, Hint, NearMiss};
-pub use json_request::{Directory, ActionRef, EntityRef, JsonRequest};
-pub use set::{TenantState, RuleSet, guard_denying_plain_read};
+pub use json_request::{ActionRef, Directory, EntityRef, JsonRequest};
+pub use request::{
+    Action, Attributes, Destination, Emergency, Principal, PrincipalKind, Resource, RuleContext, RuleRequest,
+    SecretLocation, Sender, Ticket,
+};
+pub use set::{RuleSet, TenantState, guard_denying_plain_read};

@@ -4,7 +4,7 @@ use cedar_policy::EntityUid;
 
 use crate::Action;
 use crate::decision::Obligation;
-use crate::rule::{Rule, EntityConstraint};
+use crate::rule::{EntityConstraint, Rule};
 
 /// Obligations that the server can fulfil.
 const SUPPORTED_OBLIGATIONS: &[&str] = &["audit_full", "keys", "egress_only"];

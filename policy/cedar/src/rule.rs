@@ -7,9 +7,9 @@ use cedar_policy::{
     ResourceConstraint,
 };
 
-use crate::input::{CedarInput, EntityPath};
-use crate::decision::{Obligation, Terms};
 use crate::builtin::{Actions, BuiltinSchema};
+use crate::decision::{Obligation, Terms};
+use crate::input::{CedarInput, EntityPath};
 
 /// The ID prefix reserved for built-in rules.
 pub(crate) const GUARD_PREFIX: &str = "guard.";
@@ -36,7 +36,12 @@ pub(crate) enum Verdict {
 }
 
 impl Rule {
-    pub(crate) fn new(builtin: &BuiltinSchema, policy: Policy, terms: Terms, obligations: Vec<Obligation>) -> Option<Self> {
+    pub(crate) fn new(
+        builtin: &BuiltinSchema,
+        policy: Policy,
+        terms: Terms,
+        obligations: Vec<Obligation>,
+    ) -> Option<Self> {
         Some(Self {
             id: Arc::from(AsRef::<str>::as_ref(policy.id())),
             forbids: policy.effect() == Effect::Forbid,

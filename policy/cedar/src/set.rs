@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use serde_json::Map;
 
-use crate::input::CedarInput;
 use crate::builtin::guards;
 use crate::index::Index;
+use crate::input::CedarInput;
 use crate::rule::{Rule, Verdict};
-use crate::{RuleRequest, Attributes, Compiled, Decision, Effect, RuleDiagnostic};
+use crate::{Attributes, Compiled, Decision, Effect, RuleDiagnostic, RuleRequest};
 
 /// Guards that deny only in strict mode.
 const STRICT: &[&str] =
@@ -136,6 +136,9 @@ fn ids(rules: &[&Arc<Rule>]) -> Vec<Arc<str>> {
 
 impl std::fmt::Debug for RuleSet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RuleSet").field("home", &self.tenant_state).field("own", &self.tenant_rules).finish_non_exhaustive()
+        f.debug_struct("RuleSet")
+            .field("home", &self.tenant_state)
+            .field("own", &self.tenant_rules)
+            .finish_non_exhaustive()
     }
 }

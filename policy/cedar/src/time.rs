@@ -38,7 +38,8 @@ mod tests {
     use super::*;
     use crate::builtin::guards;
     use crate::{
-        Action, Attributes, RuleContext, Compiled, Document, TenantState, Language, SecretLocation, Principal, Resource, CompileContext,
+        Action, Attributes, CompileContext, Compiled, Document, Language, Principal, Resource, RuleContext,
+        SecretLocation, TenantState,
     };
 
     const LATE: &str = r#"context.now > datetime("2030-01-01")"#;

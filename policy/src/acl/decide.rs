@@ -46,7 +46,8 @@ pub struct Verdict<'a> {
 }
 
 impl Verdict<'_> {
-    const NO_MATCH: Self = Self { allowed: false, denied: false, sudo: false, pagination_limit: None, keys_filter: None };
+    const NO_MATCH: Self =
+        Self { allowed: false, denied: false, sudo: false, pagination_limit: None, keys_filter: None };
 
     /// Allows only what both verdicts allow.
     fn stricter(self, other: Self) -> Self {
@@ -84,7 +85,8 @@ impl Acl {
         let sudo = entry.capabilities.contains(Capabilities::SUDO);
         let denied = entry.capabilities.contains(Capabilities::DENY);
         let mut verdict = Verdict { sudo, denied, ..Verdict::NO_MATCH };
-        if !entry.capabilities.allows(request.operation) || (!sudo && request.operation != Operation::Help && needs_sudo(path))
+        if !entry.capabilities.allows(request.operation)
+            || (!sudo && request.operation != Operation::Help && needs_sudo(path))
         {
             return verdict;
         }
@@ -120,6 +122,7 @@ impl Acl {
     /// parameters apply to that check.
     pub fn is_key_visible(&self, filter: &KeysFilter, path: &str, key: &str) -> bool {
         let operation = if key.ends_with('/') { Operation::List } else { Operation::Read };
-        self.decide(&AclRequest { operation, path: &filter.target(path, key), parameters: None, wrap_ttl: None }).allowed
+        self.decide(&AclRequest { operation, path: &filter.target(path, key), parameters: None, wrap_ttl: None })
+            .allowed
     }
 }

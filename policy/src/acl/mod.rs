@@ -127,7 +127,8 @@ impl Acl {
 
     fn index(merged: Merged, built_at: Timestamp, valid_until: Option<Timestamp>) -> Self {
         let (tree, plus, entries) = (Tree::new(), Vec::new(), Vec::new());
-        let mut acl = Self { root: false, unreadable: false, tree, plus, entries, restricted: None, built_at, valid_until };
+        let mut acl =
+            Self { root: false, unreadable: false, tree, plus, entries, restricted: None, built_at, valid_until };
         for (at, (pattern, (capabilities, limits))) in (0u32..).zip(merged) {
             match &pattern {
                 Pattern::Exact(path) => acl.tree.insert_exact(path, at),

@@ -622,7 +622,10 @@ fn a_rule_with_a_rejected_value_keeps_its_restrictions() {
     assert!(!allowed_with(&acl, Operation::Update, "k/a/b/x", &json!({ "admin": 1 })));
     let listing = acl.decide(&request(Operation::List, "k/a/b/"));
     assert_eq!((listing.allowed, listing.sudo, listing.pagination_limit), (true, false, Some(5)));
-    assert_eq!(acl.deciding_rule(Operation::Read, "k/a/b/x"), Some(DecidingRule { path: "k/a/b/*".into(), grants: false }));
+    assert_eq!(
+        acl.deciding_rule(Operation::Read, "k/a/b/x"),
+        Some(DecidingRule { path: "k/a/b/*".into(), grants: false })
+    );
     assert!(acl.decide(&request(Operation::Read, "k/a/b/shut/open")).denied, "it makes no exception to a deny");
 }
 

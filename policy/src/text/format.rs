@@ -123,7 +123,10 @@ impl<'a> Reader<'_, 'a> {
             let Some(token) = self.next() else { return };
             match token.kind {
                 Kind::Comment => {
-                    entries.push(Entry { blank_before: std::mem::take(&mut blank_before), kind: EntryKind::Comment(comment(token.text)) });
+                    entries.push(Entry {
+                        blank_before: std::mem::take(&mut blank_before),
+                        kind: EntryKind::Comment(comment(token.text)),
+                    });
                 }
                 Kind::Assign => is_block = false,
                 Kind::OpenBrace | Kind::OpenBracket => break self.value(token),
@@ -167,7 +170,9 @@ impl<'a> Reader<'_, 'a> {
                 Kind::Comment => {
                     lines = Lines::Many;
                     match elements.last_mut() {
-                        Some(Element::Value(_, trailing)) if token.at.line == before => trailing.push(comment(token.text)),
+                        Some(Element::Value(_, trailing)) if token.at.line == before => {
+                            trailing.push(comment(token.text))
+                        }
                         _ => elements.push(Element::Comment(comment(token.text))),
                     }
                 }

@@ -79,7 +79,9 @@ impl PasswordPolicy {
         match alphabet.len() {
             0 => Err("no charset specified".into()),
             count if count > CHARACTERS_MAX => Err(format!("the charsets have more than {CHARACTERS_MAX} characters")),
-            _ if min_chars > length => Err(format!("the rules require {min_chars} characters, but the length is {length}")),
+            _ if min_chars > length => {
+                Err(format!("the rules require {min_chars} characters, but the length is {length}"))
+            }
             _ => Ok(Self { length, rules, alphabet }),
         }
     }

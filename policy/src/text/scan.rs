@@ -180,7 +180,10 @@ impl<'a> Scanner<'a> {
     /// Returns the position of the last character read.
     fn position(&self) -> Position {
         match self.current.column {
-            0 => Position { line: self.current.line.saturating_sub(1).max(1), column: self.current.previous_line_len.max(1) },
+            0 => Position {
+                line: self.current.line.saturating_sub(1).max(1),
+                column: self.current.previous_line_len.max(1),
+            },
             column => Position { line: self.current.line, column },
         }
     }

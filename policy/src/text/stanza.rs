@@ -82,13 +82,13 @@ fn rule(item: Item) -> Result<Rule, String> {
         filter = text(node, "root.list_scan_response_keys_filter_path").map_err(with_path)?;
     }
 
-    let expires = match expiration.as_str() {
-        "" => None,
-        text => Some(
-            timestamp(text)
-                .ok_or_else(|| with_path("invalid expiration time: could not parse string as date and time".to_owned()))?,
-        ),
-    };
+    let expires =
+        match expiration.as_str() {
+            "" => None,
+            text => Some(timestamp(text).ok_or_else(|| {
+                with_path("invalid expiration time: could not parse string as date and time".to_owned())
+            })?),
+        };
     if path.contains("+*") {
         let path = quote(path.strip_prefix('/').unwrap_or(&path));
         return Err(format!("path {path}: invalid use of wildcards ('+*' is forbidden)"));

@@ -270,7 +270,8 @@ fn duplicate_name_is_rejected_only_in_new_policies() {
         ("{\"path\":{\"a\":{\"capabilities\":[\"read\"],\n \"capabilities\":[\"list\"]}}}", "capabilities", "2:2"),
     ] {
         let error = parse_strict(text).unwrap_err().to_string();
-        let why = format!("The argument \"{name}\" at {position} was already set. Each argument can only be defined once");
+        let why =
+            format!("The argument \"{name}\" at {position} was already set. Each argument can only be defined once");
         assert_eq!(error, format!("failed to parse policy: {why}"), "{text}");
         assert!(parse(text).is_ok(), "{text}");
     }

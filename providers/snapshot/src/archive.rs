@@ -59,7 +59,9 @@ fn members(stream: &mut dyn Read, name: &Path) -> Result<Archive, Error> {
     // Raw, because the library would read extended headers of any length into memory.
     for (number, member) in tar.entries().map_err(map_io_error)?.raw(true).enumerate() {
         let mut member = match member {
-            Err(error) if number == 0 && error.kind() == io::ErrorKind::Other => return Err(UnsupportedInput::File.into()),
+            Err(error) if number == 0 && error.kind() == io::ErrorKind::Other => {
+                return Err(UnsupportedInput::File.into());
+            }
             member => member.map_err(map_io_error)?,
         };
         let (size, path) = (member.size(), member.header().path_bytes().into_owned());
@@ -99,7 +101,9 @@ fn members(stream: &mut dyn Read, name: &Path) -> Result<Archive, Error> {
         }
     }
     // The gzip checksum is at the very end of the stream.
-    if io::copy(&mut tar.into_inner().take(MEMBER_BYTES_MAX), &mut io::sink()).map_err(map_io_error)? == MEMBER_BYTES_MAX {
+    if io::copy(&mut tar.into_inner().take(MEMBER_BYTES_MAX), &mut io::sink()).map_err(map_io_error)?
+        == MEMBER_BYTES_MAX
+    {
         return Err(Error::Corrupt("it has trailing data"));
     }
     let (index, meta_sum) = meta.ok_or(UnsupportedInput::File)?;

@@ -38,11 +38,13 @@ impl Keyring {
         let (term, body, aad) = parts(path, sealed)?;
         let cipher =
             self.0.get(&term.into()).ok_or_else(|| Error::entry("is encrypted with a key that the keyring lacks"))?;
-        let value = decrypt_with(cipher, body, aad)
-            .ok_or_else(|| Error::entry("does not decrypt: it was changed or moved"))?;
+        let value =
+            decrypt_with(cipher, body, aad).ok_or_else(|| Error::entry("does not decrypt: it was changed or moved"))?;
         // Check the magic bytes too, since uncompressed text could start with the same letter.
         match value.expose().as_slice() {
-            [b'G', compressed @ ..] if compressed.starts_with(b"\x1f\x8b") => decompress(flate2::bufread::GzDecoder::new(compressed)),
+            [b'G', compressed @ ..] if compressed.starts_with(b"\x1f\x8b") => {
+                decompress(flate2::bufread::GzDecoder::new(compressed))
+            }
             [b'S', compressed @ ..] if compressed.starts_with(b"\xff\x06\0\0sNaPpY") => {
                 decompress(snap::read::FrameDecoder::new(compressed))
             }
@@ -67,12 +69,7 @@ fn decrypt_with(cipher: &Aes256Gcm, body: &[u8], aad: &[u8]) -> Option<SecretByt
     let (text, tag) = rest.split_last_chunk::<16>()?;
     let mut value = Secret::new(text.to_vec());
     cipher
-        .decrypt_inout_detached(
-            &Nonce::from(*nonce),
-            aad,
-            value.expose_mut().as_mut_slice().into(),
-            &Tag::from(*tag),
-        )
+        .decrypt_inout_detached(&Nonce::from(*nonce), aad, value.expose_mut().as_mut_slice().into(), &Tag::from(*tag))
         .ok()?;
     Some(value)
 }

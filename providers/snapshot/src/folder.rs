@@ -18,7 +18,12 @@ use crate::{Error, UnsupportedInput};
 pub(crate) fn read(root: &Path) -> Result<(Spool, Option<Timestamp>), Error> {
     let keyring = root.join("core/_keyring");
     if !keyring.try_exists().map_err(unreadable(&keyring))? {
-        return Err(if root.join("vault.db").exists() { UnsupportedInput::RaftDirectory } else { UnsupportedInput::Directory }.into());
+        return Err(if root.join("vault.db").exists() {
+            UnsupportedInput::RaftDirectory
+        } else {
+            UnsupportedInput::Directory
+        }
+        .into());
     }
     let (mut spool, mut newest) = (Writer::new()?, None);
     // Stack of pending paths. Directory paths end with a slash, so entries are visited in sorted order.

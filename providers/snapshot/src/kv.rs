@@ -198,5 +198,10 @@ fn secret(stored: &Message<'_>) -> Result<Kv2Secret, Error> {
 
 fn actor(of: &Message<'_>, field: u64) -> Result<Option<Actor>, Error> {
     let Some(attribution) = of.message(field)? else { return Ok(None) };
-    Ok(Some(Actor { actor: attribution.text(1)?, operation: attribution.text(2)?, entity_id: attribution.text(3)?, client_id: attribution.text(4)? }))
+    Ok(Some(Actor {
+        actor: attribution.text(1)?,
+        operation: attribution.text(2)?,
+        entity_id: attribution.text(3)?,
+        client_id: attribution.text(4)?,
+    }))
 }

@@ -67,6 +67,6 @@ pub use logins::{AppRole, Crl, SecretId, User};
 pub use mounts::{Lockout, Mount, MountConfig};
 pub use sealed::{Seal, Sealed};
 pub use shares::check_key;
-pub use snapshot::{SnapshotInfo, Items, Product, Snapshot};
+pub use snapshot::{Items, Product, Snapshot, SnapshotInfo};
 pub use system::{AuditDevice, MfaEnforcement, PasswordPolicy, Policy, PolicyKind, Quota};
 pub use tokens::{Lease, Token, TokenLease};

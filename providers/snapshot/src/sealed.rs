@@ -15,7 +15,7 @@ use crate::json::Json;
 use crate::proto::Message;
 use crate::snapshot::Store;
 use crate::spool::Spool;
-use crate::{Error, UnsupportedInput, Snapshot, archive, folder, shares};
+use crate::{Error, Snapshot, UnsupportedInput, archive, folder, shares};
 
 /// The root key, as the seal has wrapped it.
 const WRAPPED_ROOT_KEY: &str = "core/hsm/barrier-unseal-keys";

@@ -101,7 +101,8 @@ impl Spool {
     /// The numbers of the entries whose paths begin with `prefix`.
     pub(crate) fn with_prefix(&self, prefix: &str) -> Result<Range<usize>, Error> {
         let prefix = prefix.as_bytes();
-        Ok(self.partition_point(|path| path < prefix)?..self.partition_point(|path| path < prefix || path.starts_with(prefix))?)
+        Ok(self.partition_point(|path| path < prefix)?
+            ..self.partition_point(|path| path < prefix || path.starts_with(prefix))?)
     }
 
     /// Path and value of an entry.

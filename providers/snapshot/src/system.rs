@@ -4,7 +4,7 @@ use keyward_model::Timestamp;
 
 use crate::json::Json;
 use crate::proto::Message;
-use crate::{SnapshotInfo, Error, Items, Product, Snapshot};
+use crate::{Error, Items, Product, Snapshot, SnapshotInfo};
 
 /// A policy.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -188,7 +188,9 @@ pub(super) fn to_fault(response: &Response) -> Fault {
         400 if mentions("Upgrading from non-versioned") => Fault::Unavailable("its mount is being upgraded"),
         400 => Fault::Invalid(truncate_message(&message)),
         // HashiCorp Vault responds with 500 to JSON that it rejects.
-        500 if mentions("duplicate key") || mentions("failed to parse JSON") => Fault::Invalid(truncate_message(&message)),
+        500 if mentions("duplicate key") || mentions("failed to parse JSON") => {
+            Fault::Invalid(truncate_message(&message))
+        }
         403 => Fault::Forbidden("its policies do not allow this"),
         404 if mentions("no handler for route") => Fault::Unavailable("it has no mount of that name"),
         404 if mentions("namespace not found") => Fault::Unavailable("it has no namespace of that name"),

@@ -94,7 +94,9 @@ impl Transport {
 
     async fn find_active(&self, request: &Request) -> bool {
         let path = "/v1/sys/health".to_owned(); // 200 comes from the active node only
-        self.service.choose(&Request::new(Method::GET, path, HeaderMap::new(), request.deadline(), RESPONSE_BYTES_MAX)).await
+        self.service
+            .choose(&Request::new(Method::GET, path, HeaderMap::new(), request.deadline(), RESPONSE_BYTES_MAX))
+            .await
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use keyward_model::{Secret, SecretBytes};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span};
 
-use crate::text::{self, EncodingError, push_json_string, json_len_max};
+use crate::text::{self, EncodingError, json_len_max, push_json_string};
 
 /// Maximum depth of paths and nested maps; more than a URI can address.
 const DEPTH_MAX: usize = 32;
@@ -263,9 +263,10 @@ impl<'t> TreeBuilder<'t> {
     fn take(&mut self, event: Event<'t>, span: Span) -> Result<(), YamlError> {
         match event {
             Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => Ok(()),
-            Event::DocumentStart(_) if self.done => {
-                Err(error_at(span, "a second document begins here: put all secrets into one, without `---` between them"))
-            }
+            Event::DocumentStart(_) if self.done => Err(error_at(
+                span,
+                "a second document begins here: put all secrets into one, without `---` between them",
+            )),
             Event::DocumentStart(_) => {
                 self.done = true;
                 Ok(())
@@ -276,9 +277,10 @@ impl<'t> TreeBuilder<'t> {
                 Err(anchor_or_tag_error(span, anchor))
             }
             Event::Scalar(text, style, ..) => self.scalar(text, style, span),
-            Event::SequenceStart(..) => {
-                Err(error_at(span, "a list: values must be strings, so write it as one string, or give each item a name"))
-            }
+            Event::SequenceStart(..) => Err(error_at(
+                span,
+                "a list: values must be strings, so write it as one string, or give each item a name",
+            )),
             Event::SequenceEnd => Ok(()),
             Event::MappingStart(..) => self.begin(span),
             Event::MappingEnd => self.end(),
@@ -364,9 +366,9 @@ impl<'t> TreeBuilder<'t> {
         }
         let mut folder = ROOT;
         for parent in self.open.iter_mut().skip(1) {
-            let id = parent
-                .folder
-                .unwrap_or_else(|| parent.path.split('/').fold(folder, |id, name| self.tree.get_or_insert(id, name).id));
+            let id = parent.folder.unwrap_or_else(|| {
+                parent.path.split('/').fold(folder, |id, name| self.tree.get_or_insert(id, name).id)
+            });
             parent.folder = Some(id);
             folder = id;
         }

@@ -288,7 +288,8 @@ impl File for SimFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.fs.state();
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let grows = state.nodes.get(self.node).map_or(0, |node| (offset + bytes.len()).saturating_sub(node.current.len()));
+        let grows =
+            state.nodes.get(self.node).map_or(0, |node| (offset + bytes.len()).saturating_sub(node.current.len()));
         if state.capacity.is_some_and(|capacity| state.used() + grows as u64 > capacity) {
             return Err(io::ErrorKind::StorageFull.into());
         }

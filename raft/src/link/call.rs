@@ -19,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::Dialer;
 use super::frame::{Kind, Wire};
-use super::message::{Hello, VERSION, VERSION_MIN, HelloResponse};
+use super::message::{Hello, HelloResponse, VERSION, VERSION_MIN};
 
 /// Timeout for dialling and the handshake together.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
@@ -150,7 +150,8 @@ pub(crate) async fn connect(dialer: &dyn Dialer, address: &str, hello: Hello) ->
         let mut wire = Wire::new(dialer.dial(hello.to, address).await?);
         wire.queue_request(Kind::Hello, 0, &hello.encode());
         let frame = wire.next().await?;
-        let hello_response = (frame.kind == Kind::Hello && frame.is_response).then(|| HelloResponse::decode(&frame.body)).flatten();
+        let hello_response =
+            (frame.kind == Kind::Hello && frame.is_response).then(|| HelloResponse::decode(&frame.body)).flatten();
         let refused = |reason: &str| Err(io::Error::new(io::ErrorKind::ConnectionRefused, reason.to_owned()));
         match hello_response {
             Some(HelloResponse::Accepted(version)) if (VERSION_MIN..=VERSION).contains(&version) => Ok(wire),
@@ -215,8 +216,15 @@ impl Caller {
 
     /// Sends requests and delivers responses until the link breaks.
     async fn exchange(&mut self, wire: Wire, waiting: VecDeque<Call>) {
-        let mut session =
-            Session { wire, outstanding: BTreeMap::new(), next_id: 0, last_activity: Instant::now(), pinged: false, bytes_written: 0, outstanding_bytes: 0 };
+        let mut session = Session {
+            wire,
+            outstanding: BTreeMap::new(),
+            next_id: 0,
+            last_activity: Instant::now(),
+            pinged: false,
+            bytes_written: 0,
+            outstanding_bytes: 0,
+        };
         waiting.into_iter().for_each(|call| session.send_request(call));
         let mut tick = interval(self.target.heartbeat_interval / 2);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -43,16 +43,16 @@ mod tests {
     fn backlog_is_bounded_and_drains_as_entries_are_applied() {
         let commits = CommitThrottle::default();
         let at = |index| Some(log_id(1, 1, index));
-        assert_eq!(commits.pass(None, 0), None);
+        assert_eq!(commits.limit(None, 0), None);
         let max = STEPS_MAX as u64;
         for index in 1..=max {
-            assert_eq!(commits.pass(at(index), 0), at(index));
+            assert_eq!(commits.limit(at(index), 0), at(index));
         }
-        assert_eq!(commits.pass(at(max + 1), 0), at(max));
-        assert_eq!(commits.pass(at(max + 500), 1), at(max), "the first one is not applied");
-        assert_eq!(commits.pass(at(7), 1), at(7), "an older commit index passes unchanged");
-        assert_eq!(commits.pass(at(max + 500), 2), at(max + 500));
-        assert_eq!(commits.pass(at(max + 501), 2), at(max + 500));
-        assert_eq!(commits.pass(at(max + 501), max + 501), at(max + 501));
+        assert_eq!(commits.limit(at(max + 1), 0), at(max));
+        assert_eq!(commits.limit(at(max + 500), 1), at(max), "the first one is not applied");
+        assert_eq!(commits.limit(at(7), 1), at(7), "an older commit index passes unchanged");
+        assert_eq!(commits.limit(at(max + 500), 2), at(max + 500));
+        assert_eq!(commits.limit(at(max + 501), 2), at(max + 500));
+        assert_eq!(commits.limit(at(max + 501), max + 501), at(max + 501));
     }
 }

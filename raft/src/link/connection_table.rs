@@ -56,7 +56,12 @@ struct Acknowledged {
 
 impl ConnectionTable {
     /// Creates an empty table.
-    pub(crate) fn new(node_id: u64, dialer: Arc<dyn Dialer>, heartbeat_interval: Duration, retention: Arc<LogRetention>) -> Self {
+    pub(crate) fn new(
+        node_id: u64,
+        dialer: Arc<dyn Dialer>,
+        heartbeat_interval: Duration,
+        retention: Arc<LogRetention>,
+    ) -> Self {
         Self { node_id, dialer, heartbeat_interval, retention, state: Mutex::default(), removed: Notify::new() }
     }
 
@@ -94,7 +99,13 @@ impl ConnectionTable {
         };
         let dialer = Arc::clone(&self.dialer);
         let (hello, removed) = (Box::new(hello), Box::new(removed));
-        let link = Link::new(Target { dialer, address: address.clone(), hello, removed, heartbeat_interval: self.heartbeat_interval });
+        let link = Link::new(Target {
+            dialer,
+            address: address.clone(),
+            hello,
+            removed,
+            heartbeat_interval: self.heartbeat_interval,
+        });
         if let Some((_, before)) = state.outbound.insert((node, lane), (address, link.clone())) {
             before.close();
         }
@@ -116,7 +127,8 @@ impl ConnectionTable {
     pub(crate) fn admits(&self, node: u64, member_since: u64) -> bool {
         let state = self.state();
         let may_be_newer = || state.addresses.is_empty() || member_since > state.membership_index;
-        let is_member = state.addresses.contains_key(&node) || (!state.marked_removed.contains(&node) && may_be_newer());
+        let is_member =
+            state.addresses.contains_key(&node) || (!state.marked_removed.contains(&node) && may_be_newer());
         is_member && !state.departed.contains(&node) && !state.removed.contains(&node)
     }
 

@@ -24,8 +24,8 @@ use std::pin::Pin;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub(crate) use connection_table::ConnectionTable;
 pub(crate) use commits::CommitThrottle;
+pub(crate) use connection_table::ConnectionTable;
 pub(crate) use serve::LinkServer;
 
 /// An authenticated, encrypted byte stream to one other node.

@@ -14,17 +14,17 @@ use openraft::raft::AppendEntriesResponse;
 use tokio::time::timeout;
 
 use super::Connection;
-use super::connection_table::ConnectionTable;
 use super::commits::CommitThrottle;
+use super::connection_table::ConnectionTable;
 use super::frame::{Frame, Kind, Wire};
 use super::message::{
-    Hello, Lane, VERSION, VERSION_MIN, HelloResponse, decode_append, decode_sums, decode_transfer, decode_vote,
+    Hello, HelloResponse, Lane, VERSION, VERSION_MIN, decode_append, decode_sums, decode_transfer, decode_vote,
     encode_append_response, encode_mismatch, encode_read_point, encode_transfer_response, encode_vote_response,
 };
 use crate::applier::AppliedState;
 use crate::candidacy::Candidacy;
-use crate::log::Log;
 use crate::leader_loss::LeaderLossDetector;
+use crate::log::Log;
 use crate::machine::Machine;
 use crate::reads::{ReadError, Reads};
 use crate::roster::Roster;
@@ -73,8 +73,9 @@ impl LinkServer {
     async fn serve(self: Arc<Self>, peer: u64, mut wire: Wire) -> io::Result<()> {
         let timed_out = || io::Error::from(io::ErrorKind::TimedOut);
         let hello_frame = timeout(HANDSHAKE_MAX, wire.next()).await.map_err(|_| timed_out())??;
-        let hello =
-            (hello_frame.kind == Kind::Hello && !hello_frame.is_response).then(|| Hello::decode(&hello_frame.body)).flatten();
+        let hello = (hello_frame.kind == Kind::Hello && !hello_frame.is_response)
+            .then(|| Hello::decode(&hello_frame.body))
+            .flatten();
         let Some(hello) = hello else { return Err(protocol_error()) };
         let welcome = self.check_hello(peer, &hello);
         wire.queue_response(Kind::Hello, hello_frame.id, &welcome.encode());
@@ -175,7 +176,8 @@ impl LinkServer {
             }
             Kind::Vote | Kind::PreVote => {
                 let request = decode_vote(&body).ok_or_else(protocol_error)?;
-                let early_response = if kind == Kind::PreVote { self.leader_loss.handle_pre_vote(&request) } else { None };
+                let early_response =
+                    if kind == Kind::PreVote { self.leader_loss.handle_pre_vote(&request) } else { None };
                 Box::pin(async move {
                     let response = match early_response {
                         Some(response) => Ok(response),

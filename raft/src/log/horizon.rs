@@ -143,7 +143,8 @@ mod tests {
         let dir = Path::new("log");
         let mut horizon = Horizon::open(&fs, dir, false).unwrap().horizon;
         horizon.next_incarnation();
-        let point = |end| DurablePoint { seq: 1, end, chain: [3; 16], next_index: 4, vote: Some(Vote::new_committed(5, 6)) };
+        let point =
+            |end| DurablePoint { seq: 1, end, chain: [3; 16], next_index: 4, vote: Some(Vote::new_committed(5, 6)) };
         horizon.write(&point(1)).unwrap();
         horizon.write(&point(2)).unwrap();
         let found = Horizon::open(&fs, dir, true).unwrap();

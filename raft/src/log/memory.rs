@@ -188,7 +188,9 @@ impl Memory {
         let mut bytes = 0;
         for index in range {
             let location = match index.checked_sub(self.tail_first) {
-                Some(at) => usize::try_from(at).ok().and_then(|at| self.tail.get(at)).cloned().map(EntryLocation::Cached),
+                Some(at) => {
+                    usize::try_from(at).ok().and_then(|at| self.tail.get(at)).cloned().map(EntryLocation::Cached)
+                }
                 None => self.disk_location(index),
             };
             let Some(location) = location else { break };

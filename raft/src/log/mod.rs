@@ -39,8 +39,8 @@ pub use writer::Done;
 
 use crate::fs::Fs;
 use crate::types::{Entry, LogId, Vote};
-use memory::{Memory, EntryLocation};
 use flush_timer::FlushTimer;
+use memory::{EntryLocation, Memory};
 use segment_pool::SegmentPool;
 use writer::{Op, Writer};
 

@@ -83,7 +83,8 @@ pub(super) fn recover(
     }
     let vote_order = |vote: Vote| (vote.leader_id.term, vote.leader_id.node_id, vote.committed);
     // The latest vote may be only in the horizon, not yet in the log.
-    memory.vote = memory.vote.into_iter().chain(horizon.and_then(|point| point.vote)).max_by_key(|vote| vote_order(*vote));
+    memory.vote =
+        memory.vote.into_iter().chain(horizon.and_then(|point| point.vote)).max_by_key(|vote| vote_order(*vote));
     check_gap(dir, &memory)?;
     check_horizon(dir, &memory, horizon)?;
     memory.durable = DurablePoint { chain, ..durable(&memory) };

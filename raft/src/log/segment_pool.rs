@@ -7,7 +7,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::Shared;
-use super::horizon::{Horizon, DurablePoint};
+use super::horizon::{DurablePoint, Horizon};
 use super::segment::{self, Segment, Spare};
 
 /// Interval between free space checks while the disk is full.

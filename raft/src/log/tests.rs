@@ -97,7 +97,11 @@ fn workload() -> Vec<Vec<Action>> {
         groups.push(vec![Action::Entry(entry(1, index, 700 + 300 * usize::try_from(index % 5).unwrap()))]);
     }
     groups.push((12..20).map(|index| Action::Entry(entry(1, index, 2000))).collect());
-    groups.push(vec![Action::Truncate(Some(log_id(1, 1, 16))), Action::Vote(Vote::new(2, 1)), Action::Entry(entry(2, 17, 900))]);
+    groups.push(vec![
+        Action::Truncate(Some(log_id(1, 1, 16))),
+        Action::Vote(Vote::new(2, 1)),
+        Action::Entry(entry(2, 17, 900)),
+    ]);
     groups.push(vec![Action::Renew, Action::Purge(log_id(1, 1, 13)), Action::Entry(entry(2, 18, 5000))]);
     for index in 19..26 {
         groups.push(vec![Action::Entry(entry(2, index, 1500)), Action::Vote(Vote::new(index, 1))]);

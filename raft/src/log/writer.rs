@@ -204,7 +204,8 @@ impl Writer {
         let (seq, file) = (spare.seq, spare.file);
         memory.segments.push_back(Segment { seq, epoch, started_at, capacity, end: 0, highest: None, file });
         drop(memory);
-        let carried_over = [self.vote.map(Record::Vote), self.purged.map(Record::Purge), self.committed.map(Record::Committed)];
+        let carried_over =
+            [self.vote.map(Record::Vote), self.purged.map(Record::Purge), self.committed.map(Record::Committed)];
         for record in carried_over.iter().flatten() {
             self.encode(shared, record);
         }

@@ -64,11 +64,22 @@ fn start(fs: &SimFs, dir: &Path, observer: &Arc<CountingObserver>) -> Result<Nod
     start_with(fs, dir, observer, u64::MAX)
 }
 
-fn start_with(fs: &SimFs, dir: &Path, observer: &Arc<CountingObserver>, log_bytes_max: u64) -> Result<Node, StartError> {
+fn start_with(
+    fs: &SimFs,
+    dir: &Path,
+    observer: &Arc<CountingObserver>,
+    log_bytes_max: u64,
+) -> Result<Node, StartError> {
     start_as(InitMode::Bootstrap, fs, dir, observer, log_bytes_max)
 }
 
-fn start_as(init_mode: InitMode, fs: &SimFs, dir: &Path, observer: &Arc<CountingObserver>, log_bytes_max: u64) -> Result<Node, StartError> {
+fn start_as(
+    init_mode: InitMode,
+    fs: &SimFs,
+    dir: &Path,
+    observer: &Arc<CountingObserver>,
+    log_bytes_max: u64,
+) -> Result<Node, StartError> {
     let options = Options {
         dir: "log".into(),
         node_id: 3,

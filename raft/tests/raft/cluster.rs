@@ -59,7 +59,8 @@ async fn killed_leader_is_replaced_before_election_timeout() {
     for nodes in [3, 5] {
         let mut cluster = Cluster::of(nodes).await;
         // Time needed to detect the failure from missed heartbeats alone, without the closed connections.
-        let detection_timeout = Duration::from_millis(TIMING.election_max_ms + TIMING.election_min_ms - TIMING.heartbeat_ms);
+        let detection_timeout =
+            Duration::from_millis(TIMING.election_max_ms + TIMING.election_min_ms - TIMING.heartbeat_ms);
         let mut gaps = Vec::new();
         // Timing is noisy on a busy machine; one short gap proves that the election did not wait for a timeout.
         while gaps.len() < 10 && gaps.iter().all(|gap| *gap > detection_timeout / 3) {

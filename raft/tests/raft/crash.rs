@@ -117,6 +117,7 @@ async fn start_rejects_mismatched_log_state_or_node_id() {
     assert!(message.contains("this node is 8"), "{message}");
 
     std::fs::remove_dir_all(dir.path().join("log")).unwrap();
-    let message = Node::start(options(dir.path()), store(dir.path()), RecordingObserver::new()).err().unwrap().to_string();
+    let message =
+        Node::start(options(dir.path()), store(dir.path()), RecordingObserver::new()).err().unwrap().to_string();
     assert!(message.contains("the log ends with nothing"), "{message}");
 }

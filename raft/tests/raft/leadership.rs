@@ -283,14 +283,18 @@ async fn leader_continues_when_successor_stalls() {
         let last = cluster.write().await;
         cluster.assert_converged(last).await;
         let leader = cluster.leader().await;
-        let (successor, third) = ((1..=3).find(|id| *id != leader).unwrap(), (1..=3).rfind(|id| *id != leader).unwrap());
+        let (successor, third) =
+            ((1..=3).find(|id| *id != leader).unwrap(), (1..=3).rfind(|id| *id != leader).unwrap());
         cluster.node(third).campaign(Candidacy::Barred);
         // The successor campaigns but cannot persist its vote.
         cluster.running[&successor].disk.hold();
         let node = cluster.node(leader);
         let handing_over = tokio::spawn(async move { node.hand_over(Some(successor)).await });
         if vanishes {
-            eventually("the successor campaigns", || cluster.running[&successor].disk.has_waiting_write().then_some(())).await;
+            eventually("the successor campaigns", || {
+                cluster.running[&successor].disk.has_waiting_write().then_some(())
+            })
+            .await;
             cluster.isolate(successor);
             cluster.running[&successor].disk.release();
             cluster.kill(successor);

@@ -19,7 +19,7 @@ mod login;
 
 mod import;
 
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::pipeline::login::{Accounts, is_valid_name};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
@@ -71,7 +71,12 @@ const ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, role| Box::pin(roles::delete(context, role))),
         ..WRITES
     },
-    Endpoint { name: "approle.role.role-id.read", pattern: "role/*/role-id", handler: Handler::Sync(roles::read_role_id), ..READS },
+    Endpoint {
+        name: "approle.role.role-id.read",
+        pattern: "role/*/role-id",
+        handler: Handler::Sync(roles::read_role_id),
+        ..READS
+    },
     Endpoint {
         name: "approle.role.role-id.write",
         pattern: "role/*/role-id",

@@ -17,9 +17,9 @@ mod login;
 
 use super::entries::{self, login_endpoint, reads, writes};
 use super::import;
-use keyward_core::pipeline::endpoint::Handler;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::endpoint::Handler;
 
 const KIND: &str = "cert";
 
@@ -37,7 +37,11 @@ pub static ENGINE: Engine = Engine {
 };
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "cert.login", handler: Handler::Login(|context, _| Box::pin(login::login(context))), ..login_endpoint(KIND) },
+    Endpoint {
+        name: "cert.login",
+        handler: Handler::Login(|context, _| Box::pin(login::login(context))),
+        ..login_endpoint(KIND)
+    },
     Endpoint {
         name: "cert.config.read",
         pattern: "config",

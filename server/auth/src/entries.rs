@@ -5,10 +5,12 @@ use std::sync::Arc;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::parsed::Parsed;
-use keyward_core::pipeline::login::{Account, Accounts, Settings, causes, is_valid_name, canonical_name, parsed, settings};
+use keyward_core::pipeline::login::{
+    Account, Accounts, Settings, canonical_name, causes, is_valid_name, parsed, settings,
+};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::event::EventKind;
@@ -16,10 +18,10 @@ use keyward_model::{Id, SecretBytes, Table};
 use keyward_policy::Operation;
 use keyward_state::tree::Tree;
 use keyward_state::{Columns, Draft};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::duration::format_seconds;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
+use keyward_wire::response::ApiResponse;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -68,7 +70,9 @@ pub(super) trait TokenRole: Entry {
 /// cannot be guessed.
 pub(super) const fn method<T: TokenRole>() -> Engine {
     Engine {
-        excludes_path: Some(|path, _| path.split_once('/').is_some_and(|(_, name)| !name.is_empty() && !is_valid_name(name))),
+        excludes_path: Some(|path, _| {
+            path.split_once('/').is_some_and(|(_, name)| !name.is_empty() && !is_valid_name(name))
+        }),
         renew: Some(renew::<T>),
         accounts: Some(Accounts { noun: "role", names: names::<T>, find: holder::<T> }),
         supports_lockout: false,
@@ -107,7 +111,13 @@ pub(super) const fn endpoints<T: Entry>(
     let (reads, writes, folder) = (reads(method, object), writes(method, object), at.split_at(at.len() - 1).0);
     [
         Endpoint { name: names[0], pattern: T::FOLDER, verbs: &[], ..reads },
-        Endpoint { name: names[1], pattern: folder, verbs: &[Operation::List], handler: Handler::Sync(list::<T>), ..reads },
+        Endpoint {
+            name: names[1],
+            pattern: folder,
+            verbs: &[Operation::List],
+            handler: Handler::Sync(list::<T>),
+            ..reads
+        },
         Endpoint { name: names[2], pattern: at, handler: Handler::Sync(read::<T>), ..reads },
         Endpoint {
             name: names[3],
@@ -200,7 +210,8 @@ pub(super) fn check_source(context: &Context<'_>, name: &str, token: &Settings) 
 /// The role that the metadata of a token names under `key`.
 pub(super) fn role_of<T: Entry>(draft: &mut Draft<'_>, mount: &Mount, token: &Token, key: &str) -> Result<T, Refusal> {
     let name = token.meta.as_ref().and_then(|meta| meta.get(key)).map_or("", String::as_str);
-    let gone = || Refusal::MalformedAs500(format!("failed to renew entry: role {name} does not exist during renewal").into());
+    let gone =
+        || Refusal::MalformedAs500(format!("failed to renew entry: role {name} does not exist during renewal").into());
     get(draft, mount.id, &path::<T>(name))?.ok_or_else(gone)
 }
 
@@ -247,7 +258,9 @@ async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiRespons
         put(draft, mount, &path, &entry).map(|()| warnings)
     };
     context
-        .write_with_response(decide, |warnings| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &fields)))
+        .write_with_response(decide, |warnings| {
+            Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &fields))
+        })
         .await
 }
 

@@ -24,7 +24,7 @@ mod import;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::AliasName;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Endpoint, Engine, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine};
 use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::IDENTITY;
 use keyward_model::Id;

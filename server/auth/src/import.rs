@@ -1,7 +1,7 @@
 //! Imports configurations and named entries of auth methods from Vault, without contacting any issuer or cluster.
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, state_of, unknown_format};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Importer, Prepared, state_of, unknown_format};
 use keyward_model::Table;
 use keyward_state::Draft;
 use serde::Serialize;

@@ -20,11 +20,11 @@ use keyward_policy::Operation;
 
 use super::entries::{self, login_endpoint, reads, writes};
 use super::import;
-use keyward_core::pipeline::endpoint::Handler;
+use keyward_core::pipeline::endpoint::AuditSpec;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::endpoint::Guard;
-use keyward_core::pipeline::endpoint::AuditSpec;
+use keyward_core::pipeline::endpoint::Handler;
 
 /// The auth method as type `jwt`, for machines.
 pub static JWT: Engine = Engine { kind: "jwt", ..METHOD };
@@ -38,7 +38,11 @@ const METHOD: Engine = Engine {
 };
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "jwt.login", handler: Handler::Login(|context, _| Box::pin(login::login(context))), ..login_endpoint("jwt") },
+    Endpoint {
+        name: "jwt.login",
+        handler: Handler::Login(|context, _| Box::pin(login::login(context))),
+        ..login_endpoint("jwt")
+    },
     Endpoint {
         name: "jwt.oidc.auth_url",
         pattern: "oidc/auth_url",

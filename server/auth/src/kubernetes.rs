@@ -13,7 +13,7 @@ mod role;
 
 mod login;
 
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine};
+use keyward_core::pipeline::endpoint::{Endpoint, Engine, Handler};
 
 use super::entries::{self, login_endpoint, reads, writes};
 use super::import;

@@ -10,7 +10,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::{Session, Token};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::pipeline::listing;
 use keyward_core::tables::mounts::MountTable;
 use keyward_model::event::EventKind;
@@ -139,7 +139,9 @@ fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
 async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let status = revoked_status(context)?;
     let Some((_, session)) = find(context, id)? else { return Ok(ApiResponse::empty(status)) };
-    context.write_with_response(|draft| token::revoke_tree(draft, &session.key), |()| Ok(ApiResponse::empty(status))).await
+    context
+        .write_with_response(|draft| token::revoke_tree(draft, &session.key), |()| Ok(ApiResponse::empty(status)))
+        .await
 }
 
 async fn revoke_prefix(context: &Context<'_>, prefix: &str) -> Result<ApiResponse, Refusal> {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, RunsOn, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, RunsOn};
 use keyward_core::pipeline::login::Logins;
 use keyward_policy::Operation;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 /// The object type in audit records.
@@ -53,8 +53,10 @@ fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mounts: Vec<_> = mounts.collect();
     let root = json!({ "namespace_id": "root", "namespace_path": "", "counts": total, "mount_accessors": mounts });
     let by_namespace = if total == 0 { json!([]) } else { json!([root]) };
-    Ok(context
-        .with_parameter_warnings(ApiResponse::data(&json!({ "by_namespace": by_namespace, "total": total })), &[ACCESSOR]))
+    Ok(context.with_parameter_warnings(
+        ApiResponse::data(&json!({ "by_namespace": by_namespace, "total": total })),
+        &[ACCESSOR],
+    ))
 }
 
 /// Handles `<accessor>/unlock/<name>`. A name that is not locked is not an error.

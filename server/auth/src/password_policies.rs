@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_core::error::{Refusal, multierror};
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::pipeline::import::{Importer, Prepared};
 use keyward_core::pipeline::listing;
 use keyward_core::runtime::worker::Worker;
@@ -129,5 +129,7 @@ fn put(draft: &mut Draft<'_>, key: &[u8], text: &str) -> Result<(), Refusal> {
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let key = key(context.worker, name)?;
-    context.write_with_response(|draft| Ok(draft.remove(Table::Tenants, &key)?), |()| Ok(ApiResponse::no_content())).await
+    context
+        .write_with_response(|draft| Ok(draft.remove(Table::Tenants, &key)?), |()| Ok(ApiResponse::no_content()))
+        .await
 }

@@ -49,7 +49,10 @@ pub(super) fn reject_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(
     for given in params.names().iter().filter(|given| known().all(|name| name != *given)) {
         let is_near = |name: &&str| name.len().abs_diff(given.len()) <= 2 && strsim::osa_distance(name, given) <= 2;
         if let Some(suggestion) = known().filter(restricts).find(is_near) {
-            return Err(Refusal::malformed(format!("unknown parameter {}: did you mean \"{suggestion}\"?", quoted(given))));
+            return Err(Refusal::malformed(format!(
+                "unknown parameter {}: did you mean \"{suggestion}\"?",
+                quoted(given)
+            )));
         }
     }
     Ok(())

@@ -24,7 +24,7 @@ use create::Parentage;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::{Session, TokenKind, batch};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Handler};
 use keyward_core::request::Request;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::MountPoint;
@@ -144,7 +144,12 @@ const ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, _| Box::pin(revoke::revoke(context, RevokeScope::TokenOnly))),
         ..WRITES
     },
-    Endpoint { name: "token.tidy", pattern: "tidy", handler: Handler::Async(|context, _| Box::pin(tidy(context))), ..WRITES },
+    Endpoint {
+        name: "token.tidy",
+        pattern: "tidy",
+        handler: Handler::Async(|context, _| Box::pin(tidy(context))),
+        ..WRITES
+    },
 ];
 
 const READ_OR_UPDATE: &[Operation] = &[Operation::Read, Operation::Update];

@@ -10,7 +10,7 @@ mod login;
 
 mod import;
 
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::pipeline::login::{Accounts, is_valid_name};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
@@ -77,7 +77,10 @@ const READS: Endpoint = Endpoint {
     ..Endpoint::READ
 };
 const WRITES: Endpoint = Endpoint {
-    audit: AuditSpec { object: Some("userpass user"), ..AuditSpec::new(EventKind::SysConfig, "administer", "userpass") },
+    audit: AuditSpec {
+        object: Some("userpass user"),
+        ..AuditSpec::new(EventKind::SysConfig, "administer", "userpass")
+    },
     ..Endpoint::WRITE
 };
 

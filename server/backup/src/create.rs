@@ -50,7 +50,9 @@ pub struct Download {
 /// The node is sealed, or [`CONCURRENT_BACKUPS_MAX`] backups are already running.
 pub fn stream(app: &Arc<App>) -> Result<Download, Refusal> {
     let permit = Arc::clone(&app.state::<BackupPermits>().0).try_acquire_owned().map_err(|_| {
-        Refusal::Unavailable(format!("this node is making {CONCURRENT_BACKUPS_MAX} backups already; try again later").into())
+        Refusal::Unavailable(
+            format!("this node is making {CONCURRENT_BACKUPS_MAX} backups already; try again later").into(),
+        )
     })?;
     let reader = app.store.reader().map_err(storage)?;
     reader.pin().map_err(storage)?;

@@ -40,7 +40,9 @@ impl Destination {
     pub fn open(location: &Location, settings: &Backup, clock: Arc<dyn Clock>) -> io::Result<Self> {
         match location {
             Location::Directory(folder) if folder.try_exists()? => Ok(Self::Directory(folder.clone())),
-            Location::Directory(_) => Err(io::Error::other("the folder does not exist: create it, or mount its volume")),
+            Location::Directory(_) => {
+                Err(io::Error::other("the folder does not exist: create it, or mount its volume"))
+            }
             Location::S3 { bucket, prefix } => {
                 Ok(Self::S3(Box::new(Bucket::new(bucket, access::read(settings)?, clock)?), prefix.clone()))
             }

@@ -9,7 +9,7 @@ mod secrets;
 use keyward_api::backup::KEY_HEADER;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler, RunsOn};
 use keyward_core::runtime::pause::Restored;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
@@ -78,7 +78,9 @@ async fn resume(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Ok(ApiResponse::data(&json!({ "was_paused": false })));
     };
     let resumed = Restored { paused: false, ..restored };
-    context.write_with_response(|draft| resumed.put(draft), |()| Ok(ApiResponse::data(&json!({ "was_paused": true })))).await
+    context
+        .write_with_response(|draft| resumed.put(draft), |()| Ok(ApiResponse::data(&json!({ "was_paused": true }))))
+        .await
 }
 
 /// Parses the backup keys from the request headers.

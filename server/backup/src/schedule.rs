@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::create;
 use crate::destination::{Destination, Name};
-use crate::status::{BackupStatus, Failure, CompletedBackup, period_end};
+use crate::status::{BackupStatus, CompletedBackup, Failure, period_end};
 
 /// Bounds of the retry backoff, which doubles after each failure and never exceeds the interval.
 const RETRY_FIRST: Duration = Duration::from_secs(2);

@@ -101,7 +101,9 @@ impl CompletedBackup {
         let leadership = *worker.app.barrier.node().leadership().borrow();
         let recorded = match (leadership.leader, serde_json::to_vec(&self)) {
             (Some(leader), Ok(body)) if !leadership.is_leader => {
-                node_call::call_leader(worker, leader, &REPORT_BACKUP, body.into()).await.is_some_and(|response| response.status == 204)
+                node_call::call_leader(worker, leader, &REPORT_BACKUP, body.into())
+                    .await
+                    .is_some_and(|response| response.status == 204)
             }
             _ => self.write(worker).await,
         };
@@ -201,7 +203,8 @@ mod tests {
     fn a_backup_is_due_once_in_each_period() {
         let at = |seconds| Timestamp(0).plus_seconds(seconds);
         let mut status = BackupStatus::decode(None, Id::ZERO);
-        status.scheduled = Some(CompletedBackup { time: at(7210), bytes: 1, seconds: 1.0, location: Some("/a/b/x.snap".into()) });
+        status.scheduled =
+            Some(CompletedBackup { time: at(7210), bytes: 1, seconds: 1.0, location: Some("/a/b/x.snap".into()) });
         let next = |folder: &str, now| {
             let destination = Some(Location::Directory(folder.into()));
             status.next(&config::Backup { destination, ..Default::default() }, at(now)).unwrap().seconds()

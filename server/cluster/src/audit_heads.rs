@@ -239,7 +239,8 @@ pub async fn submit(worker: &Worker, progress: &mut Progress) -> Result<Option<u
     let Some(head) = app.journal().signed_head().map_err(unreadable)? else { return Ok(None) };
     match seen.leader.filter(|_| !here) {
         Some(leader) => {
-            let response = node_call::call_leader(worker, leader, &SUBMIT, Bytes::copy_from_slice(head.text.as_bytes())).await;
+            let response =
+                node_call::call_leader(worker, leader, &SUBMIT, Bytes::copy_from_slice(head.text.as_bytes())).await;
             error_for_status(response.map_or(NOT_LEADER, |response| response.status)).map_or(Ok(()), Err)?;
         }
         None => store(worker, app.cluster.node(), &head).await?,
@@ -250,7 +251,9 @@ pub async fn submit(worker: &Worker, progress: &mut Progress) -> Result<Option<u
 /// Node call that submits the head of a node's audit stream to the leader.
 pub const SUBMIT: NodeCall = NodeCall {
     path: "/node/audit-head",
-    handler: |worker, peer, text| Box::pin(async move { NodeResponse::status(handle_submission(worker, peer, &text).await) }),
+    handler: |worker, peer, text| {
+        Box::pin(async move { NodeResponse::status(handle_submission(worker, peer, &text).await) })
+    },
 };
 
 /// Status codes for a rejected head.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, SYS_WRITE, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler, RunsOn, SYS_WRITE};
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
@@ -76,7 +76,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.cluster.members.promote",
         pattern: "cluster/members/*/promote",
-        handler: Handler::Async(|context, node| Box::pin(async move { promote(context, number(context, node)?).await })),
+        handler: Handler::Async(|context, node| {
+            Box::pin(async move { promote(context, number(context, node)?).await })
+        }),
         ..MEMBER
     },
     // A sealed node has nothing to protect. Otherwise the handler requires an operator.
@@ -319,7 +321,8 @@ fn breaks_quorum(removed: u64, me: u64, rows: &[u64], members: &[Member]) -> boo
         return false;
     }
     let left: Vec<_> = voters.iter().filter(|member| member.node != removed && rows.contains(&member.node)).collect();
-    let answers = |member: &&&&Member| member.node == me || member.heard_ms.is_some_and(|heard| heard <= CONTACT_TIMEOUT_MS);
+    let answers =
+        |member: &&&&Member| member.node == me || member.heard_ms.is_some_and(|heard| heard <= CONTACT_TIMEOUT_MS);
     left.iter().filter(answers).count() <= left.len() / 2
 }
 

@@ -14,7 +14,7 @@ use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::Stop;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Secret, SecretBytes};
-use keyward_peers::discovery::{Discovery, Stage, PeerStatus};
+use keyward_peers::discovery::{Discovery, PeerStatus, Stage};
 use keyward_peers::token::JoinToken;
 use keyward_peers::{join_client, pending, waiting};
 use tokio::sync::oneshot;

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler};
 use keyward_model::Secret;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
@@ -26,7 +26,13 @@ const PREFIXES: [&str; 2] = ["s.", "hvs."];
 
 /// The root generation endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.generate-root.read", pattern: "generate-root/attempt", writes: false, verbs: READ, ..UNAUTHENTICATED },
+    Endpoint {
+        name: "sys.generate-root.read",
+        pattern: "generate-root/attempt",
+        writes: false,
+        verbs: READ,
+        ..UNAUTHENTICATED
+    },
     Endpoint { name: "sys.generate-root", pattern: "generate-root/attempt", verbs: BEGIN_OR_CANCEL, ..UNAUTHENTICATED },
     Endpoint { name: "sys.generate-root.update", pattern: "generate-root/update", ..UNAUTHENTICATED },
     Endpoint {
@@ -36,7 +42,12 @@ pub const ENDPOINTS: &[Endpoint] = &[
         verbs: READ,
         ..UNAUTHENTICATED
     },
-    Endpoint { name: "sys.generate-root-token", pattern: "generate-root-token/attempt", verbs: BEGIN_OR_CANCEL, ..UNAUTHENTICATED },
+    Endpoint {
+        name: "sys.generate-root-token",
+        pattern: "generate-root-token/attempt",
+        verbs: BEGIN_OR_CANCEL,
+        ..UNAUTHENTICATED
+    },
     Endpoint { name: "sys.generate-root-token.update", pattern: "generate-root-token/update", ..UNAUTHENTICATED },
 ];
 
@@ -138,7 +149,9 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
     let with = seal_keys::seal_param(context, "with")?.unwrap_or(default_seal);
     seals.require(with)?;
     if !suffices(&seals, with) {
-        return Err(Refusal::malformed(format!("the seal `{with}` is not enough for a root token: use `{default_seal}`")));
+        return Err(Refusal::malformed(format!(
+            "the seal `{with}` is not enough for a root token: use `{default_seal}`"
+        )));
     }
     app.state::<RootCeremony>().begin(with, otp, app.barrier.now(), entropy)?;
     let mut body = status(context)?;
@@ -159,7 +172,8 @@ async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
     if witness == SealName::Passphrase {
         app.state::<RootCeremony>().check_rate_limit(context.request.source)?;
     }
-    let Some(keys) = app.state::<RootCeremony>().add(&nonce, key, seals.require(witness)?.threshold, app.barrier.now())?
+    let Some(keys) =
+        app.state::<RootCeremony>().add(&nonce, key, seals.require(witness)?.threshold, app.barrier.now())?
     else {
         return status(context);
     };

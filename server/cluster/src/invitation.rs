@@ -65,7 +65,8 @@ pub fn generate(
         }
     }
     let (entropy, expires) = (app.barrier.entropy(), app.barrier.effective_now().plus_seconds(ttl_s));
-    let token = JoinToken::generate(installation.cluster, fingerprint(&trust.issuer()), addresses, expires, name, entropy);
+    let token =
+        JoinToken::generate(installation.cluster, fingerprint(&trust.issuer()), addresses, expires, name, entropy);
     let row = TokenRow { replaces, ..token.to_row(keys.domain(), &keys.root, entropy) };
     Ok((token, row))
 }

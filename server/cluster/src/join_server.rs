@@ -24,7 +24,9 @@ use keyward_peers::join_client::wrong_name;
 use keyward_peers::listener::{CertificateRequester, JoiningConnection, PendingConnection};
 use keyward_peers::rows::{MEMBERS_MAX, NodeRow, TokenRow};
 use keyward_peers::token::{EXPORTER, ProofKey};
-use keyward_peers::wire::{JoinResponse, ApiAuthority, Join, NodeInfo, Renew, Request, Welcome, RejectReason, is_version};
+use keyward_peers::wire::{
+    ApiAuthority, Join, JoinResponse, NodeInfo, RejectReason, Renew, Request, Welcome, is_version,
+};
 use keyward_peers::{rows, wire};
 use keyward_state::seal;
 use sha2::{Digest as _, Sha256};
@@ -85,7 +87,10 @@ async fn join(worker: &Worker, source: IpAddr, presented: &PresentedToken<'_>) -
     let app = &worker.app;
     let now = app.barrier.now();
     if !app.cluster.may_try(source, now.seconds()) {
-        return JoinResponse::refused(RejectReason::Busy, "too many wrong join tokens from this address; wait a minute");
+        return JoinResponse::refused(
+            RejectReason::Busy,
+            "too many wrong join tokens from this address; wait a minute",
+        );
     }
     let request = Id::random(app.barrier.entropy());
     let mut facts = AuditContext::new(request, now, Some(source), "system");
@@ -130,12 +135,19 @@ fn error_response(worker: &Worker, refusal: &Refusal) -> JoinResponse {
             JoinResponse::refused(RejectReason::Busy, "internal server error; see the server log")
         }
         Refusal::Unavailable(text) => JoinResponse::refused(RejectReason::Busy, text.clone()),
-        Refusal::NotLeader => JoinResponse::refused(RejectReason::Busy, "there is no leader with up-to-date state; try again"),
+        Refusal::NotLeader => {
+            JoinResponse::refused(RejectReason::Busy, "there is no leader with up-to-date state; try again")
+        }
         _ => JoinResponse::refused(RejectReason::Busy, "the leader cannot write now; try again"),
     }
 }
 
-async fn admit(worker: &Worker, source: IpAddr, presented: &PresentedToken<'_>, facts: &AuditContext) -> Result<JoinResponse, Refusal> {
+async fn admit(
+    worker: &Worker,
+    source: IpAddr,
+    presented: &PresentedToken<'_>,
+    facts: &AuditContext,
+) -> Result<JoinResponse, Refusal> {
     let app = &worker.app;
     let keys = app.barrier.keyring()?;
     // The client may treat a rejection as final, and a newly elected leader may not have applied all committed entries.
@@ -155,7 +167,10 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &PresentedToken<'_>, 
         return Ok(JoinResponse::refused(RejectReason::Expired, text));
     }
     let Ok(params) = serde_json::from_slice::<Join>(presented.body.expose()) else {
-        return Ok(JoinResponse::refused(RejectReason::Request, "the request is not one that this version understands"));
+        return Ok(JoinResponse::refused(
+            RejectReason::Request,
+            "the request is not one that this version understands",
+        ));
     };
     if let Some(answer) = validate_join(&params, row.name.as_deref(), now, source) {
         return Ok(answer);
@@ -171,7 +186,9 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &PresentedToken<'_>, 
     let trusted = rotation::trusted(worker)?.unwrap_or_default();
     let leaf = match authority.issue(&csr, subject, now.seconds()) {
         Ok(leaf) => leaf,
-        Err(error @ AuthorityError::Request(_)) => return Ok(JoinResponse::refused(RejectReason::Request, error.to_string())),
+        Err(error @ AuthorityError::Request(_)) => {
+            return Ok(JoinResponse::refused(RejectReason::Request, error.to_string()));
+        }
         Err(error) => return Err(Refusal::internal(error.to_string())),
     };
     let seal_key = params.seal_key.as_ref().map(seal_key).transpose()?;
@@ -352,7 +369,9 @@ async fn renew(worker: &Worker, peer: u64, body: &SecretBytes) -> JoinResponse {
             unseals: false,
             api_authority: None,
         })),
-        Ok(IssueOutcome::NotMember) => JoinResponse::refused(RejectReason::Stranger, "this node is not a member (any more)"),
+        Ok(IssueOutcome::NotMember) => {
+            JoinResponse::refused(RejectReason::Stranger, "this node is not a member (any more)")
+        }
         Ok(IssueOutcome::Copied) => {
             tracing::error!(
                 node = format!("{peer:016x}"),

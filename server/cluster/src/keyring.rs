@@ -2,12 +2,12 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::runtime::keyring::{INTERVAL_MIN_S, OPERATIONS_MAX, OPERATIONS_MIN, RotatedKeyring, Settings};
 use keyward_state::Draft;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::duration;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 /// Parameters of the rotation configuration.
@@ -20,7 +20,12 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.rotate.keyring", pattern: "rotate/keyring", ..ROTATE },
     Endpoint { name: "sys.rotate.config.read", pattern: "rotate/config", handler: Handler::Sync(settings), ..READ },
     Endpoint { name: "sys.rotate.config.write", pattern: "rotate/config", ..SET },
-    Endpoint { name: "sys.rotate.keyring.config.read", pattern: "rotate/keyring/config", handler: Handler::Sync(settings), ..READ },
+    Endpoint {
+        name: "sys.rotate.keyring.config.read",
+        pattern: "rotate/keyring/config",
+        handler: Handler::Sync(settings),
+        ..READ
+    },
     Endpoint { name: "sys.rotate.keyring.config.write", pattern: "rotate/keyring/config", ..SET },
 ];
 
@@ -57,7 +62,8 @@ fn settings(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
         0 => Value::from(0),
         seconds => duration::format_seconds(seconds).into(),
     };
-    let answer = ApiResponse::data(&json!({ "enabled": enabled, "interval": interval, "max_operations": max_operations }));
+    let answer =
+        ApiResponse::data(&json!({ "enabled": enabled, "interval": interval, "max_operations": max_operations }));
     Ok(context.with_parameter_warnings(answer, &SETTINGS))
 }
 

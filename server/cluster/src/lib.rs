@@ -1,11 +1,11 @@
 //! Cluster operations: forming a cluster and joining it, membership, node certificates, unsealing by a peer, and the ceremonies that
 //! change seals, keys and the root token.
 
+pub mod audit_heads;
 pub mod ceremony;
 pub mod endpoints;
 pub mod founding;
 pub mod generate_root;
-pub mod audit_heads;
 pub mod invitation;
 pub mod jobs;
 pub mod join_server;

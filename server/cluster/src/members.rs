@@ -264,7 +264,9 @@ async fn reconcile(worker: &Worker, state: &mut JobState) -> Result<(), String> 
         Step::Remove(number) => node.remove(number).await,
         Step::Replace(old, new) => node.replace(old, new).await,
         Step::FinishReplacement(number) | Step::MarkStarted(number) | Step::RemoveUnstarted(number) => {
-            return update_rows(worker, number, &step).await.map_err(|refusal| format!("{}: {refusal:?}", step.describe(&rows)));
+            return update_rows(worker, number, &step)
+                .await
+                .map_err(|refusal| format!("{}: {refusal:?}", step.describe(&rows)));
         }
     };
     match changed {
@@ -320,7 +322,9 @@ fn next<'a>(
     if let Some((new, row)) = rows.iter().find(|(number, row)| row.replaces.is_some() && is_voter(*number)) {
         // Both are voters if the old node was the only voter and had no other node to hand over to.
         return Some(
-            row.replaces.filter(|old| is_voter(*old)).map_or(Step::FinishReplacement(*new), |old| Step::Replace(old, *new)),
+            row.replaces
+                .filter(|old| is_voter(*old))
+                .map_or(Step::FinishReplacement(*new), |old| Step::Replace(old, *new)),
         );
     }
     let is_replaced = |number: u64| rows.iter().any(|(_, row)| row.replaces == Some(number));
@@ -499,7 +503,11 @@ mod tests {
         );
         assert_eq!(next(1, &rows, &with_new, &settled, &|_| false), Some(Step::Replace(3, 4)));
         let done = [voter(1), voter(2), voter(4)];
-        assert_eq!(next(1, &rows, &done, &settled, &|_| false), Some(Step::FinishReplacement(4)), "a new leader resumes here");
+        assert_eq!(
+            next(1, &rows, &done, &settled, &|_| false),
+            Some(Step::FinishReplacement(4)),
+            "a new leader resumes here"
+        );
         let half = [voter(1), voter(2), member(4, "a", Role::Learner)];
         assert_eq!(next(1, &rows, &half, &none, &|_| false), None, "a replaced node is not added again");
         assert_eq!(next(1, &rows, &half, &settled, &|_| false), Some(Step::Promote(4)), "it lost its vote otherwise");

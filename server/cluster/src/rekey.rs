@@ -11,7 +11,7 @@ mod steps;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_model::{Id, SecretBytes};
 use keyward_node::key_file;
 use keyward_peers::rows;
@@ -24,7 +24,13 @@ use crate::rekey::state::{Rekey, RekeyCeremony};
 
 /// The rekey and seal endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.seals", pattern: "seals", audit: AuditSpec::system("seal"), handler: Handler::Sync(list), ..Endpoint::READ },
+    Endpoint {
+        name: "sys.seals",
+        pattern: "seals",
+        audit: AuditSpec::system("seal"),
+        handler: Handler::Sync(list),
+        ..Endpoint::READ
+    },
     step("sys.rekey.init", "rekey/init", ALL),
     step("sys.rekey.update", "rekey/update", &[Update]),
     step("sys.rekey.verify", "rekey/verify", ALL),

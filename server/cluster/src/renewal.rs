@@ -21,7 +21,7 @@ use keyward_peers::dialer::{DIAL_TIMEOUT, dial};
 use keyward_peers::node::ClusterError;
 use keyward_peers::rows::NodeRow;
 use keyward_peers::tls::{PeerProtocol, Trust};
-use keyward_peers::wire::{JoinResponse, NodeInfo, Renew, Request, RejectReason};
+use keyward_peers::wire::{JoinResponse, NodeInfo, RejectReason, Renew, Request};
 use keyward_peers::{authority, rows, wire};
 use keyward_raft::Member;
 use keyward_state::seal;

@@ -137,7 +137,8 @@ pub fn is_behind(worker: &Worker) -> bool {
     let Some(trust) = cluster.trust() else { return false };
     let row = rows::node(worker.reader(), cluster.number()).ok().flatten();
     let Some((row, trusted)) = row.zip(trusted(worker).ok().flatten()) else { return false };
-    !is_recorded(&row.trusts, &fingerprints_of(&trust.issuer(), trust.trusted())) || trusted.first() != Some(&trust.issuer())
+    !is_recorded(&row.trusts, &fingerprints_of(&trust.issuer(), trust.trusted()))
+        || trusted.first() != Some(&trust.issuer())
 }
 
 /// Whether the row's `known` list matches the node's own: the issuer first, then the other trusted CAs in any order.

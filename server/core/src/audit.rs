@@ -1,9 +1,9 @@
 //! Audit records: their fields, how they become durable, and the plain audit stream.
 
 pub mod denial;
-pub mod write_recorder;
 pub mod record;
 pub mod recorder;
 pub mod references;
 pub mod stream;
 pub mod token_name;
+pub mod write_recorder;

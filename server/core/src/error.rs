@@ -387,7 +387,10 @@ mod tests {
         );
         let with_a_token = Refusal::Unauthenticated.parts_with_token();
         let text = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n";
-        assert_eq!(with_a_token, ErrorParts { body: Some(json!({"errors": [text]})), ..Refusal::Unauthenticated.parts() });
+        assert_eq!(
+            with_a_token,
+            ErrorParts { body: Some(json!({"errors": [text]})), ..Refusal::Unauthenticated.parts() }
+        );
         assert_eq!(Refusal::Denied.parts_with_token(), Refusal::Denied.parts());
     }
 }

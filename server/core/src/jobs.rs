@@ -1,12 +1,12 @@
 //! The jobs that remove expired tokens, credentials, grants, policies and idempotency records.
 
-pub mod policies;
 pub mod idempotency;
+pub mod policies;
 
 use crate::identity::credentials;
 use crate::identity::token::reaper;
 use crate::pipeline::grants;
-use crate::runtime::job::{JOB_INTERVAL, Job, RunsOn, COMMANDS_PER_RUN, repeat};
+use crate::runtime::job::{COMMANDS_PER_RUN, JOB_INTERVAL, Job, RunsOn, repeat};
 
 /// The cleanup jobs.
 pub const JOBS: &[Job] = &[

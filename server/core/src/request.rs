@@ -3,11 +3,11 @@
 //! Checks run in the same order as in Vault, because that decides which error a client sees when several apply. This
 //! module does no lookups.
 
+pub mod access;
 pub mod error_response;
 pub mod evidence;
 pub mod idempotency_key;
 mod progress;
-pub mod access;
 mod strict;
 pub mod upload;
 use std::net::IpAddr;
@@ -21,9 +21,9 @@ use keyward_model::{Id, Timestamp};
 use keyward_node::limits::BodyReservation;
 use keyward_node::tls::client::ClientCertificate;
 use keyward_policy::Operation;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Check, Params, parse_bool};
 use keyward_wire::json::{Limits, Object};
+use keyward_wire::response::ApiResponse;
 use keyward_wire::{duration, gotext, media_type, path};
 use percent_encoding::percent_decode_str;
 
@@ -201,7 +201,9 @@ impl Head {
             None if scraped => METRICS,
             // A client joined an address that ends with a slash to a path that starts with one.
             None => {
-                return Err(canonical_path(raw).filter(|path| path.starts_with("/v1/")).map_or(EarlyResponse::NotApi, redirect));
+                return Err(canonical_path(raw)
+                    .filter(|path| path.starts_with("/v1/"))
+                    .map_or(EarlyResponse::NotApi, redirect));
             }
         };
         let (list, scan) = match (*method == Method::GET).then(|| uri.query()).flatten() {

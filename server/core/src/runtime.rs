@@ -1,7 +1,6 @@
 //! The state of a running node and of its threads, and its background jobs and workflows.
 
 pub mod app;
-pub mod row_cache;
 pub mod detached;
 pub mod events;
 pub mod idempotency;
@@ -10,6 +9,7 @@ pub mod keyring;
 pub mod node_call;
 pub mod observer;
 pub mod pause;
+pub mod row_cache;
 pub mod state;
 pub mod worker;
 pub mod workflow;

@@ -95,7 +95,9 @@ impl Worker {
             (generations.of(Table::PolicySets), generations.of(Table::Tenants));
         let (reader, enforcement) = (self.reader(), &app.config.enforcement);
         let format = formats::load(&keyring, reader)?;
-        formats::check(format).inspect_err(|reason| app.fail(reason)).map_err(|reason| Refusal::Unavailable(reason.into()))?;
+        formats::check(format)
+            .inspect_err(|reason| app.fail(reason))
+            .map_err(|reason| Refusal::Unavailable(reason.into()))?;
         // Unchanged tables are not read again.
         let before = cache.current.load_full();
         let mounts = match before.as_ref().filter(|before| before.mounts_generation == mounts_generation) {

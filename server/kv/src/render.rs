@@ -225,7 +225,7 @@ mod tests {
     use keyward_model::Id;
     use serde_json::json;
 
-    use super::super::{Operation, NewVersion};
+    use super::super::{NewVersion, Operation};
     use super::*;
 
     const AT: Timestamp = Timestamp(1_700_000_000_120_000_000);
@@ -262,7 +262,10 @@ mod tests {
              \"deletion_time\":\"2023-11-14T22:13:21Z\",\"destroyed\":true,\"version\":10}";
         assert_eq!(rendered(|out| read(out, None, of, &record)), format!("{{\"data\":null,\"metadata\":{gone}}}"));
         assert_eq!(rendered(|out| version(out, of, &record)), gone);
-        assert_eq!(rendered(|out| subkeys(out, None, of, &record)), format!("{{\"metadata\":{gone},\"subkeys\":null}}"));
+        assert_eq!(
+            rendered(|out| subkeys(out, None, of, &record)),
+            format!("{{\"metadata\":{gone},\"subkeys\":null}}")
+        );
     }
 
     #[test]

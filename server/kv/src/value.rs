@@ -126,7 +126,11 @@ mod tests {
             ("{}", "a", "1", r#"{"a":1}"#),
             ("null", "a", "1", r#"{"a":1}"#),
         ] {
-            assert_eq!(from_stored(with_entry(stored.as_bytes(), name, entry)).expose(), expected.as_bytes(), "{stored}");
+            assert_eq!(
+                from_stored(with_entry(stored.as_bytes(), name, entry)).expose(),
+                expected.as_bytes(),
+                "{stored}"
+            );
         }
     }
 }

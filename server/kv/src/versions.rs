@@ -129,7 +129,8 @@ impl SecretRecord {
         let mut erase = Vec::new();
         let (aliases, current) = (&self.aliases, self.aliases.current.map(|pointer| pointer.version));
         self.versions.retain(|version| {
-            let keep = version.number > last_pruned || Some(version.number) == current || aliases.references(version.number);
+            let keep =
+                version.number > last_pruned || Some(version.number) == current || aliases.references(version.number);
             if !keep && version.status != Status::Destroyed {
                 erase.push(version.blob);
             }

@@ -15,7 +15,11 @@ pub fn start() {
 /// Like [`start`], with `level` instead of `info` unless `KEYWARD_LOG` is set.
 pub fn start_at(level: &str) {
     let value = std::env::var(FILTER_VARIABLE).unwrap_or_default();
-    let wanted = EnvFilter::try_new(if value.is_empty() { DEFAULT_FILTER.replacen("info", level, 1) } else { with_parts(&value) });
+    let wanted = EnvFilter::try_new(if value.is_empty() {
+        DEFAULT_FILTER.replacen("info", level, 1)
+    } else {
+        with_parts(&value)
+    });
     let parse_error = wanted.as_ref().err().map(ToString::to_string);
     let filter = wanted.unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
     // No escape codes for files or the system journal, or if the user opts out (no-color.org).

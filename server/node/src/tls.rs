@@ -182,7 +182,8 @@ fn issue_if_due(listen: &Listen, folder: &Path, now_s: i64) -> Result<bool, TlsE
     let write = |path: &Path, content: &str| files::write_private(path, content.as_bytes()).map_err(file(path));
     files::create_private_dir(folder).map_err(file(folder))?;
     let (ca_file, ca_key_file) = (folder.join("ca.pem"), folder.join("ca.key"));
-    let (leaf_file, leaf_key_file, metadata_file) = (folder.join(LEAF), folder.join(LEAF_KEY), folder.join(LEAF_METADATA));
+    let (leaf_file, leaf_key_file, metadata_file) =
+        (folder.join(LEAF), folder.join(LEAF_KEY), folder.join(LEAF_METADATA));
     let names = names(listen);
     let fresh = fs::read_to_string(&metadata_file).is_ok_and(|metadata| is_fresh(&metadata, &names, now_s));
     if fresh && [&ca_file, &leaf_file, &leaf_key_file].iter().all(|path| path.exists()) {

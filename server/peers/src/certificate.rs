@@ -99,7 +99,11 @@ impl CertificateRequest {
     ///
     /// # Errors
     /// The certificate is for another key, or is not a node certificate.
-    pub fn receive(self, leaf: CertificateDer<'static>, ca: CertificateDer<'static>) -> Result<NodeCertificate, CertificateError> {
+    pub fn receive(
+        self,
+        leaf: CertificateDer<'static>,
+        ca: CertificateDer<'static>,
+    ) -> Result<NodeCertificate, CertificateError> {
         let key = PrivateKeyDer::try_from(self.key.serialize_der())
             .map_err(|error| CertificateError::Content(error.to_owned()))?;
         NodeCertificate::new(leaf, ca, key)
@@ -314,7 +318,11 @@ mod tests {
             (LEAF_S + 1, true, true),
             (-2 * authority::SKEW_S, true, true),
         ] {
-            assert_eq!((certificate.is_due(NOW + after_s), certificate.is_urgent(NOW + after_s)), (due, urgent), "{after_s}");
+            assert_eq!(
+                (certificate.is_due(NOW + after_s), certificate.is_urgent(NOW + after_s)),
+                (due, urgent),
+                "{after_s}"
+            );
         }
     }
 

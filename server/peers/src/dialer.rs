@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyward_raft::link::{Connection, Dialer, DialFuture};
+use keyward_raft::link::{Connection, DialFuture, Dialer};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Clock, Entropy, Secret, SecretBytes};
 use keyward_node::config::{Config, Tls};
 use keyward_node::files::write_private;
-use keyward_node::identity::{NewIdentity, IdentityError};
+use keyward_node::identity::{IdentityError, NewIdentity};
 use keyward_node::{build, files, identity};
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
@@ -24,7 +24,7 @@ use crate::dialer::DIAL_TIMEOUT;
 use crate::node::ClusterError;
 use crate::pending::{PendingJoin, SealKey};
 use crate::token::{EXPORTER, JoinToken, TokenError};
-use crate::wire::{JoinResponse, Join, NodeInfo, Request, Welcome, RejectReason};
+use crate::wire::{Join, JoinResponse, NodeInfo, RejectReason, Request, Welcome};
 use crate::{certificate, node, pending, wire};
 
 /// Timeout for one node's response. It writes to the log before responding.
@@ -384,9 +384,15 @@ enum AttemptError {
     Refused(JoinError),
 }
 
-async fn request_join_at(token: &JoinToken, request: &Join, address: &str, unanswered: &mut bool) -> Result<JoinOutcome, AttemptError> {
+async fn request_join_at(
+    token: &JoinToken,
+    request: &Join,
+    address: &str,
+    unanswered: &mut bool,
+) -> Result<JoinOutcome, AttemptError> {
     let was_unanswered = *unanswered;
-    let (config, name) = tls::pinned(token.cluster, token.authority).map_err(|error| AttemptError::Refused(error.into()))?;
+    let (config, name) =
+        tls::pinned(token.cluster, token.authority).map_err(|error| AttemptError::Refused(error.into()))?;
     let exchange = async {
         let mut stream = connect(config, name, address).await?;
         let exporter = stream.get_ref().1.export_keying_material([0; 32], EXPORTER, None);
@@ -403,7 +409,8 @@ async fn request_join_at(token: &JoinToken, request: &Join, address: &str, unans
         Err(_) => return Err(AttemptError::Unreachable("no answer in time".into())),
     };
     // A busy node may still process the request later.
-    let is_rejected = !matches!(response, JoinResponse::Welcome(_) | JoinResponse::Refused { why: RejectReason::Busy, .. });
+    let is_rejected =
+        !matches!(response, JoinResponse::Welcome(_) | JoinResponse::Refused { why: RejectReason::Busy, .. });
     *unanswered = was_unanswered || !is_rejected;
     match response {
         JoinResponse::Welcome(welcome) => Ok(JoinOutcome::Welcome(welcome)),

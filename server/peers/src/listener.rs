@@ -153,7 +153,8 @@ impl Drop for PendingConnection {
 impl MemberSlots {
     /// Acquires a slot for a member connection on `lane`.
     fn take(&self, lane: PeerProtocol) -> io::Result<MemberSlot> {
-        let (slots, max) = if lane == PeerProtocol::Api { (&self.links, LINKS_MAX) } else { (&self.renewing, RENEWING_MAX) };
+        let (slots, max) =
+            if lane == PeerProtocol::Api { (&self.links, LINKS_MAX) } else { (&self.renewing, RENEWING_MAX) };
         let taken = slots.fetch_add(1, Ordering::Relaxed);
         let slot = MemberSlot(Arc::clone(slots));
         if taken < max { Ok(slot) } else { Err(full()) }
@@ -236,9 +237,11 @@ impl InboundConnection {
         let (stream, peer) = finish_handshake(handshake, trust, lane).await?;
         let source = source.ip();
         match (lane, peer) {
-            (PeerProtocol::Join, _) => {
-                Ok(AcceptedConnection::Joining(JoiningConnection { applicant: CertificateRequester::New(pending), source, stream }))
-            }
+            (PeerProtocol::Join, _) => Ok(AcceptedConnection::Joining(JoiningConnection {
+                applicant: CertificateRequester::New(pending),
+                source,
+                stream,
+            })),
             (PeerProtocol::Renew, Some(peer)) => {
                 let applicant = CertificateRequester::Member(peer, slots.take(lane)?);
                 Ok(AcceptedConnection::Joining(JoiningConnection { applicant, source, stream }))
@@ -249,7 +252,9 @@ impl InboundConnection {
             (PeerProtocol::Api, Some(peer)) => {
                 Ok(AcceptedConnection::Forwarding(MemberConnection { peer, source, stream, slot: slots.take(lane)? }))
             }
-            (PeerProtocol::Api | PeerProtocol::Raft | PeerProtocol::Renew | PeerProtocol::Unseal, _) => Err(unauthenticated()),
+            (PeerProtocol::Api | PeerProtocol::Raft | PeerProtocol::Renew | PeerProtocol::Unseal, _) => {
+                Err(unauthenticated())
+            }
         }
     }
 }
@@ -336,7 +341,9 @@ async fn run(
         let (cluster, joining) = (Arc::clone(&cluster), joining.clone());
         let (barrier, store) = (Weak::clone(&barrier), store.clone());
         drop(tokio::spawn(async move {
-            if let Err(error) = route_connection(&cluster, (&barrier, &store), stream, source, unauthenticated, &joining).await {
+            if let Err(error) =
+                route_connection(&cluster, (&barrier, &store), stream, source, unauthenticated, &joining).await
+            {
                 cluster.count_closed();
                 tracing::debug!(error = %error, source = %source, "a connection to the node port was closed");
             }
@@ -355,8 +362,10 @@ async fn route_connection(
     stream.set_nodelay(true)?;
     let hello = LazyConfigAcceptor::new(Acceptor::default(), MovableStream::new(stream));
     let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, hello).await.map_err(|_| io::ErrorKind::TimedOut)??;
-    let discovers =
-        handshake.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == discovery::tls::ALPN_PROTOCOL));
+    let discovers = handshake
+        .client_hello()
+        .alpn()
+        .is_some_and(|mut names| names.any(|name| name == discovery::tls::ALPN_PROTOCOL));
     if let Some(discovery) = cluster.discovery().filter(|_| discovers) {
         return discovery.respond(handshake, cluster.number(), membership(cluster, barrier, store)?).await;
     }
@@ -416,7 +425,9 @@ mod tests {
             let stream = port.accept().unwrap().0;
             (caller, pending_set.admit(source.parse().unwrap(), &stream, &entropy).unwrap(), stream)
         };
-        let waits = |(_, unauthenticated, _): &(_, PendingConnection, _)| pending_set.table().waiting.contains_key(&unauthenticated.number);
+        let waits = |(_, unauthenticated, _): &(_, PendingConnection, _)| {
+            pending_set.table().waiting.contains_key(&unauthenticated.number)
+        };
         let elsewhere = [connect("2001:db8:0:1::1"), connect("192.0.2.1")];
         let one_machine: Vec<_> = (2..2 * PENDING_MAX).map(|last| connect(&format!("2001:db8::{last:x}"))).collect();
         assert!(elsewhere.iter().all(waits), "other sources are not evicted");

@@ -30,7 +30,9 @@ impl MovableStream {
 
     /// Hands the stream to whichever runtime uses it next.
     pub(crate) fn detach(&mut self) {
-        if let Registration::Attached(stream) | Registration::Detached(stream) = std::mem::replace(&mut self.0, Registration::Lost) {
+        if let Registration::Attached(stream) | Registration::Detached(stream) =
+            std::mem::replace(&mut self.0, Registration::Lost)
+        {
             self.0 = Registration::Detached(stream);
         }
     }

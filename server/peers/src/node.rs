@@ -160,7 +160,9 @@ impl Cluster {
                     let path = folder.join("node.pem");
                     ClusterError::File { path, source: io::ErrorKind::NotFound.into() }
                 })?;
-                if node_certificate.info.number != identity.raft_id() || node_certificate.info.cluster.to_uuid() != file.cluster {
+                if node_certificate.info.number != identity.raft_id()
+                    || node_certificate.info.cluster.to_uuid() != file.cluster
+                {
                     return Err(ClusterError::Content(format!(
                         "{}: its certificate is not of this node\nwas it copied from another one? a node that joins begins with an empty data folder",
                         folder.display()
@@ -515,7 +517,9 @@ impl Cluster {
     /// Whether `source` may try a join token now.
     pub fn may_try(&self, source: IpAddr, now_s: i64) -> bool {
         let invalid_tokens = self.invalid_tokens.lock().unwrap_or_else(PoisonError::into_inner);
-        invalid_tokens.get(&source).is_none_or(|(minute, count)| *minute != now_s / 60 || *count < INVALID_TOKENS_PER_MINUTE_MAX)
+        invalid_tokens
+            .get(&source)
+            .is_none_or(|(minute, count)| *minute != now_s / 60 || *count < INVALID_TOKENS_PER_MINUTE_MAX)
     }
 
     /// Records an invalid join token from `source`.

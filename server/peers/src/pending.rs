@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Entropy, Id, Secret};
 use keyward_node::config::{Config, SealKind};
 use keyward_node::files;
-use keyward_node::identity::{NewIdentity, Identity};
+use keyward_node::identity::{Identity, NewIdentity};
 use serde::{Deserialize, Serialize};
 
 use super::secret_text;
@@ -133,7 +133,8 @@ impl PendingJoin {
         };
         let path = path(data);
         let text = Secret::new(serde_json::to_vec_pretty(&file).unwrap_or_default());
-        let saved = files::create_private_dir(&data.join(FOLDER)).and_then(|()| files::write_private(&path, text.expose()));
+        let saved =
+            files::create_private_dir(&data.join(FOLDER)).and_then(|()| files::write_private(&path, text.expose()));
         saved.map_err(|source| ClusterError::File { path, source }.into())
     }
 }

@@ -88,7 +88,12 @@ impl Trust {
             let builder = client_builder()?.with_root_certificates(Arc::clone(&roots));
             Ok::<_, rustls::Error>(finish(builder.with_client_cert_resolver(resolver), lane))
         };
-        let clients = [client(PeerProtocol::Raft)?, client(PeerProtocol::Api)?, client(PeerProtocol::Renew)?, client(PeerProtocol::Unseal)?];
+        let clients = [
+            client(PeerProtocol::Raft)?,
+            client(PeerProtocol::Api)?,
+            client(PeerProtocol::Renew)?,
+            client(PeerProtocol::Unseal)?,
+        ];
         Ok(Self { cluster, trusted: trusted.to_vec(), own, server, clients })
     }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::runtime::job::{JOB_INTERVAL, RunsOn, COMMANDS_PER_RUN, Stop, repeat};
+use keyward_core::runtime::job::{COMMANDS_PER_RUN, JOB_INTERVAL, RunsOn, Stop, repeat};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::keyring::row_epoch;
 use keyward_model::Table;

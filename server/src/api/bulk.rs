@@ -13,7 +13,7 @@ use std::cell::Cell;
 
 use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::runtime::idempotency::RequestFingerprint;
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::{EventKind, EventOutcome};
@@ -52,8 +52,9 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let records: Vec<Records> = batch.operations.iter().map(|_| Records::of(context)).collect();
     let (mut proofs, mut refused) = (Vec::with_capacity(records.len()), Vec::new());
     for (index, (operation, records)) in batch.operations.iter().zip(&records).enumerate() {
-        let is_repeated =
-            fingerprint.is_some_and(|fingerprint| fingerprint.part(index).completed_write(context.worker).is_ok_and(|done| done.is_some()));
+        let is_repeated = fingerprint.is_some_and(|fingerprint| {
+            fingerprint.part(index).completed_write(context.worker).is_ok_and(|done| done.is_some())
+        });
         let proof = match Box::pin(decider.decide(operation, records, is_repeated)).await {
             Ok(proof) if batch.atomic && !proof.is_local() => Err(Refusal::explained(
                 Problem::PROVIDER_NOT_SUPPORTED,
@@ -105,7 +106,9 @@ async fn run_sequentially(
                         success(json!({ "version": done.version, "repeated": true }))
                     }
                     // Nothing has been written yet, so another node can handle the whole batch.
-                    Err(Failed { refusal: Refusal::NotLeader, .. }) if !context.audit().borrow().progress.has_effect => {
+                    Err(Failed { refusal: Refusal::NotLeader, .. })
+                        if !context.audit().borrow().progress.has_effect =>
+                    {
                         return Err(Refusal::NotLeader);
                     }
                     Err(failed) => {

@@ -7,9 +7,9 @@ use std::io::Write as _;
 use http::{HeaderName, HeaderValue};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::runtime::events::LogPosition;
-use keyward_core::runtime::events::change::{Kind, ChangeEvent as Change};
+use keyward_core::runtime::events::change::{ChangeEvent as Change, Kind};
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_model::secret_uri::{Form as UriForm, SecretUri};
@@ -70,7 +70,9 @@ fn write(message: &Message<'_>, text: &mut Vec<u8>) {
     let written = match message {
         Message::At(position) => write!(text, "retry: {RETRY_MS}\nid: {position}\n\n"),
         Message::Resync(position) => event(text, *position, "resync", &json!({ "type": "resync" })),
-        Message::Change(position, change, uri) => event(text, *position, change.kind.name(), &to_json(change, uri.as_deref())),
+        Message::Change(position, change, uri) => {
+            event(text, *position, change.kind.name(), &to_json(change, uri.as_deref()))
+        }
     };
     drop(written); // writing to a `Vec` cannot fail
 }

@@ -9,9 +9,9 @@ use std::borrow::Cow;
 
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
-use keyward_core::pipeline::grants::issue::{Uses, GrantParams};
-use keyward_core::pipeline::grants::{OpenedGrant, audit, revoke, issue, rows};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
+use keyward_core::pipeline::grants::issue::{GrantParams, Uses};
+use keyward_core::pipeline::grants::{OpenedGrant, audit, issue, revoke, rows};
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::{EventKind, EventOutcome, Ulid};
 use keyward_policy::grant::{Grant, GrantStatus};
@@ -48,7 +48,12 @@ const ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, _| Box::pin(batch(context))),
         ..WRITE
     },
-    Endpoint { name: "grants.revoke", pattern: "revoke", handler: Handler::Async(|context, _| Box::pin(revoke(context))), ..WRITE },
+    Endpoint {
+        name: "grants.revoke",
+        pattern: "revoke",
+        handler: Handler::Async(|context, _| Box::pin(revoke(context))),
+        ..WRITE
+    },
     Endpoint { name: "grants.read", pattern: "*", handler: Handler::Sync(show), ..READ },
     Endpoint {
         name: "grants.delete",
@@ -68,8 +73,11 @@ const ENDPOINTS: &[Endpoint] = &[
 
 const READ: Endpoint =
     Endpoint { guard: Guard::Custom, audit: AuditSpec::new(EventKind::SysRead, "read", "grants"), ..Endpoint::READ };
-const WRITE: Endpoint =
-    Endpoint { guard: Guard::Custom, audit: AuditSpec::new(EventKind::GrantRevoked, "revoke", "grants"), ..Endpoint::WRITE };
+const WRITE: Endpoint = Endpoint {
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::GrantRevoked, "revoke", "grants"),
+    ..Endpoint::WRITE
+};
 
 async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.session()?;

@@ -61,7 +61,10 @@ impl<'a> Members<'a> {
     /// # Errors
     /// Fails with `message` if the member is missing or invalid.
     pub(super) fn version(self, name: &str, message: &'static str) -> Result<u64, Refusal> {
-        self.get(name).and_then(number).filter(|number| (1..=VERSION_MAX).contains(number)).ok_or_else(|| invalid(message))
+        self.get(name)
+            .and_then(number)
+            .filter(|number| (1..=VERSION_MAX).contains(number))
+            .ok_or_else(|| invalid(message))
     }
 
     /// Returns a required number member, or `None` for null.

@@ -20,7 +20,7 @@ mod write;
 
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine};
+use keyward_core::pipeline::endpoint::{Endpoint, Engine, Handler};
 use keyward_core::tables::engine::MountPoint;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;

@@ -18,7 +18,7 @@ mod who_can;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_policy::{AclRequest, Operation};
@@ -27,13 +27,32 @@ use keyward_policy::{AclRequest, Operation};
 const PATH: &str = "sys/authz/policies";
 
 /// The rules API, as registered with the enforcement point.
-pub static API: Engine =
-    Engine { kind: "policies", mount_point: MountPoint::Fixed("policies/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+pub static API: Engine = Engine {
+    kind: "policies",
+    mount_point: MountPoint::Fixed("policies/"),
+    endpoints: &[ENDPOINTS],
+    ..Engine::SECRETS
+};
 
 const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "policies.active", pattern: "active", handler: Handler::Sync(|context, _| read::active(context)), ..READ },
-    Endpoint { name: "policies.documents.read", pattern: "documents/*", handler: Handler::Sync(read::document), ..READ },
-    Endpoint { name: "policies.versions", pattern: "versions", handler: Handler::Sync(|context, _| read::versions(context)), ..READ },
+    Endpoint {
+        name: "policies.active",
+        pattern: "active",
+        handler: Handler::Sync(|context, _| read::active(context)),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.documents.read",
+        pattern: "documents/*",
+        handler: Handler::Sync(read::document),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.versions",
+        pattern: "versions",
+        handler: Handler::Sync(|context, _| read::versions(context)),
+        ..READ
+    },
     Endpoint { name: "policies.versions.read", pattern: "versions/*", handler: Handler::Sync(read::version), ..READ },
     Endpoint {
         name: "policies.validate",
@@ -56,7 +75,12 @@ const ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, _| Box::pin(who_can::who_can(context))),
         ..READ
     },
-    Endpoint { name: "policies.drafts", pattern: "drafts", handler: Handler::Sync(|context, _| read::drafts(context)), ..READ },
+    Endpoint {
+        name: "policies.drafts",
+        pattern: "drafts",
+        handler: Handler::Sync(|context, _| read::drafts(context)),
+        ..READ
+    },
     Endpoint {
         name: "policies.drafts.create",
         pattern: "drafts",
@@ -87,9 +111,13 @@ const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-const READ: Endpoint = Endpoint { guard: Guard::Custom, audit: audit_spec(EventKind::SysRead, "policy_read"), ..Endpoint::READ };
-const WRITE: Endpoint =
-    Endpoint { guard: Guard::Custom, audit: audit_spec(EventKind::PolicyActivated, "policy_activate"), ..Endpoint::WRITE };
+const READ: Endpoint =
+    Endpoint { guard: Guard::Custom, audit: audit_spec(EventKind::SysRead, "policy_read"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint {
+    guard: Guard::Custom,
+    audit: audit_spec(EventKind::PolicyActivated, "policy_activate"),
+    ..Endpoint::WRITE
+};
 
 const fn audit_spec(kind: EventKind, action: &'static str) -> AuditSpec {
     AuditSpec { object: Some("rules"), ..AuditSpec::new(kind, action, "system") }
@@ -113,7 +141,8 @@ fn require_write(context: &Context<'_>) -> Result<(), Refusal> {
 
 /// Checks `operation` on [`PATH`], and returns whether the caller also has `sudo`.
 fn check_acl(context: &Context<'_>, operation: Operation) -> Result<bool, Refusal> {
-    let request = AclRequest { operation, path: PATH, parameters: Some(context.params), wrap_ttl: context.request.wrap_ttl };
+    let request =
+        AclRequest { operation, path: PATH, parameters: Some(context.params), wrap_ttl: context.request.wrap_ttl };
     let rights = context.rights()?;
     let verdict = rights.acl(&request);
     if verdict.allowed { Ok(verdict.sudo) } else { Err(Refusal::Denied) }

@@ -13,8 +13,8 @@ use utoipa_axum::router::OpenApiRouter;
 
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::router::Router;
 use keyward_core::pipeline::router::EarlyExit;
+use keyward_core::pipeline::router::Router;
 
 /// The router, as registered with the server.
 pub static ROUTER: Router = Router { prefix: "/api/", routes: || API.0.clone() };

@@ -10,7 +10,7 @@ use keyward_core::audit::references;
 use keyward_core::authorization::secret::{Authorizer, List};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler};
 use keyward_core::tables::mounts::Mount;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::{Form, SecretUri, escape};
@@ -85,7 +85,8 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 /// Whether the caller has any right in a mount, and so may know that it exists.
 fn may_know(authorizer: Authorizer<'_>, mount: &Arc<Mount>) -> Result<bool, Refusal> {
-    Ok(authorizer.rights()?.has_access_under(&mount.path) || authorizer.try_authorize(mount, "", List::Folder)?.is_some())
+    Ok(authorizer.rights()?.has_access_under(&mount.path)
+        || authorizer.try_authorize(mount, "", List::Folder)?.is_some())
 }
 
 /// Audits one mount of a search across all mounts, if the caller may find anything in it. The first mount uses the

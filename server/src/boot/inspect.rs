@@ -24,7 +24,9 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
     if config.seal.kind == SealKind::KeyFile {
         let path = config.key_file();
         warnings.extend(warn_if_permission_denied(
-            key_file::read(&path).map_err(BootError::from).map(|_| files::permission_warning(&path).into_iter().collect()),
+            key_file::read(&path)
+                .map_err(BootError::from)
+                .map(|_| files::permission_warning(&path).into_iter().collect()),
         )?);
     }
     if let Some(path) = &config.cluster.secret_file {

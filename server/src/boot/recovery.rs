@@ -16,7 +16,7 @@ use keyward_peers::recovery::Recovery;
 use keyward_peers::rows;
 use keyward_peers::rows::NodeRow;
 use keyward_raft::{REMOVED, Survivor};
-pub use keyward_raft::{SurvivorSummary, Role};
+pub use keyward_raft::{Role, SurvivorSummary};
 use keyward_state::seal;
 use keyward_storage::Store;
 

@@ -103,7 +103,11 @@ pub(crate) async fn dispatch(worker: &Rc<Worker>, line: &RequestLine, request: &
     response
 }
 
-async fn try_dispatch(worker: &Rc<Worker>, line: &RequestLine, request: &Rc<Request>) -> Result<Response<Body>, Refusal> {
+async fn try_dispatch(
+    worker: &Rc<Worker>,
+    line: &RequestLine,
+    request: &Rc<Request>,
+) -> Result<Response<Body>, Refusal> {
     let node = worker.app.barrier.node();
     let respond = |answer: ApiResponse| answer.into_response(request.id, request.head);
     if node.is_alone() || worker.app.barrier.is_sealed() || Route::find(worker, request).is_local() {
@@ -126,7 +130,8 @@ async fn try_dispatch(worker: &Rc<Worker>, line: &RequestLine, request: &Rc<Requ
                 match Box::pin(forward_to_leader(worker, leader, line, request, until)).await {
                     Ok(response) => {
                         let (status, body) = (response.status().as_u16(), response.body().whole());
-                        if last == ForwardReason::OutcomeUnknown && !idempotency::is_conclusive(status, body.unwrap_or_default())
+                        if last == ForwardReason::OutcomeUnknown
+                            && !idempotency::is_conclusive(status, body.unwrap_or_default())
                         {
                             return Err(Refusal::OutcomeUnknown);
                         }
@@ -212,7 +217,11 @@ pub(crate) async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, request: &R
     }
 }
 
-async fn try_handle_forwarded(worker: &Rc<Worker>, peer: u64, request: &Rc<Request>) -> Result<ApiResponse, ForwardReason> {
+async fn try_handle_forwarded(
+    worker: &Rc<Worker>,
+    peer: u64,
+    request: &Rc<Request>,
+) -> Result<ApiResponse, ForwardReason> {
     let node = worker.app.barrier.node();
     if !node.is_leader()
         || worker.app.barrier.is_sealed()
@@ -305,7 +314,11 @@ async fn try_send(
         // The stream lasts until the leader or the link closes it.
         return Ok(Some(Response::from_parts(parts, Body::stream(Box::pin(body.map_err(BoxError::from))))));
     }
-    let body = timeout(RESPONSE_TIMEOUT, body.collect()).await.ok().and_then(Result::ok).ok_or(ForwardReason::OutcomeUnknown)?;
+    let body = timeout(RESPONSE_TIMEOUT, body.collect())
+        .await
+        .ok()
+        .and_then(Result::ok)
+        .ok_or(ForwardReason::OutcomeUnknown)?;
     Ok(Some(Response::from_parts(parts, Body::new(body.to_bytes()))))
 }
 

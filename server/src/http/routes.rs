@@ -8,8 +8,8 @@ use http::{HeaderValue, Method, Request as HttpRequest, Response, Uri, header};
 use http_body_util::BodyExt as _;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::pep;
-use keyward_core::pipeline::router::{Subresponse, Subrequest, Dispatcher, Router, EarlyExit};
-use keyward_core::request::{EarlyResponse, Api, Head, Request, error_response};
+use keyward_core::pipeline::router::{Dispatcher, EarlyExit, Router, Subrequest, Subresponse};
+use keyward_core::request::{Api, EarlyResponse, Head, Request, error_response};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, SecretUri};
 use keyward_wire::response::{ApiResponse, Body, ResponseBody};
@@ -18,7 +18,12 @@ use tower_service::Service as _;
 use crate::http::forward::{self, RequestLine};
 
 /// Handles a request with a router. The request was already read within the global limits.
-pub(super) async fn dispatch(worker: &Rc<Worker>, router: &Router, line: &RequestLine, request: &Request) -> Response<Body> {
+pub(super) async fn dispatch(
+    worker: &Rc<Worker>,
+    router: &Router,
+    line: &RequestLine,
+    request: &Request,
+) -> Response<Body> {
     // Whatever the router expects, the body must be one that all parsers interpret alike.
     if let Err(refusal) = request.parameters() {
         return reject(worker, request, refusal).await;
@@ -79,11 +84,19 @@ fn bare(uri: &Uri) -> Uri {
 
 /// Runs a handler's subrequest through the enforcement point, as the caller of `request`, whose method was `via`. The
 /// first subrequest reuses the request's id.
-async fn run_subrequest(worker: &Rc<Worker>, request: &Request, via: &Method, subrequest: Subrequest, is_first: bool) -> Response<Body> {
+async fn run_subrequest(
+    worker: &Rc<Worker>,
+    request: &Request,
+    via: &Method,
+    subrequest: Subrequest,
+    is_first: bool,
+) -> Response<Body> {
     if let Some(uri) = &subrequest.secret {
         match mount_matches(worker, uri).await {
             Ok(true) => {}
-            Ok(false) => return pep::reject_unknown_mount(worker, request, uri).await.into_response(request.id, request.head),
+            Ok(false) => {
+                return pep::reject_unknown_mount(worker, request, uri).await.into_response(request.id, request.head);
+            }
             Err(refusal) => return reject(worker, request, refusal).await,
         }
     }

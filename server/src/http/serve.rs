@@ -27,18 +27,18 @@ use keyward_core::pipeline::registry::Registry;
 use keyward_core::request;
 use keyward_core::request::evidence::DpopContext;
 use keyward_core::request::upload::{Upload, is_upload};
-use keyward_core::request::{EarlyResponse, Api, Head, Request, error_response, is_native};
+use keyward_core::request::{Api, EarlyResponse, Head, Request, error_response, is_native};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call;
 use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::Runner;
 use keyward_model::Id;
-use keyward_node::limits::{RequestLimiter, BodyReservation, ConnectionPermit};
+use keyward_node::limits::{BodyReservation, ConnectionPermit, RequestLimiter};
 use keyward_node::tls::Acceptor;
 use keyward_node::tls::client::{CHAIN_BYTES_MAX, ClientCertificate};
 use keyward_peers::leader_link::{LINK_WINDOW_BYTES, LocalExecutor, REQUEST_WINDOW_BYTES};
-use keyward_peers::listener::{InboundConnection, MemberConnection, AcceptedConnection};
+use keyward_peers::listener::{AcceptedConnection, InboundConnection, MemberConnection};
 use keyward_peers::rows;
 use keyward_wire::response::{ApiResponse, Body, ResponseBody};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -49,8 +49,8 @@ use tokio_rustls::server::TlsStream;
 
 use super::plain;
 use crate::http::forward::{self, RequestLine};
-use crate::http::routes;
 use crate::http::request_timer::RequestTimer;
+use crate::http::routes;
 
 /// Timeout for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -157,17 +157,26 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, listener: std::net::T
             drop(stream.set_nodelay(true));
             match &serving.tls {
                 None => connection(worker, stream, Version::HTTP_11, (peer.ip(), task_permit), None, watcher).await,
-                Some(acceptor) => match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls_handshake(acceptor, stream)).await {
-                    Ok(Ok(stream)) => {
-                        let agreed = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-                        let version = if agreed { Version::HTTP_2 } else { Version::HTTP_11 };
-                        let certificate = stream.get_ref().1.peer_certificates().and_then(ClientCertificate::new);
-                        connection(worker, stream, version, (peer.ip(), task_permit), certificate.map(Rc::new), watcher)
+                Some(acceptor) => {
+                    match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls_handshake(acceptor, stream)).await {
+                        Ok(Ok(stream)) => {
+                            let agreed = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+                            let version = if agreed { Version::HTTP_2 } else { Version::HTTP_11 };
+                            let certificate = stream.get_ref().1.peer_certificates().and_then(ClientCertificate::new);
+                            connection(
+                                worker,
+                                stream,
+                                version,
+                                (peer.ip(), task_permit),
+                                certificate.map(Rc::new),
+                                watcher,
+                            )
                             .await;
+                        }
+                        Ok(Err(error)) => tracing::debug!(error = %error, "TLS handshake failed"),
+                        Err(_) => tracing::debug!("TLS handshake took too long"),
                     }
-                    Ok(Err(error)) => tracing::debug!(error = %error, "TLS handshake failed"),
-                    Err(_) => tracing::debug!("TLS handshake took too long"),
-                },
+                }
             }
         });
         permit.set_abort_handle(task.abort_handle());
@@ -274,7 +283,8 @@ async fn handle_node_call(worker: &Worker, peer: u64, call: &NodeCall, body: Inc
         Err(_) => NodeResponse::status(413),
     };
     let mut response = Response::new(Body::new(reply.body));
-    *response.status_mut() = http::StatusCode::from_u16(reply.status).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
+    *response.status_mut() =
+        http::StatusCode::from_u16(reply.status).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
     response
 }
 
@@ -488,7 +498,12 @@ async fn read(
 
 /// Reads a body of at most `bytes_max`. Memory is reserved as data arrives, so a declared length alone blocks no other
 /// request.
-async fn collect(mut body: Incoming, bytes_max: usize, gate: &RequestLimiter, reservation: &mut BodyReservation) -> Result<Bytes, Refusal> {
+async fn collect(
+    mut body: Incoming,
+    bytes_max: usize,
+    gate: &RequestLimiter,
+    reservation: &mut BodyReservation,
+) -> Result<Bytes, Refusal> {
     let mut whole = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| Refusal::malformed("the body could not be read"))?;
@@ -520,7 +535,8 @@ fn rejection(refusal: &Refusal, id: Id, face: Api, head: bool) -> Response<Body>
 
 fn redirect(location: String, id: Id, method: &Method) -> Response<Body> {
     let page = format!("<a href=\"{}\">Temporary Redirect</a>.\n\n", escape_html(&location)).into_bytes();
-    let mut response = ApiResponse::new(307, ResponseBody::Redirect(location, page)).into_response(id, *method == Method::HEAD);
+    let mut response =
+        ApiResponse::new(307, ResponseBody::Redirect(location, page)).into_response(id, *method == Method::HEAD);
     if !matches!(*method, Method::GET | Method::HEAD) {
         *response.body_mut() = Body::default();
         response.headers_mut().remove(header::CONTENT_TYPE);
@@ -581,8 +597,7 @@ mod tests {
     async fn plain_http_on_tls_port_gets_400() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let dir = tempfile::tempdir().unwrap();
-        let acceptor =
-            Acceptor::from_config(&keyward_node::config::Listen::default(), dir.path(), 0).unwrap().unwrap();
+        let acceptor = Acceptor::from_config(&keyward_node::config::Listen::default(), dir.path(), 0).unwrap().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(b"PUT /v1/secret/data/a HTTP/1.1\r\nHost: a\r\n\r\n{}").await.unwrap();

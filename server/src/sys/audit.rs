@@ -15,7 +15,7 @@ use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, SYS_QUERY, SYS_READ, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Handler, SYS_QUERY, SYS_READ};
 use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::References;
@@ -26,8 +26,8 @@ use keyward_secrets::store::{KV2, SecretStore};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::tenant::Tenant;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 /// Maximum number of references and tokens per request.
@@ -237,7 +237,10 @@ async fn search_mount(context: &Context<'_>, mount: &Mount, search: &mut Referen
 }
 
 /// Returns the existing tokens whose accessors have these hashes.
-async fn resolve_tokens(context: &Context<'_>, mut hashes: BTreeSet<String>) -> Result<BTreeMap<String, Value>, Refusal> {
+async fn resolve_tokens(
+    context: &Context<'_>,
+    mut hashes: BTreeSet<String>,
+) -> Result<BTreeMap<String, Value>, Refusal> {
     let keys = context.keys()?;
     let mut found = BTreeMap::new();
     let mut after: Option<Vec<u8>> = None;

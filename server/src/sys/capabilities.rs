@@ -7,11 +7,11 @@ use keyward_auth::token;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, SYS_QUERY, SYS_READ};
+use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_QUERY, SYS_READ};
 use keyward_model::Secret;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, Input};
 use keyward_wire::json::Kind;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 const PATH: Field = Field::texts("path");
@@ -34,7 +34,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.capabilities-accessor",
         pattern: "capabilities-accessor",
-        handler: Handler::Sync(|context, _| report(context, &[token::ACCESSOR, PATH, PATHS], || token_by_accessor(context))),
+        handler: Handler::Sync(|context, _| {
+            report(context, &[token::ACCESSOR, PATH, PATHS], || token_by_accessor(context))
+        }),
         ..SYS_QUERY
     },
     Endpoint {

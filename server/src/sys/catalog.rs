@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, SYS_READ};
+use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_READ};
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::tables::engine::MountPoint;
 use keyward_node::build::PLUGIN_VERSION;
@@ -30,7 +30,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
         name: "sys.plugins.change",
         pattern: "plugins/catalog/**",
         verbs: &[Operation::Update, Operation::Delete],
-        handler: Handler::Sync(|_, _| Err(Refusal::malformed("the catalog is fixed: this server runs no external plugins"))),
+        handler: Handler::Sync(|_, _| {
+            Err(Refusal::malformed("the catalog is fixed: this server runs no external plugins"))
+        }),
         ..SYS_READ
     },
 ];
@@ -39,7 +41,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
 fn names(context: &Context<'_>, plugin_type: &str) -> BTreeSet<&'static str> {
     let engines = Registry::of(&context.worker.app).engines.iter();
     engines
-        .filter(|engine| matches!((plugin_type, engine.mount_point), ("auth", MountPoint::Auth) | ("secret", MountPoint::Secrets)))
+        .filter(|engine| {
+            matches!((plugin_type, engine.mount_point), ("auth", MountPoint::Auth) | ("secret", MountPoint::Secrets))
+        })
         .map(|engine| engine.external_store.map_or(engine.kind, |elsewhere| elsewhere.name))
         .map(|name| if matches!(name, "kv1" | "kv2") { "kv" } else { name })
         .collect()
@@ -68,7 +72,10 @@ fn list(context: &Context<'_>, plugin_type: &str) -> Result<ApiResponse, Refusal
     if !TYPES.contains(&plugin_type) {
         return Err(Refusal::UnsupportedOperation);
     }
-    keyward_core::pipeline::listing::response(context, names(context, plugin_type).into_iter().map(String::from).collect())
+    keyward_core::pipeline::listing::response(
+        context,
+        names(context, plugin_type).into_iter().map(String::from).collect(),
+    )
 }
 
 fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {

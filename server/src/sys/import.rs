@@ -4,15 +4,15 @@ mod batch;
 
 use std::sync::Arc;
 
-use keyward_api::import::{BeginRequest, SourceStatus, Names, NamesRequest};
+use keyward_api::import::{BeginRequest, Names, NamesRequest, SourceStatus};
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::pipeline::import;
 use keyward_core::pipeline::import::{FORMAT, parse_id, unknown_format};
 use keyward_core::tables::ledger;
-use keyward_core::tables::ledger::{SourceProperty, Ledger};
+use keyward_core::tables::ledger::{Ledger, SourceProperty};
 use keyward_core::tables::mounts::{Closed, Mount};
 use keyward_model::Id;
 use keyward_policy::Operation;

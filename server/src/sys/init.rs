@@ -6,7 +6,7 @@ use keyward_cluster::unseal::peer_client;
 use keyward_cluster::{founding, seal_keys};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, SYS_READ, SYS_WRITE};
+use keyward_core::pipeline::endpoint::{Endpoint, Guard, Handler, RunsOn, SYS_READ, SYS_WRITE};
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::RootKey;
@@ -39,9 +39,24 @@ pub const ENDPOINTS: &[Endpoint] = &[
         }),
         ..SYS_READ
     },
-    Endpoint { name: "sys.init", pattern: "init", handler: Handler::Async(|context, _| Box::pin(init(context))), ..NODE_LOCAL },
-    Endpoint { name: "sys.unseal", pattern: "unseal", handler: Handler::Async(|context, _| Box::pin(unseal(context))), ..NODE_LOCAL },
-    Endpoint { name: "sys.seal", pattern: "seal", handler: Handler::Async(|context, _| Box::pin(seal_now(context))), ..NODE_LOCAL },
+    Endpoint {
+        name: "sys.init",
+        pattern: "init",
+        handler: Handler::Async(|context, _| Box::pin(init(context))),
+        ..NODE_LOCAL
+    },
+    Endpoint {
+        name: "sys.unseal",
+        pattern: "unseal",
+        handler: Handler::Async(|context, _| Box::pin(unseal(context))),
+        ..NODE_LOCAL
+    },
+    Endpoint {
+        name: "sys.seal",
+        pattern: "seal",
+        handler: Handler::Async(|context, _| Box::pin(seal_now(context))),
+        ..NODE_LOCAL
+    },
 ];
 
 /// Template for node-local endpoints that need no token. `sys/seal` checks the token in its handler.
@@ -199,7 +214,11 @@ async fn root_key(context: &Context<'_>, seals: &Seals, given: &str) -> Result<O
                     return Ok(Some(root));
                 }
             }
-            let shares = app.state::<UnsealCeremony>().seal().filter(|name| seals.has(*name)).or_else(|| seals.default_share_seal());
+            let shares = app
+                .state::<UnsealCeremony>()
+                .seal()
+                .filter(|name| seals.has(*name))
+                .or_else(|| seals.default_share_seal());
             if seals.has(SealName::Passphrase) {
                 // A mistyped passphrase must not count as a share.
                 shares.filter(|_| matches!(length, 32 | 33)).ok_or_else(wrong)?
@@ -209,7 +228,9 @@ async fn root_key(context: &Context<'_>, seals: &Seals, given: &str) -> Result<O
         }
     };
     let (threshold, key) = (seals.require(name)?.threshold, seal_keys::parse(given, name)?);
-    let Some(keys) = app.state::<UnsealCeremony>().add(name, key, threshold, app.barrier.entropy()) else { return Ok(None) };
+    let Some(keys) = app.state::<UnsealCeremony>().add(name, key, threshold, app.barrier.entropy()) else {
+        return Ok(None);
+    };
     seal_keys::unlock(seals, name, keys).await?.map(Some).ok_or_else(wrong)
 }
 

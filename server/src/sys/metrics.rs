@@ -16,7 +16,7 @@ use keyward_core::audit::stream::AuditStream;
 use keyward_core::error::Refusal;
 use keyward_core::identity::sender::proofs::Proofs;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, SYS_READ};
+use keyward_core::pipeline::endpoint::{Endpoint, Guard, Handler, RunsOn, SYS_READ};
 use keyward_core::pipeline::grants::GrantState;
 use keyward_core::pipeline::provider::external::ProviderCache;
 use keyward_core::runtime::app::App;
@@ -56,8 +56,12 @@ fn serve_metrics(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let form = MetricsFormat::negotiate(context)?;
     let text = text(context.worker)?;
     Ok(match form {
-        MetricsFormat::Json => ApiResponse::bare(200, &json::from_open_metrics(&text, context.worker.app.barrier.now())),
-        MetricsFormat::Plain => ApiResponse::new(200, ResponseBody::Text(PLAIN, plain::from_open_metrics(&text).into_bytes())),
+        MetricsFormat::Json => {
+            ApiResponse::bare(200, &json::from_open_metrics(&text, context.worker.app.barrier.now()))
+        }
+        MetricsFormat::Plain => {
+            ApiResponse::new(200, ResponseBody::Text(PLAIN, plain::from_open_metrics(&text).into_bytes()))
+        }
         MetricsFormat::OpenMetrics => ApiResponse::new(200, ResponseBody::Text(OPEN_METRICS, text.into_bytes())),
     })
 }
@@ -122,7 +126,12 @@ impl Collector {
         self.0.register(name, help, ConstGauge::new(now));
     }
 
-    fn counter<N: EncodeCounterValue + std::fmt::Debug + Send + Sync + 'static>(&mut self, name: &str, help: &str, n: N) {
+    fn counter<N: EncodeCounterValue + std::fmt::Debug + Send + Sync + 'static>(
+        &mut self,
+        name: &str,
+        help: &str,
+        n: N,
+    ) {
         self.0.register(name, help, ConstCounter::new(n));
     }
 
@@ -177,7 +186,8 @@ impl Collector {
     /// Adds the leader's view of the other members. A leader that lost quorum reports it too, to show which members are
     /// unresponsive.
     fn members(&mut self, worker: &Worker, status: &Status) {
-        let (lag, silence) = (Family::<Labels, U64Gauge>::default(), Family::<Labels, Gauge<f64, AtomicU64>>::default());
+        let (lag, silence) =
+            (Family::<Labels, U64Gauge>::default(), Family::<Labels, Gauge<f64, AtomicU64>>::default());
         // Unreadable node names must not block the metrics, which help to diagnose the cause.
         let nodes = rows::nodes(worker.reader()).unwrap_or_default();
         for member in status.members.iter().filter(|member| member.node != status.node_id) {
@@ -256,7 +266,12 @@ impl Collector {
                 expiries.get_or_create(&vec![("of", of.to_owned())]).set(until_s);
             }
         }
-        self.0.register_with_unit("certificate_end", "Expiry time of this node's certificates", Unit::Seconds, expiries);
+        self.0.register_with_unit(
+            "certificate_end",
+            "Expiry time of this node's certificates",
+            Unit::Seconds,
+            expiries,
+        );
     }
 }
 

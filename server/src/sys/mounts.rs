@@ -22,14 +22,14 @@ mod preflight;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler};
 use keyward_core::tables::mounts::{Closed, Mount, current_at, put};
 use keyward_policy::Operation;
 use keyward_secrets::engines::kv2;
 use keyward_state::Draft;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value};
 
 use crate::sys::mounts::closing::Closing;
@@ -77,7 +77,12 @@ const NATIVE_API_PATHS: [&str; 11] = [
 
 /// Mount endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.mounts", pattern: "mounts", handler: Handler::Sync(|context, _| list_mounts(context, false)), ..READ },
+    Endpoint {
+        name: "sys.mounts",
+        pattern: "mounts",
+        handler: Handler::Sync(|context, _| list_mounts(context, false)),
+        ..READ
+    },
     Endpoint {
         name: "sys.mounts.tune.read",
         pattern: "mounts/**/tune",
@@ -87,10 +92,17 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.mounts.tune",
         pattern: "mounts/**/tune",
-        handler: Handler::Async(|context, path| Box::pin(async move { tune::write(context, &place(false, path)).await })),
+        handler: Handler::Async(|context, path| {
+            Box::pin(async move { tune::write(context, &place(false, path)).await })
+        }),
         ..WRITE
     },
-    Endpoint { name: "sys.mounts.migration.read", pattern: "mounts/**/migration", handler: Handler::Sync(migration::read), ..READ },
+    Endpoint {
+        name: "sys.mounts.migration.read",
+        pattern: "mounts/**/migration",
+        handler: Handler::Sync(migration::read),
+        ..READ
+    },
     Endpoint {
         name: "sys.mounts.migration",
         pattern: "mounts/**/migration",
@@ -122,7 +134,12 @@ pub const ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, path| Box::pin(change(context, false, path))),
         ..WRITE
     },
-    Endpoint { name: "sys.auth", pattern: "auth", handler: Handler::Sync(|context, _| list_mounts(context, true)), ..READ },
+    Endpoint {
+        name: "sys.auth",
+        pattern: "auth",
+        handler: Handler::Sync(|context, _| list_mounts(context, true)),
+        ..READ
+    },
     Endpoint {
         name: "sys.auth.tune.read",
         pattern: "auth/**/tune",
@@ -132,10 +149,17 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.auth.tune",
         pattern: "auth/**/tune",
-        handler: Handler::Async(|context, path| Box::pin(async move { tune::write(context, &place(true, path)).await })),
+        handler: Handler::Async(|context, path| {
+            Box::pin(async move { tune::write(context, &place(true, path)).await })
+        }),
         ..WRITE
     },
-    Endpoint { name: "sys.auth.read", pattern: "auth/**", handler: Handler::Sync(|context, path| read(context, true, path)), ..READ },
+    Endpoint {
+        name: "sys.auth.read",
+        pattern: "auth/**",
+        handler: Handler::Sync(|context, path| read(context, true, path)),
+        ..READ
+    },
     Endpoint {
         name: "sys.auth.write",
         pattern: "auth/**",
@@ -143,7 +167,12 @@ pub const ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, path| Box::pin(change(context, true, path))),
         ..WRITE
     },
-    Endpoint { name: "sys.remount.status", pattern: "remount/status/**", handler: Handler::Sync(remount::status), ..READ },
+    Endpoint {
+        name: "sys.remount.status",
+        pattern: "remount/status/**",
+        handler: Handler::Sync(remount::status),
+        ..READ
+    },
     Endpoint {
         name: "sys.remount",
         pattern: "remount",
@@ -232,7 +261,9 @@ fn check_mount_path(auth: bool, mount_path: &str, kind: &str) -> Result<(), Refu
             return Err(Refusal::malformed(format!("mount type of \"{kind}\" is not mountable")));
         }
     }
-    if mount_path.len() > PATH_BYTES_MAX || mount_path.split('/').rev().skip(1).any(|s| s.is_empty() || s == "." || s == "..") {
+    if mount_path.len() > PATH_BYTES_MAX
+        || mount_path.split('/').rev().skip(1).any(|s| s.is_empty() || s == "." || s == "..")
+    {
         return Err(Refusal::malformed("the mount's path has an empty or relative segment, or is too long"));
     }
     Ok(())

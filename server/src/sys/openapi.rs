@@ -3,7 +3,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, SYS_READ};
+use keyward_core::pipeline::endpoint::{Endpoint, Engine, Guard, Handler, SYS_READ};
 use keyward_core::tables::mounts::Mount;
 use keyward_node::build;
 use keyward_policy::{Operation, needs_sudo};
@@ -29,7 +29,9 @@ fn document(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let rights = context.permit.session().map(|session| context.worker.rights(session)).transpose()?;
     let mut paths = json!({});
     for mount in tables.mounts.iter() {
-        if mount.listing_visibility == "unauth" || rights.as_ref().is_some_and(|rights| rights.has_access_under(&mount.path)) {
+        if mount.listing_visibility == "unauth"
+            || rights.as_ref().is_some_and(|rights| rights.has_access_under(&mount.path))
+        {
             for endpoint in Engine::of(mount).iter().flat_map(|engine| engine.endpoints.iter().copied().flatten()) {
                 endpoint.verbs.iter().for_each(|verb| describe(&mut paths, mount, endpoint, *verb));
             }

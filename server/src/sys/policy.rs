@@ -10,13 +10,13 @@ use std::cmp::Ordering;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::tables::policies;
 use keyward_core::tables::policies::StoredPolicy;
 use keyward_model::{Table, Timestamp};
 use keyward_policy::{AclRequest, Operation};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 /// Parameters of `sys/policy`. `sys/policies/acl` takes all but the last.
@@ -214,7 +214,9 @@ fn detailed(context: &Context<'_>, prefix: &str) -> Result<ApiResponse, Refusal>
 
 /// Returns a policy's response data. A plain policy has only name and text, unless `all` is set.
 fn shown(context: &Context<'_>, name: &str, all: bool) -> Result<Option<Value>, Refusal> {
-    let built_in = |text: &str| Some(StoredPolicy { version: 0, ..StoredPolicy::new(name, text.to_owned(), Timestamp::default()) });
+    let built_in = |text: &str| {
+        Some(StoredPolicy { version: 0, ..StoredPolicy::new(name, text.to_owned(), Timestamp::default()) })
+    };
     let stored = match name {
         "root" => built_in(""),
         "response-wrapping" => built_in(keyward_policy::RESPONSE_WRAPPING_POLICY),

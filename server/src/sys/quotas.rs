@@ -2,7 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::pipeline::listing;
 use keyward_core::tables::quotas::{Quota, Settings};
 use keyward_policy::Operation;
@@ -33,7 +33,11 @@ pub const ENDPOINTS: &[Endpoint] = &[
         ..READ
     },
     Endpoint { name: "sys.quotas.read", handler: Handler::Sync(read), ..READ },
-    Endpoint { name: "sys.quotas.write", handler: Handler::Async(|context, name| Box::pin(write(context, name))), ..WRITE },
+    Endpoint {
+        name: "sys.quotas.write",
+        handler: Handler::Async(|context, name| Box::pin(write(context, name))),
+        ..WRITE
+    },
     Endpoint {
         name: "sys.quotas.delete",
         verbs: &[Operation::Delete],
@@ -132,7 +136,10 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     .await
 }
 
-async fn edit(context: &Context<'_>, change: impl Fn(&mut Settings) -> Result<(), Refusal>) -> Result<ApiResponse, Refusal> {
+async fn edit(
+    context: &Context<'_>,
+    change: impl Fn(&mut Settings) -> Result<(), Refusal>,
+) -> Result<ApiResponse, Refusal> {
     context.write_with_response(|draft| Settings::edit(draft, &change), |()| Ok(ApiResponse::no_content())).await
 }
 

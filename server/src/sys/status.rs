@@ -1,11 +1,11 @@
 //! Node status: `sys/health`, `sys/seal-status`, `sys/leader`, `sys/ha-status` and other read-only operator endpoints.
 
-use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::audit_heads;
+use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::unseal::peer_client;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, RunsOn, SYS_READ};
+use keyward_core::pipeline::endpoint::{Endpoint, Guard, Handler, RunsOn, SYS_READ};
 use keyward_core::runtime::pause;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
@@ -40,7 +40,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
         name: "sys.ha-status",
         pattern: "ha-status",
         runs_on: RunsOn::PreferLeader,
-        handler: Handler::Sync(|context, _| Ok(with_warnings(context, ApiResponse::injected(&ha_status(context.worker)?)))),
+        handler: Handler::Sync(|context, _| {
+            Ok(with_warnings(context, ApiResponse::injected(&ha_status(context.worker)?)))
+        }),
         ..SYS_READ
     },
     Endpoint {
@@ -58,7 +60,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.config.cors",
         pattern: "config/cors",
-        handler: Handler::Sync(|context, _| Ok(with_warnings(context, ApiResponse::injected(&json!({ "enabled": false }))))),
+        handler: Handler::Sync(|context, _| {
+            Ok(with_warnings(context, ApiResponse::injected(&json!({ "enabled": false }))))
+        }),
         ..SYS_READ
     },
     Endpoint {
@@ -153,7 +157,8 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     let sealed = worker.app.barrier.is_sealed();
     let main = seals.primary();
     let beside_key_file = seals.default_share_seal().filter(|_| main == Some(SealName::KeyFile));
-    let shape = worker.app.state::<UnsealCeremony>().seal().or(beside_key_file).or(main).and_then(|name| seals.get(name));
+    let shape =
+        worker.app.state::<UnsealCeremony>().seal().or(beside_key_file).or(main).and_then(|name| seals.get(name));
     let (progress, nonce) = worker.app.state::<UnsealCeremony>().progress();
     let kind = main.map_or(worker.app.config.seal.kind.name(), SealName::as_str);
     // Also true for a key file seal without recovery shares, even before init: tools use it to choose between
@@ -334,7 +339,7 @@ fn ha_status(worker: &Worker) -> Result<Value, Refusal> {
 
 #[cfg(test)]
 mod tests {
-    use crate::testing::{send_request, on_a_node};
+    use crate::testing::{on_a_node, send_request};
 
     #[test]
     fn host_info_and_version_history_appear_only_under_data() {
@@ -342,7 +347,10 @@ mod tests {
             for (method, path, member) in [("GET", "sys/host-info", "host"), ("LIST", "sys/version-history", "keys")] {
                 let (status, with_warnings) = send_request(worker, "root", method, path, "").await;
                 assert_eq!(status, 200, "{with_warnings}");
-                assert!(!with_warnings["data"][member].is_null() && with_warnings.get(member).is_none(), "{with_warnings}");
+                assert!(
+                    !with_warnings["data"][member].is_null() && with_warnings.get(member).is_none(),
+                    "{with_warnings}"
+                );
             }
         });
     }

@@ -4,10 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, SYS_QUERY};
-use keyward_wire::response::ApiResponse;
+use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_QUERY};
 use keyward_wire::fields::Field;
 use keyward_wire::gotext;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 use sha2::Digest as _;
 
@@ -25,7 +25,12 @@ const HASH: [Field; 4] =
 /// Tool endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.tools.random", pattern: "tools/random", handler: Handler::Sync(random), ..SYS_QUERY },
-    Endpoint { name: "sys.tools.random.below", pattern: "tools/random/**", handler: Handler::Sync(random), ..SYS_QUERY },
+    Endpoint {
+        name: "sys.tools.random.below",
+        pattern: "tools/random/**",
+        handler: Handler::Sync(random),
+        ..SYS_QUERY
+    },
     Endpoint { name: "sys.tools.hash", pattern: "tools/hash", handler: Handler::Sync(hash), ..SYS_QUERY },
     Endpoint { name: "sys.tools.hash.below", pattern: "tools/hash/**", handler: Handler::Sync(hash), ..SYS_QUERY },
 ];

@@ -6,16 +6,16 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::TokenKind;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Guard, SYS_QUERY, SYS_WRITE, AuditSpec};
-use keyward_core::pipeline::wrapping::{WrapParams, Wrapped, requested_ttl, decode, issue, invalid_token_error};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler, SYS_QUERY, SYS_WRITE};
+use keyward_core::pipeline::wrapping::{WrapParams, Wrapped, decode, invalid_token_error, issue, requested_ttl};
 use keyward_core::request::Request;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
 use keyward_model::{Secret, Table};
 use keyward_policy::Operation;
-use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::fields::{Field, Input, Params};
 use keyward_wire::json::Kind;
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
 const FIELDS: [Field; 1] = [Field::text("token")];
@@ -128,7 +128,8 @@ fn content(context: &Context<'_>, key: &[u8; 32]) -> Result<Wrapped, Refusal> {
     if session.token.kind != TokenKind::Wrapping {
         return Err(invalid_token_error());
     }
-    let opened = context.worker.app.barrier.read(context.reader(), Table::Wrapped, key)?.ok_or_else(invalid_token_error)?;
+    let opened =
+        context.worker.app.barrier.read(context.reader(), Table::Wrapped, key)?.ok_or_else(invalid_token_error)?;
     decode(opened.body.expose())
 }
 

@@ -1,8 +1,8 @@
 //! Tests of `keyward-cluster` that need a running node.
 
+mod audit_heads;
 mod endpoints;
 mod generate_root;
-mod audit_heads;
 mod key_rotation;
 pub(crate) mod members;
 mod unseal;

@@ -20,7 +20,7 @@ use crate::draft::{Draft, Opened, open};
 use crate::error::{StateError, integrity, storage, submit};
 use crate::generations::Generations;
 use crate::keys::{KeySlot, Keys};
-use crate::pipeline::{Pipeline, CommandCompletion, InFlight, was_applied};
+use crate::pipeline::{CommandCompletion, InFlight, Pipeline, was_applied};
 use crate::seal::{self, OpenedKeys};
 use crate::thread_reader::ThreadReader;
 

@@ -147,7 +147,11 @@ impl Draft<'_> {
     pub fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, StateError> {
         let at = self.load_row(table, key)?;
         let keyring = self.keyring;
-        self.touched.get(at).and_then(|touched| touched.current.as_ref()).map(|row| open(keyring, table, row)).transpose()
+        self.touched
+            .get(at)
+            .and_then(|touched| touched.current.as_ref())
+            .map(|row| open(keyring, table, row))
+            .transpose()
     }
 
     /// Whether the row exists.
@@ -284,7 +288,8 @@ impl Draft<'_> {
         let wanted = |key: &[u8]| key.starts_with(prefix) && after.is_none_or(|after| key > after);
         let pending: Vec<_> = overlaid.chain(own).filter(|(key, _)| wanted(key)).collect();
         // Each pending change may remove one of the rows read, so read that many more.
-        let rows = self.reader().children(table, prefix, after, limit.saturating_add(pending.len())).map_err(storage)?;
+        let rows =
+            self.reader().children(table, prefix, after, limit.saturating_add(pending.len())).map_err(storage)?;
         let mut keys: Vec<Vec<u8>> = rows.into_iter().map(|row| row.key).collect();
         for (key, exists) in pending {
             let at = keys.iter().position(|k| k == key);

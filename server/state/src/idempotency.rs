@@ -71,7 +71,8 @@ impl IdempotencyCounts {
 
     /// Returns whether the caller that owns this row key may store another idempotency key.
     pub fn has_capacity(&self, key: &[u8]) -> bool {
-        self.total < IDEMPOTENCY_KEYS_MAX && self.per_caller.get(&whose(key)).is_none_or(|rows| *rows < IDEMPOTENCY_KEYS_PER_TOKEN_MAX)
+        self.total < IDEMPOTENCY_KEYS_MAX
+            && self.per_caller.get(&whose(key)).is_none_or(|rows| *rows < IDEMPOTENCY_KEYS_PER_TOKEN_MAX)
     }
 }
 

@@ -44,7 +44,9 @@ impl Tree {
             let parent = keyring.names().folder(self.mount, parent_path.as_bytes());
             let after = after.map(|name| keyring.names().key(parent, name.as_bytes()));
             let rows = reader.children(Table::Folders, &parent.0, after.as_deref(), 1).map_err(storage)?;
-            rows.first().map(|row| Ok::<_, StateError>(join(parent_path, &name_of(keyring, parent, &row.key)?))).transpose()
+            rows.first()
+                .map(|row| Ok::<_, StateError>(join(parent_path, &name_of(keyring, parent, &row.key)?)))
+                .transpose()
         };
         if descend && let Some(first) = next(folder, None)? {
             return Ok(Some(first));

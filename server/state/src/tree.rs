@@ -7,7 +7,7 @@ use keyward_crypto::Keyring;
 use keyward_model::{Id, Table};
 use keyward_storage::Reader;
 
-use crate::draft::{Columns, Draft, CHUNK_BYTES_MAX};
+use crate::draft::{CHUNK_BYTES_MAX, Columns, Draft};
 use crate::error::{StateError, integrity, storage};
 
 /// Maximum number of folders above a leaf. Each is a row, and all other writes wait while they are created.

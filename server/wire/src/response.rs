@@ -142,7 +142,10 @@ impl ApiResponse {
         match &self.form {
             ResponseBody::Envelope(envelope) => envelope.render(request),
             ResponseBody::Empty | ResponseBody::Stream(..) => Vec::new(),
-            ResponseBody::Bare(bytes) | ResponseBody::Problem(bytes) | ResponseBody::Text(_, bytes) | ResponseBody::Redirect(_, bytes) => bytes.clone(),
+            ResponseBody::Bare(bytes)
+            | ResponseBody::Problem(bytes)
+            | ResponseBody::Text(_, bytes)
+            | ResponseBody::Redirect(_, bytes) => bytes.clone(),
         }
     }
 
@@ -313,7 +316,8 @@ mod tests {
 
     #[test]
     fn injected_members_appear_twice() {
-        let body: Value = serde_json::from_slice(&ApiResponse::injected(&json!({"keys": ["a"]})).body(Id([0; 16]))).unwrap();
+        let body: Value =
+            serde_json::from_slice(&ApiResponse::injected(&json!({"keys": ["a"]})).body(Id([0; 16]))).unwrap();
         assert_eq!(body["keys"], body["data"]["keys"]);
     }
 }

@@ -117,7 +117,10 @@ fn rewrap_does_not_load_payload() {
     for (index, wrapped) in [(2, 7), (3, 8)] {
         change(&mut writer, index, rewrap(wrapped));
         let blob_entry = store.generation().memtable().view().version(1).flatten().unwrap();
-        assert!(matches!(blob_entry.payload, Payload::InDatabase(bytes) if bytes == 50 << 10), "the payload is not loaded");
+        assert!(
+            matches!(blob_entry.payload, Payload::InDatabase(bytes) if bytes == 50 << 10),
+            "the payload is not loaded"
+        );
         assert!(store.pending_pages() >= 12, "the payload still counts as pages to write");
         let whole = VersionBlob { wrapped: vec![wrapped], payload: vec![2; 50 << 10] };
         assert_eq!(reader.version(1).unwrap(), Some(whole.clone()));

@@ -3,9 +3,9 @@
 #![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod apply;
-mod concurrency;
 mod build;
 mod common;
+mod concurrency;
 mod damage;
 mod durable;
 mod erased;

@@ -235,7 +235,8 @@ pub fn rules(bytes: &[u8]) {
         let place = cedar::SecretLocation { scheme: "keyward+kv2", mount: "secret", path: "prod/a/b" };
         let resource = cedar::Resource::Secret(place, &cedar::Attributes::DEFAULT);
         let circumstances = &cedar::RuleContext::at(Timestamp(0));
-        let ask = cedar::RuleRequest { principal: &principal, action: cedar::Action::Read, resource, context: circumstances };
+        let ask =
+            cedar::RuleRequest { principal: &principal, action: cedar::Action::Read, resource, context: circumstances };
         let explained = set.explain(&ask, &serde_json::Map::new());
         assert_eq!(explained.decision, set.decide(&ask), "{text}: explained as another decision");
     }

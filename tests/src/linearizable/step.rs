@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::history::{Action, Reply, Operation, Outcome};
+use crate::history::{Action, Operation, Outcome, Reply};
 use crate::owners::Owners;
 
 /// The observable state of a secret. Version numbers are consecutive, so `newest` determines which exist.

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::history::{Action, Reply, Outcome};
+use crate::history::{Action, Outcome, Reply};
 use crate::order;
 use crate::suite::SeededRng;
 
@@ -349,7 +349,7 @@ fn doubled(history: &[Operation], rng: &mut SeededRng) -> Option<Vec<Operation>>
 
 /// A brute-force checker that tries every order on a model that stores values.
 mod slow {
-    use crate::history::{Action, Reply, Operation, Outcome};
+    use crate::history::{Action, Operation, Outcome, Reply};
 
     /// A secret.
     #[derive(Clone, Default)]

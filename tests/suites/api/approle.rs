@@ -57,7 +57,8 @@ fn vault_action() {
     let credentials = create_role(server.client(), &json!({}));
     let headers = [("X-Vault-Namespace", "")];
     let mut anonymous = server.client().without_token();
-    let login = anonymous.call_with("POST", "auth/approle/login", &headers, Some(&credentials.body())).expect(200).json();
+    let login =
+        anonymous.call_with("POST", "auth/approle/login", &headers, Some(&credentials.body())).expect(200).json();
     assert!(login["auth"]["policies"].is_array() && login["auth"]["metadata"]["role_name"] == "app", "{login}");
     let mut client = server.client().with_token(login["auth"]["client_token"].as_str().unwrap());
     let read = client.call_with("GET", "secret/data/app", &headers, None).expect(200).json();

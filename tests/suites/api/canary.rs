@@ -123,7 +123,8 @@ fn kv_version_2(root: &mut Client, canaries: &mut Canaries) {
     root.put(&format!("secret/undelete/{folder}/{leaf}"), &json!({"versions": [2]})).expect(204);
     root.put(&format!("secret/destroy/{folder}/{leaf}"), &json!({"versions": [1]})).expect(204);
     let removed = canaries.plain("removed leaf");
-    root.put(&format!("secret/data/{removed}"), &json!({"data": {"v": canaries.with_special_chars("removed value")}})).expect(200);
+    root.put(&format!("secret/data/{removed}"), &json!({"data": {"v": canaries.with_special_chars("removed value")}}))
+        .expect(200);
     root.delete(&format!("secret/metadata/{removed}")).expect(204);
     root.put("sys/rotate", &json!({})).expect(204);
     root.put(&data, &json!({"data": {"v": canaries.with_special_chars("value under the second key")}})).expect(200);
@@ -132,7 +133,8 @@ fn kv_version_2(root: &mut Client, canaries: &mut Canaries) {
 fn kv_version_1(root: &mut Client, canaries: &mut Canaries) {
     root.put("sys/mounts/old", &json!({"type": "kv"})).expect(204);
     let path = format!("old/{}/{}", canaries.plain("kv 1 folder"), canaries.plain("kv 1 leaf"));
-    root.put(&path, &json!({canaries.with_special_chars("kv 1 name"): canaries.with_special_chars("kv 1 value")})).expect(204);
+    root.put(&path, &json!({canaries.with_special_chars("kv 1 name"): canaries.with_special_chars("kv 1 value")}))
+        .expect(204);
     root.get(&path).expect(200);
     root.put(&path, &json!({"v": canaries.with_special_chars("kv 1 second value")})).expect(204);
     root.delete(&path).expect(204);
@@ -165,14 +167,21 @@ fn native(root: &mut Client, canaries: &mut Canaries) {
     root.post("secrets/read", &json!({"uri": format!("{uri}#{}", canaries.plain("key of a URI"))})).expect(400);
     root.put(&format!("{secret}/owner"), &json!({"ownerTeam": canaries.plain("new owner")})).expect(200);
     root.put(&format!("{secret}/classification"), &json!({"classification": 1})).expect(200);
-    root.post(&format!("{secret}/versions"), &json!({"value": canaries.with_special_chars("refused native value"), "extra": 1}));
+    root.post(
+        &format!("{secret}/versions"),
+        &json!({"value": canaries.with_special_chars("refused native value"), "extra": 1}),
+    );
     root.post("secrets/read", &json!({"environment": canaries.plain("no environment"), "path": "x"}));
     root.delete(&secret).expect(204);
 }
 
 fn cubbyhole_and_wrapping(root: &mut Client, canaries: &mut Canaries) {
     let path = format!("cubbyhole/{}", canaries.plain("cubbyhole path"));
-    root.put(&path, &json!({canaries.with_special_chars("cubbyhole name"): canaries.with_special_chars("cubbyhole value")})).expect(204);
+    root.put(
+        &path,
+        &json!({canaries.with_special_chars("cubbyhole name"): canaries.with_special_chars("cubbyhole value")}),
+    )
+    .expect(204);
     root.get(&path).expect(200);
     let wrap = [("X-Vault-Wrap-TTL", "5m")];
     for name in ["opened", "rewrapped", "left"] {
@@ -201,7 +210,9 @@ fn tokens(root: &mut Client, canaries: &mut Canaries) {
     let response = root.put("auth/token/create", &json!({"policies": ["default"], "ttl": "1h"})).expect(200).json();
     let created = track_token(&response["auth"]["client_token"], "token", canaries);
     root.with_token(&created).put("auth/token/renew-self", &json!({})).expect(200);
-    root.with_token(&created).put("cubbyhole/x", &json!({"v": canaries.with_special_chars("value of a token")})).expect(204);
+    root.with_token(&created)
+        .put("cubbyhole/x", &json!({"v": canaries.with_special_chars("value of a token")}))
+        .expect(204);
     root.put("auth/token/revoke", &json!({"token": created})).expect(204);
 }
 

@@ -176,7 +176,8 @@ fn approle(root: &mut Client) -> String {
 
 /// Logs in with a new secret id that has this metadata.
 fn approle_login(root: &mut Client, metadata: &Value) -> Value {
-    let created = root.post("auth/approle/role/web/secret-id", &json!({ "metadata": metadata.to_string() })).expect(200);
+    let created =
+        root.post("auth/approle/role/web/secret-id", &json!({ "metadata": metadata.to_string() })).expect(200);
     let credentials = json!({ "role_id": "web-id", "secret_id": created.json()["data"]["secret_id"] });
     root.without_token().post("auth/approle/login", &credentials).expect(200).json()["auth"].take()
 }

@@ -151,7 +151,8 @@ fn a_cluster_shares_its_quotas_and_reports_a_lost_member() {
 
     let await_state = |cluster: &Cluster, healthy: bool| {
         let state = || Some(cluster.query(follower, "sys/storage/raft/autopilot/state")?["data"].take());
-        let is_expected = |state: &Value| state["healthy"] == healthy && state["failure_tolerance"] == u8::from(healthy);
+        let is_expected =
+            |state: &Value| state["healthy"] == healthy && state["failure_tolerance"] == u8::from(healthy);
         cluster.wait("the autopilot state", || state().filter(is_expected)).0
     };
     assert_eq!(await_state(&cluster, true)["voters"], json!(["node0", "node1", "node2"]));

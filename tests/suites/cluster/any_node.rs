@@ -19,7 +19,11 @@ fn acknowledged_write_is_readable_on_the_other_node() {
     let (cluster, leader, follower) = two_nodes();
     let (mut follower_client, mut leader_client) = (cluster.client(follower), cluster.client(leader));
     for number in 1..=50 {
-        let (write, read) = if number % 2 == 0 { (&mut follower_client, &mut leader_client) } else { (&mut leader_client, &mut follower_client) };
+        let (write, read) = if number % 2 == 0 {
+            (&mut follower_client, &mut leader_client)
+        } else {
+            (&mut leader_client, &mut follower_client)
+        };
         let written = write.post("secret/data/app", &json!({"data": {"n": number}})).expect(200);
         assert_eq!(written.json()["data"]["version"], number);
         assert_eq!(read.get("secret/data/app").expect(200).json()["data"]["data"]["n"], number);
@@ -44,7 +48,8 @@ fn token_uses_and_wrapping_tokens_are_consumed_once_cluster_wide() {
     follower_client.with_token(&token).get("auth/token/lookup-self").expect(403);
 
     follower_client.post("secret/data/app", &json!({"data": {"k": "v"}})).expect(200);
-    let wrapped = follower_client.call_with("GET", "secret/data/app", &[("X-Vault-Wrap-TTL", "60s")], None).expect(200).json();
+    let wrapped =
+        follower_client.call_with("GET", "secret/data/app", &[("X-Vault-Wrap-TTL", "60s")], None).expect(200).json();
     let token = wrapped["wrap_info"]["token"].as_str().unwrap().to_owned();
     let unwrapped = leader_client.with_token(&token).post("sys/wrapping/unwrap", &json!({})).expect(200).json();
     assert_eq!(unwrapped["data"]["data"]["k"], "v");
@@ -62,7 +67,8 @@ fn batch_token_validity_is_the_same_on_every_node() {
     let (cluster, leader, follower) = two_nodes();
     let (mut follower_client, mut leader_client) = (cluster.client(follower), cluster.client(leader));
     let text = |created: serde_json::Value| created["auth"]["client_token"].as_str().unwrap().to_owned();
-    let parent = text(follower_client.post("auth/token/create", &json!({"policies": ["root"], "ttl": "1h"})).expect(200).json());
+    let parent =
+        text(follower_client.post("auth/token/create", &json!({"policies": ["root"], "ttl": "1h"})).expect(200).json());
     let batch = json!({"type": "batch", "policies": ["default"], "ttl": "1h"});
     let child = text(follower_client.with_token(&parent).post("auth/token/create", &batch).expect(200).json());
     let orphan = text(leader_client.with_token(&parent).post("auth/token/create-orphan", &batch).expect(200).json());
@@ -86,14 +92,21 @@ fn group_changes_apply_to_existing_tokens_on_every_node() {
     leader_client.post("sys/policies/acl/home", &json!({"policy": home})).expect(204);
     leader_client.post("sys/auth/userpass", &json!({"type": "userpass"})).expect(204);
     leader_client.post("auth/userpass/users/ann", &json!({"password": "pw"})).expect(204);
-    let auth = follower_client.without_token().post("auth/userpass/login/ann", &json!({"password": "pw"})).expect(200).json();
+    let auth =
+        follower_client.without_token().post("auth/userpass/login/ann", &json!({"password": "pw"})).expect(200).json();
     let (token, entity) = (auth["auth"]["client_token"].as_str().unwrap(), &auth["auth"]["entity_id"]);
-    leader_client.post(&format!("identity/entity/id/{}", entity.as_str().unwrap()), &json!({"name": "ann"})).expect(204);
+    leader_client
+        .post(&format!("identity/entity/id/{}", entity.as_str().unwrap()), &json!({"name": "ann"}))
+        .expect(204);
     leader_client.post("identity/group", &json!({"name": "crew", "policies": ["home"]})).expect(200);
-    let (mut ann_on_follower, mut ann_on_leader) = (cluster.client(follower).with_token(token), leader_client.with_token(token));
+    let (mut ann_on_follower, mut ann_on_leader) =
+        (cluster.client(follower).with_token(token), leader_client.with_token(token));
     for round in 0..20 {
-        let (change, members, expected) =
-            if round % 2 == 0 { (&mut follower_client, json!([entity]), 404) } else { (&mut leader_client, json!([]), 403) };
+        let (change, members, expected) = if round % 2 == 0 {
+            (&mut follower_client, json!([entity]), 404)
+        } else {
+            (&mut leader_client, json!([]), 403)
+        };
         change.post("identity/group/name/crew", &json!({"member_entity_ids": members})).expect(204);
         ann_on_follower.get("secret/data/ann/k").expect(expected);
         ann_on_leader.get("secret/data/ann/k").expect(expected);
@@ -195,7 +208,11 @@ fn stale_read_reports_its_age_and_respects_max_age() {
     assert!(refused.text().contains("there is no leader"), "{}", refused.text());
     cluster.restart(leader);
     cluster.settle();
-    assert_eq!(follower_client.get("secret/data/app").expect(200).json()["data"]["metadata"]["version"], 1, "nothing was written");
+    assert_eq!(
+        follower_client.get("secret/data/app").expect(200).json()["data"]["metadata"]["version"],
+        1,
+        "nothing was written"
+    );
 }
 
 #[test]
@@ -265,7 +282,10 @@ fn node_without_quorum_reports_no_leader() {
             assert_eq!(client.get(&format!("sys/health{query}")).status, status, "{query}");
         }
         let reported = client.get("sys/cluster/members").expect(200).json()["data"].clone();
-        assert!(reported["leader"].is_null() && reported["can_be_lost"].is_null() && reported["term"].as_u64() > Some(0), "{reported}");
+        assert!(
+            reported["leader"].is_null() && reported["can_be_lost"].is_null() && reported["term"].as_u64() > Some(0),
+            "{reported}"
+        );
         let members = reported["members"].as_array().unwrap();
         assert_eq!(members.len(), 3, "{reported}");
         assert_eq!(

@@ -54,7 +54,8 @@ fn every_acknowledged_write_survives_kill_9() {
         let life = Duration::from_micros(rng.below(ROUND_MAX.as_micros() as u64));
         load(&mut server, &root, &mut ledgers, round, life);
         acknowledged +=
-            ledgers.iter().flat_map(Ledger::values).map(|expected| expected.acknowledged.len()).sum::<usize>() - checked;
+            ledgers.iter().flat_map(Ledger::values).map(|expected| expected.acknowledged.len()).sum::<usize>()
+                - checked;
 
         let start = Instant::now();
         server = Server::durable(&data);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use keyward_tests::cluster::{Cluster, MOUNT};
 use keyward_tests::disk::Disk;
 use keyward_tests::history::Operation;
-use keyward_tests::load::{self, Load, Run, Targets, LoadHandle};
+use keyward_tests::load::{self, Load, LoadHandle, Run, Targets};
 use keyward_tests::slow_disk;
 use keyward_tests::suite::{self, SeededRng};
 use serde_json::json;

@@ -317,7 +317,8 @@ fn a_grant_does_not_outlive_its_token() {
     let mut log_in = |ttl: &str| {
         let user = json!({"password": "right", "token_policies": ["app"], "token_ttl": ttl, "token_max_ttl": ttl});
         root[0].post("auth/userpass/users/ann", &user).expect(204);
-        let created = root[0].without_token().post("auth/userpass/login/ann", &json!({"password": "right"})).expect(200);
+        let created =
+            root[0].without_token().post("auth/userpass/login/ann", &json!({"password": "right"})).expect(200);
         created.json()["auth"]["client_token"].as_str().unwrap().to_owned()
     };
     let (long, short) = (log_in("1h"), log_in("3s"));

@@ -211,7 +211,9 @@ fn assert_init_rejected(pods: &Kubelet, pod: usize, status: u16, message: &str) 
 
 fn await_waiting_reason(pods: &Kubelet, pod: usize, what: &str) {
     until(what, || {
-        get(pods, pod, "sys/seal-status", "")["keyward_waiting"].as_str().is_some_and(|reported| reported.contains(what))
+        get(pods, pod, "sys/seal-status", "")["keyward_waiting"]
+            .as_str()
+            .is_some_and(|reported| reported.contains(what))
     });
 }
 

@@ -76,8 +76,10 @@ fn no_version_is_lost_or_duplicated_when_leaders_die() {
                         match write(&mut client, &format!("secret/data/w{writer}"), &id, &body) {
                             Ok((200, response)) => break response["data"]["version"].clone(),
                             Ok((503, response)) => {
-                                unknown
-                                    .fetch_add(u64::from(response.to_string().contains("not known")), Ordering::Relaxed);
+                                unknown.fetch_add(
+                                    u64::from(response.to_string().contains("not known")),
+                                    Ordering::Relaxed,
+                                );
                             }
                             Ok(other) => panic!("{other:?}"),
                             // The node was killed, possibly with the write in flight.
@@ -131,7 +133,13 @@ const BURST: usize = 24;
 
 /// Sends `count` writes with idempotency keys through `node` while `kill` runs. Each must succeed exactly once without
 /// a client retry. Returns how many were sent before the kill and completed after it.
-fn write_during_kill(cluster: &mut Cluster, node: usize, round: &str, count: usize, kill: impl FnOnce(&mut Cluster)) -> usize {
+fn write_during_kill(
+    cluster: &mut Cluster,
+    node: usize,
+    round: &str,
+    count: usize,
+    kill: impl FnOnce(&mut Cluster),
+) -> usize {
     let (sent, address, root) = (AtomicU64::new(0), cluster.nodes[node].address.clone(), cluster.root.clone());
     let began = Instant::now();
     let (killed, times) = std::thread::scope(|scope| {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use keyward_node::build::FORMAT;
 use keyward_tests::cluster::Cluster;
-use keyward_tests::load::{self, Load, Targets, LoadHandle};
+use keyward_tests::load::{self, Load, LoadHandle, Targets};
 use keyward_tests::prerequisite;
 use keyward_tests::server::binary;
 use keyward_tests::suite::SeededRng;
@@ -48,7 +48,9 @@ fn upgrade_from(format: u32) {
 
     // The format in use is still that of the older release.
     let formats = |in_use: u32, known: u32| json!({"in_use": in_use, "known_by_all": known});
-    cluster.wait("all nodes report the new format", || (reported_formats(&cluster)? == formats(format, FORMAT)).then_some(()));
+    cluster.wait("all nodes report the new format", || {
+        (reported_formats(&cluster)? == formats(format, FORMAT)).then_some(())
+    });
     if format == FORMAT {
         // There is no newer format to enable, so the older release cannot be locked out.
         return;
@@ -59,7 +61,9 @@ fn upgrade_from(format: u32) {
     cluster.nodes[rolled_back].binary.clone_from(&older);
     cluster.restart(rolled_back);
     cluster.settle();
-    cluster.wait("the leader sees the rollback", || (reported_formats(&cluster)? == formats(format, format)).then_some(()));
+    cluster.wait("the leader sees the rollback", || {
+        (reported_formats(&cluster)? == formats(format, format)).then_some(())
+    });
     let upgrade = |cluster: &Cluster| {
         let leader = cluster.await_leader(&ALL).0;
         cluster.client(leader).post("sys/cluster/formats", &json!({}))
@@ -72,8 +76,9 @@ fn upgrade_from(format: u32) {
     binary().clone_into(&mut cluster.nodes[rolled_back].binary);
     cluster.restart(rolled_back);
     cluster.settle();
-    cluster
-        .wait("all nodes support the new format again", || (reported_formats(&cluster)? == formats(format, FORMAT)).then_some(()));
+    cluster.wait("all nodes support the new format again", || {
+        (reported_formats(&cluster)? == formats(format, FORMAT)).then_some(())
+    });
     upgrade(&cluster).expect(204);
     upgrade(&cluster).expect(204);
     assert_eq!(reported_formats(&cluster), Some(formats(FORMAT, FORMAT)));
@@ -91,7 +96,10 @@ fn upgrade_from(format: u32) {
     let joiner = cluster.add();
     cluster.nodes[joiner].binary.clone_from(&older);
     let output = cluster.join(joiner, &token).unwrap_err();
-    assert!(output.contains(&format!("format {FORMAT}, which this node's release of keyward does not know")), "{output}");
+    assert!(
+        output.contains(&format!("format {FORMAT}, which this node's release of keyward does not know")),
+        "{output}"
+    );
     // The failed join did not consume the token.
     binary().clone_into(&mut cluster.nodes[joiner].binary);
     cluster.join(joiner, &token).unwrap();

@@ -22,7 +22,11 @@ const MIGRATION: &str = "sys/mounts/legacy/migration";
 #[test]
 fn migrates_from_openbao_and_back() {
     let store = Server::dev();
-    migrate_and_roll_back("openbao", &mut store.client(), &json!({ "address": store.address, "mount": "secret", "token": ROOT }));
+    migrate_and_roll_back(
+        "openbao",
+        &mut store.client(),
+        &json!({ "address": store.address, "mount": "secret", "token": ROOT }),
+    );
 }
 
 #[test]

@@ -108,7 +108,10 @@ fn new_server_replaces_vault_and_clients_continue_working() {
     let (mut root, anonymous) = (vault.client().with_token(root.token()), vault.client().without_token());
     let reads = |token: &str| anonymous.with_token(token).get("secret/data/app/db").status;
     let log_in = |path: &str, body: Value| {
-        anonymous.without_token().post(path, &body).expect(200).json()["auth"]["client_token"].as_str().unwrap().to_owned()
+        anonymous.without_token().post(path, &body).expect(200).json()["auth"]["client_token"]
+            .as_str()
+            .unwrap()
+            .to_owned()
     };
     for token in [&fixture.token, &fixture.periodic, &fixture.approle_token, &fixture.user_token, &fixture.jwt_token] {
         assert_eq!(reads(token), 200);

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use keyward_model::{Secret, SecretBytes, Timestamp};
 use keyward_snapshot::{
-    Actor, Definition, Error, UnsupportedInput, Items, Lockout, Mount, Product, Seal, Sealed, Snapshot, Token,
+    Actor, Definition, Error, Items, Lockout, Mount, Product, Seal, Sealed, Snapshot, Token, UnsupportedInput,
 };
 use keyward_tests::client::Client;
 use keyward_tests::hashicorp::Vault;
@@ -48,7 +48,10 @@ fn snapshot_matches_the_api() {
     bad_keys(&sealed, &vault.keys);
     bad_files(&std::fs::read(&file).unwrap());
     assert!(matches!(Sealed::open(&vault.data()), Err(Error::UnsupportedInput(UnsupportedInput::RaftDirectory))));
-    assert!(matches!(Sealed::open(&vault.data().join("vault.db")), Err(Error::UnsupportedInput(UnsupportedInput::Database))));
+    assert!(matches!(
+        Sealed::open(&vault.data().join("vault.db")),
+        Err(Error::UnsupportedInput(UnsupportedInput::Database))
+    ));
 }
 
 #[test]
@@ -87,7 +90,10 @@ fn opens_a_data_directory_and_a_transit_seal() {
     assert!((directory.taken().unwrap().seconds() - sealed.taken().unwrap().seconds()).abs() < 600);
     assert!(matches!(directory.unseal_unwrapped(&plaintext), Err(Error::NotTransit)));
     has_all(&directory.unseal(&keys(&transit.keys)).unwrap());
-    assert!(matches!(Sealed::open(&transit.data().join("core")), Err(Error::UnsupportedInput(UnsupportedInput::Directory))));
+    assert!(matches!(
+        Sealed::open(&transit.data().join("core")),
+        Err(Error::UnsupportedInput(UnsupportedInput::Directory))
+    ));
     std::fs::write(transit.data().join("core/_mounts"), "{\"Value\":\"AAAA").unwrap();
     assert!(matches!(Sealed::open(&transit.data()), Err(Error::Entry { path, .. }) if path == "core/mounts"));
 }
@@ -277,7 +283,10 @@ fn tokens(snapshot: &Snapshot, api: &mut Client, filled: &Filled) {
             "expire_time": time(lease.and_then(|lease| lease.expires)), "issue_time": time(lease.and_then(|lease| lease.issued)),
             "last_renewal": time(lease.and_then(|lease| lease.last_renewal)), "renewable": lease.map(|lease| lease.renewable),
         });
-        assert_same(&read, &api.post("auth/token/lookup", &json!({ "token": it.id.expose() })).expect(200).json()["data"]);
+        assert_same(
+            &read,
+            &api.post("auth/token/lookup", &json!({ "token": it.id.expose() })).expect(200).json()["data"],
+        );
         assert!(!it.revoked && !format!("{it:?}").contains(it.id.expose()));
     }
     // The long form is a version, the HMAC, and a message with the stored form.
@@ -395,7 +404,10 @@ fn definitions_round_trip(snapshot: &Snapshot, api: &mut Client) {
                 let mut from_api = data(api, &path);
                 let deprecated =
                     ["name", "policies", "ttl", "max_ttl", "period", "num_uses", "bound_cidrs", "bound_cidr_list"];
-                from_api.as_object_mut().unwrap().retain(|name, value| !deprecated.contains(&&**name) && !is_empty(value));
+                from_api
+                    .as_object_mut()
+                    .unwrap()
+                    .retain(|name, value| !deprecated.contains(&&**name) && !is_empty(value));
                 from_api
             });
             assert_eq!(original, copy, "{}{path}", mount.path);

@@ -7,7 +7,7 @@ use std::path::Path;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use keyward_model::Timestamp;
-use keyward_snapshot::{Definition, Error, UnsupportedInput, PolicyKind, Product, Sealed};
+use keyward_snapshot::{Definition, Error, PolicyKind, Product, Sealed, UnsupportedInput};
 use keyward_tests::archive;
 use keyward_tests::hashicorp::forged::{Forged, field, file_of};
 use serde_json::{Value, json};

@@ -40,7 +40,10 @@ async fn kv_version_2() {
     let created =
         kv2::set_with_options(&root, mount, path, &secret("p1"), SetSecretRequestOptions { cas: 0 }).await.unwrap();
     assert_eq!(created.version, 1);
-    assert_rejected(kv2::set_with_options(&root, mount, path, &secret("p"), SetSecretRequestOptions { cas: 0 }).await, 400);
+    assert_rejected(
+        kv2::set_with_options(&root, mount, path, &secret("p"), SetSecretRequestOptions { cas: 0 }).await,
+        400,
+    );
     assert_eq!(kv2::set(&root, mount, path, &secret("p2")).await.unwrap().version, 2);
     assert_eq!(kv2::read::<Secret>(&root, mount, path).await.unwrap(), secret("p2"));
     assert_eq!(kv2::read_version::<Secret>(&root, mount, path, 1).await.unwrap(), secret("p1"));

@@ -103,8 +103,7 @@ fn detects_tampering_with_any_nodes_audit_files() {
 
     for node in ALL {
         let copy_all = |name: &str| -> Vec<PathBuf> {
-            let dirs =
-                ALL.iter().map(|other| cluster.folder().join(format!("{name}{node}")).join(other.to_string()));
+            let dirs = ALL.iter().map(|other| cluster.folder().join(format!("{name}{node}")).join(other.to_string()));
             let dirs: Vec<PathBuf> = dirs.collect();
             ALL.iter().for_each(|other| copy(&cluster.nodes[*other].data.join("audit"), &dirs[*other]));
             dirs

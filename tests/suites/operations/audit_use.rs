@@ -40,7 +40,8 @@ fn lines(output: &Output) -> Vec<Value> {
 }
 
 fn token(client: &mut Client, name: &str) -> (String, String) {
-    let created = client.post("auth/token/create", &json!({"display_name": name, "policies": ["app"]})).expect(200).json();
+    let created =
+        client.post("auth/token/create", &json!({"display_name": name, "policies": ["app"]})).expect(200).json();
     let text = |field: &str| created["auth"][field].as_str().unwrap().to_owned();
     (text("client_token"), text("accessor"))
 }
@@ -136,7 +137,10 @@ fn reports_damaged_and_unreadable_files() {
     let output = audit(&other.address, ROOT, &["search", "-from", &from, "-format=json"]).output().unwrap();
     let reported = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{reported}");
-    assert!(reported.contains(&format!("{} at byte 0", file.display())) && reported.contains("may be missing"), "{reported}");
+    assert!(
+        reported.contains(&format!("{} at byte 0", file.display())) && reported.contains("may be missing"),
+        "{reported}"
+    );
     assert!(!output.stdout.is_empty(), "the search continues past the damage");
 
     fs::set_permissions(&files, fs::Permissions::from_mode(0o000)).unwrap();

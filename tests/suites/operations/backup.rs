@@ -20,13 +20,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// Runs a command line in `dir`. Returns stdout and stderr combined, on success and on failure.
-fn run(
-    program: &Path,
-    dir: &Path,
-    (address, token): (&str, &str),
-    line: &str,
-    input: &str,
-) -> Result<String, String> {
+fn run(program: &Path, dir: &Path, (address, token): (&str, &str), line: &str, input: &str) -> Result<String, String> {
     let mut command = Command::new(program);
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).current_dir(dir);
     command.env("HOME", dir).env("VAULT_ADDR", address).env("VAULT_TOKEN", token).args(line.split_whitespace());
@@ -54,7 +48,8 @@ fn get(client: &mut Client, path: &str) -> Value {
 
 fn token(client: &mut Client, name: &str, policy: &str, kind: &str) -> String {
     client.put(&format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).expect(204);
-    let created = client.post("auth/token/create-orphan", &json!({ "policies": [name], "type": kind })).expect(200).json();
+    let created =
+        client.post("auth/token/create-orphan", &json!({ "policies": [name], "type": kind })).expect(200).json();
     created["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
@@ -160,7 +155,10 @@ fn a_cluster_is_backed_up_under_load_lost_and_restored() {
     assert!(!file.windows(9).any(|bytes| bytes == b"plain-nam" || bytes == b"plain-val"));
     cluster.client(0).with_token(&saver).get("secret/data/plain-name0/0").expect(403);
     assert_contains(&keyward(0, &saver, "operator raft snapshot restore all.snap").unwrap_err(), &["may not write"]);
-    assert_contains(&keyward(0, &root, "operator raft snapshot restore -force all.snap").unwrap_err(), &["one of several"]);
+    assert_contains(
+        &keyward(0, &root, "operator raft snapshot restore -force all.snap").unwrap_err(),
+        &["one of several"],
+    );
 
     fs::copy(cluster.nodes[2].data.join("seal/key"), dir.join("safe.key")).unwrap();
     for node in 0..3 {
@@ -199,7 +197,10 @@ fn a_cluster_is_backed_up_under_load_lost_and_restored() {
     let follower = cluster.others(&[cluster.await_leader(&[0, 1, 2]).0])[0];
     let mut client = cluster.client(follower);
     (0..50).for_each(|n| drop(client.delete(&format!("secret/metadata/plain-name0/{n}")).expect(204)));
-    assert_contains(&keyward(follower, &root, "operator restore -path=secret/plain-name0 all.snap").unwrap(), &["50 restored"]);
+    assert_contains(
+        &keyward(follower, &root, "operator restore -path=secret/plain-name0 all.snap").unwrap(),
+        &["50 restored"],
+    );
     (0..50).for_each(|n| assert_eq!(get(&mut client, &format!("plain-name0/{n}")), value(0, n)));
     took("a folder destroyed and restored");
 
@@ -231,7 +232,10 @@ fn every_seal_opens_its_backup() {
         old.keyward("operator raft snapshot save a.snap").unwrap();
 
         let mut new = Node::start(&dir, "new", seal, &old.token);
-        assert_contains(&new.keyward_with_input("operator restore a.snap", "another").unwrap_err(), &["does not open", needs]);
+        assert_contains(
+            &new.keyward_with_input("operator restore a.snap", "another").unwrap_err(),
+            &["does not open", needs],
+        );
         // Shares in the form in which they were printed.
         let label = if seal == "passphrase" { "" } else { "Unseal Key 1: " };
         let printed: Vec<_> = keys.lines().map(|line| format!("{label}{line}")).collect();
@@ -292,7 +296,10 @@ fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
     let stale_token = old.keyward("operator join-token").unwrap();
     put(&mut old.client(), "kept", "later");
     old.keyward("operator raft snapshot restore rekeyed.snap").unwrap();
-    let late = old.keyward_with_input("server --join - --data late --listen 127.0.0.1:0 --plain", stale_token.lines().next().unwrap());
+    let late = old.keyward_with_input(
+        "server --join - --data late --listen 127.0.0.1:0 --plain",
+        stale_token.lines().next().unwrap(),
+    );
     assert_contains(&late.unwrap_err(), &["make a new join token"]);
     old.keyward("operator join-token").unwrap();
     old.crash();
@@ -312,7 +319,10 @@ fn single_node_is_not_mistaken_for_a_cluster_during_a_membership_change() {
             scope.spawn(|| drop(operator.post("sys/cluster/join-token", &json!({})).expect(200)));
             while !node.server.stderr().contains("the members changed") {
                 assert!(began.elapsed() < SETTLE_MAX);
-                assert_contains(&client.post("sys/storage/raft/snapshot", &json!({})).expect(400).text(), &["not a backup"]);
+                assert_contains(
+                    &client.post("sys/storage/raft/snapshot", &json!({})).expect(400).text(),
+                    &["not a backup"],
+                );
             }
         });
     }
@@ -332,11 +342,17 @@ fn restore_keeps_or_revokes_tokens_and_pauses_external_stores() {
     let mut new = Node::start(&dir, "new", "key_file", &old.token);
     fs::create_dir_all(new.data.join("seal")).unwrap();
     fs::copy(old.data.join("seal/key"), new.data.join("seal/key")).unwrap();
-    assert_contains(&new.keyward("operator restore -dry-run a.snap").unwrap(), &["own key file opens it", "Nothing was changed"]);
+    assert_contains(
+        &new.keyward("operator restore -dry-run a.snap").unwrap(),
+        &["own key file opens it", "Nothing was changed"],
+    );
     new.keyward("operator restore a.snap").unwrap();
     new.crash();
     assert_eq!(tokens.each_ref().map(|token| reads(&new, token)), [200, 200]);
-    assert_contains(&new.client().put("legacy/data/a", &json!({ "data": { "v": "x" } })).expect(503).text(), &["operator resume"]);
+    assert_contains(
+        &new.client().put("legacy/data/a", &json!({ "data": { "v": "x" } })).expect(503).text(),
+        &["operator resume"],
+    );
     store.client().get("secret/data/a").expect(404);
     new.keyward("operator resume").unwrap();
     new.client().put("legacy/data/a", &json!({ "data": { "v": "x" } })).expect(200);
@@ -405,8 +421,14 @@ fn bad_backups_and_a_kill_change_nothing() {
             assert_contains(&sent.unwrap().expect(400).text(), &[message]);
         }
     }
-    assert_contains(&new.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["a key file"]);
-    assert_contains(&old.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["initialized"]);
+    assert_contains(
+        &new.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(),
+        &["a key file"],
+    );
+    assert_contains(
+        &old.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(),
+        &["initialized"],
+    );
     assert_contains(&old.keyward("operator restore a.snap").unwrap_err(), &["operator raft snapshot restore"]);
     assert!(old.server.seal_status()["paused"].is_null() && !new.data.join("seal/key").exists());
 
@@ -483,8 +505,14 @@ fn restores_secrets_as_new_versions_subject_to_policies() {
     ["app/api", "app/hidden", "app/new", "apple"]
         .iter()
         .for_each(|name| put(&mut client, &format!("prod/{name}"), "later"));
-    assert_contains(&node.keyward("operator restore -dry-run -path=secret/prod/app a.snap").unwrap(), &["4 to restore"]);
-    assert_contains(&node.keyward("operator restore -path=secret/none a.snap").unwrap_err(), &["no secret at or below"]);
+    assert_contains(
+        &node.keyward("operator restore -dry-run -path=secret/prod/app a.snap").unwrap(),
+        &["4 to restore"],
+    );
+    assert_contains(
+        &node.keyward("operator restore -path=secret/none a.snap").unwrap_err(),
+        &["no secret at or below"],
+    );
     assert_contains(&node.keyward("operator restore -path=cubbyhole a.snap").unwrap_err(), &["not below a KV mount"]);
     assert_contains(&node.keyward("operator restore -path=flat a.snap").unwrap_err(), &["1 restored, 1 failed"]);
     assert_eq!(["flat/a", "flat/b"].map(|path| client.get(path).json()["data"]["v"].take()), ["1", "2"]);

@@ -48,7 +48,10 @@ fn diagnoses_each_step_of_a_cluster_failure() {
     until(&cluster, one, "fail server: cannot connect to");
 
     cluster.kill(leader);
-    assert_contains(&until(&cluster, other, "fail peers: 1 of 3 voters connected: no quorum"), "fail leader: no node leads");
+    assert_contains(
+        &until(&cluster, other, "fail peers: 1 of 3 voters connected: no quorum"),
+        "fail leader: no node leads",
+    );
 }
 
 #[test]

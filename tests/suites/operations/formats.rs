@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// Fields excluded from the comparison: they depend on the request, the time, usage counts or the server version.
-const VOLATILE_FIELDS: [&str; 6] = ["request_id", "ttl", "warnings", "encryptions", "num_uses", "running_plugin_version"];
+const VOLATILE_FIELDS: [&str; 6] =
+    ["request_id", "ttl", "warnings", "encryptions", "num_uses", "running_plugin_version"];
 
 /// Asserts that `now` contains everything in `before`. It may have additional fields.
 fn assert_preserved(before: &Value, now: &Value, at: &str) {
@@ -39,8 +40,7 @@ fn compare(server: &Server, responses: &[Value]) {
 /// Unpacks the data directory of a format, and returns it with the recorded responses.
 fn unpack(format: &Path) -> (TempDir, Value) {
     let dir = tempfile::tempdir().unwrap();
-    let unpacked =
-        Command::new("tar").arg("-xzf").arg(format.join("data.tar.gz")).arg("-C").arg(dir.path()).status();
+    let unpacked = Command::new("tar").arg("-xzf").arg(format.join("data.tar.gz")).arg("-C").arg(dir.path()).status();
     assert!(unpacked.unwrap().success(), "tar");
     (dir, serde_json::from_str(&suite::read(format.join("answers.json"))).unwrap())
 }

@@ -233,7 +233,8 @@ fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Asserts that the audit hash chain is intact.
 fn verify_audit(disk: &Disk) {
-    let output = Command::new(binary()).args(["audit", "verify"]).arg(disk.outside_path().join("data/audit")).output().unwrap();
+    let output =
+        Command::new(binary()).args(["audit", "verify"]).arg(disk.outside_path().join("data/audit")).output().unwrap();
     let log_matches = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "keyward audit verify: {log_matches}");
     eprintln!("full disk: keyward audit verify: {log_matches}");

@@ -134,7 +134,9 @@ fn rehearsal_records_its_result() {
     assert!(other.ok(&[&rehearse[..4], &[file.to_str().unwrap()]].concat()).contains("is not recorded"));
     assert!(node.status()["last_rehearsal"].is_null() && other.status()["last_rehearsal"].is_null());
 
-    assert!(node.refused(&["operator", "rehearse", "-key-file", &other.key_file(), location]).contains("does not open"));
+    assert!(
+        node.refused(&["operator", "rehearse", "-key-file", &other.key_file(), location]).contains("does not open")
+    );
     assert_eq!(node.metric("rehearsal_failed"), 1.0);
     other.ok(&["operator", "backup", location]);
     assert!(node.ok(&rehearse).contains("The signed sums match"));

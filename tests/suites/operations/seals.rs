@@ -54,7 +54,8 @@ fn unseal(cluster: &Cluster, node: usize, keys: &[String]) {
         return; // already unsealed by init
     }
     for key in keys.iter().take(2) {
-        let response = cluster.client(node).without_token().put("sys/unseal", &json!({ "key": key })).expect(200).json();
+        let response =
+            cluster.client(node).without_token().put("sys/unseal", &json!({ "key": key })).expect(200).json();
         if response["sealed"] == json!(false) {
             return;
         }
@@ -254,7 +255,8 @@ fn members_unseal_each_other_with_peer_unseal_enabled() {
     // The other two nodes got no shares. Each received the root key once, which both sides audited.
     let ids = ALL.map(|node| id(&cluster, 0, node));
     for node in [1, 2] {
-        let given: Vec<_> = peer_unseal_requests(&cluster).into_iter().filter(|(_, requester, _)| *requester == ids[node]).collect();
+        let given: Vec<_> =
+            peer_unseal_requests(&cluster).into_iter().filter(|(_, requester, _)| *requester == ids[node]).collect();
         assert!(
             matches!(&given[..], [(responder, _, outcome)] if *responder != node && *outcome == json!("success")),
             "{given:?}"
@@ -313,8 +315,9 @@ fn peer_unseal_must_be_enabled_on_both_sides() {
     }
     let id = id(&cluster, 0, 2);
     let denied = |cluster: &Cluster| {
-        let refused =
-            |(responder, requester, outcome): &(usize, Value, Value)| *responder != 2 && *requester == id && *outcome == json!("deny");
+        let refused = |(responder, requester, outcome): &(usize, Value, Value)| {
+            *responder != 2 && *requester == id && *outcome == json!("deny")
+        };
         peer_unseal_requests(cluster).iter().filter(|request| refused(request)).count()
     };
     cluster.kill(2);
@@ -338,7 +341,8 @@ fn peer_unseal_must_be_enabled_on_both_sides() {
         unseal(&cluster, node, &keys);
     }
     // The others may unseal each other, so count only this node's requests.
-    let request_count = |cluster: &Cluster| peer_unseal_requests(cluster).iter().filter(|(_, requester, _)| *requester == id).count();
+    let request_count =
+        |cluster: &Cluster| peer_unseal_requests(cluster).iter().filter(|(_, requester, _)| *requester == id).count();
     let before = request_count(&cluster);
     cluster.restart(2);
     assert_stays_sealed(&cluster, 2);

@@ -13,7 +13,7 @@ use keyward_sdk::{DpopSigner, Refusal};
 use serde_json::{Map, Value, json};
 
 use super::store::{GrantStore, StoredGrant};
-use super::{Purpose, now, seconds, secret, display};
+use super::{Purpose, display, now, seconds, secret};
 use crate::command::Session;
 use crate::error::{CliError, server_hints};
 use crate::output::{Format, Sink, cell, duration, text_cell};
@@ -196,7 +196,12 @@ impl Handles {
 }
 
 /// Prints the grants of a response.
-pub(super) fn show(session: &mut Session, handles: &Handles, response: Value, grants: &[Grant]) -> Result<(), CliError> {
+pub(super) fn show(
+    session: &mut Session,
+    handles: &Handles,
+    response: Value,
+    grants: &[Grant],
+) -> Result<(), CliError> {
     let [grant] = grants else { return show_several(session, handles, response, grants) };
     let mut facts = facts(grant);
     let ttl = grant.ttl_seconds.unwrap_or_default();

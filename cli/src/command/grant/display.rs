@@ -2,8 +2,8 @@
 
 use keyward_model::{SecretUri, Timestamp};
 
-use super::store::StoredGrant;
 use super::secret;
+use super::store::StoredGrant;
 use crate::output::{duration, quoted, text_cell};
 
 /// The word for a grant without a use limit.

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::create::{self, Handles};
 use super::store::{GrantStore, StoredGrant, newest};
-use super::{now, secret, display};
+use super::{display, now, secret};
 use crate::command::Session;
 use crate::error::CliError;
 
@@ -87,7 +87,8 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
         let grant: Grant = decode(grant);
         let text = |text: &Option<String>| printable(text.as_deref().unwrap_or("-"));
         let name = secret::known(grant.uri.as_deref().unwrap_or_default());
-        let uses = grant.max_uses.map_or_else(|| display::UNLIMITED.to_owned(), |max| format!("{} of {max}", grant.uses));
+        let uses =
+            grant.max_uses.map_or_else(|| display::UNLIMITED.to_owned(), |max| format!("{} of {max}", grant.uses));
         let expires = display::moment(grant.expires_at.as_deref());
         let mut row = vec![text(&grant.grant_id), name, text(&grant.purpose), uses, expires, text(&grant.state)];
         row.extend(arguments.all.then(|| text(&grant.subject)));
@@ -168,7 +169,8 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     let selector = arguments.selector(&client)?;
     if let Some(grant) = &arguments.grant {
         let is_id = grant.starts_with(ID);
-        let ids = if is_id { vec![grant.clone()] } else { own_grant_ids(&client, &arguments.parts.uri_at(&client, grant)?)? };
+        let ids =
+            if is_id { vec![grant.clone()] } else { own_grant_ids(&client, &arguments.parts.uri_at(&client, grant)?)? };
         for id in &ids {
             let path = format!("grants/{id}");
             client.send(Method::Delete, &path, &[], None).map_err(|error| unknown(error.into(), id))?;

@@ -8,7 +8,7 @@ use keyward_sdk::{Fault, Refusal};
 use serde_json::{Value, json};
 
 use super::store::{GrantStore, StoredGrant, newest};
-use super::{Purpose, now, secret, display};
+use super::{Purpose, display, now, secret};
 use crate::command::Session;
 use crate::error::{CliError, lower, server_hints};
 use crate::input;
@@ -117,7 +117,12 @@ fn permit(session: &mut Session, arguments: &Read, uri: &SecretUri, address: &st
 }
 
 /// The error for a missing grant; mentions a near match.
-fn none(grants: &[StoredGrant], uri: &SecretUri, purpose: Option<&str>, is_read: impl Fn(&StoredGrant) -> bool) -> CliError {
+fn none(
+    grants: &[StoredGrant],
+    uri: &SecretUri,
+    purpose: Option<&str>,
+    is_read: impl Fn(&StoredGrant) -> bool,
+) -> CliError {
     let same_secret = |kept: &&StoredGrant| secret::read(&kept.uri).is_some_and(|known| known.base() == uri.base());
     let near = grants.iter().rev().find(|kept| is_read(kept) && same_secret(kept));
     let elsewhere = grants.iter().rev().find(|kept| kept.uri == uri.to_string());

@@ -153,7 +153,11 @@ impl GrantStore {
 }
 
 /// The newest grant that matches `fits`, preferring usable grants to exhausted or expired ones.
-pub(super) fn newest(grants: Vec<StoredGrant>, now: Timestamp, fits: impl Fn(&StoredGrant) -> bool) -> Option<StoredGrant> {
+pub(super) fn newest(
+    grants: Vec<StoredGrant>,
+    now: Timestamp,
+    fits: impl Fn(&StoredGrant) -> bool,
+) -> Option<StoredGrant> {
     let fitting = grants.into_iter().enumerate().filter(|(_, grant)| fits(grant));
     fitting.max_by_key(|(at, grant)| (grant.is_usable(now), *at)).map(|(_, grant)| grant)
 }

@@ -77,7 +77,11 @@ impl Operation {
 
 fn run(session: &mut Session, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {
     let client = session.client()?;
-    if transfer.recursive { folder(session, &client, transfer, action) } else { one(session, &client, transfer, action) }
+    if transfer.recursive {
+        folder(session, &client, transfer, action)
+    } else {
+        one(session, &client, transfer, action)
+    }
 }
 
 fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {

@@ -64,7 +64,8 @@ pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) 
     let state = query(&url).remove("state").unwrap_or_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
     let callback = runtime.block_on(async { tokio::time::timeout(WAIT_MAX, redirect(listener, &state)).await });
-    let callback = callback.map_err(|_| CliError::Absent("the browser did not come back within 5 minutes".into(), None))?;
+    let callback =
+        callback.map_err(|_| CliError::Absent("the browser did not come back within 5 minutes".into(), None))?;
     let callback = callback.map_err(failed)?;
     let Some(code) = callback.get("code") else {
         let parameter = |name: &str| callback.get(name).map(|text| printable(text));

@@ -89,7 +89,8 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
             input::secret("encoded token")?
         } else {
             // Only the two together are sensitive.
-            session.warn_exposed(&["the encoded token".to_owned(), "its one-time password".to_owned()], "give -decode=-");
+            session
+                .warn_exposed(&["the encoded token".to_owned(), "its one-time password".to_owned()], "give -decode=-");
             Zeroizing::new(encoded.clone())
         };
         let token = decode(&encoded, arguments.otp.as_deref().unwrap_or_default())?;

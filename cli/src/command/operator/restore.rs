@@ -77,7 +77,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
         None if has_key => (Vec::new(), "The node's own key file opens it.".into()),
         None if arguments.unseal_later => (Vec::new(), "No key is available: the node will be sealed.".into()),
         None => (keys::read_keys(&summary.manifest, None)?, "The given key opens it.".into()),
-        Some(key_file) => (keys::read_keys(&summary.manifest, Some(key_file))?, format!("{} opens it.", key_file.display())),
+        Some(key_file) => {
+            (keys::read_keys(&summary.manifest, Some(key_file))?, format!("{} opens it.", key_file.display()))
+        }
     };
     session.output.say(&source)?;
     let mut document = backup::document(&fetched.name, &summary);

@@ -15,7 +15,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use self::settings::Settings;
-use super::{DEV_FOLDER, dev_client, dev_config, memory_folder, say, remove_stale_dev_data, until_stopped};
+use super::{DEV_FOLDER, dev_client, dev_config, memory_folder, remove_stale_dev_data, say, until_stopped};
 use crate::env::{Environment, LocalServer};
 use crate::error::CliError;
 use crate::output::quoted;

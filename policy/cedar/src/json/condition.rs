@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use cedar_policy::pst::{BinaryOp, UnaryOp};
 use keyward_model::{Fraction, Timestamp};
 
-use super::expr::{Tree, set_contains, binary, context, if_present, joined, number, of, resource, text, unary, in_ranges};
+use super::expr::{
+    Tree, binary, context, if_present, in_ranges, joined, number, of, resource, set_contains, text, unary,
+};
 use super::node::{Member, Node, Value};
 use super::reader::{Reader, find};
 

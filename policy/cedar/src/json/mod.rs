@@ -18,16 +18,16 @@ use cedar_policy::{EntityId, EntityTypeName, EntityUid, Policy};
 
 use crate::Action;
 use crate::annotations::{TTL_S_MAX, USES_MAX, revalidate};
-use crate::cedar_text::{PolicyOrigin, finish, validate};
-use crate::document::{Draft, Expansion, LocatedRule, CompileContext};
 use crate::builtin::{BuiltinSchema, Kind};
-use crate::rule::{GUARD_PREFIX, Scope, EntityConstraint};
+use crate::cedar_text::{PolicyOrigin, finish, validate};
+use crate::document::{CompileContext, Draft, Expansion, LocatedRule};
+use crate::rule::{EntityConstraint, GUARD_PREFIX, Scope};
 use crate::source::Source;
 
 use expr::{Tree, if_present};
 use node::{Node, Value};
 use reader::{Reader, find};
-use scope::{ResourceScope, PrincipalScope};
+use scope::{PrincipalScope, ResourceScope};
 
 const MEMBERS: &[&str] = &[
     "id",
@@ -198,7 +198,9 @@ fn policy(
     let reads_secret = clauses.iter().any(|clause| clause.to_string().contains("resource."));
     for ((at, given), (named, is_explicit)) in given_actions?.iter().zip(&actions) {
         let named = named.first().filter(|_| *is_explicit);
-        if let Some(other) = named.and_then(|action| first_inapplicable(builtin, *action, &principals, &resources, reads_secret)) {
+        if let Some(other) =
+            named.and_then(|action| first_inapplicable(builtin, *action, &principals, &resources, reads_secret))
+        {
             reader.error::<()>(*at, format!("`{given}` can never apply to `{other}`"));
         }
     }
@@ -278,8 +280,13 @@ fn first_inapplicable<'a>(
     let accepts_resource = |resource: &&ResourceScope| {
         resource.kinds.iter().any(|kind| takes(&resources, kind) && (!secrets_only || *kind == Kind::Secret))
     };
-    let principal = principal.iter().find(|principal| !principal.kinds.iter().any(|kind| takes(&principals, kind))).map(|principal| &*principal.given);
-    principal.or_else(|| resource_scopes.iter().find(|resource| !accepts_resource(resource)).map(|resource| &*resource.given))
+    let principal = principal
+        .iter()
+        .find(|principal| !principal.kinds.iter().any(|kind| takes(&principals, kind)))
+        .map(|principal| &*principal.given);
+    principal.or_else(|| {
+        resource_scopes.iter().find(|resource| !accepts_resource(resource)).map(|resource| &*resource.given)
+    })
 }
 
 /// `{"ttlSeconds":300,"maxUses":5,"revalidate":"on_change","renewable":false}`

@@ -5,8 +5,8 @@ use keyward_model::secret_uri::{Form, SecretUri, unescape};
 
 use super::reader::{LocatedStr, Reader};
 use crate::Action;
-use crate::document::{ResolvedResource, CompileContext};
 use crate::builtin::Kind;
+use crate::document::{CompileContext, ResolvedResource};
 
 /// The mount for paths that do not name one.
 const DEFAULT_MOUNT: &str = "secret";
@@ -36,13 +36,18 @@ pub(super) fn principal(
 ) -> Option<PrincipalScope> {
     if given == "*" {
         return if forbids {
-            Some(PrincipalScope { given: given.to_owned(), scope: PrincipalConstraint::Any, kinds: ALL_PRINCIPAL_KINDS })
+            Some(PrincipalScope {
+                given: given.to_owned(),
+                scope: PrincipalConstraint::Any,
+                kinds: ALL_PRINCIPAL_KINDS,
+            })
         } else {
             reader.error(at, "`*` (all principals) is only allowed on a `deny`: use a `group:` or `policy:`")
         };
     }
     let (form, name) = given.split_once(':').unwrap_or((given, ""));
-    let named = |name: &str, kind| entity(kind, &format!("{}|{name}", compile_context.tenant)).map(EntityOrSlot::Entity);
+    let named =
+        |name: &str, kind| entity(kind, &format!("{}|{name}", compile_context.tenant)).map(EntityOrSlot::Entity);
     let is = |name, kind, kinds| {
         Some(PrincipalScope { given: given.to_owned(), scope: PrincipalConstraint::Eq(named(name, kind)?), kinds })
     };
@@ -72,7 +77,11 @@ pub(super) fn principal(
 const FORMS: &str = "the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`";
 
 /// Returns the actions that one entry of `actions` expands to, and whether it names a single action explicitly.
-pub(super) fn actions(reader: &mut Reader<'_>, (at, given): LocatedStr<'_>, forbids: bool) -> Option<(Vec<Action>, bool)> {
+pub(super) fn actions(
+    reader: &mut Reader<'_>,
+    (at, given): LocatedStr<'_>,
+    forbids: bool,
+) -> Option<(Vec<Action>, bool)> {
     let on_secrets =
         |action: &Action| !action.is_about_rules() && !matches!(action, Action::AuditRead | Action::AuditResolve);
     let Some(name) = given.strip_prefix("secrets:") else {
@@ -114,7 +123,8 @@ pub(super) fn resource(
 ) -> Option<ResourceScope> {
     let inside = |kind, id: &str| entity(kind, id).map(|entity| ResourceConstraint::In(EntityOrSlot::Entity(entity)));
     if given == "*" {
-        resolved_resources.push(ResolvedResource { given: given.to_owned(), read_as: "every secret, folder and mount".to_owned() });
+        resolved_resources
+            .push(ResolvedResource { given: given.to_owned(), read_as: "every secret, folder and mount".to_owned() });
         let scope = inside(Kind::Tenant, compile_context.tenant)?;
         return Some(ResourceScope {
             given: given.to_owned(),
@@ -162,7 +172,11 @@ pub(super) fn resource(
 
 /// Expands a path to a URI. The first segment is the mount, as on the command line; if there is no such mount, the path
 /// is in the default mount.
-fn expand(reader: &mut Reader<'_>, compile_context: &CompileContext<'_>, (at, given): LocatedStr<'_>) -> Option<String> {
+fn expand(
+    reader: &mut Reader<'_>,
+    compile_context: &CompileContext<'_>,
+    (at, given): LocatedStr<'_>,
+) -> Option<String> {
     if given.contains("://") {
         return Some(given.to_owned());
     }

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::{EXAMPLES, tenant_state, rules};
+use super::{EXAMPLES, rules, tenant_state};
 use crate::{
-    Action, RuleRequest, Attributes, RuleContext, Destination, Directory, Effect, TenantState, SecretLocation, Principal, PrincipalKind,
-    JsonRequest, Resource, RuleSet, Sender,
+    Action, Attributes, Destination, Directory, Effect, JsonRequest, Principal, PrincipalKind, Resource, RuleContext,
+    RuleRequest, RuleSet, SecretLocation, Sender, TenantState,
 };
 use keyward_model::Timestamp;
 
@@ -138,7 +138,8 @@ fn decisions_match_conformance_table() {
     for row in ROWS {
         let (number, who, action, what, changes, effect, determining) = *row;
         let extra = changes.iter().find_map(|change| if let Rule(scope) = change { Some(*scope) } else { None });
-        let extra = extra.map(|scope| rules(tenant_state("acme"), &[EXAMPLES, &format!("@id(\"extra\") {scope} {FAILS};")]));
+        let extra =
+            extra.map(|scope| rules(tenant_state("acme"), &[EXAMPLES, &format!("@id(\"extra\") {scope} {FAILS};")]));
         let set = match extra {
             Some(ref set) => set,
             None if changes.iter().any(|change| matches!(change, Suspended)) => &suspended,

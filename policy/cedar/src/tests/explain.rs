@@ -3,16 +3,17 @@
 use keyward_model::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::{tenant_state, read, rules};
+use super::{read, rules, tenant_state};
 use crate::{
-    Action, RuleRequest, Attributes, RuleContext, Effect, Explanation, TenantState, Language, SecretLocation, Principal, PrincipalKind,
-    Resource, RuleSet,
+    Action, Attributes, Effect, Explanation, Language, Principal, PrincipalKind, Resource, RuleContext, RuleRequest,
+    RuleSet, SecretLocation, TenantState,
 };
 
 fn explain(set: &RuleSet, action: Action, attributes: &Attributes, changes: &Value) -> Explanation {
     let principal = Principal { kind: PrincipalKind::User, name: "alice".to_owned(), ..Principal::default() };
     let context = RuleContext::at(Timestamp::parse_rfc3339("2026-11-22T10:00:00Z").unwrap());
-    let resource = Resource::Secret(SecretLocation { scheme: "keyward+kv2", mount: "secret", path: "app/db" }, attributes);
+    let resource =
+        Resource::Secret(SecretLocation { scheme: "keyward+kv2", mount: "secret", path: "app/db" }, attributes);
     let request = RuleRequest { principal: &principal, action, resource, context: &context };
     set.explain(&request, changes.as_object().unwrap_or(&Map::new()))
 }

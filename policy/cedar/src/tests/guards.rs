@@ -2,10 +2,10 @@
 
 use keyward_model::Timestamp;
 
-use super::{tenant_state, rules};
+use super::{rules, tenant_state};
 use crate::{
-    Action, RuleRequest, Attributes, RuleContext, Effect, TenantState, SecretLocation, Principal, PrincipalKind, Resource, Sender,
-    guard_denying_plain_read,
+    Action, Attributes, Effect, Principal, PrincipalKind, Resource, RuleContext, RuleRequest, SecretLocation, Sender,
+    TenantState, guard_denying_plain_read,
 };
 
 const LOCATION: SecretLocation<'_> = SecretLocation { scheme: "keyward+kv2", mount: "secret", path: "app" };
@@ -69,16 +69,22 @@ fn tenant_rules_cannot_block_rule_management() {
         @id("fails") permit (principal, action, resource) when { context.mfa_age_s + 9223372036854775807 > 0 };
         @id("fails-too") forbid (principal, action, resource) when { context.mfa_age_s + 9223372036854775807 > 0 };
     "#;
-    let set =
-        rules(tenant_state("acme"), &[lockout, r#"@id("may") permit (principal, action, resource is Keyward::PolicySet);"#]);
+    let set = rules(
+        tenant_state("acme"),
+        &[lockout, r#"@id("may") permit (principal, action, resource is Keyward::PolicySet);"#],
+    );
     let principal = Principal { name: "ops".to_owned(), ..Principal::default() };
     let context = RuleContext::at(Timestamp(0));
     for action in [Action::PolicyRead, Action::PolicyWrite, Action::PolicyApprove, Action::PolicyActivate] {
         let request = RuleRequest { principal: &principal, action, resource: Resource::PolicySet, context: &context };
         assert_eq!(set.decide(&request).effect, Effect::Permit, "{action:?}");
     }
-    let request =
-        RuleRequest { principal: &principal, action: Action::AuditRead, resource: Resource::AuditLog, context: &context };
+    let request = RuleRequest {
+        principal: &principal,
+        action: Action::AuditRead,
+        resource: Resource::AuditLog,
+        context: &context,
+    };
     let decision = set.decide(&request);
     assert_eq!(decision.effect, Effect::PolicyError);
     assert_eq!(decision.errors.iter().map(|id| &**id).collect::<Vec<_>>(), ["fails", "fails-too"]);

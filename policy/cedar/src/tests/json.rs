@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::read;
-use crate::{Compiled, RuleDiagnostic, Language};
+use crate::{Compiled, Language, RuleDiagnostic};
 
 /// Compiles a policy on one secret, with these members overriding the defaults; `null` removes one.
 fn policy(members: &Value) -> Result<std::sync::Arc<Compiled>, Vec<RuleDiagnostic>> {
@@ -279,7 +279,7 @@ permit( principal == User::"acme|b", action in [Action::"read"], resource == Sec
     ),
     (
         r#"{"resources":["app/*#token"]}"#,
-        r#"`app/*#token`, read as `keyward+kv2://secret/app/*#token`: the URI has a wildcard where none may stand: name one secret"#,
+        r#"`app/*#token`, read as `keyward+kv2://secret/app/*#token`: wildcards are not allowed here: name one secret"#,
     ),
     (
         r#"{"resources":["app/db?version=3"]}"#,
@@ -287,12 +287,12 @@ permit( principal == User::"acme|b", action in [Action::"read"], resource == Sec
     ),
     (
         r#"{"resources":["app/*/db"]}"#,
-        r#"`app/*/db`, read as `keyward+kv2://secret/app/*/db`: the URI has a wildcard where none may stand: name one secret"#,
+        r#"`app/*/db`, read as `keyward+kv2://secret/app/*/db`: wildcards are not allowed here: name one secret"#,
     ),
     (r#"{"resources":["app/"]}"#, r#"`app/` is a folder: write `app/*` for its contents"#),
     (
         r#"{"resources":["../db"]}"#,
-        r#"`../db`, read as `keyward+kv2://secret/../db`: the URI has a mount with other characters than a-z 0-9 - _, or a segment that is empty, relative or holds a slash"#,
+        r#"`../db`, read as `keyward+kv2://secret/../db`: the URI has a mount with characters other than a-z 0-9 - _, or a segment that is empty, relative or contains a slash"#,
     ),
     (r#"{"id":"guard-x"}"#, r#"`guard-x`: an id is 1 to 63 of a-z, 0-9 and -, and does not begin with `guard`"#),
     (r#"{"id":"Upper"}"#, r#"`Upper`: an id is 1 to 63 of a-z, 0-9 and -, and does not begin with `guard`"#),

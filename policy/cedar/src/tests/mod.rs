@@ -14,13 +14,17 @@ mod slicing;
 
 use std::sync::Arc;
 
-use crate::{Compiled, Document, RuleDiagnostic, TenantState, Language, RuleSet, CompileContext};
+use crate::{CompileContext, Compiled, Document, Language, RuleDiagnostic, RuleSet, TenantState};
 
 /// The example policies of the tenant `acme`.
 const EXAMPLES: &str = include_str!("examples.cedar");
 
 fn compile_context() -> CompileContext<'static> {
-    CompileContext { tenant: "acme", revision: 3, scheme_of: &|name| (name == "secret").then(|| "keyward+kv2".to_owned()) }
+    CompileContext {
+        tenant: "acme",
+        revision: 3,
+        scheme_of: &|name| (name == "secret").then(|| "keyward+kv2".to_owned()),
+    }
 }
 
 fn tenant_state(tenant: &str) -> TenantState {
@@ -28,7 +32,8 @@ fn tenant_state(tenant: &str) -> TenantState {
 }
 
 fn read(language: Language, text: &str) -> Result<Arc<Compiled>, Vec<RuleDiagnostic>> {
-    Compiled::read(&Document { name: "test".to_owned(), language, text: text.to_owned() }, &compile_context()).map(Arc::new)
+    Compiled::read(&Document { name: "test".to_owned(), language, text: text.to_owned() }, &compile_context())
+        .map(Arc::new)
 }
 
 fn cedar(text: &str) -> Arc<Compiled> {

@@ -6,12 +6,12 @@ use cedar_policy::{Authorizer, Decision as Answer, Entities, PolicySet};
 use keyward_model::{Entropy, SeededEntropy, Timestamp};
 use serde_json::Map;
 
-use super::{tenant_state, read};
-use crate::input::CedarInput;
+use super::{read, tenant_state};
 use crate::builtin::{builtin_schema, guards};
+use crate::input::CedarInput;
 use crate::{
-    Action, RuleRequest, Attributes, RuleContext, Compiled, Effect, Language, SecretLocation, Principal, PrincipalKind, Resource,
-    RuleSet, Sender,
+    Action, Attributes, Compiled, Effect, Language, Principal, PrincipalKind, Resource, RuleContext, RuleRequest,
+    RuleSet, SecretLocation, Sender,
 };
 
 const SETS: usize = 40;

@@ -110,7 +110,13 @@ fn other_messages_round_trip() {
         let hello = Hello { versions: (1, 2), lane, from: 3, to: 4, member_since: 5 };
         assert_eq!(Hello::decode(&hello.encode()), Some(hello));
     }
-    for hello_response in [HelloResponse::Accepted(1), HelloResponse::VersionMismatch, HelloResponse::NodeMismatch, HelloResponse::NotMember, HelloResponse::Removed] {
+    for hello_response in [
+        HelloResponse::Accepted(1),
+        HelloResponse::VersionMismatch,
+        HelloResponse::NodeMismatch,
+        HelloResponse::NotMember,
+        HelloResponse::Removed,
+    ] {
         assert_eq!(HelloResponse::decode(&hello_response.encode()), Some(hello_response));
     }
     let chunk = encode_chunk(9, b"part");

@@ -4,7 +4,9 @@
 use keyward_api::import::content::ROLE_KEY;
 use keyward_api::import::{Hidden, content};
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, state_of, unknown_format, missing_dependency};
+use keyward_core::pipeline::import::{
+    ImportInput, ImportTarget, Importer, Prepared, missing_dependency, state_of, unknown_format,
+};
 use keyward_model::{Id, SecretBytes};
 use keyward_state::Draft;
 use keyward_wire::fields::Field;

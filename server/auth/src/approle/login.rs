@@ -11,7 +11,7 @@ use std::sync::Arc;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::{Claim, Logins, Settings, LoginIdentity, lockout};
+use keyward_core::pipeline::login::{Claim, LoginIdentity, Logins, Settings, lockout};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Secret, SecretBytes, Table, Timestamp};
@@ -20,8 +20,8 @@ use keyward_wire::fields::Field;
 use keyward_wire::gotext;
 
 use super::role::Role;
-use super::rows::{self, Key, Rows, ReaderRows};
-use super::secret_id::{UseOutcome, SecretId, check_role_source};
+use super::rows::{self, Key, ReaderRows, Rows};
+use super::secret_id::{SecretId, UseOutcome, check_role_source};
 
 const FIELDS: [Field; 2] = [Field::text("role_id"), Field::text("secret_id")];
 
@@ -47,8 +47,11 @@ struct CachedLogin {
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     context.params.check(&FIELDS)?;
     let text = |field| context.params.string(field).map(|text| text.unwrap_or_default().trim().to_owned());
-    let request =
-        LoginRequest { role_id: text("role_id")?, secret_id: Secret::new(text("secret_id")?), source: context.request.source };
+    let request = LoginRequest {
+        role_id: text("role_id")?,
+        secret_id: Secret::new(text("secret_id")?),
+        source: context.request.source,
+    };
     if request.role_id.is_empty() {
         return Err(Refusal::malformed("missing role_id"));
     }
@@ -87,7 +90,13 @@ pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Con
 
 /// Runs [`check`] against this thread's reader, unless the credentials were verified in this generation and are still
 /// valid. Invalid credentials always get the full check.
-fn check_cached(worker: &Worker, mount: Id, request: &LoginRequest, generation: u64, now: Timestamp) -> Result<Authenticated, Refusal> {
+fn check_cached(
+    worker: &Worker,
+    mount: Id,
+    request: &LoginRequest,
+    generation: u64,
+    now: Timestamp,
+) -> Result<Authenticated, Refusal> {
     let (mut rows, cache) = (ReaderRows::new(worker)?, &worker.app.state::<Logins>().verified);
     let (role_id, secret_id) = (request.role_id.as_bytes(), request.secret_id.expose().as_bytes());
     let text = [b"approle login ", &mount.0[..], &role_id.len().to_be_bytes(), role_id, secret_id].concat();

@@ -8,9 +8,9 @@ use keyward_core::pipeline::login::{Account, canonical_name};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Check, Field, Input, Params};
 use keyward_wire::json::{Limits, Object, write_string};
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use super::role::{self, Role};

@@ -6,14 +6,14 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::canonical_name;
 use keyward_model::{Id, Secret};
-use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::fields::Field;
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::{go_json, gotext};
 use serde_json::json;
 
 use super::role::Role;
 use super::roles::find;
-use super::rows::{self, Key, Rows as _, ReaderRows};
+use super::rows::{self, Key, ReaderRows, Rows as _};
 use super::secret_id::{FIELDS, SecretId};
 
 const NAME: Field = Field::captured("role_name");
@@ -34,7 +34,12 @@ pub(super) async fn create_custom(context: &Context<'_>, name: &str) -> Result<A
     issue(context, name, &required_param(context, "secret_id")?, &fields).await
 }
 
-async fn issue(context: &Context<'_>, name: &str, text: &Secret<String>, fields: &[Field]) -> Result<ApiResponse, Refusal> {
+async fn issue(
+    context: &Context<'_>,
+    name: &str,
+    text: &Secret<String>,
+    fields: &[Field],
+) -> Result<ApiResponse, Refusal> {
     let (mount, name) = (context.mount()?, canonical_name(context, name)?);
     let accessor = Id::random(context.worker.app.barrier.entropy()).to_uuid();
     let secret = context
@@ -46,7 +51,9 @@ async fn issue(context: &Context<'_>, name: &str, text: &Secret<String>, fields:
             let key = rows::secret_id_key(draft.keyring(), Some(&role), text.expose());
             if let Some(before) = rows::secret_id(draft, &key)? {
                 if !before.is_expired(now) {
-                    return Err(Refusal::MalformedAs500("failed to store secret_id: SecretID is already registered".into()));
+                    return Err(Refusal::MalformedAs500(
+                        "failed to store secret_id: SecretID is already registered".into(),
+                    ));
                 }
                 rows::remove_secret_id(draft, mount.id, &key, &before)?;
             }

@@ -2,12 +2,12 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint};
+use keyward_core::pipeline::endpoint::{Endpoint, Handler};
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
-use super::roles::{update_role, find, body_with_only, parse_params};
+use super::roles::{body_with_only, find, parse_params, update_role};
 use super::{READS, WRITES, role};
 
 /// Defines a read, a write and a reset endpoint for each setting.
@@ -17,21 +17,21 @@ macro_rules! endpoints {
         pub(super) const ENDPOINTS: &[Endpoint] = &[$(
             Endpoint {
                 name: concat!("approle.role.", $at, ".read"),
-                at: concat!("role/*/", $at),
-                act: Act::Now(|context, role| read(context, role, &$setting)),
+                pattern: concat!("role/*/", $at),
+                handler: Handler::Sync(|context, role| read(context, role, &$setting)),
                 ..READS
             },
             Endpoint {
                 name: concat!("approle.role.", $at, ".write"),
-                at: concat!("role/*/", $at),
-                act: Act::Later(|context, role| Box::pin(write(context, role, &$setting))),
+                pattern: concat!("role/*/", $at),
+                handler: Handler::Async(|context, role| Box::pin(write(context, role, &$setting))),
                 ..WRITES
             },
             Endpoint {
                 name: concat!("approle.role.", $at, ".reset"),
-                at: concat!("role/*/", $at),
+                pattern: concat!("role/*/", $at),
                 verbs: &[Operation::Delete],
-                act: Act::Later(|context, role| Box::pin(reset(context, role, &$setting))),
+                handler: Handler::Async(|context, role| Box::pin(reset(context, role, &$setting))),
                 ..WRITES
             },
         )*];

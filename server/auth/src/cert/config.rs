@@ -2,10 +2,10 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Prepared};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
 use keyward_state::Draft;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Prepared};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
 use keyward_core::pipeline::login::parsed::Parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;

@@ -8,7 +8,7 @@ use keyward_core::identity::subjects::asserted::Asserted;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::parsed::Parsed;
-use keyward_core::pipeline::login::{Claim, Settings, LoginIdentity, causes};
+use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes};
 use keyward_core::tables::mounts::Mount;
 use keyward_state::Draft;
 
@@ -32,7 +32,10 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     let (name, role) = select_role(context, &presented).await?;
     entries::check_source(context, &name, &role.token)?;
     let leaf = &presented.leaf;
-    let alias = leaf.alias().ok_or_else(|| causes::reject(context, INVALID_CERTIFICATE, "the certificate has no name"))?.clone();
+    let alias = leaf
+        .alias()
+        .ok_or_else(|| causes::reject(context, INVALID_CERTIFICATE, "the certificate has no name"))?
+        .clone();
     let mut metadata = leaf.metadata();
     metadata.insert(ROLE_METADATA_KEY.to_owned(), name);
     for oid in role.allowed_metadata_extensions.iter().flatten() {
@@ -53,7 +56,10 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
 
 /// Selects the role named in the request, or else the first match: roles that pin this certificate first, then in name
 /// order.
-async fn select_role(context: &Context<'_>, presented: &PresentedChain<'_>) -> Result<(String, Arc<Parsed<Role>>), Refusal> {
+async fn select_role(
+    context: &Context<'_>,
+    presented: &PresentedChain<'_>,
+) -> Result<(String, Arc<Parsed<Role>>), Refusal> {
     let (worker, mount, named) =
         (context.worker, context.mount()?, given(context.params, "name")?.to_ascii_lowercase());
     let names = if named.is_empty() { entries::names::<Role>(worker, mount)? } else { vec![named] };

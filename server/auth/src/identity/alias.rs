@@ -2,17 +2,17 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::admit::unused_name;
-use keyward_core::identity::subjects::records::{Alias, Entity, AliasName};
+use keyward_core::identity::subjects::records::{Alias, AliasName, Entity};
 use keyward_core::identity::subjects::{change, rows};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint};
+use keyward_core::pipeline::endpoint::{Endpoint, Handler};
 use keyward_model::Id;
 use keyward_state::Draft;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use super::{DELETE, LIST, changes, list, alias_location, reads, response, text};
+use super::{DELETE, LIST, alias_location, changes, list, reads, response, text};
 
 const FIELDS: [Field; 5] = [
     Field::text("id"),

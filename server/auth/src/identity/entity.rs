@@ -7,10 +7,10 @@ use keyward_core::identity::subjects::admit::unused_name;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::{change, rows, validation};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint};
+use keyward_core::pipeline::endpoint::{Endpoint, Handler};
 use keyward_model::Id;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::{DELETE, LIST, changes, ids, list, reads, response, text};

@@ -1,18 +1,18 @@
 //! `group-alias`: the names of external groups in auth methods.
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::records::{Group, GroupAlias, GroupKind, AliasName};
+use keyward_core::identity::subjects::records::{AliasName, Group, GroupAlias, GroupKind};
 use keyward_core::identity::subjects::{change, rows};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint};
+use keyward_core::pipeline::endpoint::{Endpoint, Handler};
 use keyward_model::Id;
 use keyward_state::Draft;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::group::generate_name;
-use super::{DELETE, LIST, changes, list, alias_location, reads, response, text};
+use super::{DELETE, LIST, alias_location, changes, list, reads, response, text};
 
 const FIELDS: [Field; 4] =
     [Field::text("id"), Field::text("name"), Field::text("canonical_id"), Field::text("mount_accessor")];
@@ -69,7 +69,8 @@ fn read(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
 /// Sets the alias of an external group, replacing any previous one. A new alias without a group gets a new group.
 async fn write(context: &Context<'_>, id: Option<String>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
-    let location = alias_location(context)?.ok_or(Refusal::malformed("'mount_accessor' and 'name' must be provided"))?;
+    let location =
+        alias_location(context)?.ok_or(Refusal::malformed("'mount_accessor' and 'name' must be provided"))?;
     let group = text(context, "canonical_id")?;
     context
         .write_with_response(

@@ -6,22 +6,22 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::ancestors;
 use keyward_core::identity::subjects::change;
 use keyward_core::identity::subjects::records::Alias;
+use keyward_core::identity::subjects::records::AliasName;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::records::Group;
 use keyward_core::identity::subjects::records::GroupAlias;
 use keyward_core::identity::subjects::records::GroupKind;
-use keyward_core::identity::subjects::records::AliasName;
 use keyward_core::identity::subjects::rows;
 use keyward_core::identity::subjects::validation;
-use keyward_core::pipeline::import::ImportTarget;
 use keyward_core::pipeline::import::ImportInput;
+use keyward_core::pipeline::import::ImportTarget;
 use keyward_core::pipeline::import::Importer;
 use keyward_core::pipeline::import::Prepared;
-use keyward_core::pipeline::import::parse_id;
+use keyward_core::pipeline::import::missing_dependency;
 use keyward_core::pipeline::import::mount_of;
+use keyward_core::pipeline::import::parse_id;
 use keyward_core::pipeline::import::state_of;
 use keyward_core::pipeline::import::unknown_format;
-use keyward_core::pipeline::import::missing_dependency;
 use keyward_core::tables::ledger::Ledger;
 use keyward_model::{Id, SecretBytes, Table, Timestamp};
 use keyward_state::{Columns, Draft};
@@ -119,8 +119,11 @@ fn alias<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a
     Ok(Prepared::new(move |draft| {
         let (owner, location) = (rows::entity(draft, entity)?, place(draft, at, &given)?);
         let duplicate = rows::alias_at(draft, &location)?.filter(|other| other.id != id);
-        let duplicate =
-            duplicate.map(|duplicate| auto_created_entity(draft, &duplicate, &location).map(|auto_created| (duplicate, auto_created))).transpose()?;
+        let duplicate = duplicate
+            .map(|duplicate| {
+                auto_created_entity(draft, &duplicate, &location).map(|auto_created| (duplicate, auto_created))
+            })
+            .transpose()?;
         let owner = owner.ok_or(missing_dependency("its entity has not been imported"))?;
         if let Some((duplicate, auto_created)) = duplicate {
             change::remove_alias(draft, &duplicate)?;
@@ -178,7 +181,10 @@ fn group<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a
 
 fn place(draft: &mut Draft<'_>, at: ImportTarget<'_>, alias: &content::Alias) -> Result<AliasName, Refusal> {
     let mount = mount_of(draft, at, &alias.mount)?.filter(|mount| mount.is_auth());
-    Ok(AliasName::at(&mount.ok_or(missing_dependency("the auth method of the alias has not been imported"))?, &alias.name))
+    Ok(AliasName::at(
+        &mount.ok_or(missing_dependency("the auth method of the alias has not been imported"))?,
+        &alias.name,
+    ))
 }
 
 /// Membership of an entity or a group in a group.

@@ -4,11 +4,11 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows;
 use keyward_core::identity::subjects::rows::Rows;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint};
+use keyward_core::pipeline::endpoint::{Endpoint, Handler};
 use keyward_model::Id;
 use keyward_policy::Operation;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 
 use super::{reads, response, text};
 

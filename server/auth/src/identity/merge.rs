@@ -3,9 +3,9 @@
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::{change, rows};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint};
-use keyward_wire::response::ApiResponse;
+use keyward_core::pipeline::endpoint::{Endpoint, Handler};
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 
 use super::{changes, ids, text};
 

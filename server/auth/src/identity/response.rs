@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::records::{Alias, Entity, Group, GroupAlias, AliasName};
+use keyward_core::identity::subjects::records::{Alias, AliasName, Entity, Group, GroupAlias};
 use keyward_core::identity::subjects::rows::{Rows, StateView};
 use keyward_core::identity::subjects::{ancestors, rows};
 use keyward_core::tables::mounts::MountTable;
@@ -123,7 +123,11 @@ pub(super) fn alias_by_id(
 ///
 /// # Errors
 /// A row cannot be read.
-pub(super) fn group_by_id(rows: &mut StateView<'_>, _: &MountTable, id: Id) -> Result<Option<(String, Value)>, Refusal> {
+pub(super) fn group_by_id(
+    rows: &mut StateView<'_>,
+    _: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
     let Some(group) = rows::group(rows, id)? else { return Ok(None) };
     let mut data = counts(rows, id)?;
     data["name"] = group.name.into();
@@ -134,7 +138,11 @@ pub(super) fn group_by_id(rows: &mut StateView<'_>, _: &MountTable, id: Id) -> R
 ///
 /// # Errors
 /// A row cannot be read.
-pub(super) fn group_by_name(rows: &mut StateView<'_>, _: &MountTable, id: Id) -> Result<Option<(String, Value)>, Refusal> {
+pub(super) fn group_by_name(
+    rows: &mut StateView<'_>,
+    _: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
     let Some(group) = rows::group(rows, id)? else { return Ok(None) };
     let mut data = counts(rows, id)?;
     data["id"] = id.to_uuid().into();

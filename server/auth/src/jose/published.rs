@@ -101,7 +101,8 @@ impl<T: 'static> PublishedKeys<T> {
     fn start_fetch(&self) {
         let now_s = self.trust.now_s();
         let is_due = self.state.send_if_modified(|state| {
-            let is_due = !state.running && state.last_fetch_s.is_none_or(|at_s| (now_s - at_s).abs() >= FETCH_INTERVAL_MIN_S);
+            let is_due =
+                !state.running && state.last_fetch_s.is_none_or(|at_s| (now_s - at_s).abs() >= FETCH_INTERVAL_MIN_S);
             state.running |= is_due;
             is_due
         });

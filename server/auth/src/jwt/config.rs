@@ -5,13 +5,13 @@ use std::sync::OnceLock;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Prepared};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
 use keyward_model::Secret;
 use keyward_peers::secret_text;
 use keyward_state::Draft;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
+use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -160,7 +160,9 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     params.check(&FIELDS)?;
     let mut config = Config::from_params(params)?;
     let warnings = match config.key_error(context).await? {
-        Some(key_error) if params.bool("skip_jwks_validation")? != Some(true) => return Err(Refusal::malformed(key_error)),
+        Some(key_error) if params.bool("skip_jwks_validation")? != Some(true) => {
+            return Err(Refusal::malformed(key_error));
+        }
         key_error => Vec::from_iter(key_error),
     };
     let decide = |draft: &mut Draft<'_>| {
@@ -170,7 +172,9 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         entries::put(draft, mount, entries::CONFIG, &config)
     };
     context
-        .write_with_response(decide, |()| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings.clone()), &FIELDS)))
+        .write_with_response(decide, |()| {
+            Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings.clone()), &FIELDS))
+        })
         .await
 }
 

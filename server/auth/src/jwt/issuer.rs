@@ -48,7 +48,9 @@ impl Keys {
         if !config.oidc_discovery_url.is_empty() {
             let (trust, url) = (Trust::new(app, &config.oidc_discovery_ca_pem), config.oidc_discovery_url.clone());
             let is_client = !config.oidc_client_id.is_empty();
-            return Ok(Self::Published(PublishedKeys::new(trust, move |trust| discover(trust, url.clone(), is_client))));
+            return Ok(Self::Published(PublishedKeys::new(trust, move |trust| {
+                discover(trust, url.clone(), is_client)
+            })));
         }
         let keys = KeySet::from_pem(&config.jwt_validation_pubkeys);
         keys.map(Self::Static).map_err(|why| format!("error parsing public key: {why}"))
@@ -57,7 +59,8 @@ impl Keys {
 
 /// Verifies that the mount's issuer signed a token, and returns its claims.
 pub(super) async fn verify(context: &Context<'_>, config: &Config, token: &str) -> Result<Claims, String> {
-    let (token, PublicConfig { bound_issuer, jwt_supported_algs: algorithms, .. }) = (Jwt::parse(token)?, &config.public);
+    let (token, PublicConfig { bound_issuer, jwt_supported_algs: algorithms, .. }) =
+        (Jwt::parse(token)?, &config.public);
     if !algorithms.is_empty() && !algorithms.iter().any(|name| name == token.algorithm()) {
         return Err(format!("the algorithm {} is not in jwt_supported_algs", token.algorithm()));
     }

@@ -60,7 +60,8 @@ impl State {
         let Some(payload) = bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()) else { return Ok(None) };
         let state = Self::of(context, config, payload)?;
         let is_authentic = bool::from(state.text.as_bytes().ct_eq(text.as_bytes()));
-        Ok((is_authentic && context.worker.app.barrier.now().seconds() < state.payload.begun_s + STATE_TTL_S).then_some(state))
+        Ok((is_authentic && context.worker.app.barrier.now().seconds() < state.payload.begun_s + STATE_TTL_S)
+            .then_some(state))
     }
 
     fn of(context: &Context<'_>, config: &PublicConfig, payload: StatePayload) -> Result<Self, Refusal> {

@@ -5,11 +5,11 @@ use std::sync::OnceLock;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Prepared};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
 use keyward_model::Secret;
 use keyward_peers::secret_text;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, Params};
+use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -134,7 +134,10 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let (config, mount) = (Config::from_params(context.params)?, context.mount()?.id);
     config.check(context).await.map_err(Refusal::malformed)?;
     context
-        .write_with_response(|draft| entries::put(draft, mount, entries::CONFIG, &config), |()| Ok(ApiResponse::no_content()))
+        .write_with_response(
+            |draft| entries::put(draft, mount, entries::CONFIG, &config),
+            |()| Ok(ApiResponse::no_content()),
+        )
         .await
 }
 

@@ -40,9 +40,10 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         refuse(Refusal::malformed(format!("invalid role name {}", quoted(&name))), "it does not exist")
     })?;
     entries::check_source(context, &name, &role.token)?;
-    let config =
-        entries::config::<Config>(context)?.ok_or(Refusal::MalformedAs500("could not load backend configuration".into()))?;
-    let account = authenticate(context, &config, &role, token.expose()).await.map_err(|cause| refuse(DENIED, &cause))?;
+    let config = entries::config::<Config>(context)?
+        .ok_or(Refusal::MalformedAs500("could not load backend configuration".into()))?;
+    let account =
+        authenticate(context, &config, &role, token.expose()).await.map_err(|cause| refuse(DENIED, &cause))?;
     let alias = match role.alias_name_source {
         AliasSource::Uid => account.uid.clone(),
         AliasSource::Name => format!("{}/{}", account.namespace, account.name),
@@ -56,7 +57,14 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     ]);
     let asserted = Some(Asserted { metadata: metadata.clone(), groups: Vec::new() });
     metadata.insert("role".to_owned(), name);
-    let who = LoginIdentity { alias, display_name, metadata, settings: role.token.clone(), asserted, metadata_on_alias: false };
+    let who = LoginIdentity {
+        alias,
+        display_name,
+        metadata,
+        settings: role.token.clone(),
+        asserted,
+        metadata_on_alias: false,
+    };
     Ok(Claim::new(move |draft| {
         config.confirm(draft)?;
         role.confirm(draft)?;

@@ -8,7 +8,8 @@ use url::Url;
 /// Directory where Kubernetes mounts the service account; `KEYWARD_SERVICE_ACCOUNT_DIR` overrides it.
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// In-cluster DNS names of the API server.
-const API_SERVER_NAMES: [&str; 3] = ["kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
+const API_SERVER_NAMES: [&str; 3] =
+    ["kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
 
 /// Reads the pod's token. Not cached, since the kubelet rotates it.
 ///
@@ -30,10 +31,14 @@ pub(super) fn is_own_api_server(url: &Url) -> bool {
     let is = |variable, value: &str| std::env::var(variable).is_ok_and(|own| own == value);
     let is_by_address = is("KUBERNETES_SERVICE_HOST", host) && is("KUBERNETES_SERVICE_PORT", &port.to_string());
     // A path could lead through the API server's proxy to any service.
-    url.scheme() == "https" && url.path() == "/" && (API_SERVER_NAMES.contains(&host.trim_end_matches('.')) || is_by_address)
+    url.scheme() == "https"
+        && url.path() == "/"
+        && (API_SERVER_NAMES.contains(&host.trim_end_matches('.')) || is_by_address)
 }
 
 fn read(name: &str) -> Result<String, String> {
-    let path = std::env::var_os("KEYWARD_SERVICE_ACCOUNT_DIR").map_or_else(|| SERVICE_ACCOUNT_DIR.into(), PathBuf::from).join(name);
+    let path = std::env::var_os("KEYWARD_SERVICE_ACCOUNT_DIR")
+        .map_or_else(|| SERVICE_ACCOUNT_DIR.into(), PathBuf::from)
+        .join(name);
     std::fs::read_to_string(&path).map_err(|error| format!("open {}: {error}", path.display()))
 }

@@ -8,15 +8,15 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::admit::admit;
 use keyward_core::identity::token;
 use keyward_core::identity::token::issue::TokenParams;
-use keyward_core::identity::token::ttl::{TtlLimits, SECOND};
+use keyward_core::identity::token::ttl::{SECOND, TtlLimits};
 use keyward_core::identity::token::{Token, TokenKind, batch, issue, ttl};
 use keyward_core::pipeline::context::Context;
 use keyward_model::Secret;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, Input, Params};
 use keyward_wire::json::{Kind, Raw};
+use keyward_wire::response::ApiResponse;
 use keyward_wire::{duration, gotext};
 
 use super::roles::{self, Role, lesser};

@@ -5,7 +5,8 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::{LoginOrigin, Token, TokenKind, imported};
 use keyward_core::pipeline::import::{
-    ImportTarget, ImportInput, Importer, Prepared, parse_id, mount_of, state_of, conflict, unknown_format, missing_dependency,
+    ImportInput, ImportTarget, Importer, Prepared, conflict, missing_dependency, mount_of, parse_id, state_of,
+    unknown_format,
 };
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::sanitize_policies;
@@ -15,7 +16,7 @@ use keyward_state::Draft;
 pub(super) const TOKEN: Importer = Importer {
     prefix: imported::NAME_PREFIX,
     object: "imported tokens",
-    read_state,
+    read_state: current_state,
     prepare,
     remove: |draft, at| find(draft, at.name)?.map_or(Ok(()), |found| token::revoke_tree(draft, &found.key)),
     keeps_removals: true,

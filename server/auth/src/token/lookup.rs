@@ -10,8 +10,8 @@ use keyward_model::event::EventKind;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use super::{ACCESSOR, TOKEN, by_accessor, token_parameter};
@@ -77,7 +77,12 @@ fn own(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     lookup_response(context, &session.token, context.request.token().unwrap_or_default(), &[TOKEN])
 }
 
-fn lookup_response(context: &Context<'_>, token: &Token, token_id: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
+fn lookup_response(
+    context: &Context<'_>,
+    token: &Token,
+    token_id: &str,
+    fields: &[Field],
+) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit| audit.set(EventKind::TokenRead, "read", "token"));
     let mut data = describe(token, token_id, context.worker.app.barrier.effective_now());
     if let Some(entity) = token.entity {

@@ -2,16 +2,16 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
-use keyward_core::identity::token::ttl::{TtlLimits, SECOND};
+use keyward_core::identity::token::ttl::{SECOND, TtlLimits};
 use keyward_core::identity::token::{Token, ttl};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login;
 use keyward_model::Id;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext;
+use keyward_wire::response::ApiResponse;
 
 use super::{ACCESSOR, TOKEN, by_accessor, refuse_batch, roles, token_parameter};
 
@@ -55,7 +55,10 @@ pub(super) async fn renew_accessor(context: &Context<'_>) -> Result<ApiResponse,
 
 impl RenewErrors {
     fn by_token() -> Self {
-        Self { unknown: Refusal::malformed("token not found"), not_renewable: Refusal::malformed("lease is not renewable") }
+        Self {
+            unknown: Refusal::malformed("token not found"),
+            not_renewable: Refusal::malformed("lease is not renewable"),
+        }
     }
 }
 

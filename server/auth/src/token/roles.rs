@@ -5,16 +5,16 @@ mod role;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, unknown_format};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Importer, Prepared, unknown_format};
 use keyward_model::event::EventKind;
 use keyward_model::{Id, SecretBytes, Table};
 use keyward_policy::Operation;
 use keyward_state::error::storage;
 use keyward_state::tree::Tree;
 use keyward_state::{Columns, Draft};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 pub(super) use role::{Role, lesser};
 use serde_json::json;
 
@@ -31,7 +31,13 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         ..Endpoint::READ
     },
     Endpoint { name: "token.roles", pattern: "roles", verbs: &[], audit: AUDIT_READ, ..Endpoint::READ },
-    Endpoint { name: "token.role.read", pattern: "roles/*", audit: AUDIT_READ, handler: Handler::Sync(read), ..Endpoint::READ },
+    Endpoint {
+        name: "token.role.read",
+        pattern: "roles/*",
+        audit: AUDIT_READ,
+        handler: Handler::Sync(read),
+        ..Endpoint::READ
+    },
     Endpoint {
         name: "token.role.write",
         pattern: "roles/*",
@@ -53,8 +59,10 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-const AUDIT_READ: AuditSpec = AuditSpec { object: Some("token role"), ..AuditSpec::new(EventKind::SysRead, "read", "token") };
-const AUDIT_WRITE: AuditSpec = AuditSpec { object: Some("token role"), ..AuditSpec::new(EventKind::SysConfig, "administer", "token") };
+const AUDIT_READ: AuditSpec =
+    AuditSpec { object: Some("token role"), ..AuditSpec::new(EventKind::SysRead, "read", "token") };
+const AUDIT_WRITE: AuditSpec =
+    AuditSpec { object: Some("token role"), ..AuditSpec::new(EventKind::SysConfig, "administer", "token") };
 /// The first data format that supports the token fields set by roles. Older nodes would drop them when updating a
 /// token.
 const FORMAT: u32 = 2;

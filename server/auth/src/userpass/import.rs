@@ -1,7 +1,7 @@
 //! Imports users from Vault, with their bcrypt password hashes.
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, state_of};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Importer, Prepared, state_of};
 use keyward_crypto::PasswordHash;
 use keyward_model::Table;
 

@@ -7,7 +7,9 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::hash_limiter::HashPermit;
-use keyward_core::pipeline::login::{Claim, Logins, FAILURE_DURATION_MIN, Settings, LoginIdentity, is_valid_name, lockout, hash_limiter};
+use keyward_core::pipeline::login::{
+    Claim, FAILURE_DURATION_MIN, LoginIdentity, Logins, Settings, hash_limiter, is_valid_name, lockout,
+};
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::PasswordHash;
 use keyward_model::{SecretBytes, SeededEntropy};
@@ -69,7 +71,12 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
     }))
 }
 
-async fn verify_password(context: &Context<'_>, permit: &HashPermit, name: &str, password: SecretBytes) -> Result<VerifiedPassword, Refusal> {
+async fn verify_password(
+    context: &Context<'_>,
+    permit: &HashPermit,
+    name: &str,
+    password: SecretBytes,
+) -> Result<VerifiedPassword, Refusal> {
     let app = Arc::clone(&context.worker.app);
     let user = user::find(context.worker, context.mount()?.id, name)?;
     let verified = hash_limiter::run(permit, move || {

@@ -9,8 +9,8 @@ use keyward_core::pipeline::login::{Account, canonical_name, settings};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Table;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use super::user::{self, User};
@@ -62,7 +62,8 @@ pub(super) fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let fields = fields();
     context.params.check(&fields)?;
-    let user = user::find(context.worker, context.mount()?.id, &canonical_name(context, name)?)?.ok_or(Refusal::Absent)?;
+    let user =
+        user::find(context.worker, context.mount()?.id, &canonical_name(context, name)?)?.ok_or(Refusal::Absent)?;
     Ok(context.with_parameter_warnings(ApiResponse::data(&Value::Object(user.token.to_json())), &fields))
 }
 

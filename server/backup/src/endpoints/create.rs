@@ -8,7 +8,7 @@ use hyper::body::Frame;
 use keyward_api::backup::MEDIA_TYPE;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::runtime::worker::Worker;
 use keyward_wire::response::{ApiResponse, BoxError, ResponseBody};
 use tokio::sync::oneshot;

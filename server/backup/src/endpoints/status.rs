@@ -3,7 +3,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, RunsOn, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, RunsOn};
 use keyward_model::Timestamp;
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;

@@ -73,8 +73,9 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
     if counts.is_empty() {
         return Err(no_secrets());
     }
-    let mut response =
-        ApiResponse::data(&json!({ "as_of": created.rfc3339(), "dry_run": dry_run, "counts": counts, "secrets": secrets }));
+    let mut response = ApiResponse::data(
+        &json!({ "as_of": created.rfc3339(), "dry_run": dry_run, "counts": counts, "secrets": secrets }),
+    );
     if !is_root {
         response.warn("secrets to which this token has no right are neither restored nor counted".into());
     }
@@ -88,9 +89,14 @@ fn not_in_backup(what: &str) -> Refusal {
 /// Finds the mount in the backup by the ID of `mount`, or else by its path.
 fn in_backup<'m>(mounts: &'m MountTable, mount: &Mount) -> Result<&'m Mount, Refusal> {
     let earlier = mounts.iter().find(|earlier| earlier.id == mount.id).or_else(|| mounts.get(&mount.path));
-    let earlier =
-        earlier.filter(|earlier| table_of(earlier).is_some()).ok_or_else(|| not_in_backup("no KV mount at this path"))?;
-    if table_of(earlier) == table_of(mount) { Ok(earlier) } else { Err(not_in_backup("another version of KV at this mount")) }
+    let earlier = earlier
+        .filter(|earlier| table_of(earlier).is_some())
+        .ok_or_else(|| not_in_backup("no KV mount at this path"))?;
+    if table_of(earlier) == table_of(mount) {
+        Ok(earlier)
+    } else {
+        Err(not_in_backup("another version of KV at this mount"))
+    }
 }
 
 /// Resolves `path` to its mount and the relative path, without a trailing slash.

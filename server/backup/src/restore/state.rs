@@ -163,7 +163,10 @@ fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Optio
     let open = |records: &[_], keys: &[SecretBytes]| {
         let (root, record) = seal::restore::root_key(records, manifest.domain, keys)?;
         let key = keys.first().filter(|_| seal::restore::is_key_file(record));
-        Some(BackupKeys { root, key_file: key.and_then(|key| key.expose().as_slice().try_into().ok()).map(Secret::new) })
+        Some(BackupKeys {
+            root,
+            key_file: key.and_then(|key| key.expose().as_slice().try_into().ok()).map(Secret::new),
+        })
     };
     let own = if by_key_files { key_file::read(&app.config.key_file()).map_err(unusable)? } else { None };
     if !given.is_empty() {
@@ -208,8 +211,13 @@ fn prepare(app: &App, unpacked: Unpacked, open_seal: Option<BackupKeys>) -> Resu
         other_key_file = given.as_ref().is_none_or(|given| given.expose() != own.expose());
         // The operator's saved key must also open later backups.
         let files = [own].into_iter().chain(given.filter(|_| other_key_file));
-        let seals =
-            seal::restore::with_key_files(&manifest.seals, (&root, manifest.domain), app.cluster.node(), files, entropy)?;
+        let seals = seal::restore::with_key_files(
+            &manifest.seals,
+            (&root, manifest.domain),
+            app.cluster.node(),
+            files,
+            entropy,
+        )?;
         seal::restore::replace(&unpacked.store, &keys.keyring, &seals)?;
     }
     Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file })

@@ -26,5 +26,7 @@ pub(super) fn status(worker: &Worker) -> Result<Value, Refusal> {
 /// # Errors
 /// [`formats::demand`].
 pub(super) async fn upgrade(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.write_with_response(|draft| formats::require(draft, build::FORMAT), |()| Ok(ApiResponse::no_content())).await
+    context
+        .write_with_response(|draft| formats::require(draft, build::FORMAT), |()| Ok(ApiResponse::no_content()))
+        .await
 }

@@ -2,20 +2,25 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, RunsOn, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, RunsOn};
 use keyward_node::build;
 use keyward_peers::rows;
 use keyward_raft::{Candidacy, Member, Role};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::duration;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use super::{MEMBER, failure_tolerance, hex_number, number, remove};
-use crate::members::{LAG_MAX, CONTACT_TIMEOUT_MS, keeps_up};
+use crate::members::{CONTACT_TIMEOUT_MS, LAG_MAX, keeps_up};
 
 /// The `sys/storage/raft` endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.raft.configuration", pattern: "storage/raft/configuration", handler: Handler::Sync(configuration), ..READ },
+    Endpoint {
+        name: "sys.raft.configuration",
+        pattern: "storage/raft/configuration",
+        handler: Handler::Sync(configuration),
+        ..READ
+    },
     Endpoint {
         name: "sys.raft.autopilot.state",
         pattern: "storage/raft/autopilot/state",
@@ -36,7 +41,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-const READ: Endpoint = Endpoint { runs_on: RunsOn::PreferLeader, audit: AuditSpec::system("cluster member"), ..Endpoint::READ };
+const READ: Endpoint =
+    Endpoint { runs_on: RunsOn::PreferLeader, audit: AuditSpec::system("cluster member"), ..Endpoint::READ };
 
 /// Returns the members by name, or by Raft id where the name is missing or not unique.
 fn members_by_name(context: &Context<'_>) -> Result<Vec<(String, Member)>, Refusal> {

@@ -28,7 +28,8 @@ struct JobState {
 /// Runs until the server stops.
 pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
     let mut state = JobState::default();
-    repeat(worker, stop, "seals", (RunsOn::EveryNode, JOB_INTERVAL), async |worker| tick(worker, &mut state).await).await;
+    repeat(worker, stop, "seals", (RunsOn::EveryNode, JOB_INTERVAL), async |worker| tick(worker, &mut state).await)
+        .await;
 }
 
 async fn tick(worker: &Worker, state: &mut JobState) -> Result<(), Refusal> {

@@ -19,8 +19,8 @@ use keyward_model::event::{EventKind, EventOutcome};
 use keyward_peers::authority::fingerprint;
 use keyward_peers::dialer::{DIAL_TIMEOUT, dial};
 use keyward_peers::tls::{PeerProtocol, Trust};
-use keyward_peers::unseal::envelope::{EnvelopeBinding, EXPORTER, Party, Recipient};
-use keyward_peers::unseal::message::{UnsealResponse, UnsealRequest};
+use keyward_peers::unseal::envelope::{EXPORTER, EnvelopeBinding, Party, Recipient};
+use keyward_peers::unseal::message::{UnsealRequest, UnsealResponse};
 use keyward_peers::{rows, wire};
 use keyward_raft::Member;
 use keyward_state::seal::{self, Generation, OpenError};
@@ -113,7 +113,12 @@ async fn request_from_members(worker: &Worker) -> Result<(), AttemptError> {
 ///
 /// # Errors
 /// The member is unreachable or denies the request, or its response is not bound to this node and this state.
-pub async fn request_root_key(trust: &Trust, member: &Member, domain: Id, generation: Generation) -> io::Result<RootKey> {
+pub async fn request_root_key(
+    trust: &Trust,
+    member: &Member,
+    domain: Id,
+    generation: Generation,
+) -> io::Result<RootKey> {
     let recipient = Recipient::generate().map_err(io::Error::other)?;
     let held = trust.certificate();
     let mut stream = dial(trust, PeerProtocol::Unseal, member.node, &member.address).await?;

@@ -16,8 +16,8 @@ use keyward_model::event::{EventKind, EventOutcome};
 use keyward_peers::authority::fingerprint;
 use keyward_peers::listener::MemberConnection;
 use keyward_peers::unseal::envelope;
-use keyward_peers::unseal::envelope::{EnvelopeBinding, EXPORTER, Envelope, Party};
-use keyward_peers::unseal::message::{UnsealResponse, UnsealRequest};
+use keyward_peers::unseal::envelope::{EXPORTER, Envelope, EnvelopeBinding, Party};
+use keyward_peers::unseal::message::{UnsealRequest, UnsealResponse};
 use keyward_peers::{certificate, rows, wire};
 use keyward_state::{StateError, seal};
 use rustls_pki_types::CertificateDer;
@@ -59,7 +59,8 @@ impl From<Refusal> for Rejection {
 pub async fn serve(worker: &Worker, connection: MemberConnection) {
     let MemberConnection { peer, source, mut stream, slot: seat } = connection;
     let received = tokio::time::timeout(REQUEST_TIMEOUT, wire::receive(&mut stream)).await;
-    let received = received.map_err(io::Error::from).flatten().and_then(|message| wire::decode::<UnsealRequest>(&message));
+    let received =
+        received.map_err(io::Error::from).flatten().and_then(|message| wire::decode::<UnsealRequest>(&message));
     let tls = stream.get_ref().1;
     let session = tls.export_keying_material([0; 32], EXPORTER, None);
     let requester = Requester::of(peer, tls.peer_certificates(), session.ok());
@@ -103,13 +104,22 @@ impl Requester {
 }
 
 /// Checks the request, writes the audit record, and returns the envelope.
-async fn release_root_key(worker: &Worker, requester: &Requester, request: &UnsealRequest, facts: &mut AuditContext) -> Result<Envelope, Rejection> {
+async fn release_root_key(
+    worker: &Worker,
+    requester: &Requester,
+    request: &UnsealRequest,
+    facts: &mut AuditContext,
+) -> Result<Envelope, Rejection> {
     let app = &worker.app;
     if !app.cluster.unseal_limiter.try_acquire(requester.number, app.barrier.now().seconds()) {
         return Err(Rejection::Unavailable("too many requests from this member; wait a minute"));
     }
     // Ensures that a member removed a moment ago is seen as removed here too.
-    app.barrier.node().read_point().await.map_err(|_| Rejection::Unavailable("this node does not have up-to-date state"))?;
+    app.barrier
+        .node()
+        .read_point()
+        .await
+        .map_err(|_| Rejection::Unavailable("this node does not have up-to-date state"))?;
     let reader = worker.reader();
     let Some(row) = rows::node(reader, requester.number)? else {
         return Err(Rejection::Denied("this node is not a member (any more)"));
@@ -140,7 +150,8 @@ async fn release_root_key(worker: &Worker, requester: &Requester, request: &Unse
         generation,
         session: requester.session,
     };
-    let envelope = envelope::seal(&keys.root, &key, &bond).map_err(|_| Rejection::Denied("the request is not well formed"))?;
+    let envelope =
+        envelope::seal(&keys.root, &key, &bond).map_err(|_| Rejection::Denied("the request is not well formed"))?;
     let recorded = worker.record(facts, EventOutcome::Success, None).await;
     recorded.map_err(|_| Rejection::Unavailable("this node cannot write the audit record"))?;
     Ok(envelope)

@@ -30,9 +30,7 @@ impl Outcome {
             (Self::Unfulfillable, Api::Native | Api::Translated) => {
                 Some(Refusal::Problem(Problem::OBLIGATION_UNSUPPORTED))
             }
-            (Self::OtherMount, Api::Native | Api::Translated) => {
-                Some(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH))
-            }
+            (Self::OtherMount, Api::Native | Api::Translated) => Some(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH)),
             _ => Some(Refusal::Denied),
         }
     }

@@ -235,7 +235,8 @@ impl Writer {
             std::fs::read(self.dir.join(POSITION_FILE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
         let own = |position: &StreamPosition| node_of(&position.stream) == node_of(self.journal.stream());
         let position = self.target.last()?.into_iter().chain(saved).filter(own).max();
-        let mut position = position.unwrap_or_else(|| StreamPosition { stream: self.journal.stream().into(), seq: self.first_head });
+        let mut position =
+            position.unwrap_or_else(|| StreamPosition { stream: self.journal.stream().into(), seq: self.first_head });
         if position.stream == self.journal.stream() && position.seq > self.first_head {
             tracing::warn!(
                 stream = position.seq,

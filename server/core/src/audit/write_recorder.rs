@@ -42,8 +42,9 @@ impl FileTail {
         if index != self.last || self.record_ids.is_empty() {
             return if index <= self.last { usize::MAX } else { 0 };
         }
-        let is_present =
-            |intent: &[u8]| keyward_audit::id_of(intent).is_some_and(|id| self.record_ids.iter().any(|known| known == id));
+        let is_present = |intent: &[u8]| {
+            keyward_audit::id_of(intent).is_some_and(|id| self.record_ids.iter().any(|known| known == id))
+        };
         intents.enumerate().filter(|(_, intent)| is_present(intent)).last().map_or(0, |(at, _)| at + 1)
     }
 }
@@ -68,7 +69,12 @@ impl WriteRecorder {
     }
 
     /// Adds to `batch` the records of an entry that the file lacks. `carried` has the intents of each of its commands.
-    pub fn add_missing<'a>(&self, batch: &mut Batch, position: RaftPosition, carried: impl Iterator<Item = &'a [u8]> + Clone) {
+    pub fn add_missing<'a>(
+        &self,
+        batch: &mut Batch,
+        position: RaftPosition,
+        carried: impl Iterator<Item = &'a [u8]> + Clone,
+    ) {
         let intents = carried.flat_map(keyward_audit::intents);
         let known = self.tail.count_present(position.index, intents.clone());
         for intent in intents.skip(known) {

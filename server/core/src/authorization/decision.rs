@@ -16,7 +16,8 @@ pub mod explain;
 pub mod denials;
 
 use keyward_cedar::{
-    Action, Attributes, RuleContext, Decision, Effect, Obligation, SecretLocation, Principal, Resource, RuleSet, Sender, Terms,
+    Action, Attributes, Decision, Effect, Obligation, Principal, Resource, RuleContext, RuleSet, SecretLocation,
+    Sender, Terms,
 };
 use keyward_model::event::Ulid;
 use keyward_model::secret_uri::{Selector, escape, unescape};
@@ -172,12 +173,21 @@ impl Worker {
     ///
     /// # Errors
     /// The server is sealed, or a row cannot be read. A denial is not an error.
-    pub fn decide_secret(&self, session: &Session, request: &Request, question: &AccessRequest<'_>) -> Result<Ruling, Refusal> {
+    pub fn decide_secret(
+        &self,
+        session: &Session,
+        request: &Request,
+        question: &AccessRequest<'_>,
+    ) -> Result<Ruling, Refusal> {
         let (rights, tables) = (self.rights(session)?, self.tables()?);
         let (operation, path) = (question.acl.0, &*question.acl.1);
         let verdict = rights.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None });
         let evaluated = match rights.rule_evaluator() {
-            _ if question.scheme.as_ref().is_some_and(|named| !tables.mounts.accepts_scheme(named, &question.mount)) => {
+            _ if question
+                .scheme
+                .as_ref()
+                .is_some_and(|named| !tables.mounts.accepts_scheme(named, &question.mount)) =>
+            {
                 Some((Outcome::OtherMount, None))
             }
             Some(evaluator) => Some(evaluator.evaluate(&verdict, Some(request), question)?),
@@ -313,13 +323,17 @@ impl RuleEvaluator<'_> {
         let Some(rules) = &self.rules.set else { return Ok(RuleVerdict::Denied(Outcome::Forbidden)) };
         let rule_context = &circumstances(app.barrier.now(), request, question);
         let (principal, action) = (self.principal, question.action);
-        Ok(RuleVerdict::Evaluated(query(rules, &keyward_cedar::RuleRequest { principal, action, resource, context: rule_context })))
+        Ok(RuleVerdict::Evaluated(query(
+            rules,
+            &keyward_cedar::RuleRequest { principal, action, resource, context: rule_context },
+        )))
     }
 
     fn attributes(&self, question: &AccessRequest<'_>) -> Result<Attributes, Refusal> {
         let mount = self.mounts.get(&format!("{}/", question.mount));
         let attributes_of = mount.and_then(|mount| Some((mount, mount.engine?.attributes()?)));
-        attributes_of.map_or(Ok(Attributes::DEFAULT), |(mount, attributes_of)| attributes_of(self.worker, mount, &question.path))
+        attributes_of
+            .map_or(Ok(Attributes::DEFAULT), |(mount, attributes_of)| attributes_of(self.worker, mount, &question.path))
     }
 }
 

@@ -110,7 +110,12 @@ impl<'a> Rights<'a> {
     }
 
     /// A wildcard allows an [`Extension`] only as far as the secret's standard routes are allowed.
-    fn extension_verdict<'r>(&'r self, acl_request: &AclRequest<'_>, verdict: Verdict<'r>, extension: &Extension<'_>) -> Verdict<'r> {
+    fn extension_verdict<'r>(
+        &'r self,
+        acl_request: &AclRequest<'_>,
+        verdict: Verdict<'r>,
+        extension: &Extension<'_>,
+    ) -> Verdict<'r> {
         let (acl, Extension { mount, secret, .. }) = (&self.compiled.acl, extension);
         let metadata = format!("{mount}metadata/{secret}");
         let usual = acl.decide(&AclRequest { path: &metadata, ..*acl_request });
@@ -148,7 +153,10 @@ impl<'a> Rights<'a> {
     /// The ACL verdict for one operation. For secrets, rules apply too: see [`Rights::rule_evaluator`].
     pub fn acl(&self, acl_request: &AclRequest<'_>) -> Verdict<'_> {
         let verdict = self.compiled.acl.decide(acl_request);
-        match self.extension(acl_request.operation, acl_request.path).filter(|extension| verdict.allowed && !extension.is_named) {
+        match self
+            .extension(acl_request.operation, acl_request.path)
+            .filter(|extension| verdict.allowed && !extension.is_named)
+        {
             Some(extension) => self.extension_verdict(acl_request, verdict, &extension),
             None => verdict,
         }
@@ -175,10 +183,15 @@ impl<'a> Rights<'a> {
     pub fn decide(&self, acl_request: &AclRequest<'_>) -> Verdict<'_> {
         let verdict = self.acl(acl_request);
         let Some(evaluator) = self.rule_evaluator() else { return verdict };
-        let Some(question) = AccessRequest::from_path(evaluator.mounts, acl_request.operation, acl_request.path) else { return verdict };
+        let Some(question) = AccessRequest::from_path(evaluator.mounts, acl_request.operation, acl_request.path) else {
+            return verdict;
+        };
         let (request, sender) = self.request.unzip();
-        let evaluated =
-            evaluator.evaluate(&verdict, request, &AccessRequest { sender: sender.unwrap_or(Sender::Unbound), ..question });
+        let evaluated = evaluator.evaluate(
+            &verdict,
+            request,
+            &AccessRequest { sender: sender.unwrap_or(Sender::Unbound), ..question },
+        );
         Verdict { allowed: evaluated.is_ok_and(|(outcome, _)| outcome == Outcome::Allowed), ..verdict }
     }
 
@@ -190,7 +203,9 @@ impl<'a> Rights<'a> {
     /// The capabilities on a path.
     pub fn capabilities(&self, path: &str) -> Vec<&'static str> {
         let acl = self.compiled.acl.capabilities(path);
-        let question = self.rule_evaluator().and_then(|evaluator| AccessRequest::from_path(evaluator.mounts, Operation::Read, path));
+        let question = self
+            .rule_evaluator()
+            .and_then(|evaluator| AccessRequest::from_path(evaluator.mounts, Operation::Read, path));
         if (question.is_none() && self.extension(Operation::Read, path).is_none()) || acl == ["root"] {
             return acl;
         }
@@ -204,8 +219,10 @@ impl<'a> Rights<'a> {
             ("scan", Operation::Scan),
             ("update", Operation::Update),
         ];
-        let unchanged =
-            acl.iter().copied().filter(|name| !matches!(*name, "deny") && operations.iter().all(|(known, _)| known != name));
+        let unchanged = acl
+            .iter()
+            .copied()
+            .filter(|name| !matches!(*name, "deny") && operations.iter().all(|(known, _)| known != name));
         let permitted = operations.iter().filter(|(_, operation)| self.allows(*operation, path)).map(|(name, _)| *name);
         let mut names: Vec<_> = unchanged.chain(permitted).collect();
         names.sort_unstable();

@@ -22,7 +22,7 @@ use crate::audit::token_name::TokenAuditId;
 use crate::error::{Problem, Refusal};
 use crate::identity::sender::proofs::Proofs;
 use crate::request::Request;
-use crate::request::evidence::{DpopContext, DPOP_HEADER, Sender, authorizations};
+use crate::request::evidence::{DPOP_HEADER, DpopContext, Sender, authorizations};
 use crate::runtime::worker::Worker;
 
 /// The response header with the nonce for the next proofs.
@@ -41,7 +41,9 @@ pub fn prove(worker: &Worker, request: &Request, audit: &RefCell<AuditContext>) 
     let sender = match (&request.dpop, x5t) {
         (None, None) => return Ok(Sender::Unbound),
         (None, Some(x5t)) => Sender::Certificate(x5t.into()),
-        (Some(evidence), _) => evidence.outcome.get_or_init(|| verify_proof(worker, request, evidence, audit)).clone()?,
+        (Some(evidence), _) => {
+            evidence.outcome.get_or_init(|| verify_proof(worker, request, evidence, audit)).clone()?
+        }
     };
     // Copy the audit id for this request, so that the token's other requests are unaffected.
     if let Some(name) = &mut audit.borrow_mut().token {
@@ -54,7 +56,12 @@ pub fn prove(worker: &Worker, request: &Request, audit: &RefCell<AuditContext>) 
     Ok(sender)
 }
 
-fn verify_proof(worker: &Worker, request: &Request, evidence: &DpopContext, audit: &RefCell<AuditContext>) -> Result<Sender, Refusal> {
+fn verify_proof(
+    worker: &Worker,
+    request: &Request,
+    evidence: &DpopContext,
+    audit: &RefCell<AuditContext>,
+) -> Result<Sender, Refusal> {
     let proofs = worker.app.state::<Proofs>();
     let reject = |failure: Failure| {
         proofs.count_failure(failure);

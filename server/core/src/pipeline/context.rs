@@ -9,8 +9,8 @@ use keyward_policy::grant::Grant;
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
 use keyward_storage::Reader;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, Params};
+use keyward_wire::response::ApiResponse;
 
 use crate::audit::record::AuditContext;
 use crate::audit::recorder::Receipt;
@@ -171,7 +171,12 @@ impl<'a> Context<'a> {
     /// removed would store data that is never read.
     fn check_mount_unchanged(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         let Some(mount) = self.permit.mount().filter(|mount| !mount.is_fixed()) else { return Ok(()) };
-        if self.permit.route().mounts_generation.is_some_and(|generation| draft.is_unchanged_since(Table::Mounts, generation)) {
+        if self
+            .permit
+            .route()
+            .mounts_generation
+            .is_some_and(|generation| draft.is_unchanged_since(Table::Mounts, generation))
+        {
             return Ok(());
         }
         mounts::ensure_unchanged(draft, mount).map_err(|refusal| match refusal {
@@ -264,7 +269,9 @@ impl<'a> Context<'a> {
         let path = self.permit.route().captured(self.request);
         let store = |draft: &mut Draft<'_>| {
             mark_secret_path(draft, mount.id, path)?;
-            fingerprint.as_ref().map_or(Ok(()), |fingerprint| fingerprint.store(draft, self.request.id, version, StoredResponse::of(&response)))
+            fingerprint.as_ref().map_or(Ok(()), |fingerprint| {
+                fingerprint.store(draft, self.request.id, version, StoredResponse::of(&response))
+            })
         };
         match self.worker.write(self.audit, store).await {
             Ok((_, committed)) => self.receipt.set(committed.as_ref().map(Receipt::from_commit)),

@@ -12,8 +12,8 @@ use keyward_model::event::EventKind;
 use keyward_model::{Id, SecretUri, Table};
 use keyward_node::config::Listen;
 use keyward_policy::{Operation, Parameters};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
 
 use crate::audit::record::AuditContext;
 use crate::authorization::secret;
@@ -21,7 +21,7 @@ use crate::error::Refusal;
 use crate::identity::token::{Session, Token};
 use crate::pipeline::context::Context;
 use crate::pipeline::import::Importer;
-use crate::pipeline::login::{Claim, Accounts, Renew};
+use crate::pipeline::login::{Accounts, Claim, Renew};
 use crate::pipeline::provider::{ExternalStore, ProviderOf};
 use crate::request::access::ReadTarget;
 use crate::request::{Reply, Request};
@@ -323,7 +323,8 @@ impl Engine {
         min_format: 1,
     };
     /// Defaults for an auth method.
-    pub const AUTH: Self = Self { mount_point: MountPoint::Auth, supports_lockout: true, min_format: 2, ..Self::SECRETS };
+    pub const AUTH: Self =
+        Self { mount_point: MountPoint::Auth, supports_lockout: true, min_format: 2, ..Self::SECRETS };
 
     /// The engine of a mount; `None` if this release does not support it.
     pub fn of(mount: &Mount) -> Option<&'static Self> {
@@ -341,7 +342,9 @@ impl Engine {
             let is_public = listing && matches!(endpoint.guard, Guard::Public | Guard::PublicIf(_));
             let path = if is_public { path.trim_end_matches('/') } else { path };
             let Some(captured) = endpoint.captures(path) else { continue };
-            if endpoint.pattern.contains('*') && self.excludes_path.is_some_and(|excludes_path| excludes_path(path, operation)) {
+            if endpoint.pattern.contains('*')
+                && self.excludes_path.is_some_and(|excludes_path| excludes_path(path, operation))
+            {
                 continue;
             }
             if endpoint.verbs.contains(&operation) {

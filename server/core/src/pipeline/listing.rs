@@ -1,8 +1,8 @@
 //! List responses: filters names by policy and paginates them.
 
 use keyward_policy::KeysFilter;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::{Field, FieldError};
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use crate::error::Refusal;

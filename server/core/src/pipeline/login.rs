@@ -246,7 +246,8 @@ async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<ApiRespons
                 renewable: true,
                 ..Token::new(TokenKind::Service, &context.request.path, policies, draft.now(), draft.entropy())
             };
-            let warning = token.start_lease(&settings.bounds(mount), settings.ttl_s.saturating_mul(SECOND), draft.now())?;
+            let warning =
+                token.start_lease(&settings.bounds(mount), settings.ttl_s.saturating_mul(SECOND), draft.now())?;
             let text = match settings.kind.resolve(mount.token_type.as_deref()) {
                 settings::Kind::Batch => batch::issue_in(format, draft, &mut token, b"")?,
                 settings::Kind::Default | settings::Kind::Service => {

@@ -35,10 +35,12 @@ use std::sync::Arc;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::is_alias;
 use keyward_policy::{KeysFilter, Operation};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
 
-pub use self::lifecycle::{ForwardReason, confirm_leadership, enforce, leader_term, reject, reject_unknown_mount, reject_malformed};
+pub use self::lifecycle::{
+    ForwardReason, confirm_leadership, enforce, leader_term, reject, reject_malformed, reject_unknown_mount,
+};
 pub use self::verdict::acl_verdict;
 use crate::audit::record::AuditContext;
 use crate::audit::recorder::Receipt;
@@ -47,7 +49,7 @@ use crate::error::{Problem, Refusal};
 use crate::identity::sender;
 use crate::identity::token::Session;
 use crate::pipeline::context::Context;
-use crate::pipeline::endpoint::{Handler, Call, Guard};
+use crate::pipeline::endpoint::{Call, Guard, Handler};
 use crate::pipeline::grants::PresentedGrant;
 use crate::pipeline::grants::present::PendingWrite;
 use crate::pipeline::grants::settle::settle;
@@ -58,7 +60,8 @@ use crate::request::{Reply, Request};
 use crate::runtime::worker::Worker;
 
 /// Error message for a request that presents a grant to an endpoint that accepts none.
-const GRANT_NOT_ACCEPTED: &str = "Keyward-Grant is accepted only for reading a value under `/v1/secrets`: nothing was done";
+const GRANT_NOT_ACCEPTED: &str =
+    "Keyward-Grant is accepted only for reading a value under `/v1/secrets`: nothing was done";
 
 /// The proof of step 1: the authenticated caller.
 #[derive(Debug, Default)]
@@ -192,8 +195,8 @@ fn authenticate(
         };
     };
     let sender = sender::prove(worker, request, audit)?;
-    let consumes_use =
-        session.token.uses != 0 && !endpoint.skips_token_use.is_some_and(|skips| skips(request, params, &session.token));
+    let consumes_use = session.token.uses != 0
+        && !endpoint.skips_token_use.is_some_and(|skips| skips(request, params, &session.token));
     Ok(Caller { session: Some(session), consumes_use, sender, ..Caller::default() })
 }
 
@@ -270,7 +273,8 @@ fn decide(
         return Ok(Permit { grant: Some(Box::new(grant)), ..Permit::new(caller, target) });
     }
     let rights = worker.rights(session)?;
-    let verdict::AclResult { verdict, replay_only, only_operation } = verdict::check_acl(worker, request, params, &target, session, &rights)?;
+    let verdict::AclResult { verdict, replay_only, only_operation } =
+        verdict::check_acl(worker, request, params, &target, session, &rights)?;
     let sender = caller.sender.proof();
     let by_rule = verdict::apply_rules(&rights, &verdict, request, params, &target, sender, &mut audit.borrow_mut())?;
     let only_operation = only_operation.filter(|_| !by_rule);
@@ -339,7 +343,9 @@ fn call_handler<'a>(context: &'a Context<'a>, permit: &'a Permit) -> Reply<'a> {
     match (permit.target.route.endpoint.handler, &permit.target.call) {
         (Handler::Sync(handler), _) => Box::pin(ready(handler(context, captured))),
         (Handler::Async(handler), _) => handler(context, captured),
-        (Handler::Login(authenticate_caller), _) => Box::pin(login::run(context, authenticate_caller(context, captured))),
+        (Handler::Login(authenticate_caller), _) => {
+            Box::pin(login::run(context, authenticate_caller(context, captured)))
+        }
         (Handler::Call(_), Some(call)) => call.execute(context),
         (Handler::Call(_), None) => Box::pin(ready(Err(Refusal::internal("the call was not parsed")))),
     }

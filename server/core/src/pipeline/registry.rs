@@ -62,7 +62,8 @@ impl Registry {
         self.native.iter().find_map(|engine| match engine.mount_point {
             MountPoint::Fixed(prefix) => {
                 let relative_path = path.strip_prefix(prefix.trim_end_matches('/'))?;
-                (relative_path.is_empty() || relative_path.starts_with('/')).then(|| (*engine, relative_path.trim_start_matches('/')))
+                (relative_path.is_empty() || relative_path.starts_with('/'))
+                    .then(|| (*engine, relative_path.trim_start_matches('/')))
             }
             MountPoint::Secrets | MountPoint::Auth => None,
         })

@@ -6,7 +6,7 @@ use keyward_model::event::EventKind;
 
 use crate::audit::record::AuditContext;
 use crate::error::Refusal;
-use crate::pipeline::endpoint::{Handler, Endpoint, Engine, RunsOn};
+use crate::pipeline::endpoint::{Endpoint, Engine, Handler, RunsOn};
 use crate::pipeline::registry::Registry;
 use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
@@ -80,7 +80,13 @@ impl Route {
             }
             None => (if mount.is_some() { &NO_ENGINE } else { &NO_MOUNT }, false, (0, 0), 0),
         };
-        Self { mount, mounts_generation, relative_start: rest, captured, ..Self::for_endpoint(worker, request, endpoint, wrong_verb) }
+        Self {
+            mount,
+            mounts_generation,
+            relative_start: rest,
+            captured,
+            ..Self::for_endpoint(worker, request, endpoint, wrong_verb)
+        }
     }
 
     fn native(worker: &Worker, registry: &Registry, request: &Request) -> Self {
@@ -102,7 +108,8 @@ impl Route {
             RunsOn::AnyNode if request.dpop.is_some() => RunsOn::Leader,
             runs_on => runs_on,
         };
-        let writes = (endpoint.writes && !wrong_verb) || request.wrap_ttl.is_some() || worker.consumes_grant_use(request);
+        let writes =
+            (endpoint.writes && !wrong_verb) || request.wrap_ttl.is_some() || worker.consumes_grant_use(request);
         let (mount, mounts_generation) = (None, None);
         Self { endpoint, wrong_verb, mount, mounts_generation, relative_start: 0, captured: (0, 0), writes, runs_on }
     }

@@ -162,7 +162,8 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Query<T> {
         let query = parts.uri.query().unwrap_or_default().replace('+', "%2B");
         let uri = format!("/?{query}").parse().map_err(|_| Refusal::Problem(Problem::AMBIGUOUS_QUERY))?;
         let read = axum::extract::Query::try_from_uri(&uri);
-        read.map(|query| Self(query.0)).map_err(|error| parse_error(&error.body_text(), Problem::AMBIGUOUS_QUERY).into())
+        read.map(|query| Self(query.0))
+            .map_err(|error| parse_error(&error.body_text(), Problem::AMBIGUOUS_QUERY).into())
     }
 }
 

@@ -46,8 +46,8 @@ pub async fn wrap_if_requested(context: &Context<'_>, mut response: ApiResponse)
     }
     envelope.injected = false;
     let wrapped_accessor = envelope.accessor.take();
-    let body =
-        String::from_utf8(response.body(context.request.id)).map_err(|_| Refusal::internal("a response is not UTF-8"))?;
+    let body = String::from_utf8(response.body(context.request.id))
+        .map_err(|_| Refusal::internal("a response is not UTF-8"))?;
     let body = body.trim_end_matches('\n').to_owned();
     let path = context.request.path.clone();
     // The action is unchanged: this is the only audit record of a wrapped read.
@@ -130,7 +130,10 @@ pub async fn issue(context: &Context<'_>, params: WrapParams, spent: Option<[u8;
     if let Some(wrapped_accessor) = &params.wrapped_accessor {
         info["wrapped_accessor"] = json!(wrapped_accessor);
     }
-    Ok(ApiResponse::new(200, ResponseBody::Envelope(Envelope { wrap_info: Some(Box::new(info)), ..Envelope::default() })))
+    Ok(ApiResponse::new(
+        200,
+        ResponseBody::Envelope(Envelope { wrap_info: Some(Box::new(info)), ..Envelope::default() }),
+    ))
 }
 
 /// The error for a token that wraps nothing.

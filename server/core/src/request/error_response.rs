@@ -7,11 +7,11 @@ use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
 use crate::error::Detail;
-use crate::error::ItemError;
 use crate::error::ErrorParts;
+use crate::error::ItemError;
+use crate::error::OUTCOME_UNKNOWN;
 use crate::error::Problem;
 use crate::error::Refusal;
-use crate::error::OUTCOME_UNKNOWN;
 use crate::request::Api;
 use crate::request::Request;
 

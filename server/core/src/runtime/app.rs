@@ -12,8 +12,8 @@ use keyward_peers::Cluster;
 use keyward_state::{Barrier, seal};
 use keyward_storage::Store;
 
-use crate::audit::write_recorder::WriteRecorder;
 use crate::audit::stream::AuditStream;
+use crate::audit::write_recorder::WriteRecorder;
 use crate::error::Refusal;
 use crate::error::failure::Failure;
 use crate::runtime::events::Events;

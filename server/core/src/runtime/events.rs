@@ -71,7 +71,8 @@ impl Events {
     pub fn on_applied(&self, index: u64, commands: &[(Command, Outcome)]) {
         let done = commands.iter().map(|(command, outcome)| (command, *outcome == Outcome::Done));
         let (changes, revokes_tokens) = extract_changes(index, done);
-        let should_notify = revokes_tokens || commands.iter().any(|(command, _)| changes_policies(command)) || !changes.is_empty();
+        let should_notify =
+            revokes_tokens || commands.iter().any(|(command, _)| changes_policies(command)) || !changes.is_empty();
         self.buffer().add(index, changes);
         if should_notify {
             self.notifier.send_modify(|_| {});
@@ -101,7 +102,8 @@ impl Events {
         }
         let mut buffer = self.buffer();
         let since = std::mem::take(&mut *buffer);
-        (buffer.after, buffer.last) = (Some(LogPosition::end_of(after)), since.last.max(Some(LogPosition::end_of(applied))));
+        (buffer.after, buffer.last) =
+            (Some(LogPosition::end_of(after)), since.last.max(Some(LogPosition::end_of(applied))));
         chunks.into_iter().rev().flatten().map(Arc::new).chain(since.changes).for_each(|change| buffer.put(change));
         Ok(())
     }

@@ -172,7 +172,10 @@ mod tests {
         let (now, entropy) = (Timestamp(0).plus_seconds(7), SeededEntropy::new(1));
         let daily = Settings { interval_s: INTERVAL_MIN_S, ..Settings::default() };
         let created_ahead = |ahead_s: i64| Keyring::generate(Id::ZERO, now.plus_seconds(ahead_s), &entropy);
-        assert!(!daily.is_rotation_due(&created_ahead(CLOCK_SKEW_MAX_S), now) && daily.is_rotation_due(&created_ahead(CLOCK_SKEW_MAX_S + 1), now));
+        assert!(
+            !daily.is_rotation_due(&created_ahead(CLOCK_SKEW_MAX_S), now)
+                && daily.is_rotation_due(&created_ahead(CLOCK_SKEW_MAX_S + 1), now)
+        );
         assert!(!Settings::default().is_rotation_due(&created_ahead(CLOCK_SKEW_MAX_S + 1), now));
     }
 }

@@ -38,7 +38,14 @@ impl Worker {
     pub fn new(app: Arc<App>) -> Result<Self, keyward_storage::StoreError> {
         let reader = ThreadReader::new(app.store.reader()?, Arc::clone(app.barrier.generations()));
         let recorder = Recorder::new(Arc::clone(app.journal()), Arc::clone(&app.failure));
-        Ok(Self { app, reader, tasks: Rc::default(), leader_link: LeaderLink::default(), recorder, weak_self: Weak::new() })
+        Ok(Self {
+            app,
+            reader,
+            tasks: Rc::default(),
+            leader_link: LeaderLink::default(),
+            recorder,
+            weak_self: Weak::new(),
+        })
     }
 
     /// Creates the worker of a serving thread, shared by its tasks.

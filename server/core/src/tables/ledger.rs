@@ -255,7 +255,8 @@ mod tests {
         ];
         for (before, theirs, ours, expected) in cases {
             let comparison = Comparison { before, theirs, ours, agree: false, merges: false, overwrite: false };
-            let found = [comparison, Comparison { merges: true, ..comparison }, Comparison { overwrite: true, ..comparison }];
+            let found =
+                [comparison, Comparison { merges: true, ..comparison }, Comparison { overwrite: true, ..comparison }];
             assert_eq!(found.map(Comparison::outcome), expected, "{comparison:?}");
         }
     }

@@ -42,8 +42,9 @@ fn change_without_settings_is_empty() {
 
 #[test]
 fn write_changes_only_given_fields() {
-    let mut record =
-        created_with(r#"{"max_versions":5,"cas_required":true,"delete_version_after":"10m","custom_metadata":{"a":"1"}}"#);
+    let mut record = created_with(
+        r#"{"max_versions":5,"cas_required":true,"delete_version_after":"10m","custom_metadata":{"a":"1"}}"#,
+    );
     assert_eq!((record.metadata_version, record.newest), (1, 0));
     write(&mut record, r#"{"custom_metadata":{"int":5,"frac":1.50,"yes":true,"no":false}}"#).unwrap();
     assert_eq!(custom(&record), [("frac", "1.50"), ("int", "5"), ("no", "0"), ("yes", "1")]);

@@ -57,7 +57,10 @@ impl CertificatePair {
             let why = format!("the certificate of the key {} must be the first in this file", key.display());
             return Err(content(certificate, why));
         }
-        let clients = AnyIssuer { request_certificate: requests_client_certs, algorithms: provider.signature_verification_algorithms };
+        let clients = AnyIssuer {
+            request_certificate: requests_client_certs,
+            algorithms: provider.signature_verification_algorithms,
+        };
         let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| content(certificate, error.to_string()))?

@@ -90,7 +90,11 @@ fn rejects_other_cluster_and_expired_certificate() {
     assert!(error.contains("expired"), "{error}");
     expired.set_certificate((*trust(&ours, 2).certificate()).clone());
     let (config, name) = expired.client(PeerProtocol::Raft, 1).unwrap();
-    assert_eq!(handshake(&one, config, name), Ok((Some(PeerProtocol::Raft), Some(2))), "a renewed certificate is in use at once");
+    assert_eq!(
+        handshake(&one, config, name),
+        Ok((Some(PeerProtocol::Raft), Some(2))),
+        "a renewed certificate is in use at once"
+    );
 }
 
 #[test]
@@ -99,7 +103,11 @@ fn joining_node_trusts_only_pinned_authority() {
     let one = trust(&authority, 1);
     let hash = authority::fingerprint(authority.certificate());
     let (config, name) = pinned(CLUSTER, hash).unwrap();
-    assert_eq!(handshake(&one, config, name), Ok((Some(PeerProtocol::Join), None)), "without a certificate, on the join lane only");
+    assert_eq!(
+        handshake(&one, config, name),
+        Ok((Some(PeerProtocol::Join), None)),
+        "without a certificate, on the join lane only"
+    );
     for (cluster, hash) in [(CLUSTER, [7; 32]), (Id([2; 16]), hash)] {
         let (config, name) = pinned(cluster, hash).unwrap();
         assert!(handshake(&one, config, name).is_err());

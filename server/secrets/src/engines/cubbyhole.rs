@@ -4,7 +4,7 @@ use keyward_core::authorization::secret::{Change, Read};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::TokenKind;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Handler};
 use keyward_core::pipeline::wrapping;
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
@@ -15,8 +15,12 @@ use super::{kv1, kv2};
 use crate::store::SecretStore;
 
 /// The private entries of each token.
-pub static ENGINE: Engine =
-    Engine { kind: "cubbyhole", mount_point: MountPoint::Fixed("cubbyhole/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+pub static ENGINE: Engine = Engine {
+    kind: "cubbyhole",
+    mount_point: MountPoint::Fixed("cubbyhole/"),
+    endpoints: &[ENDPOINTS],
+    ..Engine::SECRETS
+};
 
 const ENDPOINTS: &[Endpoint] = &[
     // Legacy unwrapping: reading this path consumes the wrapped response.

@@ -27,12 +27,17 @@ pub static OPENBAO: Engine = Engine {
     ..Engine::SECRETS
 };
 /// KV version 1 in OpenBao. Its secrets have no URIs.
-pub static OPENBAO_KV1: Engine =
-    Engine { kind: "openbao-kv1", endpoints: &[kv1::ENDPOINTS], external_store: Some(&remote::OPENBAO), ..Engine::SECRETS };
+pub static OPENBAO_KV1: Engine = Engine {
+    kind: "openbao-kv1",
+    endpoints: &[kv1::ENDPOINTS],
+    external_store: Some(&remote::OPENBAO),
+    ..Engine::SECRETS
+};
 /// KV version 2 in HashiCorp Vault.
 pub static HASHICORP: Engine = Engine { kind: "hashicorp", external_store: Some(&remote::HASHICORP), ..OPENBAO };
 /// KV version 1 in HashiCorp Vault.
-pub static HASHICORP_KV1: Engine = Engine { kind: "hashicorp-kv1", external_store: Some(&remote::HASHICORP), ..OPENBAO_KV1 };
+pub static HASHICORP_KV1: Engine =
+    Engine { kind: "hashicorp-kv1", external_store: Some(&remote::HASHICORP), ..OPENBAO_KV1 };
 
 /// Builds the response to a change, including the store's warnings.
 fn change_response(changed: ChangeResult) -> ApiResponse {

@@ -36,7 +36,8 @@ pub static YAML: Engine = Engine {
     ..Engine::SECRETS
 };
 /// A directory with one file per secret.
-pub static FILE: Engine = Engine { kind: "file", provider: Some(FOLDER.provider), external_store: Some(&FOLDER), ..YAML };
+pub static FILE: Engine =
+    Engine { kind: "file", provider: Some(FOLDER.provider), external_store: Some(&FOLDER), ..YAML };
 
 static YAML_FILE: ExternalStore = ExternalStore {
     name: "yaml",

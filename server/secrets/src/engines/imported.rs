@@ -3,9 +3,9 @@
 use keyward_api::import::Hidden;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::ImportTarget;
 use keyward_core::pipeline::import::Change;
 use keyward_core::pipeline::import::ImportInput;
+use keyward_core::pipeline::import::ImportTarget;
 use keyward_core::pipeline::import::Importer;
 use keyward_core::pipeline::import::Prepared;
 use keyward_kv::to_stored;

@@ -3,14 +3,14 @@
 use keyward_core::authorization::secret::{Change, List, Read};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, ExistenceCheck, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, ExistenceCheck, Handler};
 use keyward_model::Table;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
-use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::duration;
 use keyward_wire::fields::Field;
 use keyward_wire::json::{Kind, Raw};
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
 use super::kv2::apply;

@@ -9,7 +9,7 @@ mod list;
 use keyward_core::authorization::secret::{Authorization, Change, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Handler};
 use keyward_core::tables::mounts;
 use keyward_kv::render::{self, Detail};
 use keyward_kv::{ConfigChange, subkeys};
@@ -17,8 +17,8 @@ use keyward_model::Table;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_state::Draft;
-use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::fields::Field;
+use keyward_wire::response::{ApiResponse, ResponseBody};
 
 use crate::engines::kv1::EXISTS;
 use crate::store;
@@ -365,7 +365,9 @@ pub(in crate::engines) async fn apply(
     context: &Context<'_>,
     authorization: &Authorization<'_, Change>,
 ) -> Result<ApiResponse, Refusal> {
-    context.write_with_response(|draft| Ok(SecretStore::apply(draft, authorization)?), |_| Ok(ApiResponse::no_content())).await
+    context
+        .write_with_response(|draft| Ok(SecretStore::apply(draft, authorization)?), |_| Ok(ApiResponse::no_content()))
+        .await
 }
 
 /// `DELETE` of `data/` and of `metadata/`.
@@ -401,13 +403,19 @@ async fn change_metadata(context: &Context<'_>, path: &str) -> Result<ApiRespons
     };
     let warned = || {
         let warnings = change.warnings(&authorization.mount().kv.unwrap_or_default());
-        context.with_parameter_warnings(ApiResponse::with_warnings(warnings.into_iter().map(str::to_owned).collect()), &METADATA)
+        context.with_parameter_warnings(
+            ApiResponse::with_warnings(warnings.into_iter().map(str::to_owned).collect()),
+            &METADATA,
+        )
     };
     if change.is_empty() {
         return Ok(warned());
     }
     context
-        .write_with_response(|draft| SecretStore::apply(draft, &authorization).map_err(silent_if_missing), |_| Ok(warned()))
+        .write_with_response(
+            |draft| SecretStore::apply(draft, &authorization).map_err(silent_if_missing),
+            |_| Ok(warned()),
+        )
         .await
 }
 

@@ -59,7 +59,11 @@ impl Pass {
     ///
     /// # Errors
     /// The store returns an error, or a write fails. Earlier progress is preserved.
-    pub(super) async fn step(&mut self, source: &Source<'_>, facts: &RefCell<AuditContext>) -> Result<StepResult, Refusal> {
+    pub(super) async fn step(
+        &mut self,
+        source: &Source<'_>,
+        facts: &RefCell<AuditContext>,
+    ) -> Result<StepResult, Refusal> {
         let names = self.walk.next_batch(source, SECRETS_PER_STEP).await?;
         if names.remote.is_empty() && names.local_only.is_empty() {
             self.write(source, facts, &[]).await?;
@@ -71,7 +75,9 @@ impl Pass {
         });
         let mut outcome: Vec<(String, SecretOutcome)> = gone.collect();
         outcome.extend(examine(source, self.task, names.remote).await?);
-        if outcome.iter().all(|(_, outcome)| matches!(outcome, SecretOutcome::Same(_))) && self.written.elapsed() < PROGRESS_INTERVAL {
+        if outcome.iter().all(|(_, outcome)| matches!(outcome, SecretOutcome::Same(_)))
+            && self.written.elapsed() < PROGRESS_INTERVAL
+        {
             for (_, outcome) in &outcome {
                 self.same.count(outcome);
             }
@@ -131,7 +137,12 @@ impl Pass {
     }
 
     /// Copies the remainder of a large secret in chunks.
-    async fn copy_remainder(&mut self, source: &Source<'_>, facts: &RefCell<AuditContext>, path: &str) -> Result<(), Refusal> {
+    async fn copy_remainder(
+        &mut self,
+        source: &Source<'_>,
+        facts: &RefCell<AuditContext>,
+        path: &str,
+    ) -> Result<(), Refusal> {
         loop {
             let outcome = fetch(source, path).await?;
             let whole = !matches!(&outcome, SecretOutcome::Changed(changed) if !changed.is_complete());

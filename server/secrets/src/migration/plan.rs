@@ -49,7 +49,11 @@ pub(super) async fn make(source: &Source<'_>) -> Result<Value, Refusal> {
         }
         secrets += names.len() as u64;
         unsupported.extend(
-            names.iter().filter(|path| canonical(path).is_err()).take(LISTED_PATHS_MAX - unsupported.len().min(LISTED_PATHS_MAX)).cloned(),
+            names
+                .iter()
+                .filter(|path| canonical(path).is_err())
+                .take(LISTED_PATHS_MAX - unsupported.len().min(LISTED_PATHS_MAX))
+                .cloned(),
         );
         if sample.secrets < SAMPLED_MAX as u64 {
             let stride = (names.len() / SAMPLES_PER_BATCH).max(1);

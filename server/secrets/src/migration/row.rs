@@ -177,7 +177,11 @@ pub(super) fn current(draft: &mut Draft<'_>, mount: Id) -> Result<Option<Migrati
 ///
 /// # Errors
 /// A row cannot be read.
-pub(super) fn load_for_pass(draft: &mut Draft<'_>, mount: Id, pass: u64) -> Result<Option<(Migration, Mount)>, Refusal> {
+pub(super) fn load_for_pass(
+    draft: &mut Draft<'_>,
+    mount: Id,
+    pass: u64,
+) -> Result<Option<(Migration, Mount)>, Refusal> {
     let Some(migration) = current(draft, mount)?.filter(|found| found.pass == pass) else { return Ok(None) };
     let mount =
         draft.get(Table::Mounts, &key_of(mount))?.map(|opened| decode_mount(opened.body.expose())).transpose()?;

@@ -13,7 +13,7 @@ use keyward_model::Id;
 use keyward_state::Draft;
 
 use super::pass::Pass;
-use super::row::{PreviousMount, PassStats, State, load_for_pass};
+use super::row::{PassStats, PreviousMount, State, load_for_pass};
 use super::source::Source;
 use crate::engines::kv2;
 use crate::store::SecretStore;
@@ -27,7 +27,12 @@ const VERSIONS_DEFAULT: u32 = 10;
 ///
 /// # Errors
 /// The write fails.
-pub(super) async fn begin(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass: u64) -> Result<bool, Refusal> {
+pub(super) async fn begin(
+    worker: &Worker,
+    facts: &RefCell<AuditContext>,
+    mount: Id,
+    pass: u64,
+) -> Result<bool, Refusal> {
     let write = |draft: &mut Draft<'_>| {
         let Some((mut migration, mut mount)) = load_for_pass(draft, mount, pass)? else { return Ok(false) };
         if mount.closed.take().is_some() {
@@ -47,7 +52,11 @@ pub(super) async fn begin(worker: &Worker, facts: &RefCell<AuditContext>, mount:
 /// # Errors
 /// The store is unreachable, or in-flight changes do not finish. Writes are then unblocked and the store keeps serving
 /// the mount.
-pub(super) async fn complete(source: &Source<'_>, facts: &RefCell<AuditContext>, mut pass: Pass) -> Result<(), Refusal> {
+pub(super) async fn complete(
+    source: &Source<'_>,
+    facts: &RefCell<AuditContext>,
+    mut pass: Pass,
+) -> Result<(), Refusal> {
     let (worker, mount, number) = (source.worker, source.mount.id, pass.number);
     if !block_writes(worker, facts, mount, number, true).await? {
         return Ok(());

@@ -33,7 +33,11 @@ pub static WORKFLOW: Workflow = Workflow {
     name: "migrations",
     on: RunsOn::ResumedLeader,
     unfinished: |worker| {
-        Ok(row::all(worker)?.into_iter().filter(|(_, found)| found.state.is_in_progress()).map(|(mount, _)| mount).collect())
+        Ok(row::all(worker)?
+            .into_iter()
+            .filter(|(_, found)| found.state.is_in_progress())
+            .map(|(mount, _)| mount)
+            .collect())
     },
     resume: |_, mount, leader_since| Box::new(MigrationSteps { mount, leader_since, pass: None }),
 };
@@ -150,7 +154,9 @@ async fn record_failure(worker: &Worker, mount: Id, refusal: &Refusal) -> Result
     tracing::warn!(%mount, code, detail, "a migration step failed; retrying");
     worker.app.note_damage(refusal);
     let write = |draft: &mut Draft<'_>| {
-        let Some(mut found) = row::current(draft, mount)?.filter(|found| found.state.is_in_progress()) else { return Ok(()) };
+        let Some(mut found) = row::current(draft, mount)?.filter(|found| found.state.is_in_progress()) else {
+            return Ok(());
+        };
         if found.trouble.as_ref() == Some(&reason) {
             return Ok(());
         }
@@ -161,7 +167,13 @@ async fn record_failure(worker: &Worker, mount: Id, refusal: &Refusal) -> Result
     Ok(())
 }
 
-async fn complete_pass(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass: u64, state: State) -> Result<(), Refusal> {
+async fn complete_pass(
+    worker: &Worker,
+    facts: &RefCell<AuditContext>,
+    mount: Id,
+    pass: u64,
+    state: State,
+) -> Result<(), Refusal> {
     let write = |draft: &mut Draft<'_>| {
         let Some((mut migration, _)) = load_for_pass(draft, mount, pass)? else { return Ok(()) };
         migration.state = state;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use keyward_kv::{
-    Attributes, CustomMetadata, Operation, MetadataChange, Resolution, SecretRecord, Selector, Status, to_stored,
+    Attributes, CustomMetadata, MetadataChange, Operation, Resolution, SecretRecord, Selector, Status, to_stored,
 };
 use keyward_model::Timestamp;
 use keyward_providers::Fault;

@@ -58,7 +58,9 @@ impl SecretStore {
             Change::Undelete(_) => kv::Change::Undelete(&versions),
             Change::Destroy(_) => kv::Change::Destroy(&versions),
             Change::Remove => kv::Change::Remove,
-            Change::ForwardMetadata(settings, verb) => kv::Change::UpdateMetadata { settings, patch: *verb == Verb::Patch },
+            Change::ForwardMetadata(settings, verb) => {
+                kv::Change::UpdateMetadata { settings, patch: *verb == Verb::Patch }
+            }
             Change::ForwardConfig(settings) => {
                 record_intent(authorization).await?;
                 return timed(authorization, provider.configure(worker, settings)).await;

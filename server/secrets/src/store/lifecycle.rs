@@ -17,7 +17,8 @@ impl Writer<'_> {
             Lifecycle::Undelete(_) => Operation::Undelete,
             _ => Operation::Update,
         };
-        let applied = self.update_if_present(draft, operation, |draft, record| self.transition(draft, record, change))?;
+        let applied =
+            self.update_if_present(draft, operation, |draft, record| self.transition(draft, record, change))?;
         if applied.record.is_some() { Ok(applied) } else { Err(ChangeError::Missing) }
     }
 

@@ -164,7 +164,8 @@ impl<'a> Search<'a> {
     /// Rules may permit a listing anywhere.
     fn may_list_below(&self, folder: &str) -> Result<bool, Refusal> {
         let rights = self.authorizer.rights()?;
-        Ok(rights.rule_evaluator().is_some() || rights.has_access_under(&format!("{}metadata/{}", self.mount.path, join(folder, ""))))
+        Ok(rights.rule_evaluator().is_some()
+            || rights.has_access_under(&format!("{}metadata/{}", self.mount.path, join(folder, ""))))
     }
 
     async fn external(

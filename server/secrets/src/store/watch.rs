@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use keyward_core::authorization::secret::{Authorizer, Read, ReadMetadata, Reason, VersionSelector};
 use keyward_core::error::Refusal;
-use keyward_core::runtime::events::change::{ChangedSecret, BufferedChange};
+use keyward_core::runtime::events::change::{BufferedChange, ChangedSecret};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::SecretRecord;

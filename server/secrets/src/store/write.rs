@@ -10,7 +10,7 @@ use keyward_core::formats;
 use keyward_core::runtime::events::mark_secret_path;
 use keyward_core::tables::mounts;
 use keyward_kv::{
-    Attributes, Attribution, CustomMetadata, Operation, KvConfig, KvError, LifecycleError, MetadataChange, NewVersion,
+    Attributes, Attribution, CustomMetadata, KvConfig, KvError, LifecycleError, MetadataChange, NewVersion, Operation,
     Resolution, SecretRecord, Selector, Status, Verb, Version, from_stored, patch, to_stored, with_entry,
 };
 use keyward_model::{Id, SecretBytes, Table, Timestamp};
@@ -108,7 +108,8 @@ pub(super) async fn exists(authorization: &Authorization<'_, Change>) -> Result<
 /// unreachable.
 pub(super) fn check_mount<O>(draft: &mut Draft<'_>, authorization: &Authorization<'_, O>) -> Result<(), Refusal> {
     let mount = authorization.mount();
-    let is_same = authorization.mounts_generation().is_some_and(|generation| draft.is_unchanged_since(Table::Mounts, generation));
+    let is_same =
+        authorization.mounts_generation().is_some_and(|generation| draft.is_unchanged_since(Table::Mounts, generation));
     if is_same || mount.is_fixed() { mount.ensure_open() } else { mounts::ensure_unchanged(draft, mount) }
 }
 
@@ -255,7 +256,8 @@ impl Writer<'_> {
                 (rows::create(draft, self.mount, self.path)?, Operation::Create)
             }
         };
-        let number = append_version(draft, &mut record, &self.config, cas, (status, self.caller.attribution(operation)), value)?;
+        let number =
+            append_version(draft, &mut record, &self.config, cas, (status, self.caller.attribution(operation)), value)?;
         save(draft, &key, record, vec![number])
     }
 
@@ -316,7 +318,8 @@ impl Writer<'_> {
             }
             Some((key, mut record)) => {
                 record.apply_metadata(change, &self.config, draft.now())?;
-                record.last_updated_by = self.caller.attribution(if verb == Verb::Patch { Operation::Patch } else { Operation::Update });
+                record.last_updated_by =
+                    self.caller.attribution(if verb == Verb::Patch { Operation::Patch } else { Operation::Update });
                 (key, record)
             }
         };

@@ -15,7 +15,7 @@ use keyward_state::Draft;
 use serde_json::json;
 
 use super::decide::AuthorizedCopy;
-use super::run::{self, OperationResult, Failed, write_audited};
+use super::run::{self, Failed, OperationResult, write_audited};
 use crate::api::input::signed;
 
 impl<'a> AuthorizedCopy<'a> {
@@ -89,7 +89,11 @@ impl<'a> AuthorizedCopy<'a> {
     }
 
     /// Adds further audit records to the write's command.
-    fn add_audit_records(&self, draft: &mut Draft<'_>, others: impl Iterator<Item = &'a RefCell<AuditContext>>) -> Result<(), Refusal> {
+    fn add_audit_records(
+        &self,
+        draft: &mut Draft<'_>,
+        others: impl Iterator<Item = &'a RefCell<AuditContext>>,
+    ) -> Result<(), Refusal> {
         for other in others {
             let other = other.borrow().clone();
             self.write.audit().borrow_mut().add_record(draft, other)?;
@@ -99,7 +103,11 @@ impl<'a> AuthorizedCopy<'a> {
 
     fn result(&self, numbers: &[u64]) -> OperationResult {
         let version = self.write.audit().borrow().version;
-        if self.copy.all_versions { json!({ "version": version, "versions": numbers }) } else { json!({ "version": version }) }
+        if self.copy.all_versions {
+            json!({ "version": version, "versions": numbers })
+        } else {
+            json!({ "version": version })
+        }
     }
 
     /// Copies from an external store to this server.
@@ -228,10 +236,14 @@ impl<'a> AuthorizedCopy<'a> {
         let earlier = history.readable.iter().filter(|number| **number < history.current).count() as u64;
         // Local mounts preserve version numbers; external stores count from 1.
         let copied_as = if self.write.mount().is_local() { history.current } else { earlier + 1 };
-        if self.copy.all_versions && earlier > 0 && destination.version.as_ref().map(|version| version.number) != Some(copied_as) {
+        if self.copy.all_versions
+            && earlier > 0
+            && destination.version.as_ref().map(|version| version.number) != Some(copied_as)
+        {
             return Ok(false);
         }
-        let shown = destination.metadata.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        let shown =
+            destination.metadata.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
         let labels = shown.map(|mut shown| shown["custom_metadata"].take()).unwrap_or_default();
         if !self.copy.custom_metadata || history.labels.is_empty() || labels == json!(history.labels) {
             return Ok(true);

@@ -50,7 +50,8 @@ pub(super) struct AuthorizedCopy<'a> {
 impl Records {
     /// Creates the audit contexts for one operation of the request.
     pub(super) fn of(context: &Context<'_>) -> Self {
-        let own = AuditContext { extra_records: ExtraRecords::default(), object: None, ..context.audit().borrow().clone() };
+        let own =
+            AuditContext { extra_records: ExtraRecords::default(), object: None, ..context.audit().borrow().clone() };
         Self(std::array::from_fn(|_| RefCell::new(own.clone())))
     }
 
@@ -256,7 +257,8 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         let (context, worker) = (self.context, self.context.worker);
         if context.audit().borrow().denial.is_none() {
             let question = facts.borrow().denied_access.clone();
-            let question = question.map(|question| AccessRequest { purpose: self.purpose, ..AccessRequest::clone(&question) });
+            let question =
+                question.map(|question| AccessRequest { purpose: self.purpose, ..AccessRequest::clone(&question) });
             let action = facts.borrow().action;
             let refused = worker.cache_denial(self.authorizer.session(), context.request, action, question.as_ref());
             context.update_audit(|facts| facts.denial = Some(refused));

@@ -194,7 +194,8 @@ impl Copy {
             to,
             version,
             all_versions: all,
-            custom_metadata: flag(item, "custom_metadata", "`custom_metadata` must be true or false")?.unwrap_or(is_move),
+            custom_metadata: flag(item, "custom_metadata", "`custom_metadata` must be true or false")?
+                .unwrap_or(is_move),
             expected: if item.get("expected_version").is_some() { expected(item)? } else { Some(0) },
             is_move,
         })

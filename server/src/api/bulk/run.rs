@@ -59,9 +59,15 @@ pub(super) async fn run_one(
 }
 
 /// Changes one secret in a local or external mount, and audits the change.
-pub(super) async fn change(authorization: &Authorization<'_, Change>, fingerprint: Option<&RequestFingerprint>) -> Result<OperationResult, Refusal> {
+pub(super) async fn change(
+    authorization: &Authorization<'_, Change>,
+    fingerprint: Option<&RequestFingerprint>,
+) -> Result<OperationResult, Refusal> {
     if authorization.mount().is_local() {
-        return write_audited(authorization.worker(), authorization.audit(), fingerprint, |draft| apply(draft, authorization)).await;
+        return write_audited(authorization.worker(), authorization.audit(), fingerprint, |draft| {
+            apply(draft, authorization)
+        })
+        .await;
     }
     Ok(done(SecretStore::record_sent(authorization, SecretStore::send(authorization).await).await?.version))
 }

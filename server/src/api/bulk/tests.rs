@@ -3,7 +3,7 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
-use crate::testing::{execute_request, send_request, on_a_node, records, request_with};
+use crate::testing::{execute_request, on_a_node, records, request_with, send_request};
 
 /// The URI of `path` in `secret/`, or `path` itself if it is already a URI.
 fn uri(path: &str) -> String {
@@ -42,7 +42,8 @@ async fn value(worker: &Rc<Worker>, path: &str) -> Value {
 async fn token(worker: &Rc<Worker>, name: &str, policy: &str) -> String {
     let policy = json!({ "policy": policy }).to_string();
     assert_eq!(send_request(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
-    let made = send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
+    let made =
+        send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
     made.1["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 

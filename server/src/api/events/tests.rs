@@ -6,7 +6,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_wire::response::Body;
 use serde_json::{Value, json};
 
-use crate::testing::{send_request, on_a_node, request, request_with};
+use crate::testing::{on_a_node, request, request_with, send_request};
 
 /// A client reading an event stream.
 struct Client(Body);
@@ -53,7 +53,8 @@ impl Client {
 async fn token(worker: &Rc<Worker>, name: &str, policy: &str) -> String {
     let body = json!({ "policy": policy }).to_string();
     assert_eq!(send_request(worker, "root", "PUT", &format!("sys/policies/acl/{name}"), &body).await.0, 204);
-    let made = send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await.1;
+    let made =
+        send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await.1;
     made["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 

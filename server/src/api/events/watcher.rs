@@ -19,7 +19,7 @@ use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::grants::rows::{holder, is_holder};
 use keyward_core::request::Request;
-use keyward_core::runtime::events::change::{BufferedChange, Kind, ChangeEvent};
+use keyward_core::runtime::events::change::{BufferedChange, ChangeEvent, Kind};
 use keyward_core::runtime::events::{Events, LogPosition};
 use keyward_core::runtime::worker::Worker;
 use keyward_policy::Operation;
@@ -113,7 +113,8 @@ pub(super) fn watch(context: &Context<'_>, params: WatchParams, write: Write) ->
     }
     let permit = StreamPermit { worker: Rc::clone(&worker), subject };
     let (request, facts) = (context.request.without_body(), context.audit().clone());
-    let watcher = Watcher { worker, request, sender: context.permit.sender().proof(), facts, params, write, _permit: permit };
+    let watcher =
+        Watcher { worker, request, sender: context.permit.sender().proof(), facts, params, write, _permit: permit };
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     drop(tokio::task::spawn_local(async move {
         // An error from the token or this node ends the stream. The client learns the cause when it reconnects.
@@ -188,7 +189,12 @@ impl Watcher {
             .map_or(now + LIFETIME, |left| now + Duration::from_nanos(left).min(LIFETIME))
     }
 
-    fn write_changes(&self, session: &Arc<Session>, changes: &[Arc<BufferedChange>], text: &mut Vec<u8>) -> Result<(), Refusal> {
+    fn write_changes(
+        &self,
+        session: &Arc<Session>,
+        changes: &[Arc<BufferedChange>],
+        text: &mut Vec<u8>,
+    ) -> Result<(), Refusal> {
         if changes.is_empty() {
             return Ok(());
         }
@@ -205,7 +211,12 @@ impl Watcher {
     }
 
     /// Returns `Some` if the change should be reported, with the URI if the caller may see it.
-    fn filter_change(&self, authorizer: Authorizer<'_>, change: &BufferedChange, details: &ChangeEvent) -> Result<Option<Option<String>>, Refusal> {
+    fn filter_change(
+        &self,
+        authorizer: Authorizer<'_>,
+        change: &BufferedChange,
+        details: &ChangeEvent,
+    ) -> Result<Option<Option<String>>, Refusal> {
         let uri = match (details.kind, details.grant) {
             (Kind::PolicyActivated, _) => return Ok(Some(None)),
             (_, Some(id)) => {

@@ -4,8 +4,8 @@ use keyward_cedar::Action;
 use keyward_core::authorization::decision;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::grants::issue::{GrantParams, Uses};
 use keyward_core::pipeline::grants::revoke::Selector;
-use keyward_core::pipeline::grants::issue::{Uses, GrantParams};
 use keyward_core::pipeline::grants::rows;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
@@ -49,7 +49,11 @@ pub(super) fn action(name: &str) -> Result<Action, Refusal> {
 }
 
 /// Parses the grant parameters: the URI and action from `item`, the limits from `body`.
-pub(super) fn grant_params(context: &Context<'_>, item: Members<'_>, body: Members<'_>) -> Result<GrantParams, Refusal> {
+pub(super) fn grant_params(
+    context: &Context<'_>,
+    item: Members<'_>,
+    body: Members<'_>,
+) -> Result<GrantParams, Refusal> {
     let text = item.text("uri", "`uri` must be the URI of a secret")?;
     let text =
         text.ok_or_else(|| invalid("`uri` must be given: the URI of a secret, like keyward+kv2://secret/prod/app/db"))?;
@@ -77,7 +81,11 @@ pub(super) fn grant_params(context: &Context<'_>, item: Members<'_>, body: Membe
                 invalid("`max_uses` must be a number from 1 to 10000, or null for any number of uses")
             })?,
         },
-        workflow_run: caller_id(body, "workflow_run_id", "`workflow_run_id` must be 1 to 128 visible ASCII characters")?,
+        workflow_run: caller_id(
+            body,
+            "workflow_run_id",
+            "`workflow_run_id` must be 1 to 128 visible ASCII characters",
+        )?,
         workflow_node: caller_id(body, "node_id", "`node_id` must be 1 to 128 visible ASCII characters")?,
         batch: None,
     })
@@ -123,11 +131,7 @@ pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<
 
 /// Parses the selector of grants to revoke, and whether it covers all holders. `is_admin` says whether the caller may
 /// revoke other callers' grants.
-pub(super) fn selector(
-    context: &Context<'_>,
-    body: Members<'_>,
-    is_admin: bool,
-) -> Result<(Selector, bool), Refusal> {
+pub(super) fn selector(context: &Context<'_>, body: Members<'_>, is_admin: bool) -> Result<(Selector, bool), Refusal> {
     const KNOWN: [&str; 6] =
         ["subject", "resource_prefix", "cnf_jkt", "workflow_run_id", "policy_version_before", "tenant_all"];
     const MESSAGE: &str = "`selector` must be an object that selects the grants to revoke";

@@ -12,12 +12,13 @@ use keyward_core::runtime::worker::Worker;
 use keyward_model::ManualClock;
 use serde_json::{Value, json};
 
-use crate::testing::{execute_request, send_request, on_a_node, records, request_with};
+use crate::testing::{execute_request, on_a_node, records, request_with, send_request};
 
 const READ: &str = r#"{"environment":"prod","path":"app/db"}"#;
 
 async fn with_a_secret(worker: &Rc<Worker>) {
-    let written = send_request(worker, "root", "POST", "secret/data/prod/app/db", r#"{"data":{"password":"s3cr3t"}}"#).await;
+    let written =
+        send_request(worker, "root", "POST", "secret/data/prod/app/db", r#"{"data":{"password":"s3cr3t"}}"#).await;
     assert_eq!(written.0, 200);
 }
 
@@ -46,13 +47,15 @@ fn code(answer: &(u16, Value)) -> &str {
 async fn reader(worker: &Rc<Worker>, name: &str) -> String {
     let policy = json!({ "policy": "path \"secret/data/prod/*\" { capabilities = [\"read\"] }" }).to_string();
     assert_eq!(send_request(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
-    let made = send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
+    let made =
+        send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
     made.1["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
 /// A token whose only policy, `app`, has this text.
 async fn token_with(worker: &Rc<Worker>, policy: &str) -> String {
-    let written = send_request(worker, "root", "POST", "sys/policies/acl/app", &json!({ "policy": policy }).to_string()).await;
+    let written =
+        send_request(worker, "root", "POST", "sys/policies/acl/app", &json!({ "policy": policy }).to_string()).await;
     assert_eq!(written.0, 204, "{}", written.1);
     let body = r#"{"policies":["app"],"no_default_policy":true}"#;
     let made = send_request(worker, "root", "POST", "auth/token/create", body).await;
@@ -179,7 +182,8 @@ fn grant_ends_on_expiry_or_policy_change() {
 fn grant_requires_read_permission() {
     on_a_node(async |worker, _| {
         let token = reader(worker, "app").await;
-        let create_grant = async |uri: &str| send_request(worker, &token, "POST", "grants", &json!({ "uri": uri }).to_string()).await;
+        let create_grant =
+            async |uri: &str| send_request(worker, &token, "POST", "grants", &json!({ "uri": uri }).to_string()).await;
         // Whether or not the secret exists.
         assert_eq!(create_grant("keyward+kv2://secret/prod/none").await.0, 201);
         let refused = create_grant("keyward+kv2://secret/dev/none").await;
@@ -200,7 +204,8 @@ fn grants_are_listed_and_revoked_by_their_holder() {
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
         let token = reader(worker, "app").await;
-        let (mine, theirs) = (create_grant(worker, &token, json!({})).await.1, create_grant(worker, "root", json!({})).await.1);
+        let (mine, theirs) =
+            (create_grant(worker, &token, json!({})).await.1, create_grant(worker, "root", json!({})).await.1);
         let listed = send_request(worker, &token, "GET", "grants", "").await.1;
         assert_eq!(listed["grants"].as_array().unwrap().len(), 1);
         assert_eq!(listed["grants"][0]["grant_id"], mine["grant_id"]);
@@ -235,8 +240,14 @@ fn batch_skips_denied_items_unless_required() {
         let item =
             |path: &str, required| json!({ "uri": format!("keyward+kv2://secret/{path}"), "required": required });
         let batch = async |items: Vec<Value>| {
-            send_request(worker, &token, "POST", "grants/batch", &json!({ "items": items, "purpose": "start" }).to_string())
-                .await
+            send_request(
+                worker,
+                &token,
+                "POST",
+                "grants/batch",
+                &json!({ "items": items, "purpose": "start" }).to_string(),
+            )
+            .await
         };
         let (status, made) = batch(vec![item("dev/a", false), item("prod/a", true), item("prod/b", true)]).await;
         assert_eq!((status, made["grants"].as_array().unwrap().len()), (201, 2), "{made}");
@@ -256,15 +267,23 @@ fn less_privileged_token_cannot_use_its_entitys_grant() {
         with_a_secret(worker).await;
         reader(worker, "app").await;
         send_request(worker, "root", "POST", "sys/auth/userpass", r#"{"type":"userpass"}"#).await;
-        send_request(worker, "root", "POST", "auth/userpass/users/ann", r#"{"password":"pw-of-ann","token_policies":["app"]}"#)
-            .await;
+        send_request(
+            worker,
+            "root",
+            "POST",
+            "auth/userpass/users/ann",
+            r#"{"password":"pw-of-ann","token_policies":["app"]}"#,
+        )
+        .await;
         let login = send_request(worker, "", "POST", "auth/userpass/login/ann", r#"{"password":"pw-of-ann"}"#).await.1;
         let parent = login["auth"]["client_token"].as_str().unwrap();
         let child = send_request(worker, parent, "POST", "auth/token/create", r#"{"policies":["default"]}"#).await.1;
         let child = child["auth"]["client_token"].as_str().map_or_else(String::new, str::to_owned);
         for uses in [json!(null), json!(9)] {
-            let handle =
-                create_grant(worker, parent, json!({ "max_uses": uses })).await.1["handle"].as_str().unwrap().to_owned();
+            let handle = create_grant(worker, parent, json!({ "max_uses": uses })).await.1["handle"]
+                .as_str()
+                .unwrap()
+                .to_owned();
             assert_eq!(read(worker, parent, &handle, READ).await.0, 200);
             let refused = read(worker, &child, &handle, READ).await;
             assert!(matches!(refused.0, 401 | 403) && refused.1.get("data").is_none(), "{refused:?}");

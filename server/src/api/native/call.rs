@@ -84,7 +84,12 @@ impl NativeRequest {
     ///
     /// # Errors
     /// The request is malformed; [`Refusal::Denied`] for an unknown id.
-    fn parse(worker: &Worker, request: &Request, params: &Params<'_>, facts: &mut AuditContext) -> Result<Self, Refusal> {
+    fn parse(
+        worker: &Worker,
+        request: &Request,
+        params: &Params<'_>,
+        facts: &mut AuditContext,
+    ) -> Result<Self, Refusal> {
         facts.kind = EventKind::UriRejected;
         let (action, named) = route::read(request, params)?;
         let (route, rule_action) = route_of(&action, params)?;

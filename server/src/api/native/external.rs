@@ -16,7 +16,11 @@ use super::read_params::ReadParams;
 ///
 /// # Errors
 /// The secret, version or key does not exist, or the store fails to return it.
-pub(super) async fn value(context: &Context<'_>, call: &NativeRequest, reading: &ReadParams) -> Result<ApiResponse, Refusal> {
+pub(super) async fn value(
+    context: &Context<'_>,
+    call: &NativeRequest,
+    reading: &ReadParams,
+) -> Result<ApiResponse, Refusal> {
     let prefetched = call.prefetched.take();
     let value = match prefetched {
         Some(value) => value,
@@ -26,8 +30,9 @@ pub(super) async fn value(context: &Context<'_>, call: &NativeRequest, reading: 
         std::str::from_utf8(value.data.expose()).ok().filter(|text| reading.key.is_some() || text.starts_with('{'));
     let json = json.ok_or_else(|| Fault::Protocol("its value is not a JSON object".into()))?;
     let version = value.version.as_ref();
-    let version = version
-        .map(|version| format!(",\"version\":{},\"created\":\"{}\"", version.number, read::format_time(version.created)));
+    let version = version.map(|version| {
+        format!(",\"version\":{},\"created\":\"{}\"", version.number, read::format_time(version.created))
+    });
     let mut out = Vec::with_capacity(json.len() + 384);
     out.push(b'{');
     Ok(read::response(context, call, reading, out, version.as_deref().unwrap_or_default(), json))

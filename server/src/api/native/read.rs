@@ -8,8 +8,8 @@ use keyward_model::event::Ulid;
 use keyward_model::{SecretBytes, Timestamp};
 use keyward_policy::grant::Grant;
 use keyward_secrets::store::{FoundVersion, SecretStore, VersionValue};
-use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::json::write_string;
+use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::{Map, Value, json};
 
 use crate::api::native::call::NativeRequest;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use http::header;
 use keyward_core::authorization::secret::{Lifecycle, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::request::{Request, KV2_SEGMENTS};
+use keyward_core::request::{KV2_SEGMENTS, Request};
 use keyward_kv::{Attributes, Demote, Disable, Expected, Scope, Status};
 use keyward_model::secret_uri::Form;
 use keyward_model::{Id, SecretUri, secret_uri};
@@ -238,7 +238,9 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
         (Operation::Delete, ["versions", number]) => {
             no_query().and(input::version(number)).map(|number| Lifecycle::Delete(Scope::Version(number)))?
         }
-        (Operation::Update, ["owner"]) => Lifecycle::SetOwner(short_string(body(&["ownerTeam"])?, "ownerTeam", INVALID_TEAM)?),
+        (Operation::Update, ["owner"]) => {
+            Lifecycle::SetOwner(short_string(body(&["ownerTeam"])?, "ownerTeam", INVALID_TEAM)?)
+        }
         (Operation::Update, ["classification"]) => {
             let body = body(&["classification", "egressOnly"])?;
             let egress_only = match body.get("egressOnly").map(|raw| raw.text()) {
@@ -301,7 +303,10 @@ fn revision(request: &Request) -> Result<Option<u64>, Refusal> {
 fn path_of(body: Members<'_>) -> Result<String, Refusal> {
     let message = "`environment` must be one segment that is neither an id nor a reserved KV v2 path segment";
     let environment = body.text("environment", message)?.ok_or_else(|| invalid(message))?;
-    if environment.contains('/') || KV2_SEGMENTS.contains(&environment.as_ref()) || Id::from_uuid(&environment).is_some() {
+    if environment.contains('/')
+        || KV2_SEGMENTS.contains(&environment.as_ref())
+        || Id::from_uuid(&environment).is_some()
+    {
         return Err(invalid(message));
     }
     let message = "`path` must be the secret's path below its environment";

@@ -109,8 +109,12 @@ impl Server {
     /// Creates a token with the given policy.
     fn token(&self, name: &str, policy: &str) -> String {
         self.expect_status(204, "POST", &format!("sys/policies/acl/{name}"), &json!({ "policy": policy }));
-        let made =
-            self.expect_status(200, "POST", "auth/token/create", &json!({ "policies": [name], "no_default_policy": true }));
+        let made = self.expect_status(
+            200,
+            "POST",
+            "auth/token/create",
+            &json!({ "policies": [name], "no_default_policy": true }),
+        );
         made["auth"]["client_token"].as_str().unwrap().to_owned()
     }
 
@@ -180,7 +184,8 @@ fn full_secret_lifecycle() {
     let moved = server.expect_status(200, "POST", &format!("{secret}/aliases/current"), &point(2, json!(1)));
     assert_eq!(moved["version"], 2);
     assert_eq!(server.expect_status(200, "GET", "secrets/prod/app/db", &Value::Null)["version"], 2);
-    let mismatch = server.expect_problem("ALIAS_CAS_MISMATCH", "POST", &format!("{secret}/aliases/current"), &point(1, json!(1)));
+    let mismatch =
+        server.expect_problem("ALIAS_CAS_MISMATCH", "POST", &format!("{secret}/aliases/current"), &point(1, json!(1)));
     assert_eq!(mismatch["actual"], 2);
     server.expect_problem("SECRET_VERSION_NOT_FOUND", "GET", "secrets/prod/app/db?alias=next", &Value::Null);
     server.expect_status(200, "POST", &format!("{secret}/aliases/current"), &point(1, json!(2)));
@@ -370,10 +375,20 @@ fn aliases_move_by_compare_and_swap() {
     assert_eq!(server.raw("POST", &alias("blue"), &head(revision), &body).status, 200);
     server.expect_problem("VERSION_STATE_CONFLICT", "POST", &format!("{secret}/versions/2/disable"), &Value::Null);
     server.expect_problem("INVALID_FIELD", "DELETE", &alias("blue"), &Value::Null);
-    server.expect_problem("ALIAS_CAS_MISMATCH", "DELETE", &format!("{}?expectedVersion=1", alias("blue")), &Value::Null);
+    server.expect_problem(
+        "ALIAS_CAS_MISMATCH",
+        "DELETE",
+        &format!("{}?expectedVersion=1", alias("blue")),
+        &Value::Null,
+    );
     server.expect_problem("ALIAS_RESERVED", "DELETE", &format!("{}?expectedVersion=1", alias("current")), &Value::Null);
     server.expect_status(204, "DELETE", &format!("{}?expectedVersion=2", alias("blue")), &Value::Null);
-    server.expect_problem("ALIAS_CAS_MISMATCH", "DELETE", &format!("{}?expectedVersion=2", alias("blue")), &Value::Null);
+    server.expect_problem(
+        "ALIAS_CAS_MISMATCH",
+        "DELETE",
+        &format!("{}?expectedVersion=2", alias("blue")),
+        &Value::Null,
+    );
     for n in 0..8 {
         server.expect_status(200, "POST", &alias(&format!("a{n}")), &point(1, Value::Null));
     }
@@ -607,7 +622,10 @@ fn a_mount_called_secrets_keeps_its_paths() {
     // Secret ids survive a remount.
     let moved = json!({ "from": "secrets", "to": "moved" });
     assert_eq!(server.root("POST", "sys/remount", &moved).status, 200);
-    assert_eq!(server.expect_status(200, "GET", &format!("secrets/{id}"), &Value::Null)["uri"], "keyward+kv2://moved/app");
+    assert_eq!(
+        server.expect_status(200, "GET", &format!("secrets/{id}"), &Value::Null)["uri"],
+        "keyward+kv2://moved/app"
+    );
 }
 
 #[test]
@@ -624,7 +642,8 @@ fn versions_cannot_be_destroyed_during_retention() {
     let none = server.call(token, "POST", "secrets", &new_secret("kept"));
     assert_eq!((none.status, &none.body["code"]), (400, &json!("INVALID_FIELD")));
     expect_status("POST", "sys/mounts/secret", &json!({ "type": "kv-v2" }));
-    let secret = format!("secrets/{}", expect_status("POST", "secrets", &new_secret("kept"))["secretId"].as_str().unwrap());
+    let secret =
+        format!("secrets/{}", expect_status("POST", "secrets", &new_secret("kept"))["secretId"].as_str().unwrap());
     let write = json!({ "value": "x", "status": "PENDING", "expected_version": 0 });
     expect_status("POST", &format!("{secret}/versions"), &write);
     let kept = server.call(token, "POST", &format!("{secret}/versions/1/destroy"), &Value::Null);
@@ -653,8 +672,10 @@ fn versions_record_who_created_deleted_and_destroyed_them() {
     let ask = json!({ "policies": ["root"], "display_name": "ann", "ttl": "1h" });
     let made = server.expect_status(200, "POST", "auth/token/create", &ask);
     let ann = made["auth"]["client_token"].as_str().unwrap();
-    let secret =
-        format!("secrets/{}", server.expect_status(201, "POST", "secrets", &new_secret("who"))["secretId"].as_str().unwrap());
+    let secret = format!(
+        "secrets/{}",
+        server.expect_status(201, "POST", "secrets", &new_secret("who"))["secretId"].as_str().unwrap()
+    );
     let write = |token, expected| {
         let body = json!({ "value": "x", "status": "CURRENT", "expected_version": expected });
         let got = server.call(token, "POST", &format!("{secret}/versions"), &body);

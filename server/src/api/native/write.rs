@@ -5,8 +5,8 @@ use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_kv::{Attributes, KvError, LifecycleError, SecretRecord, Status, to_stored};
 use keyward_secrets::store::{Applied, ChangeError, SecretStore};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use super::call::NativeRequest;
@@ -59,9 +59,10 @@ fn response(call: &NativeRequest, change: &Change, record: &SecretRecord, added:
         ApiResponse::bare(status, &body)
     };
     match change {
-        Change::Create { .. } => {
-            with_id(201, json!({ "uri": call.location.uri(&call.location.path), "created": format_time(record.created) }))
-        }
+        Change::Create { .. } => with_id(
+            201,
+            json!({ "uri": call.location.uri(&call.location.path), "created": format_time(record.created) }),
+        ),
         Change::Write { status, .. } => {
             let created = added.and_then(|number| record.version(number)).map(|version| format_time(version.created));
             with_id(201, json!({ "version": added, "status": status.name(), "created": created }))

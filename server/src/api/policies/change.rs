@@ -13,7 +13,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::check::{self, CheckedChange};
-use super::{read, require_write, number, version_name};
+use super::{number, read, require_write, version_name};
 use crate::api::input::{Members, invalid};
 
 /// Maximum length of a reason, in bytes.
@@ -41,7 +41,9 @@ pub(super) async fn propose(context: &Context<'_>) -> Result<ApiResponse, Refusa
             },
             |proposal| {
                 let mut response = read::proposal(&proposal);
-                if let (Some(response), serde_json::Value::Object(checked)) = (response.as_object_mut(), checked.to_json()) {
+                if let (Some(response), serde_json::Value::Object(checked)) =
+                    (response.as_object_mut(), checked.to_json())
+                {
                     response.extend(checked);
                 }
                 Ok(ApiResponse::bare(201, &response))
@@ -94,7 +96,8 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refu
     let now = base.version;
     // Consecutive rollbacks go further back, rather than undoing each other.
     let active_version = rows::version(&mut read::seen(context, &keys), now)?;
-    let effective = active_version.map_or(now, |version| if let Origin::Rollback(to) = version.origin { to } else { now });
+    let effective =
+        active_version.map_or(now, |version| if let Origin::Rollback(to) = version.origin { to } else { now });
     let to = to.or(effective.checked_sub(1)).filter(|to| *to < now);
     let to = to.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
     let edits = change::rollback_edits(&mut read::seen(context, &keys), now, to)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use keyward_cedar::{Document, Expansion, RuleDiagnostic, Language, RuleSet};
+use keyward_cedar::{Document, Expansion, Language, RuleDiagnostic, RuleSet};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::MountTable;
@@ -12,7 +12,7 @@ use keyward_core::tables::rules::active::{ActiveRules, LoadedDocument};
 use keyward_core::tables::rules::change::Edit;
 use keyward_core::tables::rules::compiler::{CompilePermit, Compiler, Queue};
 use keyward_core::tables::rules::drafts::ProposedChange;
-use keyward_core::tables::rules::rows::{TextLocation, Text};
+use keyward_core::tables::rules::rows::{Text, TextLocation};
 use keyward_core::tables::rules::schemes::{SchemeMismatch, find_mismatch};
 use keyward_core::tables::rules::{CHANGE_BYTES_MAX, CHANGE_RULES_MAX, change, rows};
 use keyward_wire::response::ApiResponse;
@@ -85,7 +85,11 @@ impl CheckedChange {
     ///
     /// # Errors
     /// The queue is full, or a row cannot be read. Errors in the documents are reported in the result instead.
-    pub(super) async fn of(context: &Context<'_>, queue: &Queue, changes: Vec<ProposedChange>) -> Result<Self, Refusal> {
+    pub(super) async fn of(
+        context: &Context<'_>,
+        queue: &Queue,
+        changes: Vec<ProposedChange>,
+    ) -> Result<Self, Refusal> {
         if let Some(error) = over_limit(&changes) {
             return Ok(Self { errors: vec![error], ..Self::new(&context.worker.tables()?.rules) });
         }

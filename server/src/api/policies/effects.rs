@@ -107,11 +107,17 @@ async fn compare(
             }
             let Some(secret) = secret(resource) else { continue };
             let question = AccessRequest::from_uri(&secret, action);
-            let request = AclRequest { operation: question.acl.0, path: &question.acl.1, parameters: None, wrap_ttl: None };
+            let request =
+                AclRequest { operation: question.acl.0, path: &question.acl.1, parameters: None, wrap_ttl: None };
             let acl = rights.acl(&request);
             let under = |rules| {
-                let evaluator =
-                    RuleEvaluator { worker, mounts: &tables.mounts, rules, principal: &principal, acl: rights.policies() };
+                let evaluator = RuleEvaluator {
+                    worker,
+                    mounts: &tables.mounts,
+                    rules,
+                    principal: &principal,
+                    acl: rights.policies(),
+                };
                 evaluator.simulate(&acl, Some(context.request), &question)
             };
             let ((was, _), (is, decision)) = (under(before)?, under(after)?);

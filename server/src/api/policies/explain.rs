@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyward_cedar::{Action, NearMiss};
-use keyward_core::audit::denial::{DenialDetails, Outcome, Denial};
+use keyward_core::audit::denial::{Denial, DenialDetails, Outcome};
 use keyward_core::audit::references;
 use keyward_core::authorization::decision::denials::RecentDenials;
 use keyward_core::authorization::decision::explain::ExplainDepth;
@@ -18,7 +18,7 @@ use keyward_policy::{AclRequest, Operation, SkipCause, SkippedRule};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
-use super::{check_acl, version_name, subject};
+use super::{check_acl, subject, version_name};
 use crate::api::input;
 use crate::api::input::{Members, invalid};
 
@@ -97,7 +97,8 @@ fn reads_rules(context: &Context<'_>) -> Result<bool, Refusal> {
 /// Parses the request's secret or folder URI, and adds it to the audit record.
 pub(super) fn uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri, Refusal> {
     const MESSAGE: &str = "`uri` must be the URI of a secret, or of a folder with a trailing slash";
-    let ((Some(text), None) | (None, Some(text))) = (body.text("uri", MESSAGE)?, body.text("resource", MESSAGE)?) else {
+    let ((Some(text), None) | (None, Some(text))) = (body.text("uri", MESSAGE)?, body.text("resource", MESSAGE)?)
+    else {
         return Err(invalid(MESSAGE));
     };
     let uri = SecretUri::parse(&text, if text.ends_with('/') { Form::Prefix } else { Form::Secret })?;
@@ -192,7 +193,12 @@ fn missing(
     if outcome != Outcome::NotPermitted {
         return Ok(None);
     }
-    Ok(context.worker.rights(subject_session)?.missing_rule(&AclRequest { operation, path, parameters: None, wrap_ttl: None }))
+    Ok(context.worker.rights(subject_session)?.missing_rule(&AclRequest {
+        operation,
+        path,
+        parameters: None,
+        wrap_ttl: None,
+    }))
 }
 
 /// Explains a denial that this node has cached. The ACL details reflect the current policies.
@@ -210,7 +216,8 @@ fn explain_decision(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
             "hint": cause.text,
         }));
     }
-    let found = worker.app.state::<RecentDenials>().find(id).filter(|refused| can_read_rules || refused.belongs_to(session));
+    let found =
+        worker.app.state::<RecentDenials>().find(id).filter(|refused| can_read_rules || refused.belongs_to(session));
     let Some(refused) = found else { return Err(decision_not_found(context)) };
     let is_own = refused.belongs_to(session);
     let mut response = json!({
@@ -224,7 +231,8 @@ fn explain_decision(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
         response["hint"] = json!(if can_read_rules { "there is no secret with this id" } else { REDACTED_HINT });
         return Ok(response);
     };
-    let DenialDetails { uri, purpose, acl: (operation, path), outcome, determining, near_misses: near, hint, .. } = matter;
+    let DenialDetails { uri, purpose, acl: (operation, path), outcome, determining, near_misses: near, hint, .. } =
+        matter;
     response["uri"] = json!(uri);
     response["purpose"] = json!(purpose);
     response["policy_version"] = json!(version_name(matter.rules_version));

@@ -4,13 +4,13 @@ use keyward_cedar::Document;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::rules::drafts::{Proposal, ProposedChange};
-use keyward_core::tables::rules::rows::{DocumentChange, DRAFTS, Origin, TextLocation, RulesView, Version};
+use keyward_core::tables::rules::rows::{DRAFTS, DocumentChange, Origin, RulesView, TextLocation, Version};
 use keyward_core::tables::rules::{drafts, rows};
 use keyward_state::keys::Keys;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-use super::{require_read, number, version_name};
+use super::{number, require_read, version_name};
 use crate::api::input::Query;
 
 /// Versions per page.
@@ -32,7 +32,8 @@ pub(super) fn document(context: &Context<'_>, name: &str) -> Result<ApiResponse,
     check_request(context)?;
     let tables = context.worker.tables()?;
     let found = tables.rules.documents.get(name).ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
-    let Document { name, language, text } = rows::text(&mut seen(context, &*context.keys()?), &found.location)?.document;
+    let Document { name, language, text } =
+        rows::text(&mut seen(context, &*context.keys()?), &found.location)?.document;
     let version = version_name(found.location.version);
     Ok(ApiResponse::bare(200, &json!({ "name": name, "language": language, "text": text, "version": version })))
 }

@@ -225,8 +225,9 @@ impl Search<'_> {
             }
         }
         let rule = acl.deciding_rule(operation, path).map(|rule| rule.path);
-        let gives =
-            |alone: &Acl| alone.decide(&request).allowed && alone.deciding_rule(operation, path).map(|rule| rule.path) == rule;
+        let gives = |alone: &Acl| {
+            alone.decide(&request).allowed && alone.deciding_rule(operation, path).map(|rule| rule.path) == rule
+        };
         let policy = all.iter().find(|name| gives(&compile(&[**name])));
         Ok(policy.map(|name| ((*name).to_owned(), rule)))
     }

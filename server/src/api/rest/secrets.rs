@@ -6,7 +6,7 @@ mod bulk;
 
 use http::Method;
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::pipeline::router::{Subresponse, Subrequest, Dispatcher, Json, Query, EarlyExit};
+use keyward_core::pipeline::router::{Dispatcher, EarlyExit, Json, Query, Subrequest, Subresponse};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, unescape};
 use serde::{Deserialize, Serialize};
@@ -265,7 +265,9 @@ async fn change_versions(dispatcher: &Dispatcher, family: &str, versions: &Versi
         return Err(Refusal::explained(Problem::INVALID_FIELD, "`versions` must have 1 to 100 numbers").into());
     }
     let body = json!({ "versions": versions.versions });
-    dispatcher.dispatch(Subrequest::secret(Method::POST, family, &whole_secret_uri(&versions.uri)?).with_body(body)).await
+    dispatcher
+        .dispatch(Subrequest::secret(Method::POST, family, &whole_secret_uri(&versions.uri)?).with_body(body))
+        .await
 }
 
 const VERSIONS_MAX: usize = 100;

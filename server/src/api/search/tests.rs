@@ -4,12 +4,13 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 async fn put(worker: &Rc<Worker>, path: &str, labels: Value) {
     let path = path.replace('\u{fc}', "%C3%BC").replace(' ', "%20");
     let (mount, rest) = path.split_once('/').unwrap();
-    let (status, body) = send_request(worker, "root", "POST", &format!("{mount}/data/{rest}"), r#"{"data":{"x":1}}"#).await;
+    let (status, body) =
+        send_request(worker, "root", "POST", &format!("{mount}/data/{rest}"), r#"{"data":{"x":1}}"#).await;
     assert_eq!(status, 200, "{body}");
     if labels != Value::Null {
         let body = json!({ "custom_metadata": labels }).to_string();
@@ -20,7 +21,8 @@ async fn put(worker: &Rc<Worker>, path: &str, labels: Value) {
 async fn token(worker: &Rc<Worker>, name: &str, policy: &str) -> String {
     let policy = json!({ "policy": policy }).to_string();
     assert_eq!(send_request(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
-    let made = send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
+    let made =
+        send_request(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
     made.1["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 

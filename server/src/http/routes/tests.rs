@@ -6,7 +6,7 @@ use keyward_core::pipeline::registry::Registry;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::{send_request, on_a_node, records};
+use crate::testing::{on_a_node, records, send_request};
 
 /// Sends a request to `/api/secrets` and returns the status and body.
 async fn call(worker: &Rc<Worker>, token: &str, method: &str, target: &str, body: Value) -> (u16, Value) {

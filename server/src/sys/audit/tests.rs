@@ -6,7 +6,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventOutcome;
 use serde_json::{Value, json};
 
-use crate::testing::{send_request, on_a_node, records};
+use crate::testing::{on_a_node, records, send_request};
 
 async fn data(worker: &Rc<Worker>, path: &str, body: &Value) -> Value {
     let (status, response) = send_request(worker, "root", "POST", path, &body.to_string()).await;
@@ -52,7 +52,8 @@ fn finds_records_of_earlier_releases_by_name() {
         // Earlier releases computed references from the path as stored, without percent-encoding.
         let keys = worker.app.barrier.keyring().unwrap();
         let before = keys.references.resource_ref("keyward+kv2://secret/my app/d\u{e9}");
-        let facts = AuditContext { resource_ref: Some(before.clone()), ..AuditContext::for_server(&worker.app.barrier) };
+        let facts =
+            AuditContext { resource_ref: Some(before.clone()), ..AuditContext::for_server(&worker.app.barrier) };
         worker.record(&facts, EventOutcome::Success, None).await.unwrap();
         let path = "secret/data/my%20app/d%C3%A9";
         assert_eq!(send_request(worker, "root", "POST", path, r#"{"data": {"a": "b"}}"#).await.0, 200);
@@ -94,11 +95,17 @@ fn resolves_token_by_accessor_hash() {
         for input in [token, accessor] {
             let (status, response) =
                 send_request(worker, "root", "PUT", "sys/audit-hash/file", &json!({"input": input}).to_string()).await;
-            assert_eq!((status, &response["hash"], &response["data"]["hash"]), (200, &json!(accessor_hash), &json!(accessor_hash)));
+            assert_eq!(
+                (status, &response["hash"], &response["data"]["hash"]),
+                (200, &json!(accessor_hash), &json!(accessor_hash))
+            );
         }
         // Unauthorised callers are denied.
         for path in ["audit/resolve", "sys/audit-hash/file"] {
-            assert_eq!(send_request(worker, token, "POST", path, r#"{"uri": "secret/a", "input": "a/b"}"#).await.0, 403);
+            assert_eq!(
+                send_request(worker, token, "POST", path, r#"{"uri": "secret/a", "input": "a/b"}"#).await.0,
+                403
+            );
         }
     });
 }

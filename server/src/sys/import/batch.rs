@@ -4,15 +4,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyward_api::import::{Batch, ItemResult, ITEMS_MAX, Outcome};
+use keyward_api::import::{Batch, ITEMS_MAX, ItemResult, Outcome};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::pipeline::import::{ImportTarget, Change, FORMAT, ImportInput, Importer, Prepared, parse_id, unknown_format};
-use keyward_core::tables::ledger::{Entry, Ledger, Comparison, digest};
+use keyward_core::pipeline::import::{
+    Change, FORMAT, ImportInput, ImportTarget, Importer, Prepared, parse_id, unknown_format,
+};
+use keyward_core::tables::ledger::{Comparison, Entry, Ledger, digest};
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::{Tables, ledger, mounts};
 use keyward_model::Id;
@@ -152,9 +154,12 @@ impl BatchImport<'_> {
         }
         let (mount, path) = match &self.mount {
             Some(mount) => (mount, item.name.as_str()),
-            None => {
-                self.tables.mounts.resolve(&item.name).filter(|(mount, _)| mount.is_fixed()).ok_or_else(unknown_format)?
-            }
+            None => self
+                .tables
+                .mounts
+                .resolve(&item.name)
+                .filter(|(mount, _)| mount.is_fixed())
+                .ok_or_else(unknown_format)?,
         };
         let importers = Engine::of(mount).map_or(&[][..], |engine| engine.importers);
         let found = importers.iter().find_map(|importer| Some((importer, path.strip_prefix(importer.prefix)?)));
@@ -162,18 +167,34 @@ impl BatchImport<'_> {
         let by_root = self.context.session()?.token.is_root();
         #[expect(clippy::disallowed_methods, reason = "the caller has access to `sys/import`")]
         let operator = OperatorAuthorization::assume(mount.id);
-        let at = ImportTarget { worker: self.context.worker, source: self.ledger.source, mount, operator, path, name, by_root };
+        let at = ImportTarget {
+            worker: self.context.worker,
+            source: self.ledger.source,
+            mount,
+            operator,
+            path,
+            name,
+            by_root,
+        };
         let prepared = item.content.as_ref().map(|content| {
-            let given = ImportInput { content: content.get(), values: &item.values, partial: item.more || self.dry_run };
+            let given =
+                ImportInput { content: content.get(), values: &item.values, partial: item.more || self.dry_run };
             (importer.prepare)(at, given).map(|prepared| (digest(given.content.as_bytes()), prepared))
         });
-        Ok(ParsedItem { item, importer, at, key: self.ledger.key(&self.keys, &item.name), prepared: prepared.transpose()? })
+        Ok(ParsedItem {
+            item,
+            importer,
+            at,
+            key: self.ledger.key(&self.keys, &item.name),
+            prepared: prepared.transpose()?,
+        })
     }
 
     fn import_item(&self, draft: &mut Draft<'_>, step: &ParsedItem<'_>) -> Result<ItemResult, Refusal> {
         let ParsedItem { item, importer, at, .. } = *step;
-        let look =
-            |draft: &mut Draft<'_>| Ok::<_, Refusal>((importer.read_state)(draft, at)?.map(|state| digest(state.expose())));
+        let look = |draft: &mut Draft<'_>| {
+            Ok::<_, Refusal>((importer.read_state)(draft, at)?.map(|state| digest(state.expose())))
+        };
         let (before, ours) = (ledger::get(draft, &step.key)?, look(draft)?);
         let (theirs, prepared) = step.prepared.as_ref().map(|(theirs, prepared)| (*theirs, prepared)).unzip();
         let state = prepared.and_then(|prepared| prepared.state.as_ref()).map(|state| digest(state.expose()));
@@ -221,9 +242,10 @@ impl ParsedItem<'_> {
 /// Converts an item-specific error into that item's result. Any other error fails the request.
 fn refused(refusal: Refusal) -> Result<ItemResult, Refusal> {
     match refusal {
-        Refusal::Malformed(why) | Refusal::MalformedList(why) | Refusal::MalformedAs500(why) | Refusal::AbsentBecause(why) => {
-            Ok(ItemResult::new(Outcome::Refused, Some(why.into_owned())))
-        }
+        Refusal::Malformed(why)
+        | Refusal::MalformedList(why)
+        | Refusal::MalformedAs500(why)
+        | Refusal::AbsentBecause(why) => Ok(ItemResult::new(Outcome::Refused, Some(why.into_owned()))),
         Refusal::Forbidden(why) => Ok(ItemResult::new(Outcome::Taken, Some(why.into_owned()))),
         other => Err(other),
     }

@@ -8,7 +8,7 @@ use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-use crate::testing::{send_request, on_a_node, records};
+use crate::testing::{on_a_node, records, send_request};
 
 const SOURCE: &str = "sys/import/6f9619ff-8b86-4d01-b42d-00cf4fc964ff";
 const SECOND: i64 = 1_000_000_000;

@@ -5,7 +5,7 @@ use keyward_core::pipeline::pep;
 use serde_json::json;
 
 use super::*;
-use crate::testing::{send_request, on_a_node, request};
+use crate::testing::{on_a_node, request, send_request};
 
 /// Scrapes with `token` and returns the status and body.
 async fn scrape(worker: &Rc<Worker>, token: &str) -> (u16, String) {
@@ -40,7 +40,10 @@ fn metrics_reflect_activity() {
     on_a_node(async |worker, _| {
         let (status, before) = scrape(worker, "root").await;
         assert_eq!(status, 200, "{before}");
-        assert_eq!(send_request(worker, "root", "PUT", "sys/policies/acl/a", r#"{"policy":"path \"a\" {}"}"#).await.0, 204);
+        assert_eq!(
+            send_request(worker, "root", "PUT", "sys/policies/acl/a", r#"{"policy":"path \"a\" {}"}"#).await.0,
+            204
+        );
         let app = &worker.app;
         let _seat = app.gate.acquire_connection();
         app.gate.rejected.connections.increment();

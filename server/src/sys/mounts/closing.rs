@@ -16,7 +16,7 @@ use keyward_core::runtime::job::RunsOn;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::{StepResult, Steps, Workflow};
 use keyward_core::tables::ledger;
-use keyward_core::tables::mounts::{Closed, Mount, decode, background_audit_context, key_of, put};
+use keyward_core::tables::mounts::{Closed, Mount, background_audit_context, decode, key_of, put};
 use keyward_model::{Id, Table};
 use keyward_secrets::engines::kv2;
 use keyward_secrets::migration;
@@ -101,7 +101,9 @@ impl Closing {
         let paths = SecretStore::next_paths(worker, &mut walk, LEAVES_PER_COMMAND)?;
         let (left, _) = worker
             .write(facts, |draft| {
-                let Some(mut mount) = self.mount_if_closed(draft, Closed::Raising)? else { return Ok(StepResult::Idle) };
+                let Some(mut mount) = self.mount_if_closed(draft, Closed::Raising)? else {
+                    return Ok(StepResult::Idle);
+                };
                 for path in &paths {
                     SecretStore::upgrade_entry(draft, self.operator, path)?;
                 }

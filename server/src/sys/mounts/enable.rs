@@ -10,13 +10,13 @@ use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::MountPoint;
-use keyward_core::tables::mounts::{Mount, generate_accessor, current, put};
+use keyward_core::tables::mounts::{Mount, current, generate_accessor, put};
 use keyward_core::tables::rules::rows::RulesView;
 use keyward_kv::KvConfig;
 use keyward_model::Id;
 use keyward_secrets::engines::{kv1, kv2};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::json::Raw;
+use keyward_wire::response::ApiResponse;
 
 use super::{check_mount_path, check_reachable, plugin, shown};
 use crate::sys::mounts::config::Config;
@@ -54,7 +54,9 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
         .write_with_response(
             |draft| {
                 let table = current(draft)?;
-                if let Some(taken) = table.iter().find(|m| m.path.starts_with(&mount_path) || mount_path.starts_with(&m.path)) {
+                if let Some(taken) =
+                    table.iter().find(|m| m.path.starts_with(&mount_path) || mount_path.starts_with(&m.path))
+                {
                     return Err(Refusal::malformed(format!("path is already in use at {}", shown(taken))));
                 }
                 if let Some(method) = Registry::of(&context.worker.app).engine(&mount.kind).filter(|_| auth) {

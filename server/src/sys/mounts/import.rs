@@ -7,7 +7,9 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::credentials;
 use keyward_core::identity::subjects::rows;
 use keyward_core::identity::subjects::rows::AliasKind;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, mount_of, state_of, conflict, unknown_format, missing_dependency};
+use keyward_core::pipeline::import::{
+    ImportInput, ImportTarget, Importer, Prepared, conflict, missing_dependency, mount_of, state_of, unknown_format,
+};
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::MountPoint;
@@ -24,8 +26,15 @@ use super::enable::{self, TOKEN_TYPES};
 use super::{LIST_SETTINGS, check_mount_path, check_reachable, shown};
 
 /// Importer for mounts, keyed by their UUID at the source.
-pub const MOUNT: Importer =
-    Importer { prefix: "mounts/", object: "imported mounts", read_state, prepare, remove, keeps_removals: false, audit: None };
+pub const MOUNT: Importer = Importer {
+    prefix: "mounts/",
+    object: "imported mounts",
+    read_state: local_state,
+    prepare,
+    remove,
+    keeps_removals: false,
+    audit: None,
+};
 
 /// Importer for the token store's TTLs. System defaults count as absent.
 pub const TOKEN_STORE: Importer = Importer {
@@ -52,8 +61,9 @@ pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal
     let auth = given.path.starts_with("auth/");
     let stands = if auth { MountPoint::Auth } else { MountPoint::Secrets };
     let engine = Registry::of(&worker.app).engine(&given.kind);
-    let engine =
-        engine.filter(|engine| engine.mount_point == stands && !engine.importers.is_empty()).ok_or_else(unknown_format)?;
+    let engine = engine
+        .filter(|engine| engine.mount_point == stands && !engine.importers.is_empty())
+        .ok_or_else(unknown_format)?;
     if !given.path.ends_with('/') || given.path == "auth/" || !TOKEN_TYPES.contains(&given.token_type.as_str()) {
         return Err(unknown_format());
     }
@@ -149,7 +159,10 @@ fn put(draft: &mut Draft<'_>, at: ImportTarget<'_>, desired: &Mount) -> Result<(
 fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
     let Some(mount) = mount_of(draft, at, at.name)? else { return Ok(()) };
     if !is_empty(draft, &mount)? || !ledger::clear(draft, mount.id, &mut 0)? {
-        return Err(missing_dependency(format!("{} contains data created or changed locally: disable it to remove it", mount.path)));
+        return Err(missing_dependency(format!(
+            "{} contains data created or changed locally: disable it to remove it",
+            mount.path
+        )));
     }
     if mount.is_auth() {
         credentials::expire(draft, mount.id)?;

@@ -4,8 +4,8 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::Mount;
 use keyward_policy::Operation;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 const PATH: Field = Field::captured("path");

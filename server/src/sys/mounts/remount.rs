@@ -4,10 +4,10 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::{current, put};
 use keyward_model::Id;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::{is_printable, quote};
 use keyward_wire::path;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::enable::check_rules;
@@ -144,7 +144,7 @@ mod tests {
     use keyward_core::tables::mounts::MOVES_MAX;
     use serde_json::json;
 
-    use crate::testing::{send_request, on_a_node};
+    use crate::testing::{on_a_node, send_request};
 
     #[test]
     fn status_is_retained_for_most_recent_remounts() {
@@ -159,7 +159,8 @@ mod tests {
                 ids.push(response["data"]["migration_id"].as_str().unwrap().to_owned());
                 from.clone_from(to);
             }
-            let known = async |id: &str| send_request(worker, "root", "GET", &format!("sys/remount/status/{id}"), "").await;
+            let known =
+                async |id: &str| send_request(worker, "root", "GET", &format!("sys/remount/status/{id}"), "").await;
             assert_eq!(known(&ids[0]).await.0, 404);
             let (status, response) = known(&ids[1]).await;
             let moved = json!({ "source_mount": "place-0/", "target_mount": "place-1/", "status": "success" });

@@ -7,8 +7,8 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::provider::ExternalStore;
 use keyward_core::tables::mounts::{Mount, current_at, put};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::gotext::quote;
+use keyward_wire::response::ApiResponse;
 
 use super::place;
 
@@ -49,7 +49,8 @@ pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<ApiRespon
     let verified = (external.validate)(context, Some(&mount), &store).await?;
     let change = context.write_with_response(
         |draft| {
-            let now = current_at(draft, &mount.path)?.filter(|now| now.id == mount.id && now.store_revision == mount.store_revision);
+            let now = current_at(draft, &mount.path)?
+                .filter(|now| now.id == mount.id && now.store_revision == mount.store_revision);
             let mut now =
                 now.ok_or_else(|| Refusal::Unavailable("the mount was modified concurrently; try again".into()))?;
             now.ensure_open()?;

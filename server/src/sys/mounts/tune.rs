@@ -10,11 +10,11 @@ use keyward_core::pipeline::registry::Registry;
 use keyward_core::tables::lockout::LockoutConfig;
 use keyward_core::tables::mounts::{Closed, IDENTITY, Mount, current, put};
 use keyward_secrets::engines::{kv1, kv2};
-use keyward_wire::response::ApiResponse;
 use keyward_wire::duration;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
 use keyward_wire::json::Raw;
+use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use super::{LIST_SETTINGS, config, enable, plugin};
@@ -163,7 +163,8 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
     let answer = context
         .write_with_response(
             |draft| {
-                let mut mount = current(draft)?.into_iter().find(|mount| mount.path == mount_path).ok_or_else(absent)?;
+                let mut mount =
+                    current(draft)?.into_iter().find(|mount| mount.path == mount_path).ok_or_else(absent)?;
                 mount.ensure_open()?;
                 let from = mount.kind.clone();
                 let engine = Registry::of(&context.worker.app).engine(&mount.kind);

@@ -2,7 +2,7 @@
 
 use keyward_api::import::content::Policy;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, state_of};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Importer, Prepared, state_of};
 use keyward_core::tables::policies;
 use keyward_core::tables::policies::StoredPolicy;
 use keyward_model::{SecretBytes, Table};
@@ -15,7 +15,7 @@ use super::write::NAME_BYTES_MAX;
 pub const POLICY: Importer = Importer {
     prefix: "policies/acl/",
     object: "imported policies",
-    read_state,
+    read_state: local_state,
     prepare,
     remove,
     keeps_removals: false,
@@ -28,7 +28,8 @@ pub const POLICY: Importer = Importer {
 /// Returns the policy's local state. An unmodified `default` policy counts as absent.
 fn local_state(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<Option<SecretBytes>, Refusal> {
     let found = policies::get(draft, at.name)?.filter(|found| at.name != "default" || found.text != DEFAULT_POLICY);
-    let Some(StoredPolicy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, .. }) = found else {
+    let Some(StoredPolicy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, .. }) = found
+    else {
         return Ok(None);
     };
     state_of(&Policy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates }).map(Some)

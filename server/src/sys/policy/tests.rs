@@ -7,7 +7,7 @@ use keyward_core::runtime::worker::Worker;
 use serde_json::json;
 
 use super::*;
-use crate::testing::{send_request, on_a_node, records};
+use crate::testing::{on_a_node, records, send_request};
 
 const TEXT: &str = "path \"secret/data/a\" { capabilities = [\"read\"] }";
 
@@ -37,7 +37,10 @@ fn expired_policy_grants_nothing_and_is_hidden() {
         let ends = write(json!({ "ttl": 10, "cas": -1, "cas_required": true }));
         assert_eq!(send_request(worker, "root", "PUT", path, &ends).await.0, 204);
         assert_eq!(send_request(worker, "root", "PUT", "secret/data/a", r#"{"data":{"k":"v"}}"#).await.0, 200);
-        assert_eq!(send_request(worker, "root", "POST", "auth/token/create", r#"{"id":"t","policies":["p"]}"#).await.0, 200);
+        assert_eq!(
+            send_request(worker, "root", "POST", "auth/token/create", r#"{"id":"t","policies":["p"]}"#).await.0,
+            200
+        );
 
         clock.advance(10);
         assert_eq!(send_request(worker, "t", "GET", "secret/data/a", "").await.0, 200);

@@ -22,7 +22,8 @@ pub(super) fn decoded(given: &str) -> Result<String, Refusal> {
         let good = String::from_utf8_lossy(good);
         // If the invalid byte also causes a syntax error, report that instead.
         let text = String::from_utf8_lossy(error.as_bytes());
-        keyward_policy::parse_strict(&text).map_or_else(|error| Refusal::malformed(error.to_string()), |_| invalid_utf8_error(&good))
+        keyward_policy::parse_strict(&text)
+            .map_or_else(|error| Refusal::malformed(error.to_string()), |_| invalid_utf8_error(&good))
     })
 }
 

@@ -43,7 +43,12 @@ enum Expiry {
 ///
 /// # Errors
 /// Fails if the parameters are invalid or the check-and-set fails.
-pub(super) async fn write(context: &Context<'_>, api: PolicyApi, given: &str, name: &str) -> Result<ApiResponse, Refusal> {
+pub(super) async fn write(
+    context: &Context<'_>,
+    api: PolicyApi,
+    given: &str,
+    name: &str,
+) -> Result<ApiResponse, Refusal> {
     let mut warnings = Vec::new();
     let lower = given.to_lowercase();
     if given != lower {

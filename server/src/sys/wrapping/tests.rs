@@ -4,7 +4,7 @@ use keyward_core::pipeline::pep;
 use serde_json::Value;
 
 use super::*;
-use crate::testing::{send_request, on_a_node, records, request};
+use crate::testing::{on_a_node, records, request, send_request};
 
 /// A wrapping token whose content is `{"about": about}`.
 async fn wrapped(worker: &Rc<Worker>, about: &str) -> String {
@@ -43,9 +43,13 @@ fn wrong_token_in_body_does_not_consume_callers_use() {
         assert_eq!(unwrap(worker, &own, "typo").await.0, 400);
         let body = json!({ "token": "typo" }).to_string();
         let mut req = request(worker, &own, "POST", "sys/wrapping/unwrap", &body);
-        req.idempotency_key = Some(keyward_core::request::idempotency_key::IdempotencyKey::read(b"0123456789abcdef").unwrap());
+        req.idempotency_key =
+            Some(keyward_core::request::idempotency_key::IdempotencyKey::read(b"0123456789abcdef").unwrap());
         assert_eq!(pep::enforce(worker, &Rc::new(req)).await.unwrap().status, 400);
-        assert_eq!(send_request(worker, &own, "POST", "sys/wrapping/unwrap", "").await.1["data"]["about"], json!("own"));
+        assert_eq!(
+            send_request(worker, &own, "POST", "sys/wrapping/unwrap", "").await.1["data"]["about"],
+            json!("own")
+        );
     });
 }
 

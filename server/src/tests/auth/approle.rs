@@ -5,7 +5,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_model::Table;
 use serde_json::{Value, json};
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 const INVALID_CREDENTIALS: &str = "invalid role or secret ID";
 
@@ -209,7 +209,9 @@ fn per_setting_endpoints_change_only_their_setting() {
         ] {
             assert_eq!(post(worker, path, body).await, expected, "{path} {body}");
         }
-        let read = async |path: &str| send_request(worker, "root", "GET", &format!("auth/approle/role/web/{path}"), "").await.1;
+        let read = async |path: &str| {
+            send_request(worker, "root", "GET", &format!("auth/approle/role/web/{path}"), "").await.1
+        };
         assert_eq!(read("token-ttl").await["data"], json!({ "token_ttl": 300 }));
         assert_eq!(read("token-max-ttl").await["data"], json!({ "token_max_ttl": 1800 }));
         assert_eq!(read("policies").await["data"], json!({ "token_policies": ["a"], "policies": ["a"] }));

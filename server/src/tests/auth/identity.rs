@@ -9,7 +9,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table};
 use serde_json::{Value, json};
 
-use crate::testing::{send_request, on_a_node, records};
+use crate::testing::{on_a_node, records, send_request};
 
 /// Sends a request as root, asserts the status and returns the response body.
 async fn root(worker: &Rc<Worker>, status: u16, method: &str, path: &str, body: Value) -> Value {

@@ -3,7 +3,7 @@ use std::rc::Rc;
 use http::HeaderValue;
 use keyward_core::pipeline::pep;
 
-use crate::testing::{send_request, on_a_node, request};
+use crate::testing::{on_a_node, request, send_request};
 
 #[test]
 fn last_root_token_is_protected_on_request() {
@@ -11,7 +11,8 @@ fn last_root_token_is_protected_on_request() {
         let revoke = async |path: &str, body: &str, protect: bool| {
             let mut req = request(worker, "root", "PUT", path, body);
             if protect {
-                req.headers.insert(keyward_auth::token::last_root::SPARE_LAST_ROOT_HEADER, HeaderValue::from_static("true"));
+                req.headers
+                    .insert(keyward_auth::token::last_root::SPARE_LAST_ROOT_HEADER, HeaderValue::from_static("true"));
             }
             let response = pep::enforce(worker, &Rc::new(req)).await.unwrap();
             (response.status, String::from_utf8(response.body(keyward_model::Id::ZERO)).unwrap())

@@ -3,7 +3,7 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 async fn post_ok(worker: &Rc<Worker>, path: &str, body: &Value) -> Value {
     let (status, response) = send_request(worker, "root", "POST", path, &body.to_string()).await;
@@ -14,7 +14,8 @@ async fn post_ok(worker: &Rc<Worker>, path: &str, body: &Value) -> Value {
 #[test]
 fn renewal_uses_stricter_of_token_and_role_max_ttl() {
     on_a_node(async |worker, _| {
-        for (token_max, role_max, seconds) in [("10m", "0", 600), ("0", "20m", 1200), ("10m", "20m", 600), ("1h", "20m", 1200)]
+        for (token_max, role_max, seconds) in
+            [("10m", "0", 600), ("0", "20m", 1200), ("10m", "20m", 600), ("1h", "20m", 1200)]
         {
             post_ok(worker, "auth/token/roles/r", &json!({ "token_explicit_max_ttl": role_max })).await;
             let params = json!({ "policies": ["default"], "ttl": "1m", "explicit_max_ttl": token_max });
@@ -38,8 +39,12 @@ fn role_grants_policies_caller_lacks_except_root() {
         let policy = r#"path "auth/token/create/*" { capabilities = ["update"] }"#;
         post_ok(worker, "sys/policies/acl/starter", &json!({ "policy": policy })).await;
         post_ok(worker, "auth/token/create", &json!({ "id": "ci", "policies": ["starter"] })).await;
-        post_ok(worker, "auth/token/roles/batch", &json!({ "token_type": "batch", "orphan": true, "renewable": false }))
-            .await;
+        post_ok(
+            worker,
+            "auth/token/roles/batch",
+            &json!({ "token_type": "batch", "orphan": true, "renewable": false }),
+        )
+        .await;
         post_ok(worker, "auth/token/roles/any", &json!({ "disallowed_policies": "x", "path_suffix": "wave" })).await;
         for (role, policies, status) in [
             ("any", json!(["app"]), 200),
@@ -48,7 +53,8 @@ fn role_grants_policies_caller_lacks_except_root() {
             ("none", json!([]), 400),
         ] {
             let body = json!({ "policies": policies }).to_string();
-            let (actual, response) = send_request(worker, "ci", "POST", &format!("auth/token/create/{role}"), &body).await;
+            let (actual, response) =
+                send_request(worker, "ci", "POST", &format!("auth/token/create/{role}"), &body).await;
             assert_eq!(actual, status, "{role} {policies}: {response}");
         }
         let created = send_request(worker, "ci", "POST", "auth/token/create/batch", "{}").await.1;

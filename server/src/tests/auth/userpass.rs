@@ -3,7 +3,7 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
 
-use crate::testing::{send_request, on_a_node, records};
+use crate::testing::{on_a_node, records, send_request};
 
 async fn write(worker: &Rc<Worker>, path: &str, body: Value) -> (u16, Value) {
     send_request(worker, "root", "POST", path, &body.to_string()).await

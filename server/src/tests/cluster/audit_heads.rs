@@ -59,7 +59,8 @@ fn heads_only_advance_and_only_by_their_own_node() {
             "signed with a different key than the previous incarnation"
         );
 
-        let stored: Vec<_> = all(worker.reader()).unwrap().into_iter().map(|(head, _)| (head.stream, head.seq)).collect();
+        let stored: Vec<_> =
+            all(worker.reader()).unwrap().into_iter().map(|(head, _)| (head.stream, head.seq)).collect();
         assert_eq!(stored, [(fifth.stream, 5), (next.stream, 1)]);
         assert_eq!(worker.app.journal().head(), records, "accepting a head writes no audit record");
     });
@@ -128,7 +129,11 @@ fn member_cannot_evict_own_or_other_heads() {
         assert_eq!(store_head(worker, one, &far).await, Err(HeadError::Foreign), "an incarnation too far ahead");
         for name in ["-1", "-01", "-00017", "-+17", "-"] {
             let other = SignedHead { stream: format!("{one}{name}"), ..far.clone() };
-            assert_eq!(store_head(worker, one, &other).await, Err(HeadError::Foreign), "non-canonical stream name: {name}");
+            assert_eq!(
+                store_head(worker, one, &other).await,
+                Err(HeadError::Foreign),
+                "non-canonical stream name: {name}"
+            );
         }
         let stored: Vec<_> = all(worker.reader()).unwrap().into_iter().map(|(head, _)| head.stream).collect();
         let own = (1..=limit).map(|incarnation| keyward_audit::stream_name(one, incarnation));

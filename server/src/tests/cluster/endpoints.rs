@@ -3,7 +3,7 @@ use std::rc::Rc;
 use keyward_core::runtime::worker::Worker;
 use keyward_raft::Role;
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 #[test]
 fn promotion_fails_if_it_cannot_be_audited_first() {

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use keyward_node::config::SealKind;
 use serde_json::{Value, json};
 
-use crate::boot::tests::{http_request, config};
+use crate::boot::tests::{config, http_request};
 use crate::boot::{self, Running};
 
 const OTP: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
@@ -31,7 +31,8 @@ fn without_root(dir: &tempfile::TempDir, kind: SealKind, init: &Value) -> (Runni
 }
 
 fn start_attempt(address: SocketAddr, otp: &str) -> Value {
-    let (status, attempt) = http_request(address, "", "PUT", "sys/generate-root/attempt", &json!({ "otp": otp }).to_string());
+    let (status, attempt) =
+        http_request(address, "", "PUT", "sys/generate-root/attempt", &json!({ "otp": otp }).to_string());
     assert!(status == 200 && attempt["started"] == json!(true), "{attempt}");
     attempt
 }
@@ -149,14 +150,22 @@ fn supports_openbao_responses_and_vault_token_format() {
     let (_, done) = http_request(address, "", "POST", &format!("{path}/update"), &body);
     assert_root(address, &decode(&done["data"], otp));
 
-    assert_eq!(http_request(address, "", "DELETE", "sys/generate-root/attempt", "").0, 204, "no attempt is in progress");
+    assert_eq!(
+        http_request(address, "", "DELETE", "sys/generate-root/attempt", "").0,
+        204,
+        "no attempt is in progress"
+    );
     let long = format!("{OTP}12");
     let nonce = start_attempt(address, &long)["nonce"].clone();
     let token = decode(&submit_key(address, &json!(key.trim()), &nonce).1, &long);
     assert!(token.starts_with("hvs."), "{token}");
     assert_root(address, &token);
     for (method, path) in [("LIST", "attempt"), ("GET", "update"), ("DELETE", "update")] {
-        assert_eq!(http_request(address, "", method, &format!("sys/generate-root/{path}"), "").0, 405, "{method} {path}");
+        assert_eq!(
+            http_request(address, "", method, &format!("sys/generate-root/{path}"), "").0,
+            405,
+            "{method} {path}"
+        );
     }
     assert!(running.stop());
 }

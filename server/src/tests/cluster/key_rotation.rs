@@ -1,6 +1,6 @@
 use keyward_cluster::jobs::key_rotation::*;
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 #[test]
 fn rotates_keyring_after_interval() {

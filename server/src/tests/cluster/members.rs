@@ -16,7 +16,7 @@ use keyward_peers::join_client;
 use keyward_peers::join_client::JoinError;
 use keyward_peers::tls::{PeerProtocol, Trust};
 use keyward_peers::token::JoinToken;
-use keyward_peers::wire::{Renew, RejectReason};
+use keyward_peers::wire::{RejectReason, Renew};
 use keyward_state::Columns;
 use serde_json::{Value, json};
 
@@ -204,7 +204,8 @@ fn removal_closes_the_nodes_links() {
         runtime.block_on(async { tokio::time::timeout(Duration::from_secs(seconds), ended).await }).is_ok()
     };
     assert!(!ends_within(1), "a member's idle link stays open");
-    let remove = || http_request(one.0.app.config.listen.address, &one.1, "DELETE", "sys/cluster/members/two?force=true", "").0;
+    let remove =
+        || http_request(one.0.app.config.listen.address, &one.1, "DELETE", "sys/cluster/members/two?force=true", "").0;
     wait_until("the removal is committed", || remove() == 204);
     assert!(ends_within(60));
     one.0.stop();
@@ -476,7 +477,8 @@ fn replaces_single_node_and_rejects_chained_replacement() {
     let two = config(dir.path(), "two");
     join(&two, &create_join_token(&one, &json!({ "replace": "one" }))).unwrap();
     let body = json!({ "replace": "two" }).to_string();
-    let (status, response) = http_request(one.0.app.config.listen.address, &one.1, "POST", "sys/cluster/join-token", &body);
+    let (status, response) =
+        http_request(one.0.app.config.listen.address, &one.1, "POST", "sys/cluster/join-token", &body);
     assert!(status == 400 && response.to_string().contains("is still replacing another member"), "{status} {response}");
 
     let two = boot::start(two, None).unwrap();
@@ -600,7 +602,9 @@ fn two_voters(dir: &Path) -> ((Running, String), Running) {
     let two = boot::start(two, None).unwrap();
     wait_for_voters(&one, 2);
     wait_until("the node is unsealed", || !two.app.barrier.is_sealed());
-    wait_until("both nodes have their incarnation", || [&one.0, &two].iter().all(|node| node.app.cluster.has_incarnation()));
+    wait_until("both nodes have their incarnation", || {
+        [&one.0, &two].iter().all(|node| node.app.cluster.has_incarnation())
+    });
     (one, two)
 }
 
@@ -634,7 +638,8 @@ fn lagging_leader_steps_down_on_request() {
     let (one, two) = two_voters(dir.path());
     for requested in [&two, &one.0] {
         let (held, _) = elect_lagging_leader(&one, &two);
-        let step_down = |token| http_request(requested.app.config.listen.address, token, "PUT", "sys/step-down", "{}").0;
+        let step_down =
+            |token| http_request(requested.app.config.listen.address, token, "PUT", "sys/step-down", "{}").0;
         // A new leader normally lags briefly, and the missing entries may revoke the caller's token.
         assert_eq!(step_down(&one.1), 503);
         let node = two.app.barrier.node();
@@ -737,7 +742,8 @@ fn lagging_follower_forwards_reads_to_leader() {
 fn new_leader_finishes_rewrap_after_rotation() {
     let dir = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(dir.path());
-    let ask = |method, path: &str, body: &str| http_request(one.0.app.config.listen.address, &one.1, method, path, body).0;
+    let ask =
+        |method, path: &str, body: &str| http_request(one.0.app.config.listen.address, &one.1, method, path, body).0;
     assert_eq!(ask("POST", "sys/mounts/secret", r#"{"type":"kv","options":{"version":"2"}}"#), 204);
     assert_eq!(ask("PUT", "secret/data/s", r#"{"data":{"a":1}}"#), 200);
     assert_eq!(ask("PUT", "sys/rotate", "{}"), 204);
@@ -753,7 +759,8 @@ fn new_leader_finishes_rewrap_after_rotation() {
 fn reelected_leader_sees_intervening_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(dir.path());
-    let ask = |method, path: &str, body: &str| http_request(one.0.app.config.listen.address, &one.1, method, path, body);
+    let ask =
+        |method, path: &str, body: &str| http_request(one.0.app.config.listen.address, &one.1, method, path, body);
     let write = |cas: u64| {
         let body = json!({ "options": { "cas": cas }, "data": { "written": cas } }).to_string();
         ask("PUT", "secret/data/s", &body)

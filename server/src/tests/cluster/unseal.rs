@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::boot::tests::http_request;
 use crate::boot::{self, Running};
-use crate::tests::cluster::members::{config, join, create_join_token, wait_until, wait_for_voters};
+use crate::tests::cluster::members::{config, create_join_token, join, wait_for_voters, wait_until};
 
 fn with_peer_unseal(config: Config) -> Config {
     let mut config = config;
@@ -37,7 +37,12 @@ fn founder(config: Config) -> (Running, String) {
 }
 
 /// Requests the unseal key from `peer` with the certificate `held`.
-fn request_key(peer: &Running, held: &NodeCertificate, trusted: &[CertificateDer<'static>], generation: Generation) -> io::Result<()> {
+fn request_key(
+    peer: &Running,
+    held: &NodeCertificate,
+    trusted: &[CertificateDer<'static>],
+    generation: Generation,
+) -> io::Result<()> {
     let trust = Trust::new(held.clone(), trusted).unwrap();
     let number = peer.app.cluster.number();
     let member = peer.app.barrier.node().members().into_iter().find(|member| member.node == number);

@@ -15,13 +15,14 @@ use keyward_state::Columns;
 use serde_json::json;
 use tokio::runtime::{Builder, LocalOptions};
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 const DAY_S: i64 = 86_400;
 
 /// Writes a new version of `secret/data/<name>` and returns its creation time.
 async fn write(worker: &std::rc::Rc<Worker>, name: &str) -> Timestamp {
-    let (status, response) = send_request(worker, "root", "PUT", &format!("secret/data/{name}"), r#"{"data":{"k":"v"}}"#).await;
+    let (status, response) =
+        send_request(worker, "root", "PUT", &format!("secret/data/{name}"), r#"{"data":{"k":"v"}}"#).await;
     assert_eq!(status, 200, "{response}");
     Timestamp::parse_rfc3339(response["data"]["created_time"].as_str().unwrap()).unwrap()
 }
@@ -58,7 +59,11 @@ fn delete_makes_scheduled_deletion_final_despite_clock_skew() {
         assert_eq!(send_request(worker, "root", "DELETE", "secret/data/s", "").await.0, 204);
         clock.advance(-20 * DAY_S);
         let (status, response) = send_request(worker, "root", "GET", "secret/data/s", "").await;
-        assert_eq!((status, &response["data"]["metadata"]["deletion_time"]), (404, &json!(due.rfc3339())), "{response}");
+        assert_eq!(
+            (status, &response["data"]["metadata"]["deletion_time"]),
+            (404, &json!(due.rfc3339())),
+            "{response}"
+        );
     });
 }
 

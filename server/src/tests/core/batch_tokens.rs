@@ -14,7 +14,7 @@ use keyward_state::Draft;
 use keyward_state::tenant::Tenant;
 use serde_json::json;
 
-use crate::testing::{send_request, on_a_node, records};
+use crate::testing::{on_a_node, records, send_request};
 
 /// Creates a batch token using the token `parent`.
 async fn create_token(worker: &Rc<Worker>, parent: &str, path: &str, ttl: &str) -> String {
@@ -49,8 +49,13 @@ fn encodes_all_token_fields() {
             ..Token::new(TokenKind::Batch, "auth/x/login", policies, clock.now(), &entropy)
         };
         // Issuing clears the fields that batch tokens do not support.
-        let requested =
-            Token { renewable: true, period_s: 5, explicit_max_ttl_s: 7, accessor: "x".into(), ..expected_token.clone() };
+        let requested = Token {
+            renewable: true,
+            period_s: 5,
+            explicit_max_ttl_s: 7,
+            accessor: "x".into(),
+            ..expected_token.clone()
+        };
         let audit = RefCell::new(Recorded::for_server(&worker.app.barrier));
         let issue = |draft: &mut Draft<'_>| {
             let mut token = requested.clone();
@@ -98,7 +103,10 @@ fn expires_with_its_ttl_and_its_parent() {
                 clock.advance(1200);
             } else {
                 let body = json!({ "token": parent }).to_string();
-                assert_eq!(send_request(worker, "root", "POST", &format!("auth/token/{revoke_path}"), &body).await.0, 204);
+                assert_eq!(
+                    send_request(worker, "root", "POST", &format!("auth/token/{revoke_path}"), &body).await.0,
+                    204
+                );
             }
             assert_eq!((status(worker, &child).await, status(worker, &orphan).await), (403, 200), "{parent}");
         }
@@ -146,7 +154,10 @@ fn works_with_audit_and_token_endpoints() {
         }
         let (status, response) =
             send_request(worker, "root", "POST", "auth/token/lookup", &json!({ "token": token }).to_string()).await;
-        assert_eq!((status, &response["data"]["type"], &response["data"]["accessor"]), (200, &json!("batch"), &json!("")));
+        assert_eq!(
+            (status, &response["data"]["type"], &response["data"]["accessor"]),
+            (200, &json!("batch"), &json!(""))
+        );
         let long = json!({ "type": "batch", "policies": ["default"], "meta": { "k": "v".repeat(TEXT_BYTES_MAX) } });
         assert_eq!(send_request(worker, "root", "POST", "auth/token/create", &long.to_string()).await.0, 400);
     });

@@ -11,7 +11,7 @@ use keyward_model::{Change, Id, Row, Table, Timestamp};
 use keyward_state::idempotency::{IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_KEYS_PER_TOKEN_MAX, IdempotencyCounts};
 use serde_json::{Value, json};
 
-use crate::testing::{send_request, on_a_node, request};
+use crate::testing::{on_a_node, request, send_request};
 
 /// Sends a request with the idempotency key `id`. Returns the status and body.
 async fn send(worker: &Rc<Worker>, token: &str, id: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
@@ -22,7 +22,8 @@ async fn send(worker: &Rc<Worker>, token: &str, id: &str, method: &str, path: &s
 }
 
 async fn current_version(worker: &Rc<Worker>, path: &str) -> Value {
-    send_request(worker, "root", "GET", &format!("secret/metadata/{path}"), "").await.1["data"]["current_version"].clone()
+    send_request(worker, "root", "GET", &format!("secret/metadata/{path}"), "").await.1["data"]["current_version"]
+        .clone()
 }
 
 fn error(response: &Value) -> &str {
@@ -80,7 +81,8 @@ fn retried_writes_apply_once() {
 fn key_is_scoped_to_one_caller_and_request() {
     let (one, other) = (r#"{"data":{"a":"1"}}"#, r#"{"data":{"a":"2"}}"#);
     on_a_node(async |worker, clock| {
-        let (_, token_json) = send_request(worker, "root", "PUT", "auth/token/create", r#"{"policies":["root"]}"#).await;
+        let (_, token_json) =
+            send_request(worker, "root", "PUT", "auth/token/create", r#"{"policies":["root"]}"#).await;
         let token = token_json["auth"]["client_token"].as_str().unwrap().to_owned();
         let first = send(worker, "root", "x", "PUT", "secret/data/s", one).await;
         assert_eq!(first.1["data"]["version"], 1);

@@ -5,7 +5,7 @@ use keyward_core::runtime::keyring::*;
 use keyward_model::Table;
 use keyward_state::{Columns, Draft};
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 #[test]
 fn unreadable_rotation_settings_can_be_overwritten() {

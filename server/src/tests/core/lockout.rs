@@ -1,6 +1,6 @@
 use keyward_core::pipeline::login::Logins;
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 #[test]
 fn non_login_request_counts_no_failure() {

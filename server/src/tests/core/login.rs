@@ -12,7 +12,7 @@ use keyward_state::Columns;
 use rcgen::{KeyPair, SigningKey as _};
 use serde_json::{Value, json};
 
-use crate::testing::{execute_request, send_request, on_a_node, records, request};
+use crate::testing::{execute_request, on_a_node, records, request, send_request};
 
 /// A client that has logged in often enough to fill the login caches.
 struct Caller<'a> {
@@ -39,8 +39,10 @@ impl<'a> Caller<'a> {
             let signature = URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()).unwrap());
             json!({"role": "web", "jwt": format!("{signed}.{signature}")})
         } else {
-            send_ok(worker, "POST", &format!("{mount}/role/web"), &json!({"role_id": "id", "token_type": "batch"})).await;
-            send_ok(worker, "POST", &format!("{mount}/role/web/custom-secret-id"), &json!({"secret_id": "secret"})).await;
+            send_ok(worker, "POST", &format!("{mount}/role/web"), &json!({"role_id": "id", "token_type": "batch"}))
+                .await;
+            send_ok(worker, "POST", &format!("{mount}/role/web/custom-secret-id"), &json!({"secret_id": "secret"}))
+                .await;
             json!({"role_id": "id", "secret_id": "secret"})
         };
         let mut caller = Self { worker, mount, credentials, entity: String::new() };
@@ -102,7 +104,8 @@ fn revoking_access_takes_effect_immediately() {
 fn cached_secret_id_matches_only_same_mount_role_and_source() {
     on_a_node(async |worker, _| {
         let caller = Caller::new(worker, "approle", 0).await;
-        let bound = caller.log_in_around("POST", "MOUNT/role/web", &json!({"secret_id_bound_cidrs": "127.0.0.1/32"})).await;
+        let bound =
+            caller.log_in_around("POST", "MOUNT/role/web", &json!({"secret_id_bound_cidrs": "127.0.0.1/32"})).await;
         assert_eq!(bound.map(|(status, _)| status), [200; 2]);
         send_ok(worker, "POST", "sys/auth/other", &json!({"type": "approle"})).await;
         for (mount, role_id, secret_id, source, status) in [

@@ -18,7 +18,7 @@ use keyward_model::{Id, Table};
 use keyward_state::Draft;
 use serde_json::json;
 
-use crate::testing::{send_request, on_a_node, records, request};
+use crate::testing::{on_a_node, records, request, send_request};
 
 /// Polls a future once and returns whether it completed.
 async fn poll_once(future: &mut Pin<Box<impl Future>>) -> bool {
@@ -75,7 +75,8 @@ fn seal_is_audited_before_it_takes_effect() {
 fn cubbyhole_write_racing_revocation_leaves_no_rows() {
     on_a_node(async |worker, _| {
         let created =
-            send_request(worker, "root", "POST", "auth/token/create-orphan", r#"{"id":"t","policies":["default"]}"#).await;
+            send_request(worker, "root", "POST", "auth/token/create-orphan", r#"{"id":"t","policies":["default"]}"#)
+                .await;
         assert_eq!(created.0, 200, "{}", created.1);
         assert_eq!(send_request(worker, "t", "PUT", "cubbyhole/a", r#"{"k":"v"}"#).await.0, 204);
         let stale = worker.session("t").unwrap().unwrap();
@@ -107,7 +108,11 @@ fn uppercase_policy_name_also_needs_access_to_lowercase_name() {
         let policy = json!({ "policy": "path \"x\" { capabilities = [\"read\"] }" }).to_string();
         for api_path in ["sys/policy/Foo", "sys/policies/acl/Foo"] {
             for (holder, status) in [("capitals", 403), ("both", 200)] {
-                assert_eq!(send_request(worker, holder, "PUT", api_path, &policy).await.0, status, "{holder} {api_path}");
+                assert_eq!(
+                    send_request(worker, holder, "PUT", api_path, &policy).await.0,
+                    status,
+                    "{holder} {api_path}"
+                );
                 assert_eq!(send_request(worker, holder, "GET", api_path, "").await.0, status, "{holder} {api_path}");
             }
             assert_eq!(send_request(worker, "capitals", "DELETE", api_path, "").await.0, 403, "{api_path}");

@@ -13,7 +13,7 @@ use keyward_core::tables::rules::rows::{Origin, RulesView, Text, Version};
 use keyward_core::tables::rules::{change, drafts};
 use keyward_state::Draft;
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 const FORBID: &str = "@id(\"NAME\")\nforbid (principal, action == Keyward::Action::\"read\", resource in \
                       Keyward::Folder::\"default|keyward+kv2://secret/FOLDER/\");";
@@ -39,7 +39,8 @@ async fn apply(worker: &Worker, edits: &[(&str, Edit)]) -> Result<Version, Refus
 async fn roll_back(worker: &Worker, to: u64) -> Version {
     let keyring = worker.app.barrier.keyring().unwrap();
     let base = worker.tables().unwrap().rules.version;
-    let edits = change::rollback_edits(&mut RulesView { keyring: &keyring, reader: worker.reader() }, base, to).unwrap();
+    let edits =
+        change::rollback_edits(&mut RulesView { keyring: &keyring, reader: worker.reader() }, base, to).unwrap();
     let edits: Vec<_> = edits.iter().map(|(name, edit)| (name.as_str(), edit.clone())).collect();
     apply(worker, &edits).await.unwrap()
 }
@@ -98,7 +99,8 @@ fn reloads_only_changed_documents() {
         assert!(std::sync::Arc::ptr_eq(&before.mounts, &after.mounts));
         // Loading from scratch gives the same result.
         let keyring = worker.app.barrier.keyring().unwrap();
-        let reloaded = ActiveRules::load(&mut RulesView { keyring: &keyring, reader: worker.reader() }, None, false).unwrap();
+        let reloaded =
+            ActiveRules::load(&mut RulesView { keyring: &keyring, reader: worker.reader() }, None, false).unwrap();
         assert_eq!(reloaded.documents.keys().collect::<Vec<_>>(), after.rules.documents.keys().collect::<Vec<_>>());
         assert_eq!(reloaded.documents["b"].location, after.rules.documents["b"].location);
     });

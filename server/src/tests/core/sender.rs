@@ -11,7 +11,7 @@ use keyward_dpop::Key;
 use keyward_model::{Id, SeededEntropy};
 use serde_json::Value;
 
-use crate::testing::{send_request, on_a_node, records, request};
+use crate::testing::{on_a_node, records, request, send_request};
 
 const HOST: &str = "127.0.0.1:8200";
 const PATH: &str = "secret/data/app";
@@ -32,7 +32,8 @@ async fn send(worker: &Rc<Worker>, sent: &[(&'static str, &str)]) -> (u16, Strin
     req.dpop = DpopContext::find(&Method::GET, &req.headers, || address(&worker.app, &uri, &req.headers));
     let response = pep::enforce(worker, &Rc::new(req)).await.unwrap();
     let body: Value = serde_json::from_slice(&response.body(Id::ZERO)).unwrap();
-    let nonce = response.headers.iter().find(|(name, _)| *name == NONCE).map(|(_, value)| value.to_str().unwrap().into());
+    let nonce =
+        response.headers.iter().find(|(name, _)| *name == NONCE).map(|(_, value)| value.to_str().unwrap().into());
     (response.status, body["errors"][0].as_str().unwrap_or_default().to_owned(), nonce)
 }
 

@@ -7,7 +7,7 @@ use keyward_core::identity::token::{Token, TokenKind};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Secret, Table};
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 fn key(worker: &Worker, name: &str) -> [u8; 32] {
     token::key_of(&worker.app.barrier.keyring().unwrap(), name)
@@ -55,7 +55,8 @@ fn large_token_tree_is_revoked_at_once_and_reaped_in_batches() {
         let before = worker.reader().count(Table::Tokens).unwrap();
 
         let parent = key(worker, "parent-0");
-        let (revoked, _) = worker.write(&audit_context(worker), |draft| token::revoke_tree(draft, &parent)).await.unwrap();
+        let (revoked, _) =
+            worker.write(&audit_context(worker), |draft| token::revoke_tree(draft, &parent)).await.unwrap();
         assert_eq!(revoked, ());
         for name in ["parent-0", "child-0", "child-699", "grandchild-0", "grandchild-2"] {
             assert!(!is_valid(worker, name), "{name}");

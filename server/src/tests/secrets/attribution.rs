@@ -15,7 +15,7 @@ use keyward_state::tenant::Tenant;
 use keyward_state::tree::Tree;
 use serde_json::{Value, json};
 
-use crate::testing::{send_request, on_a_node, request};
+use crate::testing::{on_a_node, request, send_request};
 
 /// Reads a secret's metadata, including `destroyed_by`.
 async fn metadata(worker: &Rc<Worker>, path: &str) -> Value {
@@ -62,7 +62,8 @@ fn each_change_is_attributed_to_its_caller() {
             (&ann, "POST", "undelete", json!({ "versions": [2] }), "token-ann undelete"),
         ];
         for (token, method, family, body, last) in steps {
-            let (status, response) = send_request(worker, token, method, &format!("secret/{family}/a"), &body.to_string()).await;
+            let (status, response) =
+                send_request(worker, token, method, &format!("secret/{family}/a"), &body.to_string()).await;
             assert!(status < 300, "{method} {family}: {response}");
             assert_eq!(attribution(&metadata(worker, "a").await["last_updated_by"]), last, "{method} {family}");
         }
@@ -84,7 +85,10 @@ fn each_change_is_attributed_to_its_caller() {
 fn changes_without_known_caller_have_no_attribution() {
     on_a_node(async |worker, clock| {
         let write = json!({ "data": { "n": 1 } }).to_string();
-        assert_eq!(send_request(worker, "root", "POST", "secret/metadata/a", r#"{"delete_version_after":"1s"}"#).await.0, 204);
+        assert_eq!(
+            send_request(worker, "root", "POST", "secret/metadata/a", r#"{"delete_version_after":"1s"}"#).await.0,
+            204
+        );
         assert_eq!(send_request(worker, "root", "POST", "secret/data/a", &write).await.0, 200);
         clock.advance(2);
         assert_eq!(send_request(worker, "root", "GET", "secret/data/a", "").await.0, 404);
@@ -95,7 +99,9 @@ fn changes_without_known_caller_have_no_attribution() {
         // KV version 1 does not record the writer, and the caller that upgrades the mount is not the writer.
         assert_eq!(send_request(worker, "root", "POST", "sys/mounts/old", r#"{"type":"kv"}"#).await.0, 204);
         assert_eq!(send_request(worker, "root", "POST", "old/a", r#"{"n":1}"#).await.0, 204);
-        assert!(send_request(worker, "root", "POST", "sys/mounts/old/tune", r#"{"options":{"version":"2"}}"#).await.0 < 300);
+        assert!(
+            send_request(worker, "root", "POST", "sys/mounts/old/tune", r#"{"options":{"version":"2"}}"#).await.0 < 300
+        );
         let (status, upgraded) = send_request(worker, "root", "GET", "old/metadata/a", "").await;
         assert_eq!((status, &upgraded["data"]["last_updated_by"]), (200, &Value::Null));
         assert_eq!(upgraded["data"]["versions"]["1"]["created_by"], Value::Null);

@@ -7,7 +7,7 @@ use keyward_node::config::{Config, Tls};
 use serde_json::{Value, json};
 
 use crate::boot::{self, Dev, Running};
-use crate::testing::{execute_request, send_request, on_a_node, records, request_with};
+use crate::testing::{execute_request, on_a_node, records, request_with, send_request};
 
 /// A second server in this process that acts as the external store.
 struct Store {
@@ -149,7 +149,8 @@ fn external_kv2_mount_responds_like_local_mount() {
             let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
             let fields = [("x-vault-token", "root"), ("content-type", kind)];
             let req = |mount: &str| request_with(worker, &fields, method, &format!("{mount}/{path}"), body);
-            let (local, external) = (execute_request(worker, req("secret")).await, execute_request(worker, req("legacy")).await);
+            let (local, external) =
+                (execute_request(worker, req("secret")).await, execute_request(worker, req("legacy")).await);
             assert_eq!((external.0, normalize(external.1)), (local.0, normalize(local.1)), "{method} {path} {body}");
         }
     });
@@ -219,7 +220,10 @@ fn rejects_mount_with_invalid_store_config() {
             body["store"][name] = value;
             let (status, response) = post(worker, "sys/mounts/other", &body).await;
             let text = response["errors"][0].as_str().unwrap_or_default();
-            assert!(status == 400 && text.contains(expected) && !text.contains("there\""), "{name}: {status} {response}");
+            assert!(
+                status == 400 && text.contains(expected) && !text.contains("there\""),
+                "{name}: {status} {response}"
+            );
         }
         assert!(worker.tables().unwrap().mounts.get("other/").is_none());
         let (status, response) = post(worker, "sys/mounts/x", &json!({ "type": "kv", "store": {} })).await;
@@ -238,7 +242,8 @@ fn credentials_are_never_shown_or_sent_to_another_address() {
             let (_, response) = send_request(worker, "root", "GET", path, "").await;
             assert!(!response.to_string().contains("\"there\""), "{path}: {response}");
         }
-        let (status, response) = post(worker, "sys/mounts/legacy/store", &json!({ "address": "http://127.0.0.1:9" })).await;
+        let (status, response) =
+            post(worker, "sys/mounts/legacy/store", &json!({ "address": "http://127.0.0.1:9" })).await;
         assert!(status == 400 && response["errors"][0].as_str().unwrap().contains("only to the address"), "{response}");
         let (status, _) = post(worker, "sys/mounts/legacy/store", &json!({ "token": "wrong" })).await;
         assert_eq!(status, 400);
@@ -265,7 +270,11 @@ fn unavailable_store_is_distinct_from_missing_secret() {
         let fields = [("x-vault-token", "root"), ("keyward-grant", handle)];
         let read = async || execute_request(worker, request_with(worker, &fields, "POST", "secrets/read", &body)).await;
         let (status, response) = read().await;
-        assert_eq!((status, &response["data"], &response["version"]), (200, &json!({ "k": "v" }), &json!(1)), "{response}");
+        assert_eq!(
+            (status, &response["data"], &response["version"]),
+            (200, &json!({ "k": "v" }), &json!(1)),
+            "{response}"
+        );
         assert_eq!(response["grant"]["uses_remaining"], 1);
         let last = records(worker).pop().unwrap();
         assert_eq!((&last["event"], &last["provider"]), (&json!("GRANT_USED"), &json!("openbao")), "{last}");
@@ -339,7 +348,11 @@ fn uris_resolve_to_external_store() {
             "{response}"
         );
         let (_, response) = read("openbao+kv2://legacy/app/db?alias=current").await;
-        assert_eq!((&response["uri"], &response["version"]), (&json!("openbao+kv2://legacy/app/db"), &json!(2)), "{response}");
+        assert_eq!(
+            (&response["uri"], &response["version"]),
+            (&json!("openbao+kv2://legacy/app/db"), &json!(2)),
+            "{response}"
+        );
         post(worker, "legacy/delete/app/db", &json!({ "versions": [1] })).await;
         for (uri, status, code) in [
             ("openbao+kv2://legacy/app/db#none", 404, "SECRET_KEY_NOT_FOUND"),
@@ -414,7 +427,8 @@ fn copy_denied_by_parameter_rule_sends_no_version() {
         for (source, status, list) in [("small", 403, "errors"), ("large", 200, "results")] {
             let copy = json!({ "op": "copy", "from": format!("keyward+kv2://secret/{source}"),
                 "to": "openbao+kv2://legacy/a", "all_versions": true, "expected_version": null });
-            let (got, answer) = send_request(worker, token, "POST", "bulk", &json!({ "operations": [copy] }).to_string()).await;
+            let (got, answer) =
+                send_request(worker, token, "POST", "bulk", &json!({ "operations": [copy] }).to_string()).await;
             assert_eq!((got, &answer[list][0]["code"]), (status, &json!("ACCESS_DENIED")), "{answer}");
             assert_eq!(send_request(worker, "root", "GET", "legacy/data/a", "").await.1["data"]["data"]["k"], "live");
         }

@@ -3,7 +3,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::testing::{send_request, on_a_node, on_a_node_with, records};
+use crate::testing::{on_a_node, on_a_node_with, records, send_request};
 
 fn create_files(enforcement: &mut keyward_node::config::Enforcement, dir: &Path) {
     fs::create_dir_all(dir.join("run/db")).unwrap();
@@ -23,10 +23,7 @@ fn files_are_served_read_only_as_version_1() {
         };
         let yaml = json!({ "type": "yaml", "store": { "path": "secrets.yaml" } });
         assert_eq!(enable("dev", yaml).await.0, 204);
-        assert_eq!(
-            enable("run", json!({ "type": "file", "store": { "path": dir.path().join("run") } })).await.0,
-            204
-        );
+        assert_eq!(enable("run", json!({ "type": "file", "store": { "path": dir.path().join("run") } })).await.0, 204);
         let get = async |path: &str| send_request(worker, "root", "GET", path, "").await;
 
         let (status, response) = get("dev/data/prod/app").await;

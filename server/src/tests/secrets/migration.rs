@@ -27,7 +27,7 @@ use keyward_wire::json::{Limits, Object};
 use serde_json::{Value, json};
 
 use crate::plugins::REGISTRY;
-use crate::testing::{send_request, on_a_node_of};
+use crate::testing::{on_a_node_of, send_request};
 
 /// A fake external store backed by the mount `there` on the same node, so tests can also access its paths directly.
 struct FakeStore(Arc<Mount>, RefCell<AuditContext>);
@@ -56,8 +56,11 @@ impl FakeStore {
 
 impl Provider for FakeStore {
     fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: WhichVersion) -> Reply<'a, Found> {
-        let version =
-            if let WhichVersion::Version(number) = which { VersionSelector::Number(number) } else { VersionSelector::Current };
+        let version = if let WhichVersion::Version(number) = which {
+            VersionSelector::Number(number)
+        } else {
+            VersionSelector::Current
+        };
         Box::pin(
             async move { SecretStore::read(&self.authorize(worker, path, Read::new(version, Reason::Disclose))).await },
         )
@@ -196,7 +199,10 @@ async fn fill(worker: &Rc<Worker>) {
     let many = |draft: &mut Draft<'_>| {
         for number in 0..300 {
             let value = to_stored(format!(r#"{{"k":"value {number}"}}"#).as_bytes());
-            SecretStore::apply(draft, &source.authorize(worker, &format!("many/{number}"), Change::write(value, None)))?;
+            SecretStore::apply(
+                draft,
+                &source.authorize(worker, &format!("many/{number}"), Change::write(value, None)),
+            )?;
         }
         Ok(())
     };
@@ -430,7 +436,10 @@ fn rejects_steps_out_of_order() {
             assert_eq!(start_step(worker, step).await.0, 400, "{step}");
         }
         assert_eq!(state(worker).await["state"], "none");
-        assert_eq!(send_request(worker, "root", "POST", "sys/mounts/there/migration", r#"{"step":"copy"}"#).await.0, 400);
+        assert_eq!(
+            send_request(worker, "root", "POST", "sys/mounts/there/migration", r#"{"step":"copy"}"#).await.0,
+            400
+        );
         assert_eq!(send_request(worker, "root", "GET", "sys/mounts/nowhere/migration", "").await.0, 400);
         step(worker, "copy").await;
         step(worker, "switch").await;

@@ -2,7 +2,7 @@ use keyward_crypto::keyring::row_epoch;
 use keyward_model::Table;
 use keyward_secrets::rewrap::*;
 
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 #[test]
 fn interrupted_pass_is_finished_by_the_next() {

@@ -209,7 +209,10 @@ mod tests {
                 continue;
             }
             let has_operator_seal = seals.has(Shamir) || seals.has(Passphrase);
-            assert!(has_operator_seal || MEMBERS.iter().all(|member| seals.key_file_of(*member).is_some()), "{seals:?}");
+            assert!(
+                has_operator_seal || MEMBERS.iter().all(|member| seals.key_file_of(*member).is_some()),
+                "{seals:?}"
+            );
             assert!(seals.get(Previous).is_none_or(|previous| seals.has(previous.name())), "{seals:?}");
             open.extend(successors(&seals));
         }

@@ -63,7 +63,8 @@ fn named_int(location: &str, name: &'static str, input: Input<'_>) -> Result<i64
     if text.is_empty() {
         return Ok(0);
     }
-    parse_int(&text).map_err(|reason| format!("'{location}' cannot parse value as '{name}': strconv.ParseInt: {reason}").into())
+    parse_int(&text)
+        .map_err(|reason| format!("'{location}' cannot parse value as '{name}': strconv.ParseInt: {reason}").into())
 }
 
 pub(super) fn bool(input: Input<'_>) -> Result<bool, Reason> {

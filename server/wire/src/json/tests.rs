@@ -90,7 +90,12 @@ fn error_messages_match_openbao() {
         (b"{\"a\":1e400}", "json: cannot unmarshal number 1e400 into Go value of type float64"),
         (b"{}-1e999", "json: cannot unmarshal number -1e999 into Go value of type float64"),
     ] {
-        assert_eq!(error_message(body), format!("failed to decode JSON input: {why}"), "{}", String::from_utf8_lossy(body));
+        assert_eq!(
+            error_message(body),
+            format!("failed to decode JSON input: {why}"),
+            "{}",
+            String::from_utf8_lossy(body)
+        );
     }
 }
 

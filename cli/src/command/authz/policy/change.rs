@@ -292,9 +292,10 @@ fn start(client: &Client, id: &str, given: &Consent, conflict_hint: &str) -> Res
 
 fn explain(error: CliError, conflict_hint: &str) -> CliError {
     match error {
-        CliError::Refused(refusal) if refusal.is("POLICY_VERSION_CONFLICT") => {
-            CliError::Absent("the rules were changed concurrently; nothing was changed".into(), Some(conflict_hint.to_owned()))
-        }
+        CliError::Refused(refusal) if refusal.is("POLICY_VERSION_CONFLICT") => CliError::Absent(
+            "the rules were changed concurrently; nothing was changed".into(),
+            Some(conflict_hint.to_owned()),
+        ),
         CliError::Refused(refusal) if refusal.is("POLICY_NEEDS_FORCE") => CliError::Absent(
             "your own token would lose permissions; nothing was changed".into(),
             Some("pass -force to proceed anyway".into()),

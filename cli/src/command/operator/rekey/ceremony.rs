@@ -103,7 +103,9 @@ pub(super) fn cancel(session: &mut Session, client: &Client, verification: bool)
 
 /// The state of the rekey, or of its verification.
 pub(super) fn status(client: &Client, verification: bool) -> Result<Value, CliError> {
-    Ok(client.get(if verification { VERIFY } else { INIT }, &[])?.map_or(Value::Null, |last_response| last_response.body))
+    Ok(client
+        .get(if verification { VERIFY } else { INIT }, &[])?
+        .map_or(Value::Null, |last_response| last_response.body))
 }
 
 /// Prints the result of [`status`].

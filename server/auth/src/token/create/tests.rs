@@ -22,7 +22,11 @@ fn policies_are_a_list_or_one_name() {
         (r#"{"policies":[""]}"#, &[""]),
         (r#"{"policies":[7,true]}"#, &["7", "1"]),
     ] {
-        assert_eq!(read(body).map(|request| request.policies), Ok(names.iter().map(|n| (*n).to_owned()).collect()), "{body}");
+        assert_eq!(
+            read(body).map(|request| request.policies),
+            Ok(names.iter().map(|n| (*n).to_owned()).collect()),
+            "{body}"
+        );
     }
     for body in [r#"{"policies":[[]]}"#, r#"{"policies":{"a":1}}"#] {
         assert!(

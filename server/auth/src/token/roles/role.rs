@@ -160,7 +160,8 @@ impl Role {
         }
         let period = self.read_with_legacy_name("period", &mut warnings, |name| Ok(params.duration(name)?))?;
         set(&mut self.period_s, period);
-        let explicit_max = self.read_with_legacy_name("explicit_max_ttl", &mut warnings, |name| Ok(params.duration(name)?))?;
+        let explicit_max =
+            self.read_with_legacy_name("explicit_max_ttl", &mut warnings, |name| Ok(params.duration(name)?))?;
         set(&mut self.explicit_max_ttl_s, explicit_max);
         let bounds = self.read_with_legacy_name("bound_cidrs", &mut warnings, |name| networks(params, name))?;
         set(&mut self.bound_cidrs, bounds);
@@ -287,7 +288,10 @@ impl Role {
 
     /// Returns whether a token may be tied to the entity with this lower-case alias.
     pub(in crate::token) fn allows_alias(&self, alias: &str) -> bool {
-        self.allowed_entity_aliases.iter().flatten().any(|allowed| matches_pattern(&allowed.to_ascii_lowercase(), alias))
+        self.allowed_entity_aliases
+            .iter()
+            .flatten()
+            .any(|allowed| matches_pattern(&allowed.to_ascii_lowercase(), alias))
     }
 
     /// Returns whether the role, rather than the caller's policies, determines which policies are allowed.
@@ -308,7 +312,8 @@ impl Role {
         no_default: bool,
     ) -> Result<Vec<String>, String> {
         let is_banned = |name: &String| {
-            self.disallowed_policies.contains(name) || self.disallowed_policies_glob.iter().any(|glob| matches_pattern(glob, name))
+            self.disallowed_policies.contains(name)
+                || self.disallowed_policies_glob.iter().any(|glob| matches_pattern(glob, name))
         };
         let with_default = !no_default && !self.no_default_policy && !is_banned(&"default".to_owned());
         let allowed = sanitize_policies(&self.allowed_policies, with_default);

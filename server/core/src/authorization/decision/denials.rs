@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyward_policy::{AclRequest, Operation};
 
-use super::id;
 use super::explain::{ExplainDepth, ExplainedDecision};
-use crate::audit::denial::{DenialDetails, Outcome, Denial};
+use super::id;
+use crate::audit::denial::{Denial, DenialDetails, Outcome};
 use crate::audit::references;
 use crate::error::Refusal;
 use crate::identity::token::Session;
@@ -81,7 +81,12 @@ impl Worker {
 
     /// Like [`Worker::cache_denial`], for a secret that the request named by id. A hint would reveal that the id
     /// exists, so only a caller who may read the metadata gets one.
-    pub fn cache_denial_by_id(&self, session: &Session, request: &Request, question: &AccessRequest<'_>) -> Arc<Denial> {
+    pub fn cache_denial_by_id(
+        &self,
+        session: &Session,
+        request: &Request,
+        question: &AccessRequest<'_>,
+    ) -> Arc<Denial> {
         self.explain_and_cache(session, request, None, Some(question), true)
     }
 
@@ -130,10 +135,13 @@ impl Worker {
             outcome: if explanation.outcome == Outcome::Allowed { Outcome::NotPermitted } else { explanation.outcome },
             determining: determining(&explanation),
             near_misses: near
-                .map(|miss| (truncate(&miss.id), miss.wants.iter().take(RULES_MAX).map(|text| truncate(text)).collect()))
+                .map(|miss| {
+                    (truncate(&miss.id), miss.wants.iter().take(RULES_MAX).map(|text| truncate(text)).collect())
+                })
                 .collect(),
             hint: Some(truncate(&hint)),
-            hint_visible: self.may_read_metadata(session, question)? || (!by_id && self.is_allowed_by_acl(session, question)?),
+            hint_visible: self.may_read_metadata(session, question)?
+                || (!by_id && self.is_allowed_by_acl(session, question)?),
             rules_version: self.tables()?.rules.version,
         })
     }
@@ -141,7 +149,10 @@ impl Worker {
     /// Whether ACL policies allow the request. If so, only rules can deny it, and saying so reveals nothing.
     fn is_allowed_by_acl(&self, session: &Session, question: &AccessRequest<'_>) -> Result<bool, Refusal> {
         let (operation, path) = (question.acl.0, &*question.acl.1);
-        Ok(self.rights(session)?.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None }).allowed)
+        Ok(self
+            .rights(session)?
+            .acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None })
+            .allowed)
     }
 
     /// Whether a session may read the metadata of the question's secret, and so may learn the reason for a denial.
@@ -163,7 +174,8 @@ impl AccessRequest<'_> {
 }
 
 fn determining(explanation: &ExplainedDecision) -> Vec<String> {
-    explanation.determining()
+    explanation
+        .determining()
         .into_iter()
         .filter(|(_, effect)| *effect == "forbid")
         .take(RULES_MAX)

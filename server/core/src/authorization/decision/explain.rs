@@ -59,11 +59,21 @@ impl Worker {
         });
         // If the only rules are guards, they matter only for requests that ACL policies allow.
         if matches!(depth, ExplainDepth::Brief) && !tables.guarded && !acl.allowed {
-            return Ok(ExplainedDecision { outcome: acl_outcome(&acl), rules: None, acl_denies: acl.denied, other_route });
+            return Ok(ExplainedDecision {
+                outcome: acl_outcome(&acl),
+                rules: None,
+                acl_denies: acl.denied,
+                other_route,
+            });
         }
         let principal = &self.principal(session)?;
-        let evaluator =
-            RuleEvaluator { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: rights.policies() };
+        let evaluator = RuleEvaluator {
+            worker: self,
+            mounts: &tables.mounts,
+            rules: &tables.rules,
+            principal,
+            acl: rights.policies(),
+        };
         let explained = evaluator.explain(&acl, request, question, depth)?;
         Ok(ExplainedDecision { other_route: other_route.or(explained.other_route), ..explained })
     }
@@ -78,8 +88,13 @@ impl Worker {
         let (tables, rights, principal) = (self.tables()?, self.rights(session)?, &self.principal(session)?);
         let (operation, path) = (question.acl.0, &*question.acl.1);
         let acl = rights.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None });
-        let evaluator =
-            RuleEvaluator { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: rights.policies() };
+        let evaluator = RuleEvaluator {
+            worker: self,
+            mounts: &tables.mounts,
+            rules: &tables.rules,
+            principal,
+            acl: rights.policies(),
+        };
         Ok(evaluator.simulate(&acl, None, question)?.0)
     }
 
@@ -92,7 +107,9 @@ impl Worker {
         let (tables, principal) = (self.tables()?, &Principal::default());
         let evaluator =
             RuleEvaluator { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: &Acl::root() };
-        match evaluator.with_rules(None, question, |rules, rule_request| rules.permits(rule_request.action, rule_request.resource))? {
+        match evaluator.with_rules(None, question, |rules, rule_request| {
+            rules.permits(rule_request.action, rule_request.resource)
+        })? {
             RuleVerdict::Evaluated(found) => Ok(found),
             RuleVerdict::NotApplicable | RuleVerdict::Denied(_) => Ok(Vec::new()),
         }

@@ -20,7 +20,9 @@ struct CustomObligation {
 pub(super) fn can_be_met(obligations: &[Obligation], question: &AccessRequest<'_>) -> bool {
     obligations.iter().all(|obligation| {
         let custom = serde_json::from_str::<CustomObligation>(&obligation.properties).ok();
-        let Some(custom) = custom.filter(|custom| obligation.kind == "custom" && custom.vendor == "keyward") else { return false };
+        let Some(custom) = custom.filter(|custom| obligation.kind == "custom" && custom.vendor == "keyward") else {
+            return false;
+        };
         match custom.name.as_str() {
             // Audit records are never omitted.
             "audit_full" => true,

@@ -23,7 +23,8 @@ pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: 
         None if token.accessor.is_empty() => format!("token:{}", session.audit_id.hex),
         None => format!("token:{}", token.accessor),
     };
-    let is_human_method = |accessor: &str| HUMAN_AUTH_METHODS.iter().any(|kind| accessor.starts_with(&format!("auth_{kind}_")));
+    let is_human_method =
+        |accessor: &str| HUMAN_AUTH_METHODS.iter().any(|kind| accessor.starts_with(&format!("auth_{kind}_")));
     let kind = match &token.login {
         Some(login) => tables
             .mounts
@@ -43,7 +44,10 @@ pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: 
     Principal {
         tenant: None,
         kind: if kind { PrincipalKind::User } else { PrincipalKind::Workload },
-        environment: name.strip_prefix(SERVICE_PREFIX).and_then(|rest| rest.split_once(':')).map(|(at, _)| at.to_owned()),
+        environment: name
+            .strip_prefix(SERVICE_PREFIX)
+            .and_then(|rest| rest.split_once(':'))
+            .map(|(at, _)| at.to_owned()),
         name,
         groups,
         teams,

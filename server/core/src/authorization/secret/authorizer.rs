@@ -204,7 +204,12 @@ impl<'a> Authorizer<'a> {
     ///
     /// # Errors
     /// The server is sealed, or a row cannot be read.
-    pub fn is_explicitly_denied(self, mount: &Mount, path: &str, operation: &impl SecretOperation) -> Result<bool, Refusal> {
+    pub fn is_explicitly_denied(
+        self,
+        mount: &Mount,
+        path: &str,
+        operation: &impl SecretOperation,
+    ) -> Result<bool, Refusal> {
         Ok(self.decide(Resource::new(mount, path), operation, None)?.explicitly_denied)
     }
 
@@ -417,7 +422,11 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
     pub fn check_not_denied(&self, operation: &impl SecretOperation) -> Result<(), Refusal> {
         let Some(authorizer) = self.authorizer else { return Ok(()) };
         let access = authorizer.decide(self.resource(), operation, None)?;
-        if access.explicitly_denied { authorizer.into_terms(self.resource(), operation, access).map(drop) } else { Ok(()) }
+        if access.explicitly_denied {
+            authorizer.into_terms(self.resource(), operation, access).map(drop)
+        } else {
+            Ok(())
+        }
     }
 
     fn resource(&self) -> Resource<'_> {

@@ -158,7 +158,8 @@ struct Bucket {
 impl UsedProofs {
     /// Drops the buckets whose last nonce has expired.
     fn evict_expired(&mut self, now_ms: u64) {
-        self.buckets.retain(|bucket| (bucket.number + 1).saturating_mul(BUCKET_MS).saturating_add(NONCE_TTL_MS) > now_ms);
+        self.buckets
+            .retain(|bucket| (bucket.number + 1).saturating_mul(BUCKET_MS).saturating_add(NONCE_TTL_MS) > now_ms);
     }
 
     fn insert(&mut self, number: u64, key: ShortHash, id: ShortHash, request: Id) -> Result<(), ProofRejection> {
@@ -240,7 +241,11 @@ mod tests {
         assert_eq!(proofs.accept(&proof("l", "a", &nonce), SECOND), Ok(false));
         clock.fetch_add(NONCE_TTL_MS, Ordering::SeqCst);
         let renewed = proofs.nonce();
-        assert_eq!(proofs.accept(&proof("k", "a", &renewed), SECOND), Err(ProofRejection::Replayed), "also with another nonce");
+        assert_eq!(
+            proofs.accept(&proof("k", "a", &renewed), SECOND),
+            Err(ProofRejection::Replayed),
+            "also with another nonce"
+        );
         assert_eq!(proofs.accept(&proof("k", "c", &nonce), SECOND), Ok(true), "the last moment");
         assert_eq!((proofs.cached_count(), proofs.replayed.get()), (4, 2));
     }

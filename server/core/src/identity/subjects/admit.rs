@@ -6,7 +6,7 @@ use keyward_model::Id;
 use keyward_state::Draft;
 
 use super::identity::Identity;
-use super::records::{Alias, Entity, AliasName};
+use super::records::{Alias, AliasName, Entity};
 use super::{change, rows};
 use crate::error::Refusal;
 use crate::tables::mounts::Mount;

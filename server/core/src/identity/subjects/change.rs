@@ -4,7 +4,7 @@ use keyward_model::{Id, Table};
 use keyward_state::{Columns, Draft};
 use serde::Serialize;
 
-use super::records::{Alias, Entity, Group, GroupAlias, GroupKind, AliasName};
+use super::records::{Alias, AliasName, Entity, Group, GroupAlias, GroupKind};
 use super::rows::{self, AliasKind, Rows as _};
 use super::{FORMAT, ancestors, asserted, merge, validation};
 use crate::error::Refusal;
@@ -68,7 +68,13 @@ pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     }
     let before = before.map(|before| place(draft, AliasKind::Aliases, &before.place));
     let now = place(draft, AliasKind::Aliases, &alias.place);
-    update_name_index(draft, before, &now, &[alias.entity, alias.id], "another alias has this name and mount accessor")?;
+    update_name_index(
+        draft,
+        before,
+        &now,
+        &[alias.entity, alias.id],
+        "another alias has this name and mount accessor",
+    )?;
     put(draft, rows::ALIASES, alias.id, alias.entity, alias)
 }
 

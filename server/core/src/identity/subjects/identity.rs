@@ -93,8 +93,11 @@ impl Worker {
         if let Some(login) = session.token.login.as_ref().filter(|_| found.enabled) {
             // The login alias may belong to another entity by now. Disabling that entity must block this token too.
             let keyring = self.app.barrier.keyring()?;
-            let owner =
-                rows::entity_at(&mut StateView { keyring: &keyring, reader: self.reader() }, login.mount, &login.alias)?;
+            let owner = rows::entity_at(
+                &mut StateView { keyring: &keyring, reader: self.reader() },
+                login.mount,
+                &login.alias,
+            )?;
             if let Some(owner) = owner.filter(|owner| *owner != entity) {
                 found.enabled = self.identity_of(owner)?.enabled;
             }

@@ -27,7 +27,8 @@ pub fn aliases(to: Id, all: Vec<Alias>, keep: &[Id]) -> Result<Aliases, String> 
     let mut after = Aliases::default();
     for aliases in by_mount.into_values() {
         let several = aliases.len() > 1;
-        let (retained, removed): (Vec<_>, Vec<_>) = aliases.into_iter().partition(|alias| !several || keep.contains(&alias.id));
+        let (retained, removed): (Vec<_>, Vec<_>) =
+            aliases.into_iter().partition(|alias| !several || keep.contains(&alias.id));
         let [alias] = retained.as_slice() else { return Err(conflict_message(retained.iter().chain(&removed))) };
         let mut alias = alias.clone();
         if alias.entity != to {

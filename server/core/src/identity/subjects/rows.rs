@@ -24,7 +24,7 @@ use keyward_state::{Draft, Opened};
 use keyward_storage::Reader;
 use serde::de::DeserializeOwned;
 
-use super::records::{Alias, Entity, Group, AliasName};
+use super::records::{Alias, AliasName, Entity, Group};
 use crate::error::Refusal;
 
 /// Key prefix of entities.

@@ -54,7 +54,9 @@ pub fn metadata(entries: &BTreeMap<String, String>) -> Result<(), Refusal> {
             return Err(Refusal::malformed(format!("a name in metadata has 1 to {METADATA_KEY_BYTES_MAX} bytes")));
         }
         if value.len() > METADATA_VALUE_BYTES_MAX {
-            return Err(Refusal::malformed(format!("a value in metadata is longer than {METADATA_VALUE_BYTES_MAX} bytes")));
+            return Err(Refusal::malformed(format!(
+                "a value in metadata is longer than {METADATA_VALUE_BYTES_MAX} bytes"
+            )));
         }
     }
     Ok(())

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_model::Id;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::go_json;
+use keyward_wire::response::ApiResponse;
 use serde::Serialize;
 
 use super::Token;

@@ -10,7 +10,7 @@ use sha2::Sha256;
 use super::Token;
 use crate::error::Refusal;
 use crate::runtime::worker::Worker;
-use crate::tables::ledger::{SourceProperty, Ledger};
+use crate::tables::ledger::{Ledger, SourceProperty};
 
 /// The prefix of imported token names, below the token store.
 pub const NAME_PREFIX: &str = "accessors/";

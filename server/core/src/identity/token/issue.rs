@@ -36,7 +36,8 @@ pub fn policies(params: &TokenParams<'_>) -> Result<Vec<String>, Cow<'static, st
         }
         (_, true) => !params.no_default,
     };
-    let mut policies = sanitize_policies(if params.given.is_empty() { params.parent } else { params.given }, add_default);
+    let mut policies =
+        sanitize_policies(if params.given.is_empty() { params.parent } else { params.given }, add_default);
     if params.no_default {
         policies.retain(|name| name != "default");
     }

@@ -92,7 +92,12 @@ impl Token {
     ///
     /// # Errors
     /// The mount allows no positive TTL.
-    pub fn start_lease(&mut self, limits: &TtlLimits, requested: i64, now: Timestamp) -> Result<Option<String>, Refusal> {
+    pub fn start_lease(
+        &mut self,
+        limits: &TtlLimits,
+        requested: i64,
+        now: Timestamp,
+    ) -> Result<Option<String>, Refusal> {
         (self.created, self.issued) = (now, Some(now));
         let (ttl, warning) = if limits.period == 0 && requested == 0 && self.is_root() {
             (limits.explicit_max, None)
@@ -232,8 +237,12 @@ mod tests {
             },
             none,
         ] {
-            let limits =
-                TtlLimits { default: 768 * HOUR, max: 768 * HOUR, explicit_max: case.explicit_max, period: case.period };
+            let limits = TtlLimits {
+                default: 768 * HOUR,
+                max: 768 * HOUR,
+                explicit_max: case.explicit_max,
+                period: case.period,
+            };
             let granted = grant(&limits, case.requested, CREATED_AT, CREATED_AT.plus_seconds(case.age));
             assert_eq!(granted.as_ref().map(|g| g.ttl), case.ttl, "{}", case.name);
             assert_eq!(granted.and_then(|g| g.warning).as_deref(), case.warning, "{}", case.name);

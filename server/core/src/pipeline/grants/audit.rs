@@ -17,7 +17,8 @@ pub fn add_grant(record: &mut AuditContext, keys: &Keys, grant: &Grant) {
 
 /// The record of the revocation of `grant` by the request whose record is `request`.
 pub(super) fn revocation(request: &AuditContext, keys: &Keys, grant: &Grant) -> AuditContext {
-    let mut record = AuditContext { kind: EventKind::GrantRevoked, action: Some("revoke"), details: None, ..request.clone() };
+    let mut record =
+        AuditContext { kind: EventKind::GrantRevoked, action: Some("revoke"), details: None, ..request.clone() };
     add_grant(&mut record, keys, grant);
     record
 }

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-use keyward_cedar::{Action, RuleRequest, Attributes, RuleContext, SecretLocation, Resource};
+use keyward_cedar::{Action, Attributes, Resource, RuleContext, RuleRequest, SecretLocation};
 use keyward_model::secret_uri::Form;
 use keyward_model::{SecretUri, Timestamp};
 use keyward_policy::grant::{Grant, Revalidate};

@@ -80,7 +80,11 @@ pub struct Issued {
 ///
 /// # Errors
 /// [`Refusal::Denied`], or the caller's tenant may not use the mount.
-pub fn approve(context: &Context<'_>, params: GrantParams, record: &mut AuditContext) -> Result<ApprovedGrant, Refusal> {
+pub fn approve(
+    context: &Context<'_>,
+    params: GrantParams,
+    record: &mut AuditContext,
+) -> Result<ApprovedGrant, Refusal> {
     let (session, enforcement) = (context.session()?, &context.worker.app.config.enforcement);
     record.set_secret(references::of_uri(&*context.keys()?, &params.uri.to_string()));
     record.action = Some(params.action.name());

@@ -17,8 +17,8 @@ use crate::authorization::decision::Ruling;
 use crate::error::{Problem, Refusal};
 use crate::identity::token::Session;
 use crate::pipeline::grants::GrantState;
-use crate::request::evidence::Sender;
 use crate::request::access::{AccessRequest, ReadTarget};
+use crate::request::evidence::Sender;
 use crate::request::{GRANT_HEADER, Request};
 use crate::runtime::idempotency::RequestFingerprint;
 use crate::runtime::worker::Worker;
@@ -117,7 +117,11 @@ impl Worker {
         if status == GrantStatus::Exhausted {
             // An earlier attempt of this same request may have consumed the last use.
             let (_, done) = RequestFingerprint::find(self, request, true, &session.key)?;
-            return if done.is_some() { reject(Problem::USE_ALREADY_CONSUMED) } else { Err(inactive_error(counts, status)) };
+            return if done.is_some() {
+                reject(Problem::USE_ALREADY_CONSUMED)
+            } else {
+                Err(inactive_error(counts, status))
+            };
         }
         let writes = grant.max_uses.is_some() || bounds.is_some();
         let pending_write = if writes { PendingWrite::Use(inputs, bounds) } else { PendingWrite::None };
@@ -147,7 +151,11 @@ impl Worker {
     ) -> Result<Ruling, Refusal> {
         let decide = |sender: &Sender| {
             let (purpose, sender) = (grant.purpose.as_deref(), sender.proof());
-            self.decide_secret(session, request, &AccessRequest { purpose, sender, ..AccessRequest::from_uri(uri, Action::Read) })
+            self.decide_secret(
+                session,
+                request,
+                &AccessRequest { purpose, sender, ..AccessRequest::from_uri(uri, Action::Read) },
+            )
         };
         let ruling = decide(sender)?;
         let is_bound = grant.jkt.is_some() || grant.x5t.is_some();

@@ -52,7 +52,8 @@ pub async fn revoke(context: &Context<'_>, selector: &Selector) -> Result<u64, R
     let (mut after, mut revoked) = (None, 0);
     loop {
         let (found, next) = context.worker.grants_of(selector.holder.as_ref(), after.as_deref(), ROWS_MAX)?;
-        let matching: Vec<_> = found.into_iter().filter(|(_, grant)| selector.matches(grant)).map(|(key, _)| key).collect();
+        let matching: Vec<_> =
+            found.into_iter().filter(|(_, grant)| selector.matches(grant)).map(|(key, _)| key).collect();
         if !matching.is_empty() {
             revoked += revoke_rows(context, &matching).await?;
         }

@@ -25,7 +25,11 @@ const ATTEMPTS_MAX: usize = 8;
 /// # Errors
 /// The grant is no longer active, was presented without its key, or is denied by a new decision; the errors of
 /// [`Context::write`].
-pub async fn settle(context: &Context<'_>, presented: &PresentedGrant, wanted: &ReadTarget<'_>) -> Result<Grant, Refusal> {
+pub async fn settle(
+    context: &Context<'_>,
+    presented: &PresentedGrant,
+    wanted: &ReadTarget<'_>,
+) -> Result<Grant, Refusal> {
     let mut presented = presented.clone();
     let counts = &context.worker.app.state::<GrantState>().counts;
     for _ in 0..ATTEMPTS_MAX {

@@ -46,7 +46,8 @@ pub(super) fn resolve(
 /// A keyed hash of all inputs of [`find`] other than the subjects table.
 fn key(draft: &Draft<'_>, mount: Id, caller: &LoginIdentity) -> Result<[u8; 32], Refusal> {
     let metadata = caller.metadata_on_alias.then_some(&caller.metadata);
-    let text = postcard::to_extend(&("admitted", mount, &caller.alias, &caller.asserted, metadata), Vec::with_capacity(512));
+    let text =
+        postcard::to_extend(&("admitted", mount, &caller.alias, &caller.asserted, metadata), Vec::with_capacity(512));
     Ok(draft.keyring().accessor_hash(&text.map_err(|error| Refusal::internal(error.to_string()))?))
 }
 
@@ -61,7 +62,8 @@ fn find(context: &Context<'_>, draft: &mut Draft<'_>, caller: &LoginIdentity) ->
         return resolved.map(|(id, identity)| (id, identity.policies));
     };
     let is_disabled = matches!(resolved, Err(Refusal::Forbidden(_)));
-    let updated = resolved.and_then(|(id, identity)| Ok((id, asserted.apply(draft, mount, &caller.alias, id, identity)?)));
+    let updated =
+        resolved.and_then(|(id, identity)| Ok((id, asserted.apply(draft, mount, &caller.alias, id, identity)?)));
     if let Err(Refusal::Forbidden(text) | Refusal::Malformed(text)) = &updated {
         let cause = if is_disabled { "the entity is disabled" } else { text.as_ref() };
         causes::record(context, &format!("{cause} (alias {:?})", caller.alias));

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use crate::error::Refusal;
 use crate::identity::token::Token;
-use crate::identity::token::ttl::{TtlLimits, SECOND};
+use crate::identity::token::ttl::{SECOND, TtlLimits};
 use crate::tables::mounts::Mount;
 
 /// The parameters that every method declares for its users or roles.

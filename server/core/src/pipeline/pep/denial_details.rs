@@ -58,7 +58,8 @@ fn audit_secret(worker: &Worker, request: &Request, audit: &mut AuditContext) {
         (audit.action, audit.engine) = (Some(action.name()), Some(route.endpoint.audit.engine));
         return audit.set_secret(references::of_uri(&keys, &uri.to_string()));
     }
-    let named = RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
+    let named =
+        RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
     route.fill_audit(&mut named.borrow_mut());
     // A malformed request still fills in as much as it can.
     drop(canonicalise(worker, request, &params, route, &named));
@@ -77,7 +78,8 @@ fn reconstruct(worker: &Worker, request: &Request, audit: &AuditContext) -> Opti
     if !is_call && !is_secret && audit.denied_access.is_none() {
         return None;
     }
-    let scratch = RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
+    let scratch =
+        RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
     route.fill_audit(&mut scratch.borrow_mut());
     let target = canonicalise(worker, request, &params, route, &scratch);
     let call = target.as_ref().ok().and_then(|target| target.call.as_ref());
@@ -109,7 +111,12 @@ fn reconstruct(worker: &Worker, request: &Request, audit: &AuditContext) -> Opti
 
 /// Adds the details that the caller may see to an error response: in the problem document, or in headers on Vault's
 /// paths.
-pub(super) fn add_to_response(request: &Request, refusal: &Refusal, audit: &AuditContext, mut response: ApiResponse) -> ApiResponse {
+pub(super) fn add_to_response(
+    request: &Request,
+    refusal: &Refusal,
+    audit: &AuditContext,
+    mut response: ApiResponse,
+) -> ApiResponse {
     if audit.login.is_some() {
         let id = audit.details.as_ref().and_then(|details| details.decision_id.as_deref());
         response.headers.extend(id.and_then(|id| HeaderValue::try_from(id).ok()).map(|id| (DECISION, id)));

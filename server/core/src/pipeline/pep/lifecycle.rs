@@ -114,7 +114,8 @@ async fn route_when_open(worker: &Worker, request: &Request) -> Route {
 
 /// Runs all steps once, and records an error if there is one.
 pub async fn attempt(worker: &Worker, request: &Request, route: Route, cancellation: Cancellation) -> AttemptOutcome {
-    let audit = RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
+    let audit =
+        RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
     if answers_as_leader(worker, &route) {
         let Some(term) = leader_term(worker, &route) else { return AttemptOutcome::Forward(ForwardReason::NotLeader) };
         audit.borrow_mut().progress.term = Some(term);
@@ -134,11 +135,15 @@ pub async fn attempt(worker: &Worker, request: &Request, route: Route, cancellat
             AttemptOutcome::Forward(ForwardReason::OutcomeUnknown)
         }
         // One write committed and the next was not accepted. A retry would repeat the first.
-        Err(Refusal::NotLeader) => AttemptOutcome::Responded(Box::pin(reject(worker, request, &Refusal::OutcomeUnknown)).await),
+        Err(Refusal::NotLeader) => {
+            AttemptOutcome::Responded(Box::pin(reject(worker, request, &Refusal::OutcomeUnknown)).await)
+        }
         Err(Refusal::AuditUnavailable) if audit.borrow().progress.has_effect => {
             AttemptOutcome::Responded(Box::pin(reject(worker, request, &Refusal::OutcomeUnknown)).await)
         }
-        Err(refusal) if cancellation == Cancellation::Never && is_untouched(&audit) && refusal == Refusal::mount_closed() => {
+        Err(refusal)
+            if cancellation == Cancellation::Never && is_untouched(&audit) && refusal == Refusal::mount_closed() =>
+        {
             AttemptOutcome::MountClosed(Box::new((audit.into_inner(), refusal)))
         }
         Err(refusal) => AttemptOutcome::Responded(fail(worker, request, audit.into_inner(), &refusal).await),
@@ -197,7 +202,8 @@ pub async fn reject(worker: &Worker, request: &Request, refusal: &Refusal) -> Ap
 
 /// Rejects a request whose URI names no mount. Only a caller with a valid token learns that.
 pub async fn reject_unknown_mount(worker: &Worker, request: &Request, uri: &SecretUri) -> ApiResponse {
-    let audit = RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
+    let audit =
+        RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
     let refusal = match super::session(worker, request, &audit) {
         Ok(Some(_)) => Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH),
         Ok(None) => Refusal::Unauthenticated,
@@ -215,7 +221,9 @@ pub async fn reject_unknown_mount(worker: &Worker, request: &Request, uri: &Secr
 /// have had an effect: reporting that nothing was done would then be wrong.
 async fn record_and_render(worker: &Worker, request: &Request, audit: &AuditContext, refusal: &Refusal) -> ApiResponse {
     match record_refusal(worker, audit, refusal).await {
-        Ok(_) => super::denial_details::add_to_response(request, refusal, audit, error_response::render(request, refusal)),
+        Ok(_) => {
+            super::denial_details::add_to_response(request, refusal, audit, error_response::render(request, refusal))
+        }
         Err(_) if audit.progress.has_effect || matches!(refusal, Refusal::Repeated(_) | Refusal::OutcomeUnknown) => {
             error_response::render(request, &Refusal::OutcomeUnknown)
         }

@@ -35,7 +35,9 @@ pub(super) fn apply_rules(
     sender: Sender,
     audit: &mut AuditContext,
 ) -> Result<bool, Refusal> {
-    let question = rights.rule_evaluator().and_then(|evaluator| Some((evaluator, question(evaluator.mounts, request, params, target)?)));
+    let question = rights
+        .rule_evaluator()
+        .and_then(|evaluator| Some((evaluator, question(evaluator.mounts, request, params, target)?)));
     let Some((evaluator, question)) = question else {
         return if verdict.allowed { Ok(false) } else { Err(Refusal::Denied) };
     };
@@ -110,7 +112,8 @@ pub(super) fn check_acl<'a>(
             let mut verdict = acl_verdict(rights, request, params, operation);
             // On a retry, the object that the request created already exists. A caller with only `create` must still
             // learn that it succeeded.
-            if !verdict.allowed && matches!(RequestFingerprint::find(worker, request, route.writes, &session.key), Ok((_, Some(_))))
+            if !verdict.allowed
+                && matches!(RequestFingerprint::find(worker, request, route.writes, &session.key), Ok((_, Some(_))))
             {
                 replay_only = true;
                 let other = if operation == Operation::Create { Operation::Update } else { Operation::Create };
@@ -124,13 +127,23 @@ pub(super) fn check_acl<'a>(
 }
 
 /// Returns the ACL verdict for one operation on the request's path.
-pub fn acl_verdict<'a>(rights: &'a Rights<'_>, request: &Request, params: &Params<'_>, operation: Operation) -> Verdict<'a> {
+pub fn acl_verdict<'a>(
+    rights: &'a Rights<'_>,
+    request: &Request,
+    params: &Params<'_>,
+    operation: Operation,
+) -> Verdict<'a> {
     rights.acl(&AclRequest { operation, path: &request.path, parameters: Some(params), wrap_ttl: request.wrap_ttl })
 }
 
 /// Returns `Create` or `Update` if the caller may do only one of them, for endpoints whose handler does the existence
 /// check.
-fn sole_allowed_operation(request: &Request, params: &Params<'_>, route: &Route, rights: &Rights<'_>) -> Option<Operation> {
+fn sole_allowed_operation(
+    request: &Request,
+    params: &Params<'_>,
+    route: &Route,
+    rights: &Rights<'_>,
+) -> Option<Operation> {
     if !route.endpoint.handler_checks_existence || route.wrong_verb || route.captured(request).is_empty() {
         return None;
     }

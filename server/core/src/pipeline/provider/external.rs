@@ -42,7 +42,8 @@ pub struct ExternalStore {
 
 /// Validates `store`, the JSON object of that name in a request. Omitted settings keep their values from `mount`, if it
 /// already exists.
-pub type Validate = for<'a> fn(&'a Context<'a>, mount: Option<&'a Arc<Mount>>, store: &'a str) -> Reply<'a, ValidatedSettings>;
+pub type Validate =
+    for<'a> fn(&'a Context<'a>, mount: Option<&'a Arc<Mount>>, store: &'a str) -> Reply<'a, ValidatedSettings>;
 /// Describes the settings of a mount.
 pub type Describe = for<'a> fn(&'a Context<'a>, &'a Arc<Mount>) -> Reply<'a, Value>;
 
@@ -120,7 +121,9 @@ impl ProviderCache {
         make: impl FnOnce(SecretBytes) -> Result<T, Refusal>,
     ) -> Result<Arc<T>, Refusal> {
         let known = self.mounts.read().unwrap_or_else(PoisonError::into_inner).get(&mount.id).cloned();
-        if let Some(cached) = known.filter(|known| known.0 == mount.store_revision).and_then(|known| known.1.downcast().ok()) {
+        if let Some(cached) =
+            known.filter(|known| known.0 == mount.store_revision).and_then(|known| known.1.downcast().ok())
+        {
             return Ok(cached);
         }
         let made = Arc::new(make(settings(worker, mount)?)?);

@@ -27,7 +27,10 @@ fn position_round_trips() {
     for text in ["", "x", "7.", "7.x", "-1", "7.1.1"] {
         assert_eq!(LogPosition::parse(text), None, "{text}");
     }
-    assert!(LogPosition { index: 7, nth: 9 } < LogPosition::end_of(7) && LogPosition::end_of(7) < LogPosition { index: 8, nth: 1 });
+    assert!(
+        LogPosition { index: 7, nth: 9 } < LogPosition::end_of(7)
+            && LogPosition::end_of(7) < LogPosition { index: 8, nth: 1 }
+    );
 }
 
 #[test]
@@ -73,7 +76,9 @@ fn positions_match_across_nodes_and_no_change_is_missed() {
     };
     started.load_from_log(11, held).unwrap();
     assert_eq!(positions(&started.after(LogPosition::end_of(9), 9)), positions(&all));
-    for (after, gap) in [(LogPosition::end_of(8), true), (LogPosition::end_of(12), false), (LogPosition::end_of(13), true)] {
+    for (after, gap) in
+        [(LogPosition::end_of(8), true), (LogPosition::end_of(12), false), (LogPosition::end_of(13), true)]
+    {
         assert_eq!(started.after(after, 9).gap, gap, "{after}");
     }
     started.skip_to(20);
@@ -96,7 +101,11 @@ fn evicted_changes_are_reported_as_a_gap() {
 #[test]
 fn limits_streams_per_subject() {
     let events = Events::default();
-    assert!((0..STREAMS_MAX).all(|_| events.acquire_stream(b"a")) && !events.acquire_stream(b"a") && events.acquire_stream(b"b"));
+    assert!(
+        (0..STREAMS_MAX).all(|_| events.acquire_stream(b"a"))
+            && !events.acquire_stream(b"a")
+            && events.acquire_stream(b"b")
+    );
     events.release_stream(b"a");
     assert!(events.acquire_stream(b"a"));
 }

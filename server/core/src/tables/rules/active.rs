@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use keyward_cedar::{Compiled, Document, RuleDiagnostic, TenantState, Language, RuleSet, CompileContext};
+use keyward_cedar::{CompileContext, Compiled, Document, Language, RuleDiagnostic, RuleSet, TenantState};
 use keyward_state::tenant::Tenant;
 
-use super::rows::{self, DOCUMENTS, TextLocation, RulesView, DocumentEntry, Text};
+use super::rows::{self, DOCUMENTS, DocumentEntry, RulesView, Text, TextLocation};
 use crate::error::Refusal;
 
 /// Most versions that are loaded incrementally. Beyond this, all documents are scanned.
@@ -97,7 +97,11 @@ impl ActiveRules {
     }
 
     /// Returns the documents, with those in `names` reloaded.
-    fn reload_documents(&self, view: &mut RulesView<'_>, names: &BTreeSet<String>) -> Result<BTreeMap<String, LoadedDocument>, Refusal> {
+    fn reload_documents(
+        &self,
+        view: &mut RulesView<'_>,
+        names: &BTreeSet<String>,
+    ) -> Result<BTreeMap<String, LoadedDocument>, Refusal> {
         let mut documents = self.documents.clone();
         for name in names {
             match rows::document_entry(view, name)? {
@@ -139,7 +143,10 @@ fn changed(view: &mut RulesView<'_>, before: &ActiveRules, now: u64) -> Result<O
 }
 
 /// Loads all active documents, reusing those in `known`.
-fn all(view: &mut RulesView<'_>, known: &BTreeMap<String, LoadedDocument>) -> Result<BTreeMap<String, LoadedDocument>, Refusal> {
+fn all(
+    view: &mut RulesView<'_>,
+    known: &BTreeMap<String, LoadedDocument>,
+) -> Result<BTreeMap<String, LoadedDocument>, Refusal> {
     let entry: Vec<DocumentEntry> = view.scan(&DOCUMENTS.0, None, usize::MAX)?;
     let mut documents = BTreeMap::new();
     for entry in entry {
@@ -195,6 +202,9 @@ impl Text {
     /// Compiles the text with the mount schemes recorded when it was written.
     fn compile(&self, revision: u64) -> Result<Compiled, Vec<RuleDiagnostic>> {
         let scheme_of = |mount: &str| self.mounts.get(mount).cloned();
-        Compiled::read(&self.document, &CompileContext { tenant: Tenant::DEFAULT.name(), revision, scheme_of: &scheme_of })
+        Compiled::read(
+            &self.document,
+            &CompileContext { tenant: Tenant::DEFAULT.name(), revision, scheme_of: &scheme_of },
+        )
     }
 }

@@ -7,7 +7,7 @@ use keyward_state::Draft;
 use sha2::{Digest as _, Sha256};
 
 use super::active::ActiveRules;
-use super::rows::{self, DocumentChange, Origin, TextLocation, Rows, DocumentEntry, Text, Version};
+use super::rows::{self, DocumentChange, DocumentEntry, Origin, Rows, Text, TextLocation, Version};
 use super::{CHANGES_MAX, DOCUMENTS_MAX, FORMAT};
 use crate::audit::record::ChangeHashes;
 use crate::error::{Problem, Refusal};

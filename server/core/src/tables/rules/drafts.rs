@@ -57,7 +57,12 @@ impl ProposedChange {
 ///
 /// # Errors
 /// There are too many. Some member runs a release without rules.
-pub fn add(draft: &mut Draft<'_>, base_version: u64, by: &str, changes: Vec<ProposedChange>) -> Result<Proposal, Refusal> {
+pub fn add(
+    draft: &mut Draft<'_>,
+    base_version: u64,
+    by: &str,
+    changes: Vec<ProposedChange>,
+) -> Result<Proposal, Refusal> {
     formats::require(draft, FORMAT)?;
     change::check(changes.iter().map(ProposedChange::name))?;
     let keys = draft.keys_below(Table::PolicySets, DRAFTS, None, DRAFTS_MAX)?;

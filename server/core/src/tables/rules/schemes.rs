@@ -49,7 +49,9 @@ impl ActiveRules {
     pub fn check_scheme(&self, view: &mut RulesView<'_>, mount: &str, scheme: &str) -> Result<(), Refusal> {
         let scheme_of = |name: &str| (name == mount).then(|| scheme.to_owned());
         for (name, document) in &self.documents {
-            if let Some(SchemeMismatch { named, .. }) = find_mismatch(&rows::text(view, &document.location)?, &scheme_of) {
+            if let Some(SchemeMismatch { named, .. }) =
+                find_mismatch(&rows::text(view, &document.location)?, &scheme_of)
+            {
                 return Err(Refusal::malformed(format!(
                     "the rules in `{name}` name secrets of {mount}/ as {named}://{mount}/, and this mount's are {scheme}://{mount}/: \
                      they would not hold any more; change or remove that document first"

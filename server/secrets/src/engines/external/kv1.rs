@@ -3,7 +3,7 @@
 use keyward_core::authorization::secret::{Change, Read};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
@@ -65,5 +65,7 @@ async fn delete(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusa
     if canonical(path).is_err() {
         return Ok(ApiResponse::no_content());
     }
-    Ok(context.record_external_write(change_response(SecretStore::send(&context.authorization::<Change>()?).await?)).await)
+    Ok(context
+        .record_external_write(change_response(SecretStore::send(&context.authorization::<Change>()?).await?))
+        .await)
 }

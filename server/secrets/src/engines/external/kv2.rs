@@ -3,19 +3,19 @@
 use keyward_core::authorization::secret::{Authorization, List, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::pipeline::listing;
 use keyward_kv::subkeys;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_providers::Fault;
 use keyward_providers::kv::Value;
-use keyward_wire::response::ApiResponse;
 use keyward_wire::fields::Field;
 use keyward_wire::json::Raw;
+use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use super::{removed_version_metadata, change_response};
+use super::{change_response, removed_version_metadata};
 use crate::engines::kv2::{self, CONFIG, DATA, DATA_READ, METADATA, SUBKEYS, VERSIONS, authorized_change, key_path};
 use crate::store::SecretStore;
 

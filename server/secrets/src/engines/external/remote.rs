@@ -34,7 +34,9 @@ pub(super) static OPENBAO: ExternalStore = ExternalStore {
 pub(super) static HASHICORP: ExternalStore = ExternalStore {
     name: NAMES[1],
     scheme: "hashicorp+kv2",
-    validate: |context, mount, store| Box::pin(validate_settings(context, mount, store, ["hashicorp-kv1", "hashicorp"])),
+    validate: |context, mount, store| {
+        Box::pin(validate_settings(context, mount, store, ["hashicorp-kv1", "hashicorp"]))
+    },
     ..OPENBAO
 };
 
@@ -87,7 +89,11 @@ fn connect(worker: &Worker, settings: &Settings) -> Result<Vault, Fault> {
 
 impl Store {
     /// Runs a request and records whether the store responded.
-    fn track<'a, T>(&'a self, worker: &'a Worker, request: impl Future<Output = Result<T, Fault>> + 'a) -> Reply<'a, T> {
+    fn track<'a, T>(
+        &'a self,
+        worker: &'a Worker,
+        request: impl Future<Output = Result<T, Fault>> + 'a,
+    ) -> Reply<'a, T> {
         Box::pin(async move {
             let result = request.await;
             self.remote.record_outcome(&self.mount, worker.app.barrier.now(), result.as_ref().err());

@@ -44,7 +44,8 @@ enum Auth {
 }
 
 /// The members of `store`.
-const KNOWN_MEMBERS: [&str; 8] = ["address", "mount", "namespace", "ca_cert", "auth_mount", "role_id", "secret_id", "token"];
+const KNOWN_MEMBERS: [&str; 8] =
+    ["address", "mount", "namespace", "ca_cert", "auth_mount", "role_id", "secret_id", "token"];
 
 /// The `store` object of a request.
 struct StoreParams<'a>(Object<'a>);

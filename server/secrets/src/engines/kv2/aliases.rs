@@ -24,6 +24,9 @@ pub(super) async fn set(context: &Context<'_>, _: &str) -> Result<ApiResponse, R
     }
     let refusal = |error| if matches!(error, ChangeError::Missing) { Refusal::Absent } else { error.into() };
     context
-        .write_with_response(|draft| SecretStore::apply(draft, &authorization).map_err(refusal), |_| Ok(ApiResponse::no_content()))
+        .write_with_response(
+            |draft| SecretStore::apply(draft, &authorization).map_err(refusal),
+            |_| Ok(ApiResponse::no_content()),
+        )
         .await
 }

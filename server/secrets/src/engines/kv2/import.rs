@@ -6,8 +6,8 @@ use std::sync::Arc;
 use keyward_api::import::content;
 use keyward_api::import::content::{Author, Secret};
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{ImportTarget, ImportInput, Importer, Prepared, unknown_format};
-use keyward_kv::{Attribution, Client, Operation, Imported, ImportedVersion};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Importer, Prepared, unknown_format};
+use keyward_kv::{Attribution, Client, Imported, ImportedVersion, Operation};
 use keyward_model::Id;
 use sha2::{Digest as _, Sha256};
 

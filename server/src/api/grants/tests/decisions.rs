@@ -112,8 +112,8 @@ fn a_use_from_a_forbidden_address_is_refused_and_revokes_the_grant() {
 #[test]
 fn a_decision_for_one_channel_does_not_cover_another() {
     use keyward_core::pipeline::grants::present::PendingWrite;
-    use keyward_core::request::evidence::Sender;
     use keyward_core::request::access::ReadTarget;
+    use keyward_core::request::evidence::Sender;
 
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
@@ -126,7 +126,10 @@ fn a_decision_for_one_channel_does_not_cover_another() {
         for (face, owed) in [(Api::Native, PendingWrite::None), (Api::Vault, PendingWrite::Revocation)] {
             let mut request = use_request(worker, &token, &grant);
             request.api = face;
-            assert_eq!(worker.check_presented_grant(&request, &session, &Sender::Unbound, &wanted).unwrap().pending_write, owed);
+            assert_eq!(
+                worker.check_presented_grant(&request, &session, &Sender::Unbound, &wanted).unwrap().pending_write,
+                owed
+            );
         }
     });
 }
@@ -229,14 +232,16 @@ fn a_grant_gives_a_value_exactly_where_a_plain_read_does() {
                 activate(worker, &rule.to_string()).await;
             }
             for (selector, readable) in ["", "?version=1", "?alias=stable"].into_iter().zip(readable) {
-                let plain = send_request(worker, &token, "GET", &format!("secret/data/prod/app/db{selector}"), "").await;
+                let plain =
+                    send_request(worker, &token, "GET", &format!("secret/data/prod/app/db{selector}"), "").await;
                 assert_eq!(plain.0 == 200, readable, "plain read: {policy} {rule:?} {selector}");
                 let body = json!({ "uri": format!("keyward+kv2://secret/prod/app/db{selector}") }).to_string();
                 // A value read with a grant is never wrapped, so requesting wrapping must not be a way to obtain a
                 // grant.
                 for (wrap_ttl, readable) in [("", readable), ("60", false)] {
                     let fields = [("x-vault-token", token.as_str()), ("x-vault-wrap-ttl", wrap_ttl)];
-                    let (_, grant) = execute_request(worker, request_with(worker, &fields, "POST", "grants", &body)).await;
+                    let (_, grant) =
+                        execute_request(worker, request_with(worker, &fields, "POST", "grants", &body)).await;
                     let by_grant = match grant["handle"].as_str() {
                         Some(handle) => read(worker, &token, handle, &body).await.0 == 200,
                         None => false,
@@ -257,7 +262,8 @@ fn grant_cannot_read_an_egress_only_secret() {
         let grant = unlimited(worker, &token).await;
         let (_, shown) = execute_request(worker, use_request(worker, &token, &grant)).await;
         let path = format!("secrets/{}/classification", shown["secretId"].as_str().unwrap());
-        let (status, body) = send_request(worker, "root", "PUT", &path, r#"{"classification":4,"egressOnly":true}"#).await;
+        let (status, body) =
+            send_request(worker, "root", "PUT", &path, r#"{"classification":4,"egressOnly":true}"#).await;
         assert!(status < 300, "{body}");
         assert_eq!(use_grant(worker, &token, &grant).await, "ACCESS_DENIED");
     });

@@ -56,6 +56,9 @@ fn selector_does_not_reveal_whether_a_subject_exists() {
             let refused = error_response(worker, &token, "grants/revoke", &selector(subject)).await;
             assert_eq!(code(&refused), "ACCESS_DENIED", "{subject}");
         }
-        assert_eq!(code(&error_response(worker, "root", "grants/revoke", &selector("entity:none")).await), "INVALID_FIELD");
+        assert_eq!(
+            code(&error_response(worker, "root", "grants/revoke", &selector("entity:none")).await),
+            "INVALID_FIELD"
+        );
     });
 }

@@ -34,7 +34,8 @@ fn owner_and_classification_are_fields_of_the_secret() {
     server.expect_status(204, "POST", "secret/metadata/prod/a", &labels);
     assert_eq!(shown(&secret), json!(["payments", 2, false]));
     server.expect_status(200, "POST", "secret/data/prod/b", &json!({ "data": {} }));
-    let other = server.expect_status(200, "GET", "secrets/prod/b", &Value::Null)["secretId"].as_str().unwrap().to_owned();
+    let other =
+        server.expect_status(200, "GET", "secrets/prod/b", &Value::Null)["secretId"].as_str().unwrap().to_owned();
     assert_eq!(shown(&format!("secrets/{other}")), json!([null, 2, false]));
 
     let (owner, class) = (format!("{secret}/owner"), format!("{secret}/classification"));

@@ -85,8 +85,18 @@ fn uri_must_be_canonical_and_excludes_other_members() {
         "secrets/read",
         &json!({ "environment": "prod", "path": "a", "mount": "secret" }),
     );
-    server.expect_problem("DOUBLE_MOUNT_SOURCE", "GET", "secrets?prefix=keyward+kv2://secret/&mount=secret", &Value::Null);
-    server.expect_problem("AMBIGUOUS_QUERY", "GET", "secrets?prefix=keyward+kv2://a/&prefix=keyward+kv2://a/", &Value::Null);
+    server.expect_problem(
+        "DOUBLE_MOUNT_SOURCE",
+        "GET",
+        "secrets?prefix=keyward+kv2://secret/&mount=secret",
+        &Value::Null,
+    );
+    server.expect_problem(
+        "AMBIGUOUS_QUERY",
+        "GET",
+        "secrets?prefix=keyward+kv2://a/&prefix=keyward+kv2://a/",
+        &Value::Null,
+    );
 }
 
 #[test]
@@ -107,7 +117,8 @@ fn mount_mismatch_reveals_no_details() {
     }
     // Callers without read access cannot tell whether a secret exists.
     for path in ["held", "none", "held?version=7", "held#none"] {
-        let denied = server.call(&nobody, "POST", "secrets/read", &uri_body(&format!("keyward+kv2://secret/prod/{path}")));
+        let denied =
+            server.call(&nobody, "POST", "secrets/read", &uri_body(&format!("keyward+kv2://secret/prod/{path}")));
         assert_eq!(
             (denied.status, &denied.body["code"], denied.body.get("detail")),
             (403, &json!("ACCESS_DENIED"), None)

@@ -47,7 +47,10 @@ fn explains_decisions_for_every_subject_kind() {
         let asked = json!({ "subject": "policy:ci", "uri": DB, "purpose": "charge" });
         let (_, response) = explain(worker, "root", asked).await;
         let by = json!([{ "id": "payments-api-read#0", "effect": "permit" }]);
-        assert_eq!((&response["decision"], &response["determining"], &response["needs"]), (&json!("allow"), &by, &Value::Null));
+        assert_eq!(
+            (&response["decision"], &response["determining"], &response["needs"]),
+            (&json!("allow"), &by, &Value::Null)
+        );
         let asked = json!({ "subject": "policy:ci", "uri": DB, "context": { "purpose": "charge" } });
         assert_eq!(explain(worker, "root", asked).await.1["decision"], "allow");
 
@@ -126,7 +129,11 @@ fn denial_details_depend_on_caller_permissions() {
             assert_eq!((&denied["event"], &denied["outcome"]), (&json!("SECRET_DENY"), &json!("deny")));
 
             let (status, response) = explain(worker, token, json!({ "decision_id": id })).await;
-            assert_eq!((status, &response["decision"], &response["subject"]), (200, &json!("deny"), &json!("self")), "{response}");
+            assert_eq!(
+                (status, &response["decision"], &response["subject"]),
+                (200, &json!("deny"), &json!("self")),
+                "{response}"
+            );
             assert_eq!(response["uri"].is_string(), hint.is_some(), "{response}");
             let (_, response) = explain(worker, "audits", json!({ "decision_id": id })).await;
             assert!(response["subject"].as_str().unwrap().starts_with("token:"), "{response}");

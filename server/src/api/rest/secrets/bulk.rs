@@ -10,11 +10,11 @@ use utoipa_axum::routes;
 use super::Refused;
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::router::Subresponse;
-use keyward_core::pipeline::router::Subrequest;
 use keyward_core::pipeline::router::Dispatcher;
-use keyward_core::pipeline::router::Json;
 use keyward_core::pipeline::router::EarlyExit;
+use keyward_core::pipeline::router::Json;
+use keyward_core::pipeline::router::Subrequest;
+use keyward_core::pipeline::router::Subresponse;
 
 /// All routes.
 pub(super) fn routes() -> OpenApiRouter {

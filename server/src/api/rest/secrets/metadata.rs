@@ -12,12 +12,12 @@ use utoipa_axum::routes;
 use super::{Named, Refused, whole_secret_uri};
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::router::Subresponse;
-use keyward_core::pipeline::router::Subrequest;
 use keyward_core::pipeline::router::Dispatcher;
+use keyward_core::pipeline::router::EarlyExit;
 use keyward_core::pipeline::router::Json;
 use keyward_core::pipeline::router::Query;
-use keyward_core::pipeline::router::EarlyExit;
+use keyward_core::pipeline::router::Subrequest;
+use keyward_core::pipeline::router::Subresponse;
 
 /// All routes.
 pub(super) fn routes() -> OpenApiRouter {
@@ -143,7 +143,8 @@ struct Keys {
 async fn keys(dispatcher: Dispatcher, Query(named): Query<Named>) -> Result<axum::Json<Keys>, EarlyExit> {
     let uri = whole_secret_uri(&named.uri)?;
     let request = Subrequest::secret(Method::GET, "subkeys", &uri);
-    let response = dispatcher.dispatch(Subrequest { target: format!("{}?depth=1", request.target), ..request }).await?.json()?;
+    let response =
+        dispatcher.dispatch(Subrequest { target: format!("{}?depth=1", request.target), ..request }).await?.json()?;
     Ok(axum::Json(Keys {
         uri: uri.to_string(),
         version: response["data"]["metadata"]["version"].as_u64().unwrap_or_default(),
@@ -172,7 +173,12 @@ struct Owner {
     )
 )]
 async fn own(dispatcher: Dispatcher, Json(owner): Json<Owner>) -> Result<Subresponse, EarlyExit> {
-    dispatcher.dispatch(Subrequest::new(Method::POST, "secrets/owner").with_body(json!({ "uri": owner.uri, "ownerTeam": owner.owner }))).await
+    dispatcher
+        .dispatch(
+            Subrequest::new(Method::POST, "secrets/owner")
+                .with_body(json!({ "uri": owner.uri, "ownerTeam": owner.owner })),
+        )
+        .await
 }
 
 /// Search filters. All given filters must match.

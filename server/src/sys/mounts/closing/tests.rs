@@ -4,7 +4,7 @@ use keyward_core::runtime::workflow::Runner;
 use keyward_state::Columns;
 
 use super::*;
-use crate::testing::{send_request, on_a_node};
+use crate::testing::{on_a_node, send_request};
 
 /// Creates a KV v1 mount `m` with these entries.
 async fn create_mount_with(worker: &Rc<Worker>, entries: &[(String, usize)]) {

@@ -123,7 +123,8 @@ fn grant_header_does_not_reveal_whether_id_exists() {
                 let (fields, mut seen) = ([("x-vault-token", "app"), ("keyward-grant", grant)], Vec::new());
                 let (by_id, read) = (format!("secrets/{id}"), json!({ "secretId": id }).to_string());
                 for (method, path, body) in [("POST", "secrets/read", &*read), ("GET", &by_id, "")] {
-                    let (status, mut problem) = execute_request(worker, request_with(worker, &fields, method, path, body)).await;
+                    let (status, mut problem) =
+                        execute_request(worker, request_with(worker, &fields, method, path, body)).await;
                     seen.push((status, problem["code"].take()));
                 }
                 seen

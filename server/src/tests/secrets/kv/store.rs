@@ -7,7 +7,7 @@ use keyward_core::authorization::secret::{
 };
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Handler, Endpoint, Engine, Guard, AuditSpec};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::tables::mounts::Mount;
@@ -163,7 +163,10 @@ fn json_keys_are_sorted_regardless_of_stored_order() {
         };
         let (written, sorted) =
             (r#"{"b":{"d":1.0,"c":2},"a":[{"z":1,"y":2}]}"#, r#"{"a":[{"y":2,"z":1}],"b":{"c":2,"d":1.0}}"#);
-        assert_eq!(send_request(worker, "root", "PUT", "secret/data/new", &format!("{{\"data\":{written}}}")).await.0, 200);
+        assert_eq!(
+            send_request(worker, "root", "PUT", "secret/data/new", &format!("{{\"data\":{written}}}")).await.0,
+            200
+        );
         assert_eq!(send_request(worker, "root", "PUT", "cubbyhole/new", written).await.0, 204);
         // Simulate a value written by an older release that preserved key order.
         Direct::new(worker).change("old", Change::write(SecretBytes::new(written.into()), None)).await.unwrap();
@@ -186,7 +189,8 @@ fn an_unguarded_endpoint_cannot_read() {
         Ok(keyward_wire::response::ApiResponse::json(value.expose().clone()))
     }
     const READ: AuditSpec = AuditSpec::secret(keyward_model::event::EventKind::SecretPermit, "read", "kv1");
-    const GUARDED: Endpoint = Endpoint { pattern: "guarded/**", audit: READ, handler: Handler::Sync(leak), ..Endpoint::READ };
+    const GUARDED: Endpoint =
+        Endpoint { pattern: "guarded/**", audit: READ, handler: Handler::Sync(leak), ..Endpoint::READ };
     const ENDPOINTS: &[Endpoint] = &[
         GUARDED,
         Endpoint { pattern: "no-policy/**", guard: Guard::Custom, ..GUARDED },

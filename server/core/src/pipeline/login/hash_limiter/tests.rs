@@ -58,7 +58,8 @@ fn cancelled_waiter_releases_its_permit() {
     run(async || {
         let limiter = HashLimiter::new(1);
         let held = limiter.acquire(source(1)).await.unwrap();
-        let (mut cancelled, mut remaining) = (Box::pin(limiter.acquire(source(1))), Box::pin(limiter.acquire(source(1))));
+        let (mut cancelled, mut remaining) =
+            (Box::pin(limiter.acquire(source(1))), Box::pin(limiter.acquire(source(1))));
         assert!(std::future::poll_fn(|context| Poll::Ready(cancelled.as_mut().poll(context).is_pending())).await);
         assert!(std::future::poll_fn(|context| Poll::Ready(remaining.as_mut().poll(context).is_pending())).await);
         drop(cancelled);
