@@ -341,6 +341,7 @@ impl Running {
         if let Err(error) = stopped {
             tracing::error!(error = %error, "the node did not stop cleanly; it recovers at the next start");
         }
+        self.app.cluster.close();
         if !self.app.catch_up_audit() {
             tracing::warn!("no space for pending audit records: the next start will rebuild them from the Raft log");
         }

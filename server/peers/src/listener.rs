@@ -11,6 +11,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use keyward_model::Entropy;
@@ -297,17 +298,18 @@ pub fn start(
     store: Store,
     listener: std::net::TcpListener,
     shutdown: oneshot::Receiver<()>,
-) -> io::Result<()> {
+) -> io::Result<JoinHandle<()>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serving = async move {
         tokio::select! {
-            served = run(cluster, barrier, store, listener) => {
+            served = run(Arc::clone(&cluster), barrier, store, listener) => {
                 drop(served.inspect_err(|error| tracing::error!(error = %error, "the node port cannot be served")));
             }
             _ = shutdown => {}
+            () = cluster.closing.notified() => {}
         }
     };
-    std::thread::Builder::new().name("node-port".to_owned()).spawn(move || runtime.block_on(serving)).map(drop)
+    std::thread::Builder::new().name("node-port".to_owned()).spawn(move || runtime.block_on(serving))
 }
 
 async fn run(

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -57,6 +58,10 @@ pub struct Cluster {
     name: String,
     folder: PathBuf,
     wanted: SocketAddr,
+    /// The thread that serves the node port, while that is open.
+    port_thread: Mutex<Option<JoinHandle<()>>>,
+    /// Tells that thread to end.
+    pub(crate) closing: Notify,
     advertise: Option<String>,
     discovery: Option<Discovery>,
     trust: ArcSwapOption<Trust>,
@@ -191,6 +196,8 @@ impl Cluster {
             peer_unseal_done: AtomicBool::new(false),
             folder,
             wanted,
+            port_thread: Mutex::default(),
+            closing: Notify::new(),
             advertise: config.cluster.advertise.clone(),
             discovery: None,
             trust: ArcSwapOption::new(trust),
@@ -369,7 +376,8 @@ impl Cluster {
         let listener = bind(self.wanted)?;
         let address = listener.local_addr()?;
         let (open, ends) = oneshot::channel();
-        listener::start(Arc::clone(self), Arc::downgrade(barrier), store.clone(), listener, ends)?;
+        let thread = listener::start(Arc::clone(self), Arc::downgrade(barrier), store.clone(), listener, ends)?;
+        *self.port_thread.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
         // Keep the port open for the life of the node: this task is dropped with its runtime.
         barrier.node().spawn(async move {
             let _open: oneshot::Sender<()> = open;
@@ -378,6 +386,14 @@ impl Cluster {
         tracing::info!(address = %address, "the node port is open");
         *bound = Some(address);
         Ok(address)
+    }
+
+    /// Closes the node port for good, and returns once its address is free.
+    pub fn close(&self) {
+        if let Some(thread) = self.port_thread.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            self.closing.notify_one();
+            drop(thread.join());
+        }
     }
 
     /// Returns the advertised address, or else the listen address.

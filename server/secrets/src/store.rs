@@ -12,7 +12,7 @@
 //! | [`lookup`] | facts about a secret that a decision needs |
 //! | `rows` | the stored form; private |
 //!
-//! `clippy.toml` forbids the methods that open and seal values everywhere else, and `tests/tests/architecture.rs` the tables.
+//! `clippy.toml` forbids the methods that open and seal values everywhere else, and `tests/tests/repository` the tables.
 
 pub mod attribution;
 mod copy;

@@ -19,7 +19,7 @@ const RULES: [(&[&str], &[&str]); 6] = [
     (&["engine.names", "engine?.names"], &["core/src/tables/mounts.rs", "backup/src/restore/secrets.rs"]),
     // The lookups for authorization decisions.
     (
-        &["engine?.attributes", "engine.attributes", "endpoint.exists"],
+        &["engine?.attributes", "engine.attributes", "endpoint.existence_check"],
         &[
             "core/src/authorization/decision.rs",
             "core/src/pipeline/grants/cache.rs",
@@ -33,21 +33,21 @@ const RULES: [(&[&str], &[&str]); 6] = [
     (
         &["Table::Secrets", "Table::SecretIds", ".secret(&", "SecretRecord::decode"],
         &[
-            "secrets/src/engines/kv2.rs",        // declares the table of its engine
-            "core/src/runtime/events/change.rs", // holds the rows of a command, still encrypted
-            "core/src/runtime/events/place.rs",  // writes a name into a command
-            "backup/src/format/manifest.rs",     // counts rows
-            "backup/src/format/unpack.rs",       // checks offline that rows decrypt
+            "secrets/src/engines/kv2.rs",          // declares the table of its engine
+            "core/src/runtime/events/change.rs",   // holds the rows of a command, still encrypted
+            "core/src/runtime/events/position.rs", // writes a name into a command
+            "backup/src/format/manifest.rs",       // counts rows
+            "backup/src/format/unpack.rs",         // checks offline that rows decrypt
         ],
     ),
     (
         &["Table::Entries", "Table::Folders", "tree::"],
         &[
-            "auth/src/",                               // roles and users are entries of their own mounts
-            "core/src/pipeline/login/",                // reads those
-            "core/src/pipeline/provider/elsewhere.rs", // the settings of an external store
-            "core/src/identity/token/revoke.rs",       // removes a cubbyhole
-            "secrets/src/engines/kv1.rs",              // declares the table of its engine
+            "auth/src/",                              // roles and users are entries of their own mounts
+            "core/src/pipeline/login/",               // reads those
+            "core/src/pipeline/provider/external.rs", // the settings of an external store
+            "core/src/identity/token/revoke.rs",      // removes a cubbyhole
+            "secrets/src/engines/kv1.rs",             // declares the table of its engine
             "backup/src/format/manifest.rs",
         ],
     ),

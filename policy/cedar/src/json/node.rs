@@ -80,7 +80,7 @@ fn node(source: &Source<'_>, raw: &RawValue, depth: usize) -> Result<Node, RuleD
             let pairs = serde_json::Deserializer::from_str(text).deserialize_map(Pairs).map_err(syntax_error)?;
             let member = |(name, value): (&RawValue, &RawValue)| {
                 let at = name.get().as_ptr() as usize - source.text.as_ptr() as usize;
-                let name = serde_json::from_str(name.get()).map_err(|error| self::wrong(source, at, &error))?;
+                let name = serde_json::from_str(name.get()).map_err(|error| wrong(source, at, &error))?;
                 Ok(Member { name, at, node: node(source, value, depth + 1)? })
             };
             Value::Object(pairs.into_iter().map(member).collect::<Result<_, RuleDiagnostic>>()?)

@@ -152,7 +152,7 @@ fn networks(params: &Params<'_>, field: &str) -> Result<Option<Option<Vec<String
 /// Checks that each string is a CIDR block. An address without a prefix length is rejected.
 ///
 /// # Errors
-/// [`Refusal::Unnamed`] with Vault's message.
+/// [`Refusal::MalformedAs500`] with Vault's message.
 pub(super) fn check_networks(given: &[String]) -> Result<(), Refusal> {
     let why = given.iter().find_map(|text| Cidr::parse_network(text).err());
     why.map_or(Ok(()), |why| Err(Refusal::MalformedAs500(format!("failed to validate CIDR blocks: {why}").into())))

@@ -47,7 +47,7 @@ impl RekeyCeremony {
         current
     }
 
-    /// Drops the rekey of a node that was sealed. If a step is running, the next [`Rekeying::lock`] does.
+    /// Drops the rekey of a node that was sealed. If a step is running, the next [`RekeyCeremony::lock`] does.
     pub fn cancel(&self) {
         if let Ok(mut current) = self.0.try_lock() {
             *current = None;

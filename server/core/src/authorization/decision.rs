@@ -1,6 +1,6 @@
 //! Authorization decisions about secrets: the only place where ACL policies and Cedar rules are combined.
 //!
-//! An ACL policy allows a request or does not; a rule permits it, forbids it or does not apply. A [`Question`] is
+//! An ACL policy allows a request or does not; a rule permits it, forbids it or does not apply. A [`AccessRequest`] is
 //! allowed if the tenant may use the mount, no rule forbids it, no ACL policy has `deny`, and at least one of the two
 //! sources permits it. A rule permits an action on every route, so a `deny` on the action's usual route overrides the
 //! rule on all routes.
