@@ -65,7 +65,8 @@ pub(crate) fn on_a_node_of(
         fs: Arc::new(OsFs),
         entropy: entropy.clone(),
         clock: clock.clone(),
-        log: keyward_raft::log::Options::default(),
+        // A development server's small segments: filling a large one would take most of a test's time.
+        log: boot::log_options(Some(&Dev::default())),
         log_bytes_max: 1 << 20,
         timing: Timing::default(),
         dialer: Arc::new(keyward_raft::link::NoopDialer),

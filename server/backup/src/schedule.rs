@@ -10,10 +10,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder as _, ExponentialBuilder};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
-use keyward_core::runtime::job::{RunsOn, Stop, repeat};
+use keyward_core::runtime::job::{JOB_INTERVAL, RunsOn, Stop, repeat};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_node::config::Location;
@@ -33,17 +34,22 @@ const MARGIN_BYTES: u64 = 256 << 20;
 pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
     let Some(location) = worker.app.config.backup.destination.clone() else { return };
     let longest = RETRY_MAX.min(Duration::from_secs(worker.app.config.backup.interval_s.into()));
-    let (mut pause, mut not_before) = (Duration::ZERO, Instant::now());
+    let backoff =
+        ExponentialBuilder::new().with_min_delay(RETRY_FIRST.min(longest)).with_max_delay(longest).without_max_times();
+    let (mut delays, mut not_before) = (backoff.build(), Instant::now());
     let paced = async |worker: &Worker| {
         if Instant::now() < not_before {
             return Ok(());
         }
         let done = run_if_due(worker, &location).await;
-        pause = if matches!(done, Ok(true)) { Duration::ZERO } else { (pause * 2).max(RETRY_FIRST).min(longest) };
-        not_before = Instant::now() + pause;
+        if matches!(done, Ok(true)) {
+            delays = backoff.build();
+        } else {
+            not_before = Instant::now() + delays.next().unwrap_or(longest);
+        }
         done.map(drop)
     };
-    repeat(worker, stop, "backup", (RunsOn::ResumedLeader, keyward_core::runtime::job::JOB_INTERVAL), paced).await;
+    repeat(worker, stop, "backup", (RunsOn::ResumedLeader, JOB_INTERVAL), paced).await;
 }
 
 /// Makes a backup if one is due. Returns false if that failed.

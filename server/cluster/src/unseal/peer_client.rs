@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use backon::{BackoffBuilder as _, ExponentialBuilder};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_core::audit::record::AuditContext;
@@ -49,20 +50,22 @@ pub async fn run(worker: Rc<Worker>, stop: watch::Receiver<bool>) {
 }
 
 async fn request_until_unsealed(worker: &Worker, mut stop: watch::Receiver<bool>) {
-    let (mut pause, mut last) = (RETRY_DELAY, String::new());
+    let backoff =
+        ExponentialBuilder::new().with_min_delay(RETRY_DELAY).with_max_delay(RETRY_DELAY_MAX).without_max_times();
+    let (mut delays, mut last) = (backoff.build(), String::new());
     while may_request(worker) {
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(delays.next().unwrap_or(RETRY_DELAY_MAX)) => {}
             _ = stop.wait_for(|stop| *stop) => return,
         }
         match Box::pin(request_from_members(worker)).await {
             Ok(()) => return,
-            Err(AttemptError::NotReady) => pause = RETRY_DELAY,
+            Err(AttemptError::NotReady) => delays = backoff.build(),
             Err(AttemptError::Refused(why)) => {
                 if why != last {
                     tracing::warn!(reason = %why, "no member unsealed this node yet; retrying");
                 }
-                (pause, last) = ((pause * 2).min(RETRY_DELAY_MAX), why);
+                last = why;
             }
         }
     }

@@ -24,7 +24,7 @@ impl UnsealRateLimiter {
     /// Resets all counts, for tests.
     #[doc(hidden)]
     pub fn reset(&self) {
-        self.0.lock().unwrap().clear();
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
 
