@@ -12,7 +12,7 @@ pub struct Grant {
     /// The public ID.
     #[serde(deserialize_with = "lenient")]
     pub grant_id: Option<String>,
-    /// The credential that uses the grant; only returned on issue and renewal.
+    /// The credential that a client presents to use the grant; only returned on issue and renewal.
     #[serde(deserialize_with = "lenient")]
     pub handle: Option<Hidden>,
     /// The URI of the secret.
@@ -24,7 +24,7 @@ pub struct Grant {
     /// The declared purpose.
     #[serde(deserialize_with = "lenient")]
     pub purpose: Option<String>,
-    /// The holder.
+    /// The subject that holds the grant.
     #[serde(deserialize_with = "lenient")]
     pub subject: Option<String>,
     /// The state, such as `revoked` or `expired`.
@@ -75,7 +75,7 @@ pub struct GrantBatch {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct GrantPage {
-    /// The grants as sent, so that they can be printed in full. Each decodes as a [`Grant`].
+    /// The grants as raw JSON, so that they can be printed in full. Each decodes as a [`Grant`].
     #[serde(deserialize_with = "lenient")]
     pub grants: Vec<Value>,
     /// The cursor of the next page.

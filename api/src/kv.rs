@@ -65,13 +65,13 @@ pub struct VersionMetadata {
     /// The custom metadata of the secret.
     #[serde(deserialize_with = "lenient")]
     pub custom_metadata: Map<String, Value>,
-    /// Who wrote the version.
+    /// The caller that wrote the version.
     #[serde(deserialize_with = "lenient")]
     pub created_by: Attribution,
-    /// Who deleted the version.
+    /// The caller that deleted the version.
     #[serde(deserialize_with = "lenient")]
     pub deleted_by: Attribution,
-    /// Who destroyed the version.
+    /// The caller that destroyed the version.
     #[serde(deserialize_with = "lenient")]
     pub destroyed_by: Attribution,
 }

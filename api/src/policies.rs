@@ -78,7 +78,7 @@ pub struct Reading {
     /// The name as written.
     #[serde(deserialize_with = "lenient")]
     pub given: String,
-    /// What it was taken to mean.
+    /// The name as interpreted.
     #[serde(deserialize_with = "lenient")]
     pub read_as: String,
 }

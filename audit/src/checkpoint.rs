@@ -1,8 +1,11 @@
-//! Checkpoints: signed summaries of a stream, written into the stream itself.
+//! Checkpoints: signed summaries of an audit stream, written into the stream itself.
 //!
-//! A checkpoint covers the events since the checkpoint before it (checkpoints themselves are covered by the chain): how
-//! many, the Merkle tree hash over their chain hashes (RFC 6962 §2.1), the last one's `seq` and `hash`, and the highest Raft
-//! `index` recorded so far. It is signed with Ed25519 (RFC 8032) over `"keyward:audit:checkpoint:v1" 00 JCS(checkpoint without signature)`.
+//! A checkpoint covers the events since the previous checkpoint (checkpoints themselves are covered by the hash chain).
+//! It contains their count, the Merkle tree hash over their chain hashes (RFC 6962 §2.1), the last event's `seq` and
+//! `hash`, and the highest Raft `index` recorded so far.
+//!
+//! It is signed with Ed25519 (RFC 8032). The message is a context string, a zero byte and canonical JSON (RFC 8785):
+//! `"keyward:audit:checkpoint:v1" 00 JCS(checkpoint without signature)`.
 
 use std::fmt;
 
@@ -16,7 +19,7 @@ use crate::record::{hex, number};
 /// A checkpoint is due after this many events.
 pub const CHECKPOINT_EVENTS: u64 = 1000;
 
-/// A checkpoint is due when the oldest uncovered event is this many seconds old.
+/// A checkpoint is due when the oldest event since the last checkpoint is this many seconds old.
 pub const CHECKPOINT_SECONDS: i64 = 10;
 
 const CONTEXT: &[u8] = b"keyward:audit:checkpoint:v1\0";

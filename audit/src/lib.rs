@@ -1,6 +1,6 @@
 //! Tamper-evident audit log: canonical records, the hash chain, segment files and the verifier.
 //!
-//! Reading order: [`record`] (events as canonical JSON, in a [`Batch`]), `chain` (links each record to the previous
+//! Modules: [`record`] (events as canonical JSON, in a [`Batch`]), `chain` (links each record to the previous
 //! one), [`checkpoint`] (signed summaries of the chain), [`journal`] (one stream on disk, durable before the response
 //! is sent), `line` and `reader` (strict parsing), [`verify`] (integrity checks), [`follow`] (tailing a stream),
 //! [`search`] (filtering records).

@@ -10,7 +10,7 @@ use crate::error::CliError;
 pub(crate) fn custom_headers(pairs: &[String]) -> Result<HeaderMap, CliError> {
     let mut headers = HeaderMap::new();
     for pair in pairs {
-        // What follows the name may be a secret, also where it was written as for `curl`: `Authorization: Bearer …`.
+        // The text after the name may be a secret, also in `curl`'s syntax: `Authorization: Bearer …`.
         let word = pair.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c)).next().unwrap_or_default();
         let bad = || CliError::Usage(format!("-header takes `name=value`; there is no `=` after `{word}`"));
         let (name, value) = pair.split_once('=').ok_or_else(bad)?;

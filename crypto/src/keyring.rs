@@ -3,7 +3,8 @@
 //! It holds the key-encryption keys by epoch, the tenant's base key (for names), the token lookup key, the state key
 //! and the reference keys. Raw keys and keyed HMAC states live in locked memory and are never printed.
 //!
-//! Reading order: this file (epochs, lookup keys, signatures), `rows`, `versions`, `tokens`, `stored` (serialisation).
+//! This file covers epochs, lookup keys and signatures. Submodules: `rows`, `versions`, `tokens`, `stored`
+//! (serialisation).
 
 mod rows;
 

@@ -10,7 +10,7 @@
 //! | Shamir over GF(2^8), polynomial 0x11b | as Vault and OpenBao | unseal shares |
 //! | SHA-256 | FIPS 180-4 | audit chain |
 //!
-//! Reading order: [`error`], [`memory`] (key storage, and the only `unsafe`), `kdf`, `aad` (associated data), `aead`,
+//! Modules: [`error`], [`memory`] (key storage, and the only `unsafe`), `kdf`, `aad` (associated data), `aead`,
 //! `capsule` (small values under one key), [`seal`] and [`shamir`] (root key protection), [`password`], [`names`],
 //! [`references`], [`keyring`] (rows, versions, tokens), [`chain`].
 //!

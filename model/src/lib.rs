@@ -1,6 +1,6 @@
 //! Plain data types shared by all Keyward crates. No I/O or HTTP; only [`system`] reads the real clock and entropy.
 //!
-//! Reading order: [`secret`] (plaintext handling), [`id`], [`time`] and [`entropy`] (injectable clock and randomness),
+//! Modules: [`secret`] (plaintext handling), [`id`], [`time`] and [`entropy`] (injectable clock and randomness),
 //! [`row`] (the replicated state), [`command`] (changes to it), [`event`] (audit events), [`secret_uri`] (secret
 //! names).
 

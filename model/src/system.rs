@@ -16,7 +16,7 @@ impl Clock for SystemClock {
 
 /// The thread-local generator (ChaCha12), seeded and reseeded from the operating system.
 ///
-/// A system call for each of the few random values of a request would cost more than sealing it.
+/// A request needs a few random values, and a system call for each would cost more than the request's encryption.
 #[derive(Debug, Default)]
 pub struct OsEntropy;
 

@@ -1,6 +1,6 @@
 //! Vault ACL policies: parsing of policy text, and access decisions.
 //!
-//! The crate is pure: text, request data and the time are arguments, and the result is a [`Verdict`]. Reading order:
+//! The crate is pure: text, request data and the time are arguments, and the result is a [`Verdict`]. Modules:
 //! [`capability`] and [`rule`] (the policy model), [`text`] (the syntax), [`parameters`], [`template`] and [`filter`]
 //! (further constraints), [`acl`] (several policies compiled into one table, and the decision), [`sudo`], [`builtin`]
 //! and [`names`].

@@ -1,6 +1,6 @@
 //! Replication of commands: openraft on top of a custom log and the state database.
 //!
-//! Suggested reading order:
+//! Modules:
 //!
 //! - [`node`]: the public handle, configured by [`options`] and [`observer`].
 //! - `core`: the raft thread.

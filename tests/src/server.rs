@@ -169,7 +169,7 @@ impl Server {
         all
     }
 
-    /// What the process has written to standard error.
+    /// The process's standard error output so far.
     pub fn stderr(&self) -> String {
         String::from_utf8_lossy(&self.stderr.lock().unwrap()).into_owned()
     }

@@ -99,7 +99,7 @@ struct Output {
 
 impl fmt::Write for Output {
     fn write_str(&mut self, piece: &str) -> fmt::Result {
-        // What Go prints for a missing key.
+        // Go's output for a missing key.
         if piece == "<no value>" && !self.prints_missing {
             self.failure = Some(MISSING);
         } else if self.text.len() + piece.len() > OUTPUT_BYTES_MAX {

@@ -67,7 +67,7 @@ pub(crate) struct Switch {
 /// Arguments of `migrate finish`.
 #[derive(Args, Debug)]
 pub(crate) struct Finish {
-    /// Skip the confirmation; there is none without a terminal
+    /// Skip the confirmation prompt, which is only shown at a terminal
     #[arg(long)]
     yes: bool,
     /// The mount

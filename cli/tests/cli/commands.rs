@@ -243,7 +243,7 @@ fn spaces_in_names_are_preserved() {
 fn rejects_mount_path_as_secret_path() {
     let server = Responder::start().on("GET /v1/sys/internal/ui/mounts/secret", 200, preflight("secret/", "2"));
     for verb in [&["kv", "delete"][..], &["kv", "get"], &["kv", "metadata", "delete"]] {
-        // What `secret/$NAME` expands to when the variable is unset.
+        // The expansion of `secret/$NAME` when the variable is unset.
         let run = server.run(&[verb, &["secret/"]].concat(), "").expect(1);
         assert!(run.err.contains("`secret/` is a mount"), "{}", run.err);
     }

@@ -20,7 +20,7 @@
 //!
 //! Durations are whole seconds, and zero where none is set. A time that is not set is `None`.
 //!
-//! Reading order: `error`; `archive` and `folder` (the two containers), `spool` (temporary storage), `shares` and
+//! Modules: `error`; `archive` and `folder` (the two containers), `spool` (temporary storage), `shares` and
 //! `sealed` (from unseal keys to the root key), `barrier` (from an entry to its plaintext), `proto` and `json` (the two
 //! encodings), `snapshot`; then the stored data: `mounts`, `kv`, `system`, `tokens`, `definitions` and `logins`,
 //! `identity`.

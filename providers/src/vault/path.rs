@@ -4,7 +4,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::Fault;
 
-/// All characters that have a meaning in a URL or could be rewritten in transit.
+/// The characters to percent-encode: all that have a meaning in a URL or could be rewritten in transit.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Appends a path to a URL, encoding each segment.

@@ -3,7 +3,7 @@
 //! This crate handles neither addresses nor keys. The caller that starts a node supplies a [`Dialer`], and passes
 //! inbound connections to [`Node::accept`](crate::Node::accept) with the ID of the authenticated peer.
 //!
-//! Suggested reading order: `frame` and `message` (wire format), `call` (outbound links), `connection_table` (all
+//! Modules: `frame` and `message` (wire format), `call` (outbound links), `connection_table` (all
 //! links), `commits` (commit index throttling), `serve` (inbound links).
 
 pub(crate) mod frame;

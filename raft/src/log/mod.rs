@@ -1,6 +1,6 @@
 //! The Raft log: stores entries and votes in segment files, and acknowledges them only once they are durable.
 //!
-//! Suggested reading order: [`record`] (record format), `segment` (files), `memory` (index and cache), `writer` (the
+//! Modules: [`record`] (record format), `segment` (files), `memory` (index and cache), `writer` (the
 //! write path), `flush_timer` (flush latency), `segment_pool` (background work), `recover` and `horizon` (recovery),
 //! [`error`].
 

@@ -37,7 +37,7 @@ const SHORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub const LAG_MAX: u64 = 1024;
 /// Time without contact after which a node no longer counts as keeping up.
 pub const CONTACT_TIMEOUT_MS: u64 = 1000;
-/// Time without a leader before a node that cannot write stands for election, so that the others get the first chance.
+/// Time without a leader before a node that cannot write starts an election, so that the others get the first chance.
 const LEADERLESS_GRACE: Duration = Duration::from_secs(3);
 /// How long a node must have been leader before concluding that another never started, since the previous leader may
 /// have had contact with it.
@@ -197,8 +197,8 @@ fn log_promotion(worker: &Worker, state: &mut JobState) {
 ///
 /// A sealed node must not lead. Nor must a removed node that Raft still counts as a member: only another leader can
 /// complete the removal, and if it sees no leader it asks the others whether that has happened. A node with a full
-/// disk, a lagging audit log or damaged data defers to others, and hands over if it is the leader. It still stands if
-/// no leader emerges, because reads need a leader even when all disks are full.
+/// disk, a lagging audit log or damaged data defers to others, and hands over if it is the leader. It is still a
+/// candidate if no leader emerges, because reads need a leader even when all disks are full.
 async fn campaign(worker: &Worker, state: &mut JobState, now: Instant) {
     let node = worker.app.barrier.node();
     let leader = node.leadership().borrow().leader;

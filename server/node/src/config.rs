@@ -100,8 +100,8 @@ pub struct Seal {
     pub kind: SealKind,
     /// The key file; defaults to `seal/key` in the data directory.
     pub key_file: Option<PathBuf>,
-    /// Whether this node sends the root key to manually unsealed members when they start, and requests it when it
-    /// starts itself.
+    /// Whether this node sends the root key to starting members that would otherwise need a manual unseal, and requests
+    /// it from its peers when it starts.
     pub peer_unseal: bool,
 }
 
@@ -154,7 +154,7 @@ pub enum Durability {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Lifecycle {
-    /// How long a version stays `DISABLED` (or `PENDING`) before it may be destroyed. A development server has 0.
+    /// How long a version stays `DISABLED` (or `PENDING`) before it may be destroyed. 0 on a development server.
     pub retention_min_s: u32,
 }
 
@@ -187,8 +187,8 @@ pub struct Limits {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Enforcement {
-    /// Whether guards that require a second factor, a bound sender or a ticket reject requests. Otherwise violations
-    /// are only counted.
+    /// Whether to reject requests that violate a guard requiring a second factor, a bound sender or a ticket. Otherwise
+    /// violations are only counted.
     pub strict: bool,
     /// Mounts whose secrets may be used. Unset allows every mount; an empty list allows none.
     pub tenant_allowed_mounts: Option<Vec<String>>,
@@ -215,15 +215,15 @@ pub struct Cluster {
     pub name: String,
     /// Display name of this node; defaults to the host name.
     pub node_name: Option<String>,
-    /// Listen address for other nodes; defaults to the API address with the next port. Not bound while the node is
-    /// alone and no join token has been created.
+    /// Listen address for other nodes; defaults to the API address with the next port. Not bound while this is the
+    /// only node and no join token has been created.
     #[serde(deserialize_with = "maybe_address_from")]
     pub listen: Option<SocketAddr>,
     /// Host and port at which other nodes reach this one; defaults to the listen address.
     pub advertise: Option<String>,
     /// URL at which clients and other nodes reach this node's API; defaults to the listen address.
     pub api_address: Option<String>,
-    /// Host and node port of all nodes that form a cluster automatically, including this node's `advertise`.
+    /// The `advertise` addresses (`host:port`) of all nodes that form a cluster automatically, including this node's.
     pub peers: Vec<String>,
     /// File with the shared secret by which `peers` authenticate each other.
     pub secret_file: Option<PathBuf>,

@@ -469,7 +469,7 @@ impl Cluster {
     /// Passes a connection to the next worker.
     ///
     /// # Errors
-    /// That worker's queue is full, or there are no workers.
+    /// The selected worker's queue is full, or there are no workers.
     pub(crate) fn dispatch(&self, connection: InboundConnection) -> io::Result<()> {
         let workers = self.workers.read().unwrap_or_else(PoisonError::into_inner);
         let next_worker = self.next_worker.fetch_add(1, Ordering::Relaxed);

@@ -1,8 +1,9 @@
 //! The native API, `/v1/secrets…`: secrets have ids, versions have a lifecycle, and aliases move by compare-and-swap.
 //!
-//! Each request is mapped to the equivalent KV v2 path and operation ([`Call`]), and policies are evaluated against
-//! those. One policy therefore covers both APIs, which share the same stored record. Parsing is strict (no unknown
-//! members, no duplicate names, canonical paths only), and errors are problem documents (RFC 9457) with a stable code.
+//! Each request is mapped to the equivalent KV v2 path and operation ([`NativeRequest`]), and policies are evaluated
+//! against those. One policy therefore covers both APIs, which share the same stored record. Parsing is strict (no
+//! unknown members, no duplicate names, canonical paths only), and errors are problem documents (RFC 9457) with a
+//! stable code.
 
 mod call;
 

@@ -1,6 +1,6 @@
 //! Encrypted reads and writes over the replicated state. No HTTP, no policy.
 //!
-//! Reading order: [`barrier`] (reads and writes), [`draft`] (write transactions), `pipeline` (in-flight commands),
+//! Modules: [`barrier`] (reads and writes), [`draft`] (write transactions), `pipeline` (in-flight commands),
 //! [`generations`] (cache invalidation), [`thread_reader`] (per-thread state access), [`tree`] (paths as encrypted
 //! names), `order` (resumable traversal), [`tenant`] (tenant key prefixes), [`keys`] (the in-memory keyring), [`seal`]
 //! (sealing and unsealing), [`idempotency`] (counts of idempotency keys), [`error`].

@@ -1,6 +1,6 @@
 //! The wire formats of Vault's API: JSON, parameters, durations and the response envelope. No I/O, no state.
 //!
-//! Reading order: [`json`] (bodies), [`fields`] (parameters and their types), [`duration`], [`path`], [`media_type`],
+//! Modules: [`json`] (bodies), [`fields`] (parameters and their types), [`duration`], [`path`], [`media_type`],
 //! [`cidr`], [`response`], [`go_json`] and [`gotext`] (Go's text formatting).
 
 pub mod json;

@@ -35,13 +35,13 @@ pub(crate) struct Open {
     /// Only show what would be imported
     #[arg(long)]
     dry_run: bool,
-    /// Skip the confirmation; there is none without a terminal
+    /// Skip the confirmation prompt, which is only shown at a terminal
     #[arg(long)]
     yes: bool,
     /// Import a mount at another path and rewrite the policies: secret=vault-secret, auth/approle=auth/vault-approle
     #[arg(long, value_name = "THERE=HERE")]
     mount: Vec<String>,
-    /// Rename a policy, also in roles, users and tokens; the same name uses the existing policy
+    /// Rename a policy, also in roles, users and tokens; NAME=NAME uses the existing policy
     #[arg(long, value_name = "THERE=HERE")]
     policy: Vec<String>,
     /// Overwrite local changes at this path, or below it if it ends in `/`
@@ -50,7 +50,7 @@ pub(crate) struct Open {
     /// Also import root tokens; requires a root token
     #[arg(long)]
     root_tokens: bool,
-    /// Continue even though logins required MFA, which they will not in Keyward
+    /// Continue even if logins required MFA in Vault; they will not require it in Keyward
     #[arg(long)]
     without_mfa: bool,
     /// Continue even if some policies, entities, groups or revocation lists cannot be imported
@@ -140,7 +140,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     if done.needs_attention(&planned) { Err(CliError::Quiet(DIFFERENT)) } else { Ok(()) }
 }
 
-/// Asks for another name, if a user is at the terminal.
+/// Prompts for another name to resolve `conflict`. Returns an empty string if there is no terminal.
 fn ask_name(conflict: &str) -> Result<String, CliError> {
     if input::is_interactive() { input::line(&format!("{conflict}\nanother name")) } else { Ok(String::new()) }
 }

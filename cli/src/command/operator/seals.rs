@@ -66,7 +66,7 @@ impl Seal {
         }
     }
 
-    /// What one of its keys is called in a prompt.
+    /// The term that prompts use for a key of this seal.
     pub(super) fn key(self) -> &'static str {
         match self {
             Self::KeyFile => "key file",

@@ -1,6 +1,8 @@
 //! Audit records of writes.
 //!
-//! The record is part of the Raft command and durable with it, so it is appended to the audit file without a flush.
+//! A write's Raft command carries its audit record as an *intent*: the record without the node and log position, which
+//! are added when the command is applied. The intent is durable with the command, so the record is appended to the
+//! audit file without an fsync.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,13 +11,13 @@ use keyward_audit::{Batch, Journal, JournalError};
 use keyward_model::event::RaftPosition;
 
 use crate::error::failure::Failure;
-/// Most bytes of records that may be pending. Exceeds the records of all commands that a leader can accept before it
-/// learns that it must stop.
+/// Maximum size of the backlog (records not yet appended). Larger than the records of all commands that a leader can
+/// accept before it detects the backlog and stops accepting writes.
 const BACKLOG_BYTES_MAX: usize = 16 << 20;
 
 /// Appends the records of applied commands to the audit file.
 ///
-/// Their intents are durable in the Raft log, so no flush is needed. If the disk is full, records are buffered and
+/// Their intents are durable in the Raft log, so no fsync is needed. If the disk is full, records are buffered and
 /// appended later.
 pub struct WriteRecorder {
     journal: Arc<Journal>,
@@ -28,7 +30,7 @@ pub struct WriteRecorder {
     tail: FileTail,
 }
 
-/// The end of the audit file at startup. The state may lag behind it, in which case entries are applied again.
+/// The end of the audit file at startup. The state may lag behind it, in which case log entries are applied again.
 struct FileTail {
     /// The index of the last log entry that has a record.
     last: u64,
@@ -37,7 +39,8 @@ struct FileTail {
 }
 
 impl FileTail {
-    /// Returns how many records of entry `index`, given by their intents, are already in the file.
+    /// Returns how many records of entry `index`, given by their intents, are already in the file, or `usize::MAX`
+    /// if all are.
     fn count_present<'a>(&self, index: u64, intents: impl Iterator<Item = &'a [u8]>) -> usize {
         if index != self.last || self.record_ids.is_empty() {
             return if index <= self.last { usize::MAX } else { 0 };
@@ -50,7 +53,7 @@ impl FileTail {
 }
 
 impl WriteRecorder {
-    /// Creates a writer that appends nothing until [`WriteRecorder::open`]. Fatal journal errors are reported to
+    /// Creates a recorder that appends nothing until [`WriteRecorder::open`]. Fatal journal errors are reported to
     /// `failure`.
     pub fn new(journal: Arc<Journal>, failure: Arc<Failure>) -> Self {
         let batch = Mutex::new(journal.batch());
@@ -117,7 +120,7 @@ impl WriteRecorder {
     pub fn record<'a>(&self, position: RaftPosition, carried: impl Iterator<Item = &'a [u8]> + Clone) {
         let mut batch = self.lock();
         self.add_missing(&mut batch, position, carried);
-        // A job retries the whole backlog, so it is not retried for each entry.
+        // A background job retries the whole backlog, so it is not retried here for each entry.
         if !self.starting.load(Ordering::Acquire) && !self.has_backlog() {
             self.append(&mut batch);
         }

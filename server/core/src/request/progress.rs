@@ -3,7 +3,7 @@
 /// The effects that a request has had so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
-    /// A change was committed, or recorded as about to take effect. The caller must not be told that nothing changed.
+    /// A change was committed, or recorded as about to take effect. The response must not report that nothing changed.
     pub has_effect: bool,
     /// A use of the token was taken, or may have been.
     pub token_use_consumed: bool,

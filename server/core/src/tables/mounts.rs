@@ -44,7 +44,7 @@ pub struct Mount {
     pub path: String,
     /// The engine's name. A string, since a later release may have written it.
     pub kind: Cow<'static, str>,
-    /// That engine; `None` where this build does not know it, and in rows that were just read.
+    /// The engine named by `kind`; `None` if this build does not have it, and in rows that were just read.
     #[serde(skip)]
     pub engine: Option<&'static dyn EngineType>,
     /// A human-readable description.

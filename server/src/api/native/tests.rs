@@ -448,7 +448,7 @@ fn one_policy_covers_both_apis() {
         );
         let wrong = server.token(&format!("wrong-{i}"), &wrong);
         assert_eq!(server.call(&wrong, method, &target, body).status, 403, "{method} {target}");
-        // That capability on that path is.
+        // The required capability on the required path is sufficient.
         let right =
             server.token(&format!("right-{i}"), &format!("path \"{path}\" {{ capabilities = [\"{capability}\"] }}"));
         let done = server.call(&right, method, &target, body);
