@@ -110,7 +110,7 @@ impl Method {
     }
 
     /// Logs in and returns the `auth` object of the response.
-    pub(super) fn log_in(&mut self, client: &Client) -> Result<Auth, Error> {
+    pub(super) fn login(&mut self, client: &Client) -> Result<Auth, Error> {
         let (credentials, used) = match &mut self.kind {
             Kind::AppRole { role_id, secret_id: file, wrapping } => {
                 let role_id = Hidden(role_id.trimmed()?);

@@ -79,7 +79,7 @@ pub(super) fn run(state: &State, mut auth: AutoAuth, client: &Client, token_chec
     let (mut has_reported, mut expires_at) = (false, Duration::MAX);
     loop {
         let sent_at = now();
-        let (token, issued) = match log_in(&mut auth.method, client) {
+        let (token, issued) = match login(&mut auth.method, client) {
             Ok(done) => done,
             Err(error) if auth.exit_on_err => {
                 return state.report(Err(Error::Local(format!("cannot log in: {}", state.cause(&error)))));
@@ -135,10 +135,10 @@ pub(super) fn run(state: &State, mut auth: AutoAuth, client: &Client, token_chec
     }
 }
 
-fn log_in(method: &mut Method, client: &Client) -> Result<(Arc<Token>, Auth), Error> {
+fn login(method: &mut Method, client: &Client) -> Result<(Arc<Token>, Auth), Error> {
     // A new client reads the certificates again.
     let client = client.at(client.target().address.clone())?;
-    let mut issued = method.log_in(&client)?;
+    let mut issued = method.login(&client)?;
     let secret = issued.client_token.take().filter(|token| !token.expose().is_empty());
     let Hidden(secret) = secret.ok_or_else(|| Error::Unexpected("it holds no token".into()))?;
     let has_use_limit = issued.num_uses.is_some_and(|uses| uses != 0);

@@ -1,5 +1,7 @@
 //! Lenient decoding of responses.
 
+use std::collections::BTreeMap;
+
 use keyward_model::Secret;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Deserializer};
@@ -8,7 +10,7 @@ use serde_json::value::RawValue;
 
 /// Reads a response from its JSON body. A body of another shape gives the default.
 pub fn decode<T: DeserializeOwned + Default>(body: &Value) -> T {
-    T::deserialize(body).unwrap_or_default()
+    T::deserialize(body).unwrap_or_else(|_| valid_elements(Secret::new(body.to_string()).expose()))
 }
 
 /// Reads a field; null or a value of another type gives the default.
@@ -17,7 +19,26 @@ pub fn decode<T: DeserializeOwned + Default>(body: &Value) -> T {
 /// For the same reason this does not work inside `#[serde(flatten)]` or untagged enums.
 pub(crate) fn lenient<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(field: D) -> Result<T, D::Error> {
     let text = Secret::new(Box::<str>::from(Box::<RawValue>::deserialize(field)?).into_string());
-    Ok(serde_json::from_str(text.expose()).unwrap_or_default())
+    Ok(serde_json::from_str(text.expose()).unwrap_or_else(|_| valid_elements(text.expose())))
+}
+
+/// Reads a list or map without the elements of the wrong type, so that one of them does not hide the others.
+fn valid_elements<T: DeserializeOwned + Default>(text: &str) -> T {
+    let (brackets, elements): (_, Vec<_>) = if let Ok(list) = serde_json::from_str::<Vec<&RawValue>>(text) {
+        (['[', ']'], list.iter().map(|element| Secret::new(element.get().to_owned())).collect())
+    } else if let Ok(map) = serde_json::from_str::<BTreeMap<String, &RawValue>>(text) {
+        (['{', '}'], map.into_iter().map(|(key, value)| Secret::new(format!("{}:{value}", Value::from(key)))).collect())
+    } else {
+        return T::default();
+    };
+    let parse =
+        |inner: &str| serde_json::from_str(Secret::new(format!("{}{inner}{}", brackets[0], brackets[1])).expose());
+    let valid: Vec<&str> =
+        elements.iter().map(|element| &**element.expose()).filter(|one| parse(one).is_ok()).collect();
+    if valid.is_empty() {
+        return T::default();
+    }
+    parse(Secret::new(valid.join(",")).expose()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -35,6 +56,14 @@ mod tests {
         assert!(envelope.auth.is_none() && envelope.warnings.is_none());
         assert_eq!(envelope.data.map(|data| (data.ttl, data.renewable, data.num_uses)), Some((Some(5), None, None)));
         assert!(decode::<Envelope<TokenInfo>>(&Value::Null).data.is_none());
+    }
+
+    #[test]
+    fn unexpected_element_does_not_hide_the_others() {
+        assert_eq!(decode::<Vec<String>>(&json!(["a", null, 1, "b"])), ["a", "b"]);
+        let envelope: Envelope<BTreeMap<String, u64>> = decode(&json!({ "data": { "a": 1, "b": "x", "c\"": 3 } }));
+        assert_eq!(json!(envelope.data), json!({ "a": 1, "c\"": 3 }));
+        assert!(decode::<Envelope<TokenInfo>>(&json!({ "auth": [7] })).auth.is_none());
     }
 
     #[test]

@@ -46,9 +46,10 @@ impl Lease {
         self.ttl < previous.ttl
     }
 
-    /// Schedules the retry of a failed renewal, and returns the delay: `backoff`, but at most a tenth of the TTL.
+    /// Schedules the retry of a failed renewal, and returns the delay: `backoff`, but at most a tenth of the TTL
+    /// until the token expires.
     pub fn retry(&mut self, now: Duration, backoff: Duration) -> Duration {
-        let delay = self.ttl.map_or(backoff, |ttl| backoff.min(ttl / 10));
+        let delay = self.ttl.filter(|_| now < self.expires_at).map_or(backoff, |ttl| backoff.min(ttl / 10));
         self.renew_at = now.saturating_add(delay);
         delay
     }
@@ -74,6 +75,7 @@ mod tests {
     fn short_lease_limits_the_retry_delay() {
         let mut lease = Lease::new(Duration::ZERO, 30, true, RenewAfter::TwoThirds);
         assert_eq!((lease.retry(SECOND * 20, SECOND * 60), lease.renew_at), (SECOND * 3, SECOND * 23));
+        assert_eq!(lease.retry(SECOND * 30, SECOND * 60), SECOND * 60, "it has expired");
         assert_eq!(Lease::unknown().retry(SECOND, SECOND * 2), SECOND * 2);
     }
 }

@@ -77,11 +77,11 @@ struct Cursor {
     unfinished: Option<u64>,
     /// The last such offset that was re-read.
     read_again: Option<u64>,
-    found: Option<Found>,
+    found: Option<SearchHit>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Found {
+struct SearchHit {
     at: Timestamp,
     seq: u64,
     line: Vec<u8>,
@@ -230,7 +230,7 @@ struct InvalidRecord;
 
 impl Filter {
     /// Returns the record if it matches.
-    fn match_line(&self, line: &[u8]) -> Result<Option<Found>, InvalidRecord> {
+    fn match_line(&self, line: &[u8]) -> Result<Option<SearchHit>, InvalidRecord> {
         let (mut action, mut event, mut outcome, mut resource, mut ts, mut seq) = (None, None, None, None, None, None);
         let (mut auth, mut subject): (&[u8], &[u8]) = (b"", b"");
         let seen = visit(line, |member: Member<'_>, _| match member.name {
@@ -264,7 +264,7 @@ impl Filter {
         }
         let at = Timestamp::parse_rfc3339(ts).ok_or(InvalidRecord)?;
         let in_time = self.since.is_none_or(|since| at >= since) && self.until.is_none_or(|until| at < until);
-        Ok(in_time.then(|| Found { at, seq, line: line.to_vec() }))
+        Ok(in_time.then(|| SearchHit { at, seq, line: line.to_vec() }))
     }
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn disable_prompts() {
 
 /// The parsed `name=value` arguments.
 #[derive(Debug, Default)]
-pub(crate) struct Given {
+pub(crate) struct ParsedArguments {
     /// The values. As in `vault`, a repeated name gives a list.
     pub(crate) members: Map<String, Value>,
     /// The names whose values were on the command line, visible to `ps` and the shell history.
@@ -72,12 +72,15 @@ pub(crate) struct Given {
 ///
 /// # Errors
 /// An argument has no `=`, a file is unreadable or not UTF-8, standard input is used twice, or JSON is not an object.
-pub(crate) fn members(arguments: &[String]) -> Result<Given, CliError> {
+pub(crate) fn members(arguments: &[String]) -> Result<ParsedArguments, CliError> {
     members_from(arguments, &mut read_stdin)
 }
 
-fn members_from(arguments: &[String], stdin: &mut dyn FnMut(Option<&str>) -> Bytes) -> Result<Given, CliError> {
-    let mut given = Given::default();
+fn members_from(
+    arguments: &[String],
+    stdin: &mut dyn FnMut(Option<&str>) -> Bytes,
+) -> Result<ParsedArguments, CliError> {
+    let mut given = ParsedArguments::default();
     let mut named: Vec<&str> = Vec::new();
     let mut stdin_used = false;
     let mut once = |name: Option<&str>| {
@@ -163,7 +166,8 @@ pub(crate) fn secret(prompt: &str) -> Text {
     if let Some(name) = placeholder(prompt) {
         return Ok(name);
     }
-    let text = if io::stdin().is_terminal() { ask(prompt)? } else { document::text(&read_stdin(None)?, STDIN)? };
+    let text =
+        if io::stdin().is_terminal() { prompt_input(prompt)? } else { document::text(&read_stdin(None)?, STDIN)? };
     let line = text.lines().next().unwrap_or_default().trim();
     if line.is_empty() {
         return Err(CliError::Usage(format!("nothing was given for the {prompt}")));
@@ -214,7 +218,7 @@ pub(crate) fn agreed(question: &str, expected: &str) -> Result<bool, CliError> {
 ///
 /// # Errors
 /// The terminal cannot be read.
-pub(crate) fn says_yes(question: &str) -> Result<bool, CliError> {
+pub(crate) fn prompt_yes_no(question: &str) -> Result<bool, CliError> {
     Ok(matches!(line(question)?.to_lowercase().as_str(), "y" | "yes"))
 }
 
@@ -223,10 +227,10 @@ pub(crate) fn says_yes(question: &str) -> Result<bool, CliError> {
 /// # Errors
 /// The terminal cannot be read.
 pub(crate) fn line(question: &str) -> Result<String, CliError> {
-    let mut answer = String::new();
-    let asked = write!(io::stderr(), "{question}: ").and_then(|()| io::stdin().read_line(&mut answer));
-    asked.map_err(|error| CliError::Local(format!("cannot read from the terminal: {error}")))?;
-    Ok(answer.trim().to_owned())
+    let mut input_line = String::new();
+    let prompt_result = write!(io::stderr(), "{question}: ").and_then(|()| io::stdin().read_line(&mut input_line));
+    prompt_result.map_err(|error| CliError::Local(format!("cannot read from the terminal: {error}")))?;
+    Ok(input_line.trim().to_owned())
 }
 
 /// A whole file that will be parsed, or standard input for `-`; without a byte-order mark.
@@ -251,14 +255,14 @@ fn read_stdin(name: Option<&str>) -> Bytes {
     if let Some(name) = name
         && io::stdin().is_terminal()
     {
-        return Ok(Zeroizing::new(ask(name)?.as_bytes().to_vec()));
+        return Ok(Zeroizing::new(prompt_input(name)?.as_bytes().to_vec()));
     }
     let mut bytes = Zeroizing::new(Vec::new());
     io::stdin().read_to_end(&mut bytes).map_err(|error| CliError::Local(format!("cannot read {STDIN}: {error}")))?;
     Ok(bytes)
 }
 
-fn ask(prompt: &str) -> Text {
+fn prompt_input(prompt: &str) -> Text {
     if NON_INTERACTIVE.load(Ordering::Relaxed) {
         return Err(CliError::Usage(format!(
             "nothing was given for the {prompt}, and --non-interactive forbids prompting"
@@ -281,7 +285,7 @@ mod tests {
 
     use super::*;
 
-    fn read(arguments: &[&str], stdin: &str) -> Result<Given, CliError> {
+    fn read(arguments: &[&str], stdin: &str) -> Result<ParsedArguments, CliError> {
         let arguments: Vec<_> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         members_from(&arguments, &mut |_| Ok(Zeroizing::new(stdin.as_bytes().to_vec())))
     }

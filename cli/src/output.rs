@@ -41,7 +41,7 @@ pub(crate) struct Output {
     err_sink: Sink,
 }
 
-type Done = Result<(), CliError>;
+type PrintResult = Result<(), CliError>;
 
 impl Output {
     /// Standard output and standard error.
@@ -88,7 +88,7 @@ impl Output {
     ///
     /// # Errors
     /// The output cannot be written.
-    pub(crate) fn say(&mut self, text: &str) -> Done {
+    pub(crate) fn print_status(&mut self, text: &str) -> PrintResult {
         if self.format == Format::Table {
             writeln!(self.out, "{text}")?;
         } else {
@@ -114,7 +114,7 @@ impl Output {
     ///
     /// # Errors
     /// The output cannot be written.
-    pub(crate) fn text(&mut self, text: &str) -> Done {
+    pub(crate) fn text(&mut self, text: &str) -> PrintResult {
         self.out.write_all(text.as_bytes())?;
         Ok(self.out.flush()?)
     }
@@ -123,7 +123,7 @@ impl Output {
     ///
     /// # Errors
     /// The output cannot be written, or the selected field does not exist.
-    pub(crate) fn document(&mut self, document: &Value) -> Done {
+    pub(crate) fn document(&mut self, document: &Value) -> PrintResult {
         match self.field.clone() {
             Some(field) => self.only(&field, document.get(&field)),
             None if self.format == Format::Table => self.pairs(document),
@@ -135,7 +135,7 @@ impl Output {
     ///
     /// # Errors
     /// The field does not exist.
-    pub(crate) fn check_field(&self, like: &Value) -> Done {
+    pub(crate) fn check_field(&self, like: &Value) -> PrintResult {
         let Some(field) = self.field().filter(|field| like.get(field).is_none()) else { return Ok(()) };
         let names: Vec<_> = like.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
         let names = names.join(", ");
@@ -146,7 +146,7 @@ impl Output {
     ///
     /// # Errors
     /// The output cannot be written.
-    pub(crate) fn begin_document(&mut self, name: &str, value: &Value) -> Done {
+    pub(crate) fn begin_document(&mut self, name: &str, value: &Value) -> PrintResult {
         let text = self.rendered(&json!({ name: value }))?;
         match self.format {
             Format::Yaml => self.text(&text),
@@ -158,7 +158,7 @@ impl Output {
     ///
     /// # Errors
     /// The output cannot be written.
-    pub(crate) fn end_document(&mut self, others: &Value) -> Done {
+    pub(crate) fn end_document(&mut self, others: &Value) -> PrintResult {
         let text = self.rendered(others)?;
         self.text(text.strip_prefix("{\n").unwrap_or(&text))
     }
@@ -167,16 +167,16 @@ impl Output {
     ///
     /// # Errors
     /// As [`Output::document`].
-    pub(crate) fn facts(&mut self, document: &Value, facts: &[(&str, String)]) -> Done {
+    pub(crate) fn print_details(&mut self, document: &Value, print_details: &[(&str, String)]) -> PrintResult {
         if let Some(field) = self.field.clone() {
-            let fact = || facts.iter().find(|(name, _)| *name == field).map(|(_, fact)| fact.as_str().into());
+            let fact = || print_details.iter().find(|(name, _)| *name == field).map(|(_, fact)| fact.as_str().into());
             return self.only(&field, document.get(&field).cloned().or_else(fact).as_ref());
         }
         if self.format != Format::Table {
             return self.serialise(document);
         }
-        let width = facts.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 4;
-        for (name, fact) in facts {
+        let width = print_details.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 4;
+        for (name, fact) in print_details {
             writeln!(self.out, "{name:width$}{fact}")?;
         }
         Ok(self.out.flush()?)
@@ -186,7 +186,7 @@ impl Output {
     ///
     /// # Errors
     /// As [`Output::document`].
-    pub(crate) fn rows(&mut self, document: &Value, headers: &[&str], rows: &[Vec<String>]) -> Done {
+    pub(crate) fn rows(&mut self, document: &Value, headers: &[&str], rows: &[Vec<String>]) -> PrintResult {
         if self.field.is_some() || self.format != Format::Table {
             return self.document(document);
         }
@@ -198,10 +198,10 @@ impl Output {
     ///
     /// # Errors
     /// As [`Output::document`].
-    pub(crate) fn envelope(&mut self, body: &Value, shown: &Value) -> Done {
+    pub(crate) fn envelope(&mut self, body: &Value, display_value: &Value) -> PrintResult {
         self.warnings(body);
         if let Some(field) = self.field.clone() {
-            let value = shown.get(&field).cloned().or_else(|| envelope_field(body, shown, &field));
+            let value = display_value.get(&field).cloned().or_else(|| envelope_field(body, display_value, &field));
             return self.only(&field, value.as_ref());
         }
         if self.format != Format::Table {
@@ -213,8 +213,8 @@ impl Output {
         if body["auth"].is_object() {
             return self.pairs(&token_rows(&body["auth"]));
         }
-        if shown.as_object().is_some_and(|shown| !shown.is_empty()) {
-            self.pairs(shown)?;
+        if display_value.as_object().is_some_and(|display_value| !display_value.is_empty()) {
+            self.pairs(display_value)?;
         }
         Ok(())
     }
@@ -239,7 +239,7 @@ impl Output {
     }
 
     /// Prints one bare value, followed by a newline only on a terminal.
-    fn only(&mut self, field: &str, value: Option<&Value>) -> Done {
+    fn only(&mut self, field: &str, value: Option<&Value>) -> PrintResult {
         let Some(value) = value else {
             return Err(CliError::Usage(format!("there is no field `{field}` in the response")));
         };
@@ -254,7 +254,7 @@ impl Output {
         Ok(self.out.flush()?)
     }
 
-    fn serialise(&mut self, document: &Value) -> Done {
+    fn serialise(&mut self, document: &Value) -> PrintResult {
         let text = self.rendered(document)?;
         self.text(&text)
     }
@@ -267,7 +267,7 @@ impl Output {
         }
     }
 
-    fn pairs(&mut self, document: &Value) -> Done {
+    fn pairs(&mut self, document: &Value) -> PrintResult {
         let rows: Vec<_> = match &sorted(document) {
             Value::Object(map) => map.iter().map(|(key, value)| vec![printable(key), cell(value)]).collect(),
             // An array of pairs keeps its order.
@@ -279,7 +279,7 @@ impl Output {
         self.table(&["Key", "Value"], &rows)
     }
 
-    fn table(&mut self, headers: &[&str], rows: &[Vec<String>]) -> Done {
+    fn table(&mut self, headers: &[&str], rows: &[Vec<String>]) -> PrintResult {
         // A single column needs no layout, and names keep their trailing spaces.
         if let [header] = headers {
             writeln!(self.out, "{header}\n{}", "-".repeat(header.len()))?;
@@ -337,7 +337,7 @@ pub(crate) fn quoted(text: &str) -> String {
 }
 
 /// Resolves the `-field` names of tokens and wrapping tokens, and `data` for all of `shown`.
-fn envelope_field(body: &Value, shown: &Value, field: &str) -> Option<Value> {
+fn envelope_field(body: &Value, display_value: &Value, field: &str) -> Option<Value> {
     let (auth, wrap) = (&body["auth"], &body["wrap_info"]);
     let value = match field {
         "token" => &auth["client_token"],
@@ -352,7 +352,7 @@ fn envelope_field(body: &Value, shown: &Value, field: &str) -> Option<Value> {
         "wrapping_token_creation_time" => &wrap["creation_time"],
         "wrapping_token_creation_path" => &wrap["creation_path"],
         "wrapped_accessor" => &wrap["wrapped_accessor"],
-        "data" => shown,
+        "data" => display_value,
         other => body["data"].get(other).unwrap_or(&Value::Null),
     };
     (!value.is_null()).then(|| value.clone())
@@ -419,7 +419,12 @@ mod tests {
         written(format, field, sink, |output| output.envelope(body, &body["data"]))
     }
 
-    fn written(format: Format, field: Option<&str>, sink: Sink, write: impl Fn(&mut Output) -> Done) -> (Done, String) {
+    fn written(
+        format: Format,
+        field: Option<&str>,
+        sink: Sink,
+        write: impl Fn(&mut Output) -> PrintResult,
+    ) -> (PrintResult, String) {
         let out = Shared::default();
         let mut output = Output {
             format,

@@ -47,30 +47,30 @@ pub(crate) fn explain(error: &mut clap::Error, root: &clap::Command, arguments: 
 }
 
 fn tip(root: &clap::Command, arguments: &[String], word: &str) -> Option<String> {
-    let (mut place, mut path) = (root, vec![root.get_name()]);
+    let (mut current_command, mut path) = (root, vec![root.get_name()]);
     for argument in arguments.iter().skip(1).take_while(|argument| *argument != word) {
-        if let Some(inner) = place.find_subcommand(argument) {
+        if let Some(inner) = current_command.find_subcommand(argument) {
             path.push(inner.get_name());
-            place = inner;
+            current_command = inner;
         }
     }
     let path = path.join(" ");
     if word == "help" {
         return Some(format!("did you mean `{path} --help`?"));
     }
-    let has = |place: &clap::Command, name: &str| place.find_subcommand(name).is_some();
-    let meant = |place: &clap::Command| {
+    let has = |current_command: &clap::Command, name: &str| current_command.find_subcommand(name).is_some();
+    let suggest_for = |current_command: &clap::Command| {
         let same = SYNONYMS.iter().find(|same| same.contains(&word));
-        same.and_then(|same| same.iter().find(|name| has(place, name))).copied()
+        same.and_then(|same| same.iter().find(|name| has(current_command, name))).copied()
     };
-    if place.get_name() != root.get_name() {
-        return meant(place).map(|name| format!("did you mean `{path} {name}`?"));
+    if current_command.get_name() != root.get_name() {
+        return suggest_for(current_command).map(|name| format!("did you mean `{path} {name}`?"));
     }
     // At the top level, prefer `kv`, then any command with a subcommand of this name.
     let kv = root.find_subcommand("kv")?;
     let inner = root.get_subcommands().find(|inner| has(inner, word));
     let found = if has(kv, word) { Some(("kv", word)) } else { inner.map(|inner| (inner.get_name(), word)) };
-    match found.or_else(|| meant(kv).map(|name| ("kv", name))) {
+    match found.or_else(|| suggest_for(kv).map(|name| ("kv", name))) {
         Some((inner, name)) => Some(format!("did you mean `{path} {inner} {name}`?")),
         None => UNSUPPORTED.contains(&word).then(|| format!("`vault` has `{word}`, Keyward does not")),
     }

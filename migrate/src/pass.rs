@@ -219,19 +219,19 @@ impl Pass<'_, '_> {
 /// # Errors
 /// The snapshot cannot be read, or the server rejects a request.
 pub(super) fn name_conflicts(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<NameConflict>, Error> {
-    let mut clashes = Vec::new();
+    let mut conflict_list = Vec::new();
     for mount in reader.mounts()? {
         if let Some(why) = conflict_reason(sender, mount.item())? {
-            clashes.push(NameConflict::Mount(mount.path, why));
+            conflict_list.push(NameConflict::Mount(mount.path, why));
         }
     }
     for (name, text) in reader.policy_texts()? {
         let item = ImportItem::new(format!("sys/policies/acl/{}", reader.names.policy(&name)), &text);
         if !reader.names.shares_policy(&name) && conflict_reason(sender, item)?.is_some() {
-            clashes.push(NameConflict::Policy(name));
+            conflict_list.push(NameConflict::Policy(name));
         }
     }
-    Ok(clashes)
+    Ok(conflict_list)
 }
 
 /// Finds policies that the snapshot references but does not define, and that exist on the target. Call after the first
@@ -240,13 +240,13 @@ pub(super) fn name_conflicts(sender: &Sender<'_>, reader: &Reader<'_>) -> Result
 /// # Errors
 /// As [`name_conflicts`].
 pub(super) fn foreign_policies(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<BTreeSet<String>, Error> {
-    let (there, mut strangers) = (reader.policy_texts()?, BTreeSet::new());
-    for name in reader.seen.borrow().policies.iter().filter(|name| !there.contains_key(*name)) {
+    let (there, mut foreign_names) = (reader.policy_texts()?, BTreeSet::new());
+    for name in reader.summary.borrow().policies.iter().filter(|name| !there.contains_key(*name)) {
         if !reader.names.shares_policy(name) && sender.has_own_policy(reader.names.policy(name))? {
-            strangers.insert(name.clone());
+            foreign_names.insert(name.clone());
         }
     }
-    Ok(strangers)
+    Ok(foreign_names)
 }
 
 /// Returns the server's explanation if the item's name is already in use.

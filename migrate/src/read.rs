@@ -38,12 +38,12 @@ pub(super) struct Reader<'a> {
     /// Items that have expired by this time are not imported.
     pub(super) now: Timestamp,
     /// Information collected while reading.
-    pub(super) seen: RefCell<Seen>,
+    pub(super) summary: RefCell<ReadSummary>,
 }
 
 /// Information that is available only after reading the items.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct ReadSummary {
     /// Source names of the policies that are assigned to something.
     pub(super) policies: BTreeSet<String>,
     /// Sets of policies that are assigned together.
@@ -64,7 +64,7 @@ pub(super) struct ImportedMount<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn new(snapshot: &'a Snapshot, names: &'a Names, options: &'a Options, now: Timestamp) -> Self {
-        Self { snapshot, names, options, now, seen: RefCell::default() }
+        Self { snapshot, names, options, now, summary: RefCell::default() }
     }
 
     /// Returns a mount's engine in Keyward, or `None` if the mount is not imported.
@@ -228,7 +228,7 @@ impl<'a> Reader<'a> {
 
     /// Records assigned policies and returns their target names.
     fn assigned_policies(&self, source: &[String]) -> Vec<String> {
-        let mut seen = self.seen.borrow_mut();
+        let mut seen = self.summary.borrow_mut();
         seen.policies.extend(source.iter().cloned());
         if seen.combinations.len() < COMBINATIONS_MAX {
             seen.combinations.insert(source.to_vec());

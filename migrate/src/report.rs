@@ -13,7 +13,7 @@ use super::item::{Category, ImportItem, State};
 use super::send::Scope;
 
 /// Maximum names per remark in the table, and in the JSON output.
-const SHOWN_MAX: usize = 5;
+const LISTED_NAMES_MAX: usize = 5;
 const NAMED_MAX: usize = 10_000;
 
 /// The counts and remarks of one pass over a snapshot.
@@ -77,11 +77,15 @@ impl NameList {
         }
     }
 
-    fn shown(&self) -> String {
+    fn display_text(&self) -> String {
         let mut names: Vec<&str> = self.names.iter().map(String::as_str).collect();
         names.sort_unstable();
-        let first = names[..names.len().min(SHOWN_MAX)].join(", ");
-        if self.count > SHOWN_MAX { format!("{first} and {} more", self.count - SHOWN_MAX) } else { first }
+        let first = names[..names.len().min(LISTED_NAMES_MAX)].join(", ");
+        if self.count > LISTED_NAMES_MAX {
+            format!("{first} and {} more", self.count - LISTED_NAMES_MAX)
+        } else {
+            first
+        }
     }
 }
 
@@ -90,7 +94,7 @@ impl Report {
     pub(super) fn summarize<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
         let mut named = NameList::default();
         names.into_iter().for_each(|name| named.add(name));
-        printable(&named.shown())
+        printable(&named.display_text())
     }
 
     /// Returns a report for the second pass, with only the general remarks.
@@ -110,8 +114,9 @@ impl Report {
 
     /// Counts an item, with the server's result if it was sent.
     pub(super) fn add(&mut self, scope: &Scope, item: &ImportItem, done: Option<&ItemResult>) {
-        let (sort, shown) = (Category::of(scope.engine.as_deref(), &item.name), || scope.display_name(item));
-        let mut remark = |topic, text: &str| self.remarks.entry((topic, text.to_owned())).or_default().add(&shown());
+        let (sort, display_text) = (Category::of(scope.engine.as_deref(), &item.name), || scope.display_name(item));
+        let mut remark =
+            |topic, text: &str| self.remarks.entry((topic, text.to_owned())).or_default().add(&display_text());
         if let State::Unreadable(why) = &item.state {
             return remark(Topic::Refused, why);
         }
@@ -119,7 +124,7 @@ impl Report {
         row.source_count += u64::from(!is_gone);
         let Some(ItemResult { mut outcome, note, outdated }) = done.cloned() else {
             return match &item.state {
-                State::BuiltIn => row.built_in.push(shown()),
+                State::BuiltIn => row.built_in.push(display_text()),
                 State::Skipped(why) => {
                     row.skipped += 1;
                     remark(Topic::Skipped, why);
@@ -185,11 +190,11 @@ impl Report {
     pub fn table(&self) -> String {
         let mut text = format!("{:22}{:>6}   comes over\n", "", "there");
         for (sort, row) in self.rows.iter().filter(|(_, row)| row.source_count > 0 || !row.outcomes.is_empty()) {
-            writeln!(text, "{:22}{:>6}   {}", sort.names().1, row.source_count, row.shown()).ok();
+            writeln!(text, "{:22}{:>6}   {}", sort.names().1, row.source_count, row.display_text()).ok();
         }
         let mut all: Vec<_> = self.general.iter().chain(&self.remarks).collect();
         all.sort_by_key(|((topic, _), named)| (*topic, named.names.first()));
-        let is_cut = all.iter().any(|(_, named)| named.count > SHOWN_MAX);
+        let is_cut = all.iter().any(|(_, named)| named.count > LISTED_NAMES_MAX);
         text + &remarks(all) + if is_cut { "\n-format=json has all names.\n\n" } else { "\n" }
     }
 
@@ -251,7 +256,7 @@ impl Row {
         self.outcomes.get(&outcome).copied().unwrap_or_default()
     }
 
-    fn shown(&self) -> String {
+    fn display_text(&self) -> String {
         let mut text = (self.count(Outcome::New) + self.count(Outcome::Updated)).to_string();
         if self.versions > 0 {
             write!(text, ", with {} version{}", self.versions, if self.versions == 1 { "" } else { "s" }).ok();
@@ -303,7 +308,7 @@ fn remarks<'a>(all: impl IntoIterator<Item = (&'a (Topic, String), &'a NameList)
         if heading.replace(*topic) != Some(*topic) {
             writeln!(text, "\n{}", topic.names().1).ok();
         }
-        let line = format!("{}: {remark}", named.shown());
+        let line = format!("{}: {remark}", named.display_text());
         writeln!(text, "  {}", printable(&line).replace('\n', "\\n")).ok();
     }
     text

@@ -94,31 +94,32 @@ pub(super) fn compare(reader: &Reader<'_>, known: &SourceStatus, report: &mut Re
     let mut policies = BTreeMap::new();
     for (source_name, text) in reader.policy_texts()? {
         let Ok(mut policy) = keyward_policy::parse(&text.text) else { continue };
-        let shown = format!("sys/policies/acl/{}", reader.names.policy(&source_name));
+        let display_name = format!("sys/policies/acl/{}", reader.names.policy(&source_name));
         if text.text.contains("mfa_methods") {
-            report.warn(&shown, "its `mfa_methods` ask for no second factor here".into());
+            report.warn(&display_name, "its `mfa_methods` ask for no second factor here".into());
         }
         if text.allow_slashes_in_templates && reader.snapshot.info().product == Product::Vault {
             let remark = "its template values may contain `/`, as by default in Vault; if Vault's configuration has \
                           deny_slash_in_templated_paths, set allow_slashes_in_identity_templates=false";
-            report.warn(&shown, remark.into());
+            report.warn(&display_name, remark.into());
         }
         if text.allow_wildcards_in_templates {
             let remark = "`*` and `+` in its template values are wildcards, as at the source; if callers can choose \
                           these values, set allow_wildcards_in_identity_templates=false";
-            report.warn(&shown, remark.into());
+            report.warn(&display_name, remark.into());
         }
         for (name, _) in reader.names.renamed().filter(|(name, _)| text.text.contains(&format!("\"{name}\""))) {
-            report.warn(&shown, format!("its parameters may name the policy `{name}`, and do not follow -policy"));
+            report
+                .warn(&display_name, format!("its parameters may name the policy `{name}`, and do not follow -policy"));
         }
         policy.rules.iter_mut().for_each(|rule| rule.path = without_templates(&rule.path));
         let acl = compiled(&[Arc::new(policy.clone())]);
         for other in others().filter(|other| acl.has_access_under(other)) {
-            report.warn(&shown, format!("it also reaches {other}, which is not from the snapshot"));
+            report.warn(&display_name, format!("it also reaches {other}, which is not from the snapshot"));
         }
         for rule in policy.rules.iter().filter(|rule| rule.path.contains(['*', '+']) && !is_remapped(rule)) {
             for (from, to) in reader.names.moved().filter(|(from, to)| reaches(rule, from) != reaches(rule, to)) {
-                report.warn(&shown, format!("its rule for `{}` does not follow {from} to {to}", rule.path));
+                report.warn(&display_name, format!("its rule for `{}` does not follow {from} to {to}", rule.path));
             }
         }
         policies.insert(source_name, Arc::new(policy));
@@ -126,7 +127,7 @@ pub(super) fn compare(reader: &Reader<'_>, known: &SourceStatus, report: &mut Re
     let imported: BTreeSet<&str> =
         policies.keys().map(|source_name| reader.names.policy(source_name)).chain(["default"]).collect();
     let own: Vec<_> = known.policies.iter().filter(|name| !imported.contains(name.as_str())).collect();
-    for role in reader.seen.borrow().open_roles.iter().filter(|_| !own.is_empty()) {
+    for role in reader.summary.borrow().open_roles.iter().filter(|_| !own.is_empty()) {
         report.warn(
             role,
             format!("it may also give policies that are not from the snapshot: {}", Report::summarize(own.clone())),
@@ -139,7 +140,7 @@ pub(super) fn compare(reader: &Reader<'_>, known: &SourceStatus, report: &mut Re
         let below = mounts.iter().filter(|mount| mount.content.kind == "kv2");
         below.filter_map(|mount| path.strip_prefix(&mount.content.path)).any(|rest| !rest.starts_with("metadata/"))
     };
-    let (seen, mut reported) = (reader.seen.borrow(), BTreeSet::new());
+    let (seen, mut reported) = (reader.summary.borrow(), BTreeSet::new());
     let singles = policies.keys().map(std::slice::from_ref);
     for together in singles.chain(seen.combinations.iter().map(Vec::as_slice)) {
         let (names, held): (Vec<_>, Vec<_>) = together

@@ -214,8 +214,8 @@ impl<'a> Sender<'a> {
     }
 
     fn item<'t>(&self, scope: &Scope, entry: &'t ImportItem, values: &[(u64, Hidden)]) -> Item<&'t Value> {
-        let shown = scope.display_name(entry);
-        let is_match = |path: &str| shown == path || (path.ends_with('/') && shown.starts_with(path));
+        let entry_name = scope.display_name(entry);
+        let is_match = |path: &str| entry_name == path || (path.ends_with('/') && entry_name.starts_with(path));
         let content = if let State::Send { content, .. } = &entry.state { Some(content) } else { None };
         let mut overwrite = false;
         for (_, named) in self.replace.iter().filter(|(path, _)| is_match(path)) {

@@ -55,7 +55,7 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
             "Keyward always writes an audit log; `audit.stream` forwards it".into(),
         );
     }
-    let cubbyholes = reader.seen.borrow().cubbyholes;
+    let cubbyholes = reader.summary.borrow().cubbyholes;
     if cubbyholes > 0 {
         report
             .unsupported("cubbyhole/", format!("entries in the cubbyholes of tokens ({cubbyholes}) are not imported"));

@@ -17,7 +17,7 @@ struct Node {
 
 /// The entries that match one path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct PathMatches {
     /// The entry for exactly this path.
     pub(crate) exact: Option<u32>,
     /// The entry for the longest prefix of this path, with that prefix's length in bytes.
@@ -41,17 +41,17 @@ impl Tree {
 
     /// Returns the matches for `path`, and for `path` without its last byte, which list requests fall back to. Takes
     /// one traversal and does not allocate.
-    pub(crate) fn find(&self, path: &str) -> (Found, Found) {
+    pub(crate) fn find(&self, path: &str) -> (PathMatches, PathMatches) {
         let mut rest = path.as_bytes();
         let mut node = &self.nodes[0];
         let mut prefix = node.prefix.map(|entry| (entry, 0));
         let mut shorter = None;
         loop {
             let Some(first) = rest.first() else {
-                return (Found { exact: node.exact, prefix }, shorter.unwrap_or_default());
+                return (PathMatches { exact: node.exact, prefix }, shorter.unwrap_or_default());
             };
             if rest.len() == 1 {
-                shorter = Some(Found { exact: node.exact, prefix });
+                shorter = Some(PathMatches { exact: node.exact, prefix });
             }
             let next = node
                 .children
@@ -59,11 +59,11 @@ impl Tree {
                 .ok()
                 .map(|child| &self.nodes[node.children[child].1 as usize]);
             let Some((child, after)) = next.and_then(|child| Some((child, rest.strip_prefix(&*child.label)?))) else {
-                let found = Found { exact: None, prefix };
+                let found = PathMatches { exact: None, prefix };
                 return (found, shorter.unwrap_or(found));
             };
             if after.is_empty() && shorter.is_none() {
-                shorter = Some(Found { exact: None, prefix }); // the shorter path ends inside this label
+                shorter = Some(PathMatches { exact: None, prefix }); // the shorter path ends inside this label
             }
             (node, rest) = (child, after);
             if let Some(entry) = node.prefix {
@@ -130,7 +130,7 @@ mod tests {
                 let numbered = entries.iter().zip(0u32..).filter(|((text, is), _)| *is == exact && test(text));
                 numbered.map(|((text, _), i)| (text.len(), i)).max()
             };
-            let expected = |path: &str| Found {
+            let expected = |path: &str| PathMatches {
                 exact: longest(true, &|text| text == path).map(|(_, i)| i),
                 prefix: longest(false, &|text| path.starts_with(text)).map(|(len, i)| (i, len)),
             };

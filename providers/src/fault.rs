@@ -28,7 +28,7 @@ pub enum Fault {
     #[error("the store did not confirm the change ({0}): it may have been done, so check before you retry")]
     Unconfirmed(&'static str),
     /// The response is invalid. For files, the message gives the position of the error.
-    #[error("the store's data cannot be read: {0}")]
+    #[error("the store returned data that cannot be read: {0}")]
     Protocol(Box<str>),
     /// This kind of store does not support the operation.
     #[error("the store cannot do this: {0}")]

@@ -11,7 +11,7 @@ use rustix::fs::{Dir, FileType, OFlags};
 
 use crate::Fault;
 use crate::folder::{FileStamp, Folder, ReadAttempt, content, io, open};
-use crate::kv::{Metadata, Value, WhichVersion};
+use crate::kv::{Metadata, RequestedVersion, Value};
 use crate::only_version::{self, check_version};
 use crate::text::{decode, json_len_max, push_json_string};
 
@@ -41,7 +41,7 @@ impl Files {
     ///
     /// # Errors
     /// The file does not exist or cannot be read.
-    pub async fn read(&self, path: &str, which: WhichVersion) -> Result<Value, Fault> {
+    pub async fn read(&self, path: &str, selector: RequestedVersion) -> Result<Value, Fault> {
         check_path(path)?;
         let path = path.to_owned();
         let read = self.folder.read_stable(move |folder| match folder.file(&path) {
@@ -52,7 +52,7 @@ impl Files {
             Err(fault) => ReadAttempt::Done(Err(fault)),
         });
         let (bytes, stamp) = read.await?;
-        check_version(which)?;
+        check_version(selector)?;
         Ok(only_version::value(entry(&bytes), stamp.modified()))
     }
 

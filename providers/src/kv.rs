@@ -6,7 +6,7 @@ use keyward_model::{SecretBytes, Timestamp};
 
 /// Selects the version to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WhichVersion {
+pub enum RequestedVersion {
     /// The current version.
     Current,
     /// The version with this number, which is not 0.

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use keyward_model::{SecretBytes, Timestamp};
 
 use crate::Fault;
-use crate::kv::{Metadata, Value, Version, WhichVersion};
+use crate::kv::{Metadata, RequestedVersion, Value, Version};
 
 /// Checks that `which` selects the only version.
-pub(crate) fn check_version(which: WhichVersion) -> Result<(), Fault> {
-    match which {
-        WhichVersion::Current | WhichVersion::Version(1) => Ok(()),
-        WhichVersion::Version(_) => Err(Fault::Absent),
+pub(crate) fn check_version(selector: RequestedVersion) -> Result<(), Fault> {
+    match selector {
+        RequestedVersion::Current | RequestedVersion::Version(1) => Ok(()),
+        RequestedVersion::Version(_) => Err(Fault::Absent),
     }
 }
 
@@ -23,7 +23,7 @@ pub(crate) fn value(data: SecretBytes, written: Timestamp) -> Value {
 }
 
 pub(crate) fn metadata(written: Timestamp) -> Metadata {
-    let shown = format!(
+    let rendered = format!(
         "{{\"cas_required\":false,\"created_time\":\"{written}\",\"current_version\":1,\"custom_metadata\":null,\
          \"delete_version_after\":\"0s\",\"max_versions\":0,\"oldest_version\":0,\"updated_time\":\"{written}\",\
          \"versions\":{{\"1\":{{\"created_time\":\"{written}\",\"deletion_time\":\"\",\"destroyed\":false}}}}}}"
@@ -38,7 +38,7 @@ pub(crate) fn metadata(written: Timestamp) -> Metadata {
         cas_required: false,
         delete_version_after: 0,
         custom: BTreeMap::new(),
-        raw_json: shown.into(),
+        raw_json: rendered.into(),
     }
 }
 

@@ -22,7 +22,7 @@ pub use self::session::Login;
 use self::session::Sessions;
 use self::transport::Transport;
 use crate::Fault;
-use crate::kv::{Change, ChangeResult, Metadata, Value, WhichVersion};
+use crate::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
 
 /// Timeout for one request, including any login, so that callers get a response within five seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -123,21 +123,21 @@ impl Vault {
     ///
     /// # Errors
     /// The version does not exist, or the request fails.
-    pub async fn read(&self, path: &str, which: WhichVersion) -> Result<Value, Fault> {
-        match (self.engine().await?, which) {
-            (Engine::V1, WhichVersion::Current) => {
+    pub async fn read(&self, path: &str, selector: RequestedVersion) -> Result<Value, Fault> {
+        match (self.engine().await?, selector) {
+            (Engine::V1, RequestedVersion::Current) => {
                 response::plain_value(&self.call(Method::GET, self.url("", path)?, None).await?)
             }
-            (Engine::V1, WhichVersion::Version(_)) => Err(Fault::Unsupported("KV version 1 keeps no versions")),
+            (Engine::V1, RequestedVersion::Version(_)) => Err(Fault::Unsupported("KV version 1 keeps no versions")),
             (Engine::V2, _) => {
                 let mut url = self.url("data/", path)?;
-                match which {
-                    WhichVersion::Current => {}
+                match selector {
+                    RequestedVersion::Current => {}
                     // The store would return the current version.
-                    WhichVersion::Version(0) => return Err(Fault::Absent),
-                    WhichVersion::Version(number) => url.push_str(&format!("?version={number}")),
+                    RequestedVersion::Version(0) => return Err(Fault::Absent),
+                    RequestedVersion::Version(number) => url.push_str(&format!("?version={number}")),
                 }
-                response::value(&self.call(Method::GET, url, None).await?, which)
+                response::value(&self.call(Method::GET, url, None).await?, selector)
             }
         }
     }
@@ -188,13 +188,15 @@ impl Vault {
                 (Method::PATCH, self.url("data/", path)?, Some(version(data, cas)))
             }
             (Engine::V2, Change::Delete(None)) => (Method::DELETE, self.url("data/", path)?, None),
-            (Engine::V2, Change::Delete(Some(which))) => {
-                (Method::POST, self.url("delete/", path)?, Some(versions(which)))
+            (Engine::V2, Change::Delete(Some(selector))) => {
+                (Method::POST, self.url("delete/", path)?, Some(versions(selector)))
             }
-            (Engine::V2, Change::Undelete(which)) => {
-                (Method::POST, self.url("undelete/", path)?, Some(versions(which)))
+            (Engine::V2, Change::Undelete(selector)) => {
+                (Method::POST, self.url("undelete/", path)?, Some(versions(selector)))
             }
-            (Engine::V2, Change::Destroy(which)) => (Method::PUT, self.url("destroy/", path)?, Some(versions(which))),
+            (Engine::V2, Change::Destroy(selector)) => {
+                (Method::PUT, self.url("destroy/", path)?, Some(versions(selector)))
+            }
             (Engine::V2, Change::Remove) => (Method::DELETE, self.url("metadata/", path)?, None),
             (Engine::V2, Change::UpdateMetadata { settings, patch }) => {
                 let method = if patch { Method::PATCH } else { Method::POST };
@@ -243,7 +245,7 @@ impl Vault {
     ///
     /// # Errors
     /// The store rejects Keyward's credentials or does not respond.
-    pub async fn keep_session(&self) -> Result<(), Fault> {
+    pub async fn maintain_session(&self) -> Result<(), Fault> {
         self.sessions.keep_alive().await
     }
 
@@ -293,8 +295,8 @@ fn version(data: &SecretBytes, cas: Option<u64>) -> SecretBytes {
     concat_secret(&[br#"{"options":"#, options.as_bytes(), br#","data":"#, data.expose(), b"}"])
 }
 
-fn versions(which: &[u64]) -> SecretBytes {
-    let numbers = which.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+fn versions(selector: &[u64]) -> SecretBytes {
+    let numbers = selector.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     concat_secret(&[br#"{"versions":["#, numbers.as_bytes(), b"]}"])
 }
 

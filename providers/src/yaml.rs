@@ -15,7 +15,7 @@ use keyward_model::{SecretBytes, Timestamp};
 pub use self::tree::{Tree, YamlError};
 use crate::Fault;
 use crate::folder::{FileStamp, Folder, ReadAttempt, content};
-use crate::kv::{Metadata, Value, WhichVersion};
+use crate::kv::{Metadata, RequestedVersion, Value};
 use crate::only_version::{self, check_version};
 
 /// Maximum size of the file.
@@ -59,10 +59,10 @@ impl Yaml {
     ///
     /// # Errors
     /// The secret does not exist, or the file is missing or invalid.
-    pub async fn read(&self, path: &str, which: WhichVersion) -> Result<Value, Fault> {
+    pub async fn read(&self, path: &str, selector: RequestedVersion) -> Result<Value, Fault> {
         let (tree, written) = self.tree().await?;
         let entries = tree.entries(path).ok_or(Fault::Absent)?;
-        check_version(which)?;
+        check_version(selector)?;
         Ok(only_version::value(SecretBytes::new(entries.expose().clone()), written))
     }
 

@@ -9,17 +9,17 @@ use std::time::{Duration, Instant, SystemTime};
 
 use keyward_providers::Fault;
 use keyward_providers::file::Files;
-use keyward_providers::kv::WhichVersion;
+use keyward_providers::kv::RequestedVersion;
 use keyward_providers::yaml::Yaml;
 use serde_json::{Value, json};
 
 async fn yaml(file: &Yaml, path: &str) -> Result<Value, Fault> {
-    let value = file.read(path, WhichVersion::Current).await?;
+    let value = file.read(path, RequestedVersion::Current).await?;
     Ok(serde_json::from_slice(value.data.expose()).unwrap())
 }
 
 async fn file(files: &Files, path: &str) -> Result<Value, Fault> {
-    let value = files.read(path, WhichVersion::Current).await?;
+    let value = files.read(path, RequestedVersion::Current).await?;
     Ok(serde_json::from_slice(value.data.expose()).unwrap())
 }
 
@@ -82,14 +82,14 @@ async fn unversioned_secret_is_version_one() {
     assert_eq!(store.list("b/").await.unwrap_err(), Fault::Absent);
     for (value, metadata, second) in [
         (
-            store.read("a/b", WhichVersion::Version(1)).await,
+            store.read("a/b", RequestedVersion::Version(1)).await,
             store.metadata("a/b").await,
-            store.read("a/b", WhichVersion::Version(2)).await,
+            store.read("a/b", RequestedVersion::Version(2)).await,
         ),
         (
-            files.read("a/b", WhichVersion::Version(1)).await,
+            files.read("a/b", RequestedVersion::Version(1)).await,
             files.metadata("a/b").await,
-            files.read("a/b", WhichVersion::Version(2)).await,
+            files.read("a/b", RequestedVersion::Version(2)).await,
         ),
     ] {
         let (value, metadata) = (value.unwrap(), metadata.unwrap());

@@ -239,7 +239,7 @@ impl Changes {
             }
         }
         match attempted {
-            Some((vote, candidate)) if self.vote() == vote => self.stand_down(vote, candidate).await,
+            Some((vote, candidate)) if self.vote() == vote => self.step_down(vote, candidate).await,
             _ => Ok(!self.roster.is_leader()),
         }
     }
@@ -263,7 +263,7 @@ impl Changes {
     ///
     /// The openraft leader would otherwise stay blocked forever. Voting for another node ends its leadership, after
     /// which it may campaign again. Returns `Ok(true)` if the candidate did take over.
-    async fn stand_down(&self, vote: Vote, candidate: u64) -> Result<bool, ChangeError> {
+    async fn step_down(&self, vote: Vote, candidate: u64) -> Result<bool, ChangeError> {
         // If this node's disk was stalled, there may be a new leader that it has not seen yet. It would grant the vote
         // request below and so depose that leader. This query is processed after all earlier messages.
         let now = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(|_| ChangeError::Stopped)?;

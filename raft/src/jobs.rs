@@ -16,15 +16,15 @@ use crate::types::{SnapshotMeta, Types};
 const FULL_RETRY: Duration = Duration::from_millis(200);
 
 /// The channel that receives a job's result.
-pub(crate) type Done<T> = oneshot::Sender<io::Result<T>>;
+pub(crate) type ResultSender<T> = oneshot::Sender<io::Result<T>>;
 
 /// A job for the state machine thread.
 pub(crate) enum Job {
-    Apply(Vec<EntryResponder<Types>>, Done<()>),
+    Apply(Vec<EntryResponder<Types>>, ResultSender<()>),
     /// Advances the snapshot, given the most recently observed durable position of the state.
-    AdvanceSnapshot(Result<Option<Position>, StoreError>, Done<(SnapshotMeta, SnapshotData)>),
-    Install(SnapshotMeta, SnapshotData, Done<()>),
-    Stop(Done<()>),
+    AdvanceSnapshot(Result<Option<Position>, StoreError>, ResultSender<(SnapshotMeta, SnapshotData)>),
+    Install(SnapshotMeta, SnapshotData, ResultSender<()>),
+    Stop(ResultSender<()>),
 }
 
 /// The receiving end of the job queue.

@@ -247,8 +247,8 @@ impl Roster {
     }
 
     fn is_silent(&self) -> bool {
-        let heard = Duration::from_millis(self.heard_ms.load(Ordering::Acquire));
-        self.started_at.elapsed().saturating_sub(heard) > self.leader_timeout
+        let last_contact = Duration::from_millis(self.heard_ms.load(Ordering::Acquire));
+        self.started_at.elapsed().saturating_sub(last_contact) > self.leader_timeout
     }
 
     /// Returns an upper bound on the staleness of this follower's state, given that it has applied all entries before

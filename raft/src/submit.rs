@@ -279,8 +279,8 @@ impl Coalescer {
         }
         queue.in_flight += 1;
         queue.in_log += 1;
-        let room = queue.waiting.len().min(BATCH_COMMANDS_MAX);
-        let (mut commands, mut waiters, mut bytes) = (Vec::with_capacity(room), Vec::with_capacity(room), 0);
+        let batch_len = queue.waiting.len().min(BATCH_COMMANDS_MAX);
+        let (mut commands, mut waiters, mut bytes) = (Vec::with_capacity(batch_len), Vec::with_capacity(batch_len), 0);
         let mut expected_sum = None;
         while commands.len() < BATCH_COMMANDS_MAX
             && queue.waiting.front().is_some_and(|next| bytes == 0 || bytes + next.bytes <= self.batch_bytes_max)

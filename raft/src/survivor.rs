@@ -17,7 +17,7 @@ use crate::applier::{DecodedEntry, to_log_id, to_position};
 use crate::core::check_consistency;
 use crate::fs::OsFs;
 use crate::log::record::decode_membership;
-use crate::log::{self, Done, Log, LogEnv};
+use crate::log::{self, CompletionCallback, Log, LogEnv};
 use crate::options::StartError;
 use crate::roster::{Member, Role};
 use crate::types::{Entry, LogId, Membership, Vote, log_id};
@@ -152,7 +152,7 @@ fn catch_up(log: &Log, store: &Store) -> Result<(), StartError> {
 }
 
 /// Runs the log `operation` and blocks until it is durable.
-fn durably(operation: impl FnOnce(Done) -> io::Result<()>) -> io::Result<()> {
+fn durably(operation: impl FnOnce(CompletionCallback) -> io::Result<()>) -> io::Result<()> {
     let (sender, receiver) = mpsc::channel();
     operation(Box::new(move |result| drop(sender.send(result))))?;
     receiver.recv().unwrap_or_else(|_| Err(io::Error::other("the log was closed")))

@@ -3,6 +3,9 @@
 //! [`Client`] sends requests. A [`Response`] keeps the JSON body as the server sent it, and decodes it into the messages of
 //! [`keyward_api`]. The crate neither prints nor logs.
 //!
+//! Numbers in secrets keep all their digits only if the application enables `serde_json`'s feature `arbitrary_precision`, as
+//! the `keyward` binary does. This crate does not, because the feature changes `serde_json` for the whole application.
+//!
 //! ```no_run
 //! use keyward_api::token::TokenInfo;
 //! use keyward_sdk::{Client, Error, kv};

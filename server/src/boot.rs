@@ -394,12 +394,12 @@ fn replay_missing_audit_records(node: &Node, applied_index: u64, outcomes: &Writ
         let mut batch = outcomes.journal().batch();
         let entries = node.read_commands(missing).map_err(|source| BootError::File { path: "log".into(), source })?;
         for (position, commands) in entries {
-            let place = RaftPosition { term: position.term, index: position.index };
-            outcomes.add_missing(&mut batch, place, commands.iter().map(|command| command.intent.as_slice()));
+            let raft_position = RaftPosition { term: position.term, index: position.index };
+            outcomes.add_missing(&mut batch, raft_position, commands.iter().map(|command| command.intent.as_slice()));
         }
         outcomes.journal().append(&mut batch)?;
     }
-    outcomes.open();
+    outcomes.finish_startup();
     Ok(())
 }
 
@@ -452,14 +452,14 @@ pub(crate) fn with_local_worker<T>(
 
 async fn audit_startup(worker: &Worker) {
     let barrier = &worker.app.barrier;
-    let mut facts = AuditContext::for_server(barrier);
-    facts.kind = EventKind::SysStart;
-    let mut recorded = worker.record(&facts, EventOutcome::Success, None).await;
+    let mut audit_context = AuditContext::for_server(barrier);
+    audit_context.kind = EventKind::SysStart;
+    let mut recorded = worker.record(&audit_context, EventOutcome::Success, None).await;
     if worker.app.config.seal.peer_unseal {
         // This setting comes from the configuration file and would otherwise not appear in the audit log.
-        facts.set(EventKind::SysConfig, "administer", "system");
-        facts.object = Some("peer unseal");
-        recorded = worker.record(&facts, EventOutcome::Success, None).await;
+        audit_context.set(EventKind::SysConfig, "administer", "system");
+        audit_context.object = Some("peer unseal");
+        recorded = worker.record(&audit_context, EventOutcome::Success, None).await;
     }
     if recorded.is_err() {
         tracing::error!("the audit journal cannot be written: requests are rejected until it is writable");

@@ -73,7 +73,7 @@ pub(crate) fn on_a_node_of(
         address: String::new(),
     };
     let node = Node::start(options, store.clone(), Arc::new(observer)).unwrap();
-    observed.write_recorder.open();
+    observed.write_recorder.finish_startup();
     let barrier = Arc::new(Barrier::new(node, clock.clone(), entropy, generations, keys));
     let app = Arc::new(App::new(barrier, cluster, observed, config, store));
     registry.install(&app);
@@ -126,8 +126,8 @@ pub(crate) async fn send_request(
 
 /// Executes `request` and returns the response status and body.
 pub(crate) async fn execute_request(worker: &Rc<Worker>, request: Request) -> (u16, Value) {
-    let answer = pep::enforce(worker, &Rc::new(request)).await.unwrap();
-    (answer.status, serde_json::from_slice(&answer.body(Id::ZERO)).unwrap_or_default())
+    let api_response = pep::enforce(worker, &Rc::new(request)).await.unwrap();
+    (api_response.status, serde_json::from_slice(&api_response.body(Id::ZERO)).unwrap_or_default())
 }
 
 /// Returns the node's audit records in order, without verifying checkpoint signatures.

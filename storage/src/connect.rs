@@ -85,15 +85,15 @@ pub(crate) fn check_header(file: &Path) -> Result<(), StoreError> {
     if !header.starts_with(b"SQLite format 3\0") {
         return Err(foreign(file, "not an SQLite file, or its first page is damaged"));
     }
-    let mark: [u8; 4] = [header[68], header[69], header[70], header[71]];
-    if i32::from_be_bytes(mark) != APPLICATION_ID {
+    let init_database: [u8; 4] = [header[68], header[69], header[70], header[71]];
+    if i32::from_be_bytes(init_database) != APPLICATION_ID {
         return Err(foreign(file, "it has another program's application id"));
     }
     Ok(())
 }
 
 /// Sets the application id of a new database and enables its write-ahead log.
-pub(crate) fn mark(connection: &Connection, file: &Path) -> Result<(), StoreError> {
+pub(crate) fn init_database(connection: &Connection, file: &Path) -> Result<(), StoreError> {
     // Set the id first, in its own transaction, so that it is durable in the main file where `check_header` reads it.
     let failed = |e: rusqlite::Error| StoreError::doing("initialising a new database", &e);
     let found: i32 = connection.pragma_query_value(None, "application_id", |r| r.get(0)).map_err(failed)?;

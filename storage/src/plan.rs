@@ -110,7 +110,7 @@ impl PriorState<'_> {
             return Ok(latest.as_deref().map(ExistingRow::of));
         }
         let failed = |e: rusqlite::Error| StoreError::at(table.name(), key, &e);
-        let mut statement = self.connection.prepare_cached(STANDING.of(table)).map_err(failed)?;
+        let mut statement = self.connection.prepare_cached(SELECT_CURRENT_ROW.of(table)).map_err(failed)?;
         let mut rows = statement.query([key]).map_err(failed)?;
         let Some(row) = rows.next().map_err(failed)? else { return Ok(None) };
         let parts = lookup::parts(row, 0).map_err(failed)?;
@@ -126,7 +126,7 @@ impl PriorState<'_> {
     }
 }
 
-pub(crate) const STANDING: PerTable =
+pub(crate) const SELECT_CURRENT_ROW: PerTable =
     per_table!("-- storage::plan::standing\nSELECT rev, grp, due, head, body FROM ", " WHERE key = ?1");
 
 /// SQLite's integers are signed. No counter reaches this limit.

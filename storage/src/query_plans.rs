@@ -32,7 +32,7 @@ fn hot_statements_use_their_index() {
         lookup::VERSIONS_AFTER,
         lookup::META,
         lookup::INDEX,
-        plan::STANDING.of(Table::Secrets),
+        plan::SELECT_CURRENT_ROW.of(Table::Secrets),
         base::PUT.of(Table::Secrets),
         base::REMOVE.of(Table::Tokens),
         base::PUT_VERSION,
@@ -64,7 +64,7 @@ fn statements_are_not_replanned_for_new_values() {
     let store = Store::open(folder.path(), &Options::default()).unwrap();
     let connection = connect::open(store.generation().file(), Role::Reader, &Options::default()).unwrap();
     for table in Table::ALL {
-        for text in [lookup::ROW.of(table), lookup::SECRET, plan::STANDING.of(table)] {
+        for text in [lookup::ROW.of(table), lookup::SECRET, plan::SELECT_CURRENT_ROW.of(table)] {
             for value in 0..5u8 {
                 let mut statement = connection.prepare_cached(text).unwrap();
                 assert!(!statement.exists([[value; 4]]).unwrap());

@@ -10,7 +10,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// Maximum size of one entry, so that it cannot evict all others.
 const ENTRY_BYTES_MAX: usize = BYTES_MAX / 16;
 /// Number of key hashes that are tracked to detect a second read.
-const SEEN: usize = 4096;
+const TRACKED_HASHES: usize = 4096;
 
 /// A row with the blob that it refers to.
 pub(crate) type CachedSecret = (Row, Option<VersionBlob>);
@@ -33,7 +33,7 @@ pub(crate) struct ReadCache {
 impl Default for ReadCache {
     fn default() -> Self {
         let (young, old, hasher) = (HashMap::new(), HashMap::new(), RandomState::new());
-        Self { upto: None, young, young_bytes: 0, old, seen: vec![0; SEEN], hasher }
+        Self { upto: None, young, young_bytes: 0, old, seen: vec![0; TRACKED_HASHES], hasher }
     }
 }
 
@@ -60,7 +60,7 @@ impl ReadCache {
     /// Records a read of `key`, and caches the entry if this is not the first.
     pub(crate) fn record(&mut self, key: &[u8], found: &CachedSecret) {
         let hash = self.hasher.hash_one(key);
-        let slot = usize::try_from(hash % SEEN as u64).ok().and_then(|at| self.seen.get_mut(at));
+        let slot = usize::try_from(hash % TRACKED_HASHES as u64).ok().and_then(|at| self.seen.get_mut(at));
         let again = slot.is_some_and(|seen| std::mem::replace(seen, hash) == hash);
         if again && bytes(key, found) <= ENTRY_BYTES_MAX {
             self.put(key.to_vec(), found.clone());

@@ -70,7 +70,7 @@ impl Scrub {
             for frame in buffer.chunks_exact(FRAME_BYTES + PAGE_BYTES) {
                 let (head, page) = frame.split_at(FRAME_BYTES);
                 let number = u32::from_be_bytes([head[0], head[1], head[2], head[3]]);
-                if middle(page).is_some_and(|unallocated| has_residue(&page[unallocated])) {
+                if unallocated_range(page).is_some_and(|unallocated| has_residue(&page[unallocated])) {
                     self.dirty_pages.insert(number);
                 } else {
                     self.dirty_pages.remove(&number);
@@ -98,7 +98,9 @@ impl Scrub {
         for number in first..end {
             // An unreadable page is no reason to stop the node. It may never be needed, and a read that needs it fails.
             let page = read(writer, number).unwrap_or_default();
-            if page.and_then(|page| middle(&page).map(|unallocated| has_residue(&page[unallocated]))) == Some(true) {
+            if page.and_then(|page| unallocated_range(&page).map(|unallocated| has_residue(&page[unallocated])))
+                == Some(true)
+            {
                 self.dirty_pages.insert(number);
             }
         }
@@ -119,7 +121,7 @@ impl Scrub {
         let known = page_count(writer)? < PAGES_MAX;
         for number in self.dirty_pages.iter().filter(|_| known) {
             let Some(mut page) = read(writer, *number)? else { continue };
-            if let Some(unallocated) = middle(&page) {
+            if let Some(unallocated) = unallocated_range(&page) {
                 page[unallocated].fill(0);
                 let values = (number, page);
                 writer.prepare_cached(WRITE).and_then(|mut write| write.execute(values)).map_err(|e| failed(&e))?;
@@ -132,7 +134,7 @@ impl Scrub {
 }
 
 /// Returns the unallocated region of a b-tree page, which no cell pointer refers to.
-fn middle(page: &[u8]) -> Option<Range<usize>> {
+fn unallocated_range(page: &[u8]) -> Option<Range<usize>> {
     let number = |at: usize| Some(usize::from(u16::from_be_bytes([*page.get(at)?, *page.get(at + 1)?])));
     let head = match page.first()? {
         2 | 5 => 12,

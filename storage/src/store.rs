@@ -72,7 +72,7 @@ impl Generation {
         open_private(&file)?;
         connect::check_header(&file)?;
         let mut connection = connect::open(&file, Role::Writer, options)?;
-        connect::mark(&connection, &file)?;
+        connect::init_database(&connection, &file)?;
         migrate::run(&mut connection, &file)?;
         let base = Database::open(connection, with_suffix(&file, "-wal"), options.wal_bytes_max)?;
         sync_directory(directory)?;

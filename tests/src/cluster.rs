@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     fn empty(network: Option<Network>) -> Self {
-        let lock_exclusive = alone();
+        let lock_exclusive = exclusive_lock();
         let folder = tempfile::tempdir().unwrap();
         let loopback = Reservation::new("loopback", 0..LOOPBACK_BLOCKS);
         Self { nodes: Vec::new(), root: String::new(), network, folder, loopback, _exclusive: lock_exclusive }
@@ -350,7 +350,7 @@ impl Node {
 /// Allows one cluster at a time per process: clusters that compete for the processors hold spurious elections.
 ///
 /// This matters under `cargo test`. nextest runs each test in its own process, and `.config/nextest.toml` limits them.
-fn alone() -> MutexGuard<'static, ()> {
+fn exclusive_lock() -> MutexGuard<'static, ()> {
     static EXCLUSIVE: Mutex<()> = Mutex::new(());
     EXCLUSIVE.lock().unwrap_or_else(PoisonError::into_inner)
 }

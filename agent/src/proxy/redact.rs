@@ -26,7 +26,7 @@ pub(super) fn returns_own_token(headers: &HeaderMap, path: &str) -> bool {
 
 /// Returns whether a request asks for response wrapping. The server stores a wrapped response, so the agent cannot
 /// redact it.
-pub(super) fn asks_for_wrapping(headers: &HeaderMap) -> bool {
+pub(super) fn requests_wrapping(headers: &HeaderMap) -> bool {
     let is_off = |value: &HeaderValue| value.to_str().is_ok_and(|ttl| ttl.is_empty() || duration::parse(ttl) == Ok(0));
     !headers.get_all("x-vault-wrap-ttl").iter().all(is_off)
 }

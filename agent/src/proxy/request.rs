@@ -102,7 +102,7 @@ impl Proxy {
         let uses_agent_token =
             self.token_use == AutoAuthTokenUse::Always || (self.token_use == AutoAuthTokenUse::IfNone && !has_token);
         let shows_token = uses_agent_token && redact::returns_own_token(&headers, path);
-        if shows_token && redact::asks_for_wrapping(&headers) {
+        if shows_token && redact::requests_wrapping(&headers) {
             return error_response(403, "a wrapped response would hold the agent's token: send no `X-Vault-Wrap-TTL`");
         }
         if uses_agent_token && head.method == Method::TRACE {
@@ -229,10 +229,12 @@ impl Exchange<'_> {
         if state.cache.is_none() {
             return;
         }
-        let Envelope::<TokenInfo> { lease_id, auth, wrap_info, data, .. } = decode(json);
+        let Envelope::<TokenInfo> { lease_id, data, .. } = decode(json);
         state.with_cache(|cache| {
             if let Some(reservation) = &self.reservation {
-                let is_static = lease_id.as_deref() == Some("") && auth.is_none() && wrap_info.is_none();
+                // Checked on the raw body: a token in an unexpected form must not be cached either.
+                let is_static =
+                    lease_id.as_deref() == Some("") && json["auth"].is_null() && json["wrap_info"].is_null();
                 if status == 200 && is_static {
                     cache.put(reservation, body, self.sent_at)
                 } else {
@@ -277,8 +279,8 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 }
 
 fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
-    let passed = headers.iter().filter(|(name, _)| !STRIPPED_HEADERS.contains(&name.as_str()));
-    passed.map(|(name, value)| (name.clone(), value.clone())).collect()
+    let retained_headers = headers.iter().filter(|(name, _)| !STRIPPED_HEADERS.contains(&name.as_str()));
+    retained_headers.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
 /// Streams a body in chunks.

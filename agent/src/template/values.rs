@@ -49,8 +49,9 @@ impl Values {
     pub(super) fn text(&mut self, bytes: Vec<u8>) -> String {
         String::from_utf8(bytes).unwrap_or_else(|error| {
             self.has_binary = true;
-            let stand_in = |byte: &u8| char::from_u32(u32::from(*byte) + if byte.is_ascii() { 0 } else { BYTE_ZERO });
-            error.as_bytes().iter().filter_map(stand_in).collect()
+            let placeholder =
+                |byte: &u8| char::from_u32(u32::from(*byte) + if byte.is_ascii() { 0 } else { BYTE_ZERO });
+            error.as_bytes().iter().filter_map(placeholder).collect()
         })
     }
 

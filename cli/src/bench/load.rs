@@ -171,11 +171,14 @@ pub(crate) fn sample(node: &Node, operation: Operation) -> Result<Sizes, CliErro
         let mut stream = node.endpoint.connect().await.map_err(failed)?;
         let mut reader = Reader::new();
         let mut size = async |operation| {
-            let answer = exchange(&mut stream, &mut reader, requests.bytes(operation, 0)).await.map_err(failed)?;
-            if answer.status != 200 {
-                return Err(CliError::Unexpected(format!("a first {operation:?} was answered with {}", answer.status)));
+            let response = exchange(&mut stream, &mut reader, requests.bytes(operation, 0)).await.map_err(failed)?;
+            if response.status != 200 {
+                return Err(CliError::Unexpected(format!(
+                    "a first {operation:?} was answered with {}",
+                    response.status
+                )));
             }
-            Ok(answer.body_bytes)
+            Ok(response.body_bytes)
         };
         if operation == Operation::Login {
             return Ok(Sizes { write: size(operation).await?, read: 0, list: 0 });
@@ -230,7 +233,7 @@ impl Connection<'_> {
         let mut before = Instant::now();
         while self.stop.is_none_or(|stop| before < stop) && failures < FAILURES_MAX {
             let Some((operation, key)) = self.keys.next() else { break };
-            let answer = match &mut stream {
+            let response = match &mut stream {
                 Some(stream) => {
                     let request = self.requests[self.line.at].bytes(operation, key);
                     exchange(stream, &mut reader, request).await
@@ -238,21 +241,21 @@ impl Connection<'_> {
                 None => Err(io::ErrorKind::NotConnected.into()),
             };
             let after = Instant::now();
-            match answer {
-                Ok(answer) if (200..300).contains(&answer.status) => {
+            match response {
+                Ok(response) if (200..300).contains(&response.status) => {
                     failures = 0;
                     tally.responses += 1;
                     if before >= self.count_from && self.stop.is_none_or(|stop| after <= stop) {
                         tally.latencies.record(u64::try_from((after - before).as_nanos()).unwrap_or(u64::MAX));
                         self.silence.end(self.count_from, after);
                     }
-                    if answer.last {
+                    if response.last {
                         stream = self.line.open().await.ok();
                     }
                 }
-                Ok(answer) => {
+                Ok(response) => {
                     failures += 1;
-                    tally.fail(format!("status {}", answer.status));
+                    tally.fail(format!("status {}", response.status));
                 }
                 Err(error) => {
                     failures += 1;

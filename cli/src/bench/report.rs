@@ -158,13 +158,13 @@ pub(crate) fn write(session: &mut Session, settings: &Value, lines: &[Line]) -> 
 ///
 /// # Errors
 /// The output cannot be written.
-pub(crate) fn populated(session: &mut Session, things: &str, keys: u64, seconds: f64) -> Result<(), CliError> {
+pub(crate) fn populated(session: &mut Session, item_name: &str, keys: u64, seconds: f64) -> Result<(), CliError> {
     #[expect(clippy::cast_precision_loss, reason = "at most ten million")]
     let rate = keys as f64 / seconds.max(f64::MIN_POSITIVE);
-    let name = things.to_ascii_lowercase();
+    let name = item_name.to_ascii_lowercase();
     let document = json!({&name: keys, "seconds": rounded(seconds, 2), format!("{name}_per_s"): rounded(rate, 1)});
     let row = vec![keys.to_string(), format!("{seconds:.1}"), format!("{rate:.0}")];
-    session.output.rows(&document, &[things, "Seconds", &format!("{things}/s")], &[row])
+    session.output.rows(&document, &[item_name, "Seconds", &format!("{item_name}/s")], &[row])
 }
 
 /// User and system time of a process so far, from `/proc/<pid>/stat`. `None` where there is no such file.

@@ -60,7 +60,7 @@ impl Requests {
     /// Renders the requests that `client` would send for the secrets below `prefix`.
     pub(crate) fn new(client: &Client, mount: &str, prefix: &str, value_bytes: usize) -> Self {
         // Arbitrary letters that vary by position, to avoid trivial compression.
-        let value: String = (0..value_bytes).map(|place| char::from(b'a' + (place * 7 % 26) as u8)).collect();
+        let value: String = (0..value_bytes).map(|position| char::from(b'a' + (position * 7 % 26) as u8)).collect();
         let body = json!({"data": {"value": value}, "options": {}}).to_string();
         let render = |method: &str, part: &str, body: &str| {
             Template::new(client, method, &format!("{mount}/{part}/{prefix}"), body)

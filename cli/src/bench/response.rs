@@ -50,8 +50,8 @@ impl Reader {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             self.filled += read;
-            if let Some((answer, end)) = parse(&self.bytes[..self.filled])? {
-                return if end == self.filled { Ok(answer) } else { Err(invalid("bytes after the response")) };
+            if let Some((response, end)) = parse(&self.bytes[..self.filled])? {
+                return if end == self.filled { Ok(response) } else { Err(invalid("bytes after the response")) };
             }
         }
     }
@@ -143,9 +143,9 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let mut answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
-            answer.extend(&bytes);
-            parse(&answer).ok();
+            let mut response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
+            response.extend(&bytes);
+            parse(&response).ok();
             parse(&bytes).ok();
         }
     }

@@ -111,21 +111,21 @@ fn set(session: &mut Session, arguments: &Set) -> Result<(), CliError> {
         None => aliases(&fetch(&client, &path)?).remove(alias),
     };
     let body = json!({"alias": alias, "version": arguments.version, "expected_previous_version": expected});
-    let answer = client.post(&path, &body).map_err(|error| explain_race(error.into(), &name, alias, expected))?;
-    session.output.warnings(&answer.body);
+    let response = client.post(&path, &body).map_err(|error| explain_race(error.into(), &name, alias, expected))?;
+    session.output.warnings(&response.body);
     let from = expected.map_or_else(|| "nothing".to_owned(), |version| format!("version {version}"));
-    session.output.say(&format!("{alias} of {name}: {from} → version {}", arguments.version))
+    session.output.print_status(&format!("{alias} of {name}: {from} → version {}", arguments.version))
 }
 
 /// The path of the aliases, and the secret's name.
 fn paths(client: &Client, name: &Name) -> Result<(String, String), CliError> {
-    let place = name.locate(client)?.versioned()?;
-    Ok((place.below("aliases"), place.name()))
+    let location = name.locate(client)?.versioned()?;
+    Ok((location.below("aliases"), location.name()))
 }
 
 fn fetch(client: &Client, path: &str) -> Result<Value, CliError> {
     match client.get(path, &[])? {
-        Some(answer) if answer.status < 300 => Ok(answer.body),
+        Some(response) if response.status < 300 => Ok(response.body),
         _ => Err(CliError::Absent(format!("no aliases found at `{path}`: is there such a secret?"), None)),
     }
 }

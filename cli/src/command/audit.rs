@@ -106,19 +106,19 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<Report, CliError> 
     if let Some((path, error)) = paths.iter().find_map(|path| Some((path, path.metadata().err()?))) {
         return Err(CliError::file(path, "cannot read the audit trail in", &error));
     }
-    let shown = || paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("`, `");
+    let rendered = || paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("`, `");
     let report = verify(&paths, &expected)
-        .map_err(|error| CliError::Local(format!("cannot read the audit trail in `{}`: {error}", shown())))?;
+        .map_err(|error| CliError::Local(format!("cannot read the audit trail in `{}`: {error}", rendered())))?;
     if report.streams.is_empty() {
-        return Err(CliError::Local(format!("there is no audit trail in `{}`: it holds no segment file", shown())));
+        return Err(CliError::Local(format!("there is no audit trail in `{}`: it holds no segment file", rendered())));
     }
     Ok(report)
 }
 
 /// Fetches the stream heads stored by the cluster, as sent.
 fn cluster_heads(session: &mut Session) -> Result<Value, CliError> {
-    let answer = session.client()?.plain().get("sys/audit-heads", &[])?;
-    Ok(answer.map(|answer| answer.body["data"]["heads"].clone()).unwrap_or_default())
+    let response = session.client()?.plain().get("sys/audit-heads", &[])?;
+    Ok(response.map(|response| response.body["data"]["heads"].clone()).unwrap_or_default())
 }
 
 /// The signed checkpoints of the heads.

@@ -57,9 +57,9 @@ pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliErro
     if is_own && session.output.format() == Format::Table {
         let here = session.env.local_server_at(client.base()).and_then(|server| server.data);
         let here = here.map(|data| data.join("audit")).filter(|folder| folder.is_dir());
-        let place = here
+        let location = here
             .map_or_else(|| "`audit` in each node's data directory".to_owned(), |folder| folder.display().to_string());
-        session.output.hint(&format!("\nThe records are in {place}; `keyward audit verify FOLDER` checks them."));
+        session.output.hint(&format!("\nThe records are in {location}; `keyward audit verify FOLDER` checks them."));
     }
     Ok(())
 }

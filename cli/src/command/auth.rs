@@ -157,7 +157,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
                 mount::confirm_removal(session, &client, "sys/auth", path, loss)?;
             }
             client.send(Method::Delete, &format!("sys/auth/{path}"), &[], None)?;
-            session.output.say(&format!("disabled auth/{path}/ (if it was there)"))
+            session.output.print_status(&format!("disabled auth/{path}/ (if it was there)"))
         }
         Command::Tune(arguments) => {
             let path = mount_path(&arguments.path)?;
@@ -172,9 +172,9 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
                 body.insert("user_lockout_config".into(), Value::Object(lockout));
             }
             let client = session.client()?.plain();
-            let answer = client.post(&format!("sys/mounts/auth/{path}/tune"), &Value::Object(body))?;
-            session.output.warnings(&answer.body);
-            session.output.say(&format!("tuned auth/{path}/"))
+            let response = client.post(&format!("sys/mounts/auth/{path}/tune"), &Value::Object(body))?;
+            session.output.warnings(&response.body);
+            session.output.print_status(&format!("tuned auth/{path}/"))
         }
         Command::Move(Move { from, to }) => {
             let (from, to) = (format!("auth/{}", mount_path(&from)?), format!("auth/{}", mount_path(&to)?));
@@ -215,13 +215,13 @@ fn enable(session: &mut Session, arguments: &Enable) -> Result<(), CliError> {
     if arguments.local {
         body.insert("local".into(), true.into());
     }
-    let answer = session.client()?.plain().post(&format!("sys/auth/{path}"), &Value::Object(body))?;
-    session.output.warnings(&answer.body);
-    session.output.say(&format!("enabled {method} at auth/{path}/"))
+    let response = session.client()?.plain().post(&format!("sys/auth/{path}"), &Value::Object(body))?;
+    session.output.warnings(&response.body);
+    session.output.print_status(&format!("enabled {method} at auth/{path}/"))
 }
 
 fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
-    let body = session.client()?.get("sys/auth", &[])?.map_or(Value::Null, |answer| answer.body);
+    let body = session.client()?.get("sys/auth", &[])?.map_or(Value::Null, |response| response.body);
     if session.output.wrapped(&body)? {
         return Ok(());
     }

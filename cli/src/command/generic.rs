@@ -97,7 +97,7 @@ pub(crate) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     }
     let response = session.client()?.put(path, &Value::Object(given.members))?;
     if response.body.is_null() {
-        return session.output.say(&format!("wrote to {path}"));
+        return session.output.print_status(&format!("wrote to {path}"));
     }
     show(session, &response.body)
 }
@@ -144,7 +144,7 @@ pub(crate) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), Cl
     let response = session.client()?.send(Method::Delete, path, &borrowed(&parameters), None)?;
     match response {
         Some(response) if !response.body.is_null() => show(session, &response.body),
-        _ => session.output.say(&format!("deleted {path} (if it was there)")),
+        _ => session.output.print_status(&format!("deleted {path} (if it was there)")),
     }
 }
 
@@ -168,7 +168,7 @@ pub(crate) fn unwrap(session: &mut Session, arguments: &Unwrap) -> Result<(), Cl
     };
     let response = session.client_with(caller)?.put("sys/wrapping/unwrap", &body)?;
     if response.body.is_null() {
-        return session.output.say("the wrapped response was empty");
+        return session.output.print_status("the wrapped response was empty");
     }
     show(session, &response.body)
 }

@@ -12,8 +12,7 @@ mod read;
 mod display;
 
 use clap::{Args, Subcommand};
-use keyward_model::SystemClock;
-use keyward_model::{Clock as _, Timestamp};
+use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_wire::duration;
 
 use super::{Session, secret};
@@ -53,8 +52,8 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Create(arguments) => create::run(session, arguments),
         Command::Read(arguments) => read::run(session, arguments),
         Command::List(arguments) => manage::list(session, arguments),
-        Command::Show(which) => manage::show(session, which),
-        Command::Renew(which) => manage::renew(session, which),
+        Command::Show(grant_ref) => manage::show(session, grant_ref),
+        Command::Renew(grant_ref) => manage::renew(session, grant_ref),
         Command::Revoke(arguments) => manage::revoke(session, arguments),
     }
 }

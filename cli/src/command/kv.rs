@@ -105,21 +105,21 @@ impl Name {
     /// # Errors
     /// As [`locate`], and a mount without a secret's name: `secret/$UNSET` in a script.
     pub(crate) fn locate(&self, client: &keyward_sdk::Client) -> Result<SecretPath, CliError> {
-        let place = locate(client, self.mount.as_deref(), &self.path)?;
-        if place.is_mount() {
-            let mount = place.name();
+        let location = locate(client, self.mount.as_deref(), &self.path)?;
+        if location.is_mount() {
+            let mount = location.name();
             return Err(CliError::Usage(format!("`{mount}/` is a mount; name a secret in it, as `{mount}/path`")));
         }
-        Ok(place)
+        Ok(location)
     }
 }
 
 fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
     let client = session.client()?;
-    let place = locate(&client, arguments.mount.as_deref(), &arguments.path)?;
-    let path = match place.engine {
-        Engine::V1 => place.plain(),
-        Engine::V2 => place.below("metadata"),
+    let location = locate(&client, arguments.mount.as_deref(), &arguments.path)?;
+    let path = match location.engine {
+        Engine::V1 => location.plain(),
+        Engine::V2 => location.below("metadata"),
     };
     generic::keys(session, &client, &path)
 }
@@ -127,7 +127,7 @@ fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
 fn enable_versioning(session: &mut Session, arguments: &EnableVersioning) -> Result<(), CliError> {
     let mount = super::trim(&arguments.mount);
     let body = json!({"options": {"version": "2"}});
-    let answer = session.client()?.plain().post(&format!("sys/mounts/{mount}/tune"), &body)?;
-    session.output.warnings(&answer.body);
-    session.output.say(&format!("{mount}/ keeps versions now"))
+    let response = session.client()?.plain().post(&format!("sys/mounts/{mount}/tune"), &body)?;
+    session.output.warnings(&response.body);
+    session.output.print_status(&format!("{mount}/ keeps versions now"))
 }

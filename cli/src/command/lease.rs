@@ -67,12 +67,12 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
                 request["increment"] = increment.as_str().into();
             }
             let body = put(session, "sys/leases/renew", &request)?;
-            let shown = json!({
+            let rendered = json!({
                 "lease_id": body["lease_id"],
                 "lease_duration": body["lease_duration"],
                 "lease_renewable": body["renewable"],
             });
-            session.output.envelope(&body, &shown)
+            session.output.envelope(&body, &rendered)
         }
         Command::Revoke(Revoke { prefix, force, sync, id }) => {
             let id = trim(id);
@@ -85,9 +85,9 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
                     ("sys/leases/revoke".to_owned(), json!({"lease_id": id, "sync": sync}), "revoked the lease")
                 }
             };
-            let answer = put(session, &path, &body)?;
-            session.output.warnings(&answer);
-            session.output.say(&format!("{what} {id} (if there was any)"))
+            let response = put(session, &path, &body)?;
+            session.output.warnings(&response);
+            session.output.print_status(&format!("{what} {id} (if there was any)"))
         }
     }
 }
@@ -95,7 +95,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 /// Sends a lease request. A 404 means that the server does not support leases.
 fn put(session: &Session, path: &str, body: &Value) -> Result<Value, CliError> {
     match session.client()?.put(path, body) {
-        Ok(answer) => Ok(answer.body),
+        Ok(response) => Ok(response.body),
         Err(Error::Refused(Refusal { status: 404, .. })) => Err(CliError::Absent(
             "this server has no leases: its secrets remain until they are deleted".into(),
             Some("for token TTLs: `keyward token lookup`, `renew`, `revoke`".into()),

@@ -84,8 +84,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 
 /// Looks up the token and converts the result into a login response.
 fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> {
-    if let Some(meant) = method::suggest_method(words) {
-        return Err(CliError::Usage(format!("the method is missing: keyward login {meant}")));
+    if let Some(suggestion) = method::suggest_method(words) {
+        return Err(CliError::Usage(format!("the method is missing: keyward login {suggestion}")));
     }
     let token = match words {
         [] => input::secret("token")?.to_string(),
@@ -125,7 +125,7 @@ fn by_method(session: &mut Session, method: String, arguments: &Arguments) -> Re
     let attempt = method::attempt(session, method, arguments.path.as_deref(), &arguments.words)?;
     let client = session.client_with(None)?;
     let response = match attempt.method.as_str() {
-        "oidc" => browser::log_in(session, &client, &attempt),
+        "oidc" => browser::browser_login(session, &client, &attempt),
         _ => client.put(&attempt.path, &attempt.body).map(|response| response.body).map_err(CliError::from),
     };
     response.map_err(|error| failure::explain(&client.plain(), &attempt, error))

@@ -23,7 +23,7 @@ use crate::output::duration;
 /// The polling interval for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Exit code for differences or conflicts.
-const DIFFERENT: u8 = 1;
+const EXIT_DIFFERENT: u8 = 1;
 
 /// The steps of a migration, in their order.
 #[derive(Subcommand, Debug)]
@@ -173,7 +173,7 @@ fn conclude(
             session.output.hint(&format!(
                 "secrets that differ from the store: {more} of {secrets}\nnext: keyward migrate copy {mount}"
             ));
-            return Err(CliError::Quiet(DIFFERENT));
+            return Err(CliError::Quiet(EXIT_DIFFERENT));
         }
         "switch" if is("switched") => format!(
             "{mount}/ is now served by Keyward; secrets: {secrets}\nnext: keyward migrate finish {mount}, to make it permanent; to revert: keyward migrate switch -back {mount}"
@@ -187,7 +187,7 @@ fn conclude(
             session.output.hint(&format!(
                 "nothing was changed; conflicting secrets: {more}\nnext: resolve each conflict, then keyward migrate switch -back {mount}"
             ));
-            return Err(CliError::Quiet(DIFFERENT));
+            return Err(CliError::Quiet(EXIT_DIFFERENT));
         }
         "cancel" if is("none") => format!("removed what was copied of {mount}/; it is served from its store as before"),
         "finish" if is("none") => {
@@ -202,7 +202,7 @@ fn conclude(
             )));
         }
     };
-    session.output.say(&text)
+    session.output.print_status(&text)
 }
 
 fn size(bytes: u64) -> String {
@@ -217,24 +217,24 @@ fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliEr
     let (plan, document) = split_data::<MigrationPlan>(client.post(&path(mount), &json!({ "step": "plan" }))?);
     let more = if plan.complete { "" } else { "more than " };
     let [stay, lacking] = [&plan.stay_behind, &plan.lacking].map(|list| list.iter().map(cell_of).collect::<Vec<_>>());
-    let mut facts = vec![
+    let mut details = vec![
         ("Secrets", format!("{more}{}", number(plan.secrets))),
         ("Versions", format!("about {}", number(plan.versions))),
         ("Size", format!("about {}", size(plan.bytes.unwrap_or_default()))),
     ];
     if let Some(count @ 1..) = plan.deleted_versions {
-        facts.push((
+        details.push((
             "Stay behind",
             format!("values of deleted versions, about {count}, unless they are undeleted first"),
         ));
     }
     if !stay.is_empty() {
-        facts.push(("Not possible here", stay.join(", ")));
+        details.push(("Not possible here", stay.join(", ")));
     }
     if !lacking.is_empty() {
-        facts.push(("Keyward lacks", lacking.join(", ")));
+        details.push(("Keyward lacks", lacking.join(", ")));
     }
-    session.output.facts(&document, &facts)?;
+    session.output.print_details(&document, &details)?;
     let next = if lacking.is_empty() {
         format!("next: keyward migrate copy {mount}")
     } else {

@@ -31,7 +31,7 @@ pub(super) fn confirm_removal(
     if session.global.is_dry_run() || !input::is_interactive() {
         return Ok(());
     }
-    let Some(mount) = found(client, table, path)? else { return Ok(()) };
+    let Some(mount) = describe_mount(client, table, path)? else { return Ok(()) };
     if input::agreed(&format!("{mount} {loss}. To continue, type `{path}`"), path)? {
         return Ok(());
     }
@@ -40,7 +40,7 @@ pub(super) fn confirm_removal(
 
 /// Describes the mount at `path`; `None` if there certainly is none. A caller may be allowed to disable a mount but not
 /// to list it.
-fn found(client: &Client, table: &str, path: &str) -> Result<Option<String>, CliError> {
+fn describe_mount(client: &Client, table: &str, path: &str) -> Result<Option<String>, CliError> {
     let name = format!("{path}/");
     let mounts: MountTable = match client.get(table, &[]) {
         Ok(Some(response)) => response.data().unwrap_or_default(),
@@ -59,8 +59,8 @@ fn found(client: &Client, table: &str, path: &str) -> Result<Option<String>, Cli
 /// # Errors
 /// The request or the move fails.
 pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &str) -> Result<(), CliError> {
-    let answer = client.post("sys/remount", &json!({"from": from, "to": to}))?;
-    let id = answer.data::<Remount>().unwrap_or_default().migration_id;
+    let reply = client.post("sys/remount", &json!({"from": from, "to": to}))?;
+    let id = reply.data::<Remount>().unwrap_or_default().migration_id;
     let status = format!("sys/remount/status/{id}");
     for _ in 0..POLLS_MAX {
         let remount: Remount = match client.get(&status, &[]) {
@@ -70,7 +70,7 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
             Err(error) => return Err(error.into()),
         };
         match remount.migration_info.status.as_str() {
-            "success" => return session.output.say(&format!("moved {from}/ to {to}/")),
+            "success" => return session.output.print_status(&format!("moved {from}/ to {to}/")),
             "failure" => {
                 let hint = "the server's log has the reason".to_owned();
                 return Err(CliError::Absent(format!("the server could not move {from}/ to {to}/"), Some(hint)));
@@ -78,7 +78,9 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
             _ => pause(POLL_INTERVAL),
         }
     }
-    session.output.say(&format!("the server is moving {from}/ to {to}/; check the status: keyward read {status}"))
+    session
+        .output
+        .print_status(&format!("the server is moving {from}/ to {to}/; check the status: keyward read {status}"))
 }
 
 /// Formats a TTL of a mount; 0 is the system default.

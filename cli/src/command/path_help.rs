@@ -20,13 +20,14 @@ pub(crate) struct Arguments {
 /// The request fails, or the server has no help.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let path = trim(&arguments.path);
-    let answer = match session.client()?.get(path, &[("help", "1")]) {
+    let response = match session.client()?.get(path, &[("help", "1")]) {
         Err(Error::Refused(refusal)) if !is_about_help(&refusal) => return Err(CliError::Refused(refusal)),
         Err(Error::Refused(_)) => None,
         other => other?,
     };
     // A server that ignores `help` returns the data at the path, which must not be printed.
-    let Some((body, help)) = answer.as_ref().and_then(|answer| Some((&answer.body, answer.decode::<PathHelp>().help?)))
+    let Some((body, help)) =
+        response.as_ref().and_then(|response| Some((&response.body, response.decode::<PathHelp>().help?)))
     else {
         return Err(CliError::Absent(
             format!("this server has no help for `{path}`"),

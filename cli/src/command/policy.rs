@@ -60,8 +60,8 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Fmt(File { file }) => fmt(session, file),
         Command::List => {
             let client = session.client()?;
-            let answer = client.send(Method::List, "sys/policies/acl", &[], None)?;
-            let body = answer.map_or(Value::Null, |answer| answer.body);
+            let response = client.send(Method::List, "sys/policies/acl", &[], None)?;
+            let body = response.map_or(Value::Null, |response| response.body);
             if session.output.wrapped(&body)? {
                 return Ok(());
             }
@@ -74,16 +74,16 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         }
         Command::Read(Name { name }) => {
             let client = session.client()?;
-            let Some(answer) = client.get(&path(name), &[])? else {
+            let Some(response) = client.get(&path(name), &[])? else {
                 return Err(CliError::Absent(
                     format!("there is no policy `{name}`"),
                     Some("list them: `keyward policy list`".into()),
                 ));
             };
-            if session.output.wrapped(&answer.body)? {
+            if session.output.wrapped(&response.body)? {
                 return Ok(());
             }
-            let policy = answer.data::<AclPolicy>().and_then(|data| data.policy);
+            let policy = response.data::<AclPolicy>().and_then(|data| data.policy);
             if session.output.format() == crate::output::Format::Table && session.output.field().is_none() {
                 let text = policy.as_deref().unwrap_or_default();
                 let end = if text.ends_with('\n') { "" } else { "\n" };
@@ -94,14 +94,14 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Write(Write { name, file }) => {
             let client = session.client()?;
             let text = input::document(file)?;
-            let answer = client.plain().put(&path(name), &json!({"policy": text.trim()}))?;
-            session.output.warnings(&answer.body);
-            session.output.say(&format!("wrote policy {name}"))
+            let response = client.plain().put(&path(name), &json!({"policy": text.trim()}))?;
+            session.output.warnings(&response.body);
+            session.output.print_status(&format!("wrote policy {name}"))
         }
         Command::Delete(Name { name }) => {
             let client = session.client()?;
             client.send(Method::Delete, &path(name), &[], None)?;
-            session.output.say(&format!("deleted policy {name} (if it was there)"))
+            session.output.print_status(&format!("deleted policy {name} (if it was there)"))
         }
     }
 }
@@ -114,9 +114,9 @@ fn fmt(session: &mut Session, file: &str) -> Result<(), CliError> {
         return session.output.text(&tidy);
     }
     if *tidy == **text {
-        return session.output.say(&format!("{file} is already formatted"));
+        return session.output.print_status(&format!("{file} is already formatted"));
     }
     let path = std::path::Path::new(file);
     std::fs::write(path, &tidy).map_err(|error| CliError::file(path, "cannot write", &error))?;
-    session.output.say(&format!("formatted {file}"))
+    session.output.print_status(&format!("formatted {file}"))
 }

@@ -38,9 +38,9 @@ impl Parts {
     /// # Errors
     /// The name is invalid or conflicts with the flags.
     pub(crate) fn uri(&self, name: &str) -> Result<SecretUri, CliError> {
-        let (text, shown) = (self.spelt_out(name)?, printable(name));
+        let (text, rendered) = (self.spelt_out(name)?, printable(name));
         let read = |text: &str| {
-            SecretUri::parse(text, Form::Secret).map_err(|error| CliError::Usage(format!("`{shown}`: {error}")))
+            SecretUri::parse(text, Form::Secret).map_err(|error| CliError::Usage(format!("`{rendered}`: {error}")))
         };
         let named = read(&text)?;
         let key = self.key.as_ref().map(|key| escaped(key));
@@ -93,8 +93,8 @@ impl Parts {
         let path = trim(name);
         let (mount, path) = mount.map(|mount| (mount, path)).or_else(|| path.split_once('/')).unwrap_or((path, ""));
         if mount.is_empty() || path.is_empty() {
-            let shown = printable(name);
-            return Err(CliError::Usage(format!("`{shown}` is not a secret name: use `mount/path`")));
+            let rendered = printable(name);
+            return Err(CliError::Usage(format!("`{rendered}` is not a secret name: use `mount/path`")));
         }
         if let Some((path, rest)) = path.split_once(['#', '?']) {
             let (path, rest) = (printable(path), printable(rest));
@@ -116,8 +116,8 @@ pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> Str
     let Some(rest) = uri.strip_prefix(OWN).filter(|_| !name.contains("://")) else { return uri };
     let mount = rest.split('/').next().unwrap_or_default();
     // Ignore errors: the actual request reports a missing permission.
-    let answer = client.plain().get(&format!("{MOUNT_LOOKUP}{mount}"), &[]).ok().flatten();
-    let scheme = answer.and_then(|answer| answer.data::<MountInfo>()?.scheme);
+    let response = client.plain().get(&format!("{MOUNT_LOOKUP}{mount}"), &[]).ok().flatten();
+    let scheme = response.and_then(|response| response.data::<MountInfo>()?.scheme);
     scheme.map_or_else(|| uri.clone(), |scheme| format!("{scheme}://{rest}"))
 }
 
@@ -194,7 +194,7 @@ pub(crate) fn read(uri: &str) -> Option<SecretUri> {
 }
 
 /// Formats a URI from the server like [`words`]. Folders and patterns only lose the default scheme.
-pub(crate) fn known(uri: &str) -> String {
+pub(crate) fn format_server_uri(uri: &str) -> String {
     read(uri).map_or_else(|| printable(uri.strip_prefix(OWN).unwrap_or(uri)), |uri| words(&uri))
 }
 
@@ -254,7 +254,7 @@ mod tests {
         }
         assert_eq!(target(&parts(&[]), "secret/app", "list").unwrap(), "keyward+kv2://secret/app/");
         assert!(folder_or_one("/").is_err());
-        assert_eq!(known("keyward+kv2://secret/prod/*"), "secret/prod/*");
+        assert_eq!(format_server_uri("keyward+kv2://secret/prod/*"), "secret/prod/*");
     }
 
     #[test]

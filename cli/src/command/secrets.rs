@@ -142,9 +142,9 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             if arguments.local {
                 body["local"] = true.into();
             }
-            let answer = client.post(&format!("sys/mounts/{path}"), &body)?;
-            session.output.warnings(&answer.body);
-            session.output.say(&format!("enabled {} at {path}/", arguments.engine))
+            let response = client.post(&format!("sys/mounts/{path}"), &body)?;
+            session.output.warnings(&response.body);
+            session.output.print_status(&format!("enabled {} at {path}/", arguments.engine))
         }
         Command::Disable(arguments) => disable(session, &client, &arguments),
         Command::Move(Move { from, to }) => mount::relocate(session, &client, trim(&from), trim(&to)),
@@ -158,9 +158,9 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             if !options.is_empty() {
                 body.insert("options".into(), Value::Object(options));
             }
-            let answer = client.post(&format!("sys/mounts/{path}/tune"), &Value::Object(body))?;
-            session.output.warnings(&answer.body);
-            session.output.say(&format!("tuned {path}/"))
+            let response = client.post(&format!("sys/mounts/{path}/tune"), &Value::Object(body))?;
+            session.output.warnings(&response.body);
+            session.output.print_status(&format!("tuned {path}/"))
         }
     }
 }
@@ -172,11 +172,11 @@ fn disable(session: &mut Session, client: &Client, arguments: &Disable) -> Resul
         mount::confirm_removal(session, client, "sys/mounts", path, "will be permanently deleted with all its data")?;
     }
     client.send(Method::Delete, &format!("sys/mounts/{path}"), &[], None)?;
-    session.output.say(&format!("disabled {path}/ (if it was mounted)"))
+    session.output.print_status(&format!("disabled {path}/ (if it was mounted)"))
 }
 
 fn list(session: &mut Session, client: &Client, arguments: &List) -> Result<(), CliError> {
-    let body = client.get("sys/mounts", &[])?.map_or(Value::Null, |answer| answer.body);
+    let body = client.get("sys/mounts", &[])?.map_or(Value::Null, |response| response.body);
     if session.output.wrapped(&body)? {
         return Ok(());
     }

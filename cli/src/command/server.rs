@@ -285,14 +285,14 @@ fn check_config(config: &Config, print: bool) -> Result<(), CliError> {
     let wrong = |error: &dyn std::error::Error| CliError::Server(error.to_string());
     config.check().map_err(|error| wrong(&error))?;
     if print {
-        say(&toml::to_string(config).map_err(|error| wrong(&error))?);
+        print_stdout(&toml::to_string(config).map_err(|error| wrong(&error))?);
         return Ok(());
     }
     let warnings = boot::inspect(config, SystemClock.now().seconds()).map_err(|error| wrong(&error))?;
     if warnings.is_empty() {
-        say("the configuration is fine\n");
+        print_stdout("the configuration is fine\n");
     } else {
-        say(&format!("the configuration is valid, with warnings:\n{}\n", warnings.join("\n")));
+        print_stdout(&format!("the configuration is valid, with warnings:\n{}\n", warnings.join("\n")));
     }
     Ok(())
 }
@@ -440,11 +440,11 @@ fn announce(config: &Config, text: &str) {
     if config.audit.stream.as_deref() == Some(Path::new(STDOUT)) {
         io::stderr().write_all(text.as_bytes()).ok();
     } else {
-        say(text);
+        print_stdout(text);
     }
 }
 
-fn say(text: &str) {
+fn print_stdout(text: &str) {
     let mut out = io::stdout();
     out.write_all(text.as_bytes()).ok();
     out.flush().ok();

@@ -167,11 +167,11 @@ impl Session {
     }
 
     /// Warns on a terminal that secrets in the arguments are visible to other users.
-    pub(crate) fn warn_exposed(&mut self, names: &[String], instead: &str) {
+    pub(crate) fn warn_exposed(&mut self, names: &[String], alternative: &str) {
         if self.output.err_sink() == Sink::Terminal && !names.is_empty() {
             let names = names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
             self.output.hint(&format!(
-                "note: {names} appeared on the command line, which `ps` and your shell's history show; {instead}"
+                "note: {names} appeared on the command line, which `ps` and your shell's history show; {alternative}"
             ));
         }
     }

@@ -198,7 +198,7 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
     if response.decode::<Envelope<IgnoredAny>>().warnings.is_some_and(|warnings| !warnings.is_empty()) {
         return Ok(());
     }
-    session.output.say("revoked the token (if it was there)")
+    session.output.print_status("revoked the token (if it was there)")
 }
 
 /// Warns about revoking the last root token. Requests confirmation on a terminal; scripts continue.

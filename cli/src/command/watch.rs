@@ -41,8 +41,8 @@ pub(crate) struct Arguments {
 /// The first connection fails, the server rejects the request, or the output cannot be written.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let client = session.client()?;
-    let placed = |name| secret::folder_or_one(name).map(|uri| secret::with_mount_scheme(&client, name, uri));
-    let prefix = arguments.name.as_deref().map(placed).transpose()?;
+    let to_location = |name| secret::folder_or_one(name).map(|uri| secret::with_mount_scheme(&client, name, uri));
+    let prefix = arguments.name.as_deref().map(to_location).transpose()?;
     let client = client.plain();
     let mut query: Vec<(&str, &str)> = prefix.iter().map(|prefix| ("prefix", prefix.as_str())).collect();
     query.extend(arguments.types.as_deref().map(|types| ("types", types)));
@@ -94,7 +94,7 @@ fn line(change: &Value) -> String {
     }
     let time = printable(&change.time);
     let time = time.split('.').next().unwrap_or_default();
-    let secret = change.uri.as_deref().map(secret::known).or_else(|| text(&change.resource_ref));
+    let secret = change.uri.as_deref().map(secret::format_server_uri).or_else(|| text(&change.resource_ref));
     let details = [
         secret,
         change.version.map(|version| format!("version {version}")),

@@ -21,7 +21,7 @@ pub(super) fn explain(refusal: &Refusal) -> (String, Vec<String>) {
 fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
     let server_message = refusal.errors.iter().map(|error| flatten(error)).collect::<Vec<_>>().join("; ");
     let path = &refusal.path;
-    let said_or = |text: &str| if server_message.is_empty() { text.to_owned() } else { server_message.clone() };
+    let message_or = |text: &str| if server_message.is_empty() { text.to_owned() } else { server_message.clone() };
     match refusal.status {
         403 => explain_denied(refusal, &server_message),
         500..=599 if is_about_store(refusal) => (server_message, vec![hint_of_store(refusal)]),
@@ -36,7 +36,7 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             (format!("nothing is mounted at `{path}`"), vec!["see what is mounted: `keyward secrets list`".into()])
         }
         404 if server_message == "unsupported path" => (format!("this server does not offer `{path}`"), Vec::new()),
-        404 => (said_or(&format!("there is nothing at `{path}`")), Vec::new()),
+        404 => (message_or(&format!("there is nothing at `{path}`")), Vec::new()),
         405 if server_message.contains("the store cannot") => (server_message.clone(), Vec::new()),
         405 => (format!("`{path}` does not take {}", refusal.method), Vec::new()),
         400 if server_message.contains("check-and-set parameter did not match") => (
@@ -90,17 +90,17 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             (server_message.clone(), vec!["check the external store: `keyward secrets store MOUNT`".into()])
         }
         500..=599 => (
-            format!("the server failed ({}): {}", refusal.status, said_or("no reason given")),
+            format!("the server failed ({}): {}", refusal.status, message_or("no reason given")),
             vec!["its log has the reason; `keyward status` shows its state".into()],
         ),
-        status => (format!("refused ({status}): {}", said_or("no reason given")), Vec::new()),
+        status => (format!("refused ({status}): {}", message_or("no reason given")), Vec::new()),
     }
 }
 
 /// Whether the error comes from an external store rather than from the server.
 fn is_about_store(refusal: &Refusal) -> bool {
-    let says = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
-    refusal.details.code.as_deref().is_some_and(|code| code.starts_with("PROVIDER_")) || says("the store ")
+    let has_message = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
+    refusal.details.code.as_deref().is_some_and(|code| code.starts_with("PROVIDER_")) || has_message("the store ")
 }
 
 fn hint_of_store(refusal: &Refusal) -> String {
@@ -291,7 +291,7 @@ mod tests {
             (404, "1 error occurred:\n\t* unsupported path\n\n", "does not offer `x/y`"),
             (405, "", "does not take PUT"),
             (405, "the store cannot do this: it is a file", "error: the store cannot do this: it is a file"),
-            (502, "the store's data cannot be read: a.yaml, line 1", "secrets store"),
+            (502, "the store returned data that cannot be read: a.yaml, line 1", "secrets store"),
             (400, "plugin not found in the catalog: transit", "does not offer the engine `transit`"),
             (
                 400,

@@ -45,8 +45,8 @@ pub(super) fn object(bytes: &[u8], origin: &str) -> Result<Map<String, Value>, C
         Ok(Value::Object(object)) => Ok(object),
         Ok(_) => Err(CliError::Usage(format!("`{origin}` is JSON, but not an object"))),
         Err(error) => {
-            let place = format!("line {}, column {}", error.line(), error.column());
-            Err(CliError::Usage(format!("`{origin}` is not JSON: {place}{}", cause(&error))))
+            let location = format!("line {}, column {}", error.line(), error.column());
+            Err(CliError::Usage(format!("`{origin}` is not JSON: {location}{}", cause(&error))))
         }
     }
 }

@@ -603,8 +603,8 @@ fn generic_commands_work_on_any_path() {
 fn responses_without_envelope_are_printed_as_vault_does() {
     let server = Responder::start().on("GET /v1/sys/health", 200, json!({"sealed": false, "version": "1"}));
     let out = server.run(&["read", "-format=json", "sys/health"], "").expect(0).out;
-    let answer: Value = serde_json::from_str(&out).unwrap();
-    assert_eq!((&answer["data"]["sealed"], &answer["sealed"]), (&json!(false), &json!(false)));
+    let response: Value = serde_json::from_str(&out).unwrap();
+    assert_eq!((&response["data"]["sealed"], &response["sealed"]), (&json!(false), &json!(false)));
     assert_eq!(server.run(&["read", "-field=version", "sys/health"], "").expect(0).out, "1");
     let table = server.run(&["read", "sys/health"], "").expect(0).out;
     assert_eq!(table, "Key        Value\n---        -----\nsealed     false\nversion    1\n");

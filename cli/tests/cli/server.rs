@@ -91,67 +91,68 @@ fn dev_server_end_to_end() {
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
     let server = Server::start(home, &arguments, "kv get");
     let address = format!("--address={}", server.word_after("Address:"));
-    let good = |arguments: &[&str], stdin: &str| run_ok(home, &[&[address.as_str()], arguments].concat(), stdin);
+    let run_checked = |arguments: &[&str], stdin: &str| run_ok(home, &[&[address.as_str()], arguments].concat(), stdin);
     let code = |arguments: &[&str]| run(home, &[&[address.as_str()], arguments].concat(), "").status.code();
 
-    good(&["login", "-no-print"], "root");
-    good(&["status"], "");
-    good(&["kv", "put", "secret/app/db", "user=app", "password=-"], "one");
-    good(&["kv", "patch", "secret/app/db", "password=-"], "two");
-    let password = |more: &[&str]| good(&[&["kv", "get", "-field=password"], more, &["secret/app/db"]].concat(), "");
+    run_checked(&["login", "-no-print"], "root");
+    run_checked(&["status"], "");
+    run_checked(&["kv", "put", "secret/app/db", "user=app", "password=-"], "one");
+    run_checked(&["kv", "patch", "secret/app/db", "password=-"], "two");
+    let password =
+        |more: &[&str]| run_checked(&[&["kv", "get", "-field=password"], more, &["secret/app/db"]].concat(), "");
     assert_eq!((password(&[]), password(&["-version=1"])), ("two".into(), "one".into()));
     assert_eq!(password(&["-alias=previous"]), "one");
-    good(&["alias", "set", "-from=2", "secret/app/db", "current", "1"], "");
+    run_checked(&["alias", "set", "-from=2", "secret/app/db", "current", "1"], "");
     assert_eq!(password(&[]), "one");
     assert_eq!(code(&["alias", "set", "-from=2", "secret/app/db", "current", "1"]), Some(2));
-    assert_eq!(good(&["alias", "get", "-field=version", "secret/app/db", "current"], ""), "1");
-    good(&["alias", "set", "secret/app/db", "current", "2"], "");
-    good(&["kv", "rollback", "-version=1", "secret/app/db"], "");
+    assert_eq!(run_checked(&["alias", "get", "-field=version", "secret/app/db", "current"], ""), "1");
+    run_checked(&["alias", "set", "secret/app/db", "current", "2"], "");
+    run_checked(&["kv", "rollback", "-version=1", "secret/app/db"], "");
     assert_eq!(password(&[]), "one");
     assert_eq!(code(&["kv", "put", "-cas=1", "secret/app/db", "a=b"]), Some(2));
-    good(&["kv", "delete", "secret/app/db"], "");
+    run_checked(&["kv", "delete", "secret/app/db"], "");
     assert_eq!(code(&["kv", "get", "-field=password", "secret/app/db"]), Some(2));
-    good(&["kv", "undelete", "-versions=3", "secret/app/db"], "");
-    assert_eq!(good(&["kv", "list", "-format=json", "secret"], ""), "[\n  \"app/\"\n]\n");
-    good(&["kv", "metadata", "put", "-custom-metadata=team=a", "secret/app/db"], "");
-    assert!(good(&["kv", "metadata", "get", "secret/app/db"], "").contains("team"));
-    good(&["kv", "destroy", "-versions=1,2", "secret/app/db"], "");
-    good(&["kv", "metadata", "delete", "secret/app/db"], "");
+    run_checked(&["kv", "undelete", "-versions=3", "secret/app/db"], "");
+    assert_eq!(run_checked(&["kv", "list", "-format=json", "secret"], ""), "[\n  \"app/\"\n]\n");
+    run_checked(&["kv", "metadata", "put", "-custom-metadata=team=a", "secret/app/db"], "");
+    assert!(run_checked(&["kv", "metadata", "get", "secret/app/db"], "").contains("team"));
+    run_checked(&["kv", "destroy", "-versions=1,2", "secret/app/db"], "");
+    run_checked(&["kv", "metadata", "delete", "secret/app/db"], "");
     assert_eq!(code(&["kv", "get", "secret/app/db"]), Some(2));
 
-    good(&["policy", "write", "reader", "-"], "path \"secret/data/*\" { capabilities = [\"read\"] }");
-    let token = good(&["token", "create", "-policy=reader", "-field=token"], "");
-    assert_eq!(good(&["token", "capabilities", "-", "secret/data/x"], &token), "read\n");
-    good(&["token", "lookup", "-"], &token);
-    good(&["token", "revoke", "-"], &token);
-    let wrapping = good(&["write", "-wrap-ttl=60s", "-field=wrapping_token", "sys/wrapping/wrap", "a=b"], "");
-    assert_eq!(good(&["unwrap", "-field=a", "-"], &wrapping), "b");
-    assert!(good(&["write", "sys/wrapping/wrap", "a=b"], "").contains("wrapping_token_ttl              5m\n"));
-    good(&["secrets", "enable", "-path=old", "-version=1", "kv"], "");
-    good(&["kv", "put", "old/x", "a=b"], "");
-    assert_eq!(good(&["kv", "get", "-field=a", "old/x"], ""), "b");
-    good(&["secrets", "disable", "old"], "");
-    good(&["operator", "rotate"], "");
+    run_checked(&["policy", "write", "reader", "-"], "path \"secret/data/*\" { capabilities = [\"read\"] }");
+    let token = run_checked(&["token", "create", "-policy=reader", "-field=token"], "");
+    assert_eq!(run_checked(&["token", "capabilities", "-", "secret/data/x"], &token), "read\n");
+    run_checked(&["token", "lookup", "-"], &token);
+    run_checked(&["token", "revoke", "-"], &token);
+    let wrapping = run_checked(&["write", "-wrap-ttl=60s", "-field=wrapping_token", "sys/wrapping/wrap", "a=b"], "");
+    assert_eq!(run_checked(&["unwrap", "-field=a", "-"], &wrapping), "b");
+    assert!(run_checked(&["write", "sys/wrapping/wrap", "a=b"], "").contains("wrapping_token_ttl              5m\n"));
+    run_checked(&["secrets", "enable", "-path=old", "-version=1", "kv"], "");
+    run_checked(&["kv", "put", "old/x", "a=b"], "");
+    assert_eq!(run_checked(&["kv", "get", "-field=a", "old/x"], ""), "b");
+    run_checked(&["secrets", "disable", "old"], "");
+    run_checked(&["operator", "rotate"], "");
 
     let bench = ["bench", "--keys=20", "--duration=0.1", "--warm-up=0", "--connections=4", "--format=json"];
-    let report = good(&[&bench[..], &["--workload=read,write,mix,list"]].concat(), "");
+    let report = run_checked(&[&bench[..], &["--workload=read,write,mix,list"]].concat(), "");
     let report: Value = serde_json::from_str(&report).unwrap();
     for result in report["results"].as_array().unwrap() {
         assert_eq!(result["server"]["errors"], json!({}), "{result}");
     }
-    let methods = good(&["auth", "list", "-format=json"], "");
+    let methods = run_checked(&["auth", "list", "-format=json"], "");
     let logins = "--workload=approle,approle-batch,jwt,jwt-batch,kubernetes,kubernetes-batch";
-    let report = good(&[&bench[..], &[logins, "--callers=2", "--rounds=1"]].concat(), "");
+    let report = run_checked(&[&bench[..], &[logins, "--callers=2", "--rounds=1"]].concat(), "");
     let report: Value = serde_json::from_str(&report).unwrap();
     assert_eq!(report["results"].as_array().unwrap().len(), 6);
     for result in report["results"].as_array().unwrap() {
         assert_eq!(result["server"]["errors"], json!({}), "{result}");
     }
-    assert_eq!(good(&["auth", "list", "-format=json"], ""), methods);
+    assert_eq!(run_checked(&["auth", "list", "-format=json"], ""), methods);
     assert_eq!(code(&["list", "identity/entity/id"]), Some(2), "no entity is left");
-    let tokens = || good(&["list", "auth/token/accessors"], "").lines().count();
+    let tokens = || run_checked(&["list", "auth/token/accessors"], "").lines().count();
     let before = tokens();
-    good(&["bench", "--workload=approle", "--callers=2", "--populate=10"], "");
+    run_checked(&["bench", "--workload=approle", "--callers=2", "--populate=10"], "");
     assert_eq!(tokens(), before + 2 + 10);
     server.stop();
     assert_eq!(code(&["status"]), Some(1));
@@ -190,30 +191,30 @@ fn handles_trailing_spaces_scheduled_deletion_wrapping_and_boms() {
     let server = Server::start(home, &arguments, "kv get");
     let address = format!("--address={}", server.word_after("Address:"));
     run_ok(home, &[&address, "login", "-no-print"], "root");
-    let good = |arguments: &[&str]| run_ok(home, &[&[address.as_str()], arguments].concat(), "");
+    let run_checked = |arguments: &[&str]| run_ok(home, &[&[address.as_str()], arguments].concat(), "");
 
-    good(&["kv", "put", "secret/job", "a=1"]);
-    good(&["kv", "put", "secret/job ", "a=2"]);
-    good(&["kv", "delete", "secret/job "]);
-    assert_eq!(good(&["kv", "get", "-field=a", "secret/job"]), "1");
+    run_checked(&["kv", "put", "secret/job", "a=1"]);
+    run_checked(&["kv", "put", "secret/job ", "a=2"]);
+    run_checked(&["kv", "delete", "secret/job "]);
+    assert_eq!(run_checked(&["kv", "get", "-field=a", "secret/job"]), "1");
 
-    good(&["kv", "metadata", "put", "-delete-version-after=1h", "secret/ends"]);
-    good(&["kv", "put", "secret/ends", "z=1", "a=2"]);
-    assert!(good(&["kv", "get", "secret/ends"]).contains("to be deleted at"));
-    good(&["kv", "rollback", "-version=1", "secret/ends"]);
-    assert_eq!(good(&["kv", "get", "-format=yaml", "-field=data", "secret/ends"]), "a: \"2\"\nz: \"1\"\n");
+    run_checked(&["kv", "metadata", "put", "-delete-version-after=1h", "secret/ends"]);
+    run_checked(&["kv", "put", "secret/ends", "z=1", "a=2"]);
+    assert!(run_checked(&["kv", "get", "secret/ends"]).contains("to be deleted at"));
+    run_checked(&["kv", "rollback", "-version=1", "secret/ends"]);
+    assert_eq!(run_checked(&["kv", "get", "-format=yaml", "-field=data", "secret/ends"]), "a: \"2\"\nz: \"1\"\n");
 
-    let wrapping = good(&["kv", "get", "-wrap-ttl=60s", "-field=wrapping_token", "secret/job"]);
-    assert_eq!(good(&["unwrap", "-format=json", "-field=data", &wrapping]), "{\n  \"a\": \"1\"\n}\n");
+    let wrapping = run_checked(&["kv", "get", "-wrap-ttl=60s", "-field=wrapping_token", "secret/job"]);
+    assert_eq!(run_checked(&["unwrap", "-format=json", "-field=data", &wrapping]), "{\n  \"a\": \"1\"\n}\n");
 
     std::fs::write(home.join("app.json"), "\u{feff}{\r\n  \"password\": \"hunter2\"\r\n}\r\n").unwrap();
-    good(&["kv", "put", "secret/app", "@app.json"]);
-    assert_eq!(good(&["kv", "get", "-field=password", "secret/app"]), "hunter2");
+    run_checked(&["kv", "put", "secret/app", "@app.json"]);
+    assert_eq!(run_checked(&["kv", "get", "-field=password", "secret/app"]), "hunter2");
     std::fs::write(home.join("app.hcl"), "\u{feff}path \"secret/data/app\" {\r\n  capabilities = [\"read\"]\r\n}\r\n")
         .unwrap();
-    good(&["policy", "write", "app", "app.hcl"]);
-    let token = good(&["token", "create", "-policy=app", "-field=token"]);
-    assert_eq!(good(&["token", "capabilities", &token, "secret/data/app"]), "read\n");
+    run_checked(&["policy", "write", "app", "app.hcl"]);
+    let token = run_checked(&["token", "create", "-policy=app", "-field=token"]);
+    assert_eq!(run_checked(&["token", "capabilities", &token, "secret/data/app"]), "read\n");
     server.stop();
 }
 
@@ -369,32 +370,32 @@ fn check_config_also_checks_referenced_files() {
     let check = |text: &str| {
         std::fs::write(home.join("c.toml"), text).unwrap();
         let output = run(home, &["server", "-config=c.toml", "check-config"], "");
-        let told = [output.stdout, output.stderr].concat();
-        (output.status.code(), String::from_utf8(told).unwrap())
+        let output_text = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8(output_text).unwrap())
     };
-    let (code, told) = check("\u{feff}data = \"kept\"\r\n\r\n[listen]\r\naddress = \"localhost:8200\"\r\n");
-    assert_eq!((code, told.as_str()), (Some(0), "the configuration is fine\n"));
-    let (code, told) = check("[listen]\nadress = \"127.0.0.1:8200\"");
+    let (code, output_text) = check("\u{feff}data = \"kept\"\r\n\r\n[listen]\r\naddress = \"localhost:8200\"\r\n");
+    assert_eq!((code, output_text.as_str()), (Some(0), "the configuration is fine\n"));
+    let (code, output_text) = check("[listen]\nadress = \"127.0.0.1:8200\"");
     assert_eq!(code, Some(1));
     assert!(
-        told.contains("c.toml: line 2: there is no setting `listen.adress`; did you mean `listen.address`?"),
-        "{told}"
+        output_text.contains("c.toml: line 2: there is no setting `listen.adress`; did you mean `listen.address`?"),
+        "{output_text}"
     );
 
-    assert_eq!(run(home, &["server", "check-config", "-config=c.toml"], "").stderr, told.as_bytes());
+    assert_eq!(run(home, &["server", "check-config", "-config=c.toml"], "").stderr, output_text.as_bytes());
 
     std::fs::write(home.join("key"), "not a key").unwrap();
-    let (code, told) = check("seal.key_file = \"key\"");
+    let (code, output_text) = check("seal.key_file = \"key\"");
     assert_eq!(code, Some(1));
-    assert!(told.contains("key: not a key"), "{told}");
+    assert!(output_text.contains("key: not a key"), "{output_text}");
     std::fs::write(home.join("key"), "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE=").unwrap();
     std::fs::set_permissions(home.join("key"), std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
-    let (code, told) = check("seal.key_file = \"key\"");
+    let (code, output_text) = check("seal.key_file = \"key\"");
     assert_eq!(code, Some(0));
-    assert!(told.contains("key: others may read this key"), "{told}");
-    let (code, told) = check("[listen]\ntls = \"files\"\ncertificate = \"none.pem\"\nkey = \"none.key\"");
+    assert!(output_text.contains("key: others may read this key"), "{output_text}");
+    let (code, output_text) = check("[listen]\ntls = \"files\"\ncertificate = \"none.pem\"\nkey = \"none.key\"");
     assert_eq!(code, Some(1));
-    assert!(told.contains("none.pem"), "{told}");
+    assert!(output_text.contains("none.pem"), "{output_text}");
 }
 
 #[test]

@@ -128,7 +128,7 @@ impl Reader<'_> {
         let is_open = has("allowed_policies_glob")
             || (!has("allowed_policies") && (has("disallowed_policies") || has("disallowed_policies_glob")));
         if is_open {
-            self.seen.borrow_mut().open_roles.insert(format!("{prefix}{}", definition.path));
+            self.summary.borrow_mut().open_roles.insert(format!("{prefix}{}", definition.path));
         }
         let note = ((has("allowed_policies_glob") || has("disallowed_policies_glob"))
             && self.names.renamed().next().is_some())

@@ -43,7 +43,7 @@ impl Reader<'_> {
                 None => next.push((token, Ancestry::default())),
             }
         }
-        self.seen.borrow_mut().cubbyholes = 0;
+        self.summary.borrow_mut().cubbyholes = 0;
         while let Some((token, ancestry)) = next.pop() {
             let own_end = token.lease.as_ref().and_then(|lease| lease.expires);
             let end = [own_end, ancestry.end].into_iter().flatten().min();
@@ -91,7 +91,7 @@ impl Reader<'_> {
         });
         let lacks_auth_method = is_login && login.is_none();
         let of_lease = |pick: fn(&keyward_snapshot::TokenLease) -> u64| lease.filter(|_| is_login).map_or(0, pick);
-        self.seen.borrow_mut().cubbyholes += token.cubbyhole_entries;
+        self.summary.borrow_mut().cubbyholes += token.cubbyhole_entries;
         let content = content::Token {
             id: Hidden::new(token.id.expose()),
             parent: parent.map(str::to_owned),

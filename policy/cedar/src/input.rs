@@ -139,7 +139,7 @@ fn resource(
             attributes.extend(secret(builtin, tenant_state, values));
             (
                 builtin.named(Kind::Secret, &tenant_state.tenant, &format!("{}{}", root(location), location.path)),
-                above(builtin, tenant_state, location),
+                ancestors_of(builtin, tenant_state, location),
             )
         }
         Resource::Folder(location) if location.path.is_empty() => {
@@ -147,7 +147,7 @@ fn resource(
         }
         Resource::Folder(location) => (
             builtin.named(Kind::Folder, &tenant_state.tenant, &format!("{}{}/", root(location), location.path)),
-            above(builtin, tenant_state, location),
+            ancestors_of(builtin, tenant_state, location),
         ),
         Resource::PolicySet => (builtin.entity(Kind::PolicySet, &tenant_state.tenant), HashSet::new()),
         Resource::AuditLog => (builtin.entity(Kind::AuditLog, &tenant_state.tenant), HashSet::new()),
@@ -162,7 +162,11 @@ fn root(location: SecretLocation<'_>) -> String {
 }
 
 /// Returns the folders, mount and environment of a location. Derived from the path alone, whether or not it exists.
-fn above(builtin: &BuiltinSchema, tenant_state: &TenantState, location: SecretLocation<'_>) -> HashSet<EntityUid> {
+fn ancestors_of(
+    builtin: &BuiltinSchema,
+    tenant_state: &TenantState,
+    location: SecretLocation<'_>,
+) -> HashSet<EntityUid> {
     let root = root(location);
     let environment = location.path.split('/').next().unwrap_or_default();
     let folders = location.path.match_indices('/').map(|(end, _)| format!("{root}{}/", &location.path[..end]));

@@ -12,7 +12,7 @@ pub(super) fn parse(text: &str, origin: Origin) -> Result<Vec<Item>, String> {
     let mut scanner = Scanner::new(text);
     let token = Token { kind: Kind::Eof, at: Position { line: 1, column: 1 }, text: "" };
     let mut parser = Parser { scanner: &mut scanner, token, buffered: false, depth: 0, origin };
-    let items = parser.items(Inside::File);
+    let items = parser.items(EnclosingScope::File);
     match (scanner.take_error(), items) {
         (Some(error), _) | (None, Err(Stop::Error(error))) => Err(error),
         (None, Err(Stop::Ended)) => Ok(Vec::new()),
@@ -28,7 +28,7 @@ enum Stop {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Inside {
+enum EnclosingScope {
     File,
     Braces,
 }
@@ -63,11 +63,11 @@ impl<'a> Parser<'_, 'a> {
         Err(Stop::Error(format!("At {}: {message}", self.token.at)))
     }
 
-    fn items(&mut self, inside: Inside) -> Result<Vec<Item>, Stop> {
+    fn items(&mut self, inside: EnclosingScope) -> Result<Vec<Item>, Stop> {
         let mut items = Vec::new();
         let mut set = BTreeSet::new();
         loop {
-            if self.peek() == Kind::CloseBrace && inside == Inside::Braces {
+            if self.peek() == Kind::CloseBrace && inside == EnclosingScope::Braces {
                 return Ok(items);
             }
             let at = self.token.at;
@@ -149,7 +149,7 @@ impl<'a> Parser<'_, 'a> {
     fn object(&mut self) -> Result<Node, Stop> {
         let at = self.token.at;
         self.enter_nested()?;
-        let items = self.items(Inside::Braces)?;
+        let items = self.items(EnclosingScope::Braces)?;
         match self.read().kind {
             Kind::CloseBrace => {
                 self.depth -= 1;

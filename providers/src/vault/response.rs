@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::Fault;
-use crate::kv::{ChangeResult, Metadata, Value, Version, WhichVersion};
+use crate::kv::{ChangeResult, Metadata, RequestedVersion, Value, Version};
 
 /// Maximum number of bytes of the store's error message that are passed on.
 const MESSAGE_BYTES_MAX: usize = 500;
@@ -77,7 +77,7 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(body: &'a SecretBytes) -> Result<T, 
 }
 
 /// Parses a read from KV version 2.
-pub(super) fn value(response: &Response, which: WhichVersion) -> Result<Value, Fault> {
+pub(super) fn value(response: &Response, selector: RequestedVersion) -> Result<Value, Fault> {
     if response.status != StatusCode::OK && response.status != StatusCode::NOT_FOUND {
         return Err(to_fault(response));
     }
@@ -88,7 +88,7 @@ pub(super) fn value(response: &Response, which: WhichVersion) -> Result<Value, F
         Ok(_) => return Err(Fault::Protocol("the response has no version".into())),
         Err(fault) => return Err(fault),
     };
-    let version = version_of(found.metadata, which)?;
+    let version = version_of(found.metadata, selector)?;
     if response.status == StatusCode::NOT_FOUND {
         return Err(deleted_or_destroyed(&version, found.metadata));
     }
@@ -126,8 +126,8 @@ pub(super) fn metadata(response: &Response) -> Result<Metadata, Fault> {
 
 /// Returns the response's `data` unchanged.
 pub(super) fn raw_data(response: &Response) -> Result<Box<str>, Fault> {
-    let shown = parse::<Envelope<&RawValue>>(succeeded(response)?)?.data;
-    shown.map(|shown| shown.get().into()).ok_or_else(|| Fault::Protocol("the response has no data".into()))
+    let data_json = parse::<Envelope<&RawValue>>(succeeded(response)?)?.data;
+    data_json.map(|data_json| data_json.get().into()).ok_or_else(|| Fault::Protocol("the response has no data".into()))
 }
 
 /// Parses the response to a change that creates no version.
@@ -155,11 +155,11 @@ pub(super) fn changed(response: &Response) -> Result<ChangeResult, Fault> {
     if response.status == StatusCode::NOT_FOUND {
         // A patch of a deleted or destroyed version returns its metadata directly in `data`.
         if let Ok(Envelope { data: Some(raw_data), .. }) = parse::<Envelope<&RawValue>>(&response.body) {
-            return Err(deleted_or_destroyed(&version_of(raw_data, WhichVersion::Current)?, raw_data));
+            return Err(deleted_or_destroyed(&version_of(raw_data, RequestedVersion::Current)?, raw_data));
         }
     }
     let Envelope { data, warnings, .. } = parse::<Envelope<&RawValue>>(succeeded(response)?)?;
-    let version = data.map(|raw_data| version_of(raw_data, WhichVersion::Current)).transpose()?;
+    let version = data.map(|raw_data| version_of(raw_data, RequestedVersion::Current)).transpose()?;
     Ok(ChangeResult {
         version: version.map(|version| version.number),
         raw_json: data.map(|raw_data| raw_data.get().into()),
@@ -236,11 +236,11 @@ fn parse_metadata<'a, T: Deserialize<'a>>(text: &'a RawValue) -> Result<T, Fault
     serde_json::from_str(text.get()).map_err(|_| Fault::Protocol("the secret's metadata is incomplete".into()))
 }
 
-fn version_of(reported: &RawValue, which: WhichVersion) -> Result<Version, Fault> {
+fn version_of(reported: &RawValue, selector: RequestedVersion) -> Result<Version, Fault> {
     let reported: VersionMetadata = parse_metadata(reported)?;
     let number = reported.version.filter(|number| *number > 0);
     let number = number.ok_or_else(|| Fault::Protocol("the response has no version number".into()))?;
-    if let WhichVersion::Version(requested) = which
+    if let RequestedVersion::Version(requested) = selector
         && requested != number
     {
         return Err(Fault::Protocol(format!("it returned version {number} instead of version {requested}").into()));
@@ -299,7 +299,7 @@ mod tests {
     #[test]
     fn values_keep_their_text() {
         let text = r#"{"n":1.0,"big":123456789012345678901234567890,"e":1E5,"s":"\u003ca\u003e"}"#;
-        let found = value(&response(200, &read(VERSION, text)), WhichVersion::Version(3)).unwrap();
+        let found = value(&response(200, &read(VERSION, text)), RequestedVersion::Version(3)).unwrap();
         assert_eq!(found.data.expose(), text.as_bytes());
         assert_eq!(found.metadata.as_deref(), Some(VERSION));
         assert_eq!(found.version.unwrap().number, 3);
@@ -307,14 +307,17 @@ mod tests {
 
     #[test]
     fn rejects_response_for_other_version() {
-        for which in [WhichVersion::Version(2), WhichVersion::Version(4)] {
+        for selector in [RequestedVersion::Version(2), RequestedVersion::Version(4)] {
             for (status, data) in [(200, "{}"), (404, "null")] {
-                let found = value(&response(status, &read(VERSION, data)), which);
+                let found = value(&response(status, &read(VERSION, data)), selector);
                 assert!(matches!(found, Err(Fault::Protocol(_))), "{found:?}");
             }
         }
         let without = VERSION.replace(r#","version":3"#, "");
-        assert!(matches!(value(&response(200, &read(&without, "{}")), WhichVersion::Current), Err(Fault::Protocol(_))));
+        assert!(matches!(
+            value(&response(200, &read(&without, "{}")), RequestedVersion::Current),
+            Err(Fault::Protocol(_))
+        ));
     }
 
     #[test]
@@ -330,7 +333,7 @@ mod tests {
                 Fault::Unavailable("it has no mount of that name"),
             ),
         ] {
-            assert_eq!(value(&response(404, &body), WhichVersion::Current).unwrap_err(), fault);
+            assert_eq!(value(&response(404, &body), RequestedVersion::Current).unwrap_err(), fault);
         }
         // The response to a patch has no `metadata` wrapper.
         let flat = format!(r#"{{"data":{deleted}}}"#);
@@ -373,7 +376,7 @@ mod tests {
     #[test]
     fn errors_do_not_quote_invalid_bodies() {
         for body in ["", "hunter2", "{\"data\":{\"data\":\"hunter2\"}}", "[]", "{\"data\":null}"] {
-            let fault = value(&response(200, body), WhichVersion::Current).unwrap_err();
+            let fault = value(&response(200, body), RequestedVersion::Current).unwrap_err();
             assert!(matches!(fault, Fault::Protocol(_)) && !fault.to_string().contains("hunter2"), "{fault}");
         }
     }

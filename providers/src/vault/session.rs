@@ -176,7 +176,7 @@ impl Sessions {
             {
                 return Err(failure.fault.clone());
             }
-            let attempt = sessions.log_in().await.map(Arc::new);
+            let attempt = sessions.authenticate().await.map(Arc::new);
             match &attempt {
                 Ok(session) => sessions.replace(session),
                 Err(fault) => *login_lock = Some(sessions.failure(fault)),
@@ -194,7 +194,7 @@ impl Sessions {
         Failure { at: Instant::now(), until: self.wire.now().plus_seconds(pause), fault: fault.clone() }
     }
 
-    async fn log_in(&self) -> Result<Session, Fault> {
+    async fn authenticate(&self) -> Result<Session, Fault> {
         match &self.login {
             Login::Token(token) => self.look_up(token).await,
             Login::AppRole { mount, role_id, secret_id } => {
@@ -203,10 +203,10 @@ impl Sessions {
                 url.push_str("/login");
                 let body = login_body(role_id, secret_id)?;
                 let request = self.wire.request(Method::POST, url, LOGIN_TIME_MAX).with_body(body);
-                let answer = self.wire.send(request, None).await?;
-                match answer.status {
-                    StatusCode::OK => self.session(&answer.body),
-                    StatusCode::BAD_REQUEST if answer.body.expose().starts_with(b"Client sent an HTTP request") => {
+                let response = self.wire.send(request, None).await?;
+                match response.status {
+                    StatusCode::OK => self.session(&response.body),
+                    StatusCode::BAD_REQUEST if response.body.expose().starts_with(b"Client sent an HTTP request") => {
                         Err(Fault::Unavailable("it speaks TLS: its address begins with https://"))
                     }
                     StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => {
@@ -214,7 +214,7 @@ impl Sessions {
                             "the role_id or the secret_id is wrong or has expired, or AppRole is mounted elsewhere",
                         ))
                     }
-                    _ => Err(response::to_fault(&answer)),
+                    _ => Err(response::to_fault(&response)),
                 }
             }
         }
@@ -230,17 +230,17 @@ impl Sessions {
         }
         let header = header(SecretBytes::new(token.expose().as_bytes().to_vec()))?;
         let request = self.wire.request(Method::GET, "/v1/auth/token/lookup-self".to_owned(), LOGIN_TIME_MAX);
-        let answer = self.wire.send(request, Some(&header)).await?;
-        if response::is_invalid_token(&answer) {
+        let response = self.wire.send(request, Some(&header)).await?;
+        if response::is_invalid_token(&response) {
             return Err(Fault::Forbidden("the token has expired or is unknown to the store"));
         }
-        let (ttl, renewable) = match answer.status {
+        let (ttl, renewable) = match response.status {
             StatusCode::OK => {
-                let data = response::parse::<Envelope<TokenTtl>>(&answer.body)?.data;
+                let data = response::parse::<Envelope<TokenTtl>>(&response.body)?.data;
                 data.map_or((0, false), |info| (info.ttl, info.renewable.unwrap_or(false)))
             }
             StatusCode::FORBIDDEN => (0, false),
-            _ => return Err(response::to_fault(&answer)),
+            _ => return Err(response::to_fault(&response)),
         };
         Ok(self.with_ttl(header, ttl, renewable))
     }
@@ -266,8 +266,9 @@ impl Sessions {
 
     async fn renewed(&self, old: &Session) -> Option<Session> {
         let request = self.wire.request(Method::POST, "/v1/auth/token/renew-self".to_owned(), LOGIN_TIME_MAX);
-        let answer = self.wire.send(request, Some(&old.token)).await.ok()?;
-        let auth = response::parse::<Envelope<serde::de::IgnoredAny>>(response::succeeded(&answer).ok()?).ok()?.auth?;
+        let response = self.wire.send(request, Some(&old.token)).await.ok()?;
+        let auth =
+            response::parse::<Envelope<serde::de::IgnoredAny>>(response::succeeded(&response).ok()?).ok()?.auth?;
         let renewed = self.with_ttl(old.token.clone(), auth.lease_duration, auth.renewable);
         (renewed.expires_at? > self.wire.now().plus_seconds(RENEWED_TTL_MIN)).then_some(renewed)
     }

@@ -41,7 +41,7 @@ fn value() -> Action {
 }
 
 async fn read(store: &Vault) -> Result<(), Fault> {
-    store.read("x", WhichVersion::Current).await.map(drop)
+    store.read("x", RequestedVersion::Current).await.map(drop)
 }
 
 /// Waits until the requested paths equal `wanted`, in any order.
@@ -77,15 +77,15 @@ async fn renews_sessions_without_blocking_requests() {
     assert!(server.seen()[1].contains("x-vault-token: t0\r\n"));
 
     clock.advance(39);
-    store.keep_session().await.unwrap();
+    store.maintain_session().await.unwrap();
     assert_eq!(requested_paths(&server), wanted, "too early to renew");
     clock.advance(2);
-    store.keep_session().await.unwrap();
-    store.keep_session().await.unwrap();
+    store.maintain_session().await.unwrap();
+    store.maintain_session().await.unwrap();
     wanted.push("auth/token/renew-self");
     assert_eq!(requested_paths(&server), wanted, "once");
     clock.advance(41);
-    store.keep_session().await.unwrap();
+    store.maintain_session().await.unwrap();
     wanted.extend(["auth/token/renew-self", "auth/approle/login"]);
     assert_eq!(requested_paths(&server), wanted);
 

@@ -264,23 +264,23 @@ mod tests {
 
     #[test]
     fn admits_node_with_newer_membership() {
-        let board = table();
-        assert!(board.admits(2, 0), "this node knows no members");
-        board.set_membership(addresses(&[1, 3]), 7, false);
-        assert!(board.admits(3, 0) && board.admits(2, 8));
-        assert!(!board.admits(2, 7), "it was a member only in an older membership");
+        let connections = table();
+        assert!(connections.admits(2, 0), "this node knows no members");
+        connections.set_membership(addresses(&[1, 3]), 7, false);
+        assert!(connections.admits(3, 0) && connections.admits(2, 8));
+        assert!(!connections.admits(2, 7), "it was a member only in an older membership");
     }
 
     #[test]
     fn admits_removed_node_only_by_local_membership() {
-        let board = table();
-        board.set_membership(addresses(&[1, 2, 3]), 7, false);
-        board.mark_removed(2);
-        board.mark_removed(4);
-        assert!(board.admits(2, 0), "an uncommitted membership may need its vote");
-        assert!(!board.admits(4, u64::MAX) && !board.was_removed(4), "its own claim is ignored");
-        board.set_membership(addresses(&[1, 3]), 8, true);
-        assert!(!board.admits(2, u64::MAX));
-        assert!(board.was_removed(2) && board.was_removed(4), "no membership needs them any more");
+        let connections = table();
+        connections.set_membership(addresses(&[1, 2, 3]), 7, false);
+        connections.mark_removed(2);
+        connections.mark_removed(4);
+        assert!(connections.admits(2, 0), "an uncommitted membership may need its vote");
+        assert!(!connections.admits(4, u64::MAX) && !connections.was_removed(4), "its own claim is ignored");
+        connections.set_membership(addresses(&[1, 3]), 8, true);
+        assert!(!connections.admits(2, u64::MAX));
+        assert!(connections.was_removed(2) && connections.was_removed(4), "no membership needs them any more");
     }
 }

@@ -31,18 +31,17 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use keyward_model::{Clock, Entropy, Timestamp};
-use tokio::sync::{Notify, oneshot, watch};
-
 pub use error::OpenError;
-pub use writer::Done;
+use flush_timer::FlushTimer;
+use keyward_model::{Clock, Entropy, Timestamp};
+use memory::{EntryLocation, Memory};
+use segment_pool::SegmentPool;
+use tokio::sync::{Notify, oneshot, watch};
+pub use writer::CompletionCallback;
+use writer::{Op, Writer};
 
 use crate::fs::Fs;
 use crate::types::{Entry, LogId, Vote};
-use flush_timer::FlushTimer;
-use memory::{EntryLocation, Memory};
-use segment_pool::SegmentPool;
-use writer::{Op, Writer};
 
 /// The allowed range of segment sizes, in bytes.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u32> = 16 << 10..=1 << 30;
@@ -212,7 +211,7 @@ impl Log {
     ///
     /// # Errors
     /// The log has failed, or the entries are not consecutive.
-    pub fn append(&self, entries: Vec<Entry>, done: Done) -> io::Result<()> {
+    pub fn append(&self, entries: Vec<Entry>, done: CompletionCallback) -> io::Result<()> {
         self.check()?;
         let mut memory = self.0.shared.memory();
         for entry in &entries {
@@ -293,7 +292,7 @@ impl Log {
     }
 
     /// Calls `done` once all earlier operations are durable.
-    pub fn flush(&self, done: Done) {
+    pub fn flush(&self, done: CompletionCallback) {
         self.submit(vec![Op::Flush(done)]);
     }
 

@@ -121,7 +121,7 @@ fn run(log: &Log, groups: &[Vec<Action>]) -> (usize, usize) {
         for action in group {
             asked += 1;
             let (sender, at) = (sender.clone(), asked);
-            let done: Done = Box::new(move |result| {
+            let done: CompletionCallback = Box::new(move |result| {
                 if result.is_ok() {
                     sender.send(at).unwrap_or(())
                 }
@@ -468,9 +468,9 @@ fn close_does_not_wait_for_space_or_lose_acknowledged_entries() {
     let fs = SimFs::new();
     let failures = Arc::new(Mutex::new(Vec::new()));
     let reported = Arc::clone(&failures);
-    let ground =
+    let log_env =
         LogEnv { failed: Box::new(move |why: &str| reported.lock().unwrap().push(why.to_owned())), ..env(&fs, false) };
-    let log = Log::open(ground, OPTIONS).unwrap();
+    let log = Log::open(log_env, OPTIONS).unwrap();
     let (sender, receiver) = mpsc::channel();
     let append = |index| {
         let sender = sender.clone();
@@ -532,8 +532,8 @@ fn large_record_skips_the_small_first_segment() {
 #[test]
 fn many_writers_share_a_flush() {
     let dir = tempfile::tempdir().unwrap();
-    let ground = LogEnv { fs: Arc::new(crate::fs::OsFs), dir: dir.path().into(), ..env(&SimFs::new(), false) };
-    let log = Log::open(ground, Options { segment_bytes: 1 << 20, ..OPTIONS }).unwrap();
+    let log_env = LogEnv { fs: Arc::new(crate::fs::OsFs), dir: dir.path().into(), ..env(&SimFs::new(), false) };
+    let log = Log::open(log_env, Options { segment_bytes: 1 << 20, ..OPTIONS }).unwrap();
     let (sender, receiver) = mpsc::channel();
     for index in 0..2000 {
         let sender = sender.clone();

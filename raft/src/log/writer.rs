@@ -14,11 +14,11 @@ use super::segment::{Header, RECORDS_AT, Segment};
 use crate::types::{Entry, LogId, Vote};
 
 /// A callback that is called once an operation is durable or has failed.
-pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type CompletionCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// An operation for the writer. Operations are written in submission order.
 pub(super) enum Op {
-    Append(Vec<Entry>, Done),
+    Append(Vec<Entry>, CompletionCallback),
     /// The node's vote. It is made durable separately: see [`Log::save_vote`](super::Log::save_vote).
     Vote(Vote),
     Truncate(u64),
@@ -26,7 +26,7 @@ pub(super) enum Op {
     /// Starts a new segment if the current one has entries and was started at or before this time.
     RotateIfOld(Timestamp),
     /// Writes the commit index, and calls back once all earlier operations are durable.
-    Flush(Done),
+    Flush(CompletionCallback),
 }
 
 /// The writer's own state.
@@ -109,11 +109,11 @@ impl Writer {
         if bound > BODY_BYTES_MAX {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a record exceeds the maximum record size"));
         }
-        let room = |segment: &Segment| {
+        let free_space = |segment: &Segment| {
             let used = segment.end as usize + self.buffer.len();
             (segment.capacity as usize).saturating_sub(used)
         };
-        let fits = shared.memory().segments.back().is_some_and(|segment| room(segment) >= bound);
+        let fits = shared.memory().segments.back().is_some_and(|segment| free_space(segment) >= bound);
         if !fits {
             self.flush(shared)?;
             self.roll(shared, bound)?;
@@ -228,7 +228,7 @@ enum Step {
     RotateIfOld(Timestamp),
 }
 
-fn split_ops(ops: Vec<Op>, waiting: &mut Vec<Done>) -> Vec<Step> {
+fn split_ops(ops: Vec<Op>, waiting: &mut Vec<CompletionCallback>) -> Vec<Step> {
     let mut steps = Vec::with_capacity(ops.len() + 1);
     for op in ops {
         match op {

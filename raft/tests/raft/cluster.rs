@@ -561,8 +561,8 @@ async fn rejects_unknown_and_misidentified_peers() {
     let cluster = Cluster::of(2).await;
     cluster.write().await;
     for (peer, from, to, since, welcome) in [(2, 2, 1, 0, 0), (9, 9, 1, 0, 3), (9, 2, 1, 0, 2), (2, 2, 7, 0, 2)] {
-        let answer = cluster.handshake(1, peer, (from, to, since)).await;
-        assert_eq!(answer, Some(welcome), "{peer} as {from}");
+        let response = cluster.handshake(1, peer, (from, to, since)).await;
+        assert_eq!(response, Some(welcome), "{peer} as {from}");
     }
     // A peer with a newer membership is accepted: this node may have been offline when the peer was added.
     assert_eq!(cluster.handshake(1, 9, (9, 1, u64::MAX)).await, Some(0));

@@ -190,13 +190,13 @@ pub(super) fn update_token(params: &Params<'_>, mount: &Mount, token: &mut Setti
 /// Builds a role's read response from its stored fields, which are named after their parameters, and the members of
 /// `constant`.
 pub(super) fn role_response(role: &impl TokenRole, constant: Value) -> Value {
-    let mut shown = role.token().to_json();
+    let mut rendered = role.token().to_json();
     for part in [json!(role), constant] {
         if let Value::Object(members) = part {
-            shown.extend(members.into_iter().filter(|(name, _)| name != "token"));
+            rendered.extend(members.into_iter().filter(|(name, _)| name != "token"));
         }
     }
-    Value::Object(shown)
+    Value::Object(rendered)
 }
 
 /// Rejects a login from an address outside `token_bound_cidrs`.

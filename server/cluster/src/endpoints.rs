@@ -25,7 +25,7 @@ use keyward_state::{Draft, seal};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-use crate::members::keeps_up;
+use crate::members::is_caught_up;
 use crate::rotation::Phase;
 use crate::{invitation, renewal, rotation};
 
@@ -137,7 +137,7 @@ async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.write(|draft| invitation::put(draft, &token, &row)).await?;
     let (addresses, expires) = (&token.addresses, token.expires);
     let text = token.text().map_err(|error| Refusal::internal(error.to_string()))?;
-    let mut answer = ApiResponse::data(&json!({
+    let mut response = ApiResponse::data(&json!({
         "join_token": text.expose(),
         "expires": expires.rfc3339(),
         "ttl": ttl_s,
@@ -146,13 +146,13 @@ async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         "replaces": replaces.map(hex_number),
     }));
     if addresses.iter().all(|address| is_loopback(address)) {
-        answer.warn(format!(
+        response.warn(format!(
             "the token points to {}, which only nodes on this machine can reach; for a node on another machine, listen \
              on a reachable address (`--listen HOST:8200`, or cluster.advertise) and create a new token",
             addresses.join(", ")
         ));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Resolves the member that a new node will replace.
@@ -211,9 +211,9 @@ fn hex_number(number: u64) -> String {
 /// members must be able to lead.
 fn failure_tolerance(members: &[Member], candidacies: &BTreeMap<u64, Candidacy>) -> usize {
     let voters = members.iter().filter(|member| member.role == Role::Voter);
-    let answers: Vec<_> = voters.clone().filter_map(|voter| candidacies.get(&voter.node)).collect();
-    let leaders = answers.iter().filter(|candidacy| ***candidacy == Candidacy::Willing).count();
-    answers.len().saturating_sub(voters.count() / 2 + 1).min(leaders.saturating_sub(1))
+    let responses: Vec<_> = voters.clone().filter_map(|voter| candidacies.get(&voter.node)).collect();
+    let leaders = responses.iter().filter(|candidacy| ***candidacy == Candidacy::Willing).count();
+    responses.len().saturating_sub(voters.count() / 2 + 1).min(leaders.saturating_sub(1))
 }
 
 /// Lists the current Raft members and those about to be added. `candidacies` gives each node's readiness to lead.
@@ -308,9 +308,9 @@ async fn remove(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refus
         true => Ok(ApiResponse::no_content()),
         false => Err(Refusal::AbsentBecause("there is no such member".into())),
     };
-    let answer = context.write_with_response(remove, render).await?;
+    let response = context.write_with_response(remove, render).await?;
     app.cluster.nudge();
-    Ok(answer)
+    Ok(response)
 }
 
 /// Whether removing `removed` leaves too few reachable voters for a quorum. A voter missing from `rows` was removed
@@ -321,9 +321,10 @@ fn breaks_quorum(removed: u64, me: u64, rows: &[u64], members: &[Member]) -> boo
         return false;
     }
     let left: Vec<_> = voters.iter().filter(|member| member.node != removed && rows.contains(&member.node)).collect();
-    let answers =
-        |member: &&&&Member| member.node == me || member.heard_ms.is_some_and(|heard| heard <= CONTACT_TIMEOUT_MS);
-    left.iter().filter(answers).count() <= left.len() / 2
+    let responses = |member: &&&&Member| {
+        member.node == me || member.heard_ms.is_some_and(|elapsed_ms| elapsed_ms <= CONTACT_TIMEOUT_MS)
+    };
+    left.iter().filter(responses).count() <= left.len() / 2
 }
 
 async fn promote(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refusal> {
@@ -333,7 +334,7 @@ async fn promote(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refu
         return Err(change_error(ChangeError::NotMember { node: number }));
     };
     let force = context.params.bool("force")?.unwrap_or(false);
-    if member.role == Role::Learner && !force && !keeps_up(member, committed) {
+    if member.role == Role::Learner && !force && !is_caught_up(member, committed) {
         return Err(Refusal::malformed(
             "this node is unreachable or far behind, so it could not vote; wait until it has \
              caught up (`keyward operator members`), or give force=true",

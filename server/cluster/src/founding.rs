@@ -101,7 +101,7 @@ async fn join(app: &Arc<App>, discovery: &Discovery, token: SecretBytes) -> Resu
     if !discovery.is_waiting() {
         return Err("it was initialised meanwhile".into());
     }
-    let token = restrict_to_peers(&token, &discovery.others().collect::<Vec<_>>())?;
+    let token = restrict_to_peers(&token, &discovery.other_nodes().collect::<Vec<_>>())?;
     discovery.set_stage(Stage::Joining);
     let (own, (sender, outcome)) = (Arc::clone(app), oneshot::channel());
     // Not a blocking task: shutdown would wait for it, and a join is safe to interrupt at any point.
@@ -133,7 +133,7 @@ fn restrict_to_peers(token: &SecretBytes, peers: &[&str]) -> Result<Secret<Strin
 
 /// Queries all other peers concurrently.
 async fn query_peers(discovery: &Discovery) -> Verdict {
-    let verdicts = discovery.others().map(async |address| match discovery.query(address).await {
+    let verdicts = discovery.other_nodes().map(async |address| match discovery.query(address).await {
         Ok(peer) => Verdict::of(&peer.status, discovery.agrees_with(&peer.status), discovery.address()),
         Err(reason) => Verdict::Unknown(reason),
     });
@@ -142,10 +142,10 @@ async fn query_peers(discovery: &Discovery) -> Verdict {
 
 impl Verdict {
     /// Evaluates one peer's status for the node at `own`. `agrees` is whether both have the same peer list.
-    fn of(standing: &PeerStatus, agrees: bool, own: &str) -> Self {
-        let peer = &standing.address;
-        match standing.stage {
-            Stage::Member if standing.is_led => Self::Member(
+    fn of(peer_status: &PeerStatus, agrees: bool, own: &str) -> Self {
+        let peer = &peer_status.address;
+        match peer_status.stage {
+            Stage::Member if peer_status.is_led => Self::Member(
                 true,
                 format!("{peer} is a member of a cluster, whose leader adds this node if its cluster.peers lists it"),
             ),
@@ -216,8 +216,8 @@ mod tests {
     use super::*;
 
     fn verdict(peer: &str, stage: Stage, agrees: bool) -> Verdict {
-        let standing = PeerStatus { address: peer.into(), peers: [].into(), number: 1, stage, is_led: false };
-        Verdict::of(&standing, agrees, "b:1")
+        let peer_status = PeerStatus { address: peer.into(), peers: [].into(), number: 1, stage, is_led: false };
+        Verdict::of(&peer_status, agrees, "b:1")
     }
 
     #[test]

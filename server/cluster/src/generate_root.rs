@@ -98,7 +98,7 @@ fn suffices(seals: &Seals, name: SealName) -> bool {
 }
 
 fn status(context: &Context<'_>) -> Result<Value, Refusal> {
-    let ((seals, witness), app) = (authorising_seal(context)?, &context.worker.app);
+    let ((seals, approving_seal), app) = (authorising_seal(context)?, &context.worker.app);
     let progress = app.state::<RootCeremony>().progress(app.barrier.now());
     let started = progress.is_some();
     let (nonce, progress) = progress.unwrap_or_default();
@@ -106,14 +106,14 @@ fn status(context: &Context<'_>) -> Result<Value, Refusal> {
         "nonce": nonce,
         "started": started,
         "progress": progress,
-        "required": seals.require(witness)?.threshold,
+        "required": seals.require(approving_seal)?.threshold,
         "complete": false,
         "encoded_token": "",
         "encoded_root_token": "",
         "pgp_fingerprint": "",
         "otp": "",
         "otp_length": otp_length(PREFIXES[0]),
-        "keyward_key": witness.key(),
+        "keyward_key": approving_seal.key(),
     }))
 }
 
@@ -131,7 +131,7 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
         ));
     }
     let entropy = app.barrier.entropy();
-    let (otp, shown) = match given {
+    let (otp, rendered) = match given {
         Some(otp) if PREFIXES.iter().all(|prefix| otp_length(prefix) != otp.len()) => {
             return Err(Refusal::malformed(format!(
                 "OTP string has incorrect length: {} characters are needed",
@@ -141,8 +141,8 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
         Some(otp) => (Secret::new(otp.into_owned()), String::new()),
         None => {
             let otp = token::random_text(otp_length(PREFIXES[0]), entropy);
-            let shown = otp.expose().clone();
-            (otp, shown)
+            let rendered = otp.expose().clone();
+            (otp, rendered)
         }
     };
     let (seals, default_seal) = authorising_seal(context)?;
@@ -155,29 +155,29 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
     }
     app.state::<RootCeremony>().begin(with, otp, app.barrier.now(), entropy)?;
     let mut body = status(context)?;
-    body["otp"] = shown.into();
+    body["otp"] = rendered.into();
     Ok(body)
 }
 
 /// Accepts a share, passphrase or key. Returns the token once the threshold is reached.
 async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
-    let ((seals, witness), app) = (authorising_seal(context)?, &context.worker.app);
-    let key = seal_keys::key_param(context, witness)?;
+    let ((seals, approving_seal), app) = (authorising_seal(context)?, &context.worker.app);
+    let key = seal_keys::key_param(context, approving_seal)?;
     let nonce = context.params.string("nonce")?.unwrap_or_default();
     let Ok(_guard) = app.state::<RootCeremony>().verification_lock.try_lock() else {
         return Err(Refusal::Unavailable("another key is being verified; try again".into()));
     };
     // Keys and shares cannot be guessed. Rate limiting them would only let an attacker use up the key holders'
     // attempts.
-    if witness == SealName::Passphrase {
+    if approving_seal == SealName::Passphrase {
         app.state::<RootCeremony>().check_rate_limit(context.request.source)?;
     }
     let Some(keys) =
-        app.state::<RootCeremony>().add(&nonce, key, seals.require(witness)?.threshold, app.barrier.now())?
+        app.state::<RootCeremony>().add(&nonce, key, seals.require(approving_seal)?.threshold, app.barrier.now())?
     else {
         return status(context);
     };
-    if seal_keys::unlock(&seals, witness, keys).await?.is_none() {
+    if seal_keys::unlock(&seals, approving_seal, keys).await?.is_none() {
         return Err(Refusal::malformed(format!(
             "root generation aborted: unable to authenticate: unable to retrieve stored keys: {}",
             seal_keys::INVALID_KEY
@@ -188,7 +188,7 @@ async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
     let mut body = status(context)?;
     body["nonce"] = nonce.into();
     body["started"] = true.into();
-    body["required"] = seals.require(witness)?.threshold.into();
+    body["required"] = seals.require(approving_seal)?.threshold.into();
     body["progress"] = body["required"].clone();
     body["complete"] = true.into();
     body["encoded_token"] = encoded.as_str().into();
@@ -201,10 +201,11 @@ async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
 async fn issue(context: &Context<'_>, otp: &Secret<String>) -> Result<String, Refusal> {
     let prefix = PREFIXES.into_iter().find(|prefix| otp_length(prefix) == otp.expose().len()).unwrap_or(PREFIXES[0]);
     let token = token::generate_with_prefix(prefix, context.worker.app.barrier.entropy());
-    context.update_audit(|facts| {
-        facts.set(EventKind::TokenIssued, "create", "token");
-        facts.object = Some("root token");
+    context.update_audit(|audit_context| {
+        audit_context.set(EventKind::TokenIssued, "create", "token");
+        audit_context.object = Some("root token");
     });
+    #[expect(clippy::disallowed_methods, reason = "the ceremony has verified the seal's keys")]
     context.write(|draft| token::put_root_token(draft, &token, false)).await?;
     let bytes = token.expose().bytes().zip(otp.expose().bytes());
     Ok(STANDARD_NO_PAD.encode(bytes.map(|(of_token, of_otp)| of_token ^ of_otp).collect::<Vec<_>>()))

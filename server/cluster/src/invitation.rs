@@ -88,7 +88,7 @@ pub fn put(draft: &mut Draft<'_>, token: &JoinToken, row: &TokenRow) -> Result<(
 pub async fn run(worker: Rc<Worker>, mut stop: Stop) {
     let Some(discovery) = worker.app.cluster.discovery() else { return };
     tokio::select! {
-        _ = join_all(discovery.others().map(|address| monitor_peer(&worker, discovery, address))) => {}
+        _ = join_all(discovery.other_nodes().map(|address| monitor_peer(&worker, discovery, address))) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
 }
@@ -101,7 +101,7 @@ async fn monitor_peer(worker: &Worker, discovery: &Discovery, address: &str) {
         if barrier.is_sealed() || !barrier.node().is_leader() || worker.app.cluster.is_recovering() {
             continue;
         }
-        let is_heard = |member: &Member| member.heard_ms.is_some_and(|heard| heard <= CONTACT_TIMEOUT_MS);
+        let is_heard = |member: &Member| member.heard_ms.is_some_and(|elapsed_ms| elapsed_ms <= CONTACT_TIMEOUT_MS);
         if barrier.node().members().iter().any(|member| member.address == address && is_heard(member)) {
             (not_before, last_error) = (now, None);
         } else if now >= not_before {

@@ -55,14 +55,14 @@ pub async fn serve(worker: &Worker, connection: JoiningConnection) {
         worker.app.cluster.count_closed();
         return tracing::debug!(source = %source, "closed a join connection: no valid request");
     };
-    let answer = match (request, &applicant) {
+    let response = match (request, &applicant) {
         (Request::Join { token, proof, body }, CertificateRequester::New(pending)) => {
             Box::pin(join(worker, source, &PresentedToken { pending, exporter, token, proof, body })).await
         }
         (Request::Renew(body), CertificateRequester::Member(peer, _)) => Box::pin(renew(worker, *peer, &body)).await,
         _ => JoinResponse::refused(RejectReason::Request, "a node joins on one lane and renews on another"),
     };
-    if let Ok(message) = answer.encode()
+    if let Ok(message) = response.encode()
         && let Err(error) = wire::send(&mut stream, &message).await
     {
         tracing::warn!(source = %source, error = %error, "failed to send the join response");
@@ -81,8 +81,8 @@ struct PresentedToken<'a> {
 }
 
 async fn join(worker: &Worker, source: IpAddr, presented: &PresentedToken<'_>) -> JoinResponse {
-    if let Some(answer) = redirect_or_busy(worker) {
-        return answer;
+    if let Some(response) = redirect_or_busy(worker) {
+        return response;
     }
     let app = &worker.app;
     let now = app.barrier.now();
@@ -93,21 +93,21 @@ async fn join(worker: &Worker, source: IpAddr, presented: &PresentedToken<'_>) -
         );
     }
     let request = Id::random(app.barrier.entropy());
-    let mut facts = AuditContext::new(request, now, Some(source), "system");
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("cluster member");
-    let answer = match admit(worker, source, presented, &facts).await {
-        Ok(answer) => answer,
+    let mut audit_context = AuditContext::new(request, now, Some(source), "system");
+    audit_context.set(EventKind::SysConfig, "administer", "system");
+    audit_context.object = Some("cluster member");
+    let response = match admit(worker, source, presented, &audit_context).await {
+        Ok(response) => response,
         Err(refusal) => error_response(worker, &refusal),
     };
-    if let JoinResponse::Refused { why, text } = &answer {
+    if let JoinResponse::Refused { why, text } = &response {
         if *why == RejectReason::Token {
             app.cluster.record_invalid_token(source, now.seconds());
         }
         tracing::warn!(source = %source, ?why, reason = %text, "rejected a join request");
-        drop(worker.record(&facts, EventOutcome::Deny, Some("ACCESS_DENIED")).await);
+        drop(worker.record(&audit_context, EventOutcome::Deny, Some("ACCESS_DENIED")).await);
     }
-    answer
+    response
 }
 
 /// Returns a redirect to the leader or a busy response if this node cannot handle the request.
@@ -146,7 +146,7 @@ async fn admit(
     worker: &Worker,
     source: IpAddr,
     presented: &PresentedToken<'_>,
-    facts: &AuditContext,
+    audit_context: &AuditContext,
 ) -> Result<JoinResponse, Refusal> {
     let app = &worker.app;
     let keys = app.barrier.keyring()?;
@@ -172,8 +172,8 @@ async fn admit(
             "the request is not one that this version understands",
         ));
     };
-    if let Some(answer) = validate_join(&params, row.name.as_deref(), now, source) {
-        return Ok(answer);
+    if let Some(response) = validate_join(&params, row.name.as_deref(), now, source) {
+        return Ok(response);
     }
     let installation = seal::installation(worker.reader())?
         .ok_or_else(|| Refusal::internal("a join token without an installation"))?;
@@ -195,10 +195,10 @@ async fn admit(
     // A retry with the same CSR comes from the same node, since only that node has the key.
     let csr_digest = hex::encode(Sha256::digest(&csr));
     app.audit_ready()?;
-    let intent = facts.intent(app.barrier.entropy(), now);
+    let intent = audit_context.intent(app.barrier.entropy(), now);
     let (outcome, _) = app
         .barrier
-        .write(&worker.reader, facts.request, &|| intent.clone(), |draft| {
+        .write(&worker.reader, audit_context.request, &|| intent.clone(), |draft| {
             // Of two nodes with the same token only the first finds its row.
             let Some(ticket) = rows::draft_token(draft, token)?.filter(|row| row.expires > draft.now()) else {
                 return Ok(Err(unknown_token()));
@@ -260,7 +260,7 @@ async fn admit(
         .await?;
     let unseals = match outcome {
         Ok(unseals) => unseals,
-        Err(answer) => return Ok(answer),
+        Err(response) => return Ok(response),
     };
     app.cluster.nudge();
     tracing::info!(node = %node, name = %params.place.name, address = %params.place.node_address, "admitted a node");
@@ -309,8 +309,8 @@ fn validate_join(params: &Join, expected: Option<&str>, now: Timestamp, source: 
 }
 
 /// Whether the name and addresses are well formed and free of terminal control characters.
-fn fits(place: &NodeInfo) -> bool {
-    let NodeInfo { name, node_address, api_address, version, format: _ } = place;
+fn fits(node_info: &NodeInfo) -> bool {
+    let NodeInfo { name, node_address, api_address, version, format: _ } = node_info;
     is_node_name(name)
         && is_host_and_port(node_address)
         && api_address.len() <= URL_BYTES_MAX
@@ -348,8 +348,8 @@ pub fn authority(worker: &Worker) -> Result<Authority, Refusal> {
 }
 
 async fn renew(worker: &Worker, peer: u64, body: &SecretBytes) -> JoinResponse {
-    if let Some(answer) = redirect_or_busy(worker) {
-        return answer;
+    if let Some(response) = redirect_or_busy(worker) {
+        return response;
     }
     let Ok(params) = serde_json::from_slice::<Renew>(body.expose()) else {
         return JoinResponse::refused(RejectReason::Request, "the request is not one that this version understands");

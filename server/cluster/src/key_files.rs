@@ -65,7 +65,7 @@ pub fn members(worker: &Worker, draft: &mut Draft<'_>) -> Result<Vec<Id>, Refusa
 }
 
 /// Returns the audit context for a seal change that the server makes on its own.
-pub fn facts(worker: &Worker, object: &'static str) -> AuditContext {
+pub fn server_audit_context(worker: &Worker, object: &'static str) -> AuditContext {
     let mut facts = AuditContext::for_server(&worker.app.barrier);
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some(object);
@@ -91,7 +91,7 @@ async fn accept(worker: &Worker, peer: u64, body: &[u8]) -> Result<(), Refusal> 
 }
 
 async fn store(worker: &Worker, node: Id, record: &SealRecord) -> Result<(), Refusal> {
-    let facts = AuditContext { member: Some(node), ..facts(worker, "key file") }.into();
+    let facts = AuditContext { member: Some(node), ..server_audit_context(worker, "key file") }.into();
     let decide = |draft: &mut Draft<'_>| {
         let members = members(worker, draft)?;
         if !members.contains(&node) {

@@ -39,12 +39,12 @@ fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let active = keys.active_epoch();
     let epoch = keys.epochs().into_iter().find(|epoch| epoch.number == active);
     let (installed, uses) = epoch.map_or((context.worker.app.started, 0), |epoch| (epoch.created, epoch.uses));
-    let answer = ApiResponse::injected(&json!({
+    let response = ApiResponse::injected(&json!({
         "term": active,
         "install_time": installed.rfc3339(),
         "encryptions": uses,
     }));
-    Ok(context.with_parameter_warnings(answer, &[]))
+    Ok(context.with_parameter_warnings(response, &[]))
 }
 
 /// Starts a new epoch for all new data. Existing data is rewrapped in the background.
@@ -62,9 +62,9 @@ fn settings(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
         0 => Value::from(0),
         seconds => duration::format_seconds(seconds).into(),
     };
-    let answer =
+    let response =
         ApiResponse::data(&json!({ "enabled": enabled, "interval": interval, "max_operations": max_operations }));
-    Ok(context.with_parameter_warnings(answer, &SETTINGS))
+    Ok(context.with_parameter_warnings(response, &SETTINGS))
 }
 
 /// Updates the given settings and leaves the others unchanged.

@@ -142,7 +142,7 @@ async fn turn(worker: &Worker, state: &mut JobState) {
     let passed = |after: Option<Instant>| after.is_none_or(|after| now >= after);
     // A key file that the node enrols later must not undo an operator's seal.
     state.waits_for_seal &= worker.app.barrier.is_sealed();
-    if state.waits_for_seal && passed(state.unseal_after) && was_given_seal(worker) {
+    if state.waits_for_seal && passed(state.unseal_after) && has_cluster_seal(worker) {
         match unseal(worker).await {
             Ok(()) => state.waits_for_seal = false,
             Err(error) => {
@@ -278,13 +278,13 @@ async fn reconcile(worker: &Worker, state: &mut JobState) -> Result<(), String> 
 }
 
 /// Whether a member is reachable and has nearly all of the log.
-pub fn keeps_up(member: &Member, committed: u64) -> bool {
-    member.heard_ms.is_some_and(|heard| heard <= CONTACT_TIMEOUT_MS)
+pub fn is_caught_up(member: &Member, committed: u64) -> bool {
+    member.heard_ms.is_some_and(|elapsed_ms| elapsed_ms <= CONTACT_TIMEOUT_MS)
         && member.matched.is_some_and(|matched| matched.saturating_add(LAG_MAX) >= committed)
 }
 
 fn track_keeping_up(members: &[Member], committed: u64, since: &mut HashMap<u64, Instant>) {
-    let keeping_up = members.iter().filter(|member| member.role == Role::Learner && keeps_up(member, committed));
+    let keeping_up = members.iter().filter(|member| member.role == Role::Learner && is_caught_up(member, committed));
     let now: Vec<u64> = keeping_up.map(|member| member.node).collect();
     since.retain(|number, _| now.contains(number));
     for number in now {
@@ -384,7 +384,7 @@ fn has_seal(worker: &Worker) -> bool {
 
 /// Whether the seal that this node received on joining has been applied. Before that, the state holds the founder's
 /// standalone seal, which names no node.
-fn was_given_seal(worker: &Worker) -> bool {
+fn has_cluster_seal(worker: &Worker) -> bool {
     let me = worker.app.cluster.node();
     seal::records(worker.reader()).is_ok_and(|records| records.iter().any(|record| record.is_bound_to(me)))
 }
@@ -412,10 +412,10 @@ async fn remove_expired_tokens(worker: &Worker) -> Result<(), Refusal> {
         return Ok(());
     }
     let request = Id::random(barrier.entropy());
-    let mut facts = AuditContext::new(request, barrier.now(), None, "system");
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("join token");
-    let intent = facts.intent(barrier.entropy(), barrier.now());
+    let mut audit_context = AuditContext::new(request, barrier.now(), None, "system");
+    audit_context.set(EventKind::SysConfig, "administer", "system");
+    audit_context.object = Some("join token");
+    let intent = audit_context.intent(barrier.entropy(), barrier.now());
     barrier
         .write(&worker.reader, request, &|| intent.clone(), |draft| {
             Ok(expired.iter().try_for_each(|key| draft.remove(Table::Config, key))?)

@@ -26,12 +26,12 @@ pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusa
     }
     let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
     if installation.cluster != recovery.cluster {
-        let mut facts = AuditContext::for_server(barrier);
-        facts.set(EventKind::SysConfig, "recover", "system");
-        facts.object = Some("cluster");
-        let intent = facts.intent(barrier.entropy(), barrier.now());
+        let mut audit_context = AuditContext::for_server(barrier);
+        audit_context.set(EventKind::SysConfig, "recover", "system");
+        audit_context.object = Some("cluster");
+        let intent = audit_context.intent(barrier.entropy(), barrier.now());
         barrier
-            .write(&worker.reader, facts.request, &|| intent.clone(), |draft| {
+            .write(&worker.reader, audit_context.request, &|| intent.clone(), |draft| {
                 for (number, row) in rows::draft_nodes(draft)? {
                     if number != app.cluster.number() {
                         seal::remove_node(draft, row.node)?;

@@ -50,16 +50,16 @@ pub const ENDPOINTS: &[Endpoint] = &[
 const ALL: &[Operation] = &[Read, Update, Delete];
 
 const fn step(name: &'static str, at: &'static str, verbs: &'static [Operation]) -> Endpoint {
-    let handle = Handler::Async(|context, _| Box::pin(act(context)));
+    let handle = Handler::Async(|context, _| Box::pin(handle_request(context)));
     Endpoint { name, pattern: at, verbs, audit: AuditSpec::config("rekey"), handler: handle, ..Endpoint::WRITE }
 }
 
-async fn act(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+async fn handle_request(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (app, operation) = (&context.worker.app, context.request.operation);
     let (route, step) = context.relative_path().rsplit_once('/').unwrap_or_default();
     let recovery = route.contains("recovery");
     if operation == Read {
-        context.update_audit(|facts| facts.kind = keyward_model::event::EventKind::SysRead);
+        context.update_audit(|audit_context| audit_context.kind = keyward_model::event::EventKind::SysRead);
     }
     let mut locked = app.state::<RekeyCeremony>().lock(&app.barrier).await;
     if locked.is_some() && (step, operation) == ("init", Update) {
@@ -120,13 +120,13 @@ fn status(seals: &Seals, rekey: Option<&Rekey>, recovery: bool) -> Value {
 
 fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let seals = Seals::load(context.reader())?;
-    let shown = |name: SealName| {
+    let rendered = |name: SealName| {
         let (record, retiring) = (seals.get(name)?, seals.is_retiring(name));
         Some(json!({ "name": name, "shares": record.shares, "threshold": record.threshold, "retiring": retiring }))
     };
     let pending = members(context)?.into_iter().filter(|(id, _)| seals.awaits(*id)).map(|(_, name)| name);
     Ok(ApiResponse::data(&json!({
-        "seals": seals.names().into_iter().filter_map(shown).collect::<Value>(),
+        "seals": seals.names().into_iter().filter_map(rendered).collect::<Value>(),
         "pending_key_files": pending.collect::<Value>(),
         "wrong_key_file": has_wrong_key_file(context, &seals)?.then(|| context.worker.app.cluster.name()),
     })))

@@ -66,7 +66,7 @@ pub async fn form_cluster(worker: &Worker) -> Result<(), Refusal> {
     cluster.open(&app.barrier, &app.store).map_err(|error| {
         Refusal::Unavailable(format!("the node port cannot be opened: {error}\nchoose another cluster.listen").into())
     })?;
-    let place = cluster.node_info(app.address())?;
+    let node_info = cluster.node_info(app.address())?;
     let number = cluster.number();
     if cluster.trust().is_some() && rows::node(worker.reader(), number)?.is_some() {
         return Ok(());
@@ -92,7 +92,7 @@ pub async fn form_cluster(worker: &Worker) -> Result<(), Refusal> {
                 rows::put_authority(draft, &authority.to_row(keys.domain(), &keys.root, draft.entropy()))?;
             }
             seal::bind_key_file(draft, cluster.node())?;
-            let NodeInfo { name, node_address, api_address, version, format } = place.clone();
+            let NodeInfo { name, node_address, api_address, version, format } = node_info.clone();
             let before = rows::draft_node(draft, number)?;
             let (joined, replaces) = before.as_ref().map_or((draft.now(), None), |row| (row.joined, row.replaces));
             let row = NodeRow {
@@ -185,14 +185,14 @@ pub fn is_due(worker: &Worker) -> bool {
     let Some(trust) = app.cluster.trust() else { return false };
     let moved = || {
         let row = rows::node(worker.reader(), app.cluster.number()).ok().flatten();
-        let place = app.cluster.node_info(app.address()).ok();
-        row.zip(place).is_some_and(|(row, place)| {
+        let node_info = app.cluster.node_info(app.address()).ok();
+        row.zip(node_info).is_some_and(|(row, node_info)| {
             let NodeRow { name, node_address, api_address, version, format, .. } = row;
             // An older leader does not store these fields, so they would be reported forever.
             let (stores_version, stores_format) = leader_stores_versions(worker);
-            let version = if stores_version { version } else { place.version.clone() };
-            let format = if stores_format { format } else { place.format };
-            NodeInfo { name, node_address, api_address, version, format } != place
+            let version = if stores_version { version } else { node_info.version.clone() };
+            let format = if stores_format { format } else { node_info.format };
+            NodeInfo { name, node_address, api_address, version, format } != node_info
         })
     };
     trust.certificate().is_due(app.barrier.now().seconds())
@@ -220,11 +220,11 @@ pub async fn renew(worker: &Worker) -> Result<(), Refusal> {
     let _guard = app.cluster.changing.lock().await;
     let Some(trust) = app.cluster.trust() else { return Ok(()) };
     let applicant = CertificateRequest::new().map_err(|error| Refusal::internal(error.to_string()))?;
-    let place = app.cluster.node_info(app.address())?;
+    let node_info = app.cluster.node_info(app.address())?;
     let unavailable = |error: ClusterError| Refusal::Unavailable(error.to_string().into());
     let (incarnation, start, before) = app.cluster.incarnation_request().map_err(unavailable)?;
     let trusts = fingerprints_of(&trust.issuer(), trust.trusted());
-    let params = Renew { csr: STANDARD.encode(applicant.csr()), trusts, incarnation, start, before, place };
+    let params = Renew { csr: STANDARD.encode(applicant.csr()), trusts, incarnation, start, before, place: node_info };
     let leadership = *app.barrier.node().leadership().borrow();
     let outcome = if leadership.is_leader {
         issue(worker, app.cluster.number(), applicant.csr(), &params).await?
@@ -294,8 +294,8 @@ fn issue_locally(worker: &Worker, applicant: &CertificateRequest) -> Result<Issu
     let Some(row) = rows::node(worker.reader(), app.cluster.number())? else { return Ok(IssueOutcome::NotMember) };
     let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
     // The state may lag behind the certificate that this node has already presented.
-    let shown = app.cluster.trust().map_or(0, |trust| trust.certificate().info.incarnation);
-    let incarnation = row.incarnation.max(shown);
+    let certificate_incarnation = app.cluster.trust().map_or(0, |trust| trust.certificate().info.incarnation);
+    let incarnation = row.incarnation.max(certificate_incarnation);
     let subject = Subject { incarnation, ..app.cluster.subject(installation.cluster) };
     let authority = signing(worker)?;
     let leaf = authority.issue(applicant.csr(), subject, app.barrier.now().seconds());
@@ -346,8 +346,8 @@ async fn request_certificate(worker: &Worker, member: &Member, params: &Renew) -
     let exchange = async {
         let message = Request::renew(params)?;
         wire::send(&mut stream, &message).await?;
-        let answer: SecretBytes = wire::receive(&mut stream).await?;
-        JoinResponse::decode(&answer)
+        let response: SecretBytes = wire::receive(&mut stream).await?;
+        JoinResponse::decode(&response)
     };
     match tokio::time::timeout(DIAL_TIMEOUT, exchange).await.map_err(|_| io::ErrorKind::TimedOut)?? {
         JoinResponse::Welcome(welcome) => {
@@ -385,8 +385,8 @@ fn establish(
 pub fn intent(worker: &Worker) -> (Id, Vec<u8>) {
     let barrier = &worker.app.barrier;
     let request = Id::random(barrier.entropy());
-    let mut facts = AuditContext::new(request, barrier.now(), None, "system");
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("cluster member");
-    (request, facts.intent(barrier.entropy(), barrier.now()))
+    let mut audit_context = AuditContext::new(request, barrier.now(), None, "system");
+    audit_context.set(EventKind::SysConfig, "administer", "system");
+    audit_context.object = Some("cluster member");
+    (request, audit_context.intent(barrier.entropy(), barrier.now()))
 }

@@ -36,7 +36,7 @@ pub async fn finish(worker: &Worker, recovery: &Recovery, restore: Restore) -> R
     if seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?.cluster != recovery.cluster {
         renew_identity(worker, recovery, restore).await?;
     }
-    let revoked = facts(worker, EventKind::TokenRevoked, "all tokens");
+    let revoked = restore_audit(worker, EventKind::TokenRevoked, "all tokens");
     while restore.revoke_tokens && worker.write(&revoked, revoke_some).await?.0 {}
     let alone = app.cluster.leave().and_then(|()| app.cluster.recovered());
     alone.map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
@@ -72,7 +72,7 @@ async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) 
         }
         restored.put(draft)
     };
-    worker.write(&facts(worker, EventKind::SysConfig, "cluster"), decide).await.map(drop)
+    worker.write(&restore_audit(worker, EventKind::SysConfig, "cluster"), decide).await.map(drop)
 }
 
 /// Removes as many tokens as fit in one command. Returns whether there were any.
@@ -84,7 +84,7 @@ fn revoke_some(draft: &mut Draft<'_>) -> Result<bool, Refusal> {
     Ok(!keys.is_empty())
 }
 
-fn facts(worker: &Worker, kind: EventKind, object: &'static str) -> RefCell<AuditContext> {
+fn restore_audit(worker: &Worker, kind: EventKind, object: &'static str) -> RefCell<AuditContext> {
     let mut facts = AuditContext::for_server(&worker.app.barrier);
     facts.set(kind, "restore", "system");
     facts.object = Some(object);

@@ -71,17 +71,17 @@ pub async fn advance(worker: &Worker) -> Result<(), Refusal> {
     if step(row, &rows::nodes(worker.reader())?)?.is_none() {
         return Ok(());
     }
-    let mut facts = AuditContext::for_server(barrier);
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("node authority");
-    let intent = facts.intent(barrier.entropy(), barrier.now());
+    let mut audit_context = AuditContext::for_server(barrier);
+    audit_context.set(EventKind::SysConfig, "administer", "system");
+    audit_context.object = Some("node authority");
+    let intent = audit_context.intent(barrier.entropy(), barrier.now());
     let done = |draft: &mut Draft<'_>| {
         let Some(row) = rows::draft_authority(draft)? else { return Ok(None) };
         let Some(next) = step(row, &rows::draft_nodes(draft)?)? else { return Ok(None) };
         rows::put_authority(draft, &next)?;
         Ok::<_, Refusal>(Some(Phase::of(&next)))
     };
-    let (phase, _) = barrier.write(&worker.reader, facts.request, &|| intent.clone(), done).await?;
+    let (phase, _) = barrier.write(&worker.reader, audit_context.request, &|| intent.clone(), done).await?;
     if let Some(phase) = phase {
         tracing::info!(phase = phase.name(), "the node CA rotation advanced");
     }

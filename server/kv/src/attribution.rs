@@ -138,10 +138,10 @@ impl<'a> StoredAttributions<&'a Attribution> {
             return None;
         }
         let mut attributions = Vec::new();
-        let last_updated_by = place(&mut attributions, record.last_updated_by.as_deref());
+        let last_updated_by = intern_attribution(&mut attributions, record.last_updated_by.as_deref());
         let versions = record.versions.iter().map(|version| {
             [&version.created_by, &version.deleted_by, &version.destroyed_by]
-                .map(|by| place(&mut attributions, by.as_deref()))
+                .map(|by| intern_attribution(&mut attributions, by.as_deref()))
         });
         let versions = versions.collect();
         Some(Self { attributions, last_updated_by, versions })
@@ -152,7 +152,7 @@ impl StoredAttributions<Attribution> {
     /// Restores the attributions into the record they were stored with. Returns `None` if they do not match the record.
     pub(super) fn restore(self, record: &mut SecretRecord) -> Option<()> {
         let attributions: Vec<_> = self.attributions.into_iter().map(Arc::new).collect();
-        let find = |place: usize| match place.checked_sub(1) {
+        let find = |intern_attribution: usize| match intern_attribution.checked_sub(1) {
             None => Some(None),
             Some(index) => attributions.get(index).cloned().map(Some),
         };
@@ -170,7 +170,7 @@ impl StoredAttributions<Attribution> {
 }
 
 /// Returns the 1-based index of `by` in the list, appending it unless it is among the most recent entries.
-fn place<'a>(attributions: &mut Vec<&'a Attribution>, by: Option<&'a Attribution>) -> usize {
+fn intern_attribution<'a>(attributions: &mut Vec<&'a Attribution>, by: Option<&'a Attribution>) -> usize {
     let Some(by) = by else { return 0 };
     let skipped = attributions.len().saturating_sub(DEDUP_WINDOW);
     let known = attributions.iter().skip(skipped).position(|known| std::ptr::eq(*known, by) || *known == by);

@@ -16,7 +16,7 @@ mod settings;
 pub use self::backup::Backup;
 
 /// Default validity of a node certificate, in seconds.
-pub const LEAF_S: i64 = 86_400;
+pub const CERTIFICATE_S_DEFAULT: i64 = 86_400;
 /// Maximum cluster size. A larger quorum costs more than it gains.
 pub const MEMBERS_MAX: usize = 9;
 /// Maximum idle timeout of a connection.
@@ -60,7 +60,7 @@ pub struct Config {
 #[serde(deny_unknown_fields, default)]
 pub struct Listen {
     /// Address and port of the API.
-    #[serde(deserialize_with = "address_from")]
+    #[serde(deserialize_with = "deserialize_address")]
     pub address: SocketAddr,
     /// TLS mode.
     pub tls: Tls,
@@ -217,7 +217,7 @@ pub struct Cluster {
     pub node_name: Option<String>,
     /// Listen address for other nodes; defaults to the API address with the next port. Not bound while this is the
     /// only node and no join token has been created.
-    #[serde(deserialize_with = "maybe_address_from")]
+    #[serde(deserialize_with = "deserialize_optional_address")]
     pub listen: Option<SocketAddr>,
     /// Host and port at which other nodes reach this one; defaults to the listen address.
     pub advertise: Option<String>,
@@ -331,7 +331,7 @@ impl Default for Cluster {
             settle_s: 10,
             arrive_s: 3600,
             stale_max_s: 60,
-            certificate_s: LEAF_S,
+            certificate_s: CERTIFICATE_S_DEFAULT,
         }
     }
 }
@@ -515,12 +515,12 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
     first.copied().ok_or_else(|| "the name has no address".to_owned())
 }
 
-fn address_from<'de, D: Deserializer<'de>>(from: D) -> Result<SocketAddr, D::Error> {
+fn deserialize_address<'de, D: Deserializer<'de>>(from: D) -> Result<SocketAddr, D::Error> {
     address(&String::deserialize(from)?).map_err(serde::de::Error::custom)
 }
 
-fn maybe_address_from<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::Error> {
-    address_from(from).map(Some)
+fn deserialize_optional_address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::Error> {
+    deserialize_address(from).map(Some)
 }
 
 /// Whether this is a host (a name, an IPv4 address, or an IPv6 address in brackets) with a port other than 0.

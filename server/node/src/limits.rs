@@ -174,9 +174,10 @@ impl RequestLimiter {
     pub fn acquire_connection(&self) -> Option<ConnectionPermit> {
         let taken = self.tracker.taken.fetch_add(1, Ordering::Relaxed);
         let number = self.tracker.next_number.fetch_add(1, Ordering::Relaxed);
-        let seat = ConnectionPermit { tracker: Arc::clone(&self.tracker), number, is_authenticated: Cell::new(false) };
+        let permit =
+            ConnectionPermit { tracker: Arc::clone(&self.tracker), number, is_authenticated: Cell::new(false) };
         if taken < self.connections_max {
-            return Some(seat);
+            return Some(permit);
         }
         self.rejected.connections.increment();
         let refused = self.rejected.connections.get();
@@ -186,7 +187,7 @@ impl RequestLimiter {
         let (_, oldest) = self.tracker.unauthenticated().pop_first()?;
         oldest.abort();
         // The evicted connection holds its descriptor until its thread drops it.
-        (taken < self.connections_max + (self.connections_max / 8).clamp(1, CLOSING_MAX)).then_some(seat)
+        (taken < self.connections_max + (self.connections_max / 8).clamp(1, CLOSING_MAX)).then_some(permit)
     }
 
     /// Number of open connections.
@@ -250,14 +251,14 @@ mod tests {
     async fn evicts_oldest_unauthenticated_connection() {
         let gate = RequestLimiter::new(&Limits { connections_max: 3, ..Limits::default() });
         let connect = || {
-            let seat = gate.acquire_connection()?;
+            let permit = gate.acquire_connection()?;
             let (sender, receiver) = tokio::sync::oneshot::channel::<()>();
             let task = tokio::spawn(async move {
                 let _open = sender;
                 std::future::pending::<()>().await;
             });
-            seat.set_abort_handle(task.abort_handle());
-            Some((seat, receiver))
+            permit.set_abort_handle(task.abort_handle());
+            Some((permit, receiver))
         };
         let (known, first, mut second) = (connect().unwrap(), connect().unwrap(), connect().unwrap());
         known.0.protect_if(|| true);

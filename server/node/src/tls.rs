@@ -200,7 +200,7 @@ fn issue_if_due(listen: &Listen, folder: &Path, now_s: i64) -> Result<bool, TlsE
     let ca_pem = fs::read_to_string(&ca_file).map_err(file(&ca_file))?;
     let issuer = Issuer::from_ca_cert_pem(&ca_pem, ca_key)?;
     let key = KeyPair::generate()?;
-    let metadata = facts(&names, now_s);
+    let metadata = format_metadata(&names, now_s);
     let leaf = leaf_params(names, now_s)?.signed_by(&key, &issuer)?;
     // Clear the metadata until both files are written, so that a crash in between cannot leave a mismatched key and
     // certificate in use.
@@ -220,7 +220,7 @@ pub fn force_reissue(folder: &Path) -> io::Result<()> {
 }
 
 /// Formats the metadata: the issue time in Unix seconds, then one name per line.
-fn facts(names: &[String], now_s: i64) -> String {
+fn format_metadata(names: &[String], now_s: i64) -> String {
     format!("{now_s}\n{}", names.join("\n"))
 }
 

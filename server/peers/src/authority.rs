@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_crypto::{CryptoError, RootKey};
 use keyward_model::{Entropy, Id, Secret};
-use keyward_node::config::LEAF_S;
+use keyward_node::config::CERTIFICATE_S_DEFAULT;
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
@@ -81,7 +81,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         (params.not_before, params.not_after) = (datetime(now_s - SKEW_S), datetime(now_s + AUTHORITY_S));
         let certificate = params.self_signed(&key)?.der().clone();
-        Ok(Self { issuer: Issuer::from_ca_cert_der(&certificate, key)?, certificate, leaf_s: LEAF_S })
+        Ok(Self { issuer: Issuer::from_ca_cert_der(&certificate, key)?, certificate, leaf_s: CERTIFICATE_S_DEFAULT })
     }
 
     /// Sets the validity of issued certificates, in seconds.
@@ -106,7 +106,7 @@ impl Authority {
         let key = root.unwrap(&wrapped, &context(domain))?;
         let der = PrivatePkcs8KeyDer::from(key.expose().as_slice());
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256)?;
-        Ok(Self { issuer: Issuer::from_ca_cert_der(&certificate, key)?, certificate, leaf_s: LEAF_S })
+        Ok(Self { issuer: Issuer::from_ca_cert_der(&certificate, key)?, certificate, leaf_s: CERTIFICATE_S_DEFAULT })
     }
 
     /// The authority's certificate.
@@ -250,7 +250,7 @@ mod tests {
         let issued = authority.issue(applicant.csr(), SUBJECT, NOW).unwrap();
         let info = certificate::CertificateInfo::of(&issued).unwrap();
         assert_eq!((info.cluster, info.number), (SUBJECT.cluster, SUBJECT.number));
-        assert_eq!((info.from_s, info.until_s), (NOW - SKEW_S, NOW + LEAF_S));
+        assert_eq!((info.from_s, info.until_s), (NOW - SKEW_S, NOW + CERTIFICATE_S_DEFAULT));
         // The signature covers the whole request.
         let csr = applicant.csr();
         for at in [10, csr.len() / 2, csr.len() - 5] {

@@ -251,7 +251,7 @@ const CA: &str = "ca.pem";
 
 #[cfg(test)]
 mod tests {
-    use keyward_node::config::LEAF_S;
+    use keyward_node::config::CERTIFICATE_S_DEFAULT;
 
     use super::*;
     use crate::authority::{Authority, Subject};
@@ -312,10 +312,10 @@ mod tests {
         let certificate = applicant.receive(leaf, authority.certificate().clone()).unwrap();
         for (after_s, due, urgent) in [
             (0, false, false),
-            (LEAF_S * 2 / 3 - 1, false, false),
-            (LEAF_S * 2 / 3, true, false),
-            (LEAF_S * 7 / 8 + 1, true, true),
-            (LEAF_S + 1, true, true),
+            (CERTIFICATE_S_DEFAULT * 2 / 3 - 1, false, false),
+            (CERTIFICATE_S_DEFAULT * 2 / 3, true, false),
+            (CERTIFICATE_S_DEFAULT * 7 / 8 + 1, true, true),
+            (CERTIFICATE_S_DEFAULT + 1, true, true),
             (-2 * authority::SKEW_S, true, true),
         ] {
             assert_eq!(

@@ -136,7 +136,7 @@ impl Discovery {
     }
 
     /// The other nodes' entries.
-    pub fn others(&self) -> impl Iterator<Item = &str> {
+    pub fn other_nodes(&self) -> impl Iterator<Item = &str> {
         self.peers.iter().map(String::as_str).filter(|peer| *peer != self.address)
     }
 

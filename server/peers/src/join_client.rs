@@ -123,7 +123,7 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
     if clock.now() >= token.expires {
         return Err(JoinError::Expired(token.expires.rfc3339()));
     }
-    let node_info = place(config)?;
+    let node_info = local_node_info(config)?;
     if let Some(name) = token.name.as_ref().filter(|name| **name != node_info.name) {
         return Err(JoinError::Refused { why: RejectReason::Name, text: wrong_name(name, &node_info.name) });
     }
@@ -132,9 +132,9 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
         // Keep the identity it had while waiting, so that its audit trail continues.
         None if waiting::is_marked(&config.data) => PendingJoin {
             identity: NewIdentity::load(&config.data)?,
-            ..PendingJoin::generate(token.cluster, SealKey::wanted(config), entropy)?
+            ..PendingJoin::generate(token.cluster, SealKey::from_config(config), entropy)?
         },
-        None => PendingJoin::generate(token.cluster, SealKey::wanted(config), entropy)?,
+        None => PendingJoin::generate(token.cluster, SealKey::from_config(config), entropy)?,
     };
     let seal_key = prepare(config, &mut pending, entropy).inspect_err(|_| {
         if !pending.is_resumed {
@@ -253,12 +253,12 @@ fn check_data_dir(config: &Config, token: &JoinToken) -> Result<bool, JoinError>
 
 /// Determines this node's name and addresses. An ephemeral port is fixed now, because it is advertised to the other
 /// nodes.
-fn place(config: &Config) -> Result<NodeInfo, JoinError> {
+fn local_node_info(config: &Config) -> Result<NodeInfo, JoinError> {
     let invalid = |text: &str| JoinError::LocalSetup(text.to_owned());
     let node_address = match &config.cluster.advertise {
         Some(address) => address.clone(),
         None => {
-            let mut address = node::wanted_address(config);
+            let mut address = node::address_from_config(config);
             if address.ip().is_unspecified() {
                 return Err(invalid(
                     "the node port listens on all addresses: set the one that other nodes use with \

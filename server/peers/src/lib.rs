@@ -36,7 +36,7 @@ pub mod rows;
 
 pub mod secret_text;
 
-pub mod tenure;
+pub mod leader_since;
 
 pub mod tls;
 

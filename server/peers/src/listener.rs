@@ -283,7 +283,7 @@ async fn finish_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let peer = match connection.peer_certificates() {
         None => None,
-        shown => Some(trust.peer(shown).ok_or_else(unauthenticated)?),
+        presented => Some(trust.peer(presented).ok_or_else(unauthenticated)?),
     };
     Ok((stream, peer))
 }

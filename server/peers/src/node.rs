@@ -27,9 +27,9 @@ use super::{document, pending};
 use crate::authority::Subject;
 use crate::certificate::{CertificateError, CertificateInfo, NodeCertificate};
 use crate::discovery::Discovery;
+use crate::leader_since::LeaderSince;
 use crate::listener::{InboundConnection, MemberSlots};
 use crate::recovery::{Recovery, Restore};
-use crate::tenure::LeaderSince;
 use crate::tls::Trust;
 use crate::unseal::manual_seal::ManualSeal;
 use crate::unseal::rate_limit::UnsealRateLimiter;
@@ -57,7 +57,7 @@ pub struct Cluster {
     subject: NodeIds,
     name: String,
     folder: PathBuf,
-    wanted: SocketAddr,
+    configured_address: SocketAddr,
     /// The thread that serves the node port, while that is open.
     port_thread: Mutex<Option<JoinHandle<()>>>,
     /// Tells that thread to end.
@@ -183,7 +183,7 @@ impl Cluster {
             nonce: Some(hex::encode(random)),
             before: file.as_ref().map(|file| file.starts.clone()).unwrap_or_default(),
         };
-        let mut wanted = wanted_address(config);
+        let mut wanted = address_from_config(config);
         if let (0, Some(port)) = (wanted.port(), file.and_then(|file| file.port)) {
             wanted.set_port(port);
         }
@@ -195,7 +195,7 @@ impl Cluster {
             leader_since: LeaderSince::default(),
             peer_unseal_done: AtomicBool::new(false),
             folder,
-            wanted,
+            configured_address: wanted,
             port_thread: Mutex::default(),
             closing: Notify::new(),
             advertise: config.cluster.advertise.clone(),
@@ -373,7 +373,7 @@ impl Cluster {
         if let Some(address) = *bound {
             return Ok(address);
         }
-        let listener = bind(self.wanted)?;
+        let listener = bind(self.configured_address)?;
         let address = listener.local_addr()?;
         let (open, ends) = oneshot::channel();
         let thread = listener::start(Arc::clone(self), Arc::downgrade(barrier), store.clone(), listener, ends)?;
@@ -404,7 +404,7 @@ impl Cluster {
         if let Some(address) = &self.advertise {
             return Ok(address.clone());
         }
-        let bound = self.bound.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or(self.wanted);
+        let bound = self.bound.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or(self.configured_address);
         if bound.ip().is_unspecified() {
             return Err(StateError::invalid(
                 "the node port listens on all addresses: set the one that other nodes use with \
@@ -515,8 +515,8 @@ impl Cluster {
     ///
     /// # Errors
     /// Another process of that node presented a later incarnation, so this peer is a copy.
-    pub(crate) fn reject_older_incarnation(&self, shown: Option<CertificateInfo>) -> io::Result<()> {
-        let CertificateInfo { number, incarnation, .. } = shown.ok_or(io::ErrorKind::PermissionDenied)?;
+    pub(crate) fn reject_older_incarnation(&self, presented: Option<CertificateInfo>) -> io::Result<()> {
+        let CertificateInfo { number, incarnation, .. } = presented.ok_or(io::ErrorKind::PermissionDenied)?;
         let mut newest = self.seen_incarnations.lock().unwrap_or_else(PoisonError::into_inner);
         let before = newest.get(&number).copied();
         if before.is_some_and(|before| incarnation < before) {
@@ -633,7 +633,7 @@ pub(crate) fn create_dir(path: &Path) -> Result<(), ClusterError> {
 
 /// The node port's listen address: as configured, or the API port plus one. If the API port is ephemeral, so is this
 /// one.
-pub(crate) fn wanted_address(config: &Config) -> SocketAddr {
+pub(crate) fn address_from_config(config: &Config) -> SocketAddr {
     config.cluster.listen.unwrap_or_else(|| {
         let mut address = config.listen.address;
         if address.port() != 0 {
@@ -719,7 +719,7 @@ mod tests {
         // The maximum number of nonces fits in one request.
         File::change(&first.folder, |file| file.starts = vec!["d".repeat(32); STARTS_MAX + 1]).unwrap();
         let (incarnation, start, before) = start().incarnation_request().unwrap();
-        let place = NodeInfo {
+        let location = NodeInfo {
             name: "n".repeat(64),
             node_address: "h".repeat(256),
             api_address: "h".repeat(512),
@@ -727,7 +727,7 @@ mod tests {
             format: Some(u32::MAX),
         };
         let trusts = vec!["t".repeat(64); 4];
-        wire::Request::renew(&Renew { csr, trusts, incarnation, start, before, place }).unwrap();
+        wire::Request::renew(&Renew { csr, trusts, incarnation, start, before, place: location }).unwrap();
     }
 
     #[test]

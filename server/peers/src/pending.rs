@@ -64,7 +64,7 @@ struct File {
 
 impl SealKey {
     /// Returns the key origin for this configuration, or `None` without a key-file seal.
-    pub(crate) fn wanted(config: &Config) -> Option<Self> {
+    pub(crate) fn from_config(config: &Config) -> Option<Self> {
         match config.seal.kind {
             SealKind::KeyFile if config.key_file().exists() => Some(Self::Given),
             SealKind::KeyFile => Some(Self::Wanted),
@@ -198,7 +198,7 @@ mod tests {
         let config = Config { data: folder.path().join("data"), ..Config::default() };
         let data = config.data.clone();
         assert!(PendingJoin::read(&data).unwrap().is_none());
-        let first = PendingJoin::generate(Id([7; 16]), SealKey::wanted(&config), &SeededEntropy::new(1)).unwrap();
+        let first = PendingJoin::generate(Id([7; 16]), SealKey::from_config(&config), &SeededEntropy::new(1)).unwrap();
         first.save(&data).unwrap();
         let again = PendingJoin::read(&data).unwrap().unwrap();
         assert_eq!((again.identity.node(), again.cluster), (first.identity.node(), first.cluster));
@@ -212,7 +212,7 @@ mod tests {
         assert!(again.seal_key == Some(SealKey::Drawn) && again.is_resumed);
         files::create_private_dir(&data.join("seal")).unwrap();
         fs::write(config.key_file(), "k").unwrap();
-        assert_eq!(SealKey::wanted(&config), Some(SealKey::Given));
+        assert_eq!(SealKey::from_config(&config), Some(SealKey::Given));
         undo(&config, again.seal_key);
         assert!(!data.exists(), "nothing is left of it");
     }
@@ -230,7 +230,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { data: folder.path().join("data"), ..Config::default() };
         let saved = || {
-            let pending = PendingJoin::generate(Id([7; 16]), SealKey::wanted(&config), &SeededEntropy::new(1)).unwrap();
+            let pending =
+                PendingJoin::generate(Id([7; 16]), SealKey::from_config(&config), &SeededEntropy::new(1)).unwrap();
             pending.save(&config.data).unwrap();
         };
         let half = || {
@@ -268,7 +269,8 @@ mod tests {
         let mut config = Config { data: folder.path().join("data"), ..Config::default() };
         config.seal.key_file = Some(folder.path().join("key"));
         fs::write(config.key_file(), "k").unwrap();
-        let pending = PendingJoin::generate(Id([7; 16]), SealKey::wanted(&config), &SeededEntropy::new(1)).unwrap();
+        let pending =
+            PendingJoin::generate(Id([7; 16]), SealKey::from_config(&config), &SeededEntropy::new(1)).unwrap();
         pending.save(&config.data).unwrap();
         undo(&config, pending.seal_key);
         assert!(config.key_file().exists() && !config.data.exists());

@@ -20,8 +20,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use subtle::ConstantTimeEq as _;
 
 use super::{authority, names};
-use crate::certificate::CertificateInfo;
-use crate::certificate::NodeCertificate;
+use crate::certificate::{CertificateInfo, NodeCertificate};
 
 /// The purpose of a connection, negotiated by ALPN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -237,17 +236,17 @@ impl ServerCertVerifier for PinnedVerifier {
 /// Whether a handshake failed because the server's certificate is from another cluster.
 pub fn is_foreign_cluster(error: &io::Error) -> bool {
     use CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
-    let shown = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    let certificate_error = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     matches!(
-        shown,
+        certificate_error,
         Some(rustls::Error::InvalidCertificate(UnknownIssuer | NotValidForName | NotValidForNameContext { .. }))
     )
 }
 
 /// Whether a handshake failed because the server's certificate has an unknown issuer.
 pub fn is_unknown_issuer(error: &io::Error) -> bool {
-    let shown = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    matches!(shown, Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)))
+    let certificate_error = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    matches!(certificate_error, Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)))
 }
 
 /// Maximum number of chain certificates searched for the pinned authority. Keyward's chains have one.

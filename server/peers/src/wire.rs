@@ -331,8 +331,8 @@ mod tests {
 
     #[test]
     fn debug_output_omits_seal_key() {
-        let shown = format!("{:?}", join());
-        assert!(shown.contains("two") && !shown.contains("c2VhbC1rZXk="), "{shown}");
+        let rendered = format!("{:?}", join());
+        assert!(rendered.contains("two") && !rendered.contains("c2VhbC1rZXk="), "{rendered}");
     }
 
     #[test]

@@ -42,10 +42,10 @@ pub fn read(context: &Context<'_>, mount: &Mount) -> Result<ApiResponse, Refusal
 }
 
 fn status(mount: &Mount, migration: &Migration) -> Value {
-    let mut shown = migration.to_json();
-    shown["mount"] = json!(mount.path);
-    shown["here"] = json!(mount.kind == kv2::KIND);
-    shown
+    let mut rendered = migration.to_json();
+    rendered["mount"] = json!(mount.path);
+    rendered["here"] = json!(mount.kind == kv2::KIND);
+    rendered
 }
 
 /// Starts a step. The leader continues it in the background, whether or not a client waits.
@@ -92,7 +92,7 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
                 }
                 Ok(status(&mount, &migration))
             },
-            |shown| Ok(ApiResponse::data(&shown)),
+            |rendered| Ok(ApiResponse::data(&rendered)),
         )
         .await
 }

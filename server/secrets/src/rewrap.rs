@@ -81,11 +81,11 @@ async fn reseal(worker: &Worker, table: Table, rows: &[Vec<u8>]) -> Result<Optio
     if rows.is_empty() {
         return Ok(None);
     }
-    let mut facts = AuditContext::for_server(&worker.app.barrier);
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("keyring");
+    let mut audit_context = AuditContext::for_server(&worker.app.barrier);
+    audit_context.set(EventKind::SysConfig, "administer", "system");
+    audit_context.object = Some("keyring");
     let (last, _) = worker
-        .write(&RefCell::new(facts), |draft| {
+        .write(&RefCell::new(audit_context), |draft| {
             let mut last = None;
             for key in rows {
                 let Some(opened) = draft.get(table, key)? else { continue };

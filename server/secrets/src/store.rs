@@ -37,7 +37,7 @@ pub use self::path::{canonical, canonical_folder};
 pub use self::read::{FoundVersion, VersionValue};
 pub use self::restore::{BackupMount, RestoreReport};
 pub use self::search::{SearchPage, SearchPosition, SearchQuery};
-pub use self::write::{Applied, ChangeError};
+pub use self::write::{ChangeError, ChangeOutcome};
 
 /// The engine name of KV version 2 in the rows of mounts.
 pub const KV2: &str = "kv2";

@@ -47,7 +47,7 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let decider = BatchAuthorizer::new(context, batch.purpose.as_deref())?;
     let fingerprint = RequestFingerprint::of(context.request, &session.key, &*context.keys()?);
     if let Some(purpose) = &batch.purpose {
-        context.update_audit(|facts| facts.set_purpose(purpose));
+        context.update_audit(|audit_context| audit_context.set_purpose(purpose));
     }
     let records: Vec<Records> = batch.operations.iter().map(|_| Records::of(context)).collect();
     let (mut proofs, mut refused) = (Vec::with_capacity(records.len()), Vec::new());
@@ -72,7 +72,7 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::Items(if denied { Problem::ACCESS_DENIED } else { first.problem }, refused));
     }
     // Rejected operations are reported individually.
-    context.update_audit(|facts| facts.denial = None);
+    context.update_audit(|audit_context| audit_context.denial = None);
     if batch.atomic {
         let proofs: Vec<_> = proofs.into_iter().flatten().collect();
         return run_atomically(context, &batch.operations, &proofs).await;
@@ -98,7 +98,7 @@ async fn run_sequentially(
                 let fingerprint = fingerprint.map(|fingerprint| fingerprint.part(index));
                 let done = Box::pin(run::run_one(&proof, fingerprint.as_ref(), &mut metadata_bytes)).await;
                 if records.has_written() {
-                    context.update_audit(|facts| facts.progress.has_effect = true);
+                    context.update_audit(|audit_context| audit_context.progress.has_effect = true);
                 }
                 match done {
                     Ok(done) => success(done),
@@ -135,7 +135,7 @@ async fn run_atomically(
         Authorized::Change(change) => vec![change.audit().borrow().clone()],
         Authorized::Copy(proof) => {
             let write = proof.write.audit().borrow().clone();
-            std::iter::once(write).chain(proof.records().map(|facts| facts.borrow().clone())).collect()
+            std::iter::once(write).chain(proof.records().map(|audit_context| audit_context.borrow().clone())).collect()
         }
     };
     let written = context.write_with_response(
@@ -144,8 +144,8 @@ async fn run_atomically(
             for (index, (operation, proof)) in operations.iter().zip(proofs).enumerate() {
                 at.set(index);
                 results.push(labeled(index, operation, success(run::apply_to_draft(draft, proof)?)));
-                for facts in audit_contexts(proof) {
-                    context.add_audit_record(draft, facts)?;
+                for audit_context in audit_contexts(proof) {
+                    context.add_audit_record(draft, audit_context)?;
                 }
             }
             Ok(results)
@@ -167,7 +167,7 @@ async fn run_atomically(
     };
     if !context.audit().borrow().progress.has_effect {
         let all = proofs.iter().flat_map(audit_contexts);
-        let recorded: Vec<_> = all.map(|facts| context.worker.record(&facts, outcome, code)).collect();
+        let recorded: Vec<_> = all.map(|audit_context| context.worker.record(&audit_context, outcome, code)).collect();
         for record in recorded {
             record.await?;
         }

@@ -58,10 +58,10 @@ fn watch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let after = context.request.headers.get("last-event-id");
     let after = after.map(|id| id.to_str().unwrap_or_default().to_owned()).filter(|id| !id.is_empty());
     let stream = watcher::watch(context, WatchParams { uri, kinds, after }, write)?;
-    let mut answer = ApiResponse::new(200, ResponseBody::Stream(EVENT_STREAM, stream));
+    let mut response = ApiResponse::new(200, ResponseBody::Stream(EVENT_STREAM, stream));
     // Buffering proxies would delay events.
-    answer.headers.push((HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")));
-    Ok(answer)
+    response.headers.push((HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")));
+    Ok(response)
 }
 
 /// Encodes a message as a server-sent event. An id without data advances the client's position without dispatching an
@@ -82,11 +82,11 @@ fn event(text: &mut Vec<u8>, position: LogPosition, name: &str, data: &Value) ->
 }
 
 fn to_json(change: &Change, uri: Option<&str>) -> Value {
-    let mut shown =
+    let mut rendered =
         Map::from_iter([("type".to_owned(), json!(change.kind.name())), ("time".to_owned(), json!(change.time))]);
     let mut add = |name: &str, value: Option<Value>| {
         if let Some(value) = value {
-            shown.insert(name.to_owned(), value);
+            rendered.insert(name.to_owned(), value);
         }
     };
     add("resource_ref", change.reference.as_ref().map(|reference| json!(reference)));
@@ -95,7 +95,7 @@ fn to_json(change: &Change, uri: Option<&str>) -> Value {
     add("alias", change.alias.as_ref().map(|alias| json!(alias)));
     add("grant_id", change.grant.map(|id| json!(format!("gr_{}", String::from_utf8_lossy(&id.text())))));
     add("policy_version", change.policy_version.as_ref().map(|version| json!(version)));
-    Value::Object(shown)
+    Value::Object(rendered)
 }
 
 #[cfg(test)]

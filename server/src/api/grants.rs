@@ -94,9 +94,9 @@ async fn issue_one(
     jti: Option<&str>,
     renews: Option<&[u8; 32]>,
 ) -> Result<ApiResponse, Refusal> {
-    let mut facts = context.audit().borrow().clone();
-    let authorized = issue::approve(context, wanted, &mut facts);
-    context.update_audit(|own| own.copy_resource_from(facts));
+    let mut audit_context = context.audit().borrow().clone();
+    let authorized = issue::approve(context, wanted, &mut audit_context);
+    context.update_audit(|own| own.copy_resource_from(audit_context));
     let issued = issue::write(context, vec![authorized?], jti, renews).await?;
     let keys = context.keys()?;
     let issued = issued.first().ok_or_else(|| Refusal::internal("the grant just written is missing"))?;
@@ -112,11 +112,13 @@ async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (items, jti) = (input::items(context, body)?, input::jti(body)?);
     let (mut authorized, mut indexes, mut denied, mut missing) = (Vec::new(), Vec::new(), Vec::new(), false);
     let purpose = purpose(body)?;
-    context.update_audit(|facts| facts.details.get_or_insert_default().purpose_of_use = purpose.map(Cow::Owned));
+    context.update_audit(|audit_context| {
+        audit_context.details.get_or_insert_default().purpose_of_use = purpose.map(Cow::Owned)
+    });
     let mut denial_records = Vec::new();
     for (index, (wanted, required)) in items.into_iter().enumerate() {
-        let mut facts = context.audit().borrow().clone();
-        match issue::approve(context, wanted, &mut facts) {
+        let mut audit_context = context.audit().borrow().clone();
+        match issue::approve(context, wanted, &mut audit_context) {
             Ok(one) => {
                 authorized.push(one);
                 indexes.push(index);
@@ -124,7 +126,11 @@ async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             Err(refusal) if refusal.is_item_error() => {
                 missing |= required;
                 denied.push(refusal.for_item(index));
-                denial_records.push(context.worker.record(&facts, EventOutcome::Deny, Some(refusal.parts().code)));
+                denial_records.push(context.worker.record(
+                    &audit_context,
+                    EventOutcome::Deny,
+                    Some(refusal.parts().code),
+                ));
             }
             Err(refusal) => return Err(refusal),
         }
@@ -143,9 +149,9 @@ async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         .into_iter()
         .zip(&issued)
         .map(|(index, issued)| {
-            let mut shown = output::issued(&keys, issued);
-            shown["index"] = json!(index);
-            shown
+            let mut rendered = output::issued(&keys, issued);
+            rendered["index"] = json!(index);
+            rendered
         })
         .collect();
     let denied: Vec<_> = denied.iter().map(|item| json!({ "index": item.index, "code": item.problem.code })).collect();
@@ -172,7 +178,7 @@ fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         Some("true") => true,
         Some(_) => return Err(invalid("`all` must be true or false")),
     };
-    if all && !administers(context)? {
+    if all && !is_grant_admin(context)? {
         return Err(Refusal::Denied);
     }
     let holder = rows::holder(context.session()?);
@@ -202,7 +208,7 @@ async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
 async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let own = rows::holder(context.session()?);
     let body = Members::of(context.params.body(), &["selector", "reason"])?;
-    let is_admin = administers(context)?;
+    let is_admin = is_grant_admin(context)?;
     let (mut selector, all) = input::selector(context, body, is_admin)?;
     if !is_admin {
         if all || selector.holder.is_some_and(|holder| holder != own) {
@@ -246,16 +252,16 @@ fn find_grant(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGr
     let id = id.strip_prefix("gr_").and_then(Ulid::parse);
     let found = id.map(|id| context.worker.grant_by_id(id)).transpose()?.flatten();
     let found = match found {
-        Some(found) if rows::is_holder(session, &found.grant.holder) || administers(context)? => found,
+        Some(found) if rows::is_holder(session, &found.grant.holder) || is_grant_admin(context)? => found,
         _ => return Err(Refusal::Problem(Problem::GRANT_NOT_FOUND)),
     };
     let keys = context.keys()?;
-    context.update_audit(|facts| audit::add_grant(facts, &keys, &found.grant));
+    context.update_audit(|audit_context| audit::add_grant(audit_context, &keys, &found.grant));
     Ok(found)
 }
 
 /// Whether the caller may see and revoke the grants of others.
-fn administers(context: &Context<'_>) -> Result<bool, Refusal> {
+fn is_grant_admin(context: &Context<'_>) -> Result<bool, Refusal> {
     let rights = context.rights()?;
     let ask = AclRequest { operation: Operation::Update, path: ADMIN_PATH, parameters: None, wrap_ttl: None };
     let verdict = rights.decide(&ask);

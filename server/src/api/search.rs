@@ -38,10 +38,10 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let authorizer = context.authorizer()?;
     Query::read(&context.request.query, &[])?;
     let (keys, tables) = (context.keys()?, context.worker.tables()?);
-    let search = Search::read(&keys, Members::of(context.params.body(), &input::KNOWN)?)?;
+    let search = Search::read(&keys, Members::of(context.params.body(), &input::KNOWN_FIELDS)?)?;
     let mounts: Vec<_> = tables.mounts.iter().filter(|mount| mount.has_uris() && search.covers(mount)).collect();
     if let Some(prefix) = &search.prefix {
-        context.update_audit(|facts| facts.set_secret(references::of_uri(&keys, &prefix.to_string())));
+        context.update_audit(|audit_context| audit_context.set_secret(references::of_uri(&keys, &prefix.to_string())));
         // For a caller without any right there, a missing mount looks like an empty one.
         if !tables.mounts.iter().any(|mount| search.covers(mount))
             && authorizer.rights()?.has_access_under(&format!("{}/", prefix.mount()))
@@ -98,9 +98,9 @@ async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: 
     }
     let is_first = context.audit().borrow().resource_ref.is_none();
     let own = RefCell::new(context.audit().borrow().clone());
-    let facts = if is_first { context.audit() } else { &own };
-    facts.borrow_mut().set_secret(mount.references(&*context.keys()?, "", None));
-    facts.borrow_mut().provider = mount.provider_name();
+    let audit_context = if is_first { context.audit() } else { &own };
+    audit_context.borrow_mut().set_secret(mount.references(&*context.keys()?, "", None));
+    audit_context.borrow_mut().provider = mount.provider_name();
     if !is_first {
         let recorded = context.worker.record(&own.borrow(), EventOutcome::Success, None);
         recorded.await?;

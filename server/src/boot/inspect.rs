@@ -67,14 +67,14 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
     Ok(warnings)
 }
 
-fn warn_if_permission_denied(found: Result<Vec<String>, BootError>) -> Result<Vec<String>, BootError> {
-    match found {
+fn warn_if_permission_denied(result: Result<Vec<String>, BootError>) -> Result<Vec<String>, BootError> {
+    match result {
         Err(BootError::Tls(TlsError::File { path, source }) | BootError::File { path, source })
             if source.kind() == io::ErrorKind::PermissionDenied =>
         {
             Ok(vec![format!("{}: permission denied: run this as the server's user to check it", path.display())])
         }
-        found => found,
+        result => result,
     }
 }
 

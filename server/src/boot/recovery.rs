@@ -82,8 +82,8 @@ impl StoppedNode {
         }
         let rows = rows::nodes(&reader)?;
         drop(reader);
-        let begun = Recovery::read(&config.data.join("cluster"))?.is_some();
-        if survivor.is_alone() && !begun {
+        let in_progress = Recovery::read(&config.data.join("cluster"))?.is_some();
+        if survivor.is_alone() && !in_progress {
             return refuse("this node is the only member of its cluster: there is nothing to recover from");
         }
         let journal = super::open_journal(config, identity)?;
@@ -117,7 +117,7 @@ impl StoppedNode {
     }
 
     /// Returns all other members, sorted by Raft node id.
-    pub fn others(&self) -> Vec<OtherMember> {
+    pub fn other_members(&self) -> Vec<OtherMember> {
         let members = &self.remains().members;
         let mut numbers: Vec<u64> = members.iter().map(|member| member.node).collect();
         numbers.extend(self.rows.iter().map(|(number, _)| *number));
@@ -142,7 +142,7 @@ impl StoppedNode {
         let own = self.remains().members.iter().find(|member| member.node == self.number);
         let row = || self.rows.iter().find(|(number, _)| *number == self.number).map(|(_, row)| &row.node_address);
         let address = own.map(|own| &own.address).or_else(row).cloned().unwrap_or_default();
-        let left_out: Vec<String> = self.others().iter().map(|other| format!("{:016x}", other.number)).collect();
+        let left_out: Vec<String> = self.other_members().iter().map(|other| format!("{:016x}", other.number)).collect();
         let object = format!(
             "cluster, alone from entry {} of term {} as {}, without {}",
             recovery.index,
@@ -180,8 +180,10 @@ impl std::fmt::Debug for StoppedNode {
 /// unchanged.
 pub(super) fn clear_aborted_restore(data: &Path) -> Result<(), BootError> {
     let dir = data.join("cluster");
-    let Some(begun) = Recovery::read(&dir)?.filter(|begun| begun.restore.is_some()) else { return Ok(()) };
-    if Store::open(&data.join("state"), &keyward_storage::Options::default())?.installed() != Some(begun.index) {
+    let Some(in_progress) = Recovery::read(&dir)?.filter(|in_progress| in_progress.restore.is_some()) else {
+        return Ok(());
+    };
+    if Store::open(&data.join("state"), &keyward_storage::Options::default())?.installed() != Some(in_progress.index) {
         tracing::warn!("a restore was interrupted before it changed anything: run it again");
         Recovery::remove(&dir)?;
     }

@@ -30,9 +30,9 @@ pub(crate) fn http_request(address: SocketAddr, token: &str, method: &str, path:
         "{method} /v1/{path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\nx-vault-token: {token}\r\ncontent-length: {length}\r\n\r\n{body}"
     )
     .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head[9..12].parse().unwrap(), serde_json::from_str(body).unwrap_or(Value::Null))
 }
 
@@ -200,9 +200,10 @@ fn rejects_value_larger_than_log_entry_with_its_size() {
     let running = start(config(folder.path()), Some(&dev)).unwrap();
     let value = "x".repeat(20 << 20);
     let body = json!({ "data": { "value": value } }).to_string();
-    let (status, answer) = http_request(running.app.config.listen.address, "root", "POST", "secret/data/large", &body);
-    assert_eq!(status, 413, "{answer}");
-    assert!(answer["errors"][0].as_str().unwrap().contains("too large; got"), "{answer}");
+    let (status, response) =
+        http_request(running.app.config.listen.address, "root", "POST", "secret/data/large", &body);
+    assert_eq!(status, 413, "{response}");
+    assert!(response["errors"][0].as_str().unwrap().contains("too large; got"), "{response}");
     assert!(running.stop());
 }
 
@@ -232,11 +233,11 @@ fn mount_upgrade_and_removal_resume_after_restart() {
 
     let running = start(config(folder.path()), None).unwrap();
     let address = running.app.config.listen.address;
-    let mut answer = (503, Value::Null);
-    while answer.0 == 503 {
-        answer = http_request(address, "root", "GET", "raised/data/a/b", "");
+    let mut response = (503, Value::Null);
+    while response.0 == 503 {
+        response = http_request(address, "root", "GET", "raised/data/a/b", "");
     }
-    assert_eq!((answer.0, &answer.1["data"]["data"]["k"]), (200, &json!("v")), "{answer:?}");
+    assert_eq!((response.0, &response.1["data"]["data"]["k"]), (200, &json!("v")), "{response:?}");
     while !http_request(address, "root", "GET", "sys/mounts", "").1["data"]["removed/"].is_null() {}
     assert!(running.stop());
 }

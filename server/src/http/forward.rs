@@ -92,8 +92,8 @@ pub(crate) async fn dispatch(worker: &Rc<Worker>, line: &RequestLine, request: &
         None => match try_dispatch(worker, line, request).await {
             Ok(response) => response,
             Err(refusal) => {
-                let answer = Box::pin(pep::reject(worker, request, &refusal)).await;
-                answer.into_response(request.id, request.head)
+                let reply = Box::pin(pep::reject(worker, request, &refusal)).await;
+                reply.into_response(request.id, request.head)
             }
         },
     };
@@ -109,7 +109,7 @@ async fn try_dispatch(
     request: &Rc<Request>,
 ) -> Result<Response<Body>, Refusal> {
     let node = worker.app.barrier.node();
-    let respond = |answer: ApiResponse| answer.into_response(request.id, request.head);
+    let respond = |reply: ApiResponse| reply.into_response(request.id, request.head);
     if node.is_alone() || worker.app.barrier.is_sealed() || Route::find(worker, request).is_local() {
         return pep::enforce(worker, request).await.map(respond).map_err(refusal_of);
     }
@@ -153,13 +153,13 @@ async fn try_dispatch(
             reached => reached.map_err(|refusal| final_error(last, refusal))?,
         } {
             match pep::enforce(worker, request).await {
-                Ok(answer) => {
+                Ok(reply) => {
                     if last == ForwardReason::OutcomeUnknown
-                        && !idempotency::is_conclusive(answer.status, &answer.body(request.id))
+                        && !idempotency::is_conclusive(reply.status, &reply.body(request.id))
                     {
                         return Err(Refusal::OutcomeUnknown);
                     }
-                    let mut response = respond(answer);
+                    let mut response = respond(reply);
                     if age_ms > 0 {
                         response.headers_mut().insert(AGE, HeaderValue::from(age_ms));
                     }
@@ -211,7 +211,7 @@ fn refusal_of(reason: ForwardReason) -> Refusal {
 /// member, or the outcome is unknown and the request may be retried.
 pub(crate) async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, request: &Rc<Request>) -> ApiResponse {
     match try_handle_forwarded(worker, peer, request).await {
-        Ok(answer) => answer,
+        Ok(reply) => reply,
         Err(ForwardReason::NotLeader) => ApiResponse::empty(NOT_LEADER),
         Err(ForwardReason::OutcomeUnknown) => ApiResponse::empty(OUTCOME_UNKNOWN),
     }

@@ -254,7 +254,7 @@ async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, mut request: HttpReque
     };
     worker.app.traffic.received.increment();
     let via = forward::via(request.headers_mut());
-    let face = if via.is_some() || is_native(request.uri().path()) { Api::Native } else { Api::Vault };
+    let api = if via.is_some() || is_native(request.uri().path()) { Api::Native } else { Api::Vault };
     let is_authenticated = has_token(worker, request.headers(), source);
     let method = via.as_ref().unwrap_or(request.method()).clone();
     let evidence = forward::evidence(&method, request.headers_mut());
@@ -269,10 +269,10 @@ async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, mut request: HttpReque
             forward::handle_forwarded(worker, peer, &Rc::new(request)).await.into_response(id, head)
         }
         Err(EarlyResponse::Refused(refusal)) => {
-            rejection(&pep::reject_malformed(worker, id, source, face, refusal).await, id, face, head)
+            rejection(&pep::reject_malformed(worker, id, source, api, refusal).await, id, api, head)
         }
         // The forwarding node would have rejected this.
-        Err(_) => rejection(&Refusal::MalformedSilent, id, face, head),
+        Err(_) => rejection(&Refusal::MalformedSilent, id, api, head),
     }
 }
 
@@ -386,9 +386,9 @@ async fn handle(
     let head = request.method() == Method::HEAD;
     let router = Registry::of(&worker.app).router(request.uri().path());
     let is_native = router.is_some() || is_native(request.uri().path());
-    let face = if is_native { Api::Native } else { Api::Vault };
+    let api = if is_native { Api::Native } else { Api::Vault };
     if let Err(seconds) = worker.app.gate.check_rate(source) {
-        return rejection(&Refusal::TooMany(seconds), id, face, head);
+        return rejection(&Refusal::TooMany(seconds), id, api, head);
     }
     if head_bytes(&request) > worker.app.config.limits.header_bytes_max {
         return head_too_large();
@@ -413,21 +413,21 @@ async fn handle(
             }
         }
         Err(EarlyResponse::Unprintable) => {
-            drop(pep::reject_malformed(worker, id, source, face, Refusal::MalformedSilent).await);
+            drop(pep::reject_malformed(worker, id, source, api, Refusal::MalformedSilent).await);
             let mut response = Response::new(Body::default());
             *response.status_mut() = http::StatusCode::BAD_REQUEST;
             return response;
         }
         Err(EarlyResponse::BadEscape) => {
-            drop(pep::reject_malformed(worker, id, source, face, Refusal::MalformedSilent).await);
+            drop(pep::reject_malformed(worker, id, source, api, Refusal::MalformedSilent).await);
             return bad_request(head);
         }
         Err(EarlyResponse::NotApi) => {
-            rejection(&pep::reject_malformed(worker, id, source, face, Refusal::Absent).await, id, face, head)
+            rejection(&pep::reject_malformed(worker, id, source, api, Refusal::Absent).await, id, api, head)
         }
         Err(EarlyResponse::Redirect(location)) => redirect(location, id, &method),
         Err(EarlyResponse::Refused(refusal)) => {
-            rejection(&pep::reject_malformed(worker, id, source, face, refusal).await, id, face, head)
+            rejection(&pep::reject_malformed(worker, id, source, api, refusal).await, id, api, head)
         }
     };
     if let Some(namespace) = namespace {
@@ -521,12 +521,12 @@ async fn collect(
     Ok(whole.freeze())
 }
 
-fn rejection(refusal: &Refusal, id: Id, face: Api, head: bool) -> Response<Body> {
-    let answer = match face {
+fn rejection(refusal: &Refusal, id: Id, api: Api, head: bool) -> Response<Body> {
+    let reply = match api {
         Api::Native | Api::Translated => error_response::problem(id, false, refusal),
         Api::Vault => error_response::vault_error(&refusal.parts()),
     };
-    let mut response = answer.into_response(id, head);
+    let mut response = reply.into_response(id, head);
     if *refusal == Refusal::TooLarge {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -603,15 +603,15 @@ mod tests {
         client.write_all(b"PUT /v1/secret/data/a HTTP/1.1\r\nHost: a\r\n\r\n{}").await.unwrap();
         let server = async { tls_handshake(&acceptor, listener.accept().await.unwrap().0).await };
         let requested = async {
-            let mut answer = String::new();
-            client.read_to_string(&mut answer).await.unwrap();
+            let mut reply = String::new();
+            client.read_to_string(&mut reply).await.unwrap();
             drop(client);
-            answer
+            reply
         };
-        let (refused, answer) = tokio::join!(server, requested);
+        let (refused, reply) = tokio::join!(server, requested);
         assert!(refused.is_err());
-        assert!(answer.starts_with("HTTP/1.0 400 Bad Request\r\n"), "{answer}");
-        assert!(answer.ends_with("\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"), "{answer}");
+        assert!(reply.starts_with("HTTP/1.0 400 Bad Request\r\n"), "{reply}");
+        assert!(reply.ends_with("\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"), "{reply}");
     }
 
     #[test]

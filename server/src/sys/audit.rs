@@ -104,7 +104,7 @@ async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         data["tokens"] = json!(resolve_tokens(context, tokens).await?);
     }
     if accessor.is_some() || data.get("tokens").is_some() {
-        context.update_audit(|facts| facts.object = Some("token"));
+        context.update_audit(|audit_context| audit_context.object = Some("token"));
     }
     record(context, requested).await?;
     Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
@@ -114,11 +114,11 @@ async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 async fn record(context: &Context<'_>, requested: BTreeSet<String>) -> Result<(), Refusal> {
     let mut requested = requested.into_iter();
     let first = requested.next();
-    context.update_audit(|facts| facts.resource_ref = first);
+    context.update_audit(|audit_context| audit_context.resource_ref = first);
     let records: Vec<_> = requested
         .map(|reference| {
-            let facts = AuditContext { resource_ref: Some(reference), ..context.audit().borrow().clone() };
-            context.worker.record(&facts, EventOutcome::Success, None)
+            let audit_context = AuditContext { resource_ref: Some(reference), ..context.audit().borrow().clone() };
+            context.worker.record(&audit_context, EventOutcome::Success, None)
         })
         .collect();
     for record in records {
@@ -145,7 +145,7 @@ fn hash(context: &Context<'_>, device: &str) -> Result<ApiResponse, Refusal> {
     }
     let hash = if input.contains('/') {
         let reference = references_of(context, &input)?.into_iter().next().unwrap_or_default();
-        context.update_audit(|facts| facts.resource_ref = Some(reference.clone()));
+        context.update_audit(|audit_context| audit_context.resource_ref = Some(reference.clone()));
         reference
     } else {
         let session = context.worker.session(&input)?;

@@ -22,7 +22,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.capabilities",
         pattern: "capabilities",
-        handler: Handler::Sync(|context, _| report(context, &[PATH, PATHS, token::TOKEN], || given(context))),
+        handler: Handler::Sync(|context, _| report(context, &[PATH, PATHS, token::TOKEN], || token_param(context))),
         ..SYS_QUERY
     },
     Endpoint {
@@ -50,8 +50,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
 /// The caller's merged rules, as `sys/internal/ui/resultant-acl` shows them.
 fn resultant_acl(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let rights = context.rights()?;
-    let answer = ApiResponse::data(&Value::Object(rights.resultant()));
-    Ok(context.with_parameter_warnings(answer, &[]))
+    let response = ApiResponse::data(&Value::Object(rights.resultant()));
+    Ok(context.with_parameter_warnings(response, &[]))
 }
 
 /// The token whose capabilities are requested. It is resolved in stages, to keep the API's order of errors.
@@ -100,15 +100,15 @@ fn missing_path() -> Refusal {
 /// Returns the paths to evaluate. `paths` takes precedence over `path`.
 fn paths(context: &Context<'_>) -> Result<Vec<String>, Refusal> {
     let (paths, path) = (context.params.strings("paths")?, context.params.strings("path")?);
-    let given = paths.filter(|paths| !paths.is_empty()).or(path).unwrap_or_default();
-    if given.is_empty() {
+    let token_param = paths.filter(|paths| !paths.is_empty()).or(path).unwrap_or_default();
+    if token_param.is_empty() {
         return Err(Refusal::malformed("paths must be supplied"));
     }
-    Ok(given)
+    Ok(token_param)
 }
 
 /// Returns the `token` parameter. It must be a string; other types are not coerced.
-fn given(context: &Context<'_>) -> Result<TargetToken, Refusal> {
+fn token_param(context: &Context<'_>) -> Result<TargetToken, Refusal> {
     let is_text = match context.params.get("token") {
         Some(Input::Json(raw)) => raw.kind() == Kind::String,
         Some(Input::Query(_)) => true,

@@ -44,7 +44,7 @@ fn names(context: &Context<'_>, plugin_type: &str) -> BTreeSet<&'static str> {
         .filter(|engine| {
             matches!((plugin_type, engine.mount_point), ("auth", MountPoint::Auth) | ("secret", MountPoint::Secrets))
         })
-        .map(|engine| engine.external_store.map_or(engine.kind, |elsewhere| elsewhere.name))
+        .map(|engine| engine.external_store.map_or(engine.kind, |external| external.name))
         .map(|name| if matches!(name, "kv1" | "kv2") { "kv" } else { name })
         .collect()
 }

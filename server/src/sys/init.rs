@@ -63,17 +63,18 @@ pub const ENDPOINTS: &[Endpoint] = &[
 const NODE_LOCAL: Endpoint = Endpoint { guard: Guard::Public, runs_on: RunsOn::ThisNode, ..SYS_WRITE };
 
 async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.update_audit(|facts| {
-        facts.set(EventKind::SysConfig, "administer", "system");
-        facts.object = Some("installation");
+    context.update_audit(|audit_context| {
+        audit_context.set(EventKind::SysConfig, "administer", "system");
+        audit_context.object = Some("installation");
     });
     let kind = context.worker.app.config.seal.kind;
     if seal::installation(context.reader())?.is_some() {
         return Err(already_initialised_error(context, kind)?);
     }
     // Vault clients send zero for share counts that they do not use.
-    let recovers =
-        kind == SealKind::KeyFile || given(context, "recovery_shares")? || given(context, "recovery_threshold")?;
+    let recovers = kind == SealKind::KeyFile
+        || is_field_set(context, "recovery_shares")?
+        || is_field_set(context, "recovery_threshold")?;
     let recovery = || if recovers { share_config(context, "recovery_shares", "recovery_threshold") } else { Ok(None) };
     let new_seal = match kind {
         SealKind::Shamir => {
@@ -121,12 +122,12 @@ fn already_initialised_error(context: &Context<'_>, kind: SealKind) -> Result<Re
 }
 
 /// Returns whether `field` is present and non-zero.
-fn given(context: &Context<'_>, field: &str) -> Result<bool, Refusal> {
+fn is_field_set(context: &Context<'_>, field: &str) -> Result<bool, Refusal> {
     Ok(context.params.int(field)?.unwrap_or(0) != 0)
 }
 
 fn reject_share_params(context: &Context<'_>, fields: &[&str; 2], kind: &str) -> Result<(), Refusal> {
-    if given(context, fields[0])? || given(context, fields[1])? {
+    if is_field_set(context, fields[0])? || is_field_set(context, fields[1])? {
         let hint = match kind {
             "keyfile" => {
                 "\nfor shares that unseal this server if its key file is lost, set recovery_shares and recovery_threshold; to unseal \
@@ -143,7 +144,7 @@ fn reject_share_params(context: &Context<'_>, fields: &[&str; 2], kind: &str) ->
 }
 
 async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.update_audit(|facts| facts.set(EventKind::SysUnseal, "administer", "system"));
+    context.update_audit(|audit_context| audit_context.set(EventKind::SysUnseal, "administer", "system"));
     let app = &context.worker.app;
     let migrates = context.params.bool("migrate")?.unwrap_or(false);
     if context.params.bool("reset")?.unwrap_or(false) {
@@ -155,7 +156,7 @@ async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
     let seals = Seals::load(context.reader())?;
     let key_file = seals.key_file_of(app.cluster.node()).filter(|_| seals.names() == [SealName::KeyFile]);
-    let given = context.params.string("key")?.filter(|key| !key.is_empty()).ok_or_else(|| match key_file {
+    let is_field_set = context.params.string("key")?.filter(|key| !key.is_empty()).ok_or_else(|| match key_file {
         Some(_) if app.barrier.is_sealed() => Refusal::malformed(KEY_FILE_REQUIRED),
         _ => Refusal::malformed("'key' must be specified in request body as JSON, or 'reset' set to true"),
     })?;
@@ -163,13 +164,13 @@ async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::malformed("can't perform a seal migration, no migration seal found"));
     }
     if !seals.has(SealName::Passphrase) {
-        seal_keys::decoded(&given)?;
+        seal_keys::decoded(&is_field_set)?;
     }
     if seals.names().is_empty() {
         return Err(Refusal::malformed("Vault is not initialized"));
     }
     if app.barrier.is_sealed() {
-        unseal_with(context, &seals, &given).await?;
+        unseal_with(context, &seals, &is_field_set).await?;
     }
     Ok(ApiResponse::bare(200, &status::seal_status(context.worker)?))
 }
@@ -178,7 +179,7 @@ async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 ///
 /// Attempts are exclusive, so that loaded keys, which may have been rotated, are never overwritten. Concurrent attempts
 /// fail instead of queueing, since each would read the whole state again.
-async fn unseal_with(context: &Context<'_>, seals: &Seals, given: &str) -> Result<(), Refusal> {
+async fn unseal_with(context: &Context<'_>, seals: &Seals, is_field_set: &str) -> Result<(), Refusal> {
     let app = &context.worker.app;
     let Ok(_turn) = app.rotating.try_lock() else {
         return Err(Refusal::Unavailable("another unseal or key change is in progress; try again".into()));
@@ -186,7 +187,7 @@ async fn unseal_with(context: &Context<'_>, seals: &Seals, given: &str) -> Resul
     if !app.barrier.is_sealed() {
         return Ok(());
     }
-    let Some(root) = root_key(context, seals, given).await? else { return Ok(()) };
+    let Some(root) = root_key(context, seals, is_field_set).await? else { return Ok(()) };
     let keys = open(context, root).await?;
     context.audit_before_effect().await?;
     app.barrier.unseal(keys, &app.store)?;
@@ -199,17 +200,18 @@ async fn unseal_with(context: &Context<'_>, seals: &Seals, given: &str) -> Resul
 
 /// Returns the root key that `given` unlocks, or `None` if more shares are needed. Unless `with` names the seal,
 /// `given` is tried as a key file, then as the passphrase, and finally counts as a share.
-async fn root_key(context: &Context<'_>, seals: &Seals, given: &str) -> Result<Option<RootKey>, Refusal> {
+async fn root_key(context: &Context<'_>, seals: &Seals, is_field_set: &str) -> Result<Option<RootKey>, Refusal> {
     let app = &context.worker.app;
     let wrong = || Refusal::malformed(format!("unable to retrieve stored keys: {}", seal_keys::INVALID_KEY));
     let name = match seal_keys::seal_param(context, "with")? {
         Some(name) => name,
         None => {
-            let length = seal_keys::decoded(given).map_or(0, |key| key.expose().len());
+            let length = seal_keys::decoded(is_field_set).map_or(0, |key| key.expose().len());
             for (name, fits) in [(SealName::KeyFile, length == 32), (SealName::Passphrase, true)] {
                 if fits
                     && seals.has(name)
-                    && let Some(root) = seal_keys::unlock(seals, name, vec![seal_keys::parse(given, name)?]).await?
+                    && let Some(root) =
+                        seal_keys::unlock(seals, name, vec![seal_keys::parse(is_field_set, name)?]).await?
                 {
                     return Ok(Some(root));
                 }
@@ -227,7 +229,7 @@ async fn root_key(context: &Context<'_>, seals: &Seals, given: &str) -> Result<O
             }
         }
     };
-    let (threshold, key) = (seals.require(name)?.threshold, seal_keys::parse(given, name)?);
+    let (threshold, key) = (seals.require(name)?.threshold, seal_keys::parse(is_field_set, name)?);
     let Some(keys) = app.state::<UnsealCeremony>().add(name, key, threshold, app.barrier.entropy()) else {
         return Ok(None);
     };
@@ -249,7 +251,7 @@ async fn open(context: &Context<'_>, root: RootKey) -> Result<OpenedKeys, Refusa
 
 /// Seals the node. Requires `update` and `sudo` on `sys/seal`, unless the node is already sealed.
 async fn seal_now(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.update_audit(|facts| facts.set(EventKind::SysSeal, "administer", "system"));
+    context.update_audit(|audit_context| audit_context.set(EventKind::SysSeal, "administer", "system"));
     let worker = context.worker;
     if worker.app.barrier.is_sealed() {
         let may_open = || {

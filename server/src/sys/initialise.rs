@@ -68,11 +68,11 @@ pub async fn initialise(
         .map_err(|error| Refusal::internal(error.to_string()))?
         .to_row(installation.domain, &opened.root, entropy);
     barrier.unseal(opened, &app.store)?;
-    let mut facts = AuditContext::new(request, barrier.now(), None, "system");
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("installation");
+    let mut audit_context = AuditContext::new(request, barrier.now(), None, "system");
+    audit_context.set(EventKind::SysConfig, "administer", "system");
+    audit_context.object = Some("installation");
     let written = worker
-        .write(&RefCell::new(facts), |draft| {
+        .write(&RefCell::new(audit_context), |draft| {
             records.write(draft)?;
             formats::require(draft, build::FORMAT)?;
             rows::put_authority(draft, &authority)?;
@@ -81,6 +81,7 @@ pub async fn initialise(
             }
             let text = keyward_policy::DEFAULT_POLICY.to_owned();
             policies::put(draft, &policies::StoredPolicy::new("default", text, draft.now()))?;
+            #[expect(clippy::disallowed_methods, reason = "the installation is new")]
             token::put_root_token(draft, &root_token, dev.is_some())
         })
         .await;

@@ -86,14 +86,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.mounts.tune.read",
         pattern: "mounts/**/tune",
-        handler: Handler::Sync(|context, path| tune::read(context, &place(false, path))),
+        handler: Handler::Sync(|context, path| tune::read(context, &full_mount_path(false, path))),
         ..READ
     },
     Endpoint {
         name: "sys.mounts.tune",
         pattern: "mounts/**/tune",
         handler: Handler::Async(|context, path| {
-            Box::pin(async move { tune::write(context, &place(false, path)).await })
+            Box::pin(async move { tune::write(context, &full_mount_path(false, path)).await })
         }),
         ..WRITE
     },
@@ -143,14 +143,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.auth.tune.read",
         pattern: "auth/**/tune",
-        handler: Handler::Sync(|context, path| tune::read(context, &place(true, path))),
+        handler: Handler::Sync(|context, path| tune::read(context, &full_mount_path(true, path))),
         ..READ
     },
     Endpoint {
         name: "sys.auth.tune",
         pattern: "auth/**/tune",
         handler: Handler::Async(|context, path| {
-            Box::pin(async move { tune::write(context, &place(true, path)).await })
+            Box::pin(async move { tune::write(context, &full_mount_path(true, path)).await })
         }),
         ..WRITE
     },
@@ -209,7 +209,7 @@ async fn change(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResp
     if path.trim_matches('/').is_empty() {
         return Err(Refusal::UnsupportedPath);
     }
-    let mount_path = place(auth, path);
+    let mount_path = full_mount_path(auth, path);
     context.params.check(&FIELDS)?;
     match context.request.operation {
         Operation::Delete => disable(context, auth, &mount_path).await,
@@ -218,7 +218,7 @@ async fn change(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResp
 }
 
 /// Returns the full mount path, with a trailing slash. `sys/mounts/auth/x` and `sys/auth/x` name the same mount.
-fn place(auth: bool, path: &str) -> String {
+fn full_mount_path(auth: bool, path: &str) -> String {
     format!("{}{}/", if auth { "auth/" } else { "" }, path.trim_matches('/'))
 }
 
@@ -228,7 +228,7 @@ fn read(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResponse, Re
         return Err(Refusal::UnsupportedPath);
     }
     context.params.check(&FIELDS)?;
-    let mount_path = &*place(auth, path);
+    let mount_path = &*full_mount_path(auth, path);
     let tables = context.worker.tables()?;
     let found = tables.mounts.resolve(mount_path).filter(|(_, below)| !auth || below.is_empty());
     let (mount, _) = found.ok_or_else(|| {
@@ -242,12 +242,12 @@ fn read(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResponse, Re
 fn list_mounts(context: &Context<'_>, auth: bool) -> Result<ApiResponse, Refusal> {
     let tables = context.worker.tables()?;
     let mounts = tables.mounts.iter().filter(|mount| mount.is_auth() == auth);
-    let display_path: Map<String, Value> = mounts.map(|mount| (shown(mount), mount.info())).collect();
+    let display_path: Map<String, Value> = mounts.map(|mount| (api_mount_path(mount), mount.info())).collect();
     Ok(context.with_parameter_warnings(ApiResponse::injected(&Value::Object(display_path)), &[]))
 }
 
 /// Returns the path shown by the API, which omits `auth/` for auth methods.
-fn shown(mount: &Mount) -> String {
+fn api_mount_path(mount: &Mount) -> String {
     mount.path.strip_prefix("auth/").unwrap_or(&mount.path).to_owned()
 }
 
@@ -299,9 +299,9 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
         mount.closed = Some(Closed::Removing);
         put(draft, mount)
     };
-    let answer = context.write_with_response(close, |()| Ok(ApiResponse::no_content())).await?;
+    let response = context.write_with_response(close, |()| Ok(ApiResponse::no_content())).await?;
     if let Some(mount) = found {
         Closing::of(&mount).finish(context.worker, context.audit()).await?;
     }
-    Ok(answer)
+    Ok(response)
 }

@@ -132,7 +132,7 @@ fn policy_name(context: &Context<'_>, api: PolicyApi, given: &str) -> Result<Str
         authorise_normalised_name(context, given, &name)?;
     }
     let reference = policies::reference(&*context.keys()?, &name);
-    context.update_audit(|facts| facts.resource_ref = Some(reference));
+    context.update_audit(|audit_context| audit_context.resource_ref = Some(reference));
     context.params.check(api.fields())?;
     Ok(name)
 }
@@ -188,13 +188,13 @@ fn list(context: &Context<'_>, api: PolicyApi, prefix: &str, fields: &[Field]) -
     if prefix.is_empty() {
         names.push("root".into());
     }
-    let answer = match api {
+    let response = match api {
         PolicyApi::Acl if names.is_empty() => return Err(Refusal::Absent),
         PolicyApi::Legacy if names.is_empty() => ApiResponse::injected(&json!({ "policies": null })),
         PolicyApi::Acl => ApiResponse::data(&json!({ "keys": names })),
         PolicyApi::Legacy => ApiResponse::injected(&json!({ "keys": names, "policies": names })),
     };
-    Ok(context.with_parameter_warnings(answer, fields))
+    Ok(context.with_parameter_warnings(response, fields))
 }
 
 /// Lists policies with their details. Always includes `root`.
@@ -205,7 +205,7 @@ fn detailed(context: &Context<'_>, prefix: &str) -> Result<ApiResponse, Refusal>
     names.push("root".into());
     let mut info = serde_json::Map::new();
     for name in &names {
-        if let Some(policy_data) = shown(context, name, true)? {
+        if let Some(policy_data) = policy_response_data(context, name, true)? {
             info.insert(name.clone(), policy_data);
         }
     }
@@ -213,7 +213,7 @@ fn detailed(context: &Context<'_>, prefix: &str) -> Result<ApiResponse, Refusal>
 }
 
 /// Returns a policy's response data. A plain policy has only name and text, unless `all` is set.
-fn shown(context: &Context<'_>, name: &str, all: bool) -> Result<Option<Value>, Refusal> {
+fn policy_response_data(context: &Context<'_>, name: &str, all: bool) -> Result<Option<Value>, Refusal> {
     let built_in = |text: &str| {
         Some(StoredPolicy { version: 0, ..StoredPolicy::new(name, text.to_owned(), Timestamp::default()) })
     };
@@ -243,8 +243,8 @@ fn shown(context: &Context<'_>, name: &str, all: bool) -> Result<Option<Value>, 
 }
 
 fn read(context: &Context<'_>, api: PolicyApi, name: &str) -> Result<ApiResponse, Refusal> {
-    let mut policy_data = shown(context, name, false)?.ok_or(Refusal::Absent)?;
-    let answer = match api {
+    let mut policy_data = policy_response_data(context, name, false)?.ok_or(Refusal::Absent)?;
+    let response = match api {
         PolicyApi::Acl => ApiResponse::data(&policy_data),
         PolicyApi::Legacy => {
             let text = policy_data.as_object_mut().and_then(|map| map.remove("policy")).unwrap_or_default();
@@ -252,7 +252,7 @@ fn read(context: &Context<'_>, api: PolicyApi, name: &str) -> Result<ApiResponse
             ApiResponse::injected(&policy_data)
         }
     };
-    Ok(context.with_parameter_warnings(answer, api.fields()))
+    Ok(context.with_parameter_warnings(response, api.fields()))
 }
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {

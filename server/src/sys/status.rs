@@ -92,8 +92,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
 const NODE_LOCAL: Endpoint = Endpoint { guard: Guard::Public, runs_on: RunsOn::ThisNode, ..SYS_READ };
 
 /// Adds a warning for any parameter, since these endpoints take none.
-fn with_warnings(context: &Context<'_>, answer: ApiResponse) -> ApiResponse {
-    context.with_parameter_warnings(answer, &[])
+fn with_warnings(context: &Context<'_>, response: ApiResponse) -> ApiResponse {
+    context.with_parameter_warnings(response, &[])
 }
 
 fn health(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
@@ -259,7 +259,7 @@ fn audit_key(worker: &Worker) -> Value {
 /// Returns the signed head of each node's audit stream.
 fn audit_heads(worker: &Worker) -> Result<Value, Refusal> {
     let names = rows::nodes(worker.reader())?;
-    let shown = audit_heads::all(worker.reader())?.into_iter().map(|(head, row)| {
+    let rendered = audit_heads::all(worker.reader())?.into_iter().map(|(head, row)| {
         let of_stream = |node: &NodeRow| head.stream.starts_with(&node.node.to_uuid());
         let name = names.iter().find(|(_, node)| of_stream(node)).map(|(_, node)| node.name.clone());
         json!({
@@ -272,7 +272,7 @@ fn audit_heads(worker: &Worker) -> Result<Value, Refusal> {
             "checkpoint": head.text,
         })
     });
-    Ok(json!({ "heads": shown.collect::<Vec<_>>() }))
+    Ok(json!({ "heads": rendered.collect::<Vec<_>>() }))
 }
 
 fn host_info(worker: &Worker) -> Value {
@@ -296,9 +296,10 @@ fn host_info(worker: &Worker) -> Value {
 /// Returns the version history, which so far has only one version.
 fn version_history(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let installed = seal::installation(context.reader())?.map(|installation| installation.created.rfc3339());
-    let facts = json!({ "commit_date": "", "previous_version": null, "timestamp_installed": installed });
-    let answer = ApiResponse::data(&json!({ "keys": [build::API_VERSION], "key_info": { build::API_VERSION: facts } }));
-    Ok(with_warnings(context, answer))
+    let audit_context = json!({ "commit_date": "", "previous_version": null, "timestamp_installed": installed });
+    let response =
+        ApiResponse::data(&json!({ "keys": [build::API_VERSION], "key_info": { build::API_VERSION: audit_context } }));
+    Ok(with_warnings(context, response))
 }
 
 /// Lists all members as seen by the leader. A node that never had peers lists only itself.
@@ -308,7 +309,7 @@ fn ha_status(worker: &Worker) -> Result<Value, Refusal> {
     let mut nodes: Vec<Value> = Vec::new();
     for (number, row) in rows::nodes(worker.reader())? {
         let heard_ms = members.iter().find(|member| member.node == number).and_then(|member| member.heard_ms);
-        let heard = heard_ms.filter(|_| number != status.node_id).map(|ms| {
+        let contact_age = heard_ms.filter(|_| number != status.node_id).map(|ms| {
             Timestamp(now.0.saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(1_000_000))).rfc3339()
         });
         // A member's API version is known only if it runs the same build.
@@ -318,7 +319,7 @@ fn ha_status(worker: &Worker) -> Result<Value, Refusal> {
             "api_address": row.api_address,
             "cluster_address": url_of(&row.node_address),
             "active_node": status.leader == Some(number),
-            "last_echo": heard,
+            "last_echo": contact_age,
             "version": if number == status.node_id || is_this_build { build::API_VERSION } else { "" },
             "keyward_version": row.version,
         }));

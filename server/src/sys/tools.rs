@@ -68,11 +68,11 @@ fn random(context: &Context<'_>, below: &str) -> Result<ApiResponse, Refusal> {
     }
     let mut out = vec![0; usize::try_from(bytes).unwrap_or_default()];
     context.worker.app.barrier.entropy().fill(&mut out);
-    let mut answer = ApiResponse::data(&json!({ "random_bytes": format.encode(&out) }));
+    let mut response = ApiResponse::data(&json!({ "random_bytes": format.encode(&out) }));
     if source == "seal" {
-        answer.warn("no seal/entropy augmentation available, using platform entropy source".into());
+        response.warn("no seal/entropy augmentation available, using platform entropy source".into());
     }
-    Ok(context.with_parameter_warnings(answer, &RANDOM))
+    Ok(context.with_parameter_warnings(response, &RANDOM))
 }
 
 fn hash(context: &Context<'_>, below: &str) -> Result<ApiResponse, Refusal> {

@@ -137,18 +137,18 @@ fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let key = token::key_of(&*context.keys()?, target_token(context)?.expose());
     let wrapped = content(context, &key)?;
-    let answer = ApiResponse::data(&json!({
+    let response = ApiResponse::data(&json!({
         "creation_path": wrapped.path,
         "creation_time": wrapped.created.rfc3339(),
         "creation_ttl": wrapped.ttl_s,
     }));
-    Ok(context.with_parameter_warnings(answer, &FIELDS))
+    Ok(context.with_parameter_warnings(response, &FIELDS))
 }
 
 /// Returns the content and revokes the token in one command, so that exactly one caller receives it. If the request
 /// asks for wrapping, the content is wrapped again.
 async fn unwrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.update_audit(|facts| facts.set(EventKind::WrapConsumed, "", "wrapping"));
+    context.update_audit(|audit_context| audit_context.set(EventKind::WrapConsumed, "", "wrapping"));
     let keys = context.keys()?;
     let key = token::key_of(&keys, target_token(context)?.expose());
     let found = content(context, &key)?;
@@ -174,10 +174,10 @@ fn raw(wrapped: Wrapped) -> Result<ApiResponse, Refusal> {
 }
 
 async fn rewrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.update_audit(|facts| facts.set(EventKind::WrapIssued, "", "wrapping"));
+    context.update_audit(|audit_context| audit_context.set(EventKind::WrapIssued, "", "wrapping"));
     let key = token::key_of(&*context.keys()?, target_token(context)?.expose());
     let wrapped = content(context, &key)?;
-    let nanos = requested_ttl(context).map_or(wrapped.ttl_nanos, |asked| asked.min(wrapped.ttl_nanos));
+    let nanos = requested_ttl(context).map_or(wrapped.ttl_nanos, |requested| requested.min(wrapped.ttl_nanos));
     let sealing = WrapParams {
         status: wrapped.status,
         body: wrapped.body,

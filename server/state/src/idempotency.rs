@@ -47,7 +47,7 @@ impl IdempotencyCounts {
             Change::Put { table: Table::Repeats, row } if row.rev == 1 => self.add(&row.key),
             Change::Remove { table: Table::Repeats, key, .. } => {
                 self.total = self.total.saturating_sub(1);
-                let caller_prefix = whose(key);
+                let caller_prefix = caller_prefix_of(key);
                 let left = self.per_caller.get(&caller_prefix).map_or(0, |rows| rows.saturating_sub(1));
                 if left == 0 {
                     self.per_caller.remove(&caller_prefix);
@@ -61,7 +61,7 @@ impl IdempotencyCounts {
 
     fn add(&mut self, key: &[u8]) {
         self.total += 1;
-        *self.per_caller.entry(whose(key)).or_default() += 1;
+        *self.per_caller.entry(caller_prefix_of(key)).or_default() += 1;
     }
 
     /// Returns the total number of keys.
@@ -72,11 +72,11 @@ impl IdempotencyCounts {
     /// Returns whether the caller that owns this row key may store another idempotency key.
     pub fn has_capacity(&self, key: &[u8]) -> bool {
         self.total < IDEMPOTENCY_KEYS_MAX
-            && self.per_caller.get(&whose(key)).is_none_or(|rows| *rows < IDEMPOTENCY_KEYS_PER_TOKEN_MAX)
+            && self.per_caller.get(&caller_prefix_of(key)).is_none_or(|rows| *rows < IDEMPOTENCY_KEYS_PER_TOKEN_MAX)
     }
 }
 
-fn whose(key: &[u8]) -> [u8; CALLER_BYTES] {
+fn caller_prefix_of(key: &[u8]) -> [u8; CALLER_BYTES] {
     key.first_chunk().copied().unwrap_or_default()
 }
 

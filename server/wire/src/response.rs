@@ -1,12 +1,12 @@
 //! API responses: Vault's response envelope, bare JSON, or no body.
 
+pub use body::{Body, BoxError, Stream};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use keyward_model::Id;
 use serde_json::Value;
 
 use super::go_json;
-pub use body::{Body, BoxError, Stream};
 
 mod body;
 
@@ -94,7 +94,7 @@ impl ApiResponse {
     }
 
     /// 200 without data.
-    pub fn done() -> Self {
+    pub fn ok_empty() -> Self {
         Self::new(200, ResponseBody::Envelope(Envelope::default()))
     }
 
@@ -298,8 +298,8 @@ mod tests {
         envelope.warnings.push("hunter2".into());
         let printed = format!("{envelope:?} {:?}", ResponseBody::Bare(b"hunter2".to_vec()));
         assert!(!printed.contains("hunter2"), "{printed}");
-        let answer = ApiResponse::new(200, ResponseBody::Envelope(envelope));
-        assert_eq!(format!("{answer:?}"), "ApiResponse { status: 200, form: Envelope(…) }");
+        let response = ApiResponse::new(200, ResponseBody::Envelope(envelope));
+        assert_eq!(format!("{response:?}"), "ApiResponse { status: 200, form: Envelope(…) }");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 /// Fuzzes the snapshot reader: the input as a snapshot file, as its `state.bin`, and as the plaintext of an entry that
 /// the first byte selects.
 pub fn vault_snapshot(bytes: &[u8]) {
-    let mut forged = whole();
+    let mut forged = complete_snapshot();
     if let Some((pick, value)) = bytes.split_first() {
         let entries = entries();
         forged.put(&entries[usize::from(*pick) % entries.len()].0, value);
@@ -42,7 +42,7 @@ pub(super) fn long_tokens() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn corpus() -> Vec<Vec<u8>> {
-    let full_snapshot = whole();
+    let full_snapshot = complete_snapshot();
     assert_eq!(read_all(&full_snapshot.open().unwrap()), 0, "the corpus has entries that do not decode");
     let values = entries().into_iter().zip(0..).map(|((_, value), pick)| [vec![pick], value].concat());
     let small = Forged::new(&[], &[]);
@@ -76,7 +76,7 @@ fn read_all(snapshot: &Snapshot) -> usize {
     count
 }
 
-fn whole() -> Forged {
+fn complete_snapshot() -> Forged {
     let mut forged = Forged::new(&["kv2", "identity"], &["approle", "userpass", "jwt", "cert"]);
     entries().iter().for_each(|(path, value)| forged.put(path, value));
     forged

@@ -282,24 +282,24 @@ fn mutate(history: &mut [Operation], rng: &mut SeededRng) {
     let at = rng.below(history.len() as u64) as usize;
     let operation = &mut history[at];
     let number = 1 + rng.below(4);
-    let Outcome::Answered(answer) = &mut operation.outcome else { return };
-    match (rng.below(3), answer) {
+    let Outcome::Answered(response) = &mut operation.outcome else { return };
+    match (rng.below(3), response) {
         (0, _) => {
             let length = operation.returned - operation.called;
             operation.called = rng.below(values * 10);
             operation.returned = operation.called + length;
         }
         (_, Reply::Written { version }) => *version = number,
-        (_, answer @ (Reply::Done | Reply::Refused)) => {
-            *answer = if *answer == Reply::Done { Reply::Refused } else { Reply::Done };
+        (_, response @ (Reply::Done | Reply::Refused)) => {
+            *response = if *response == Reply::Done { Reply::Refused } else { Reply::Done };
             if matches!(operation.action, Action::Put { .. }) {
-                *answer = Reply::Written { version: number };
+                *response = Reply::Written { version: number };
             } else if operation.action == Action::Delete {
-                *answer = Reply::Done;
+                *response = Reply::Done;
             }
         }
-        (1, answer) => *answer = Reply::Value { version: number, value: rng.below(values) },
-        (_, answer) => *answer = if number == 1 { Reply::Absent } else { Reply::Deleted { version: number - 1 } },
+        (1, response) => *response = Reply::Value { version: number, value: rng.below(values) },
+        (_, response) => *response = if number == 1 { Reply::Absent } else { Reply::Deleted { version: number - 1 } },
     }
 }
 
@@ -404,8 +404,8 @@ mod slow {
         let Some(first_return) = first_return else { return true };
         open.iter().enumerate().filter(|(_, next)| next.called <= first_return).any(|(at, next)| {
             let mut copy = copy.clone();
-            let answer = copy.act(next.action);
-            if next.answer().is_some_and(|seen| seen != answer) {
+            let response = copy.act(next.action);
+            if next.answer().is_some_and(|seen| seen != response) {
                 return false;
             }
             let rest: Vec<_> =

@@ -1,10 +1,13 @@
 //! Rule activation across a cluster, and the size limits of a rule change.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keyward_tests::cluster::Cluster;
 use keyward_tests::server::Server;
 use serde_json::{Value, json};
+
+/// The documented time until an activated version applies on all connected nodes.
+const ACTIVATION_MAX: Duration = Duration::from_secs(1);
 
 #[test]
 fn activation_and_rollback_apply_on_all_nodes_at_once() {
@@ -23,11 +26,13 @@ fn activation_and_rollback_apply_on_all_nodes_at_once() {
     for (path, body, status) in
         [(path.as_str(), json!({"force": true}), 403), ("policies/rollback", json!({"force": true}), 200)]
     {
+        let started = Instant::now();
         clients[follower].post(path, &body).expect(200);
         // No waiting: the first request to each node after the response must see the change.
         for client in &mut clients {
             client.get("secret/data/prod/db").expect(status);
         }
+        assert!(started.elapsed() < ACTIVATION_MAX, "{path}: {:?}", started.elapsed());
     }
 }
 

@@ -85,7 +85,7 @@ impl Cell<'_> {
         if self.outcome.request.is_empty() {
             self.outcome.request = request.to_string();
         }
-        self.outcome.answer = format!("{} {:.300}", response.status, response.text().trim_end());
+        self.outcome.response = format!("{} {:.300}", response.status, response.text().trim_end());
         if response.status == 500 {
             self.fail(Fault::InternalError, String::new());
         }

@@ -69,7 +69,7 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
             let pairs =
                 job.callers.iter().flat_map(|row| job.routes.iter().enumerate().map(move |column| (*row, column)));
             for ((row, caller), (column, route)) in pairs {
-                let cell_targets = places(route, caller, row + column, shared.nodes.len());
+                let cell_targets = targets_for_cell(route, caller, row + column, shared.nodes.len());
                 for (mount, stem, node) in cell_targets.into_iter().filter(|target| mounts.contains(&target.0)) {
                     let mut run = || {
                         let outcome = Outcome {
@@ -79,7 +79,7 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
                             node: NODES[node],
                             verdict: Verdict::Either,
                             request: String::new(),
-                            answer: String::new(),
+                            response: String::new(),
                             faults: Vec::new(),
                         };
                         let oracle = Oracle { shared, connection: &connections[0], caller, context: route.context };
@@ -88,7 +88,7 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
                     };
                     // A busy machine can cause an election, and 503 says nothing about authorization.
                     let cell = run();
-                    cells.push(if cell.0.answer.starts_with("503") { run() } else { cell });
+                    cells.push(if cell.0.response.starts_with("503") { run() } else { cell });
                 }
             }
         }
@@ -103,7 +103,12 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
 /// Returns the mount, target and node of each cell for a caller and a route.
 ///
 /// The short run omits targets that the caller's policy treats alike, and alternates between the nodes.
-fn places(route: &Route, caller: &Caller, turn: usize, nodes: usize) -> Vec<(&'static Mount, &'static str, usize)> {
+fn targets_for_cell(
+    route: &Route,
+    caller: &Caller,
+    turn: usize,
+    nodes: usize,
+) -> Vec<(&'static Mount, &'static str, usize)> {
     let (policy, is_long) = (&caller.kind.policy, suite::long());
     let is_broad = is_long || (caller.kind.credential.is_valid() && policy.permits_broadly());
     let mut cell_targets = Vec::new();

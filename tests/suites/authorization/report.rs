@@ -37,7 +37,7 @@ pub(crate) struct Outcome {
     pub(crate) node: &'static str,
     pub(crate) verdict: Verdict,
     pub(crate) request: String,
-    pub(crate) answer: String,
+    pub(crate) response: String,
     pub(crate) faults: Vec<(Fault, String)>,
 }
 
@@ -69,9 +69,9 @@ impl Report {
                 if !row.last().is_some_and(|last| std::ptr::eq(*last, cell)) {
                     row.push(cell);
                 }
-                let Outcome { caller, route, mount, node, request, answer, .. } = cell;
-                let answer = answer.replace('\n', " ");
-                details += &format!("{fault:?}\t{route}\t{caller}\t{mount}\t{node}\t{request}\t{answer}\t{detail}\n");
+                let Outcome { caller, route, mount, node, request, response, .. } = cell;
+                let response = response.replace('\n', " ");
+                details += &format!("{fault:?}\t{route}\t{caller}\t{mount}\t{node}\t{request}\t{response}\t{detail}\n");
             }
         }
         let file = suite::scratch_dir("authorization").join(format!("{name}.tsv"));

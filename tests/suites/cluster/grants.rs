@@ -314,14 +314,14 @@ fn a_grant_does_not_outlive_its_token() {
     }
     // A user with two tokens: the longer-lived one does not extend the grant.
     root[0].post("sys/auth/userpass", &json!({"type": "userpass"})).expect(204);
-    let mut log_in = |ttl: &str| {
+    let mut login = |ttl: &str| {
         let user = json!({"password": "right", "token_policies": ["app"], "token_ttl": ttl, "token_max_ttl": ttl});
         root[0].post("auth/userpass/users/ann", &user).expect(204);
         let created =
             root[0].without_token().post("auth/userpass/login/ann", &json!({"password": "right"})).expect(200);
         created.json()["auth"]["client_token"].as_str().unwrap().to_owned()
     };
-    let (long, short) = (log_in("1h"), log_in("3s"));
+    let (long, short) = (login("1h"), login("3s"));
     let mut clients = ALL.map(|node| cluster.client(node).with_token(&long));
     let brief = grant(&mut cluster.client(1).with_token(&short), &Value::Null);
     assert!(brief["ttl_seconds"].as_u64().unwrap() <= 3, "{brief}");

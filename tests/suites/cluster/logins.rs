@@ -22,7 +22,7 @@ fn with_a_user() -> (Cluster, usize) {
     (cluster, leader)
 }
 
-fn log_in(client: &mut Client, password: &str) -> std::io::Result<(u16, String)> {
+fn login(client: &mut Client, password: &str) -> std::io::Result<(u16, String)> {
     let response = client.try_call("POST", "auth/userpass/login/ann", &[], Some(&json!({ "password": password })))?;
     let token = if response.status == 200 { response.json()["auth"]["client_token"].clone() } else { json!("") };
     Ok((response.status, token.as_str().unwrap_or_default().to_owned()))
@@ -34,7 +34,7 @@ fn login_on_any_node_applies_to_all() {
     let follower = cluster.others(&[leader])[0];
     let mut client = cluster.client(follower).without_token();
     for _ in 0..LOGINS_MIN {
-        let (status, token) = log_in(&mut client, "right").unwrap();
+        let (status, token) = login(&mut client, "right").unwrap();
         assert_eq!(status, 200);
         for node in 0..3 {
             cluster.client(node).with_token(&token).get("auth/token/lookup-self").expect(200);
@@ -42,7 +42,7 @@ fn login_on_any_node_applies_to_all() {
     }
     // Spreading wrong passwords over several nodes gives no extra attempts before the lockout.
     let statuses: Vec<u16> =
-        (0..6).map(|number| log_in(&mut cluster.client(number % 3).without_token(), "wrong").unwrap().0).collect();
+        (0..6).map(|number| login(&mut cluster.client(number % 3).without_token(), "wrong").unwrap().0).collect();
     assert_eq!(statuses, [400, 400, 400, 400, 400, 403]);
 }
 
@@ -61,7 +61,7 @@ fn login_during_leader_failure_gives_a_valid_token_or_none() {
                 scope.spawn(move || {
                     let (mut tokens, mut after) = (Vec::new(), 0);
                     while after < LOGINS_MIN {
-                        match log_in(&mut client, "right").unwrap() {
+                        match login(&mut client, "right").unwrap() {
                             (200, token) => {
                                 after += usize::from(dead.load(Ordering::SeqCst));
                                 tokens.push(token);

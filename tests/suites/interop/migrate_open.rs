@@ -107,7 +107,7 @@ fn new_server_replaces_vault_and_clients_continue_working() {
     let _keyward = Server::start(&["--data", &directory.path().to_string_lossy(), "--listen", listen, "--plain"]);
     let (mut root, anonymous) = (vault.client().with_token(root.token()), vault.client().without_token());
     let reads = |token: &str| anonymous.with_token(token).get("secret/data/app/db").status;
-    let log_in = |path: &str, body: Value| {
+    let login = |path: &str, body: Value| {
         anonymous.without_token().post(path, &body).expect(200).json()["auth"]["client_token"]
             .as_str()
             .unwrap()
@@ -120,12 +120,12 @@ fn new_server_replaces_vault_and_clients_continue_working() {
     assert_eq!([(); 3].map(|()| reads(&fixture.counted)), [200, 200, 403]);
     assert_eq!([&fixture.revoked, &fixture.batch, &fixture.wrapping, &vault.root].map(|token| reads(token)), [403; 4]);
     let approle = json!({ "role_id": fixture.role_id, "secret_id": fixture.secret_id });
-    assert_eq!([(); 4].map(|()| reads(&log_in("auth/approle/login", approle.clone()))), [200; 4]);
+    assert_eq!([(); 4].map(|()| reads(&login("auth/approle/login", approle.clone()))), [200; 4]);
     anonymous.without_token().post("auth/approle/login", &approle).expect(400);
     let fresh = root.post("auth/approle/role/web/secret-id", &json!({})).expect(200).json()["data"]["secret_id"].take();
-    log_in("auth/approle/login", json!({ "role_id": fixture.role_id, "secret_id": fresh }));
-    assert_eq!([(); 2].map(|()| reads(&log_in("auth/people/login/ann", json!({ "password": PASSWORD })))), [200; 2]);
-    assert_eq!(reads(&log_in("auth/jwt/login", json!({ "jwt": fixture.jwt }))), 200);
+    login("auth/approle/login", json!({ "role_id": fixture.role_id, "secret_id": fresh }));
+    assert_eq!([(); 2].map(|()| reads(&login("auth/people/login/ann", json!({ "password": PASSWORD })))), [200; 2]);
+    assert_eq!(reads(&login("auth/jwt/login", json!({ "jwt": fixture.jwt }))), 200);
     assert_eq!(reads(&fixture.child), 200);
     root.post("auth/token/revoke", &json!({ "token": fixture.token })).expect(204);
     assert_eq!(reads(&fixture.child), 403);
@@ -295,9 +295,9 @@ fn name_collisions_do_not_grant_permissions() {
     vault.unseal();
     let mut theirs = vault.client();
     // A user whose first login happens on both sides maps to one entity, so disabling it in Vault disables it here.
-    let log_in =
+    let login =
         |client: &Client| client.without_token().post("auth/userpass/login/ann", &json!({ "password": PASSWORD }));
-    let [there, here] = [&theirs, &ours].map(|client| log_in(client).expect(200).json()["auth"].take());
+    let [there, here] = [&theirs, &ours].map(|client| login(client).expect(200).json()["auth"].take());
     theirs.post(&format!("identity/entity/id/{}", there["entity_id"].as_str().unwrap()), &json!({ "disabled": true }));
     // A mount re-created at the same path replaces the earlier one.
     theirs.delete("sys/mounts/old").expect(204);
@@ -306,7 +306,7 @@ fn name_collisions_do_not_grant_permissions() {
     vault.stop();
     open(address, &ours, &vault.data(), &key, &[]).succeeds();
     assert_eq!(ours.list("old").json()["data"]["keys"], json!(["b"]));
-    log_in(&ours).expect(403);
+    login(&ours).expect(403);
     ours.with_token(here["client_token"].as_str().unwrap()).get("old/b").expect(403);
     open(address, &ours, &vault.data(), &key, &["-replace=old/data/b"]).fails("nothing is called `old/data/b`");
 }

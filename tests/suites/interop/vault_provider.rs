@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keyward_model::{Clock, ManualClock, Secret, SecretBytes, Timestamp};
 use keyward_providers::Fault;
-use keyward_providers::kv::{Change, WhichVersion};
+use keyward_providers::kv::{Change, RequestedVersion};
 use keyward_providers::vault::{Engine, Login, Settings, Vault};
 use keyward_tests::prerequisite;
 use keyward_tests::reservation::Port;
@@ -116,7 +116,7 @@ async fn kv2_supports_every_operation() {
     let store = server.client("secret", root());
     assert_eq!(store.detect_engine().await, Ok(Engine::V2));
     let path = "app/a b/100% ü?#&";
-    assert_eq!(store.read(path, WhichVersion::Current).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.read(path, RequestedVersion::Current).await.unwrap_err(), Fault::Absent);
     assert_eq!(store.metadata(path).await.unwrap_err(), Fault::Absent);
     assert_eq!(store.list("app").await.unwrap_err(), Fault::Absent);
 
@@ -131,22 +131,22 @@ async fn kv2_supports_every_operation() {
     let patch = Change::Patch { data: &entries(r#"{"password":"<&>"}"#), cas: Some(2) };
     assert_eq!(store.change(path, patch).await.unwrap().version, Some(3));
 
-    let first = store.read(path, WhichVersion::Version(1)).await.unwrap();
+    let first = store.read(path, RequestedVersion::Version(1)).await.unwrap();
     assert_eq!(first.data.expose(), br#"{"n":1,"user":"ann"}"#);
-    let current = store.read(path, WhichVersion::Current).await.unwrap();
+    let current = store.read(path, RequestedVersion::Current).await.unwrap();
     let actual: Value = serde_json::from_slice(current.data.expose()).unwrap();
     assert_eq!((actual, current.version.unwrap().number), (json!({ "user": "bob", "password": "<&>" }), 3));
-    assert_eq!(store.read(path, WhichVersion::Version(4)).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.read(path, RequestedVersion::Version(4)).await.unwrap_err(), Fault::Absent);
 
     store.change(path, Change::Delete(None)).await.unwrap();
-    assert!(matches!(store.read(path, WhichVersion::Current).await, Err(Fault::Deleted(Some(_)))));
+    assert!(matches!(store.read(path, RequestedVersion::Current).await, Err(Fault::Deleted(Some(_)))));
     store.change(path, Change::Undelete(&[3])).await.unwrap();
     store.change(path, Change::Delete(Some(&[1, 3]))).await.unwrap();
     store.change(path, Change::Undelete(&[3])).await.unwrap();
     store.change(path, Change::Destroy(&[2])).await.unwrap();
-    assert!(matches!(store.read(path, WhichVersion::Version(1)).await, Err(Fault::Deleted(Some(_)))));
-    assert!(matches!(store.read(path, WhichVersion::Version(2)).await, Err(Fault::Destroyed(Some(_)))));
-    store.read(path, WhichVersion::Version(3)).await.unwrap();
+    assert!(matches!(store.read(path, RequestedVersion::Version(1)).await, Err(Fault::Deleted(Some(_)))));
+    assert!(matches!(store.read(path, RequestedVersion::Version(2)).await, Err(Fault::Destroyed(Some(_)))));
+    store.read(path, RequestedVersion::Version(3)).await.unwrap();
 
     let settings = r#"{"custom_metadata":{"owner":"ann"},"max_versions":7,"delete_version_after":"90s"}"#;
     store.change(path, Change::UpdateMetadata { settings, patch: false }).await.unwrap();
@@ -163,7 +163,7 @@ async fn kv2_supports_every_operation() {
     assert_eq!(store.list("app/").await.unwrap(), ["a b/"]);
     assert_eq!(store.list("app/a b").await.unwrap(), ["100% ü?#&"]);
     store.change(path, Change::Remove).await.unwrap();
-    assert_eq!(store.read(path, WhichVersion::Current).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.read(path, RequestedVersion::Current).await.unwrap_err(), Fault::Absent);
     assert_eq!(store.change(path, Change::Patch { data: &entries("{}"), cas: None }).await, Err(Fault::Absent));
 }
 
@@ -179,12 +179,12 @@ async fn kv1_stores_a_single_value() {
         assert!(matches!(fault, Fault::Invalid(_) | Fault::Forbidden(_)), "{other}: {fault}");
     }
     let text = r#"{"big":123456789012345678901234567890,"one":1.0}"#;
-    assert_eq!(store.read("a/b", WhichVersion::Current).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.read("a/b", RequestedVersion::Current).await.unwrap_err(), Fault::Absent);
     store.change("a/b", Change::Write { data: &entries(text), cas: None }).await.unwrap();
-    let found = store.read("a/b", WhichVersion::Current).await.unwrap();
+    let found = store.read("a/b", RequestedVersion::Current).await.unwrap();
     assert_eq!((found.data.expose().as_slice(), found.version), (text.as_bytes(), None));
     assert_eq!(store.list("").await.unwrap(), ["a/"]);
-    assert!(matches!(store.read("a/b", WhichVersion::Version(1)).await, Err(Fault::Unsupported(_))));
+    assert!(matches!(store.read("a/b", RequestedVersion::Version(1)).await, Err(Fault::Unsupported(_))));
     assert!(matches!(store.metadata("a/b").await, Err(Fault::Unsupported(_))));
     store.change("a/b", Change::Delete(None)).await.unwrap();
     assert_eq!(store.list("").await.unwrap_err(), Fault::Absent);
@@ -197,7 +197,7 @@ async fn concurrent_requests_share_one_login_and_one_relogin() {
     let reads = |path: &'static str| {
         let reads = (0..20).map(|_| {
             let store = store.clone();
-            tokio::spawn(async move { store.read(path, WhichVersion::Current).await.unwrap_err() })
+            tokio::spawn(async move { store.read(path, RequestedVersion::Current).await.unwrap_err() })
         });
         let reads: Vec<_> = reads.collect();
         async {

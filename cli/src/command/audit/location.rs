@@ -40,13 +40,13 @@ pub(super) fn folders(session: &mut Session, named: &[PathBuf]) -> Result<Vec<Pa
 
 /// Explains an error from reading the audit files.
 pub(super) fn unreadable(folders: &[PathBuf], error: &io::Error) -> CliError {
-    let shown = folders.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("`, `");
+    let rendered = folders.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("`, `");
     CliError::Local(match error.kind() {
         io::ErrorKind::PermissionDenied => format!(
-            "cannot read the audit files in `{shown}`: permission denied\n  only the user that runs the server may read them: \
+            "cannot read the audit files in `{rendered}`: permission denied\n  only the user that runs the server may read them: \
              run this command as that user (`sudo -u USER …`), or on a copy with -from=PATH"
         ),
-        _ => format!("cannot read the audit files in `{shown}`: {error}"),
+        _ => format!("cannot read the audit files in `{rendered}`: {error}"),
     })
 }
 

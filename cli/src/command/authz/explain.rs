@@ -51,42 +51,44 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
         }
         body
     };
-    let answer = session.client()?.plain().post("policies/explain", &body)?;
+    let response = session.client()?.plain().post("policies/explain", &body)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        return session.output.document(&answer.body);
+        return session.output.document(&response.body);
     }
-    session.output.text(&(lines(&answer.decode()).join("\n  ") + "\n"))
+    session.output.text(&(lines(&response.decode()).join("\n  ") + "\n"))
 }
 
 /// Formats the decision, followed by one line per reason.
-fn lines(answer: &Explanation) -> Vec<String> {
-    let (subject, hint) = (printable(&answer.subject), answer.hint.as_deref().map(printable));
-    if answer.action == "login" {
+fn lines(response: &Explanation) -> Vec<String> {
+    let (subject, hint) = (printable(&response.subject), response.hint.as_deref().map(printable));
+    if response.action == "login" {
         return vec![
-            format!("denied: {subject} may not log in at {}", printable(&answer.mount)),
+            format!("denied: {subject} may not log in at {}", printable(&response.mount)),
             hint.unwrap_or_default(),
         ];
     }
-    let is_allowed = answer.decision == "allow";
-    let action = printable(&answer.action).replace('_', " ");
-    let uri = answer.uri.as_deref().or(answer.resource.as_deref());
-    let uri = uri.map_or_else(|| "the secret".to_owned(), secret::known);
+    let is_allowed = response.decision == "allow";
+    let action = printable(&response.action).replace('_', " ");
+    let uri = response.uri.as_deref().or(response.resource.as_deref());
+    let uri = uri.map_or_else(|| "the secret".to_owned(), secret::format_server_uri);
     let (verdict, may) = if is_allowed { ("allowed", "may") } else { ("denied", "may not") };
     let mut lines = vec![format!("{verdict}: {subject} {may} {action} {uri}")];
-    for rule in &answer.determining {
+    for rule in &response.determining {
         let effect = if rule.effect == "forbid" { "forbids" } else { "permits" };
         lines.push(format!("rule `{}` {effect} it", printable(&rule.id)));
     }
-    let is_forbidden = answer.determining.iter().any(|rule| rule.effect == "forbid");
-    lines.extend(answer.other_route.as_deref().map(printable).or_else(|| acl(&answer.acl, is_allowed, is_forbidden)));
-    lines.extend(skipped(&answer.acl));
-    for rule in &answer.near_misses {
+    let is_forbidden = response.determining.iter().any(|rule| rule.effect == "forbid");
+    lines.extend(
+        response.other_route.as_deref().map(printable).or_else(|| acl(&response.acl, is_allowed, is_forbidden)),
+    );
+    lines.extend(skipped(&response.acl));
+    for rule in &response.near_misses {
         let wants =
             if rule.wants.is_empty() { "other circumstances".to_owned() } else { printable(&rule.wants.join(" and ")) };
         lines.push(format!("nearly: rule `{}` wants {wants}", printable(&rule.id)));
     }
     if !is_allowed {
-        lines.extend(answer.needs.as_deref().map(|rule| format!("it would need: {}", printable(rule))));
+        lines.extend(response.needs.as_deref().map(|rule| format!("it would need: {}", printable(rule))));
         lines.extend(hint.filter(|_| lines.len() == 1));
     }
     lines
@@ -157,34 +159,34 @@ mod tests {
 
     #[test]
     fn formats_decision() {
-        let mut answer = json!({"decision": "deny", "subject": "policy:ci", "action": "read",
+        let mut response = json!({"decision": "deny", "subject": "policy:ci", "action": "read",
             "uri": "keyward+kv2://secret/prod/app/db", "policy_version": "pv_1", "determining": [],
             "acl": {"path": "secret/data/prod/app/db", "capability": "read", "policies": [{"name": "ci"}]},
             "near_misses": [{"id": "payments-api-read#0", "effect": "permit", "wants": ["the purpose `charge`"], "failed": []}],
             "needs": "path \"secret/data/prod/app/db\" { capabilities = [\"read\"] }", "hint": null});
         assert_eq!(
-            lines(&answer).join("\n  "),
+            lines(&response).join("\n  "),
             "denied: policy:ci may not read secret/prod/app/db\n  \
              no ACL policy permits it: `ci` has no rule for secret/data/prod/app/db\n  \
              nearly: rule `payments-api-read#0` wants the purpose `charge`\n  \
              it would need: path \"secret/data/prod/app/db\" { capabilities = [\"read\"] }"
         );
-        answer["determining"] = json!([{"id": "guard.egress_only", "effect": "forbid"}]);
-        assert_eq!(lines(&answer)[1], "rule `guard.egress_only` forbids it");
-        answer["decision"] = "allow".into();
-        answer["determining"] = json!([]);
-        answer["near_misses"] = json!([]);
-        answer["acl"]["policies"][0]["rule"] = "secret/data/prod/*".into();
+        response["determining"] = json!([{"id": "guard.egress_only", "effect": "forbid"}]);
+        assert_eq!(lines(&response)[1], "rule `guard.egress_only` forbids it");
+        response["decision"] = "allow".into();
+        response["determining"] = json!([]);
+        response["near_misses"] = json!([]);
+        response["acl"]["policies"][0]["rule"] = "secret/data/prod/*".into();
         assert_eq!(
-            lines(&answer),
+            lines(&response),
             [
                 "allowed: policy:ci may read secret/prod/app/db",
                 "ACL policy `ci` by its rule for secret/data/prod/* permits it"
             ]
         );
-        answer["acl"]["policies"] = json!([{"name": "ci", "rule": "secret/*", "effect": "overruled"},
+        response["acl"]["policies"] = json!([{"name": "ci", "rule": "secret/*", "effect": "overruled"},
             {"name": "default", "rule": null, "effect": "none"}, {"name": "root", "rule": null, "effect": "permit"}]);
-        assert_eq!(lines(&answer)[1], "ACL policy `root` permits it");
+        assert_eq!(lines(&response)[1], "ACL policy `root` permits it");
         let coarse = json!({"decision": "deny", "subject": "self", "action": "read", "hint": "not told"});
         assert_eq!(lines(&coarse), ["denied: self may not read the secret", "not told"]);
     }

@@ -48,7 +48,11 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
         return session.output.document(&json!({ "who": who }));
     }
     if who.is_empty() {
-        return session.output.say(&format!("nobody may {} {}", arguments.action, secret::known(&uri)));
+        return session.output.print_status(&format!(
+            "nobody may {} {}",
+            arguments.action,
+            secret::format_server_uri(&uri)
+        ));
     }
     session.output.text(&table(&who))
 }

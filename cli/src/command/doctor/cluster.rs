@@ -119,8 +119,8 @@ fn leader(survey: &Survey, report: &mut Report) {
 
 /// Whether a member recently responded on the node port. Older releases report no `candidacy`.
 fn is_connected(member: &Member) -> bool {
-    let heard = member.leader || member.last_heard_ms.is_some_and(|ms| ms < 2000);
-    heard || member.candidacy.is_some()
+    let in_contact = member.leader || member.last_heard_ms.is_some_and(|ms| ms < 2000);
+    in_contact || member.candidacy.is_some()
 }
 
 fn peer(survey: &Survey, member: &Member, report: &mut Report) {

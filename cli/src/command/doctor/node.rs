@@ -126,8 +126,8 @@ pub(super) fn space(space: DiskSpace, is_full: Option<bool>, report: &mut Report
 
 /// Whether a request was refused because the node cannot record it.
 pub(super) fn is_audit_failure(error: &CliError) -> bool {
-    let says_so = |text: &String| text.contains("audit record could not be written");
-    matches!(error, CliError::Refused(refusal) if refusal.errors.iter().any(says_so))
+    let is_match = |text: &String| text.contains("audit record could not be written");
+    matches!(error, CliError::Refused(refusal) if refusal.errors.iter().any(is_match))
 }
 
 fn disk(node: &Node, report: &mut Report) {

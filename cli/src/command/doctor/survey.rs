@@ -107,8 +107,8 @@ impl Survey {
             Some(Node { name: Some(self.name(member)), is_entry: node.address == entry.address, ..node })
         };
         let mut nodes: Vec<Node> = std::thread::scope(|scope| {
-            let asking: Vec<_> = members.iter().take(NODES_MAX).map(|member| scope.spawn(|| ask(member))).collect();
-            asking.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
+            let queries: Vec<_> = members.iter().take(NODES_MAX).map(|member| scope.spawn(|| ask(member))).collect();
+            queries.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
         });
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
         let all_reachable = nodes.iter().filter(|node| node.is_reachable()).count() == members.len();

@@ -111,8 +111,8 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
     };
     let grants = response.decode::<GrantBatch>().grants.unwrap_or_else(|| vec![response.decode()]);
     let keep = |grant| keep(grant, client.base().as_str(), arguments.ttl, requested_at, sender.as_deref());
-    let kept = grants.iter().filter_map(keep).collect();
-    handles.keep(session, kept)?;
+    let stored_grants = grants.iter().filter_map(keep).collect();
+    handles.keep(session, stored_grants)?;
     show(session, &handles, response.body, &grants)?;
     if let (Some(Uses::AtMost(wanted)), Some(given)) = (arguments.uses, grants.first().and_then(|grant| grant.max_uses))
         && given < wanted
@@ -149,7 +149,7 @@ pub(super) fn keep(
 /// The destination of new handles: they are stored, and printed only into a pipe or on request.
 pub(super) struct Handles {
     folder: Result<GrantStore, CliError>,
-    shown: bool,
+    printed: bool,
 }
 
 impl Handles {
@@ -160,8 +160,8 @@ impl Handles {
     pub(super) fn of(session: &Session, show: bool) -> Result<Self, CliError> {
         let output = &session.output;
         let is_parsed = output.format() != Format::Table || output.field().is_some();
-        let shown = show || (is_parsed && output.out_sink() == Sink::Pipe);
-        if !shown && output.field() == Some("handle") {
+        let rendered = show || (is_parsed && output.out_sink() == Sink::Pipe);
+        if !rendered && output.field() == Some("handle") {
             let hint = "a handle is shown on a terminal only with -show-handle";
             return Err(CliError::Usage(format!("{hint}; `keyward grant read` finds it automatically")));
         }
@@ -171,8 +171,8 @@ impl Handles {
             GrantStore::of(&session.env).and_then(|folder| folder.prepare().map(|()| folder))
         };
         match folder {
-            Err(error) if !shown => Err(error),
-            folder => Ok(Self { folder, shown }),
+            Err(error) if !rendered => Err(error),
+            folder => Ok(Self { folder, printed: rendered }),
         }
     }
 
@@ -181,16 +181,16 @@ impl Handles {
     /// # Errors
     /// They can be neither stored nor printed, so they would be unusable.
     pub(super) fn keep(&self, session: &mut Session, grants: Vec<StoredGrant>) -> Result<(), CliError> {
-        let kept = match &self.folder {
+        let stored_grants = match &self.folder {
             Ok(folder) => folder.change(now(), |all| all.extend(grants)),
             Err(error) => Err(CliError::Local(error.explain().trim_start_matches("error: ").trim_end().to_owned())),
         };
-        match kept {
-            Err(error) if self.shown => {
+        match stored_grants {
+            Err(error) if self.printed => {
                 session.output.hint(&format!("note: the handle is only here: {}", error.explain().trim_end()));
                 Ok(())
             }
-            kept => kept,
+            stored_grants => stored_grants,
         }
     }
 }
@@ -203,17 +203,17 @@ pub(super) fn show(
     grants: &[Grant],
 ) -> Result<(), CliError> {
     let [grant] = grants else { return show_several(session, handles, response, grants) };
-    let mut facts = facts(grant);
+    let mut grant_details = facts(grant);
     let ttl = grant.ttl_seconds.unwrap_or_default();
-    facts.push(("ends", format!("{}, in {}", display::moment(grant.expires_at.as_deref()), duration(ttl))));
-    if handles.shown
+    grant_details.push(("ends", format!("{}, in {}", display::moment(grant.expires_at.as_deref()), duration(ttl))));
+    if handles.printed
         && let Some(handle) = &grant.handle
     {
-        facts.push(("handle", handle.expose().to_owned()));
+        grant_details.push(("handle", handle.expose().to_owned()));
     }
-    session.output.facts(&without_handles(handles, response), &facts)?;
+    session.output.print_details(&without_handles(handles, response), &grant_details)?;
     if is_table_output(session) && grant.action.as_deref() == Some("read") {
-        let name = secret::known(grant.uri.as_deref().unwrap_or_default());
+        let name = secret::format_server_uri(grant.uri.as_deref().unwrap_or_default());
         session.output.hint(&format!("use it: `keyward grant read {name}`"));
     }
     Ok(())
@@ -227,16 +227,16 @@ fn show_several(session: &mut Session, handles: &Handles, response: Value, grant
         return session.output.text(&(values.join("\n") + "\n"));
     }
     let mut headers = vec!["Grant", "Secret", "Uses", "Ends"];
-    headers.extend(handles.shown.then_some("Handle"));
+    headers.extend(handles.printed.then_some("Handle"));
     let row = |grant: &Grant| {
-        let name = secret::known(grant.uri.as_deref().unwrap_or_default());
+        let name = secret::format_server_uri(grant.uri.as_deref().unwrap_or_default());
         let mut row = vec![
             text_cell(grant.grant_id.as_deref()),
             name,
             display::uses(grant.max_uses),
             display::moment(grant.expires_at.as_deref()),
         ];
-        row.extend(handles.shown.then(|| text_cell(grant.handle.as_ref().map(Hidden::expose))));
+        row.extend(handles.printed.then(|| text_cell(grant.handle.as_ref().map(Hidden::expose))));
         row
     };
     let rows: Vec<_> = grants.iter().map(row).collect();
@@ -250,16 +250,16 @@ fn show_several(session: &mut Session, handles: &Handles, response: Value, grant
 /// The details of a grant, without its expiry.
 pub(super) fn facts(grant: &Grant) -> Vec<(&'static str, String)> {
     let text = |text: &Option<String>| text.as_deref().map(printable);
-    let facts = [
+    let grant_details = [
         ("grant", text(&grant.grant_id)),
-        ("secret", grant.uri.as_deref().map(secret::known)),
+        ("secret", grant.uri.as_deref().map(secret::format_server_uri)),
         ("action", text(&grant.action).filter(|action| action != "read")),
         ("purpose", text(&grant.purpose)),
         ("uses", Some(display::uses(grant.max_uses))),
         ("bound to", grant.cnf.jkt.as_ref().map(|thumbprint| format!("the key {thumbprint}"))),
         ("bound to", grant.cnf.certificate.as_ref().map(|thumbprint| format!("the certificate {thumbprint}"))),
     ];
-    facts.into_iter().filter_map(|(name, fact)| Some((name, fact?))).collect()
+    grant_details.into_iter().filter_map(|(name, fact)| Some((name, fact?))).collect()
 }
 
 fn is_table_output(session: &Session) -> bool {
@@ -267,7 +267,7 @@ fn is_table_output(session: &Session) -> bool {
 }
 
 fn without_handles(handles: &Handles, mut response: Value) -> Value {
-    if !handles.shown {
+    if !handles.printed {
         let several = response
             .get_mut("grants")
             .and_then(Value::as_array_mut)

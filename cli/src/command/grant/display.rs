@@ -38,16 +38,16 @@ pub(super) fn remaining(left: Option<u64>, max: Option<u64>, seconds: u64) -> St
 }
 
 /// The command that asks for the same grant again.
-pub(super) fn again(kept: &StoredGrant, uri: &SecretUri) -> String {
+pub(super) fn again(stored: &StoredGrant, uri: &SecretUri) -> String {
     let mut command = format!("keyward grant create {}", secret::words(uri));
-    if let Some(purpose) = &kept.purpose {
+    if let Some(purpose) = &stored.purpose {
         command.push_str(&format!(" -purpose={}", quoted(purpose)));
     }
-    command.push_str(&format!(" -uses={}", uses(kept.max_uses)));
-    if let Some(seconds) = kept.ttl_s {
+    command.push_str(&format!(" -uses={}", uses(stored.max_uses)));
+    if let Some(seconds) = stored.ttl_s {
         command.push_str(&format!(" -ttl={}", duration(seconds)));
     }
-    if kept.key.is_some() {
+    if stored.key.is_some() {
         command.push_str(" -bind");
     }
     command

@@ -86,7 +86,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
     let row = |grant: &Value| {
         let grant: Grant = decode(grant);
         let text = |text: &Option<String>| printable(text.as_deref().unwrap_or("-"));
-        let name = secret::known(grant.uri.as_deref().unwrap_or_default());
+        let name = secret::format_server_uri(grant.uri.as_deref().unwrap_or_default());
         let uses =
             grant.max_uses.map_or_else(|| display::UNLIMITED.to_owned(), |max| format!("{} of {max}", grant.uses));
         let expires = display::moment(grant.expires_at.as_deref());
@@ -122,44 +122,44 @@ fn fetch(client: &Client, prefix: Option<&str>, all: bool) -> Result<Vec<Value>,
 }
 
 /// `grant show`.
-pub(super) fn show(session: &mut Session, which: &GrantRef) -> Result<(), CliError> {
+pub(super) fn show(session: &mut Session, grant_ref: &GrantRef) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let id = which.id(session, &client)?;
+    let id = grant_ref.id(session, &client)?;
     let response = client.get(&format!("grants/{id}"), &[]).map_err(|error| unknown(error.into(), &id))?;
     let Some(response) = response else { return Err(absent(&id)) };
     let grant: Grant = response.decode();
-    let mut facts = create::facts(&grant);
+    let mut details = create::facts(&grant);
     let left = grant.uses_remaining.filter(|_| grant.max_uses.is_some());
-    facts.extend(left.map(|left| ("left", left.to_string())));
-    facts.push(("ends", display::moment(grant.expires_at.as_deref())));
+    details.extend(left.map(|left| ("left", left.to_string())));
+    details.push(("ends", display::moment(grant.expires_at.as_deref())));
     for (name, text) in [("state", &grant.state), ("subject", &grant.subject)] {
-        facts.extend(text.as_deref().map(|text| (name, printable(text))));
+        details.extend(text.as_deref().map(|text| (name, printable(text))));
     }
-    session.output.facts(&response.body, &facts)
+    session.output.print_details(&response.body, &details)
 }
 
 /// `grant renew`.
-pub(super) fn renew(session: &mut Session, which: &GrantRef) -> Result<(), CliError> {
+pub(super) fn renew(session: &mut Session, grant_ref: &GrantRef) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let handles = Handles::of(session, false)?;
-    let id = which.id(session, &client)?;
+    let id = grant_ref.id(session, &client)?;
     let old = GrantStore::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
-    let old = newest(old, now(), |kept| kept.grant_id == id);
+    let old = newest(old, now(), |stored| stored.grant_id == id);
     let sender = old.as_ref().map_or(Ok(None), StoredGrant::sender)?;
     let requested_at = now();
     let client = client.with_dpop(sender.clone());
     let response =
         client.post(&format!("grants/{id}/renew"), &json!({})).map_err(|error| match CliError::from(error) {
             CliError::Refused(refusal) if refusal.is("GRANT_NOT_RENEWABLE") => {
-                let again = old.as_ref().and_then(|kept| Some(display::again(kept, &secret::read(&kept.uri)?)));
+                let again = old.as_ref().and_then(|stored| Some(display::again(stored, &secret::read(&stored.uri)?)));
                 let again = again.unwrap_or_else(|| "keyward grant create NAME".to_owned());
                 CliError::Absent(format!("the grant `{id}` cannot be renewed"), Some(format!("a new one: `{again}`")))
             }
             other => unknown(other, &id),
         })?;
     let grant: Grant = response.decode();
-    let kept = create::keep(&grant, client.base().as_str(), None, requested_at, sender.as_deref());
-    handles.keep(session, kept.into_iter().collect())?;
+    let stored = create::keep(&grant, client.base().as_str(), None, requested_at, sender.as_deref());
+    handles.keep(session, stored.into_iter().collect())?;
     create::show(session, &handles, response.body, &[grant])
 }
 
@@ -175,8 +175,8 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
             let path = format!("grants/{id}");
             client.send(Method::Delete, &path, &[], None).map_err(|error| unknown(error.into(), id))?;
         }
-        forget(session, |kept| ids.contains(&kept.grant_id));
-        return done(session, ids.len() as u64);
+        forget(session, |stored| ids.contains(&stored.grant_id));
+        return print_revoked_count(session, ids.len() as u64);
     }
     if selector.is_empty() {
         let hint = "name a grant or a secret, or pass -all for all of your grants";
@@ -188,9 +188,9 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     }
     let response = client.post("grants/revoke", &body)?;
     if arguments.all {
-        forget(session, |kept| kept.address == client.base().as_str());
+        forget(session, |stored| stored.address == client.base().as_str());
     }
-    done(session, response.decode::<Revoked>().revoked)
+    print_revoked_count(session, response.decode::<Revoked>().revoked)
 }
 
 impl Revoke {
@@ -217,11 +217,11 @@ impl GrantRef {
             return Ok(self.grant.clone());
         }
         let uri = self.parts.uri_at(client, &self.grant)?;
-        let kept = GrantStore::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
+        let stored = GrantStore::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
         let text = uri.to_string();
-        let fits = |kept: &StoredGrant| kept.address == client.base().as_str() && kept.uri == text;
-        if let Some(kept) = newest(kept, now(), fits) {
-            return Ok(kept.grant_id);
+        let fits = |stored: &StoredGrant| stored.address == client.base().as_str() && stored.uri == text;
+        if let Some(stored) = newest(stored, now(), fits) {
+            return Ok(stored.grant_id);
         }
         own_grant_ids(client, &uri)?.pop().ok_or_else(|| {
             let hint = format!("get one: `keyward grant create {}`", secret::words(&uri));
@@ -251,12 +251,12 @@ fn active(grant: Grant) -> Option<String> {
 fn forget(session: &Session, is_over: impl Fn(&StoredGrant) -> bool) {
     let Ok(folder) = GrantStore::of(&session.env) else { return };
     if folder.read().is_ok_and(|grants| grants.iter().any(&is_over)) {
-        folder.change(now(), |grants| grants.retain(|kept| !is_over(kept))).ok();
+        folder.change(now(), |grants| grants.retain(|stored| !is_over(stored))).ok();
     }
 }
 
-fn done(session: &mut Session, count: u64) -> Result<(), CliError> {
-    session.output.say(&match count {
+fn print_revoked_count(session: &mut Session, count: u64) -> Result<(), CliError> {
+    session.output.print_status(&match count {
         0 => "there was no such grant".to_owned(),
         1 => "revoked 1 grant".to_owned(),
         count => format!("revoked {count} grants"),

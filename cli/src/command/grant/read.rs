@@ -12,8 +12,7 @@ use super::{Purpose, display, now, secret};
 use crate::command::Session;
 use crate::error::{CliError, lower, server_hints};
 use crate::input;
-use crate::output::Format;
-use crate::output::quoted;
+use crate::output::{Format, quoted};
 
 /// Arguments of `grant read`.
 #[derive(Args, Debug)]
@@ -36,7 +35,7 @@ pub(crate) struct Read {
 struct Permit {
     handle: Secret<String>,
     /// The stored grant, if it was requested on this machine.
-    kept: Option<StoredGrant>,
+    stored_grant: Option<StoredGrant>,
 }
 
 /// Reads the secret, shows it, and says how many uses are left.
@@ -57,7 +56,7 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     if let Some(purpose) = &arguments.purpose.purpose {
         body["purpose"] = purpose.as_str().into();
     }
-    let sender = permit.kept.as_ref().map_or(Ok(None), StoredGrant::sender)?;
+    let sender = permit.stored_grant.as_ref().map_or(Ok(None), StoredGrant::sender)?;
     let response = client.with_dpop(sender).with_grant(&permit.handle)?.post("secrets/read", &body);
     let response = response.map_err(CliError::from).and_then(|response| match response.decode::<GrantedRead>() {
         read if read.data.is_some() => Ok((read, response.body)),
@@ -67,18 +66,18 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
         Ok(response) => response,
         Err(error) => {
             remember(session, &permit, State::of(&error));
-            return Err(explain(error, &uri, permit.kept.as_ref()));
+            return Err(explain(error, &uri, permit.stored_grant.as_ref()));
         }
     };
     let grant = &read.grant;
     let left = grant.uses_remaining;
     remember(session, &permit, State::Left(left));
-    let shown = show(session, &read, &body, &uri);
-    let ends = permit.kept.as_ref().map(|kept| kept.ends);
+    let print_result = show(session, &read, &body, &uri);
+    let ends = permit.stored_grant.as_ref().map(|stored_grant| stored_grant.ends);
     let ends = ends.or_else(|| grant.expires_at.as_deref().and_then(Timestamp::parse_rfc3339)).unwrap_or_default();
     let seconds = u64::try_from(ends.0.saturating_sub(now().0)).unwrap_or_default() / 1_000_000_000;
     session.output.hint(&display::remaining(left, grant.max_uses, seconds));
-    shown
+    print_result
 }
 
 /// The URI of the secret with the scheme of its stored grants, since a plain name does not identify the store. The
@@ -86,11 +85,11 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
 fn as_granted(session: &Session, uri: SecretUri, name: &str) -> SecretUri {
     let below = |uri: &SecretUri| uri.base().split_once("://").map(|(_, below)| below.to_owned());
     let grants = GrantStore::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
-    let mut granted = grants.iter().rev().filter_map(|kept| secret::read(&kept.uri));
+    let mut granted = grants.iter().rev().filter_map(|stored_grant| secret::read(&stored_grant.uri));
     let found = granted.find(|granted| !name.contains("://") && below(granted) == below(&uri));
     let text = uri.to_string();
-    let placed = found.zip(text.split_once("://")).map(|(found, (_, rest))| format!("{}://{rest}", found.scheme()));
-    placed.and_then(|text| secret::read(&text)).unwrap_or(uri)
+    let located = found.zip(text.split_once("://")).map(|(found, (_, rest))| format!("{}://{rest}", found.scheme()));
+    located.and_then(|text| secret::read(&text)).unwrap_or(uri)
 }
 
 /// Finds the grant to use.
@@ -101,19 +100,22 @@ fn permit(session: &mut Session, arguments: &Read, uri: &SecretUri, address: &st
         if word != "-" {
             session.warn_exposed(&["-grant".to_owned()], "`-grant=-` reads it from standard input");
         }
-        let kept = newest(grants.unwrap_or_default(), now(), |kept| *kept.handle.expose() == handle);
-        return Ok(Permit { handle: Secret::new(handle), kept });
+        let stored_grant =
+            newest(grants.unwrap_or_default(), now(), |stored_grant| *stored_grant.handle.expose() == handle);
+        return Ok(Permit { handle: Secret::new(handle), stored_grant });
     }
     let (wanted, purpose) = (uri.to_string(), arguments.purpose.purpose.as_deref());
-    let is_read = |kept: &StoredGrant| kept.address == address && kept.action == "read";
-    let is_for = |kept: &StoredGrant| purpose.is_none() || purpose == kept.purpose.as_deref();
+    let is_read = |stored_grant: &StoredGrant| stored_grant.address == address && stored_grant.action == "read";
+    let is_for = |stored_grant: &StoredGrant| purpose.is_none() || purpose == stored_grant.purpose.as_deref();
     let grants = grants?;
-    if !grants.iter().any(|kept| is_read(kept) && is_for(kept) && kept.uri == wanted) {
+    if !grants.iter().any(|stored_grant| is_read(stored_grant) && is_for(stored_grant) && stored_grant.uri == wanted) {
         return Err(none(&grants, uri, purpose, is_read));
     }
-    let kept = newest(grants, now(), |kept| is_read(kept) && is_for(kept) && kept.uri == wanted);
-    let handle = kept.as_ref().map(|kept| Secret::new(kept.handle.expose().clone()));
-    Ok(Permit { handle: handle.unwrap_or_else(|| Secret::new(String::new())), kept })
+    let stored_grant = newest(grants, now(), |stored_grant| {
+        is_read(stored_grant) && is_for(stored_grant) && stored_grant.uri == wanted
+    });
+    let handle = stored_grant.as_ref().map(|stored_grant| Secret::new(stored_grant.handle.expose().clone()));
+    Ok(Permit { handle: handle.unwrap_or_else(|| Secret::new(String::new())), stored_grant })
 }
 
 /// The error for a missing grant; mentions a near match.
@@ -123,16 +125,20 @@ fn none(
     purpose: Option<&str>,
     is_read: impl Fn(&StoredGrant) -> bool,
 ) -> CliError {
-    let same_secret = |kept: &&StoredGrant| secret::read(&kept.uri).is_some_and(|known| known.base() == uri.base());
-    let near = grants.iter().rev().find(|kept| is_read(kept) && same_secret(kept));
-    let elsewhere = grants.iter().rev().find(|kept| kept.uri == uri.to_string());
+    let same_secret =
+        |stored_grant: &&StoredGrant| secret::read(&stored_grant.uri).is_some_and(|known| known.base() == uri.base());
+    let near = grants.iter().rev().find(|stored_grant| is_read(stored_grant) && same_secret(stored_grant));
+    let other_server_grant = grants.iter().rev().find(|stored_grant| stored_grant.uri == uri.to_string());
     let mut hints = Vec::new();
     if let Some(near) = near {
         let purpose = near.purpose.as_ref().map(|purpose| format!(" -purpose={}", quoted(purpose)));
-        let name = secret::known(&near.uri);
+        let name = secret::format_server_uri(&near.uri);
         hints.push(format!("there is one for: `keyward grant read {name}{}`", purpose.unwrap_or_default()));
-    } else if let Some(elsewhere) = elsewhere {
-        hints.push(format!("there is one for another server: -address={}", elsewhere.address.trim_end_matches('/')));
+    } else if let Some(other_server_grant) = other_server_grant {
+        hints.push(format!(
+            "there is one for another server: -address={}",
+            other_server_grant.address.trim_end_matches('/')
+        ));
     }
     let purpose = purpose.map(|purpose| format!(" -purpose={}", quoted(purpose))).unwrap_or_default();
     hints.push(format!("get one: `keyward grant create {}{purpose}`", secret::words(uri)));
@@ -158,7 +164,7 @@ fn show(session: &mut Session, read: &GrantedRead, response: &Value, uri: &Secre
     }
     session.output.document(data)?;
     let created = read.created.as_ref().map(|created| format!(", written {created}")).unwrap_or_default();
-    session.output.say(&format!("\nversion {} of {}{created}", read.version, secret::name(uri)))
+    session.output.print_status(&format!("\nversion {} of {}{created}", read.version, secret::name(uri)))
 }
 
 /// The state of a grant after an attempted use.
@@ -185,23 +191,33 @@ impl State {
 
 /// Updates the stored grant. Write errors are ignored, because the server's count is authoritative.
 fn remember(session: &Session, permit: &Permit, state: State) {
-    let Some(id) = permit.kept.as_ref().map(|kept| &kept.grant_id).filter(|_| state != State::Unknown) else { return };
+    let Some(id) =
+        permit.stored_grant.as_ref().map(|stored_grant| &stored_grant.grant_id).filter(|_| state != State::Unknown)
+    else {
+        return;
+    };
     let change = |grants: &mut Vec<StoredGrant>| match state {
-        State::Left(left) => grants.iter_mut().filter(|kept| kept.grant_id == *id).for_each(|kept| kept.left = left),
-        State::Over | State::Unknown => grants.retain(|kept| kept.grant_id != *id),
+        State::Left(left) => grants
+            .iter_mut()
+            .filter(|stored_grant| stored_grant.grant_id == *id)
+            .for_each(|stored_grant| stored_grant.left = left),
+        State::Over | State::Unknown => grants.retain(|stored_grant| stored_grant.grant_id != *id),
     };
     GrantStore::of(&session.env).and_then(|folder| folder.change(now(), change)).ok();
 }
 
 /// Explains why the read failed, whether a use was consumed, and what to do next.
-fn explain(error: CliError, uri: &SecretUri, kept: Option<&StoredGrant>) -> CliError {
+fn explain(error: CliError, uri: &SecretUri, stored_grant: Option<&StoredGrant>) -> CliError {
     let name = secret::name(uri);
-    let again =
-        kept.map_or_else(|| format!("keyward grant create {}", secret::words(uri)), |kept| display::again(kept, uri));
+    let again = stored_grant.map_or_else(
+        || format!("keyward grant create {}", secret::words(uri)),
+        |stored_grant| display::again(stored_grant, uri),
+    );
     let again = format!("a new one: `{again}`");
     let failed = |what: String, hint: String| CliError::Absent(format!("{what}; nothing was read"), Some(hint));
     let lost = || {
-        let left = kept.map(|kept| format!("how many uses are left: `keyward grant show {}`\n", kept.grant_id));
+        let left = stored_grant
+            .map(|stored_grant| format!("how many uses are left: `keyward grant show {}`\n", stored_grant.grant_id));
         let what = format!("the response was lost and may have consumed a use of the grant for `{name}`");
         failed(what, format!("{}to take another use, run the command again", left.unwrap_or_default()))
     };
@@ -217,7 +233,10 @@ fn explain(error: CliError, uri: &SecretUri, kept: Option<&StoredGrant>) -> CliE
     let grant = |what: &str| failed(format!("the grant for `{name}` {what}"), again.clone());
     match refusal.details.code.as_deref().unwrap_or_default() {
         "GRANT_EXHAUSTED" => {
-            let count = kept.and_then(|kept| kept.max_uses).map(|max| format!(" ({max} of {max})")).unwrap_or_default();
+            let count = stored_grant
+                .and_then(|stored_grant| stored_grant.max_uses)
+                .map(|max| format!(" ({max} of {max})"))
+                .unwrap_or_default();
             grant(&format!("is used up{count}"))
         }
         "GRANT_EXPIRED" => grant("has ended"),

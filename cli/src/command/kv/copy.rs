@@ -88,8 +88,8 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
     let at = |name: &str| Parts::default().uri_at(client, name);
     let (from, to) = (at(&transfer.from)?, at(&transfer.to)?);
     let operation = action.of(transfer, &from.to_string(), &to.to_string());
-    let answer = client.post("bulk", &json!({ "operations": [operation] }))?;
-    let raw = answer.decode::<BulkResponse>().results.into_iter().next().unwrap_or_default();
+    let response = client.post("bulk", &json!({ "operations": [operation] }))?;
+    let raw = response.decode::<BulkResponse>().results.into_iter().next().unwrap_or_default();
     let result: &OperationResult = &decode(&raw);
     let (from, to) = (trim(&transfer.from), trim(&transfer.to));
     if !result.is_done() {
@@ -104,7 +104,7 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
     if session.output.field().is_some() || session.output.format() != crate::output::Format::Table {
         return session.output.document(&raw);
     }
-    session.output.say(&format!("{} {from} to {to}{already}", action.did))
+    session.output.print_status(&format!("{} {from} to {to}{already}", action.did))
 }
 
 /// Describes why an operation failed.
@@ -159,8 +159,8 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
         }
         if !operations.is_empty() {
             let body = json!({ "operations": operations, "continue_on_error": true });
-            let answer = client.post("bulk", &body).inspect_err(|_| session.output.progress(""))?;
-            let results = answer.decode::<BulkResponse>().results;
+            let response = client.post("bulk", &body).inspect_err(|_| session.output.progress(""))?;
+            let results = response.decode::<BulkResponse>().results;
             names.into_iter().zip(results).for_each(|(name, result)| report.add(name, decode(&result)));
         }
         let total = report.total();
@@ -200,17 +200,17 @@ impl Report {
             .collect();
         let document =
             json!({ action.did: self.done, "unchanged": self.unchanged, "deleted": self.deleted, "failed": failed });
-        let mut facts = vec![(action.did, format!("{} from {from}/ to {to}/", self.done))];
+        let mut details = vec![(action.did, format!("{} from {from}/ to {to}/", self.done))];
         if self.unchanged > 0 {
-            facts.push(("unchanged", format!("{} that were there with the same value", self.unchanged)));
+            details.push(("unchanged", format!("{} that were there with the same value", self.unchanged)));
         }
         if self.deleted > 0 {
-            facts.push(("left out", format!("{} whose current version is deleted", self.deleted)));
+            details.push(("left out", format!("{} whose current version is deleted", self.deleted)));
         }
         if !self.failed.is_empty() {
-            facts.push(("failed", self.failed.len().to_string()));
+            details.push(("failed", self.failed.len().to_string()));
         }
-        session.output.facts(&document, &facts)?;
+        session.output.print_details(&document, &details)?;
         if self.failed.is_empty() {
             return Ok(());
         }

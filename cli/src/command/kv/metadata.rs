@@ -69,12 +69,12 @@ pub(super) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
 
 fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let client = session.client()?;
-    let place = name.locate(&client)?.versioned()?;
-    let path = place.below("metadata");
-    let Some(answer) = client.get(&path, &[(DESTROYED_BY, "true")])? else {
+    let location = name.locate(&client)?.versioned()?;
+    let path = location.below("metadata");
+    let Some(response) = client.get(&path, &[(DESTROYED_BY, "true")])? else {
         return Err(CliError::Absent(format!("no metadata found at `{path}`"), None));
     };
-    let mut body = answer.body;
+    let mut body = response.body;
     forget_warning(&mut body);
     if session.output.wrapped(&body)? {
         return Ok(());
@@ -91,7 +91,7 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
         })
         .collect();
     session.output.envelope(&body, &Value::Object(settings))?;
-    session.output.say("")?;
+    session.output.print_status("")?;
     let metadata: SecretMetadata = decode(&body["data"]);
     let mut versions: Vec<(u64, &VersionMetadata)> =
         metadata.versions.iter().filter_map(|(number, of)| Some((number.parse().ok()?, of))).collect();
@@ -147,10 +147,10 @@ fn forget_warning(body: &mut Value) {
 fn put(session: &mut Session, settings: &Settings) -> Result<(), CliError> {
     let body = settings.body()?;
     let client = session.client()?;
-    let place = settings.name.locate(&client)?.versioned()?;
-    let answer = client.plain().put(&place.below("metadata"), &Value::Object(body))?;
-    session.output.warnings(&answer.body);
-    session.output.say(&format!("wrote the settings of {}", place.name()))
+    let location = settings.name.locate(&client)?.versioned()?;
+    let response = client.plain().put(&location.below("metadata"), &Value::Object(body))?;
+    session.output.warnings(&response.body);
+    session.output.print_status(&format!("wrote the settings of {}", location.name()))
 }
 
 fn patch(session: &mut Session, change: &Change) -> Result<(), CliError> {
@@ -162,21 +162,21 @@ fn patch(session: &mut Session, change: &Change) -> Result<(), CliError> {
         }
     }
     let client = session.client()?.plain();
-    let place = change.settings.name.locate(&client)?.versioned()?;
-    let path = place.below("metadata");
-    let Some(answer) = client.send(Method::Patch, &path, &[], Some(&Value::Object(body)))? else {
+    let location = change.settings.name.locate(&client)?.versioned()?;
+    let path = location.below("metadata");
+    let Some(response) = client.send(Method::Patch, &path, &[], Some(&Value::Object(body)))? else {
         let hint = "`keyward kv metadata put` makes them".to_owned();
         return Err(CliError::Absent(format!("no metadata found at `{path}`: there is nothing to change"), Some(hint)));
     };
-    session.output.warnings(&answer.body);
-    session.output.say(&format!("changed the settings of {}", place.name()))
+    session.output.warnings(&response.body);
+    session.output.print_status(&format!("changed the settings of {}", location.name()))
 }
 
 fn delete(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let client = session.client()?;
-    let place = name.locate(&client)?.versioned()?;
-    client.send(Method::Delete, &place.below("metadata"), &[], None)?;
-    session.output.say(&format!("removed {} with all its versions, if it was there", place.name()))
+    let location = name.locate(&client)?.versioned()?;
+    client.send(Method::Delete, &location.below("metadata"), &[], None)?;
+    session.output.print_status(&format!("removed {} with all its versions, if it was there", location.name()))
 }
 
 impl Settings {

@@ -69,7 +69,7 @@ enum PatchMethod {
 
 impl Get {
     /// The version that was asked for, if it was not the current one.
-    fn which(&self) -> Option<String> {
+    fn version_label(&self) -> Option<String> {
         let by_number = self.version.filter(|version| *version > 0).map(|version| format!("version {version}"));
         by_number.or_else(|| self.alias.as_ref().map(|alias| format!("alias `{alias}`")))
     }
@@ -80,48 +80,48 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     let given = input::members(&arguments.data)?;
     session.warn_exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
     let client = session.client()?;
-    let mut place = arguments.name.locate(&client)?;
+    let mut location = arguments.name.locate(&client)?;
     if arguments.cas.is_some() {
-        place = place.versioned()?;
+        location = location.versioned()?;
     }
     let options = Some(WriteOptions { cas: arguments.cas });
-    let response = kv::write(&client, place.engine, &place.value(), &SecretData::new(given.members), options)?;
+    let response = kv::write(&client, location.engine, &location.value(), &SecretData::new(given.members), options)?;
     empty(session, &given.empty);
-    written(session, &place, &response.body)
+    written(session, &location, &response.body)
 }
 
 /// `kv get`.
 pub(super) fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError> {
     let client = session.client()?;
-    let mut place = arguments.name.locate(&client)?;
+    let mut location = arguments.name.locate(&client)?;
     if arguments.version.is_some() || arguments.alias.is_some() {
-        place = place.versioned()?;
+        location = location.versioned()?;
     }
     let version = arguments.version.map(|version| version.to_string());
     let query: Vec<_> = [("version", version.as_deref()), ("alias", arguments.alias.as_deref())]
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
         .collect();
-    let Some(response) = client.get(&place.value(), &query)? else {
-        return Err(place.absent(arguments.which().as_deref()).into());
+    let Some(response) = client.get(&location.value(), &query)? else {
+        return Err(location.absent(arguments.version_label().as_deref()).into());
     };
     let body = response.body;
     if session.output.wrapped(&body)? {
         return Ok(());
     }
-    if place.engine == Engine::V1 {
+    if location.engine == Engine::V1 {
         return session.output.envelope(&body, &body["data"]);
     }
     let data = &body["data"];
     if let Some(field) = session.output.field().filter(|field| data["data"].is_null() && data[field].is_null()) {
         return Err(CliError::Absent(
-            format!("there is no `{field}` at `{}`: the version is deleted", place.name()),
-            Some(format!("since when: `keyward kv metadata get {}`", place.name())),
+            format!("there is no `{field}` at `{}`: the version is deleted", location.name()),
+            Some(format!("since when: `keyward kv metadata get {}`", location.name())),
         ));
     }
     session.output.envelope(&body, &data["data"])?;
     if session.output.format() == Format::Table && session.output.field().is_none() {
-        describe(session, &place, &decode(data))?;
+        describe(session, &location, &decode(data))?;
     }
     Ok(())
 }
@@ -131,20 +131,20 @@ pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliE
     let given = input::members(&arguments.data)?;
     session.warn_exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
     let client = session.client()?;
-    let place = arguments.name.locate(&client)?.versioned()?;
+    let location = arguments.name.locate(&client)?.versioned()?;
     let mut changes = given.members;
     changes.extend(arguments.remove_data.iter().map(|member| (member.clone(), Value::Null)));
     let body = match arguments.method {
-        Some(PatchMethod::Rw) => read_then_write(&client, &place, changes, arguments.cas)?,
-        method => match patch_on_server(&client, &place, &changes, arguments.cas) {
+        Some(PatchMethod::Rw) => read_then_write(&client, &location, changes, arguments.cas)?,
+        method => match patch_on_server(&client, &location, &changes, arguments.cas) {
             Err(CliError::Refused(Refusal { status: 403 | 405, .. })) if method.is_none() => {
-                read_then_write(&client, &place, changes, arguments.cas)?
+                read_then_write(&client, &location, changes, arguments.cas)?
             }
             other => other?,
         },
     };
     empty(session, &given.empty);
-    written(session, &place, &body)
+    written(session, &location, &body)
 }
 
 /// Reports empty values, which may come from an unset variable in a script.
@@ -156,27 +156,27 @@ fn empty(session: &mut Session, names: &[String]) {
 
 fn patch_on_server(
     client: &Client,
-    place: &SecretPath,
+    location: &SecretPath,
     changes: &Map<String, Value>,
     cas: Option<u64>,
 ) -> Result<Value, CliError> {
     let body = json!({"data": changes, "options": options(cas)});
-    match client.send(Method::Patch, &place.value(), &[], Some(&body))? {
+    match client.send(Method::Patch, &location.value(), &[], Some(&body))? {
         Some(response) if response.status < 300 => Ok(response.body),
-        _ => Err(nothing_to_patch(place)),
+        _ => Err(nothing_to_patch(location)),
     }
 }
 
 fn read_then_write(
     client: &Client,
-    place: &SecretPath,
+    location: &SecretPath,
     changes: Map<String, Value>,
     cas: Option<u64>,
 ) -> Result<Value, CliError> {
-    let current = client.plain().get(&place.value(), &[])?.filter(|answer| answer.status < 300);
+    let current = client.plain().get(&location.value(), &[])?.filter(|reply| reply.status < 300);
     let current: SecretVersion = current.and_then(|response| response.data()).unwrap_or_default();
     let (Some(data), Some(version)) = (current.data, current.metadata.version) else {
-        return Err(nothing_to_patch(place));
+        return Err(nothing_to_patch(location));
     };
     let mut data = input::redact_in_dry_run(data.expose().clone());
     for (name, value) in changes {
@@ -188,12 +188,12 @@ fn read_then_write(
     }
     // Check-and-set ensures that only the version just read is replaced.
     let body = json!({"data": data, "options": options(Some(cas.unwrap_or(version)))});
-    Ok(client.put(&place.value(), &body)?.body)
+    Ok(client.put(&location.value(), &body)?.body)
 }
 
-fn nothing_to_patch(place: &SecretPath) -> CliError {
+fn nothing_to_patch(location: &SecretPath) -> CliError {
     CliError::Absent(
-        format!("no current version at `{}`: there is nothing to patch", place.value()),
+        format!("no current version at `{}`: there is nothing to patch", location.value()),
         Some("`keyward kv put` writes a first version, `keyward kv undelete` brings a deleted one back".into()),
     )
 }
@@ -203,22 +203,22 @@ fn options(cas: Option<u64>) -> Value {
 }
 
 /// Prints the result of a write.
-pub(super) fn written(session: &mut Session, place: &SecretPath, body: &Value) -> Result<(), CliError> {
+pub(super) fn written(session: &mut Session, location: &SecretPath, body: &Value) -> Result<(), CliError> {
     if body.is_null() {
-        return session.output.say(&format!("wrote {}", place.name()));
+        return session.output.print_status(&format!("wrote {}", location.name()));
     }
     session.output.envelope(body, &body["data"])
 }
 
 /// Prints the line below a value: its version, creation time and deletion state.
-fn describe(session: &mut Session, place: &SecretPath, data: &SecretVersion) -> Result<(), CliError> {
+fn describe(session: &mut Session, location: &SecretPath, data: &SecretVersion) -> Result<(), CliError> {
     let metadata = &data.metadata;
     let version = metadata.version.unwrap_or_default();
     let created = metadata.created_time.as_deref().unwrap_or("an unknown time");
     let deleted = metadata.deletion_time.as_str();
-    let name = place.name();
+    let name = location.name();
     if metadata.destroyed {
-        return session.output.say(&format!("version {version} of {name} was destroyed; its value is gone"));
+        return session.output.print_status(&format!("version {version} of {name} was destroyed; its value is gone"));
     }
     let is_gone = data.data.is_none();
     // A version stays readable until its deletion time.
@@ -227,14 +227,14 @@ fn describe(session: &mut Session, place: &SecretPath, data: &SecretVersion) -> 
         time if is_gone => format!(", deleted as of {time}"),
         time => format!(", to be deleted at {time}"),
     };
-    session.output.say(&format!("\nversion {version} of {name}, written {created}{end}"))?;
+    session.output.print_status(&format!("\nversion {version} of {name}, written {created}{end}"))?;
     if !metadata.custom_metadata.is_empty() {
         let labels: Vec<_> = metadata
             .custom_metadata
             .iter()
             .map(|(name, value)| format!("{name}={}", crate::output::cell(value)))
             .collect();
-        session.output.say(&labels.join(" "))?;
+        session.output.print_status(&labels.join(" "))?;
     }
     if is_gone {
         session.output.hint(&format!("bring it back: keyward kv undelete -versions={version} {name}"));

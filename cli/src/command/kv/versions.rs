@@ -45,16 +45,16 @@ pub(crate) struct Rollback {
 /// `kv delete`.
 pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), CliError> {
     let client = session.client()?;
-    let place = arguments.name.locate(&client)?;
+    let location = arguments.name.locate(&client)?;
     if !arguments.versions.is_empty() {
         return post(session, &client, &arguments.name, &arguments.versions, "delete", "deleted");
     }
-    client.send(Method::Delete, &place.value(), &[], None)?;
-    let undo = match place.engine {
+    client.send(Method::Delete, &location.value(), &[], None)?;
+    let undo = match location.engine {
         Engine::V1 => "",
         Engine::V2 => " (`keyward kv undelete` brings it back)",
     };
-    session.output.say(&format!("deleted {}, if it was there{undo}", place.name()))
+    session.output.print_status(&format!("deleted {}, if it was there{undo}", location.name()))
 }
 
 /// `kv undelete`.
@@ -78,30 +78,34 @@ fn post(
     done: &str,
 ) -> Result<(), CliError> {
     let client = client.plain();
-    let place = name.locate(&client)?.versioned()?;
+    let location = name.locate(&client)?.versioned()?;
     let numbers: Vec<_> = versions.iter().map(u64::to_string).collect();
-    let answer = client.put(&place.below(prefix), &json!({"versions": numbers}))?;
-    session.output.warnings(&answer.body);
-    session.output.say(&format!("{done} {} of {}, where there was one", listed(&numbers), place.name()))
+    let reply = client.put(&location.below(prefix), &json!({"versions": numbers}))?;
+    session.output.warnings(&reply.body);
+    session.output.print_status(&format!("{done} {} of {}, where there was one", listed(&numbers), location.name()))
 }
 
 /// `kv rollback`.
 pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<(), CliError> {
     let client = session.client()?;
-    let place = arguments.name.locate(&client)?.versioned()?;
+    let location = arguments.name.locate(&client)?.versioned()?;
     let read = client.plain();
     let current: SecretVersion =
-        read.get(&place.value(), &[])?.and_then(|response| response.data()).unwrap_or_default();
-    let Some(cas) = current.metadata.version else { return Err(place.absent(None).into()) };
+        read.get(&location.value(), &[])?.and_then(|response| response.data()).unwrap_or_default();
+    let Some(cas) = current.metadata.version else { return Err(location.absent(None).into()) };
     let wanted = arguments.version.to_string();
-    let old = read.get(&place.value(), &[("version", &wanted)])?.and_then(|response| response.data::<SecretVersion>());
+    let old =
+        read.get(&location.value(), &[("version", &wanted)])?.and_then(|response| response.data::<SecretVersion>());
     let gone = |why: &str, hint: Option<String>| {
-        CliError::Absent(format!("version {wanted} of `{}` {why}: there is nothing to go back to", place.name()), hint)
+        CliError::Absent(
+            format!("version {wanted} of `{}` {why}: there is nothing to go back to", location.name()),
+            hint,
+        )
     };
     let Some(old) = old else {
         return Err(gone(
             "is not there",
-            Some(format!("list the versions: `keyward kv metadata get {}`", place.name())),
+            Some(format!("list the versions: `keyward kv metadata get {}`", location.name())),
         ));
     };
     if old.metadata.destroyed {
@@ -109,12 +113,12 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     }
     // Check the value, not the deletion time, which may be in the future.
     let Some(data) = old.data else {
-        let undo = format!("first: `keyward kv undelete -versions={wanted} {}`", place.name());
+        let undo = format!("first: `keyward kv undelete -versions={wanted} {}`", location.name());
         return Err(gone("is deleted", Some(undo)));
     };
     let body = json!({"data": input::redact_in_dry_run(data.expose().clone()), "options": {"cas": cas}});
-    let answer = client.put(&place.value(), &body)?;
-    written(session, &place, &answer.body)
+    let reply = client.put(&location.value(), &body)?;
+    written(session, &location, &reply.body)
 }
 
 fn listed(numbers: &[String]) -> String {

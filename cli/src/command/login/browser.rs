@@ -13,9 +13,8 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use keyward_api::auth::OidcAuthUrl;
-use keyward_model::Id;
-use keyward_model::OsEntropy;
 use keyward_model::text::printable;
+use keyward_model::{Id, OsEntropy};
 use keyward_sdk::Client;
 use keyward_wire::fields::parse_bool;
 use reqwest::Url;
@@ -33,7 +32,7 @@ const PATH: &str = "/oidc/callback";
 type Query = BTreeMap<String, String>;
 
 /// Runs the flow and returns the server's login response.
-pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) -> Result<Value, CliError> {
+pub(super) fn browser_login(session: &mut Session, client: &Client, attempt: &Attempt) -> Result<Value, CliError> {
     let option = |name: &str, default: &str| attempt.body[name].as_str().unwrap_or(default).to_owned();
     let wrong = |text: &str| CliError::Usage(text.to_owned());
     let port: u16 = option("port", "8250").parse().map_err(|_| wrong("`port` is a number up to 65535"))?;
@@ -50,8 +49,8 @@ pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) 
     );
     let (flow, nonce) = (format!("auth/{}/oidc", attempt.mount), Id::random(&OsEntropy).to_uuid());
     let auth_request = json!({ "role": option("role", ""), "redirect_uri": redirect_uri, "client_nonce": nonce });
-    let answer = client.plain().put(&format!("{flow}/auth_url"), &auth_request)?;
-    let url = answer.data::<OidcAuthUrl>().and_then(|data| Url::parse(&data.auth_url?).ok());
+    let response = client.plain().put(&format!("{flow}/auth_url"), &auth_request)?;
+    let url = response.data::<OidcAuthUrl>().and_then(|data| Url::parse(&data.auth_url?).ok());
     // The desktop would pass any other scheme to an arbitrary program.
     let url = url.filter(|url| matches!(url.scheme(), "https" | "http")).ok_or_else(|| {
         let hint = format!("an administrator adds {redirect_uri} to allowed_redirect_uris of the role");
@@ -72,9 +71,9 @@ pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) 
         let text = format!("the provider refused the login: {}", parameter("error").unwrap_or_default());
         return Err(CliError::Absent(text, parameter("error_description")));
     };
-    let answer =
+    let response =
         client.get(&format!("{flow}/callback"), &[("state", &state), ("code", code), ("client_nonce", &nonce)])?;
-    Ok(answer.map(|answer| answer.body).unwrap_or_default())
+    Ok(response.map(|response| response.body).unwrap_or_default())
 }
 
 fn open(url: &Url) -> std::io::Result<()> {

@@ -15,19 +15,19 @@ pub(super) fn explain(client: &Client, attempt: &Attempt, error: CliError) -> Cl
         let hint = format!("an administrator sees why: `keyward authz explain {}`", printable(id));
         return CliError::Absent(format!("the login at `auth/{}/` was refused", attempt.mount), Some(hint));
     }
-    let said = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
+    let has_message = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
     let who = attempt.who.as_deref().unwrap_or_default();
     match refusal.status {
-        400 if said("invalid username or password") || said("invalid credentials") => {
+        400 if has_message("invalid username or password") || has_message("invalid credentials") => {
             CliError::Absent("the user name or the password is wrong".into(), None)
         }
-        400 if said("invalid role or secret ID") => {
+        400 if has_message("invalid role or secret ID") => {
             CliError::Absent("the role id or the secret id is wrong, expired or used up".into(), None)
         }
-        400 if said("missing secret_id") => {
+        400 if has_message("missing secret_id") => {
             CliError::Absent("this role needs a secret id, and none was given".into(), None)
         }
-        500 if said("failed to determine alias name") => no_name(who),
+        500 if has_message("failed to determine alias name") => no_name(who),
         403 | 404 if !exists(client, attempt) => no_method(client, attempt),
         404 if attempt.who.is_some() => no_name(who),
         403 if attempt.who.is_some() => CliError::Absent(
@@ -65,15 +65,15 @@ fn no_method(client: &Client, attempt: &Attempt) -> CliError {
     let mut hints =
         vec!["methods: token, userpass, approle, jwt, oidc, kubernetes, cert; one at another path: -method=userpass -path=PATH".to_owned()];
     // The mounts listed for unauthenticated clients.
-    let shown =
+    let rendered =
         client.get("sys/internal/ui/mounts", &[]).ok().flatten().and_then(|response| response.data::<VisibleMounts>());
-    let shown: Vec<_> = shown
+    let rendered: Vec<_> = rendered
         .iter()
-        .flat_map(|shown| &shown.auth.0)
-        .map(|(path, shown)| format!("{path} ({})", shown.kind.as_deref().unwrap_or_default()))
+        .flat_map(|rendered| &rendered.auth.0)
+        .map(|(path, rendered)| format!("{path} ({})", rendered.kind.as_deref().unwrap_or_default()))
         .collect();
-    if !shown.is_empty() {
-        hints.push(format!("this server shows: {}", shown.join(", ")));
+    if !rendered.is_empty() {
+        hints.push(format!("this server shows: {}", rendered.join(", ")));
     }
     if offered().any(|(name, _)| name == method) {
         let path = if method == mount { String::new() } else { format!("-path={mount} ") };

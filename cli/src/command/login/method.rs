@@ -53,7 +53,7 @@ const METHODS: [Method; 2] = [
 const BY_PASSWORD: [&str; 3] = ["ldap", "okta", "radius"];
 
 /// The other methods of OpenBao and Vault. Their parameters are sent unchanged.
-const OTHERS: [&str; 5] = ["alicloud", "aws", "azure", "gcp", "github"];
+const OTHER_METHODS: [&str; 5] = ["alicloud", "aws", "azure", "gcp", "github"];
 
 /// A nonexistent user name, used to probe whether the method is mounted.
 const PROBE_USER: &str = "nobody-at-all";
@@ -83,7 +83,7 @@ pub(crate) fn canonical(name: &str) -> String {
 
 /// Whether this is a known method.
 pub(super) fn is_known(name: &str) -> bool {
-    name == "token" || named(name).is_some() || offered().any(|(own, _)| own == name) || OTHERS.contains(&name)
+    name == "token" || named(name).is_some() || offered().any(|(own, _)| own == name) || OTHER_METHODS.contains(&name)
 }
 
 /// Keyward's methods other than tokens, each with its `auth help` text.

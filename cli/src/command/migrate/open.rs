@@ -14,7 +14,7 @@ use clap::Args;
 use keyward_api::status::InitStatus;
 use keyward_migrate::{Import, Options, Reporter};
 
-use super::DIFFERENT;
+use super::EXIT_DIFFERENT;
 use crate::command::Session;
 use crate::command::operator::init::NewKeys;
 use crate::error::CliError;
@@ -74,9 +74,9 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         return Err(CliError::Usage("this command sends many requests; -dry-run shows what they would do".into()));
     }
     let client = session.client()?.plain();
-    let is_new =
-        client.get("sys/init", &[])?.is_some_and(|answer| answer.decode::<InitStatus>().initialized == Some(false));
-    if is_new && !open.dry_run && session.output.field().is_some() {
+    let is_uninitialized =
+        client.get("sys/init", &[])?.is_some_and(|response| response.decode::<InitStatus>().initialized == Some(false));
+    if is_uninitialized && !open.dry_run && session.output.field().is_some() {
         return Err(CliError::Usage(
             "the server is not initialised, and -field would hide its keys and its root token; nothing was changed\n\
              leave -field out, or run `keyward operator init` first"
@@ -93,7 +93,8 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         partial: open.partial,
         older: open.older,
     };
-    let (mut import, planned) = Import::plan((!is_new).then_some(client), &snapshot, &options, session, ask_name)?;
+    let (mut import, planned) =
+        Import::plan((!is_uninitialized).then_some(client), &snapshot, &options, session, prompt_for_name)?;
 
     let is_table = session.output.format() == Format::Table && session.output.field().is_none();
     if is_table {
@@ -103,14 +104,15 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         return if is_table { Ok(()) } else { session.output.document(&planned.document(&snapshot, true)) };
     }
     session.output.check_field(&planned.document(&snapshot, false))?;
-    let question = if is_new { "Initialise the server, and open it there? [y/N]" } else { "Open it here? [y/N]" };
-    if !open.yes && planned.changes_anything() && input::is_interactive() && !input::says_yes(question)? {
+    let question =
+        if is_uninitialized { "Initialise the server, and open it there? [y/N]" } else { "Open it here? [y/N]" };
+    if !open.yes && planned.changes_anything() && input::is_interactive() && !input::prompt_yes_no(question)? {
         return Err(CliError::Usage("nothing was changed".into()));
     }
 
-    let began = Instant::now();
+    let started = Instant::now();
     let mut done = planned.again();
-    let new_keys = is_new.then(|| NewKeys::make_and_show(session)).transpose()?;
+    let new_keys = is_uninitialized.then(|| NewKeys::make_and_show(session)).transpose()?;
     let result = (|| {
         if let Some(keys) = &new_keys {
             import.connect(session.client_with(Some(keys.unseal()?))?.plain());
@@ -119,11 +121,11 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     })();
     session.output.progress("");
     if is_table && result.is_ok() {
-        session.output.text(&done.conclusion(&planned, began.elapsed()))?;
-    } else if !is_table && (result.is_ok() || is_new) {
+        session.output.text(&done.conclusion(&planned, started.elapsed()))?;
+    } else if !is_table && (result.is_ok() || is_uninitialized) {
         let mut document = done.document(&snapshot, false);
         document["complete"] = result.is_ok().into();
-        if is_new {
+        if is_uninitialized {
             document.as_object_mut().map(|members| members.remove("init"));
             session.output.end_document(&document)?;
         } else {
@@ -132,16 +134,16 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     }
     if result.is_err() {
         session.output.hint("the import may be partial; run the same command to resume");
-        if is_new {
+        if is_uninitialized {
             session.output.hint("it needs the root token in the output of this run: keep that output");
         }
     }
     result?;
-    if done.needs_attention(&planned) { Err(CliError::Quiet(DIFFERENT)) } else { Ok(()) }
+    if done.needs_attention(&planned) { Err(CliError::Quiet(EXIT_DIFFERENT)) } else { Ok(()) }
 }
 
 /// Prompts for another name to resolve `conflict`. Returns an empty string if there is no terminal.
-fn ask_name(conflict: &str) -> Result<String, CliError> {
+fn prompt_for_name(conflict: &str) -> Result<String, CliError> {
     if input::is_interactive() { input::line(&format!("{conflict}\nanother name")) } else { Ok(String::new()) }
 }
 

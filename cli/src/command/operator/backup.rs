@@ -57,7 +57,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliEr
     }
     let (name, summary) = arguments.settings.store(&client, &arguments.destination)?;
     show(session, &name, &summary)?;
-    session.output.say(&format!("\nbacked up in {:.1} s", began.elapsed().as_secs_f64()))
+    session.output.print_status(&format!("\nbacked up in {:.1} s", began.elapsed().as_secs_f64()))
 }
 
 /// Checks a backup without a server, and shows its summary.
@@ -69,7 +69,7 @@ pub(crate) fn inspect(session: &mut Session, arguments: &Inspect) -> Result<(), 
     show(session, &arguments.file.to_string_lossy(), &summary)?;
     let Some(key_file) = &arguments.key_file else { return Ok(()) };
     keys::read_keys(&summary.manifest, Some(key_file))?;
-    session.output.say(&format!("\n{} opens it", key_file.display()))
+    session.output.print_status(&format!("\n{} opens it", key_file.display()))
 }
 
 /// Reads a whole backup and compares its checksums.
@@ -130,7 +130,7 @@ pub(crate) fn show(session: &mut Session, name: &str, summary: &Summary) -> Resu
     let Summary { manifest, totals, bytes } = summary;
     let Totals { secrets, versions, entries, mounts, policies, tokens, .. } = totals;
     let made = keyward_model::Timestamp(0).plus_seconds(manifest.created.seconds()).rfc3339();
-    let facts = [
+    let details = [
         ("Backup", format!("{name} ({:.1} MiB)", (*bytes as f64 / 1_048_576.0).max(0.1))),
         ("Made", format!("{made} by keyward {}, format {}", printable(&manifest.release), manifest.format)),
         ("Cluster ID", format!("{}, at entry {}", manifest.cluster.to_uuid(), manifest.index)),
@@ -138,7 +138,7 @@ pub(crate) fn show(session: &mut Session, name: &str, summary: &Summary) -> Resu
         ("Access", format!("{mounts} mounts, {policies} policies, {tokens} tokens")),
         ("Opened By", manifest.required_keys()),
     ];
-    session.output.facts(&document(name, summary), &facts)
+    session.output.print_details(&document(name, summary), &details)
 }
 
 /// The summary as JSON.

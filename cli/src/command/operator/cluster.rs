@@ -123,7 +123,7 @@ pub(crate) const HEADERS: &[&str] = &[
 /// The rows of the members table.
 pub(crate) fn rows(data: &Members) -> Vec<Vec<String>> {
     let row = |member: &api::Member| {
-        let heard = match (member.leader, member.last_heard_ms) {
+        let last_contact = match (member.leader, member.last_heard_ms) {
             (_, Some(ms)) => format!("{ms} ms ago"),
             (true, None) => "answers here".to_owned(),
             _ => "-".to_owned(),
@@ -142,7 +142,7 @@ pub(crate) fn rows(data: &Members) -> Vec<Vec<String>> {
             }
             .to_owned(),
             cell_or_dash(member.lag.as_ref()),
-            heard,
+            last_contact,
             cell_or_dash(member.node_address.as_ref()),
             cell_or_dash(member.api_address.as_ref()),
             cell_or_dash(member.certificate_until.as_ref()),
@@ -178,7 +178,7 @@ pub(crate) fn remove(session: &mut Session, arguments: &Remove) -> Result<(), Cl
     let path = format!("sys/cluster/members/{}", arguments.id.trim());
     let force: &[(&str, &str)] = if arguments.force { &[("force", "true")] } else { &[] };
     client.send(Method::Delete, &path, force, None)?.ok_or_else(|| absent(&arguments.id))?;
-    session.output.say(&format!(
+    session.output.print_status(&format!(
         "removed {}; stop it if it still runs, keep its audit files, the only record of its requests, and empty its data directory: it \
          holds a copy of everything",
         arguments.id.trim()
@@ -192,7 +192,7 @@ pub(crate) fn remove(session: &mut Session, arguments: &Remove) -> Result<(), Cl
 pub(crate) fn promote(session: &mut Session, arguments: &Member) -> Result<(), CliError> {
     let path = format!("sys/cluster/members/{}/promote", arguments.id.trim());
     session.client()?.send(Method::Post, &path, &[], Some(&json!({})))?.ok_or_else(|| absent(&arguments.id))?;
-    session.output.say(&format!("{} votes", arguments.id.trim()))
+    session.output.print_status(&format!("{} votes", arguments.id.trim()))
 }
 
 /// Transfers leadership.
@@ -201,9 +201,9 @@ pub(crate) fn promote(session: &mut Session, arguments: &Member) -> Result<(), C
 /// The request fails, or no other node can become leader.
 pub(crate) fn step_down(session: &mut Session) -> Result<(), CliError> {
     session.client()?.put("sys/step-down", &json!({}))?;
-    session
-        .output
-        .say("leadership was transferred, if there is another node; `keyward operator members` shows the leader")
+    session.output.print_status(
+        "leadership was transferred, if there is another node; `keyward operator members` shows the leader",
+    )
 }
 
 /// Starts a rotation of the node CA.
@@ -212,7 +212,7 @@ pub(crate) fn step_down(session: &mut Session) -> Result<(), CliError> {
 /// The request fails, or a rotation is in progress.
 pub(crate) fn rotate_ca(session: &mut Session) -> Result<(), CliError> {
     session.client()?.post("sys/cluster/rotate-ca", &json!({}))?;
-    session.output.say(
+    session.output.print_status(
         "the node CA is being rotated: members trust both, get new certificates, then drop the old CA\n\
          `keyward operator members` says when it is done; a member that is down delays it",
     )

@@ -30,13 +30,13 @@ pub(crate) struct Formats {
 pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliError> {
     let client = session.client()?.plain();
     if arguments.upgrade {
-        let asks = !arguments.yes && !session.global.is_dry_run() && input::is_interactive();
+        let needs_confirmation = !arguments.yes && !session.global.is_dry_run() && input::is_interactive();
         let question = "no node can go back to an older release afterwards. To continue, type `upgrade`";
-        if asks && !input::agreed(question, "upgrade")? {
+        if needs_confirmation && !input::agreed(question, "upgrade")? {
             return Err(CliError::Usage("nothing was changed; --yes switches without asking".into()));
         }
         client.post("sys/cluster/formats", &json!({}))?;
-        return session.output.say("the newest format is in use: no node can go back to an older release");
+        return session.output.print_status("the newest format is in use: no node can go back to an older release");
     }
     let (data, _) = super::read_data::<Members>(&client, "sys/cluster/members")?.unwrap_or_default();
     let Some(formats) = &data.formats else {

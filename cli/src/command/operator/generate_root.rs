@@ -95,13 +95,13 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
         };
         let token = decode(&encoded, arguments.otp.as_deref().unwrap_or_default())?;
         if session.env.program() != Program::Keyward && session.output.format() == Format::Table {
-            return session.output.say(token.expose());
+            return session.output.print_status(token.expose());
         }
         return show_token(session, &token);
     }
     if arguments.cancel {
         client.send(Method::Delete, ATTEMPT, &[], None)?;
-        return session.output.say("the root token generation is cancelled");
+        return session.output.print_status("the root token generation is cancelled");
     }
     if arguments.status {
         return show(session, &status(&client)?);

@@ -43,17 +43,17 @@ pub(crate) fn run(session: &mut Session, arguments: &Init) -> Result<(), CliErro
 }
 
 fn status(session: &mut Session) -> Result<(), CliError> {
-    let answer = match session.client()?.get("sys/init", &[]) {
-        Ok(answer) => answer,
+    let response = match session.client()?.get("sys/init", &[]) {
+        Ok(response) => response,
         Err(error) => {
             session.output.hint(CliError::from(error).explain().trim_end());
             return Err(CliError::Quiet(1));
         }
     };
-    match answer.and_then(|answer| answer.decode::<InitStatus>().initialized) {
-        Some(true) => session.output.say("the server is initialised"),
+    match response.and_then(|response| response.decode::<InitStatus>().initialized) {
+        Some(true) => session.output.print_status("the server is initialised"),
         _ => {
-            session.output.say("the server is not initialised")?;
+            session.output.print_status("the server is not initialised")?;
             Err(CliError::Quiet(2))
         }
     }
@@ -74,16 +74,16 @@ impl NewKeys {
     /// The request fails, or the output cannot be written.
     pub(crate) fn make_and_show(session: &mut Session) -> Result<Self, CliError> {
         let client = session.client_with(None)?;
-        let (asked, response) = make_keys(&client, &Init::default())?;
+        let (init_request, response) = make_keys(&client, &Init::default())?;
         let made: InitKeys = response.decode();
-        let lost = |error| not_shown(&asked, error);
+        let lost = |error| keys_not_printed_error(&init_request, error);
         if session.output.format() == Format::Table {
             session.output.text(&format!("{}\n", format_keys(&made))).map_err(lost)?;
             session.output.hint("Store these keys: they are not shown again.");
         } else {
             session.output.begin_document("init", &response.body).map_err(lost)?;
         }
-        Ok(Self { client, request: asked, keys_created: made })
+        Ok(Self { client, request: init_request, keys_created: made })
     }
 
     /// Unseals the server and returns the root token.
@@ -91,8 +91,8 @@ impl NewKeys {
     /// # Errors
     /// A request fails.
     pub(crate) fn unseal(&self) -> Result<Secret<String>, CliError> {
-        let Self { client, request: asked, keys_created: made } = self;
-        let mut keys = made.keys_base64.iter().chain(&asked.passphrase);
+        let Self { client, request: init_request, keys_created: made } = self;
+        let mut keys = made.keys_base64.iter().chain(&init_request.passphrase);
         while super::seal_status(client)?.sealed == Some(true)
             && let Some(key) = keys.next()
         {
@@ -111,15 +111,15 @@ fn make_keys(client: &Client, arguments: &Init) -> Result<(InitRequest, Response
     }
     let shamir = seal == "shamir";
     let passphrase = (seal == "passphrase").then(|| input::new_secret("passphrase")).transpose()?;
-    let asked = InitRequest {
+    let init_request = InitRequest {
         secret_shares: arguments.key_shares.or(shamir.then_some(5)),
         secret_threshold: arguments.key_threshold.or(shamir.then_some(3)),
         recovery_shares: arguments.recovery_shares,
         recovery_threshold: arguments.recovery_threshold,
         passphrase: passphrase.map(|passphrase| Hidden::new(passphrase.as_str())),
     };
-    let answer = client.put("sys/init", &json!(asked))?;
-    Ok((asked, answer))
+    let response = client.put("sys/init", &json!(init_request))?;
+    Ok((init_request, response))
 }
 
 /// Formats the shares and the root token as text.
@@ -138,17 +138,17 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
         json!({ "root_token": "", "keys": [], "keys_base64": [], "recovery_keys": [], "recovery_keys_base64": [] });
     add_vault_fields(&mut like, &InitKeys::default(), &InitRequest::default());
     session.output.check_field(&like)?;
-    let (asked, mut answer) = make_keys(&session.client_with(None)?, arguments)?;
-    let keys: InitKeys = answer.decode();
+    let (init_request, mut response) = make_keys(&session.client_with(None)?, arguments)?;
+    let keys: InitKeys = response.decode();
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        add_vault_fields(&mut answer.body, &keys, &asked);
-        return session.output.document(&answer.body).map_err(|error| not_shown(&asked, error));
+        add_vault_fields(&mut response.body, &keys, &init_request);
+        return session.output.document(&response.body).map_err(|error| keys_not_printed_error(&init_request, error));
     }
-    session.output.text(&format_keys(&keys)).map_err(|error| not_shown(&asked, error))?;
+    session.output.text(&format_keys(&keys)).map_err(|error| keys_not_printed_error(&init_request, error))?;
     if keys.keys_base64.is_empty() {
         session.output.hint("\nThe root token is not shown again. Next: keyward login");
     } else {
-        let often = match asked.secret_threshold {
+        let often = match init_request.secret_threshold {
             Some(threshold @ 2..) => format!(", {threshold} times, each time with another share"),
             _ => String::new(),
         };
@@ -163,12 +163,12 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
 
 /// The error for keys that were created but not printed. A plain output error would not do: a closed pipe exits
 /// silently.
-fn not_shown(asked: &InitRequest, error: CliError) -> CliError {
+fn keys_not_printed_error(init_request: &InitRequest, error: CliError) -> CliError {
     let why = match error {
         CliError::Output(error) => error.kind().to_string(),
         other => other.explain().trim_start_matches("error: ").trim_end().to_owned(),
     };
-    let remedy = match asked.secret_shares {
+    let remedy = match init_request.secret_shares {
         Some(_) => "it cannot be unsealed; it holds no data yet: stop it, empty its data directory, and begin again",
         None => "its key file or passphrase gives another root token: `keyward operator generate-root`",
     };
@@ -196,18 +196,18 @@ impl Init {
 }
 
 /// Adds the fields of `vault operator init -format=json`, for scripts that read them.
-fn add_vault_fields(answer: &mut Value, keys: &InitKeys, asked: &InitRequest) {
+fn add_vault_fields(response: &mut Value, keys: &InitKeys, init_request: &InitRequest) {
     let added = json!({
         "unseal_keys_b64": keys.keys_base64,
         "unseal_keys_hex": keys.keys,
-        "unseal_shares": asked.secret_shares.unwrap_or(1),
-        "unseal_threshold": asked.secret_threshold.unwrap_or(1),
+        "unseal_shares": init_request.secret_shares.unwrap_or(1),
+        "unseal_threshold": init_request.secret_threshold.unwrap_or(1),
         "recovery_keys_b64": keys.recovery_keys_base64,
         "recovery_keys_hex": keys.recovery_keys,
-        "recovery_keys_shares": asked.recovery_shares.unwrap_or(0),
-        "recovery_keys_threshold": asked.recovery_threshold.unwrap_or(0),
+        "recovery_keys_shares": init_request.recovery_shares.unwrap_or(0),
+        "recovery_keys_threshold": init_request.recovery_threshold.unwrap_or(0),
     });
-    if let (Some(answer), Value::Object(added)) = (answer.as_object_mut(), added) {
-        answer.extend(added);
+    if let (Some(response), Value::Object(added)) = (response.as_object_mut(), added) {
+        response.extend(added);
     }
 }

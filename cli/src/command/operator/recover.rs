@@ -67,7 +67,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Recover) -> Result<(), CliE
     let config = server::configuration(arguments.config.as_deref(), arguments.data.clone())?;
     let stopped = StoppedNode::open(&config, Arc::new(OsEntropy)).map_err(failed)?;
     let others: Vec<(OtherMember, ProbeResult)> = stopped
-        .others()
+        .other_members()
         .into_iter()
         .map(|other| {
             let seen = probe(other.row.as_ref().map(|row| row.api_address.as_str()), other.address.as_deref());
@@ -93,7 +93,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Recover) -> Result<(), CliE
         return Err(CliError::Usage("nothing was changed: not confirmed; without a terminal, pass --yes".into()));
     }
     let recovery = stopped.recover(&SystemClock, &OsEntropy).map_err(failed)?;
-    session.output.say(&format!(
+    session.output.print_status(&format!(
         "This node is the only member from entry {last} on; it is in its audit trail.\n\
          Start it: the cluster becomes {} as soon as it is unsealed. Then let new nodes join, with empty data directories.\n\
          The nodes that were left out must not be started again: two of them together would be a cluster of their own.",
@@ -175,8 +175,8 @@ fn objection(stopped: &StoppedNode, others: &[(OtherMember, ProbeResult)]) -> Op
         ));
     }
     let is_voter = |role: Option<Role>| role == Some(Role::Voter);
-    let answering = others.iter().filter(|(other, seen)| *seen == ProbeResult::Running && is_voter(other.role));
-    let able = answering.count() + usize::from(is_voter(stopped.role()));
+    let reachable = others.iter().filter(|(other, seen)| *seen == ProbeResult::Running && is_voter(other.role));
+    let able = reachable.count() + usize::from(is_voter(stopped.role()));
     if able > stopped.voters() / 2 {
         return Some(format!(
             "{able} of {} voters are a majority, with this one: start this node, and the cluster will resume",
@@ -194,7 +194,7 @@ fn objection(stopped: &StoppedNode, others: &[(OtherMember, ProbeResult)]) -> Op
 
 fn show(session: &mut Session, stopped: &StoppedNode, others: &[(OtherMember, ProbeResult)]) -> Result<(), CliError> {
     let remains = stopped.remains();
-    let shown = |value: Option<u64>| value.map_or_else(|| "none".to_owned(), |value| value.to_string());
+    let format_index = |value: Option<u64>| value.map_or_else(|| "none".to_owned(), |value| value.to_string());
     let (index, term) = (remains.last.map(|last| last.index), remains.last.map(|last| last.term));
     let seen = |seen| match seen {
         ProbeResult::Down => "does not answer",
@@ -229,10 +229,10 @@ fn show(session: &mut Session, stopped: &StoppedNode, others: &[(OtherMember, Pr
     let mut rows = vec![
         vec!["This Node".to_owned(), format!("{} ({})", stopped.node().to_uuid(), role(stopped.role()))],
         vec!["Cluster".to_owned(), stopped.cluster().to_uuid()],
-        vec!["Last Entry".to_owned(), format!("{} of term {}", shown(index), shown(term))],
+        vec!["Last Entry".to_owned(), format!("{} of term {}", format_index(index), format_index(term))],
         vec!["Last Write".to_owned(), remains.at.map_or_else(|| "none in the log".to_owned(), Timestamp::rfc3339)],
-        vec!["Known To Be Committed".to_owned(), format!("up to {}", shown(remains.committed))],
-        vec!["In The State".to_owned(), format!("up to {}", shown(remains.applied))],
+        vec!["Known To Be Committed".to_owned(), format!("up to {}", format_index(remains.committed))],
+        vec!["In The State".to_owned(), format!("up to {}", format_index(remains.applied))],
     ];
     for (other, now) in others {
         let row = other.row.as_ref();
@@ -244,7 +244,7 @@ fn show(session: &mut Session, stopped: &StoppedNode, others: &[(OtherMember, Pr
     session.output.hint(&format!(
         "\nWrites acknowledged after entry {last} that reached only the missing nodes are lost; their number is unknown.\n\
          This node's entries up to {last} are kept, even those not known to be committed.",
-        last = shown(index)
+        last = format_index(index)
     ));
     Ok(())
 }

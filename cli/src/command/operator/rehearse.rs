@@ -68,7 +68,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
         if cluster != Some(manifest.cluster) {
             return Err(CliError::Local("it is a backup of another cluster than its name says".into()));
         }
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let by_key_file = manifest.seals.iter().any(|seal| seal.kind == SealKind::KeyFile.name());
         let own_key = own_key.filter(|path| by_key_file && open(path).is_ok());
         if let (None, Some(path)) = (&arguments.key_file, &own_key) {
@@ -78,7 +78,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
                 .hint(&format!("Using the key file {path}. To try other keys: -key-file=FILE, or -key-file=-"));
         }
         let keys = keys::read_keys(&manifest, arguments.key_file.as_deref().or(own_key.as_deref()));
-        began += asked.elapsed();
+        began += requested_at.elapsed();
         format::rehearse(file, folder.path(), &manifest.root_key(&keys?).map_err(failed)?).map_err(failed)
     });
     let restored = match restored {
@@ -136,9 +136,9 @@ fn show(session: &mut Session, name: &str, summary: &Summary, seconds: f64, reco
     let entries = entries(summary);
     if session.output.format() == Format::Table && session.output.field().is_none() {
         backup::show(session, name, summary)?;
-        return session
-            .output
-            .say(&format!("\nRestored and decrypted {entries} entries in {seconds:.1} s. The signed sums match."));
+        return session.output.print_status(&format!(
+            "\nRestored and decrypted {entries} entries in {seconds:.1} s. The signed sums match."
+        ));
     }
     let mut document = backup::document(name, summary);
     (document["entries"], document["seconds"], document["recorded"]) =

@@ -81,7 +81,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
             (keys::read_keys(&summary.manifest, Some(key_file))?, format!("{} opens it.", key_file.display()))
         }
     };
-    session.output.say(&source)?;
+    session.output.print_status(&source)?;
     let mut document = backup::document(&fetched.name, &summary);
     if arguments.dry_run {
         return conclude(session, &document, "The node would accept it. Nothing was changed.");
@@ -171,7 +171,7 @@ fn report(done: &Restored, revoked: bool, began: Instant) -> String {
 }
 
 fn conclude(session: &mut Session, document: &Value, text: &str) -> Result<(), CliError> {
-    if is_table(session) { session.output.say(text) } else { session.output.document(document) }
+    if is_table(session) { session.output.print_status(text) } else { session.output.document(document) }
 }
 
 fn is_table(session: &Session) -> bool {

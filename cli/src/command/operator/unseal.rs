@@ -116,6 +116,6 @@ pub(crate) fn seal(session: &mut Session) -> Result<(), CliError> {
     let client = session.client()?;
     client.put("sys/seal", &json!({}))?;
     let status = super::seal_status(&client).unwrap_or_default();
-    let place = if status.kind.as_deref() == Some("keyfile") { " on its own machine" } else { "" };
-    session.output.say(&format!("the server is sealed; `keyward operator unseal`{place} opens it again"))
+    let location = if status.kind.as_deref() == Some("keyfile") { " on its own machine" } else { "" };
+    session.output.print_status(&format!("the server is sealed; `keyward operator unseal`{location} opens it again"))
 }

@@ -61,10 +61,10 @@ impl StoreFlags {
     pub(super) fn body(&self, engine: &str) -> Result<Option<Value>, CliError> {
         let is_url = self.store.as_ref().is_none_or(|store| store.contains("://"));
         let in_files = matches!(engine, "yaml" | "file") || (engine.is_empty() && !is_url);
-        let place = if in_files { "path" } else { "address" };
+        let location = if in_files { "path" } else { "address" };
         let mut store = Map::new();
         for (name, value) in [
-            (place, &self.store),
+            (location, &self.store),
             ("mount", &self.store_mount),
             ("namespace", &self.store_namespace),
             ("auth_mount", &self.store_auth_mount),
@@ -109,9 +109,9 @@ pub(super) fn run(session: &mut Session, arguments: &Store) -> Result<(), CliErr
     let url = format!("sys/mounts/{path}/store");
     if let Some(store) = arguments.elsewhere.body("")? {
         client.plain().post(&url, &store)?;
-        return session.output.say(&format!("{path}/ now uses the new store settings"));
+        return session.output.print_status(&format!("{path}/ now uses the new store settings"));
     }
-    let body = client.get(&url, &[])?.map_or(Value::Null, |answer| answer.body);
+    let body = client.get(&url, &[])?.map_or(Value::Null, |response| response.body);
     if session.output.wrapped(&body)? {
         return Ok(());
     }

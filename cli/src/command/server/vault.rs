@@ -15,7 +15,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use self::settings::Settings;
-use super::{DEV_FOLDER, dev_client, dev_config, memory_folder, remove_stale_dev_data, say, until_stopped};
+use super::{DEV_FOLDER, dev_client, dev_config, memory_folder, print_stdout, remove_stale_dev_data, until_stopped};
 use crate::env::{Environment, LocalServer};
 use crate::error::CliError;
 use crate::output::quoted;
@@ -109,7 +109,7 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
             return Err(error);
         }
     };
-    let ended = until_stopped(running, |_| say(&banner));
+    let ended = until_stopped(running, |_| print_stdout(&banner));
     if let Some(file) = pid_file {
         fs::remove_file(file).ok();
     }

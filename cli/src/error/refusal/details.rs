@@ -16,7 +16,7 @@ pub(crate) fn server_hints(refusal: &Refusal) -> Vec<String> {
 /// Explains a problem document whose code is more specific than its status.
 pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)> {
     let code = refusal.details.code.as_deref().filter(|_| refusal.details.is_problem)?;
-    let said = refusal.errors.join("; ");
+    let server_message = refusal.errors.join("; ");
     Some(match (code, &refusal.token) {
         ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::Yes(origin)) => {
             let token =
@@ -42,7 +42,7 @@ pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)
         // The status is specific enough.
         ("SEALED" | "RATE_LIMITED" | "PAYLOAD_TOO_LARGE", _) => return None,
         _ if refusal.status >= 500 => return None,
-        _ => (format!("{} ({code})", lower(&said)), Vec::new()),
+        _ => (format!("{} ({code})", lower(&server_message)), Vec::new()),
     })
 }
 

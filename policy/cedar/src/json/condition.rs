@@ -173,13 +173,13 @@ fn timestamp(node: &Node) -> Option<Timestamp> {
 
 /// `datetime("2026-01-01T00:00:00Z")`
 fn datetime(reader: &mut Reader<'_>, member: &Member) -> Option<Tree> {
-    let Some(moment) = timestamp(&member.node) else {
+    let Some(instant) = timestamp(&member.node) else {
         return reader
             .error(member.node.at, format!("`{}`: expected a timestamp such as `2026-01-01T00:00:00Z`", member.name));
     };
-    let whole = Timestamp(moment.seconds().saturating_mul(1_000_000_000));
+    let whole = Timestamp(instant.seconds().saturating_mul(1_000_000_000));
     let mut written = Vec::new();
-    moment.write_rfc3339(&mut written, if whole == moment { Fraction::Shortest } else { Fraction::Millis });
+    instant.write_rfc3339(&mut written, if whole == instant { Fraction::Shortest } else { Fraction::Millis });
     Some(unary(UnaryOp::Datetime, text(&String::from_utf8_lossy(&written))))
 }
 

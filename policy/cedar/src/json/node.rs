@@ -64,7 +64,7 @@ pub(crate) fn read(source: &Source<'_>) -> Result<Node, RuleDiagnostic> {
         return Err(source.diagnostic(0, "the document is empty"));
     }
     // Members are skipped here, not parsed, so that deep nesting uses no stack.
-    let raw = serde_json::from_str(source.text).map_err(|error| wrong(source, 0, &error))?;
+    let raw = serde_json::from_str(source.text).map_err(|error| to_syntax_error(source, 0, &error))?;
     node(source, raw, 0)
 }
 
@@ -74,13 +74,13 @@ fn node(source: &Source<'_>, raw: &RawValue, depth: usize) -> Result<Node, RuleD
     if depth > DEPTH_MAX {
         return Err(source.diagnostic(at, format!("nested deeper than {DEPTH_MAX} levels")));
     }
-    let syntax_error = |error: serde_json::Error| wrong(source, at, &error);
+    let syntax_error = |error: serde_json::Error| to_syntax_error(source, at, &error);
     let value = match text.as_bytes().first() {
         Some(b'{') => {
             let pairs = serde_json::Deserializer::from_str(text).deserialize_map(Pairs).map_err(syntax_error)?;
             let member = |(name, value): (&RawValue, &RawValue)| {
                 let at = name.get().as_ptr() as usize - source.text.as_ptr() as usize;
-                let name = serde_json::from_str(name.get()).map_err(|error| wrong(source, at, &error))?;
+                let name = serde_json::from_str(name.get()).map_err(|error| to_syntax_error(source, at, &error))?;
                 Ok(Member { name, at, node: node(source, value, depth + 1)? })
             };
             Value::Object(pairs.into_iter().map(member).collect::<Result<_, RuleDiagnostic>>()?)
@@ -99,7 +99,7 @@ fn node(source: &Source<'_>, raw: &RawValue, depth: usize) -> Result<Node, RuleD
 }
 
 /// Converts a syntax error in the value that begins at byte `from`.
-fn wrong(source: &Source<'_>, from: usize, error: &serde_json::Error) -> RuleDiagnostic {
+fn to_syntax_error(source: &Source<'_>, from: usize, error: &serde_json::Error) -> RuleDiagnostic {
     let text = error.to_string();
     let text = text.split(" at line ").next().unwrap_or_default().replace("EOF while parsing", "the text ends inside");
     let rest = source.text.get(from..).unwrap_or_default();

@@ -1,5 +1,6 @@
 //! Conformance table of decisions, with strict guards and the example policies.
 
+use keyward_model::Timestamp;
 use serde_json::{Value, json};
 
 use super::{EXAMPLES, rules, tenant_state};
@@ -7,7 +8,6 @@ use crate::{
     Action, Attributes, Destination, Directory, Effect, JsonRequest, Principal, PrincipalKind, Resource, RuleContext,
     RuleRequest, RuleSet, SecretLocation, Sender, TenantState,
 };
-use keyward_model::Timestamp;
 
 /// A change to the default request context.
 #[derive(Clone, Copy)]
@@ -228,11 +228,11 @@ fn json_request(who: &str, action: &str, what: &str, changes: &str) -> JsonReque
     }
     context.as_object_mut().unwrap().retain(|_, value| !value.is_null());
     let uri = format!("keyward+kv2://secret/{}", location(what).path);
-    let question = json!({
+    let request_json = json!({
         "subject": {"type": "workload", "id": format!("service:prod:{who}")}, "action": {"name": action},
         "resource": {"type": "secret", "id": uri}, "context": context,
     });
-    serde_json::from_value(question).unwrap()
+    serde_json::from_value(request_json).unwrap()
 }
 
 fn location(what: &str) -> SecretLocation<'static> {

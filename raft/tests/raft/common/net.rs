@@ -455,10 +455,10 @@ impl Cluster {
         near.write_all(&u32::try_from(9 + body.len()).unwrap().to_le_bytes()).await.unwrap();
         near.write_all(&[1, 0, 0, 0, 0, 0, 0, 0, 0]).await.unwrap();
         near.write_all(&body).await.unwrap();
-        let mut answer = [0; 16];
-        near.read_exact(&mut answer).await.ok()?;
-        assert_eq!(answer[4], 0x81, "expected a handshake response");
-        Some(answer[13])
+        let mut response = [0; 16];
+        near.read_exact(&mut response).await.ok()?;
+        assert_eq!(response[4], 0x81, "expected a handshake response");
+        Some(response[13])
     }
 
     pub fn show(&self) -> String {

@@ -124,7 +124,7 @@ impl Role {
 
     /// Returns the data of a read response. The role ID has its own endpoint.
     pub(super) fn to_response(&self) -> Map<String, Value> {
-        let mut shown = self.token.to_json();
+        let mut rendered = self.token.to_json();
         for (name, value) in [
             ("bind_secret_id", json!(self.bind_secret_id)),
             ("local_secret_ids", json!(self.local_secret_ids)),
@@ -132,9 +132,9 @@ impl Role {
             ("secret_id_num_uses", json!(self.secret_id_uses)),
             ("secret_id_ttl", json!(self.secret_id_ttl_s)),
         ] {
-            shown.insert(name.to_owned(), value);
+            rendered.insert(name.to_owned(), value);
         }
-        shown
+        rendered
     }
 }
 

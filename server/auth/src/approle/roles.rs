@@ -59,8 +59,8 @@ pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
 pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let fields = role::fields();
     context.params.check(&fields)?;
-    let answer = update_role(context, name, context.params, true).await?;
-    Ok(context.with_parameter_warnings(answer, &fields))
+    let response = update_role(context, name, context.params, true).await?;
+    Ok(context.with_parameter_warnings(response, &fields))
 }
 
 /// Applies `params` to a role. A missing role is created only if `create` is set.

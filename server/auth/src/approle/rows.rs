@@ -85,7 +85,7 @@ pub(super) type Key = [u8; 32];
 /// # Errors
 /// A row cannot be read.
 pub(super) fn role(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option<Role>, Refusal> {
-    let key = names(mount).key(rows.keyring(), &place(name));
+    let key = names(mount).key(rows.keyring(), &role_path(name));
     let Some(found) = rows.get(Table::Entries, &key)? else { return Ok(None) };
     read(rows, found.body.expose())
 }
@@ -128,7 +128,7 @@ pub(super) fn put_role(draft: &mut Draft<'_>, mount: Id, role: &Role, before: Op
         draft.put(Table::Credentials, &key, owned_by(&mount.0, None), &role.id.0)?;
     }
     if before.is_none() {
-        let (names, path) = (names(mount), place(&role.name));
+        let (names, path) = (names(mount), role_path(&role.name));
         names.add_folders(draft, &path)?;
         let key = names.key(draft.keyring(), &path);
         draft.put(Table::Entries, &key, Columns::default(), &role.id.0)?;
@@ -141,7 +141,7 @@ pub(super) fn put_role(draft: &mut Draft<'_>, mount: Id, role: &Role, before: Op
 /// # Errors
 /// A row cannot be read.
 pub(super) fn remove_role(draft: &mut Draft<'_>, mount: Id, role: &Role) -> Result<(), Refusal> {
-    let (names, path) = (names(mount), place(&role.name));
+    let (names, path) = (names(mount), role_path(&role.name));
     let name = names.key(draft.keyring(), &path);
     draft.remove(Table::Entries, &name)?;
     names.remove_empty_folders(draft, &path)?;
@@ -249,7 +249,7 @@ fn names(mount: Id) -> Tree {
     Tree { mount, leaves: Table::Entries }
 }
 
-fn place(name: &str) -> String {
+fn role_path(name: &str) -> String {
     format!("{ROLES}/{name}")
 }
 

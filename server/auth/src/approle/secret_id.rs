@@ -197,11 +197,11 @@ fn is_within(networks: &[String], source: IpAddr) -> bool {
 }
 
 /// Checks a requested value against the role's limit (0 for unlimited). Defaults to the limit.
-fn within_limit(asked: Option<i64>, limit: i64, message: &'static str) -> Result<i64, Refusal> {
-    match asked {
+fn within_limit(requested: Option<i64>, limit: i64, message: &'static str) -> Result<i64, Refusal> {
+    match requested {
         None => Ok(limit),
-        Some(asked) if limit > 0 && (asked == 0 || asked > limit) => Err(Refusal::malformed(message)),
-        Some(asked) => Ok(asked),
+        Some(requested) if limit > 0 && (requested == 0 || requested > limit) => Err(Refusal::malformed(message)),
+        Some(requested) => Ok(requested),
     }
 }
 

@@ -61,11 +61,11 @@ async fn issue(
             Ok(secret)
         })
         .await?;
-    let mut answer = ApiResponse::data(&secret.to_create_response(text.expose()));
-    if let ResponseBody::Envelope(envelope) = &mut answer.form {
+    let mut response = ApiResponse::data(&secret.to_create_response(text.expose()));
+    if let ResponseBody::Envelope(envelope) = &mut response.form {
         envelope.accessor = Some(accessor);
     }
-    Ok(context.with_parameter_warnings(answer, fields))
+    Ok(context.with_parameter_warnings(response, fields))
 }
 
 /// Lists the accessors of a role's secret IDs.
@@ -121,12 +121,12 @@ pub(super) async fn destroy_by_accessor(context: &Context<'_>, name: &str) -> Re
 /// Removes expired secret IDs before responding. The response is Vault's, although Vault only starts the cleanup.
 pub(super) async fn tidy(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     while credentials::reap(context.worker, credentials::REAP_ROWS_MAX).await? > 0 {}
-    let mut answer = ApiResponse::with_warnings(vec![
+    let mut response = ApiResponse::with_warnings(vec![
         "Tidy operation successfully started. Any information from the operation will be printed to OpenBao's server logs."
             .into(),
     ]);
-    answer.status = 202;
-    Ok(context.with_parameter_warnings(answer, &[]))
+    response.status = 202;
+    Ok(context.with_parameter_warnings(response, &[]))
 }
 
 async fn remove(context: &Context<'_>, key: &Key) -> Result<ApiResponse, Refusal> {

@@ -111,9 +111,9 @@ fn read(context: &Context<'_>, name: &str, setting: &Setting) -> Result<ApiRespo
             None => None,
         };
     }
-    let mut answer = ApiResponse::data(&Value::Object(data));
-    setting.warning.into_iter().for_each(|warning| answer.warn(warning.to_owned()));
-    Ok(context.with_parameter_warnings(answer, &role::fields()))
+    let mut response = ApiResponse::data(&Value::Object(data));
+    setting.warning.into_iter().for_each(|warning| response.warn(warning.to_owned()));
+    Ok(context.with_parameter_warnings(response, &role::fields()))
 }
 
 /// Writes one setting and ignores other parameters.

@@ -18,7 +18,7 @@ use x509_parser::prelude::X509Certificate;
 use crate::entries;
 use crate::entries::Entry;
 use crate::import::prepared;
-use crate::text::{given, pem, quoted, unsupported};
+use crate::text::{pem, quoted, string_or_empty, unsupported};
 
 /// The serial numbers of a CRL, in decimal. As in OpenBao, they apply to every CA of the mount.
 #[derive(Default, Serialize, Deserialize)]
@@ -37,10 +37,10 @@ impl Entry for Crl {
     }
 
     fn update(&mut self, params: &Params<'_>, _: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
-        if !given(params, "url")?.is_empty() {
+        if !string_or_empty(params, "url")?.is_empty() {
             return Err(unsupported("fetching a CRL from a URL", "give the list in 'crl'"));
         }
-        let text = pem(&given(params, "crl")?);
+        let text = pem(&string_or_empty(params, "crl")?);
         let unreadable = || Refusal::malformed("failed to parse CRL: give it in 'crl', as PEM");
         let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();
         self.serials.clear();

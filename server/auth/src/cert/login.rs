@@ -17,7 +17,7 @@ use super::config::{self, Config};
 use super::crl::RevocationLists;
 use super::role::Role;
 use crate::entries;
-use crate::text::{given, quoted};
+use crate::text::{quoted, string_or_empty};
 
 /// The error for every invalid certificate or role.
 const INVALID_CERTIFICATE: Refusal = Refusal::LoginFailed("invalid certificate or no client certificate supplied");
@@ -61,7 +61,7 @@ async fn select_role(
     presented: &PresentedChain<'_>,
 ) -> Result<(String, Arc<Parsed<Role>>), Refusal> {
     let (worker, mount, named) =
-        (context.worker, context.mount()?, given(context.params, "name")?.to_ascii_lowercase());
+        (context.worker, context.mount()?, string_or_empty(context.params, "name")?.to_ascii_lowercase());
     let names = if named.is_empty() { entries::names::<Role>(worker, mount)? } else { vec![named] };
     let (mut roles, mut rejections) = (Vec::new(), Vec::new());
     for name in names {

@@ -3,25 +3,11 @@
 
 use keyward_api::import::content;
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::ancestors;
-use keyward_core::identity::subjects::change;
-use keyward_core::identity::subjects::records::Alias;
-use keyward_core::identity::subjects::records::AliasName;
-use keyward_core::identity::subjects::records::Entity;
-use keyward_core::identity::subjects::records::Group;
-use keyward_core::identity::subjects::records::GroupAlias;
-use keyward_core::identity::subjects::records::GroupKind;
-use keyward_core::identity::subjects::rows;
-use keyward_core::identity::subjects::validation;
-use keyward_core::pipeline::import::ImportInput;
-use keyward_core::pipeline::import::ImportTarget;
-use keyward_core::pipeline::import::Importer;
-use keyward_core::pipeline::import::Prepared;
-use keyward_core::pipeline::import::missing_dependency;
-use keyward_core::pipeline::import::mount_of;
-use keyward_core::pipeline::import::parse_id;
-use keyward_core::pipeline::import::state_of;
-use keyward_core::pipeline::import::unknown_format;
+use keyward_core::identity::subjects::records::{Alias, AliasName, Entity, Group, GroupAlias, GroupKind};
+use keyward_core::identity::subjects::{ancestors, change, rows, validation};
+use keyward_core::pipeline::import::{
+    ImportInput, ImportTarget, Importer, Prepared, missing_dependency, mount_of, parse_id, state_of, unknown_format,
+};
 use keyward_core::tables::ledger::Ledger;
 use keyward_model::{Id, SecretBytes, Table, Timestamp};
 use keyward_state::{Columns, Draft};
@@ -117,7 +103,7 @@ fn alias<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a
     let given: content::Alias = given.parse()?;
     let (id, entity) = (parse_id(at.name)?, parse_id(&given.owner)?);
     Ok(Prepared::new(move |draft| {
-        let (owner, location) = (rows::entity(draft, entity)?, place(draft, at, &given)?);
+        let (owner, location) = (rows::entity(draft, entity)?, alias_name_for(draft, at, &given)?);
         let duplicate = rows::alias_at(draft, &location)?.filter(|other| other.id != id);
         let duplicate = duplicate
             .map(|duplicate| {
@@ -171,7 +157,7 @@ fn group<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a
         let alias = match &alias {
             None => None,
             Some((id, given)) => {
-                let (id, location, created) = (parse_id(id)?, place(draft, at, given)?, given.created);
+                let (id, location, created) = (parse_id(id)?, alias_name_for(draft, at, given)?, given.created);
                 Some(GroupAlias { id, place: location, created, updated: created })
             }
         };
@@ -179,7 +165,7 @@ fn group<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a
     }))
 }
 
-fn place(draft: &mut Draft<'_>, at: ImportTarget<'_>, alias: &content::Alias) -> Result<AliasName, Refusal> {
+fn alias_name_for(draft: &mut Draft<'_>, at: ImportTarget<'_>, alias: &content::Alias) -> Result<AliasName, Refusal> {
     let mount = mount_of(draft, at, &alias.mount)?.filter(|mount| mount.is_auth());
     Ok(AliasName::at(
         &mount.ok_or(missing_dependency("the auth method of the alias has not been imported"))?,

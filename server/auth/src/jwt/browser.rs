@@ -23,7 +23,7 @@ use crate::entries;
 use crate::jose::Claims;
 use crate::jose::published::Document;
 use crate::remote::bearer;
-use crate::text::{credential, given, quoted};
+use crate::text::{credential, quoted, string_or_empty};
 
 const NO_CLIENT: &str = "OIDC login is not configured for this mount";
 /// Allowed skew of the provider's clock for `auth_time`, in seconds.
@@ -34,7 +34,7 @@ pub(super) async fn auth_url(context: &Context<'_>) -> Result<ApiResponse, Refus
     if config.public.oidc_client_id.is_empty() {
         return Err(Refusal::malformed(NO_CLIENT));
     }
-    let (name, redirect_uri) = (login::role_name(context, &config)?, given(context.params, "redirect_uri")?);
+    let (name, redirect_uri) = (login::role_name(context, &config)?, string_or_empty(context.params, "redirect_uri")?);
     let role = entries::find::<Role>(context.worker, context.mount()?, &name)?;
     let role = role.ok_or_else(|| Refusal::malformed(format!("role {} could not be found", quoted(&name))))?;
     if redirect_uri.is_empty() {
@@ -75,7 +75,7 @@ pub(super) async fn callback<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, 
     let (name, code) = (&state.payload.role, credential(context.params, "code")?);
     let role = login::role(context, name)?;
     if code.expose().is_empty() {
-        let error = quoted(&given(context.params, "error")?);
+        let error = quoted(&string_or_empty(context.params, "error")?);
         return Err(login::refuse(context, name, &format!("the provider sent no code; its error is {error}")));
     }
     let claims = claims(context, &config, &role, &state, code.expose()).await;

@@ -19,7 +19,7 @@ use super::issuer::{Keys, WELL_KNOWN};
 use crate::entries;
 use crate::import::prepared;
 use crate::jose::is_algorithm;
-use crate::text::{credential, given, unsupported};
+use crate::text::{credential, string_or_empty, unsupported};
 
 const FIELDS: [Field; 16] = [
     Field::text("bound_issuer"),
@@ -77,16 +77,16 @@ impl Config {
     fn from_params(params: &Params<'_>) -> Result<Self, Refusal> {
         let list = |name| params.strings(name).map(Option::unwrap_or_default);
         let public = PublicConfig {
-            bound_issuer: given(params, "bound_issuer")?,
-            default_role: given(params, "default_role")?.to_ascii_lowercase(),
-            jwks_ca_pem: given(params, "jwks_ca_pem")?,
-            jwks_url: given(params, "jwks_url")?,
+            bound_issuer: string_or_empty(params, "bound_issuer")?,
+            default_role: string_or_empty(params, "default_role")?.to_ascii_lowercase(),
+            jwks_ca_pem: string_or_empty(params, "jwks_ca_pem")?,
+            jwks_url: string_or_empty(params, "jwks_url")?,
             jwt_supported_algs: list("jwt_supported_algs")?,
             jwt_validation_pubkeys: list("jwt_validation_pubkeys")?,
-            oidc_client_id: given(params, "oidc_client_id")?,
-            oidc_discovery_ca_pem: given(params, "oidc_discovery_ca_pem")?,
-            oidc_discovery_url: given(params, "oidc_discovery_url")?,
-            oidc_response_mode: given(params, "oidc_response_mode")?,
+            oidc_client_id: string_or_empty(params, "oidc_client_id")?,
+            oidc_discovery_ca_pem: string_or_empty(params, "oidc_discovery_ca_pem")?,
+            oidc_discovery_url: string_or_empty(params, "oidc_discovery_url")?,
+            oidc_response_mode: string_or_empty(params, "oidc_response_mode")?,
             oidc_response_types: list("oidc_response_types")?,
             namespace_in_state: true,
         };

@@ -16,7 +16,7 @@ use super::issuer;
 use super::role::{Kind, Matching, Role, items};
 use crate::entries;
 use crate::jose::{Claims, Leeway};
-use crate::text::{credential, given, glob, quoted};
+use crate::text::{credential, glob, quoted, string_or_empty};
 
 /// The error for every invalid token or role.
 const INVALID_TOKEN: Refusal = Refusal::LoginFailed(
@@ -53,7 +53,7 @@ pub(super) fn config(context: &Context<'_>) -> Result<Arc<Parsed<Config>>, Refus
 
 /// The role that the request names, or else the default one.
 pub(super) fn role_name(context: &Context<'_>, config: &Config) -> Result<String, Refusal> {
-    let named = given(context.params, "role")?;
+    let named = string_or_empty(context.params, "role")?;
     let name = if named.is_empty() { &config.public.default_role } else { &named };
     if name.is_empty() { Err(Refusal::malformed("missing role")) } else { Ok(name.to_ascii_lowercase()) }
 }

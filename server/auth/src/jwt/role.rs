@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::entries;
 use crate::entries::{Entry, TokenRole};
-use crate::text::{given, set, unsupported};
+use crate::text::{set, string_or_empty, unsupported};
 
 const FIELDS: [Field; 21] = [
     Field::texts("allowed_redirect_uris"),
@@ -94,13 +94,13 @@ impl Entry for Role {
 
     /// `role_type` and `bound_claims_type` return to their defaults if they are not given, as in OpenBao.
     fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
-        self.role_type = match given(params, "role_type")?.as_str() {
+        self.role_type = match string_or_empty(params, "role_type")?.as_str() {
             "" | "oidc" => Kind::Oidc,
             "jwt" => Kind::Jwt,
             other => return Err(Refusal::malformed(format!("invalid 'role_type': {other}"))),
         };
         let mut warnings = entries::update_token(params, mount, &mut self.token)?;
-        self.bound_claims_type = match given(params, "bound_claims_type")?.as_str() {
+        self.bound_claims_type = match string_or_empty(params, "bound_claims_type")?.as_str() {
             "" | "string" => Matching::String,
             "glob" => Matching::Glob,
             other => return Err(Refusal::malformed(format!("invalid 'bound_claims_type': {other}"))),
@@ -195,7 +195,7 @@ fn refuse_unsupported(params: &Params<'_>) -> Result<(), Refusal> {
     if params.bool("token_policies_template_claims")? == Some(true) {
         return Err(unsupported("token_policies_template_claims", "use claim_mappings and a templated policy"));
     }
-    match given(params, "callback_mode")?.as_str() {
+    match string_or_empty(params, "callback_mode")?.as_str() {
         "" | "client" => Ok(()),
         "direct" | "device" => Err(unsupported("this callback_mode", "use 'client'")),
         other => Err(Refusal::malformed(format!("invalid 'callback_mode': {other}"))),

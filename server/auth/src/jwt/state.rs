@@ -15,7 +15,7 @@ use serde_json::json;
 use subtle::ConstantTimeEq as _;
 
 use super::config::PublicConfig;
-use crate::text::given;
+use crate::text::string_or_empty;
 
 /// Seconds that a user has to log in at the provider.
 const STATE_TTL_S: i64 = 600;
@@ -48,14 +48,14 @@ impl State {
     ) -> Result<Self, Refusal> {
         let barrier = &context.worker.app.barrier;
         let (random, begun_s) = (Id::random(barrier.entropy()), barrier.now().seconds());
-        let has_client_nonce = !given(context.params, "client_nonce")?.is_empty();
+        let has_client_nonce = !string_or_empty(context.params, "client_nonce")?.is_empty();
         Self::of(context, config, StatePayload { random, begun_s, role, redirect_uri, has_client_nonce })
     }
 
     /// Verifies the request's `state`. Returns `None` if it has expired or belongs to another mount, provider or
     /// client.
     pub(super) fn resume(context: &Context<'_>, config: &PublicConfig) -> Result<Option<Self>, Refusal> {
-        let text = given(context.params, "state")?;
+        let text = string_or_empty(context.params, "state")?;
         let bytes = text.split_once('.').and_then(|(payload, _)| URL_SAFE_NO_PAD.decode(payload).ok());
         let Some(payload) = bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()) else { return Ok(None) };
         let state = Self::of(context, config, payload)?;
@@ -67,7 +67,7 @@ impl State {
     fn of(context: &Context<'_>, config: &PublicConfig, payload: StatePayload) -> Result<Self, Refusal> {
         let bytes = postcard::to_stdvec(&payload).map_err(|error| Refusal::internal(error.to_string()))?;
         let (encoded, keys, mount) = (URL_SAFE_NO_PAD.encode(bytes), context.keys()?, context.mount()?.id.to_uuid());
-        let client_nonce = payload.has_client_nonce.then_some(given(context.params, "client_nonce")?);
+        let client_nonce = payload.has_client_nonce.then_some(string_or_empty(context.params, "client_nonce")?);
         let covered = json!([mount, config.oidc_discovery_url, config.oidc_client_id, client_nonce, encoded]);
         // The keyed token hash is an HMAC. No token begins with a NUL, since no header can carry one.
         let mac = |purpose: &str| URL_SAFE_NO_PAD.encode(token::key_of(&keys, &format!("\0oidc {purpose} {covered}")));

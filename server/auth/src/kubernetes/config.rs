@@ -19,7 +19,7 @@ use crate::entries;
 use crate::import::prepared;
 use crate::jose::KeySet;
 use crate::remote::Trust;
-use crate::text::{credential, given, unsupported};
+use crate::text::{credential, string_or_empty, unsupported};
 
 const FIELDS: [Field; 9] = [
     Field::bool("disable_iss_validation"),
@@ -73,10 +73,10 @@ impl Config {
             return Err(unsupported("use_annotations_as_alias_metadata", "use the custom metadata of the alias"));
         }
         let public = PublicConfig {
-            kubernetes_host: given(params, "kubernetes_host")?,
-            kubernetes_ca_cert: given(params, "kubernetes_ca_cert")?,
+            kubernetes_host: string_or_empty(params, "kubernetes_host")?,
+            kubernetes_ca_cert: string_or_empty(params, "kubernetes_ca_cert")?,
             pem_keys: params.strings("pem_keys")?.unwrap_or_default(),
-            issuer: given(params, "issuer")?,
+            issuer: string_or_empty(params, "issuer")?,
             disable_iss_validation: params.bool("disable_iss_validation")?.unwrap_or(true),
             disable_local_ca_jwt: flag("disable_local_ca_jwt")?,
             local_validation: flag("local_validation")?,

@@ -14,7 +14,7 @@ use super::role::{AliasSource, Role};
 use crate::entries;
 use crate::entries::DENIED;
 use crate::jose::{Claims, Jwt, Leeway};
-use crate::text::{credential, given, glob, quoted};
+use crate::text::{credential, glob, quoted, string_or_empty};
 
 /// Maximum number of audiences in a TokenReview.
 const AUDIENCES_MAX: usize = 32;
@@ -31,7 +31,7 @@ struct Account {
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let (params, mount) = (context.params, context.mount()?);
     params.check(&[Field::text("jwt"), Field::text("role")])?;
-    let (name, token) = (given(params, "role")?.to_ascii_lowercase(), credential(params, "jwt")?);
+    let (name, token) = (string_or_empty(params, "role")?.to_ascii_lowercase(), credential(params, "jwt")?);
     if name.is_empty() || token.expose().is_empty() {
         return Err(Refusal::malformed(if name.is_empty() { "missing role" } else { "missing jwt" }));
     }

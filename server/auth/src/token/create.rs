@@ -221,7 +221,7 @@ impl CreateRequest {
     fn policies(&self, role: &Role, parent: &[String], sudo: bool) -> Result<Vec<String>, Cow<'static, str>> {
         if !role.decides_policies() {
             let no_default = self.no_default_policy || role.no_default_policy;
-            return issue::policies(&TokenParams { given: &self.policies, parent, sudo, no_default });
+            return issue::policies(&TokenParams { requested_policies: &self.policies, parent, sudo, no_default });
         }
         let policies = role.policies(&self.policies, parent, self.no_default_policy)?;
         issue::check(&policies, parent)?;

@@ -34,7 +34,7 @@ pub(super) async fn check_not_last(context: &Context<'_>, key: &[u8; 32], scope:
         for row in rows.iter().filter(|row| row.key != key) {
             let opened = open(&keys, Table::Tokens, row)?;
             children += usize::from(opened.group == key);
-            let survives = token::decode(&opened)?.is_root() && stays(context, &row.key, key, scope)?;
+            let survives = token::decode(&opened)?.is_root() && survives_revocation(context, &row.key, key, scope)?;
             if survives {
                 return Ok(());
             }
@@ -50,7 +50,12 @@ pub(super) async fn check_not_last(context: &Context<'_>, key: &[u8; 32], scope:
 }
 
 /// Returns whether the token `other` is valid and survives the revocation of `revoked`.
-fn stays(context: &Context<'_>, other: &[u8], revoked: &[u8; 32], scope: RevokeScope) -> Result<bool, Refusal> {
+fn survives_revocation(
+    context: &Context<'_>,
+    other: &[u8],
+    revoked: &[u8; 32],
+    scope: RevokeScope,
+) -> Result<bool, Refusal> {
     let session = |key: &[u8]| match <[u8; 32]>::try_from(key) {
         Ok(key) => context.worker.session_by_key(&key),
         Err(_) => Ok(None),

@@ -100,8 +100,8 @@ pub(super) fn put(draft: &mut Draft<'_>, mount: Id, name: &str, user: &User) -> 
 /// # Errors
 /// It is not a string.
 pub(super) fn password_param(params: &Params<'_>) -> Result<Option<SecretBytes>, Refusal> {
-    let given = params.string("password")?.filter(|text| !text.is_empty());
-    Ok(given.map(|text| SecretBytes::new(text.into_owned().into_bytes())))
+    let new_password = params.string("password")?.filter(|text| !text.is_empty());
+    Ok(new_password.map(|text| SecretBytes::new(text.into_owned().into_bytes())))
 }
 
 /// Hashes the `password` parameter, or parses `password_hash`. Returns `None` if neither is given.

@@ -65,7 +65,7 @@ pub(super) async fn check(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let manifest: Manifest = serde_json::from_slice(&context.request.body)
         .map_err(|_| Refusal::malformed("the body must be the meta.json of a backup"))?;
     let app = Arc::clone(&context.worker.app);
-    let open_seal = tokio::task::spawn_blocking(move || opener(&app, &manifest, &[])).await;
+    let open_seal = tokio::task::spawn_blocking(move || open_backup_seal(&app, &manifest, &[])).await;
     let open_seal = open_seal.map_err(|error| Refusal::internal(error.to_string()))??;
     Ok(ApiResponse::bare(200, &json!({ "key_file_opens": open_seal.is_some() })))
 }
@@ -87,7 +87,7 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
         if target == Target::SameKeys {
             return Err(needs_force(manifest));
         }
-        match opener(app, manifest, &given)? {
+        match open_backup_seal(app, manifest, &given)? {
             None if !unseal_later => Err(manifest.wrong_key().into()),
             open_seal => Ok(open_seal),
         }
@@ -111,6 +111,7 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
     if revoke_tokens && has_keys {
         let root_token = token::generate(app.barrier.entropy());
         context.update_audit(|audit| audit.object = Some("root token"));
+        #[expect(clippy::disallowed_methods, reason = "the caller has opened the backup's seal")]
         context.write_step(|draft| token::put_root_token(draft, &root_token, false)).await?;
         body["root_token"] = json!(root_token.expose());
     }
@@ -152,7 +153,7 @@ fn needs_force(manifest: &Manifest) -> Refusal {
 }
 
 /// Opens one of the backup's seals with the `given` keys, which must match. Without any, tries this node's key file.
-fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Option<BackupKeys>, Refusal> {
+fn open_backup_seal(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Option<BackupKeys>, Refusal> {
     let by_key_files = manifest.seals.iter().any(seal::restore::is_key_file);
     let configured = app.config.seal.kind.name();
     if by_key_files && !manifest.seals.iter().any(|record| record.name().as_str() == configured) {

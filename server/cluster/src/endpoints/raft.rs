@@ -11,7 +11,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use super::{MEMBER, failure_tolerance, hex_number, number, remove};
-use crate::members::{CONTACT_TIMEOUT_MS, LAG_MAX, keeps_up};
+use crate::members::{CONTACT_TIMEOUT_MS, LAG_MAX, is_caught_up};
 
 /// The `sys/storage/raft` endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
@@ -90,7 +90,7 @@ async fn state(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             "last_contact": milliseconds(member.heard_ms.filter(|_| !leads).unwrap_or(0)),
             "last_term": leadership.term,
             "last_index": if leads { committed } else { member.matched.unwrap_or(0) },
-            "healthy": is_eligible && (leads || keeps_up(&member, committed)),
+            "healthy": is_eligible && (leads || is_caught_up(&member, committed)),
             "status": if leads { "leader" } else { role },
             "version": build::API_VERSION,
             "node_type": "voter",

@@ -26,10 +26,10 @@ pub async fn turn(worker: &Worker) -> Result<bool, Refusal> {
         return Ok(false); // rotated while waiting for the lock
     }
     let rotated = RotatedKeyring::of(app)?;
-    let mut facts = AuditContext::for_server(&app.barrier);
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("keyring rotation");
-    worker.write(&RefCell::new(facts), |draft| rotated.put(app, draft)).await?;
+    let mut audit_context = AuditContext::for_server(&app.barrier);
+    audit_context.set(EventKind::SysConfig, "administer", "system");
+    audit_context.object = Some("keyring rotation");
+    worker.write(&RefCell::new(audit_context), |draft| rotated.put(app, draft)).await?;
     tracing::info!("the keyring was rotated automatically");
     Ok(true)
 }

@@ -72,7 +72,7 @@ async fn tick(worker: &Worker, state: &mut JobState) -> Result<(), Refusal> {
             Ok(())
         })?)
     };
-    worker.write(&key_files::facts(worker, "seal").into(), decide).await.map(drop)
+    worker.write(&key_files::server_audit_context(worker, "seal").into(), decide).await.map(drop)
 }
 
 /// Whether the previous shares expire now. They outlast a rekey that they authorised, because until it is verified they

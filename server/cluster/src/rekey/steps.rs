@@ -111,8 +111,8 @@ fn collect(
 /// Writes the change. The ceremony ends whatever the outcome, because an unknown outcome may have changed the seals.
 async fn commit(context: &Context<'_>, current: &mut Option<Rekey>) -> Result<(), Refusal> {
     let Rekey { change, record, .. } = current.take().ok_or_else(|| Refusal::internal("no rekey to commit"))?;
-    context.update_audit(|facts| {
-        facts.object = Some(if change.set.or(change.remove).is_some() { "seal" } else { "seal check" })
+    context.update_audit(|audit_context| {
+        audit_context.object = Some(if change.set.or(change.remove).is_some() { "seal" } else { "seal check" })
     });
     let decide = |draft: &mut Draft<'_>| {
         let members = key_files::members(context.worker, draft)?;

@@ -127,8 +127,8 @@ pub async fn request_root_key(
     let mut stream = dial(trust, PeerProtocol::Unseal, member.node, &member.address).await?;
     let tls = stream.get_ref().1;
     let session = tls.export_keying_material([0; 32], EXPORTER, None).map_err(io::Error::other)?;
-    let shown = tls.peer_certificates().and_then(<[_]>::first).zip(held.certified.cert.first());
-    let (theirs, own) = shown.ok_or_else(|| io::Error::other("no certificate was presented"))?;
+    let peer_certificate = tls.peer_certificates().and_then(<[_]>::first).zip(held.certified.cert.first());
+    let (theirs, own) = peer_certificate.ok_or_else(|| io::Error::other("no certificate was presented"))?;
     let bond = EnvelopeBinding {
         cluster: trust.cluster(),
         domain,
@@ -161,10 +161,10 @@ async fn unseal(worker: &Worker, provider: u64, root: RootKey) -> Result<(), Str
         seal::open_with(&reader, root)
     });
     let opened = opening.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-    let mut facts = AuditContext::for_server(&app.barrier);
-    facts.set(EventKind::SysUnseal, "administer", "system");
-    facts.member = rows::node(worker.reader(), provider).ok().flatten().map(|row| row.node);
-    let recorded = worker.record(&facts, EventOutcome::Success, None).await;
+    let mut audit_context = AuditContext::for_server(&app.barrier);
+    audit_context.set(EventKind::SysUnseal, "administer", "system");
+    audit_context.member = rows::node(worker.reader(), provider).ok().flatten().map(|row| row.node);
+    let recorded = worker.record(&audit_context, EventOutcome::Success, None).await;
     recorded.map_err(|_| "the audit record of the unseal cannot be written".to_owned())?;
     app.barrier.unseal(opened, &app.store).map_err(|refusal| format!("{refusal:?}"))?;
     app.state::<UnsealCeremony>().reset();

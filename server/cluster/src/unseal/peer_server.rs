@@ -57,7 +57,7 @@ impl From<Refusal> for Rejection {
 
 /// Handles one request and closes the connection.
 pub async fn serve(worker: &Worker, connection: MemberConnection) {
-    let MemberConnection { peer, source, mut stream, slot: seat } = connection;
+    let MemberConnection { peer, source, mut stream, slot: connection_permit } = connection;
     let received = tokio::time::timeout(REQUEST_TIMEOUT, wire::receive(&mut stream)).await;
     let received =
         received.map_err(io::Error::from).flatten().and_then(|message| wire::decode::<UnsealRequest>(&message));
@@ -68,21 +68,21 @@ pub async fn serve(worker: &Worker, connection: MemberConnection) {
         worker.app.cluster.count_closed();
         return tracing::debug!(source = %source, "received a malformed unseal request from a member");
     };
-    let mut facts = AuditContext::for_server(&worker.app.barrier);
-    facts.source = Some(source);
-    facts.set(EventKind::SysConfig, "unseal_member", "system");
-    facts.object = Some("root key");
-    let answer = match release_root_key(worker, &requester, &request, &mut facts).await {
-        Ok(envelope) => UnsealResponse::given(&envelope),
+    let mut audit_context = AuditContext::for_server(&worker.app.barrier);
+    audit_context.source = Some(source);
+    audit_context.set(EventKind::SysConfig, "unseal_member", "system");
+    audit_context.object = Some("root key");
+    let response = match release_root_key(worker, &requester, &request, &mut audit_context).await {
+        Ok(envelope) => UnsealResponse::with_envelope(&envelope),
         Err(Rejection::Unavailable(text)) => UnsealResponse::refused(text),
         Err(Rejection::Denied(text)) => {
             tracing::warn!(source = %source, node = format!("{peer:016x}"), reason = text, "a member was not unsealed");
-            drop(worker.record(&facts, EventOutcome::Deny, Some("ACCESS_DENIED")).await);
+            drop(worker.record(&audit_context, EventOutcome::Deny, Some("ACCESS_DENIED")).await);
             UnsealResponse::refused(text)
         }
     };
-    let is_given = matches!(answer, UnsealResponse::Given { .. });
-    match wire::encode(&answer) {
+    let is_given = matches!(response, UnsealResponse::Given { .. });
+    match wire::encode(&response) {
         Ok(message) => match wire::send(&mut stream, &message).await {
             Ok(()) if is_given => tracing::info!(node = format!("{peer:016x}"), "a member was given the root key"),
             Ok(()) => {}
@@ -91,15 +91,16 @@ pub async fn serve(worker: &Worker, connection: MemberConnection) {
         Err(error) => tracing::error!(error = %error, "the unseal response is too long"),
     }
     drop(tokio::io::AsyncWriteExt::shutdown(&mut stream).await);
-    drop(seat);
+    drop(connection_permit);
 }
 
 impl Requester {
     fn of(number: u64, chain: Option<&[CertificateDer<'_>]>, session: Option<[u8; 32]>) -> Option<Self> {
         let leaf = chain?.first()?;
-        let facts = certificate::CertificateInfo::of(leaf).filter(|facts| facts.number == number)?;
+        let audit_context =
+            certificate::CertificateInfo::of(leaf).filter(|audit_context| audit_context.number == number)?;
         let party = Party { number, certificate: fingerprint(leaf) };
-        Some(Self { number, incarnation: facts.incarnation, party, session: session? })
+        Some(Self { number, incarnation: audit_context.incarnation, party, session: session? })
     }
 }
 
@@ -108,7 +109,7 @@ async fn release_root_key(
     worker: &Worker,
     requester: &Requester,
     request: &UnsealRequest,
-    facts: &mut AuditContext,
+    audit_context: &mut AuditContext,
 ) -> Result<Envelope, Rejection> {
     let app = &worker.app;
     if !app.cluster.unseal_limiter.try_acquire(requester.number, app.barrier.now().seconds()) {
@@ -124,7 +125,7 @@ async fn release_root_key(
     let Some(row) = rows::node(reader, requester.number)? else {
         return Err(Rejection::Denied("this node is not a member (any more)"));
     };
-    facts.member = Some(row.node);
+    audit_context.member = Some(row.node);
     if !app.config.seal.peer_unseal {
         return Err(Rejection::Denied("seal.peer_unseal is not enabled here"));
     }
@@ -152,7 +153,7 @@ async fn release_root_key(
     };
     let envelope =
         envelope::seal(&keys.root, &key, &bond).map_err(|_| Rejection::Denied("the request is not well formed"))?;
-    let recorded = worker.record(facts, EventOutcome::Success, None).await;
+    let recorded = worker.record(audit_context, EventOutcome::Success, None).await;
     recorded.map_err(|_| Rejection::Unavailable("this node cannot write the audit record"))?;
     Ok(envelope)
 }

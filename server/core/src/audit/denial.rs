@@ -24,8 +24,8 @@ pub enum Outcome {
 
 impl Outcome {
     /// Returns the error for this outcome, or `None` if allowed. The Vault API does not distinguish the reasons.
-    pub fn refusal(self, face: Api) -> Option<Refusal> {
-        match (self, face) {
+    pub fn refusal(self, api: Api) -> Option<Refusal> {
+        match (self, api) {
             (Self::Allowed, _) => None,
             (Self::Unfulfillable, Api::Native | Api::Translated) => {
                 Some(Refusal::Problem(Problem::OBLIGATION_UNSUPPORTED))

@@ -76,9 +76,9 @@ impl WriteRecorder {
         &self,
         batch: &mut Batch,
         position: RaftPosition,
-        carried: impl Iterator<Item = &'a [u8]> + Clone,
+        command_intents: impl Iterator<Item = &'a [u8]> + Clone,
     ) {
-        let intents = carried.flat_map(keyward_audit::intents);
+        let intents = command_intents.flat_map(keyward_audit::intents);
         let known = self.tail.count_present(position.index, intents.clone());
         for intent in intents.skip(known) {
             if batch.push_intent(intent, position).is_err() {
@@ -89,7 +89,7 @@ impl WriteRecorder {
 
     /// Ends startup, once the file has all records of the existing state. Appends the buffered records; later ones are
     /// appended immediately.
-    pub fn open(&self) {
+    pub fn finish_startup(&self) {
         // The lock excludes concurrent calls of `record`.
         let mut batch = self.lock();
         if !batch.is_empty() {
@@ -105,7 +105,7 @@ impl WriteRecorder {
     /// # Errors
     /// [`JournalError::Fatal`].
     pub fn make_durable(&self) -> Result<bool, JournalError> {
-        if self.starting.load(Ordering::Acquire) || !self.flush() {
+        if self.starting.load(Ordering::Acquire) || !self.retry_backlog() {
             return Ok(false);
         }
         self.journal.sync().map(|()| true)
@@ -117,9 +117,9 @@ impl WriteRecorder {
     }
 
     /// Records the commands of one log entry, skipping records that were written before a restart.
-    pub fn record<'a>(&self, position: RaftPosition, carried: impl Iterator<Item = &'a [u8]> + Clone) {
+    pub fn record<'a>(&self, position: RaftPosition, command_intents: impl Iterator<Item = &'a [u8]> + Clone) {
         let mut batch = self.lock();
-        self.add_missing(&mut batch, position, carried);
+        self.add_missing(&mut batch, position, command_intents);
         // A background job retries the whole backlog, so it is not retried here for each entry.
         if !self.starting.load(Ordering::Acquire) && !self.has_backlog() {
             self.append(&mut batch);
@@ -127,17 +127,17 @@ impl WriteRecorder {
     }
 
     /// Blocks the application of commands until the guard is dropped.
-    pub(crate) fn hold(&self) -> MutexGuard<'_, Batch> {
+    pub(crate) fn block_apply(&self) -> MutexGuard<'_, Batch> {
         self.lock()
     }
 
     /// Returns whether the backlog has room for the records of one more entry.
     pub fn has_room(&self) -> bool {
-        !self.has_backlog() || self.lock().size() <= BACKLOG_BYTES_MAX || self.flush()
+        !self.has_backlog() || self.lock().size() <= BACKLOG_BYTES_MAX || self.retry_backlog()
     }
 
     /// Retries the backlog and returns whether it is now empty. Until it is, the node accepts no new writes.
-    pub fn flush(&self) -> bool {
+    pub fn retry_backlog(&self) -> bool {
         if !self.has_backlog() {
             return true;
         }

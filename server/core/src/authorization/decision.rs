@@ -321,7 +321,7 @@ impl RuleEvaluator<'_> {
         let Some(resource) = resource else { return Ok(RuleVerdict::NotApplicable) };
         // Fail closed: a rule document that cannot be read might forbid anything.
         let Some(rules) = &self.rules.set else { return Ok(RuleVerdict::Denied(Outcome::Forbidden)) };
-        let rule_context = &circumstances(app.barrier.now(), request, question);
+        let rule_context = &build_rule_context(app.barrier.now(), request, question);
         let (principal, action) = (self.principal, question.action);
         Ok(RuleVerdict::Evaluated(query(
             rules,
@@ -352,7 +352,11 @@ fn acl_outcome(verdict: &Verdict<'_>) -> Outcome {
 }
 
 /// Builds the Cedar context from the time, the request and the selected key and version.
-fn circumstances<'a>(now: Timestamp, request: Option<&'a Request>, question: &'a AccessRequest<'_>) -> RuleContext<'a> {
+fn build_rule_context<'a>(
+    now: Timestamp,
+    request: Option<&'a Request>,
+    question: &'a AccessRequest<'_>,
+) -> RuleContext<'a> {
     let (pinned, alias) = match &question.selector {
         None => (false, Some("current")),
         Some(Selector::Version(_)) => (true, None),

@@ -154,7 +154,7 @@ pub trait Call {
     /// The parameters, under their Vault API names.
     fn parameters<'a>(&'a self, params: &'a Params<'a>) -> Box<dyn Parameters + 'a>;
     /// The value that the request reads, if any.
-    fn wanted_value(&self) -> Option<ReadTarget<'_>> {
+    fn read_target(&self) -> Option<ReadTarget<'_>> {
         None
     }
     /// Checks that the requested value exists before a use of a grant is consumed, and fills in the audit record.

@@ -191,9 +191,9 @@ impl<'a> Claim<'a> {
 /// The method rejects the login, or the token cannot be written.
 pub(super) async fn run(context: &Context<'_>, authenticate: Reply<'_, Claim<'_>>) -> Result<ApiResponse, Refusal> {
     let method = context.mount()?.engine.map_or("", |engine| engine.kind());
-    context.update_audit(|facts| {
-        facts.set(EventKind::AuthSuccess, "login", method);
-        facts.login = Some(record::Login { method, principal: None });
+    context.update_audit(|audit_context| {
+        audit_context.set(EventKind::AuthSuccess, "login", method);
+        audit_context.login = Some(record::Login { method, principal: None });
     });
     let delay = tokio::time::sleep(FAILURE_DURATION_MIN);
     match authenticate.await {
@@ -213,8 +213,8 @@ pub(super) async fn run(context: &Context<'_>, authenticate: Reply<'_, Claim<'_>
 
 /// Sets the caller in the audit record of a login.
 fn audit_caller(context: &Context<'_>, principal: Principal) {
-    context.update_audit(|facts| {
-        if let Some(login) = &mut facts.login {
+    context.update_audit(|audit_context| {
+        if let Some(login) = &mut audit_context.login {
             login.principal = Some(principal);
         }
     });
@@ -260,7 +260,9 @@ async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<ApiRespons
             let name = if token.accessor.is_empty() { text.expose() } else { &token.accessor };
             audit_caller(context, Principal::Entity(resolved.entity));
             let x5t = context.request.certificate.as_ref().map(|certificate| certificate.thumbprint().to_owned());
-            context.update_audit(|facts| facts.token = Some(Arc::new(TokenAuditId { x5t, ..TokenAuditId::of(name) })));
+            context.update_audit(|audit_context| {
+                audit_context.token = Some(Arc::new(TokenAuditId { x5t, ..TokenAuditId::of(name) }))
+            });
             Ok((token, text, resolved, warning))
         })
         .await?;

@@ -233,7 +233,7 @@ fn canonicalise(
     if let Handler::Call(read) = route.endpoint.handler {
         let call = read(worker, request, params, &mut audit.borrow_mut())?;
         route.mount = call.mount().cloned();
-        if let Some(wanted) = call.wanted_value() {
+        if let Some(wanted) = call.read_target() {
             audit.borrow_mut().set_target(&*worker.app.barrier.keyring()?, &wanted);
         }
         return Ok(Target { route, call: Some(call) });
@@ -267,7 +267,7 @@ fn decide(
     }
     let Some(session) = &caller.session else { return Err(Refusal::Unauthenticated) };
     if request.presents_grant {
-        let wanted = target.call.as_ref().and_then(|call| call.wanted_value());
+        let wanted = target.call.as_ref().and_then(|call| call.read_target());
         let wanted = wanted.ok_or(Refusal::Malformed(GRANT_NOT_ACCEPTED.into()))?;
         let grant = worker.check_presented_grant(request, session, &caller.sender, &wanted)?;
         return Ok(Permit { grant: Some(Box::new(grant)), ..Permit::new(caller, target) });
@@ -354,7 +354,7 @@ fn call_handler<'a>(context: &'a Context<'a>, permit: &'a Permit) -> Reply<'a> {
 /// Like [`call_handler`], for a request authorized by a grant: its pending write is committed first.
 async fn call_handler_with_grant(context: &Context<'_>, permit: &Permit) -> Result<ApiResponse, Refusal> {
     let (Some(grant), Some(call)) = (&permit.grant, &permit.target.call) else { return Err(Refusal::Denied) };
-    let wanted = call.wanted_value().ok_or(Refusal::Denied)?;
+    let wanted = call.read_target().ok_or(Refusal::Denied)?;
     if matches!(grant.pending_write, PendingWrite::Use(..)) {
         call.check_exists(context).await?;
     }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use keyward_providers::Fault;
-use keyward_providers::kv::{Change, ChangeResult, Metadata, Value, WhichVersion};
+use keyward_providers::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
 
 pub use self::external::{ExternalStore, ValidatedSettings};
 use crate::error::Refusal;
@@ -19,7 +19,7 @@ use crate::tables::mounts::Mount;
 /// The external store of a mount. It checks no policy and writes no audit record.
 pub trait Provider {
     /// Reads the value of a version.
-    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: WhichVersion) -> Reply<'a, Value>;
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, selector: RequestedVersion) -> Reply<'a, Value>;
 
     /// Reads the metadata of a secret.
     fn metadata<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, Metadata>;

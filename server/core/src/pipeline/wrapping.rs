@@ -51,7 +51,9 @@ pub async fn wrap_if_requested(context: &Context<'_>, mut response: ApiResponse)
     let body = body.trim_end_matches('\n').to_owned();
     let path = context.request.path.clone();
     // The action is unchanged: this is the only audit record of a wrapped read.
-    context.update_audit(|facts| (facts.kind, facts.engine) = (EventKind::WrapIssued, Some("wrapping")));
+    context.update_audit(|audit_context| {
+        (audit_context.kind, audit_context.engine) = (EventKind::WrapIssued, Some("wrapping"))
+    });
     issue(context, WrapParams { status: response.status, body, path, ttl_nanos, wrapped_accessor }, None).await
 }
 
@@ -160,7 +162,7 @@ pub fn is_wrapping(context: &Context<'_>) -> bool {
 /// # Errors
 /// There is no wrapped response.
 pub async fn legacy_unwrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.update_audit(|facts| facts.set(EventKind::WrapConsumed, "", "wrapping"));
+    context.update_audit(|audit_context| audit_context.set(EventKind::WrapConsumed, "", "wrapping"));
     let key = context.session()?.key;
     let wrapped = context
         .write(|draft: &mut Draft<'_>| {

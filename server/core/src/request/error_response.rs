@@ -6,14 +6,8 @@ use keyward_model::Id;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
-use crate::error::Detail;
-use crate::error::ErrorParts;
-use crate::error::ItemError;
-use crate::error::OUTCOME_UNKNOWN;
-use crate::error::Problem;
-use crate::error::Refusal;
-use crate::request::Api;
-use crate::request::Request;
+use crate::error::{Detail, ErrorParts, ItemError, OUTCOME_UNKNOWN, Problem, Refusal};
+use crate::request::{Api, Request};
 
 /// The `Retry-After` seconds for errors that do not specify any.
 const RETRY_AFTER_S: u64 = 1;
@@ -114,8 +108,8 @@ mod tests {
             (Problem::ACCESS_DENIED, true, vec![]),
         ] {
             let refusal = Refusal::Problem(problem);
-            let header_values = |answer: ApiResponse| {
-                let response = answer.into_response(Id::ZERO, false);
+            let header_values = |reply: ApiResponse| {
+                let response = reply.into_response(Id::ZERO, false);
                 let values = response.headers().get_all(header::WWW_AUTHENTICATE).iter();
                 values.map(|value| value.to_str().unwrap().to_owned()).collect::<Vec<_>>()
             };

@@ -87,7 +87,9 @@ impl App {
 
     /// Sets the node's instance of `T`, unless it has one.
     pub(crate) fn set_state<T: NodeState>(&self, state: T) {
-        self.states.get_or_insert_with(|| state);
+        let mut unused = Some(state);
+        self.states.get_or_insert_with(|| unused.take().unwrap_or_else(|| T::new(self)));
+        assert!(unused.is_none(), "the state was used before it was set");
     }
 
     /// Sets the plain audit stream.
@@ -135,7 +137,7 @@ impl App {
 
     /// Retries pending audit records. Returns `false` if some are still pending.
     pub fn catch_up_audit(&self) -> bool {
-        self.write_recorder.flush()
+        self.write_recorder.retry_backlog()
     }
 
     /// Returns whether audit records of writes are pending, without retrying them.
@@ -146,7 +148,7 @@ impl App {
     /// Blocks changes to this node's state until the guard is dropped.
     #[doc(hidden)]
     pub fn hold_state(&self) -> impl Drop {
-        self.write_recorder.hold()
+        self.write_recorder.block_apply()
     }
 
     /// Counts the error if it is an integrity error in this node's data.

@@ -26,6 +26,8 @@ pub struct Workflow {
     pub name: &'static str,
     /// Whether it also runs during the pause after a restore.
     pub on: RunsOn,
+    /// The most steps that an instance takes per turn, which limits its load on the node.
+    pub steps_per_turn: usize,
     /// The ids of the unfinished instances.
     pub unfinished: fn(&Worker) -> Result<Vec<Id>, Refusal>,
     /// Continues an instance on a node that has been the leader since the given time.
@@ -79,7 +81,11 @@ impl Runner {
     /// The node is sealed, or the unfinished instances cannot be read.
     pub async fn turn(&mut self, worker: &Worker) -> Result<(), Refusal> {
         let started = Instant::now();
-        while self.round(worker).await? == StepResult::Continue && started.elapsed() < TURN {}
+        for _ in 0..self.workflow.steps_per_turn {
+            if self.round(worker).await? != StepResult::Continue || started.elapsed() >= TURN {
+                break;
+            }
+        }
         Ok(())
     }
 

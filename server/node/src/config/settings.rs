@@ -91,7 +91,7 @@ fn found<'a>(table: &'a DeTable<'a>, prefix: &str, out: &mut Vec<ParsedSetting<'
 pub(super) fn explain(text: &str, table: &Spanned<DeTable<'_>>, error: &toml::de::Error) -> String {
     let mut all = Vec::new();
     found(table.get_ref(), "", &mut all);
-    let unknown_name: Vec<_> = all.iter().filter_map(|found| misplaced(text, found)).collect();
+    let unknown_name: Vec<_> = all.iter().filter_map(|found| unknown_name_error(text, found)).collect();
     if !unknown_name.is_empty() {
         return unknown_name.join("\n");
     }
@@ -100,7 +100,7 @@ pub(super) fn explain(text: &str, table: &Spanned<DeTable<'_>>, error: &toml::de
     let found = all.iter().rfind(|found| found.span.start <= at.start && at.end <= found.span.end);
     match found.and_then(|found| Some((found, expected(&found.name)?))) {
         Some((found, expected)) => {
-            let (name, given) = (&found.name, shown(text, &found.span));
+            let (name, given) = (&found.name, quoted_value(text, &found.span));
             format!("line {}: `{name}` must be {expected}\nit is {given}", line(text, found.span.start))
         }
         None => format!("line {}: {}", line(text, at.start), error.message()),
@@ -112,7 +112,7 @@ fn expected(name: &str) -> Option<&'static str> {
 }
 
 /// Returns the error for an unknown name, or for a section used as a setting.
-fn misplaced(text: &str, found: &ParsedSetting<'_>) -> Option<String> {
+fn unknown_name_error(text: &str, found: &ParsedSetting<'_>) -> Option<String> {
     let (name, is_table) = (found.name.as_str(), matches!(found.value, DeValue::Table(_)));
     if expected(name).is_some() {
         return None;
@@ -166,8 +166,8 @@ pub(super) fn not_toml(text: &str, error: &toml::de::Error) -> String {
         }
         _ => "",
     };
-    let shown: String = written.chars().take(QUOTED_CHARS_MAX).collect();
-    format!("line {number} is not TOML: {}\n  {shown}{hint}", error.message().replace('\n', ", "))
+    let quoted_value: String = written.chars().take(QUOTED_CHARS_MAX).collect();
+    format!("line {number} is not TOML: {}\n  {quoted_value}{hint}", error.message().replace('\n', ", "))
 }
 
 /// Returns the line number of a setting's value.
@@ -181,7 +181,7 @@ fn line(text: &str, at: usize) -> usize {
     text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1
 }
 
-fn shown(text: &str, span: &Range<usize>) -> String {
+fn quoted_value(text: &str, span: &Range<usize>) -> String {
     let value = text.get(span.clone()).unwrap_or_default();
     match value.char_indices().nth(QUOTED_CHARS_MAX) {
         Some((end, _)) => format!("{}…", value.get(..end).unwrap_or_default()),

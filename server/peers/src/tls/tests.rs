@@ -1,7 +1,7 @@
 //! Handshakes between nodes of one cluster, of two, and with certificates of other kinds.
 
 use keyward_model::{Clock as _, SystemClock};
-use keyward_node::config::LEAF_S;
+use keyward_node::config::CERTIFICATE_S_DEFAULT;
 use rustls_pki_types::PrivateKeyDer;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -84,7 +84,7 @@ fn rejects_other_cluster_and_expired_certificate() {
     let (one, outsider) = (trust(&ours, 1), trust(&theirs, 2));
     let (config, name) = outsider.client(PeerProtocol::Raft, 1).unwrap();
     assert!(handshake(&one, config, name).is_err());
-    let expired = trust_at(&ours, 2, now_s() - LEAF_S - 60);
+    let expired = trust_at(&ours, 2, now_s() - CERTIFICATE_S_DEFAULT - 60);
     let (config, name) = expired.client(PeerProtocol::Raft, 1).unwrap();
     let error = handshake(&one, config, name).unwrap_err();
     assert!(error.contains("expired"), "{error}");

@@ -43,7 +43,7 @@ impl UnsealResponse {
     }
 
     /// Creates a response carrying `envelope`.
-    pub fn given(envelope: &Envelope) -> Self {
+    pub fn with_envelope(envelope: &Envelope) -> Self {
         let Envelope { encapsulated, sealed } = envelope;
         Self::Given { encapsulated: STANDARD.encode(encapsulated), sealed: STANDARD.encode(sealed) }
     }
@@ -69,15 +69,14 @@ mod tests {
     use keyward_model::SecretBytes;
 
     use super::*;
-    use crate::wire::decode;
-    use crate::wire::encode;
+    use crate::wire::{decode, encode};
 
     #[test]
     fn messages_round_trip_and_reject_garbage() {
         let request = UnsealRequest { key: "AA==".into(), generation: Generation { seals: 1, keyring: 2 } };
         assert_eq!(decode::<UnsealRequest>(&encode(&request).unwrap()).unwrap(), request);
         let envelope = Envelope { encapsulated: vec![1; 32], sealed: vec![2; 48] };
-        let response: UnsealResponse = decode(&encode(&UnsealResponse::given(&envelope)).unwrap()).unwrap();
+        let response: UnsealResponse = decode(&encode(&UnsealResponse::with_envelope(&envelope)).unwrap()).unwrap();
         assert_eq!(response.envelope().unwrap(), envelope);
         let refused: UnsealResponse = decode(&encode(&UnsealResponse::refused("no")).unwrap()).unwrap();
         assert_eq!(refused.envelope().unwrap_err().to_string(), "no");

@@ -41,18 +41,18 @@ pub static HASHICORP_KV1: Engine =
 
 /// Builds the response to a change, including the store's warnings.
 fn change_response(changed: ChangeResult) -> ApiResponse {
-    let ChangeResult { raw_json: shown, warnings, .. } = changed;
-    let Some(shown) = shown else { return ApiResponse::with_warnings(warnings) };
-    let mut answer = ApiResponse::json(shown.into_string().into_bytes());
-    warnings.into_iter().for_each(|warning| answer.warn(warning));
-    answer
+    let ChangeResult { raw_json: rendered, warnings, .. } = changed;
+    let Some(rendered) = rendered else { return ApiResponse::with_warnings(warnings) };
+    let mut response = ApiResponse::json(rendered.into_string().into_bytes());
+    warnings.into_iter().for_each(|warning| response.warn(warning));
+    response
 }
 
 /// Returns the provider's metadata for a deleted or destroyed version, if that is the error.
 fn removed_version_metadata(refusal: &Refusal) -> Option<&str> {
     match refusal {
         Refusal::Store(fault) => match &**fault {
-            Fault::Deleted(Some(shown)) | Fault::Destroyed(Some(shown)) => Some(shown),
+            Fault::Deleted(Some(rendered)) | Fault::Destroyed(Some(rendered)) => Some(rendered),
             _ => None,
         },
         _ => None,

@@ -18,7 +18,7 @@ use keyward_model::SecretBytes;
 use keyward_node::config::Enforcement;
 use keyward_providers::Fault;
 use keyward_providers::file::Files;
-use keyward_providers::kv::{Change, ChangeResult, Metadata, Value, WhichVersion};
+use keyward_providers::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
 use keyward_providers::yaml::Yaml;
 use keyward_wire::json::{Limits, Object};
 use serde::{Deserialize, Serialize};
@@ -94,10 +94,10 @@ impl Store {
         })
     }
 
-    async fn read(&self, path: &str, which: WhichVersion) -> Result<Value, Fault> {
+    async fn read(&self, path: &str, selector: RequestedVersion) -> Result<Value, Fault> {
         match self {
-            Self::Yaml(yaml) => yaml.read(path, which).await,
-            Self::Files(files) => files.read(path, which).await,
+            Self::Yaml(yaml) => yaml.read(path, selector).await,
+            Self::Files(files) => files.read(path, selector).await,
         }
     }
 
@@ -141,8 +141,8 @@ fn decode(settings: &SecretBytes) -> Result<Settings, Refusal> {
 struct FileProvider(Arc<Store>);
 
 impl Provider for FileProvider {
-    fn read<'a>(&'a self, _: &'a Worker, path: &'a str, which: WhichVersion) -> Reply<'a, Value> {
-        Box::pin(async move { Ok(self.0.read(path, which).await?) })
+    fn read<'a>(&'a self, _: &'a Worker, path: &'a str, selector: RequestedVersion) -> Reply<'a, Value> {
+        Box::pin(async move { Ok(self.0.read(path, selector).await?) })
     }
 
     fn metadata<'a>(&'a self, _: &'a Worker, path: &'a str) -> Reply<'a, Metadata> {
@@ -178,10 +178,10 @@ async fn validate_settings(kind: Kind, context: &Context<'_>, store: &str) -> Re
     let path = path(kind, folder, store)?;
     let found = Store::open(kind, context.worker, &path)?.check_readable().await;
     found.map_err(|fault| {
-        let shown = folder.join(&path);
+        let rendered = folder.join(&path);
         Refusal::malformed(match fault {
             Fault::Unavailable(why) | Fault::Forbidden(why) => {
-                format!("nothing was changed: {}: {why}", shown.display())
+                format!("nothing was changed: {}: {why}", rendered.display())
             }
             Fault::Protocol(why) => format!("nothing was changed: {why}"),
             fault => format!("nothing was changed: {fault}"),

@@ -3,11 +3,7 @@
 use keyward_api::import::Hidden;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::Change;
-use keyward_core::pipeline::import::ImportInput;
-use keyward_core::pipeline::import::ImportTarget;
-use keyward_core::pipeline::import::Importer;
-use keyward_core::pipeline::import::Prepared;
+use keyward_core::pipeline::import::{Change, ImportInput, ImportTarget, Importer, Prepared};
 use keyward_kv::to_stored;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
@@ -16,8 +12,7 @@ use keyward_state::keys::Keys;
 use keyward_wire::json::{Limits, Object};
 
 use super::kv2;
-use crate::store::SecretStore;
-use crate::store::canonical;
+use crate::store::{SecretStore, canonical};
 
 /// A secret of KV version 1, by its path.
 pub(super) const KV1: Importer = Importer {
@@ -49,14 +44,14 @@ pub(super) fn value(text: &str) -> Result<SecretBytes, Refusal> {
 }
 
 /// Audits each secret as a write or a deletion, so that searches find it and watchers are notified.
-fn describe_change(keys: &Keys, at: ImportTarget<'_>, change: Change, facts: &mut AuditContext) {
+fn describe_change(keys: &Keys, at: ImportTarget<'_>, change: Change, audit_context: &mut AuditContext) {
     let engine = if at.mount.kind == kv2::KIND { "kv2" } else { "kv1" };
     match change {
-        Change::Put => facts.set(EventKind::VersionCreated, "write", engine),
-        Change::Removed if engine == "kv2" => facts.set(EventKind::VersionDestroyed, "destroy", engine),
-        Change::Removed => facts.set(EventKind::SecretDeleted, "delete", engine),
+        Change::Put => audit_context.set(EventKind::VersionCreated, "write", engine),
+        Change::Removed if engine == "kv2" => audit_context.set(EventKind::VersionDestroyed, "destroy", engine),
+        Change::Removed => audit_context.set(EventKind::SecretDeleted, "delete", engine),
     }
-    facts.set_secret(at.mount.references(keys, at.path, None));
+    audit_context.set_secret(at.mount.references(keys, at.path, None));
 }
 
 fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {

@@ -78,11 +78,11 @@ fn show(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
 pub(super) fn with_lease(context: &Context<'_>, value: &[u8]) -> Result<ApiResponse, Refusal> {
     let text = std::str::from_utf8(value).map_err(|_| Refusal::internal("an entry is not UTF-8"))?;
     let lease = lease_of(Raw::trusted(text)).unwrap_or(context.mount()?.default_lease());
-    let mut answer = ApiResponse::json(value.to_vec());
-    if let ResponseBody::Envelope(envelope) = &mut answer.form {
+    let mut response = ApiResponse::json(value.to_vec());
+    if let ResponseBody::Envelope(envelope) = &mut response.form {
         envelope.lease_duration = lease;
     }
-    Ok(context.with_parameter_warnings(answer, &FIELDS))
+    Ok(context.with_parameter_warnings(response, &FIELDS))
 }
 
 async fn put(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {

@@ -22,7 +22,7 @@ use keyward_wire::response::{ApiResponse, ResponseBody};
 
 use crate::engines::kv1::EXISTS;
 use crate::store;
-use crate::store::{Applied, ChangeError, FoundVersion, SecretStore, VersionValue, canonical};
+use crate::store::{ChangeError, ChangeOutcome, FoundVersion, SecretStore, VersionValue, canonical};
 
 /// The engine's name in mount rows.
 pub const KIND: &str = store::KV2;
@@ -230,12 +230,12 @@ fn fallback(rest: &str, operation: Operation) -> ApiResponse {
             )
         }
     };
-    let mut answer = ApiResponse::raw(404, b"null".to_vec());
-    if let ResponseBody::Envelope(envelope) = &mut answer.form {
+    let mut response = ApiResponse::raw(404, b"null".to_vec());
+    if let ResponseBody::Envelope(envelope) = &mut response.form {
         envelope.data = None;
         envelope.warnings.push(hint);
     }
-    answer
+    response
 }
 
 /// Checks that a path can hold a secret. An empty path is not found, and a non-canonical one gets the fallback
@@ -251,7 +251,7 @@ pub(in crate::engines) fn key_path(context: &Context<'_>, path: &str) -> Result<
 pub(in crate::engines) fn authorized_read<'a>(context: &Context<'a>) -> Result<Authorization<'a, Read>, Refusal> {
     let authorization = context.authorization::<Read>()?;
     if let VersionSelector::Alias(name) = &authorization.operation().version {
-        context.update_audit(|facts| facts.alias = Some(name.clone()));
+        context.update_audit(|audit_context| audit_context.alias = Some(name.clone()));
     }
     Ok(authorization)
 }
@@ -263,7 +263,7 @@ pub(in crate::engines) fn authorized_change<'a>(context: &Context<'a>) -> Result
         authorization.operation()
         && let [number] = numbers[..]
     {
-        context.update_audit(|facts| facts.version = u64::try_from(number).ok());
+        context.update_audit(|audit_context| audit_context.version = u64::try_from(number).ok());
     }
     Ok(authorization)
 }
@@ -281,11 +281,11 @@ fn find(authorization: &Authorization<'_, Read>) -> Result<FoundVersion, Refusal
 fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&DATA_READ)?;
     let authorization = authorized_read(context)?;
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     let FoundVersion { record, version, value } = find(&authorization)?;
-    let answer = if let VersionValue::Live(value) = value {
+    let response = if let VersionValue::Live(value) = value {
         let mut out = Vec::with_capacity(value.expose().len() + 192);
         render::read(&mut out, Some(value.expose()), &version, &record);
         ApiResponse::json(out)
@@ -294,19 +294,19 @@ fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
         render::read(&mut out, None, &version, &record);
         ApiResponse::raw(404, out)
     };
-    Ok(context.with_parameter_warnings(answer, &DATA_READ))
+    Ok(context.with_parameter_warnings(response, &DATA_READ))
 }
 
 fn read_subkeys(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&SUBKEYS)?;
     let authorization = authorized_read(context)?;
     let depth = context.params.int("depth")?.unwrap_or(0);
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     let FoundVersion { record, version, value } = find(&authorization)?;
     let mut out = Vec::new();
-    let answer = if let VersionValue::Live(value) = value {
+    let response = if let VersionValue::Live(value) = value {
         let tree = subkeys::of(value.expose(), depth).map_err(|error| Refusal::internal(error.to_string()))?;
         render::subkeys(&mut out, Some(&tree), &version, &record);
         ApiResponse::json(out)
@@ -314,14 +314,14 @@ fn read_subkeys(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusa
         render::subkeys(&mut out, None, &version, &record);
         ApiResponse::raw(404, out)
     };
-    Ok(context.with_parameter_warnings(answer, &SUBKEYS))
+    Ok(context.with_parameter_warnings(response, &SUBKEYS))
 }
 
 fn read_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&METADATA_READ)?;
     let destroyers = context.params.bool("destroyed_by")?.unwrap_or_default();
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?.ok_or(Refusal::Absent)?;
     let mut out = Vec::with_capacity(512);
@@ -333,11 +333,11 @@ fn read_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refus
 async fn write_data(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&DATA)?;
     let authorization = authorized_change(context)?;
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     let render = |applied| match applied {
-        Ok(Applied { record: Some(record), versions }) => {
+        Ok(ChangeOutcome { record: Some(record), versions }) => {
             let mut out = Vec::with_capacity(160);
             if let Some(version) = versions.last().and_then(|number| record.version(*number)) {
                 render::version(&mut out, version, &record);
@@ -376,8 +376,8 @@ async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<A
     if path.is_empty() {
         return Ok(ApiResponse::no_content());
     }
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     apply(context, &authorized_change(context)?).await
 }
@@ -386,8 +386,8 @@ async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<A
 async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&VERSIONS)?;
     let authorization = authorized_change(context)?;
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     apply(context, &authorization).await
 }
@@ -395,8 +395,8 @@ async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refu
 async fn change_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&METADATA)?;
     let authorization = authorized_change(context)?;
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     let Change::UpdateMetadata(change, _) = authorization.operation() else {
         return Err(Refusal::internal("a metadata request was read as another change"));

@@ -38,7 +38,7 @@ const CONCURRENCY: usize = 16;
 /// The store is unreachable, or a write fails. The next attempt finds what was already written to the store.
 pub(super) async fn switch_back(
     worker: &Worker,
-    facts: &RefCell<AuditContext>,
+    audit_context: &RefCell<AuditContext>,
     mount: &Mount,
     migration: &Migration,
 ) -> Result<StepResult, Refusal> {
@@ -46,32 +46,32 @@ pub(super) async fn switch_back(
     if mount.closed.is_some() {
         // A previous leader stopped while writes were blocked. Unblock them, since the store may be down for a long
         // time.
-        switch::block_writes(worker, facts, mount.id, migration.pass, false).await?;
+        switch::block_writes(worker, audit_context, mount.id, migration.pass, false).await?;
     }
     let source = Source::of(worker, mount, &before.kind)?;
     // Copy without blocking writes first, then block them and copy the little that changed meanwhile.
-    if !copy_changes(&source, facts, migration.pass).await?
-        || !switch::block_writes(worker, facts, mount.id, migration.pass, true).await?
+    if !copy_changes(&source, audit_context, migration.pass).await?
+        || !switch::block_writes(worker, audit_context, mount.id, migration.pass, true).await?
     {
         return Ok(StepResult::Idle);
     }
     let result = async {
-        if copy_changes(&source, facts, migration.pass).await? {
-            restore_external_mount(&source, facts, migration.pass).await
+        if copy_changes(&source, audit_context, migration.pass).await? {
+            restore_external_mount(&source, audit_context, migration.pass).await
         } else {
             Ok(())
         }
     };
     let result = result.await;
     if result.is_err() {
-        switch::block_writes(worker, facts, mount.id, migration.pass, false).await?;
+        switch::block_writes(worker, audit_context, mount.id, migration.pass, false).await?;
     }
     result.map(|()| StepResult::Idle)
 }
 
 /// Writes all local changes to the store. If any secret conflicts, writes none of them, aborts the switch and returns
 /// `false`.
-async fn copy_changes(source: &Source<'_>, facts: &RefCell<AuditContext>, pass: u64) -> Result<bool, Refusal> {
+async fn copy_changes(source: &Source<'_>, audit_context: &RefCell<AuditContext>, pass: u64) -> Result<bool, Refusal> {
     let removed = SecretStore::removals(source.worker, source.operator)?;
     let rules_read_attributes = rules_read_attributes(source.worker)?;
     let mut paths = changed_paths(source).await?;
@@ -90,11 +90,11 @@ async fn copy_changes(source: &Source<'_>, facts: &RefCell<AuditContext>, pass: 
         }
     }
     if !conflicts.is_empty() {
-        abort_with_conflicts(source, facts, pass, &conflicts).await?;
+        abort_with_conflicts(source, audit_context, pass, &conflicts).await?;
         return Ok(false);
     }
     let written =
-        pending.into_iter().map(async |(path, operations)| copy_secret(source, facts, &path, operations).await);
+        pending.into_iter().map(async |(path, operations)| copy_secret(source, audit_context, &path, operations).await);
     stream::iter(written).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
     Ok(true)
 }
@@ -133,7 +133,7 @@ fn rules_read_attributes(worker: &Worker) -> Result<bool, Refusal> {
 /// Keeps the mount local, unblocks writes, and records the conflicting secrets.
 async fn abort_with_conflicts(
     source: &Source<'_>,
-    facts: &RefCell<AuditContext>,
+    audit_context: &RefCell<AuditContext>,
     pass: u64,
     conflicts: &[(String, &'static str)],
 ) -> Result<(), Refusal> {
@@ -146,12 +146,16 @@ async fn abort_with_conflicts(
         migration.state = State::Switched;
         migration.put(draft, mount.id)
     };
-    source.worker.write(facts, write).await?;
+    source.worker.write(audit_context, write).await?;
     Ok(())
 }
 
 /// Makes the mount use the external store again.
-async fn restore_external_mount(source: &Source<'_>, facts: &RefCell<AuditContext>, pass: u64) -> Result<(), Refusal> {
+async fn restore_external_mount(
+    source: &Source<'_>,
+    audit_context: &RefCell<AuditContext>,
+    pass: u64,
+) -> Result<(), Refusal> {
     let write = |draft: &mut Draft<'_>| {
         let Some((mut migration, mut mount)) = load_for_pass(draft, source.mount.id, pass)? else { return Ok(()) };
         let Some(before) = migration.before.take() else { return Ok(()) };
@@ -165,6 +169,6 @@ async fn restore_external_mount(source: &Source<'_>, facts: &RefCell<AuditContex
         SecretStore::track_removals(draft, source.operator, false)?;
         SecretStore::forget_removals(draft, source.operator, &mut usize::MAX.clone()).map(drop)
     };
-    source.worker.write(facts, write).await?;
+    source.worker.write(audit_context, write).await?;
     Ok(())
 }

@@ -62,11 +62,11 @@ impl Pass {
     pub(super) async fn step(
         &mut self,
         source: &Source<'_>,
-        facts: &RefCell<AuditContext>,
+        audit_context: &RefCell<AuditContext>,
     ) -> Result<StepResult, Refusal> {
         let names = self.walk.next_batch(source, SECRETS_PER_STEP).await?;
         if names.remote.is_empty() && names.local_only.is_empty() {
-            self.write(source, facts, &[]).await?;
+            self.write(source, audit_context, &[]).await?;
             return Ok(StepResult::Idle);
         }
         let gone = names.local_only.into_iter().map(|path| match self.task {
@@ -83,7 +83,7 @@ impl Pass {
             }
             return Ok(StepResult::Continue);
         }
-        let is_current = self.write(source, facts, &outcome).await?;
+        let is_current = self.write(source, audit_context, &outcome).await?;
         Ok(if is_current { StepResult::Continue } else { StepResult::Idle })
     }
 
@@ -94,14 +94,14 @@ impl Pass {
     pub(super) async fn recopy(
         &mut self,
         source: &Source<'_>,
-        facts: &RefCell<AuditContext>,
+        audit_context: &RefCell<AuditContext>,
         paths: Vec<String>,
     ) -> Result<(), Refusal> {
         let mut paths = paths.into_iter().peekable();
         while paths.peek().is_some() {
             let batch = paths.by_ref().take(SECRETS_PER_STEP).collect();
             let outcome = examine(source, Task::Copy, batch).await?;
-            self.write(source, facts, &outcome).await?;
+            self.write(source, audit_context, &outcome).await?;
         }
         Ok(())
     }
@@ -110,7 +110,7 @@ impl Pass {
     async fn write(
         &mut self,
         source: &Source<'_>,
-        facts: &RefCell<AuditContext>,
+        audit_context: &RefCell<AuditContext>,
         outcome: &[(String, SecretOutcome)],
     ) -> Result<bool, Refusal> {
         let mount = source.mount.id;
@@ -118,7 +118,7 @@ impl Pass {
         loop {
             let same = self.same;
             let write = |draft: &mut Draft<'_>| put_batch(draft, mount, self.number, same, left);
-            let (done, _) = source.worker.write(facts, write).await?;
+            let (done, _) = source.worker.write(audit_context, write).await?;
             let Some(done) = done else { return Ok(false) };
             (self.same, self.written) = (PassStats::default(), Instant::now());
             let (written, after) = left.split_at_checked(done).unwrap_or((left, &[]));
@@ -126,7 +126,7 @@ impl Pass {
                 if let SecretOutcome::Changed(changed) = outcome
                     && !changed.is_complete()
                 {
-                    Box::pin(self.copy_remainder(source, facts, path)).await?;
+                    Box::pin(self.copy_remainder(source, audit_context, path)).await?;
                 }
             }
             left = after;
@@ -140,7 +140,7 @@ impl Pass {
     async fn copy_remainder(
         &mut self,
         source: &Source<'_>,
-        facts: &RefCell<AuditContext>,
+        audit_context: &RefCell<AuditContext>,
         path: &str,
     ) -> Result<(), Refusal> {
         loop {
@@ -152,7 +152,7 @@ impl Pass {
                 }
                 Ok(())
             };
-            source.worker.write(facts, write).await?;
+            source.worker.write(audit_context, write).await?;
             if whole {
                 return Ok(());
             }

@@ -169,7 +169,7 @@ fn size(metadata: &Imported) -> VersionCounts {
 }
 
 fn imported(found: Metadata) -> Imported {
-    let shown = Raw::trusted(&found.raw_json);
+    let rendered = Raw::trusted(&found.raw_json);
     let versions = found.versions.iter().map(|version| ImportedVersion {
         number: version.number,
         created: version.created,
@@ -185,9 +185,9 @@ fn imported(found: Metadata) -> Imported {
         versions: versions.collect(),
         max_versions: found.max_versions,
         cas_required: found.cas_required,
-        metadata_cas_required: shown.get("metadata_cas_required").is_some_and(|raw| raw.text() == "true"),
+        metadata_cas_required: rendered.get("metadata_cas_required").is_some_and(|raw| raw.text() == "true"),
         delete_version_after: found.delete_version_after,
-        metadata_version: shown.get("current_metadata_version").and_then(|raw| raw.text().parse().ok()).unwrap_or(0),
+        metadata_version: rendered.get("current_metadata_version").and_then(|raw| raw.text().parse().ok()).unwrap_or(0),
         custom_metadata: found.custom,
     }
 }

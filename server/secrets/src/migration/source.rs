@@ -90,16 +90,16 @@ impl<'a> Source<'a> {
     /// # Errors
     /// The store returns an error, or the audit record cannot be written.
     pub(super) async fn change(&self, path: &str, change: Change) -> Result<(), Refusal> {
-        let mut facts = AuditContext::for_server(&self.worker.app.barrier);
+        let mut audit_context = AuditContext::for_server(&self.worker.app.barrier);
         let kind = match change.action() {
             Action::Delete => EventKind::SecretDeleted,
             Action::Destroy => EventKind::VersionDestroyed,
             _ => EventKind::VersionCreated,
         };
-        facts.set(kind, change.action().name(), "kv2");
-        facts.set_secret(self.mount.references(&*self.worker.app.barrier.keyring()?, path, None));
-        let facts = RefCell::new(facts);
-        let authorization = self.operator.authorize(self.worker, &self.mount, path, change, &facts)?;
+        audit_context.set(kind, change.action().name(), "kv2");
+        audit_context.set_secret(self.mount.references(&*self.worker.app.barrier.keyring()?, path, None));
+        let audit_context = RefCell::new(audit_context);
+        let authorization = self.operator.authorize(self.worker, &self.mount, path, change, &audit_context)?;
         authorization.record(SecretStore::send(&authorization).await).await.map(drop)
     }
 }

@@ -29,7 +29,7 @@ const VERSIONS_DEFAULT: u32 = 10;
 /// The write fails.
 pub(super) async fn begin(
     worker: &Worker,
-    facts: &RefCell<AuditContext>,
+    audit_context: &RefCell<AuditContext>,
     mount: Id,
     pass: u64,
 ) -> Result<bool, Refusal> {
@@ -43,7 +43,7 @@ pub(super) async fn begin(
         migration.put(draft, mount.id)?;
         Ok(true)
     };
-    Ok(worker.write(facts, write).await?.0)
+    Ok(worker.write(audit_context, write).await?.0)
 }
 
 /// Completes a switch after its pass: briefly blocks writes, copies the secrets that changed meanwhile, and changes the
@@ -54,16 +54,16 @@ pub(super) async fn begin(
 /// the mount.
 pub(super) async fn complete(
     source: &Source<'_>,
-    facts: &RefCell<AuditContext>,
+    audit_context: &RefCell<AuditContext>,
     mut pass: Pass,
 ) -> Result<(), Refusal> {
     let (worker, mount, number) = (source.worker, source.mount.id, pass.number);
-    if !block_writes(worker, facts, mount, number, true).await? {
+    if !block_writes(worker, audit_context, mount, number, true).await? {
         return Ok(());
     }
-    let result = catch_up(source, facts, &mut pass).await;
+    let result = catch_up(source, audit_context, &mut pass).await;
     if result.is_err() {
-        block_writes(worker, facts, mount, number, false).await?;
+        block_writes(worker, audit_context, mount, number, false).await?;
     }
     result
 }
@@ -74,7 +74,7 @@ pub(super) async fn complete(
 /// The write fails.
 pub(super) async fn block_writes(
     worker: &Worker,
-    facts: &RefCell<AuditContext>,
+    audit_context: &RefCell<AuditContext>,
     mount: Id,
     pass: u64,
     blocked: bool,
@@ -88,10 +88,10 @@ pub(super) async fn block_writes(
         }
         Ok(true)
     };
-    Ok(worker.write(facts, write).await?.0)
+    Ok(worker.write(audit_context, write).await?.0)
 }
 
-async fn catch_up(source: &Source<'_>, facts: &RefCell<AuditContext>, pass: &mut Pass) -> Result<(), Refusal> {
+async fn catch_up(source: &Source<'_>, audit_context: &RefCell<AuditContext>, pass: &mut Pass) -> Result<(), Refusal> {
     let (worker, id) = (source.worker, source.mount.id);
     let outgoing = worker.app.state::<Outgoing>();
     if tokio::time::timeout(DRAIN_TIMEOUT, outgoing.wait_idle(id)).await.is_err() {
@@ -99,7 +99,7 @@ async fn catch_up(source: &Source<'_>, facts: &RefCell<AuditContext>, pass: &mut
     }
     let changed = outgoing.take_changed(id);
     let changed = changed.ok_or(Refusal::Unavailable("too many secrets were changed meanwhile".into()))?;
-    pass.recopy(source, facts, changed.into_iter().collect()).await?;
+    pass.recopy(source, audit_context, changed.into_iter().collect()).await?;
     let number = pass.number;
     let write = |draft: &mut Draft<'_>| {
         let Some((mut migration, mut mount)) = load_for_pass(draft, id, number)? else { return Ok(()) };
@@ -118,6 +118,6 @@ async fn catch_up(source: &Source<'_>, facts: &RefCell<AuditContext>, pass: &mut
         migration.put(draft, id)?;
         SecretStore::track_removals(draft, source.operator, true)
     };
-    worker.write(facts, write).await?;
+    worker.write(audit_context, write).await?;
     Ok(())
 }

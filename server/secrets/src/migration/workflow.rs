@@ -32,6 +32,7 @@ const SECRETS_PER_COMMAND: usize = 256;
 pub static WORKFLOW: Workflow = Workflow {
     name: "migrations",
     on: RunsOn::ResumedLeader,
+    steps_per_turn: usize::MAX,
     unfinished: |worker| {
         Ok(row::all(worker)?
             .into_iter()
@@ -69,14 +70,14 @@ impl MigrationSteps {
         if !matches!(mount.closed, None | Some(Closed::Moving)) {
             return Ok(StepResult::Idle);
         }
-        let facts = RefCell::new(background_audit_context(worker));
+        let audit_context = RefCell::new(background_audit_context(worker));
         match migration.state {
-            State::Copying => self.pass(worker, &facts, mount, &migration, Task::Copy).await,
-            State::Verifying => self.pass(worker, &facts, mount, &migration, Task::Compare).await,
-            State::Switching => Box::pin(self.switch(worker, &facts, mount, &migration)).await,
-            State::Returning => Box::pin(back::switch_back(worker, &facts, mount, &migration)).await,
-            State::Cancelling => cancel(worker, &facts, id, migration.pass).await,
-            State::Finishing => finish(worker, &facts, id, migration.pass).await,
+            State::Copying => self.pass(worker, &audit_context, mount, &migration, Task::Copy).await,
+            State::Verifying => self.pass(worker, &audit_context, mount, &migration, Task::Compare).await,
+            State::Switching => Box::pin(self.switch(worker, &audit_context, mount, &migration)).await,
+            State::Returning => Box::pin(back::switch_back(worker, &audit_context, mount, &migration)).await,
+            State::Cancelling => cancel(worker, &audit_context, id, migration.pass).await,
+            State::Finishing => finish(worker, &audit_context, id, migration.pass).await,
             State::None | State::Copied | State::Verified | State::Switched => Ok(StepResult::Idle),
         }
     }
@@ -84,7 +85,7 @@ impl MigrationSteps {
     async fn pass(
         &mut self,
         worker: &Worker,
-        facts: &RefCell<AuditContext>,
+        audit_context: &RefCell<AuditContext>,
         mount: &Mount,
         migration: &Migration,
         task: Task,
@@ -95,12 +96,12 @@ impl MigrationSteps {
             Some(pass) => pass,
             None => Pass::from(&source, task, migration.pass, &migration.after).await?,
         };
-        if pass.step(&source, facts).await? == StepResult::Continue {
+        if pass.step(&source, audit_context).await? == StepResult::Continue {
             self.pass = Some(pass);
             return Ok(StepResult::Continue);
         }
         let state = if task == Task::Copy { State::Copied } else { State::Verified };
-        complete_pass(worker, facts, mount.id, migration.pass, state).await?;
+        complete_pass(worker, audit_context, mount.id, migration.pass, state).await?;
         Ok(StepResult::Idle)
     }
 
@@ -108,7 +109,7 @@ impl MigrationSteps {
     async fn switch(
         &mut self,
         worker: &Worker,
-        facts: &RefCell<AuditContext>,
+        audit_context: &RefCell<AuditContext>,
         mount: &Mount,
         migration: &Migration,
     ) -> Result<StepResult, Refusal> {
@@ -122,18 +123,18 @@ impl MigrationSteps {
                     return Ok(StepResult::Idle);
                 }
                 // The previous attempt's tracked changes are lost, so start over.
-                if !switch::begin(worker, facts, mount.id, migration.pass).await? {
+                if !switch::begin(worker, audit_context, mount.id, migration.pass).await? {
                     return Ok(StepResult::Idle);
                 }
                 worker.app.state::<Outgoing>().start_tracking(mount.id);
                 Pass::from(&source, Task::Copy, migration.pass, "").await?
             }
         };
-        if pass.step(&source, facts).await? == StepResult::Continue {
+        if pass.step(&source, audit_context).await? == StepResult::Continue {
             self.pass = Some(pass);
             return Ok(StepResult::Continue);
         }
-        switch::complete(&source, facts, pass).await?;
+        switch::complete(&source, audit_context, pass).await?;
         Ok(StepResult::Idle)
     }
 }
@@ -169,7 +170,7 @@ async fn record_failure(worker: &Worker, mount: Id, refusal: &Refusal) -> Result
 
 async fn complete_pass(
     worker: &Worker,
-    facts: &RefCell<AuditContext>,
+    audit_context: &RefCell<AuditContext>,
     mount: Id,
     pass: u64,
     state: State,
@@ -180,12 +181,17 @@ async fn complete_pass(
         migration.trouble = None;
         migration.put(draft, mount)
     };
-    worker.write(facts, write).await?;
+    worker.write(audit_context, write).await?;
     Ok(())
 }
 
 /// Removes a batch of copied secrets. Removes the migration once none are left.
-async fn cancel(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass: u64) -> Result<StepResult, Refusal> {
+async fn cancel(
+    worker: &Worker,
+    audit_context: &RefCell<AuditContext>,
+    mount: Id,
+    pass: u64,
+) -> Result<StepResult, Refusal> {
     let paths = SecretStore::next_paths(worker, &mut SecretStore::walk_records(operator(mount)), SECRETS_PER_COMMAND)?;
     let write = |draft: &mut Draft<'_>| {
         if load_for_pass(draft, mount, pass)?.is_none() {
@@ -203,11 +209,16 @@ async fn cancel(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass:
         forget(draft, mount, &mut SECRETS_PER_COMMAND.clone())?;
         Ok(StepResult::Idle)
     };
-    Ok(worker.write(facts, write).await?.0)
+    Ok(worker.write(audit_context, write).await?.0)
 }
 
 /// Removes the data needed to switch back.
-async fn finish(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass: u64) -> Result<StepResult, Refusal> {
+async fn finish(
+    worker: &Worker,
+    audit_context: &RefCell<AuditContext>,
+    mount: Id,
+    pass: u64,
+) -> Result<StepResult, Refusal> {
     let write = |draft: &mut Draft<'_>| {
         if load_for_pass(draft, mount, pass)?.is_none() {
             return Ok(StepResult::Idle);
@@ -218,5 +229,5 @@ async fn finish(worker: &Worker, facts: &RefCell<AuditContext>, mount: Id, pass:
         external::remove_settings(draft, mount)?;
         Ok(StepResult::Idle)
     };
-    Ok(worker.write(facts, write).await?.0)
+    Ok(worker.write(audit_context, write).await?.0)
 }

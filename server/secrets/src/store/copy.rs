@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use keyward_core::authorization::secret::{Authorization, Change, Read, ReadMetadata, VersionSelector, Versions};
+use keyward_core::error::{Problem, Refusal};
 use keyward_kv::{
     Attributes, CustomMetadata, MetadataChange, Operation, Resolution, SecretRecord, Selector, Status, to_stored,
 };
@@ -10,16 +12,8 @@ use keyward_model::Timestamp;
 use keyward_providers::Fault;
 use keyward_state::Draft;
 
-use super::write::{self, Applied, ChangeError, Writer, append_version, current_cas, live, save};
+use super::write::{self, ChangeError, ChangeOutcome, Writer, append_version, current_cas, live, save};
 use super::{SecretStore, read, rows};
-use keyward_core::authorization::secret::Authorization;
-use keyward_core::authorization::secret::Change;
-use keyward_core::authorization::secret::Read;
-use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::authorization::secret::VersionSelector;
-use keyward_core::authorization::secret::Versions;
-use keyward_core::error::Problem;
-use keyward_core::error::Refusal;
 
 /// The parts of a secret's metadata that a copy needs.
 #[derive(Debug, Default)]
@@ -209,7 +203,11 @@ fn is_same_secret<O, P>(one: &Authorization<'_, O>, other: &Authorization<'_, P>
 
 impl Writer<'_> {
     /// The caller becomes the author of the new versions.
-    pub(super) fn add_versions(&self, draft: &mut Draft<'_>, versions: &Versions) -> Result<Applied, ChangeError> {
+    pub(super) fn add_versions(
+        &self,
+        draft: &mut Draft<'_>,
+        versions: &Versions,
+    ) -> Result<ChangeOutcome, ChangeError> {
         if versions.values.is_empty() {
             return Err(Refusal::internal("a copy was applied without authorizing its values").into());
         }
@@ -228,7 +226,7 @@ impl Writer<'_> {
             None => {
                 let (key, mut record) = rows::create(draft, self.mount, self.path)?;
                 record.attributes.classification = versions.classification;
-                rows::demand_format(draft, &record.attributes)?;
+                rows::require_format(draft, &record.attributes)?;
                 ((key, record), Operation::Create)
             }
         };
@@ -242,7 +240,7 @@ impl Writer<'_> {
         mut record: SecretRecord,
         operation: Operation,
         versions: &Versions,
-    ) -> Result<Applied, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         if let Some(labels) = versions.labels.as_ref().filter(|labels| **labels != record.custom_metadata) {
             let change = MetadataChange {
                 custom_metadata: Some(CustomMetadata::Replace(labels.clone())),

@@ -17,7 +17,7 @@ use keyward_kv::Verb;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventOutcome;
 use keyward_providers::Fault;
-use keyward_providers::kv::{self, ChangeResult, Metadata, Value, WhichVersion};
+use keyward_providers::kv::{self, ChangeResult, Metadata, RequestedVersion, Value};
 use keyward_state::Draft;
 
 use super::write::with_key;
@@ -115,15 +115,15 @@ impl SecretStore {
 }
 
 pub(super) async fn read(authorization: &Authorization<'_, Read>) -> Result<Value, Refusal> {
-    let which = match &authorization.operation().version {
-        VersionSelector::Number(number) => WhichVersion::Version(*number),
+    let selector = match &authorization.operation().version {
+        VersionSelector::Number(number) => RequestedVersion::Version(*number),
         VersionSelector::Alias(name) if name != "current" => {
             return Err(Refusal::Problem(Problem::VERSION_NOT_SUPPORTED));
         }
-        VersionSelector::Current | VersionSelector::Alias(_) => WhichVersion::Current,
+        VersionSelector::Current | VersionSelector::Alias(_) => RequestedVersion::Current,
     };
     let provider = provider(authorization)?;
-    let value = timed(authorization, provider.read(authorization.worker(), authorization.path(), which)).await?;
+    let value = timed(authorization, provider.read(authorization.worker(), authorization.path(), selector)).await?;
     if let Some(version) = &value.version {
         authorization.audit().borrow_mut().version = Some(version.number);
     }
@@ -219,7 +219,7 @@ async fn set_key(
 ) -> Result<ChangeResult, Refusal> {
     let mut merges = 0;
     loop {
-        let read = provider.read(authorization.worker(), authorization.path(), WhichVersion::Current);
+        let read = provider.read(authorization.worker(), authorization.path(), RequestedVersion::Current);
         let (before, current) = match timed(authorization, read).await {
             Ok(found) => (found.data, found.version.map(|version| version.number)),
             Err(Refusal::Store(fault)) if *fault == Fault::Absent => (SecretBytes::new(b"{}".to_vec()), Some(0)),

@@ -7,10 +7,10 @@ use keyward_kv::{Attributes, Operation, Scope, SecretRecord};
 use keyward_state::Draft;
 
 use super::rows;
-use super::write::{Applied, ChangeError, Writer};
+use super::write::{ChangeError, ChangeOutcome, Writer};
 
 impl Writer<'_> {
-    pub(super) fn lifecycle(&self, draft: &mut Draft<'_>, change: &Lifecycle) -> Result<Applied, ChangeError> {
+    pub(super) fn lifecycle(&self, draft: &mut Draft<'_>, change: &Lifecycle) -> Result<ChangeOutcome, ChangeError> {
         let operation = match change {
             Lifecycle::Destroy(_) => Operation::Destroy,
             Lifecycle::Delete(_) => Operation::Delete,
@@ -73,14 +73,14 @@ impl Writer<'_> {
 
 fn set_attributes(draft: &mut Draft<'_>, record: &mut SecretRecord, attributes: Attributes) -> Result<(), Refusal> {
     if attributes != record.attributes {
-        demand_attributes(draft)?;
+        require_attributes(draft)?;
         (record.attributes, record.updated) = (attributes, draft.now());
     }
     Ok(())
 }
 
 /// Makes sure that every member can read a record with attributes, with the native API's message.
-pub(super) fn demand_attributes(draft: &mut Draft<'_>) -> Result<(), Refusal> {
+pub(super) fn require_attributes(draft: &mut Draft<'_>) -> Result<(), Refusal> {
     formats::require(draft, rows::ATTRIBUTES_FORMAT).map_err(|refusal| match refusal {
         Refusal::Malformed(_) => Refusal::explained(
             Problem::INVALID_FIELD,

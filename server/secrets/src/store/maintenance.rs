@@ -90,11 +90,11 @@ impl SecretStore {
         let key = match found {
             None => rows::register(draft, operator.mount(), path, id)?,
             Some((key, known)) => {
-                let kept = record.blobs();
+                let retained = record.blobs();
                 known
                     .blobs()
                     .into_iter()
-                    .filter(|blob| !kept.contains(blob))
+                    .filter(|blob| !retained.contains(blob))
                     .for_each(|blob| draft.erase_version(blob));
                 record.attributes = known.attributes;
                 key

@@ -1,5 +1,7 @@
 //! Reads of values and metadata.
 
+use keyward_core::authorization::secret::{Authorization, Read, ReadMetadata, VersionSelector};
+use keyward_core::error::{Problem, Refusal};
 use keyward_kv::render::{self, Detail};
 use keyward_kv::{Resolution, SecretRecord, Selector, Status, Version, from_stored};
 use keyward_model::{SecretBytes, Table};
@@ -8,12 +10,6 @@ use keyward_providers::kv::{self, Metadata, Value};
 use keyward_wire::json::Raw;
 
 use super::{KV2, SecretStore, canonical, external, rows};
-use keyward_core::authorization::secret::Authorization;
-use keyward_core::authorization::secret::Read;
-use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::authorization::secret::VersionSelector;
-use keyward_core::error::Problem;
-use keyward_core::error::Refusal;
 
 /// A version of a KV version 2 secret that this server stores.
 #[derive(Debug)]
@@ -123,8 +119,8 @@ impl SecretStore {
             return external::metadata(authorization).await;
         }
         let record = Self::record(authorization)?.ok_or(Fault::Absent)?;
-        let mut shown = Vec::with_capacity(512);
-        render::metadata(&mut shown, &record, Detail::Standard);
+        let mut rendered = Vec::with_capacity(512);
+        render::metadata(&mut rendered, &record, Detail::Standard);
         Ok(Metadata {
             current: record.current_number(),
             oldest: record.oldest,
@@ -134,7 +130,7 @@ impl SecretStore {
             max_versions: record.max_versions,
             cas_required: record.cas_required,
             delete_version_after: record.delete_version_after,
-            raw_json: text(shown)?,
+            raw_json: text(rendered)?,
             custom: record.custom_metadata,
         })
     }

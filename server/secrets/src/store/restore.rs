@@ -115,9 +115,12 @@ impl SecretStore {
 
 impl Restore<'_> {
     async fn secret(&self, path: &str, row: &Row, report: &mut RestoreReport) -> Result<(), Refusal> {
-        let facts = self.facts(EventKind::SecretPermit, "read");
+        let audit_context = self.audit_context(EventKind::SecretPermit, "read");
         let read = Read::new(VersionSelector::Current, Reason::Copy);
-        let read = self.unless_denied(&facts, self.authorizer.with_record(&facts).authorize(self.mount, path, read));
+        let read = self.unless_denied(
+            &audit_context,
+            self.authorizer.with_record(&audit_context).authorize(self.mount, path, read),
+        );
         let Some(read) = read.await? else {
             if self.may_know_of(path)? {
                 *report.counts.entry("denied").or_default() += 1;
@@ -161,15 +164,16 @@ impl Restore<'_> {
                 Change::AddVersions(Box::new(versions))
             }
         };
-        let (worker, facts) = (self.authorizer.worker(), self.facts(EventKind::VersionCreated, "write"));
+        let (worker, audit_context) =
+            (self.authorizer.worker(), self.audit_context(EventKind::VersionCreated, "write"));
         let exists = rows::exists(worker, self.tree, read.path())?;
-        let write = self.authorizer.with_record(&facts).authorize(self.mount, read.path(), change);
+        let write = self.authorizer.with_record(&audit_context).authorize(self.mount, read.path(), change);
         let write = write.and_then(|write| write.check_existence(exists).map(|()| write));
-        let Some(write) = self.unless_denied(&facts, write).await? else {
+        let Some(write) = self.unless_denied(&audit_context, write).await? else {
             return Ok(Outcome::Denied("the token may not write it"));
         };
         if let Some(settings) = record.as_ref().filter(|_| !exists).and_then(settings)
-            && self.unless_denied(&facts, write.check_not_denied(&settings)).await?.is_none()
+            && self.unless_denied(&audit_context, write.check_not_denied(&settings)).await?.is_none()
         {
             return Ok(Outcome::Denied("a policy refuses to write its metadata"));
         }
@@ -184,7 +188,7 @@ impl Restore<'_> {
                 _ => Err(Refusal::internal("a restore has another change than it made")),
             }
         };
-        Ok(worker.write(&facts, decide).await?.0)
+        Ok(worker.write(&audit_context, decide).await?.0)
     }
 
     /// Makes the earlier value the current one. A secret that was removed also gets back its settings and its version number.
@@ -216,7 +220,7 @@ impl Restore<'_> {
         let (key, record) = match found {
             Some(found) => found,
             None => {
-                rows::demand_format(draft, &earlier.attributes)?;
+                rows::require_format(draft, &earlier.attributes)?;
                 let (key, new) = rows::create(draft, mount, path)?;
                 let new = SecretRecord {
                     max_versions: earlier.max_versions,
@@ -283,22 +287,22 @@ impl Restore<'_> {
             || (mount.has_uris() && authorizer.try_authorize(mount, path, ReadMetadata)?.is_some()))
     }
 
-    fn facts(&self, kind: EventKind, action: &'static str) -> RefCell<AuditContext> {
-        let mut facts = AuditContext { object: None, ..self.authorizer.audit().borrow().clone() };
-        facts.set(kind, action, if self.tree.leaves == Table::Secrets { "kv2" } else { "kv1" });
-        RefCell::new(facts)
+    fn audit_context(&self, kind: EventKind, action: &'static str) -> RefCell<AuditContext> {
+        let mut audit_context = AuditContext { object: None, ..self.authorizer.audit().borrow().clone() };
+        audit_context.set(kind, action, if self.tree.leaves == Table::Secrets { "kv2" } else { "kv1" });
+        RefCell::new(audit_context)
     }
 
     /// Records a denial, and turns it into `None`.
     async fn unless_denied<T>(
         &self,
-        facts: &RefCell<AuditContext>,
+        audit_context: &RefCell<AuditContext>,
         decided: Result<T, Refusal>,
     ) -> Result<Option<T>, Refusal> {
         match decided {
             Err(refusal) if refusal.is_denial() => {
                 let worker = self.authorizer.worker();
-                let recorded = worker.record(&facts.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
+                let recorded = worker.record(&audit_context.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
                 recorded.await.map(|_| None)
             }
             decided => decided.map(Some),

@@ -50,7 +50,7 @@ pub(super) fn tree<O>(authorization: &Authorization<'_, O>) -> Result<Tree, Refu
 }
 
 /// A record, with the blob of its current version.
-pub(super) struct Found<'a> {
+pub(super) struct LoadedRecord<'a> {
     pub(super) record: SecretRecord,
     head: Option<u64>,
     blob: Option<VersionBlob>,
@@ -68,12 +68,12 @@ pub(super) fn find<'a>(
     mount: Id,
     path: &str,
     decode: Decode,
-) -> Result<Option<Found<'a>>, Refusal> {
+) -> Result<Option<LoadedRecord<'a>>, Refusal> {
     let state = worker.reader();
     let Some((row, blob)) = state.secret(&records(mount).key(keys, path)).map_err(storage)? else { return Ok(None) };
     let opened = open(keys, Table::Secrets, &row)?;
     let record = decode(opened.body.expose()).map_err(damaged)?;
-    Ok(Some(Found { record, head: opened.head, blob, state }))
+    Ok(Some(LoadedRecord { record, head: opened.head, blob, state }))
 }
 
 /// Like [`find`], without the blob.
@@ -99,7 +99,7 @@ fn no_blob(version: &Version) -> Refusal {
     Refusal::internal(format!("version {} has no blob", version.number))
 }
 
-impl Found<'_> {
+impl LoadedRecord<'_> {
     /// The value of a version, in its stored form.
     pub(super) fn open(&self, keys: &Keyring, version: &Version) -> Result<SecretBytes, Refusal> {
         let fetched;
@@ -154,7 +154,7 @@ pub(super) fn for_rules(attributes: &Attributes) -> keyward_cedar::Attributes {
 }
 
 /// Makes sure that every member can read a record with these attributes.
-pub(super) fn demand_format(draft: &mut Draft<'_>, attributes: &Attributes) -> Result<(), Refusal> {
+pub(super) fn require_format(draft: &mut Draft<'_>, attributes: &Attributes) -> Result<(), Refusal> {
     if *attributes == Attributes::UNSET { Ok(()) } else { formats::require(draft, ATTRIBUTES_FORMAT) }
 }
 

@@ -24,7 +24,7 @@ use super::{SecretStore, canonical, migrated, rows};
 
 /// The result of a change.
 #[derive(Debug, Default)]
-pub struct Applied {
+pub struct ChangeOutcome {
     /// The record after the change; `None` if there is no such secret, and in KV version 1.
     pub record: Option<SecretRecord>,
     /// The numbers of the versions that were added.
@@ -62,7 +62,10 @@ impl SecretStore {
     ///
     /// # Errors
     /// The mount changed since the decision; the secret is not as the change expects; the command grows too large.
-    pub fn apply(draft: &mut Draft<'_>, authorization: &Authorization<'_, Change>) -> Result<Applied, ChangeError> {
+    pub fn apply(
+        draft: &mut Draft<'_>,
+        authorization: &Authorization<'_, Change>,
+    ) -> Result<ChangeOutcome, ChangeError> {
         let (mount, path, tree) = (authorization.mount(), authorization.path(), rows::tree(authorization)?);
         canonical(path)?;
         check_mount(draft, authorization)?;
@@ -70,7 +73,7 @@ impl SecretStore {
             authorization.check_existence(rows::exists_in(draft, tree, path)?)?;
         }
         if tree.leaves == Table::Entries {
-            return Ok(apply_to_entry(draft, authorization, tree).map(|()| Applied::default())?);
+            return Ok(apply_to_entry(draft, authorization, tree).map(|()| ChangeOutcome::default())?);
         }
         let caller = Caller::of(authorization.worker(), authorization.session())?;
         let writer = Writer { authorization, config: mount.kv.unwrap_or_default(), caller, mount: mount.id, path };
@@ -167,7 +170,7 @@ pub(super) fn current_cas(record: &SecretRecord) -> Option<i64> {
 }
 
 impl Writer<'_> {
-    fn apply(&self, draft: &mut Draft<'_>) -> Result<Applied, ChangeError> {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<ChangeOutcome, ChangeError> {
         let (now, config) = (draft.now(), &self.config);
         match self.authorization.operation() {
             Change::Create { attributes, labels } => self.create(draft, attributes, labels),
@@ -198,7 +201,7 @@ impl Writer<'_> {
                 record.destroy(numbers).into_iter().for_each(|blob| draft.erase_version(blob));
                 Ok(())
             }),
-            Change::Remove => Ok(remove(draft, self.mount, self.path).map(|()| Applied::default())?),
+            Change::Remove => Ok(remove(draft, self.mount, self.path).map(|()| ChangeOutcome::default())?),
             Change::UpdateMetadata(change, verb) => self.update_metadata(draft, change, *verb),
             Change::Lifecycle(change) => self.lifecycle(draft, change),
             Change::ForwardMetadata(..) | Change::ForwardConfig(_) => {
@@ -217,7 +220,7 @@ impl Writer<'_> {
         draft: &mut Draft<'_>,
         attributes: &Attributes,
         labels: &BTreeMap<String, String>,
-    ) -> Result<Applied, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         if self.current(draft)?.is_some() {
             return Err(ChangeError::Exists);
         }
@@ -228,7 +231,7 @@ impl Writer<'_> {
         // format is in use.
         let is_plain = attributes.classification == Attributes::UNSET.classification;
         if !is_plain || formats::in_use(draft)? >= rows::ATTRIBUTES_FORMAT {
-            super::lifecycle::demand_attributes(draft)?;
+            super::lifecycle::require_attributes(draft)?;
             record.attributes = attributes.clone();
         }
         let key = rows::register(draft, self.mount, self.path, record.id)?;
@@ -247,7 +250,7 @@ impl Writer<'_> {
         cas: Option<i64>,
         status: Status,
         value: &[u8],
-    ) -> Result<Applied, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         let ((key, mut record), operation) = match self.current(draft)? {
             Some(found) => (found, Operation::Update),
             None if self.authorization.secret_id().is_some() => return Err(ChangeError::Missing),
@@ -266,7 +269,7 @@ impl Writer<'_> {
         draft: &mut Draft<'_>,
         cas: &Result<Option<i64>, Refusal>,
         data: &[u8],
-    ) -> Result<Applied, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         let (key, mut record) = self.current(draft)?.ok_or(ChangeError::Missing)?;
         let cas = cas.clone()?;
         SecretRecord::check_cas(Some(&record), &self.config, cas)?;
@@ -289,7 +292,7 @@ impl Writer<'_> {
         cas: Option<i64>,
         key: &str,
         value: &SecretBytes,
-    ) -> Result<Applied, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         let found = self.current(draft)?.map(|(_, record)| record);
         if let Some(record) = found.as_ref().filter(|_| self.authorization.needs_read()) {
             rows::check_reason(&record.attributes, Reason::Disclose)?;
@@ -309,7 +312,7 @@ impl Writer<'_> {
         draft: &mut Draft<'_>,
         change: &MetadataChange,
         verb: Verb,
-    ) -> Result<Applied, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         let (key, record) = match self.current(draft)? {
             None if verb == Verb::Patch => return Err(ChangeError::Missing),
             None => {
@@ -332,15 +335,15 @@ impl Writer<'_> {
         draft: &mut Draft<'_>,
         operation: Operation,
         change: impl FnOnce(&mut Draft<'_>, &mut SecretRecord) -> Result<(), ChangeError>,
-    ) -> Result<Applied, ChangeError> {
-        let Some((key, mut record)) = self.current(draft)? else { return Ok(Applied::default()) };
+    ) -> Result<ChangeOutcome, ChangeError> {
+        let Some((key, mut record)) = self.current(draft)? else { return Ok(ChangeOutcome::default()) };
         let before = record.clone();
         change(draft, &mut record)?;
         if record != before {
             record.attribute(&before, self.caller.attribution(operation));
             rows::put_record(draft, &key, &record)?;
         }
-        Ok(Applied { record: Some(record), versions: Vec::new() })
+        Ok(ChangeOutcome { record: Some(record), versions: Vec::new() })
     }
 
     /// Deletes or undeletes a whole secret. The versions are known only now, so parameter rules see them now.
@@ -366,9 +369,9 @@ pub(super) fn save(
     key: &[u8],
     record: SecretRecord,
     versions: Vec<u64>,
-) -> Result<Applied, ChangeError> {
+) -> Result<ChangeOutcome, ChangeError> {
     rows::put_record(draft, key, &record)?;
-    Ok(Applied { record: Some(record), versions })
+    Ok(ChangeOutcome { record: Some(record), versions })
 }
 
 /// An object with one key replaced, in its stored form.

@@ -242,9 +242,9 @@ impl<'a> AuthorizedCopy<'a> {
         {
             return Ok(false);
         }
-        let shown =
+        let rendered =
             destination.metadata.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
-        let labels = shown.map(|mut shown| shown["custom_metadata"].take()).unwrap_or_default();
+        let labels = rendered.map(|mut rendered| rendered["custom_metadata"].take()).unwrap_or_default();
         if !self.copy.custom_metadata || history.labels.is_empty() || labels == json!(history.labels) {
             return Ok(true);
         }

@@ -57,7 +57,7 @@ impl Records {
 
     /// Whether a lasting change has been made.
     pub(super) fn has_written(&self) -> bool {
-        self.0.iter().any(|facts| facts.borrow().progress.has_effect)
+        self.0.iter().any(|audit_context| audit_context.borrow().progress.has_effect)
     }
 }
 
@@ -108,13 +108,13 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         records: &'a Records,
         is_repeated: bool,
     ) -> Result<Authorized<'a>, Refusal> {
-        let [facts, ..] = &records.0;
+        let [audit_context, ..] = &records.0;
         let numbers = |numbers: &[u64]| numbers.iter().copied().map(signed).collect();
         let (kind, uri, change) = match operation {
             Operation::Copy(copy) => return Ok(Authorized::Copy(Box::new(self.copy(copy, records).await?))),
             Operation::ReadMetadata { uri } => {
                 return self
-                    .authorize(EventKind::MetadataRead, uri, ReadMetadata, facts)
+                    .authorize(EventKind::MetadataRead, uri, ReadMetadata, audit_context)
                     .await
                     .map(Authorized::Metadata);
             }
@@ -137,7 +137,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
                 (EventKind::VersionDestroyed, uri, Change::Destroy(numbers(versions)))
             }
         };
-        let change = self.authorize(kind, uri, change, facts).await?;
+        let change = self.authorize(kind, uri, change, audit_context).await?;
         if !is_repeated {
             self.precheck(&change, SecretStore::check_existence(&change).await).await?;
         }
@@ -231,11 +231,11 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         kind: EventKind,
         uri: &SecretUri,
         operation: O,
-        facts: &'a RefCell<AuditContext>,
+        audit_context: &'a RefCell<AuditContext>,
     ) -> Result<Authorization<'a, O>, Refusal> {
-        facts.borrow_mut().set(kind, operation.action().name(), "kv2");
-        match self.authorizer.with_record(facts).authorize_uri(uri, operation) {
-            Err(refusal) if refusal.is_item_error() => Err(self.reject(facts, refusal).await),
+        audit_context.borrow_mut().set(kind, operation.action().name(), "kv2");
+        match self.authorizer.with_record(audit_context).authorize_uri(uri, operation) {
+            Err(refusal) if refusal.is_item_error() => Err(self.reject(audit_context, refusal).await),
             authorized => authorized,
         }
     }
@@ -253,17 +253,17 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
     }
 
     /// Audits a rejection, and stores the batch's first one so that it can be explained later.
-    async fn reject(&self, facts: &RefCell<AuditContext>, refusal: Refusal) -> Refusal {
+    async fn reject(&self, audit_context: &RefCell<AuditContext>, refusal: Refusal) -> Refusal {
         let (context, worker) = (self.context, self.context.worker);
         if context.audit().borrow().denial.is_none() {
-            let question = facts.borrow().denied_access.clone();
+            let question = audit_context.borrow().denied_access.clone();
             let question =
                 question.map(|question| AccessRequest { purpose: self.purpose, ..AccessRequest::clone(&question) });
-            let action = facts.borrow().action;
+            let action = audit_context.borrow().action;
             let refused = worker.cache_denial(self.authorizer.session(), context.request, action, question.as_ref());
-            context.update_audit(|facts| facts.denial = Some(refused));
+            context.update_audit(|audit_context| audit_context.denial = Some(refused));
         }
-        let recorded = worker.record(&facts.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
+        let recorded = worker.record(&audit_context.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
         recorded.await.err().unwrap_or(refusal)
     }
 }

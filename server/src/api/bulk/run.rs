@@ -69,13 +69,13 @@ pub(super) async fn change(
         })
         .await;
     }
-    Ok(done(SecretStore::record_sent(authorization, SecretStore::send(authorization).await).await?.version))
+    Ok(success_result(SecretStore::record_sent(authorization, SecretStore::send(authorization).await).await?.version))
 }
 
 /// Runs a write with the given audit context. No-ops and failures are audited too.
 pub(super) async fn write_audited<T>(
     worker: &Worker,
-    facts: &RefCell<AuditContext>,
+    audit_context: &RefCell<AuditContext>,
     fingerprint: Option<&RequestFingerprint>,
     mut decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
@@ -83,23 +83,23 @@ pub(super) async fn write_audited<T>(
         if let Some(fingerprint) = fingerprint {
             fingerprint.reject_if_repeated(draft)?;
         }
-        let done = decide(draft)?;
+        let success_result = decide(draft)?;
         if let Some(fingerprint) = fingerprint.filter(|_| draft.has_changes()) {
-            let (request, version) = (facts.borrow().request, facts.borrow().version);
+            let (request, version) = (audit_context.borrow().request, audit_context.borrow().version);
             if !worker.app.barrier.generations().idempotency_counts().has_capacity(fingerprint.key()) {
                 return Err(Refusal::Unavailable(keyward_core::pipeline::context::IDEMPOTENCY_LIMIT_MESSAGE.into()));
             }
             fingerprint.store(draft, request, version, None)?;
         }
-        Ok(done)
+        Ok(success_result)
     };
-    let (outcome, code, result) = match worker.write(facts, decide).await {
-        Ok((done, Some(_))) => return Ok(done),
-        Ok((done, None)) => (EventOutcome::Success, None, Ok(done)),
+    let (outcome, code, result) = match worker.write(audit_context, decide).await {
+        Ok((success_result, Some(_))) => return Ok(success_result),
+        Ok((success_result, None)) => (EventOutcome::Success, None, Ok(success_result)),
         Err(refusal) if refusal.is_denial() => (EventOutcome::Deny, Some(refusal.parts().code), Err(refusal)),
         Err(refusal) => (EventOutcome::Error, Some(refusal.parts().code), Err(refusal)),
     };
-    let recorded = worker.record(&facts.borrow(), outcome, code);
+    let recorded = worker.record(&audit_context.borrow(), outcome, code);
     recorded.await?;
     result
 }
@@ -117,9 +117,9 @@ pub(super) fn apply_to_draft(draft: &mut Draft<'_>, authorized: &Authorized<'_>)
 }
 
 fn apply(draft: &mut Draft<'_>, authorization: &Authorization<'_, Change>) -> Result<OperationResult, Refusal> {
-    Ok(done(SecretStore::apply(draft, authorization)?.versions.pop()))
+    Ok(success_result(SecretStore::apply(draft, authorization)?.versions.pop()))
 }
 
-fn done(version: Option<u64>) -> OperationResult {
+fn success_result(version: Option<u64>) -> OperationResult {
     version.map_or_else(|| json!({}), |version| json!({ "version": version }))
 }

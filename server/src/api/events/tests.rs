@@ -15,9 +15,9 @@ impl Client {
     async fn open(worker: &Rc<Worker>, token: &str, query: &str, last: &str) -> Self {
         let fields = [("x-vault-token", token), ("last-event-id", last)];
         let asked = request_with(worker, &fields, "GET", &format!("events{query}"), "");
-        let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
-        assert_eq!(answer.status, 200);
-        let mut client = Self(answer.into_response(keyward_model::Id::ZERO, false).into_body());
+        let response = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
+        assert_eq!(response.status, 200);
+        let mut client = Self(response.into_response(keyward_model::Id::ZERO, false).into_body());
         if last.is_empty() {
             client.chunk().await; // the initial position
         }
@@ -82,8 +82,8 @@ fn every_change_is_reported_with_its_uri() {
             ("POST", "old/a/b", r#"{"k":"v"}"#, "version_created", "keyward+kv2://old/a/b", 0),
             ("DELETE", "old/a/b", "", "secret_deleted", "keyward+kv2://old/a/b", 0),
         ] {
-            let (status, answer) = send_request(worker, "root", method, path, body).await;
-            assert!(status < 300, "{method} {path}: {answer}");
+            let (status, response) = send_request(worker, "root", method, path, body).await;
+            assert!(status < 300, "{method} {path}: {response}");
             assert_eq!(client.next().await, (kind.into(), name.into(), version), "{method} {path}");
         }
         // Cubbyhole writes produce no events.
@@ -148,16 +148,16 @@ fn rejects_invalid_watch_requests() {
         for (query, code) in
             [("?types=birthday", "INVALID_FIELD"), ("?prefix=secret/", "MALFORMED_URI"), ("?since=1", "UNKNOWN_FIELD")]
         {
-            let (status, answer) = send_request(worker, "root", "GET", &format!("events{query}"), "").await;
-            assert_eq!((status, &answer["code"]), (400, &json!(code)), "{query}");
+            let (status, response) = send_request(worker, "root", "GET", &format!("events{query}"), "").await;
+            assert_eq!((status, &response["code"]), (400, &json!(code)), "{query}");
         }
         assert_eq!(send_request(worker, "wrong", "GET", "events", "").await.0, 401);
         let mut streams = Vec::new();
         for _ in 0..5 {
             streams.push(Client::open(worker, "root", "", "").await);
         }
-        let (status, answer) = send_request(worker, "root", "GET", "events", "").await;
-        assert_eq!((status, &answer["code"]), (429, &json!("RATE_LIMITED")));
+        let (status, response) = send_request(worker, "root", "GET", "events", "").await;
+        assert_eq!((status, &response["code"]), (429, &json!("RATE_LIMITED")));
         assert!(
             pep::enforce(worker, &Rc::new(request(worker, "root", "HEAD", "events", ""))).await.unwrap().status == 200
         );

@@ -75,7 +75,7 @@ struct Watcher {
     request: Request,
     /// The request's proof of possession.
     sender: Sender,
-    facts: RefCell<AuditContext>,
+    audit_context: RefCell<AuditContext>,
     params: WatchParams,
     write: Write,
     _permit: StreamPermit,
@@ -112,9 +112,16 @@ pub(super) fn watch(context: &Context<'_>, params: WatchParams, write: Write) ->
         return Err(Refusal::explained(Problem::RATE_LIMITED, "at most 5 event streams per caller and node"));
     }
     let permit = StreamPermit { worker: Rc::clone(&worker), subject };
-    let (request, facts) = (context.request.without_body(), context.audit().clone());
-    let watcher =
-        Watcher { worker, request, sender: context.permit.sender().proof(), facts, params, write, _permit: permit };
+    let (request, audit_context) = (context.request.without_body(), context.audit().clone());
+    let watcher = Watcher {
+        worker,
+        request,
+        sender: context.permit.sender().proof(),
+        audit_context,
+        params,
+        write,
+        _permit: permit,
+    };
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     drop(tokio::task::spawn_local(async move {
         // An error from the token or this node ends the stream. The client learns the cause when it reconnects.
@@ -198,7 +205,7 @@ impl Watcher {
         if changes.is_empty() {
             return Ok(());
         }
-        let authorizer = Authorizer::new(&self.worker, session, &self.request, self.sender, &self.facts);
+        let authorizer = Authorizer::new(&self.worker, session, &self.request, self.sender, &self.audit_context);
         for change in changes {
             let Some(details) = change.event() else { continue };
             if (self.params.kinds.is_empty() || self.params.kinds.contains(&details.kind))

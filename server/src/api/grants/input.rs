@@ -132,7 +132,7 @@ pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<
 /// Parses the selector of grants to revoke, and whether it covers all holders. `is_admin` says whether the caller may
 /// revoke other callers' grants.
 pub(super) fn selector(context: &Context<'_>, body: Members<'_>, is_admin: bool) -> Result<(Selector, bool), Refusal> {
-    const KNOWN: [&str; 6] =
+    const KNOWN_FIELDS: [&str; 6] =
         ["subject", "resource_prefix", "cnf_jkt", "workflow_run_id", "policy_version_before", "tenant_all"];
     const MESSAGE: &str = "`selector` must be an object that selects the grants to revoke";
     let message = "`reason` must be a string of 1 to 500 characters on one line";
@@ -141,7 +141,7 @@ pub(super) fn selector(context: &Context<'_>, body: Members<'_>, is_admin: bool)
         return Err(invalid(message));
     }
     let object = body.get("selector").filter(|raw| raw.kind() == Kind::Object).ok_or_else(|| invalid(MESSAGE))?;
-    let members = Members::within(object, &KNOWN)?;
+    let members = Members::within(object, &KNOWN_FIELDS)?;
     let text = |name| members.text(name, MESSAGE).map(|text| text.map(std::borrow::Cow::into_owned));
     let all = match members.get("tenant_all").map(|raw| raw.text()) {
         None => false,

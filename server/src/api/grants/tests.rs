@@ -39,8 +39,8 @@ async fn read(worker: &Rc<Worker>, token: &str, handle: &str, body: &str) -> (u1
     execute_request(worker, request_with(worker, &fields, "POST", "secrets/read", body)).await
 }
 
-fn code(answer: &(u16, Value)) -> &str {
-    answer.1["code"].as_str().unwrap_or_default()
+fn code(response: &(u16, Value)) -> &str {
+    response.1["code"].as_str().unwrap_or_default()
 }
 
 /// Creates a token with a policy that permits reads below `secret/data/prod/`.

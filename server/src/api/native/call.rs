@@ -88,12 +88,12 @@ impl NativeRequest {
         worker: &Worker,
         request: &Request,
         params: &Params<'_>,
-        facts: &mut AuditContext,
+        audit_context: &mut AuditContext,
     ) -> Result<Self, Refusal> {
-        facts.kind = EventKind::UriRejected;
+        audit_context.kind = EventKind::UriRejected;
         let (action, named) = route::read(request, params)?;
         let (route, rule_action) = route_of(&action, params)?;
-        describe(&action, rule_action, facts);
+        describe(&action, rule_action, audit_context);
         let tables = worker.tables()?;
         let keys = worker.app.barrier.keyring()?;
         let location = match named {
@@ -105,7 +105,7 @@ impl NativeRequest {
                     SecretLocation { mount: None, name: String::new(), path: String::new(), secret: Some(id) }
                 }
                 None => {
-                    facts.kind = EventKind::SecretDeny;
+                    audit_context.kind = EventKind::SecretDeny;
                     return Err(Refusal::Denied);
                 }
             },
@@ -127,8 +127,8 @@ impl NativeRequest {
                 let found = tables.mounts.get(&format!("{name}/"));
                 let found = found.filter(|mount| mount.has_uris() && mount.scheme() == uri.scheme());
                 let Some(mount) = found else {
-                    facts.kind = EventKind::TenantViolation;
-                    facts.resource_ref = Some(keys.references.resource_ref(&uri.base()));
+                    audit_context.kind = EventKind::TenantViolation;
+                    audit_context.resource_ref = Some(keys.references.resource_ref(&uri.base()));
                     return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
                 };
                 SecretLocation { mount: Some(Arc::clone(mount)), name: name.to_owned(), path, secret: None }
@@ -137,9 +137,9 @@ impl NativeRequest {
         let (mount, path) = (format!("{}/", location.name), format!("{}{}", location.path, slash(&action, &location)));
         let scheme = location.mount.as_ref().map_or(OWN_SCHEME, |mount| mount.scheme());
         if !location.name.is_empty() {
-            facts.resource_ref = Some(references::reference(&keys, &format!("{scheme}://"), &mount, &path));
+            audit_context.resource_ref = Some(references::reference(&keys, &format!("{scheme}://"), &mount, &path));
         }
-        facts.provider = location.mount.as_ref().map_or(LOCAL_PROVIDER, |mount| mount.provider_name());
+        audit_context.provider = location.mount.as_ref().map_or(LOCAL_PROVIDER, |mount| mount.provider_name());
         let kv = KvEquivalent {
             acl_path: format!("{mount}{}/{path}", route.family),
             secret_path: path,
@@ -158,9 +158,9 @@ pub(super) fn read(
     worker: &Worker,
     request: &Request,
     params: &Params<'_>,
-    facts: &mut AuditContext,
+    audit_context: &mut AuditContext,
 ) -> Result<Box<dyn Call>, Refusal> {
-    Ok(Box::new(NativeRequest::parse(worker, request, params, facts)?))
+    Ok(Box::new(NativeRequest::parse(worker, request, params, audit_context)?))
 }
 
 impl Call for NativeRequest {
@@ -197,9 +197,9 @@ impl Call for NativeRequest {
         Box::new(KvParameters { call: self, params })
     }
 
-    fn wanted_value(&self) -> Option<ReadTarget<'_>> {
+    fn read_target(&self) -> Option<ReadTarget<'_>> {
         match &self.action {
-            Action::Read(reading) => Some(reading.wanted(&self.location)),
+            Action::Read(reading) => Some(reading.to_read_target(&self.location)),
             _ => None,
         }
     }
@@ -244,37 +244,37 @@ fn route_of(action: &Action, params: &Params<'_>) -> Result<(KvRoute, keyward_ce
 }
 
 /// Fills in the audit record.
-fn describe(action: &Action, rule_action: keyward_cedar::Action, facts: &mut AuditContext) {
+fn describe(action: &Action, rule_action: keyward_cedar::Action, audit_context: &mut AuditContext) {
     let kind = match action {
         Action::Create(..) => EventKind::SecretCreated,
         Action::Show(_) => EventKind::MetadataRead,
         Action::List { .. } => EventKind::Listed,
         Action::Write { status, .. } => {
-            facts.version_status = Some(status.name());
+            audit_context.version_status = Some(status.name());
             EventKind::VersionCreated
         }
         Action::Read(ReadParams { version: pick, .. }) => {
             match pick {
                 VersionSelector::Current => {}
-                VersionSelector::Number(number) => facts.version = Some(*number),
-                VersionSelector::Alias(name) => facts.alias = Some(name.clone()),
+                VersionSelector::Number(number) => audit_context.version = Some(*number),
+                VersionSelector::Alias(name) => audit_context.alias = Some(name.clone()),
             }
             EventKind::SecretPermit
         }
-        Action::Lifecycle(change) => describe_lifecycle(change, facts),
+        Action::Lifecycle(change) => describe_lifecycle(change, audit_context),
     };
-    facts.set(kind, rule_action.name(), "kv2");
+    audit_context.set(kind, rule_action.name(), "kv2");
 }
 
-fn describe_lifecycle(change: &Lifecycle, facts: &mut AuditContext) -> EventKind {
+fn describe_lifecycle(change: &Lifecycle, audit_context: &mut AuditContext) -> EventKind {
     let number = |scope: &Scope| if let Scope::Version(number) = scope { Some(*number) } else { None };
     let (kind, version, status) = match change {
         Lifecycle::SetAlias { name, version, .. } => {
-            facts.alias = Some(name.clone());
+            audit_context.alias = Some(name.clone());
             (EventKind::AliasMoved, Some(*version), (name == "current").then_some(Status::Current))
         }
         Lifecycle::RemoveAlias { name, .. } => {
-            facts.alias = Some(name.clone());
+            audit_context.alias = Some(name.clone());
             (EventKind::AliasMoved, None, None)
         }
         Lifecycle::Disable(number, _) => (EventKind::VersionStatusChanged, Some(*number), Some(Status::Disabled)),
@@ -285,7 +285,7 @@ fn describe_lifecycle(change: &Lifecycle, facts: &mut AuditContext) -> EventKind
         Lifecycle::SetOwner(_) => (EventKind::OwnerChanged, None, None),
         Lifecycle::Classify { .. } => (EventKind::MetadataChanged, None, None),
     };
-    (facts.version, facts.version_status) = (version, status.map(Status::name));
+    (audit_context.version, audit_context.version_status) = (version, status.map(Status::name));
     kind
 }
 

@@ -49,7 +49,7 @@ pub(super) fn response(
     }
     out.extend_from_slice(version.as_bytes());
     if reading.uri.is_some() {
-        write_decision(&mut out, context, reading.wanted(&call.location).alias);
+        write_decision(&mut out, context, reading.to_read_target(&call.location).alias);
     }
     match (&reading.key, &reading.uri) {
         (None, _) => member(&mut out, "data", value_json),
@@ -197,7 +197,7 @@ pub(super) fn format_time(at: Timestamp) -> String {
 fn resolve(context: &Context<'_>, reading: &ReadParams) -> Result<(SecretRecord, Version, SecretBytes), Refusal> {
     let FoundVersion { record, version, value } = SecretStore::read_version(&context.authorization::<Read>()?)?;
     let now = context.worker.app.barrier.effective_now();
-    context.update_audit(|facts| facts.version_status = Some(version.status_at(now).name()));
+    context.update_audit(|audit_context| audit_context.version_status = Some(version.status_at(now).name()));
     let may_be_pending = match &reading.version {
         VersionSelector::Current => false,
         VersionSelector::Number(_) => true,

@@ -55,7 +55,7 @@ impl ReadParams {
     }
 
     /// The read as rules see it, and as a grant must match it.
-    pub(super) fn wanted(&self, location: &SecretLocation) -> ReadTarget<'_> {
+    pub(super) fn to_read_target(&self, location: &SecretLocation) -> ReadTarget<'_> {
         let (version, alias) = match &self.version {
             VersionSelector::Current => (None, Some("current")),
             VersionSelector::Number(number) => (Some(*number), None),
@@ -103,8 +103,11 @@ mod tests {
             let body = Object::parse(body.as_bytes(), &Limits::DEFAULT).unwrap();
             let members = Members::of(body.as_ref(), &["uri", "purpose"]).unwrap();
             let (by_uri, _) = ReadParams::by_uri(&uri, members).unwrap();
-            assert_eq!(named.wanted(&location), by_uri.wanted(&location));
-            assert_eq!((&*named.wanted(&location).uri, named.wanted(&location).key), (uri.as_str(), key));
+            assert_eq!(named.to_read_target(&location), by_uri.to_read_target(&location));
+            assert_eq!(
+                (&*named.to_read_target(&location).uri, named.to_read_target(&location).key),
+                (uri.as_str(), key)
+            );
         }
     }
 }

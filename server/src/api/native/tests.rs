@@ -11,11 +11,10 @@ use std::path::Path;
 use std::sync::Barrier;
 use std::thread;
 
+use keyward_node::config::{Config, Tls};
 use serde_json::{Value, json};
 
 use crate::boot::{self, Dev, Running};
-use keyward_node::config::Config;
-use keyward_node::config::Tls;
 
 /// A node with its data directory. Stops when dropped.
 struct Server {
@@ -57,9 +56,9 @@ impl Server {
             "{method} /v1/{target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {length}\r\n{head}\r\n{body}"
         );
         stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
         TestResponse { status, head: head.to_lowercase(), body: serde_json::from_str(body).unwrap_or_default() }
     }

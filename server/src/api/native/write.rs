@@ -4,7 +4,7 @@ use keyward_core::authorization::secret::{Change, Lifecycle, ReadMetadata};
 use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_kv::{Attributes, KvError, LifecycleError, SecretRecord, Status, to_stored};
-use keyward_secrets::store::{Applied, ChangeError, SecretStore};
+use keyward_secrets::store::{ChangeError, ChangeOutcome, SecretStore};
 use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> 
 /// The secret or version does not exist, a compare-and-swap fails, or the version's status forbids the change.
 pub(super) async fn apply(context: &Context<'_>, call: &NativeRequest) -> Result<ApiResponse, Refusal> {
     let authorization = context.authorization::<Change>()?;
-    let render = |Applied { record, versions }| {
+    let render = |ChangeOutcome { record, versions }| {
         let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
         Ok(response(call, authorization.operation(), &record, versions.last().copied()))
     };

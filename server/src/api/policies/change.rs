@@ -36,7 +36,7 @@ pub(super) async fn propose(context: &Context<'_>) -> Result<ApiResponse, Refusa
     context
         .write_with_response(
             |draft| {
-                context.update_audit(|facts| facts.changed = Some(Box::new(hashes)));
+                context.update_audit(|audit_context| audit_context.changed = Some(Box::new(hashes)));
                 drafts::add(draft, base, &by, changes.clone())
             },
             |proposal| {
@@ -56,7 +56,7 @@ pub(super) async fn propose(context: &Context<'_>) -> Result<ApiResponse, Refusa
 pub(super) async fn activate(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     require_write(context)?;
     let force = flag(Members::of(context.params.body(), &["force"])?)?;
-    let proposal = drafts::find(&mut read::seen(context, &*context.keys()?), id)?;
+    let proposal = drafts::find(&mut read::rules_view(context, &*context.keys()?), id)?;
     let checked = CheckedChange::of(context, &context.worker.app.state::<Compiler>().changes, proposal.changes).await?;
     if proposal.base_version != checked.base.version {
         return Err(Refusal::Problem(Problem::POLICY_VERSION_CONFLICT));
@@ -95,12 +95,12 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refu
     let (keys, base) = (context.keys()?, Arc::clone(&context.worker.tables()?.rules));
     let now = base.version;
     // Consecutive rollbacks go further back, rather than undoing each other.
-    let active_version = rows::version(&mut read::seen(context, &keys), now)?;
+    let active_version = rows::version(&mut read::rules_view(context, &keys), now)?;
     let effective =
         active_version.map_or(now, |version| if let Origin::Rollback(to) = version.origin { to } else { now });
     let to = to.or(effective.checked_sub(1)).filter(|to| *to < now);
     let to = to.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
-    let edits = change::rollback_edits(&mut read::seen(context, &keys), now, to)?;
+    let edits = change::rollback_edits(&mut read::rules_view(context, &keys), now, to)?;
     drop(keys);
     let checked = CheckedChange::rollback(context, permit, &base, edits).await?;
     checked.require_valid(force)?;
@@ -123,9 +123,9 @@ async fn activate_checked(
             drafts::remove(draft, id)?;
         }
         let version = change::apply(draft, checked.base.version, &checked.edits, maker)?;
-        context.update_audit(|facts| {
-            facts.changed = Some(Box::new(version.hashes()));
-            facts.details.get_or_insert_default().policy_version = Some(version_name(version.number).into());
+        context.update_audit(|audit_context| {
+            audit_context.changed = Some(Box::new(version.hashes()));
+            audit_context.details.get_or_insert_default().policy_version = Some(version_name(version.number).into());
         });
         Ok(version)
     };

@@ -116,10 +116,13 @@ impl CheckedChange {
     ) -> Result<Self, Refusal> {
         let mut checked = Self::new(base);
         for (name, edit) in &edits {
-            let Edit::Restore(place) = edit else { continue };
-            let (text, place) = (rows::text(&mut read::seen(context, &*context.keys()?), place)?, place.clone());
+            let Edit::Restore(secret_location) = edit else { continue };
+            let (text, secret_location) = (
+                rows::text(&mut read::rules_view(context, &*context.keys()?), secret_location)?,
+                secret_location.clone(),
+            );
             let compile = move || {
-                let loaded = LoadedDocument::compile(&text, place);
+                let loaded = LoadedDocument::compile(&text, secret_location);
                 (text, loaded)
             };
             checked.documents.insert(name.clone(), permit.run(compile).await?);
@@ -167,8 +170,8 @@ impl CheckedChange {
                     self.warnings.push(json!({ "name": name, "text": text }));
                 }
                 self.readings.extend(rules.resolved_resources().iter().map(|reading| json!(reading)));
-                let place = TextLocation { version, at: 0, sha256: change::hash(&text) };
-                let loaded = LoadedDocument { location: place, language, rules: Some(Arc::new(rules)) };
+                let secret_location = TextLocation { version, at: 0, sha256: change::hash(&text) };
+                let loaded = LoadedDocument { location: secret_location, language, rules: Some(Arc::new(rules)) };
                 self.documents.insert(name.clone(), (text.clone(), loaded));
                 self.edits.insert(name, Edit::Write(text));
             }

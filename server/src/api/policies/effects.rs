@@ -71,7 +71,7 @@ pub(super) async fn between(
 ) -> Result<Effects, Refusal> {
     let tables = context.worker.tables()?;
     let mut effects = Effects::default();
-    let resources = places(context, rules, names, texts).await?;
+    let resources = resource_uris(context, rules, names, texts).await?;
     compare(context, rules, ("self", context.session()?), (&resources, &ACTIONS), deadline, &mut effects).await?;
     effects.loses_own = effects.incomplete || !effects.loses.is_empty();
     let mut policies: Vec<&String> = tables.policies.keys().filter(|name| *name != "response-wrapping").collect();
@@ -135,7 +135,7 @@ async fn compare(
 }
 
 /// The URIs of all mounts, and those that the documents name.
-async fn places(
+async fn resource_uris(
     context: &Context<'_>,
     (before, after): (&ActiveRules, &ActiveRules),
     names: &[&str],
@@ -164,7 +164,7 @@ async fn places(
     for &name in names {
         yield_now().await;
         if let Some(document) = before.documents.get(name) {
-            add(&mut resources, &rows::text(&mut read::seen(context, &keys), &document.location)?.document.text);
+            add(&mut resources, &rows::text(&mut read::rules_view(context, &keys), &document.location)?.document.text);
         }
         if let Some(rules) = after.documents.get(name).and_then(|document| document.rules.as_ref()) {
             rules.resolved_resources().iter().for_each(|reading| add(&mut resources, &reading.read_as));

@@ -108,7 +108,7 @@ pub(super) fn uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri,
         return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
     }
     let reference = references::of_uri(&*context.keys()?, &uri.to_string()).resource;
-    context.update_audit(|facts| facts.resource_ref = Some(reference));
+    context.update_audit(|audit_context| audit_context.resource_ref = Some(reference));
     Ok(uri)
 }
 
@@ -157,12 +157,12 @@ fn acl(context: &Context<'_>, subject_session: &Session, operation: Operation, p
             Some(rule) if rule.grants => "conditions",
             _ => "none",
         };
-        let mut shown = json!({ "name": name, "rule": rule.map(|rule| rule.path), "effect": effect });
+        let mut rendered = json!({ "name": name, "rule": rule.map(|rule| rule.path), "effect": effect });
         let skipped = tables.policies.get(name).map(|policy| policy.skipped_rules(&subject, now, operation, path));
         if let Some(skipped) = skipped.filter(|skipped| !skipped.is_empty()) {
-            shown["skipped"] = skipped.iter().take(SKIPPED_MAX).map(skipped_rule).collect();
+            rendered["skipped"] = skipped.iter().take(SKIPPED_MAX).map(skipped_rule).collect();
         }
-        shown
+        rendered
     };
     let policies: Vec<Value> = names.into_iter().map(of).collect();
     Ok(json!({ "path": path, "capability": operation.capability(), "policies": policies }))

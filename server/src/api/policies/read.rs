@@ -33,7 +33,7 @@ pub(super) fn document(context: &Context<'_>, name: &str) -> Result<ApiResponse,
     let tables = context.worker.tables()?;
     let found = tables.rules.documents.get(name).ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
     let Document { name, language, text } =
-        rows::text(&mut seen(context, &*context.keys()?), &found.location)?.document;
+        rows::text(&mut rules_view(context, &*context.keys()?), &found.location)?.document;
     let version = version_name(found.location.version);
     Ok(ApiResponse::bare(200, &json!({ "name": name, "language": language, "text": text, "version": version })))
 }
@@ -43,7 +43,7 @@ pub(super) fn versions(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_read(context)?;
     let query = Query::read(&context.request.query, &["before"])?;
     let keys = context.keys()?;
-    let mut row_reader = seen(context, &keys);
+    let mut row_reader = rules_view(context, &keys);
     let newest = rows::head(&mut row_reader)?.version;
     let last = match query.get("before") {
         None => newest,
@@ -56,7 +56,7 @@ pub(super) fn versions(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mut versions = Vec::new();
     for number in (first..=last).rev() {
         let Some(version) = rows::version(&mut row_reader, number)? else { continue };
-        let mut summary = told(&version);
+        let mut summary = version_summary(&version);
         summary["documents"] = version.changes.iter().map(|changed| changed.name.as_str()).collect();
         versions.push(summary);
     }
@@ -68,23 +68,23 @@ pub(super) fn versions(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 pub(super) fn version(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     check_request(context)?;
     let keys = context.keys()?;
-    let mut row_reader = seen(context, &keys);
+    let mut row_reader = rules_view(context, &keys);
     let found = number(name).map(|number| rows::version(&mut row_reader, number)).transpose()?.flatten();
     let version = found.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
-    let mut text = |place: Option<&TextLocation>| -> Result<Value, Refusal> {
-        let text = place.map(|place| rows::text(&mut row_reader, place)).transpose()?;
+    let mut text = |location: Option<&TextLocation>| -> Result<Value, Refusal> {
+        let text = location.map(|location| rows::text(&mut row_reader, location)).transpose()?;
         Ok(text.map_or(Value::Null, |text| json!({ "language": text.document.language, "text": text.document.text })))
     };
     let mut changes = Vec::new();
     for DocumentChange { name, before, after } in &version.changes {
         changes.push(json!({ "name": name, "before": text(before.as_ref())?, "after": text(after.as_ref())? }));
     }
-    let mut summary = told(&version);
+    let mut summary = version_summary(&version);
     summary["changes"] = changes.into();
     Ok(ApiResponse::bare(200, &summary))
 }
 
-fn told(version: &Version) -> Value {
+fn version_summary(version: &Version) -> Value {
     let from = match &version.origin {
         Origin::Draft(id) => id.clone(),
         Origin::Rollback(to) => version_name(*to),
@@ -100,14 +100,14 @@ fn told(version: &Version) -> Value {
 
 pub(super) fn drafts(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     check_request(context)?;
-    let drafts: Vec<Proposal> = seen(context, &*context.keys()?).scan(DRAFTS, None, usize::MAX)?;
+    let drafts: Vec<Proposal> = rules_view(context, &*context.keys()?).scan(DRAFTS, None, usize::MAX)?;
     let drafts: Vec<Value> = drafts.iter().map(proposal).collect();
     Ok(ApiResponse::bare(200, &json!({ "drafts": drafts })))
 }
 
 pub(super) fn draft(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     check_request(context)?;
-    let found = drafts::find(&mut seen(context, &*context.keys()?), id)?;
+    let found = drafts::find(&mut rules_view(context, &*context.keys()?), id)?;
     Ok(ApiResponse::bare(200, &proposal(&found)))
 }
 
@@ -127,7 +127,7 @@ pub(super) fn proposal(draft: &Proposal) -> Value {
 }
 
 /// A row reader for this request.
-pub(super) fn seen<'a>(context: &'a Context<'_>, keyring: &'a Keys) -> RulesView<'a> {
+pub(super) fn rules_view<'a>(context: &'a Context<'_>, keyring: &'a Keys) -> RulesView<'a> {
     RulesView { keyring, reader: context.reader() }
 }
 

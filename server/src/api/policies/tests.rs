@@ -16,8 +16,8 @@ async fn call(worker: &Rc<Worker>, token: &str, method: &str, path: &str, body: 
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let mut asked = request(worker, token, method, path, &body);
     asked.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
-    (answer.status, serde_json::from_slice(&answer.body(Id::ZERO)).unwrap_or_default())
+    let response = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
+    (response.status, serde_json::from_slice(&response.body(Id::ZERO)).unwrap_or_default())
 }
 
 /// Sends a request as root and asserts the status.
@@ -259,7 +259,7 @@ fn other_requests_are_served_while_rules_wait_to_be_compiled() {
             drop(busy);
         };
         let validation = root(worker, 200, "POST", "policies/validate", json!({ "changes": changes }));
-        let (answer, ()) = tokio::join!(biased; validation, others);
-        assert_eq!(answer["base_version"], "pv_1", "it ran after the activation");
+        let (response, ()) = tokio::join!(biased; validation, others);
+        assert_eq!(response["base_version"], "pv_1", "it ran after the activation");
     });
 }

@@ -21,8 +21,8 @@ fn checked_in_openapi_document_is_current() {
 
 #[test]
 fn every_route_is_documented() {
-    let described = document();
-    let paths = described["paths"].as_object().unwrap();
+    let openapi = document();
+    let paths = openapi["paths"].as_object().unwrap();
     let operations: usize = paths.values().map(|path| path.as_object().unwrap().len()).sum();
     let code =
         [include_str!("secrets.rs"), include_str!("secrets/metadata.rs"), include_str!("secrets/bulk.rs")].concat();

@@ -17,7 +17,7 @@ use keyward_wire::json::{Kind, Raw};
 use crate::api::input::{Members, invalid};
 
 /// Members of a request.
-pub(super) const KNOWN: [&str; 5] = ["prefix", "name", "label", "limit", "after"];
+pub(super) const KNOWN_FIELDS: [&str; 5] = ["prefix", "name", "label", "limit", "after"];
 /// Maximum and default number of secrets per page.
 const PAGE_MAX: usize = 1000;
 /// Maximum labels per search.

@@ -48,7 +48,7 @@ struct BatchImport<'a> {
     mount: Option<Arc<Mount>>,
     dry_run: bool,
     /// Template for the per-item audit records.
-    facts: AuditContext,
+    audit_context: AuditContext,
 }
 
 /// A parsed item.
@@ -75,8 +75,8 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<ApiRespon
         },
     };
     let ledger = Ledger { source, mount: mount.as_ref().map_or(Id::ZERO, |mount| mount.id) };
-    let (keys, tables, facts) = (context.keys()?, context.worker.tables()?, context.audit().borrow().clone());
-    let run = BatchImport { context, keys, tables, ledger, mount, dry_run: batch.dry_run, facts };
+    let (keys, tables, audit_context) = (context.keys()?, context.worker.tables()?, context.audit().borrow().clone());
+    let run = BatchImport { context, keys, tables, ledger, mount, dry_run: batch.dry_run, audit_context };
     let mut done = Vec::with_capacity(batch.items.len());
     let records = || context.worker.app.journal().head().0;
     let mut seen = records();
@@ -99,7 +99,7 @@ impl BatchImport<'_> {
     async fn import_chunk(&self, items: &[Item]) -> Result<Vec<ItemResult>, Refusal> {
         let mut steps: Vec<Result<ParsedItem<'_>, ItemResult>> = Vec::with_capacity(items.len());
         for item in items {
-            steps.push(self.parse_item(item).map(Ok).or_else(|refusal| refused(refusal).map(Err))?);
+            steps.push(self.parse_item(item).map(Ok).or_else(|refusal| rejected_result(refusal).map(Err))?);
         }
         let mut all = Vec::with_capacity(items.len());
         while all.len() < steps.len() {
@@ -114,7 +114,7 @@ impl BatchImport<'_> {
                         Ok(step) => match self.import_item(draft, step) {
                             Ok(one) => done.push(one),
                             Err(refusal) => {
-                                failed = Some((index, refused(refusal)?));
+                                failed = Some((index, rejected_result(refusal)?));
                                 return Err(DISCARDED);
                             }
                         },
@@ -222,11 +222,11 @@ impl BatchImport<'_> {
         let ours = look(draft)?.map(|now| merged.map_or(now, |before| before.ours));
         let entry = theirs.zip(ours).map(|(theirs, ours)| Entry { theirs, ours });
         ledger::put(draft, &step.key, entry)?;
-        self.context.update_audit(|facts| facts.object = Some(importer.object));
+        self.context.update_audit(|audit_context| audit_context.object = Some(importer.object));
         if let Some(tell) = importer.audit {
-            let mut facts = self.facts.clone();
-            tell(&self.keys, at, change, &mut facts);
-            self.context.add_audit_record(draft, facts)?;
+            let mut audit_context = self.audit_context.clone();
+            tell(&self.keys, at, change, &mut audit_context);
+            self.context.add_audit_record(draft, audit_context)?;
         }
         Ok(done)
     }
@@ -240,7 +240,7 @@ impl ParsedItem<'_> {
 }
 
 /// Converts an item-specific error into that item's result. Any other error fails the request.
-fn refused(refusal: Refusal) -> Result<ItemResult, Refusal> {
+fn rejected_result(refusal: Refusal) -> Result<ItemResult, Refusal> {
     match refusal {
         Refusal::Malformed(why)
         | Refusal::MalformedList(why)

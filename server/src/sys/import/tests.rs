@@ -14,16 +14,16 @@ const SOURCE: &str = "sys/import/6f9619ff-8b86-4d01-b42d-00cf4fc964ff";
 const SECOND: i64 = 1_000_000_000;
 
 async fn done(worker: &Rc<Worker>, method: &str, path: &str, body: &Value) -> Value {
-    let (status, answer) = send_request(worker, "root", method, path, &body.to_string()).await;
-    assert!(matches!(status, 200 | 204), "{path}: {status} {answer}");
-    answer
+    let (status, response) = send_request(worker, "root", method, path, &body.to_string()).await;
+    assert!(matches!(status, 200 | 204), "{path}: {status} {response}");
+    response
 }
 
 /// Imports `items` and returns their outcomes, separated by spaces.
 async fn send(worker: &Rc<Worker>, mount: Option<&str>, items: Value) -> String {
     let batch = json!({ "mount": mount, "dry_run": false, "items": items });
-    let answer = done(worker, "POST", &format!("{SOURCE}/items"), &batch).await;
-    let outcomes = answer["data"]["items"].as_array().unwrap().iter().map(|done| done["outcome"].as_str().unwrap());
+    let response = done(worker, "POST", &format!("{SOURCE}/items"), &batch).await;
+    let outcomes = response["data"]["items"].as_array().unwrap().iter().map(|done| done["outcome"].as_str().unwrap());
     outcomes.collect::<Vec<_>>().join(" ")
 }
 
@@ -230,8 +230,8 @@ fn rejected_update_is_flagged_as_outdated() {
         let role = |kind: &str| json!({ "name": "auth/token/roles/r", "content": { "token_type": kind } });
         for (kind, outdated) in [("odd", Value::Null), ("service", Value::Null), ("odd", json!(true))] {
             let batch = json!({ "dry_run": false, "items": [role(kind)] });
-            let answer = done(worker, "POST", &format!("{SOURCE}/items"), &batch).await;
-            assert_eq!(answer["data"]["items"][0]["outdated"], outdated, "{answer}");
+            let response = done(worker, "POST", &format!("{SOURCE}/items"), &batch).await;
+            assert_eq!(response["data"]["items"][0]["outdated"], outdated, "{response}");
         }
     });
 }

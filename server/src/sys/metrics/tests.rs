@@ -18,9 +18,9 @@ async fn accept(worker: &Rc<Worker>, token: &str, query: &str, kinds: &str) -> (
     let mut req = request(worker, token, "GET", &format!("sys/metrics{query}"), "");
     req.headers.insert(header::ACCEPT, kinds.parse().unwrap());
     let req = Rc::new(req);
-    let answer = pep::enforce(worker, &req).await.unwrap();
-    let kind = if let ResponseBody::Text(kind, _) = &answer.form { kind } else { "" };
-    (answer.status, kind, String::from_utf8(answer.body(req.id)).unwrap())
+    let response = pep::enforce(worker, &req).await.unwrap();
+    let kind = if let ResponseBody::Text(kind, _) = &response.form { kind } else { "" };
+    (response.status, kind, String::from_utf8(response.body(req.id)).unwrap())
 }
 
 /// Parses OpenMetrics text into samples, keyed by name and labels.

@@ -12,7 +12,7 @@ use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::identity::{credentials, subjects, token};
 use keyward_core::request::Reply;
-use keyward_core::runtime::job::RunsOn;
+use keyward_core::runtime::job::{COMMANDS_PER_RUN, RunsOn};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::{StepResult, Steps, Workflow};
 use keyward_core::tables::ledger;
@@ -38,25 +38,29 @@ pub struct Closing {
 pub static WORKFLOW: Workflow = Workflow {
     name: "closed mount",
     on: RunsOn::Leader,
+    steps_per_turn: COMMANDS_PER_RUN,
     unfinished: |worker| {
         let tables = worker.tables()?;
         let ends = |mount: &&Arc<Mount>| matches!(mount.closed, Some(Closed::Raising | Closed::Removing));
         Ok(tables.mounts.iter().filter(ends).map(|mount| mount.id).collect())
     },
     resume: |worker, mount, _| {
-        Box::new(Resumed { closing: Closing::of_id(mount), facts: RefCell::new(background_audit_context(worker)) })
+        Box::new(Resumed {
+            closing: Closing::of_id(mount),
+            audit_context: RefCell::new(background_audit_context(worker)),
+        })
     },
 };
 
 /// An upgrade or removal resumed by the server.
 struct Resumed {
     closing: Closing,
-    facts: RefCell<AuditContext>,
+    audit_context: RefCell<AuditContext>,
 }
 
 impl Steps for Resumed {
     fn step<'a>(&'a mut self, worker: &'a Worker) -> Reply<'a, StepResult> {
-        Box::pin(self.closing.step(worker, &self.facts))
+        Box::pin(self.closing.step(worker, &self.audit_context))
     }
 }
 
@@ -76,12 +80,16 @@ impl Closing {
     ///
     /// # Errors
     /// Fails if the node is sealed, a row cannot be decrypted or the write fails. Earlier steps are not rolled back.
-    pub async fn step(&mut self, worker: &Worker, facts: &RefCell<AuditContext>) -> Result<StepResult, Refusal> {
+    pub async fn step(
+        &mut self,
+        worker: &Worker,
+        audit_context: &RefCell<AuditContext>,
+    ) -> Result<StepResult, Refusal> {
         let opened = worker.app.barrier.read(worker.reader(), Table::Mounts, &key_of(self.mount))?;
         let mount = opened.map(|opened| decode(opened.body.expose())).transpose()?;
         match mount.and_then(|mount| mount.closed) {
-            Some(Closed::Raising) => self.upgrade_batch(worker, facts).await,
-            Some(Closed::Removing) => self.remove_batch(worker, facts).await,
+            Some(Closed::Raising) => self.upgrade_batch(worker, audit_context).await,
+            Some(Closed::Removing) => self.remove_batch(worker, audit_context).await,
             None | Some(Closed::Moving) => Ok(StepResult::Idle),
         }
     }
@@ -90,17 +98,21 @@ impl Closing {
     ///
     /// # Errors
     /// See [`Closing::step`]. A background job finishes the remaining work.
-    pub async fn finish(mut self, worker: &Worker, facts: &RefCell<AuditContext>) -> Result<(), Refusal> {
-        while self.step(worker, facts).await? == StepResult::Continue {}
+    pub async fn finish(mut self, worker: &Worker, audit_context: &RefCell<AuditContext>) -> Result<(), Refusal> {
+        while self.step(worker, audit_context).await? == StepResult::Continue {}
         Ok(())
     }
 
     /// Converts a batch of KV v1 entries to version 1 of KV v2 secrets. Reopens the mount as v2 when none remain.
-    async fn upgrade_batch(&mut self, worker: &Worker, facts: &RefCell<AuditContext>) -> Result<StepResult, Refusal> {
+    async fn upgrade_batch(
+        &mut self,
+        worker: &Worker,
+        audit_context: &RefCell<AuditContext>,
+    ) -> Result<StepResult, Refusal> {
         let mut walk = self.walk.clone();
         let paths = SecretStore::next_paths(worker, &mut walk, LEAVES_PER_COMMAND)?;
         let (left, _) = worker
-            .write(facts, |draft| {
+            .write(audit_context, |draft| {
                 let Some(mut mount) = self.mount_if_closed(draft, Closed::Raising)? else {
                     return Ok(StepResult::Idle);
                 };
@@ -121,9 +133,13 @@ impl Closing {
     }
 
     /// Removes a batch of the mount's data, and the mount itself once it is empty.
-    async fn remove_batch(&self, worker: &Worker, facts: &RefCell<AuditContext>) -> Result<StepResult, Refusal> {
+    async fn remove_batch(
+        &self,
+        worker: &Worker,
+        audit_context: &RefCell<AuditContext>,
+    ) -> Result<StepResult, Refusal> {
         let (left, _) = worker
-            .write(facts, |draft| {
+            .write(audit_context, |draft| {
                 let Some(mount) = self.mount_if_closed(draft, Closed::Removing)? else { return Ok(StepResult::Idle) };
                 let mut left = LEAVES_PER_COMMAND;
                 if !token::revoke_by_auth_mount(draft, self.mount, &mut left)?

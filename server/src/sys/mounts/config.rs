@@ -60,13 +60,13 @@ impl Config {
 }
 
 /// Parses a lease TTL into whole seconds.
-fn lease(which: &str, text: &str) -> Result<i64, Refusal> {
+fn lease(field_name: &str, text: &str) -> Result<i64, Refusal> {
     if text == "system" {
         return Ok(0);
     }
     duration::parse(text)
         .map(|nanos| nanos / 1_000_000_000)
-        .map_err(|why| Refusal::malformed(format!("unable to parse {which} TTL of {text}: {why}")))
+        .map_err(|why| Refusal::malformed(format!("unable to parse {field_name} TTL of {text}: {why}")))
 }
 
 /// The type-checked fields, with TTLs not yet parsed.

@@ -18,7 +18,7 @@ use keyward_secrets::engines::{kv1, kv2};
 use keyward_wire::json::Raw;
 use keyward_wire::response::ApiResponse;
 
-use super::{check_mount_path, check_reachable, plugin, shown};
+use super::{api_mount_path, check_mount_path, check_reachable, plugin};
 use crate::sys::mounts::config::Config;
 
 /// Mount options as strings; `None` if null.
@@ -38,10 +38,10 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
     let prefix = if auth { "auth_" } else { "" };
     mount.accessor = generate_accessor(&format!("{prefix}{}", mount.type_name()), entropy);
     let settled = match Registry::of(&context.worker.app).engine(&mount.kind).and_then(|engine| engine.external_store) {
-        Some(elsewhere) => {
-            mount.scheme = Some(elsewhere.scheme.into());
+        Some(external) => {
+            mount.scheme = Some(external.scheme.into());
             let store = context.params.map("store")?.unwrap_or_default();
-            Some((elsewhere.validate)(context, None, &store).await?)
+            Some((external.validate)(context, None, &store).await?)
         }
         None if context.params.get("store").is_some() => {
             return Err(Refusal::malformed(format!("mount type \"{}\" has no external store", mount.type_name())));
@@ -57,7 +57,7 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
                 if let Some(taken) =
                     table.iter().find(|m| m.path.starts_with(&mount_path) || mount_path.starts_with(&m.path))
                 {
-                    return Err(Refusal::malformed(format!("path is already in use at {}", shown(taken))));
+                    return Err(Refusal::malformed(format!("path is already in use at {}", api_mount_path(taken))));
                 }
                 if let Some(method) = Registry::of(&context.worker.app).engine(&mount.kind).filter(|_| auth) {
                     formats::require(draft, method.min_format)?;
@@ -114,7 +114,7 @@ fn mount_from_request(context: &Context<'_>, auth: bool, mount_path: &str) -> Re
     }
     // The path is checked before the type.
     if let Some(taken) = context.worker.tables()?.mounts.conflict(mount_path) {
-        return Err(Refusal::malformed(format!("path is already in use at {}", shown(taken))));
+        return Err(Refusal::malformed(format!("path is already in use at {}", api_mount_path(taken))));
     }
     let kind = engine(Registry::of(&context.worker.app), auth, name, version(&options))?;
     check_reachable(mount_path, kind)?;
@@ -204,7 +204,7 @@ fn engine(registry: &Registry, auth: bool, name: &str, version: &str) -> Result<
             engine.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, name))
         }
         (false, other, _) => {
-            let is_other = |engine: &&&Engine| engine.external_store.is_some_and(|elsewhere| elsewhere.name == other);
+            let is_other = |engine: &&&Engine| engine.external_store.is_some_and(|external| external.name == other);
             let found = registry.engines.iter().find(is_other);
             found.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, other))
         }

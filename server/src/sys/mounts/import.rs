@@ -23,7 +23,7 @@ use keyward_secrets::store::SecretStore;
 use keyward_state::Draft;
 
 use super::enable::{self, TOKEN_TYPES};
-use super::{LIST_SETTINGS, check_mount_path, check_reachable, shown};
+use super::{LIST_SETTINGS, api_mount_path, check_mount_path, check_reachable};
 
 /// Importer for mounts, keyed by their UUID at the source.
 pub const MOUNT: Importer = Importer {
@@ -59,10 +59,10 @@ pub const TOKEN_STORE: Importer = Importer {
 /// Fails if the item does not describe a valid mount.
 pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal> {
     let auth = given.path.starts_with("auth/");
-    let stands = if auth { MountPoint::Auth } else { MountPoint::Secrets };
+    let mount_point = if auth { MountPoint::Auth } else { MountPoint::Secrets };
     let engine = Registry::of(&worker.app).engine(&given.kind);
     let engine = engine
-        .filter(|engine| engine.mount_point == stands && !engine.importers.is_empty())
+        .filter(|engine| engine.mount_point == mount_point && !engine.importers.is_empty())
         .ok_or_else(unknown_format)?;
     if !given.path.ends_with('/') || given.path == "auth/" || !TOKEN_TYPES.contains(&given.token_type.as_str()) {
         return Err(unknown_format());
@@ -134,9 +134,9 @@ fn put(draft: &mut Draft<'_>, at: ImportTarget<'_>, desired: &Mount) -> Result<(
             // The source has removed or moved the conflicting mount; that change must be imported first.
             return Err(missing_dependency(format!("its path conflicts with {} from an earlier snapshot", other.path)));
         } else if overlaps {
-            return Err(conflict(format!("the path is in use here by {}", shown(&other))));
+            return Err(conflict(format!("the path is in use here by {}", api_mount_path(&other))));
         } else if other.accessor == desired.accessor {
-            return Err(Refusal::malformed(format!("its accessor is in use here by {}", shown(&other))));
+            return Err(Refusal::malformed(format!("its accessor is in use here by {}", api_mount_path(&other))));
         }
     }
     let mut mount = desired.clone();

@@ -24,5 +24,5 @@ pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<ApiRespon
 }
 
 fn mount(context: &Context<'_>, path: &str) -> Result<Option<Arc<Mount>>, Refusal> {
-    Ok(context.worker.tables()?.mounts.get(&super::place(false, path)).cloned())
+    Ok(context.worker.tables()?.mounts.get(&super::full_mount_path(false, path)).cloned())
 }

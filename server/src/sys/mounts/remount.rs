@@ -30,11 +30,11 @@ pub(super) fn status(context: &Context<'_>, id: &str) -> Result<ApiResponse, Ref
     }
     let tables = context.worker.tables()?;
     let moved = Id::from_uuid(id).and_then(|id| tables.mounts.find_remount(id)).ok_or(Refusal::Absent)?;
-    let answer = ApiResponse::data(&json!({
+    let response = ApiResponse::data(&json!({
         "migration_id": id,
         "migration_info": { "source_mount": moved.from, "target_mount": moved.to, "status": "success" },
     }));
-    Ok(context.with_parameter_warnings(answer, &[ID]))
+    Ok(context.with_parameter_warnings(response, &[ID]))
 }
 
 /// Moves a mount.
@@ -131,12 +131,12 @@ fn check_destination(to: &str) -> Result<(), Refusal> {
 }
 
 fn moved(id: Id) -> ApiResponse {
-    let mut answer = ApiResponse::injected(&json!({ "migration_id": id.to_uuid() }));
-    answer.warn(
+    let mut response = ApiResponse::injected(&json!({ "migration_id": id.to_uuid() }));
+    response.warn(
         "Mount move has been queued. Progress will be reported in OpenBao's server log, tagged with the returned migration_id"
             .into(),
     );
-    answer
+    response
 }
 
 #[cfg(test)]

@@ -10,17 +10,17 @@ use keyward_core::tables::mounts::{Mount, current_at, put};
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
 
-use super::place;
+use super::full_mount_path;
 
 /// Returns the mount at `path` and its external store. `None` means that there is no such mount, so the request
 /// addresses a mount whose path ends in `store`.
 fn mount(context: &Context<'_>, path: &str) -> Result<Option<(Arc<Mount>, &'static ExternalStore)>, Refusal> {
-    let place = place(false, path);
+    let location = full_mount_path(false, path);
     let tables = context.worker.tables()?;
-    let Some(mount) = tables.mounts.get(&place) else { return Ok(None) };
+    let Some(mount) = tables.mounts.get(&location) else { return Ok(None) };
     let external = Engine::of(mount)
         .and_then(|engine| engine.external_store)
-        .ok_or_else(|| Refusal::malformed(format!("mount {} has no external store", quote(&place))))?;
+        .ok_or_else(|| Refusal::malformed(format!("mount {} has no external store", quote(&location))))?;
     mount.ensure_open()?;
     Ok(Some((Arc::clone(mount), external)))
 }
@@ -33,8 +33,8 @@ pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<ApiRespons
     let Some((mount, external)) = mount(context, path)? else {
         return super::read(context, false, &format!("{path}/store"));
     };
-    let shown = (external.describe)(context, &mount).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&shown), &[]))
+    let rendered = (external.describe)(context, &mount).await?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&rendered), &[]))
 }
 
 /// Verifies and stores new credentials or a new address.

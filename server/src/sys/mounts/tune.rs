@@ -117,8 +117,8 @@ impl TuneParams {
         let lockout = params.map("user_lockout_config")?;
         let lockout = lockout.as_deref().map(Raw::trusted).filter(|object| object.members().next().is_some());
         let lockout = lockout.map(|object| {
-            let wish = config::LockoutParams::of(object);
-            wish.ok_or(Refusal::malformed("unable to convert given user lockout config information"))
+            let lockout_params = config::LockoutParams::of(object);
+            lockout_params.ok_or(Refusal::malformed("unable to convert given user lockout config information"))
         });
         Ok(Self {
             default_lease_s: ttl("default_lease_ttl")?,
@@ -160,7 +160,7 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
     tables.mounts.resolve(mount_path).filter(|(_, below)| below.is_empty()).ok_or_else(absent)?;
     let params = TuneParams::of(context)?;
     let mut closed = None;
-    let answer = context
+    let response = context
         .write_with_response(
             |draft| {
                 let mut mount =
@@ -182,15 +182,16 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
                 Ok(upgrade)
             },
             |upgrade| {
-                let answer = ApiResponse::with_warnings(upgrade.map(|upgrade| upgrade.warning()).into_iter().collect());
-                Ok(context.with_parameter_warnings(answer, &FIELDS))
+                let response =
+                    ApiResponse::with_warnings(upgrade.map(|upgrade| upgrade.warning()).into_iter().collect());
+                Ok(context.with_parameter_warnings(response, &FIELDS))
             },
         )
         .await?;
     if let Some(mount) = closed {
         Closing::of(&mount).finish(context.worker, context.audit()).await?;
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// A KV version upgrade: from unspecified (0) to 1, or from either to 2.

@@ -59,15 +59,15 @@ pub(super) async fn write(
     if params.patch || !warnings.is_empty() {
         warnings.extend(context.params.warnings(api.fields()));
     }
-    let answer = |()| {
+    let response = |()| {
         let warned = ApiResponse::with_warnings(warnings.clone());
-        Ok(if params.patch && warnings.is_empty() { ApiResponse::done() } else { warned })
+        Ok(if params.patch && warnings.is_empty() { ApiResponse::ok_empty() } else { warned })
     };
     let decide = |draft: &mut Draft<'_>| {
         let policy = params.build(draft)?;
         policies::put(draft, &policy)
     };
-    context.write_with_response(decide, answer).await
+    context.write_with_response(decide, response).await
 }
 
 impl<'a> PolicyParams<'a> {

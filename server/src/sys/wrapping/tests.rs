@@ -11,9 +11,9 @@ async fn wrapped(worker: &Rc<Worker>, about: &str) -> String {
     let body = json!({ "about": about }).to_string();
     let mut req = request(worker, "root", "POST", "sys/wrapping/wrap", &body);
     req.wrap_ttl = Some(Duration::from_secs(60));
-    let answer = pep::enforce(worker, &Rc::new(req)).await.unwrap();
-    let answer: Value = serde_json::from_slice(&answer.body(keyward_model::Id::ZERO)).unwrap();
-    answer["wrap_info"]["token"].as_str().unwrap().to_owned()
+    let response = pep::enforce(worker, &Rc::new(req)).await.unwrap();
+    let response: Value = serde_json::from_slice(&response.body(keyward_model::Id::ZERO)).unwrap();
+    response["wrap_info"]["token"].as_str().unwrap().to_owned()
 }
 
 async fn unwrap(worker: &Rc<Worker>, caller: &str, token: &str) -> (u16, Value) {

@@ -26,7 +26,7 @@ async fn secret_id(worker: &Rc<Worker>, body: &str) -> String {
     created["data"]["secret_id"].as_str().unwrap().to_owned()
 }
 
-async fn log_in(worker: &Rc<Worker>, role_id: &str, secret_id: &str) -> (u16, Value) {
+async fn authenticate(worker: &Rc<Worker>, role_id: &str, secret_id: &str) -> (u16, Value) {
     let body = json!({ "role_id": role_id, "secret_id": secret_id }).to_string();
     send_request(worker, "", "POST", "auth/approle/login", &body).await
 }
@@ -45,7 +45,7 @@ fn single_use_secret_id_issues_one_token() {
         let attempts: Vec<_> = (0..100)
             .map(|_| {
                 let (worker, secret) = (Rc::clone(worker), Rc::clone(&secret));
-                tokio::task::spawn_local(async move { log_in(&worker, "web-id", &secret).await })
+                tokio::task::spawn_local(async move { authenticate(&worker, "web-id", &secret).await })
             })
             .collect();
         let mut created = 0;
@@ -68,9 +68,9 @@ fn secret_id_expires_on_time_and_is_tidied() {
         let role_rows = rows();
         let secret = secret_id(worker, r#"{"ttl":"10s"}"#).await;
         clock.advance(9);
-        assert_eq!(log_in(worker, "web-id", &secret).await.0, 200);
+        assert_eq!(authenticate(worker, "web-id", &secret).await.0, 200);
         clock.advance(1);
-        assert_eq!(log_in(worker, "web-id", &secret).await, rejection(INVALID_CREDENTIALS));
+        assert_eq!(authenticate(worker, "web-id", &secret).await, rejection(INVALID_CREDENTIALS));
         assert_eq!(post(worker, "role/web/secret-id/lookup", &json!({ "secret_id": secret }).to_string()).await.0, 204);
         assert_eq!(send_request(worker, "root", "LIST", "auth/approle/role/web/secret-id", "").await.0, 404);
         assert_eq!(rows(), role_rows + 2);
@@ -89,12 +89,12 @@ fn deleting_role_deletes_its_secret_ids() {
             secret_id(worker, "{}").await;
         }
         assert_eq!(send_request(worker, "root", "DELETE", "auth/approle/role/WEB", "").await.0, 204);
-        assert_eq!(log_in(worker, "web-id", &secret).await, rejection(INVALID_CREDENTIALS));
+        assert_eq!(authenticate(worker, "web-id", &secret).await, rejection(INVALID_CREDENTIALS));
         assert_eq!(post(worker, "role/web", role).await.0, 204);
-        assert_eq!(log_in(worker, "web-id", &secret).await, rejection(INVALID_CREDENTIALS));
+        assert_eq!(authenticate(worker, "web-id", &secret).await, rejection(INVALID_CREDENTIALS));
         let new_secret = secret_id(worker, "{}").await;
         while credentials::reap(worker, credentials::REAP_ROWS_MAX).await.unwrap() > 0 {}
-        assert_eq!(log_in(worker, "web-id", &new_secret).await.0, 200);
+        assert_eq!(authenticate(worker, "web-id", &new_secret).await.0, 200);
         // The role, its role ID, its secret ID and that secret ID's accessor.
         assert_eq!(worker.reader().count(Table::Credentials).unwrap(), 4);
     });
@@ -108,13 +108,13 @@ fn invalid_credentials_get_identical_errors() {
         for (role_id, secret_id) in
             [("web-id", "no"), ("no", "no"), ("no", secret.as_str()), ("WEB-ID", secret.as_str())]
         {
-            assert_eq!(log_in(worker, role_id, secret_id).await, rejection(INVALID_CREDENTIALS), "{role_id}");
+            assert_eq!(authenticate(worker, role_id, secret_id).await, rejection(INVALID_CREDENTIALS), "{role_id}");
         }
         for role_id in ["web-id", "no"] {
-            assert_eq!(log_in(worker, role_id, "").await, rejection("missing secret_id"), "{role_id}");
+            assert_eq!(authenticate(worker, role_id, "").await, rejection("missing secret_id"), "{role_id}");
         }
         assert_eq!(
-            log_in(worker, " web-id\n", &format!(" {secret}\n")).await.0,
+            authenticate(worker, " web-id\n", &format!(" {secret}\n")).await.0,
             200,
             "surrounding whitespace is ignored"
         );
@@ -128,10 +128,10 @@ fn lockout_is_identical_for_known_and_unknown_role_ids() {
         let secret = secret_id(worker, "{}").await;
         for role_id in ["web-id", "no"] {
             for _ in 0..5 {
-                assert_eq!(log_in(worker, role_id, "wrong").await, rejection(INVALID_CREDENTIALS), "{role_id}");
+                assert_eq!(authenticate(worker, role_id, "wrong").await, rejection(INVALID_CREDENTIALS), "{role_id}");
             }
             let locked = (403, json!({ "errors": ["permission denied"] }));
-            assert_eq!(log_in(worker, role_id, &secret).await, locked, "{role_id}");
+            assert_eq!(authenticate(worker, role_id, &secret).await, locked, "{role_id}");
         }
     });
 }
@@ -141,7 +141,7 @@ fn renewal_uses_current_role_settings() {
     on_a_node(async |worker, _| {
         enable(worker, r#"{"role_id":"web-id","token_policies":"a","token_ttl":"10m"}"#).await;
         let secret = secret_id(worker, "{}").await;
-        let login = log_in(worker, "web-id", &secret).await.1;
+        let login = authenticate(worker, "web-id", &secret).await.1;
         let token = login["auth"]["client_token"].as_str().unwrap();
         let renew = async || send_request(worker, token, "POST", "auth/token/renew-self", "{}").await;
         assert_eq!(post(worker, "role/web", r#"{"token_policies":"b","token_ttl":"20m"}"#).await.0, 204);
@@ -164,7 +164,7 @@ fn disabling_auth_method_removes_its_rows() {
         enable(worker, r#"{"role_id":"web-id"}"#).await;
         let secret = secret_id(worker, "{}").await;
         assert_eq!(send_request(worker, "root", "DELETE", "sys/auth/approle", "").await.0, 204);
-        assert_eq!(log_in(worker, "web-id", &secret).await.0, 403);
+        assert_eq!(authenticate(worker, "web-id", &secret).await.0, 403);
         while credentials::reap(worker, credentials::REAP_ROWS_MAX).await.unwrap() > 0 {}
         assert_eq!(rows(), before);
     });
@@ -177,8 +177,8 @@ fn secret_ids_are_not_stored_or_audited() {
         let secret = secret_id(worker, "{}").await;
         let created = post(worker, "role/web/custom-secret-id", r#"{"secret_id":"chosen-by-hand"}"#).await;
         assert_eq!((created.0, &created.1["data"]["secret_id"]), (200, &json!("chosen-by-hand")));
-        assert_eq!(log_in(worker, "web-id", &secret).await.0, 200);
-        assert_eq!(log_in(worker, "web-id", "chosen-by-hand").await.0, 200);
+        assert_eq!(authenticate(worker, "web-id", &secret).await.0, 200);
+        assert_eq!(authenticate(worker, "web-id", "chosen-by-hand").await.0, 200);
         let keys = worker.app.barrier.keyring().unwrap();
         for row in worker.reader().scan(Table::Credentials, None, 100).unwrap() {
             let body = keyward_state::draft::open(&keys, Table::Credentials, &row).unwrap().body;

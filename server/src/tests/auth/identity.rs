@@ -24,7 +24,7 @@ async fn post_error(worker: &Rc<Worker>, path: &str, body: Value) -> String {
 }
 
 /// Logs in as `name`, issuing the token `text`. Returns the entity ID.
-async fn log_in(worker: &Worker, name: &str, text: &str) -> Id {
+async fn authenticate(worker: &Worker, name: &str, text: &str) -> Id {
     let tables = worker.tables().unwrap();
     let mount = tables.mounts.get("auth/token/").unwrap();
     let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
@@ -54,8 +54,8 @@ fn entity_and_group_changes_apply_to_existing_tokens() {
         let text = r#"path "secret/data/{{identity.entity.name}}/*" { capabilities = ["create", "read"] }
                       path "secret/data/{{identity.groups.names.crew.metadata.site}}" { capabilities = ["create"] }"#;
         root(worker, 204, "POST", "sys/policies/acl/home", json!({ "policy": text })).await;
-        let (ann, bob) = (log_in(worker, "ann", "a").await, log_in(worker, "bob", "b").await);
-        assert_eq!(log_in(worker, "Ann", "a").await, ann, "a second login maps to the same entity");
+        let (ann, bob) = (authenticate(worker, "ann", "a").await, authenticate(worker, "bob", "b").await);
+        assert_eq!(authenticate(worker, "Ann", "a").await, ann, "a second login maps to the same entity");
         for (id, name) in [(ann, "ann"), (bob, "bob")] {
             root(worker, 204, "POST", &format!("identity/entity/id/{id}"), json!({ "name": name })).await;
         }
@@ -92,7 +92,7 @@ fn entity_and_group_changes_apply_to_existing_tokens() {
 #[test]
 fn disabling_entity_blocks_tokens_and_deleting_invalidates_them() {
     on_a_node(async |worker, _| {
-        let ann = log_in(worker, "ann", "a").await;
+        let ann = authenticate(worker, "ann", "a").await;
         let path = format!("identity/entity/id/{ann}");
         for (disabled, expected) in [(true, 403), (false, 200), (true, 403)] {
             root(worker, 204, "POST", &path, json!({ "disabled": disabled })).await;
@@ -112,7 +112,7 @@ fn disabling_entity_blocks_tokens_and_deleting_invalidates_them() {
 
         root(worker, 204, "DELETE", &path, json!({})).await;
         assert_eq!(status(worker, "a", "auth/token/lookup-self").await, 403);
-        let again = log_in(worker, "ann", "b").await;
+        let again = authenticate(worker, "ann", "b").await;
         assert_ne!(again, ann);
         assert_eq!(
             status(worker, "a", "auth/token/lookup-self").await,
@@ -125,7 +125,7 @@ fn disabling_entity_blocks_tokens_and_deleting_invalidates_them() {
 #[test]
 fn token_is_blocked_when_its_alias_moved_to_disabled_entity() {
     on_a_node(async |worker, _| {
-        log_in(worker, "dan", "d").await;
+        authenticate(worker, "dan", "d").await;
         let other = root(worker, 200, "POST", "identity/entity", json!({ "name": "dan" })).await["data"]["id"].clone();
         let alias = json!({ "name": "dan", "canonical_id": other, "mount_accessor": accessor(worker) });
         let moved = send_request(worker, "root", "POST", "identity/entity-alias", &alias.to_string()).await;
@@ -139,7 +139,7 @@ fn token_is_blocked_when_its_alias_moved_to_disabled_entity() {
 #[test]
 fn merge_combines_entities() {
     on_a_node(async |worker, _| {
-        let (ann, other) = (log_in(worker, "ann", "a").await, log_in(worker, "anna", "b").await);
+        let (ann, other) = (authenticate(worker, "ann", "a").await, authenticate(worker, "anna", "b").await);
         let group = json!({ "name": "g", "policies": "crew", "member_entity_ids": other.to_uuid() });
         root(worker, 200, "POST", "identity/group", group).await;
         let merge = |keep: Value| {
@@ -157,8 +157,8 @@ fn merge_combines_entities() {
             let lookup = send_request(worker, token, "GET", "auth/token/lookup-self", "").await.1;
             assert_eq!(lookup["data"]["identity_policies"], json!(["crew"]), "{token}");
         }
-        assert_eq!(log_in(worker, "anna", "c").await, ann);
-        assert_ne!(log_in(worker, "ann", "d").await, ann, "its alias was removed");
+        assert_eq!(authenticate(worker, "anna", "c").await, ann);
+        assert_ne!(authenticate(worker, "ann", "d").await, ann, "its alias was removed");
         let merged = root(worker, 200, "GET", &format!("identity/entity/id/{ann}"), json!({})).await;
         assert_eq!(merged["data"]["merged_entity_ids"], json!([other.to_uuid()]));
         assert_eq!(merged["data"]["aliases"][0]["merged_from_canonical_ids"], json!([other.to_uuid()]));
@@ -213,7 +213,7 @@ fn rejects_invalid_groups_and_aliases_without_leaving_rows() {
 
         let alias = json!({ "name": "Ann", "mount_accessor": mount, "canonical_id": entity });
         created("identity/entity-alias", alias).await;
-        assert_eq!(log_in(worker, "ann", "a").await.to_uuid(), entity);
+        assert_eq!(authenticate(worker, "ann", "a").await.to_uuid(), entity);
         let alias = json!({ "name": "admins", "mount_accessor": mount, "canonical_id": external });
         created("identity/group-alias", alias).await;
         let found = json!({ "alias_name": "admins", "alias_mount_accessor": mount });

@@ -84,7 +84,7 @@ pub(crate) fn wait_for_voters(founder: &(Running, String), count: usize) {
 
 fn reason(result: Result<(), JoinError>) -> RejectReason {
     match result.unwrap_err() {
-        JoinError::Refused { why, .. } => why,
+        JoinError::Refused { why: cause, .. } => cause,
         other => panic!("{other}"),
     }
 }

@@ -47,12 +47,12 @@ impl<'a> Caller<'a> {
         };
         let mut caller = Self { worker, mount, credentials, entity: String::new() };
         for _ in 0..3 {
-            caller.entity = caller.log_in().await.1["auth"]["entity_id"].as_str().unwrap().to_owned();
+            caller.entity = caller.login().await.1["auth"]["entity_id"].as_str().unwrap().to_owned();
         }
         caller
     }
 
-    async fn log_in(&self) -> (u16, Value) {
+    async fn login(&self) -> (u16, Value) {
         send_request(self.worker, "", "POST", &format!("{}/login", self.mount), &self.credentials.to_string()).await
     }
 
@@ -64,9 +64,9 @@ impl<'a> Caller<'a> {
             biased;
             async {
                 change.await;
-                self.log_in().await
+                self.login().await
             },
-            self.log_in()
+            self.login()
         );
         [during, after]
     }
@@ -149,7 +149,7 @@ fn batch_login_writes_audit_record_but_no_raft_command() {
         for method in ["jwt", "approle"] {
             let caller = Caller::new(worker, method, 0).await;
             let (applied, recorded) = (worker.reader().meta().unwrap().applied, records(worker).len());
-            let (_, response) = caller.log_in().await;
+            let (_, response) = caller.login().await;
             assert_eq!(worker.reader().meta().unwrap().applied, applied);
             let [record] = &records(worker)[recorded..] else { panic!("expected exactly one record") };
             assert_eq!(record["subject"]["id"], caller.entity, "{record}");

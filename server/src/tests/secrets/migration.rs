@@ -17,7 +17,7 @@ use keyward_core::runtime::workflow::Runner;
 use keyward_core::tables::mounts::{Closed, Mount, background_audit_context, put};
 use keyward_kv::{MetadataChange, Verb, to_stored};
 use keyward_model::{ManualClock, Table};
-use keyward_providers::kv::{self, ChangeResult, Metadata, Value as Found, WhichVersion};
+use keyward_providers::kv::{self, ChangeResult, Metadata, RequestedVersion, Value as Found};
 use keyward_secrets::engines::external;
 use keyward_secrets::migration::*;
 use keyward_secrets::store::SecretStore;
@@ -55,8 +55,8 @@ impl FakeStore {
 }
 
 impl Provider for FakeStore {
-    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: WhichVersion) -> Reply<'a, Found> {
-        let version = if let WhichVersion::Version(number) = which {
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: RequestedVersion) -> Reply<'a, Found> {
+        let version = if let RequestedVersion::Version(number) = which {
             VersionSelector::Number(number)
         } else {
             VersionSelector::Current

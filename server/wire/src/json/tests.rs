@@ -240,7 +240,7 @@ proptest! {
     fn sorting_is_idempotent(value in json()) {
         let text = value.to_string(); // sorted by the library
         prop_assert!(matches!(in_order(text.as_bytes()), Cow::Borrowed(_)));
-        let reversed = turned(&value);
+        let reversed = reversed_json(&value);
         let found = in_order(reversed.as_bytes());
         prop_assert_eq!(serde_json::from_slice::<serde_json::Value>(&found).unwrap(), value);
         prop_assert!(matches!(in_order(&found), Cow::Borrowed(_)));
@@ -254,17 +254,19 @@ proptest! {
 }
 
 /// The same value with its members in the opposite order.
-fn turned(value: &serde_json::Value) -> String {
+fn reversed_json(value: &serde_json::Value) -> String {
     match value {
         serde_json::Value::Object(members) => {
             let members: Vec<_> = members
                 .iter()
                 .rev()
-                .map(|(name, value)| format!("{}:{}", serde_json::json!(name), turned(value)))
+                .map(|(name, value)| format!("{}:{}", serde_json::json!(name), reversed_json(value)))
                 .collect();
             format!("{{{}}}", members.join(","))
         }
-        serde_json::Value::Array(items) => format!("[{}]", items.iter().map(turned).collect::<Vec<_>>().join(",")),
+        serde_json::Value::Array(items) => {
+            format!("[{}]", items.iter().map(reversed_json).collect::<Vec<_>>().join(","))
+        }
         other => other.to_string(),
     }
 }

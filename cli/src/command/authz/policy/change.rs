@@ -99,7 +99,7 @@ pub(super) fn check(session: &mut Session, arguments: &Check) -> Result<(), CliE
         return if validated.decode::<Validation>().valid { Ok(()) } else { Err(CliError::Quiet(1)) };
     }
     report_validation(session, &validated, &[(&name, file)])?;
-    session.output.say("it can be written; nothing was changed")
+    session.output.print_status("it can be written; nothing was changed")
 }
 
 /// `authz policy write`.
@@ -112,7 +112,7 @@ pub(super) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     if arguments.draft {
         let id = propose(&client, &changes, &validated)?;
         session.output.hint(&format!("activate it: `keyward authz policy activate {id}`"));
-        return session.output.say(&format!("saved as draft {id}; nothing was changed"));
+        return session.output.print_status(&format!("saved as draft {id}; nothing was changed"));
     }
     apply(session, &client, &arguments.consent, &changes, &validated)
 }
@@ -146,7 +146,7 @@ pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<()
         &arguments.consent,
         "a draft applies only to the version it was written for; write it again",
     )?;
-    done(session, &response)
+    print_active_version(session, &response)
 }
 
 /// `authz policy rollback`.
@@ -164,7 +164,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
         }
     }
     let response = client.post("policies/rollback", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    done(session, &response)
+    print_active_version(session, &response)
 }
 
 /// Builds a document for the server. CRLF becomes LF, which preserves line and column numbers.
@@ -197,12 +197,12 @@ fn validate(client: &Client, changes: &Value) -> Result<Response, CliError> {
 /// The change is invalid; the error lists the locations.
 fn report_validation(session: &mut Session, validated: &Response, files: &[(&str, &str)]) -> Result<(), CliError> {
     let validation: Validation = validated.decode();
-    let place = |of: &Diagnostic| {
+    let format_location = |of: &Diagnostic| {
         let name = of.name.as_str();
         let file = files.iter().find(|(known, _)| *known == name).map_or(name, |(_, file)| *file);
         let numbers = of.line.into_iter().chain(of.column);
-        numbers.fold(printable(if file == "-" { "standard input" } else { file }), |place, number| {
-            format!("{place}:{number}")
+        numbers.fold(printable(if file == "-" { "standard input" } else { file }), |format_location, number| {
+            format!("{format_location}:{number}")
         })
     };
     for reading in &validation.readings {
@@ -215,12 +215,15 @@ fn report_validation(session: &mut Session, validated: &Response, files: &[(&str
     for warning in &validation.warnings {
         session.output.hint(&match warning {
             Warning::General(text) => format!("warning: {}", printable(text)),
-            Warning::Located(warning) => format!("{}: warning: {}", place(warning), printable(&warning.text)),
+            Warning::Located(warning) => format!("{}: warning: {}", format_location(warning), printable(&warning.text)),
         });
     }
     if !validation.valid {
-        let lines: Vec<_> =
-            validation.errors.iter().map(|error| format!("{}: {}", place(error), printable(&error.text))).collect();
+        let lines: Vec<_> = validation
+            .errors
+            .iter()
+            .map(|error| format!("{}: {}", format_location(error), printable(&error.text)))
+            .collect();
         let lines = if lines.is_empty() { vec!["the server gave no details".into()] } else { lines };
         return Err(CliError::Server(format!("nothing was changed because of errors\n{}", lines.join("\n"))));
     }
@@ -232,12 +235,12 @@ fn effects(session: &mut Session, validation: &Validation, body: &Value) -> Resu
     for (effects, word) in [(&validation.effects.gains, "gains"), (&validation.effects.loses, "loses")] {
         for effect in effects {
             let text = |text: &Option<String>| printable(text.as_deref().unwrap_or("-"));
-            let resource = secret::known(effect.resource.as_deref().unwrap_or("-"));
+            let resource = secret::format_server_uri(effect.resource.as_deref().unwrap_or("-"));
             rows.push(vec![text(&effect.subject), word.to_owned(), text(&effect.action), resource, text(&effect.why)]);
         }
     }
     if rows.is_empty() {
-        return session.output.say("no permissions change");
+        return session.output.print_status("no permissions change");
     }
     if session.output.format() == Format::Table && session.output.field().is_none() {
         return session.output.rows(body, &["Who", "", "Right", "Secret", "Why"], &rows);
@@ -259,7 +262,7 @@ fn apply(
         // Withdraw the unused draft. If that fails too, `list -drafts` shows it.
         client.post(&format!("policies/drafts/{id}/withdraw"), &json!({})).ok();
     })?;
-    done(session, &response)
+    print_active_version(session, &response)
 }
 
 /// Obtains confirmation for the change.
@@ -308,10 +311,10 @@ fn explain(error: CliError, conflict_hint: &str) -> CliError {
     }
 }
 
-fn done(session: &mut Session, response: &Response) -> Result<(), CliError> {
+fn print_active_version(session: &mut Session, response: &Response) -> Result<(), CliError> {
     let version = printable(response.decode::<ActiveVersion>().version.as_deref().unwrap_or("null"));
     session.output.hint("undo it: `keyward authz policy rollback`");
-    session.output.say(&format!("version {version} is in force"))
+    session.output.print_status(&format!("version {version} is in force"))
 }
 
 #[cfg(test)]

@@ -47,10 +47,10 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
             &[("Document", "name"), ("Language", "language"), ("Since", "since"), ("Rules", "policies")],
         ),
     };
-    let answer = session.client()?.plain().get(path, &[])?.map_or(Value::Null, |answer| answer.body);
-    let shown = |value: &Value| if value.is_null() { "-".to_owned() } else { cell(value) };
-    let row = |one: &Value| columns.iter().map(|(_, name)| shown(&one[*name])).collect();
-    let rows: Vec<Vec<String>> = answer[member].as_array().into_iter().flatten().map(row).collect();
+    let response = session.client()?.plain().get(path, &[])?.map_or(Value::Null, |response| response.body);
+    let rendered = |value: &Value| if value.is_null() { "-".to_owned() } else { cell(value) };
+    let row = |one: &Value| columns.iter().map(|(_, name)| rendered(&one[*name])).collect();
+    let rows: Vec<Vec<String>> = response[member].as_array().into_iter().flatten().map(row).collect();
     let is_table = session.output.format() == Format::Table && session.output.field().is_none();
     if rows.is_empty() && is_table {
         session.output.hint(match member {
@@ -62,8 +62,8 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
         return Ok(());
     }
     let headers: Vec<_> = columns.iter().map(|(header, _)| *header).collect();
-    session.output.rows(&answer, &headers, &rows)?;
-    if let Some(version) = decode::<ActiveVersion>(&answer).version.filter(|_| is_table) {
+    session.output.rows(&response, &headers, &rows)?;
+    if let Some(version) = decode::<ActiveVersion>(&response).version.filter(|_| is_table) {
         session.output.hint(&format!("version {version}"));
     }
     Ok(())
@@ -76,14 +76,14 @@ pub(super) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliErr
         let hint = "list them: `keyward authz policy list`; ACL policies: `keyward policy list`";
         CliError::Absent(format!("there is no document `{name}`"), Some(hint.into()))
     };
-    let answer = match session.client()?.plain().get(&format!("policies/documents/{name}"), &[]) {
+    let response = match session.client()?.plain().get(&format!("policies/documents/{name}"), &[]) {
         Err(Error::Refused(refusal)) if refusal.status == 404 => return Err(absent()),
-        answer => answer?.ok_or_else(absent)?.body,
+        response => response?.ok_or_else(absent)?.body,
     };
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        return session.output.document(&answer);
+        return session.output.document(&response);
     }
-    let Document { text } = decode(&answer);
+    let Document { text } = decode(&response);
     let end = if text.ends_with('\n') { "" } else { "\n" };
     session.output.text(&format!("{text}{end}"))
 }

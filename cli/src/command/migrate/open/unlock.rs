@@ -63,7 +63,7 @@ pub(super) fn open(session: &mut Session, open: &Open) -> Result<Snapshot, CliEr
     let about = snapshot.info();
     let version = about.version.as_ref().map(|version| format!(" {version}")).unwrap_or_default();
     let taken = about.taken.map(|taken| format!(", {}", taken.rounded_to_second().rfc3339())).unwrap_or_default();
-    session.output.say(&printable(&format!("{}{version}, {}{taken}", about.product, about.cluster_name)))?;
+    session.output.print_status(&printable(&format!("{}{version}, {}{taken}", about.product, about.cluster_name)))?;
     Ok(snapshot)
 }
 

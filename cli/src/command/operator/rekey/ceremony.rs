@@ -98,7 +98,11 @@ pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rek
 /// Ends the rekey, or restarts its verification.
 pub(super) fn cancel(session: &mut Session, client: &Client, verification: bool) -> Result<(), CliError> {
     client.send(Method::Delete, if verification { VERIFY } else { INIT }, &[], None)?;
-    session.output.say(if verification { "the verification starts again" } else { "no rekey is in progress any more" })
+    session.output.print_status(if verification {
+        "the verification starts again"
+    } else {
+        "no rekey is in progress any more"
+    })
 }
 
 /// The state of the rekey, or of its verification.

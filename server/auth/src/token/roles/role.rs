@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::ttl::SECOND;
 use keyward_policy::sanitize_policies;
 use keyward_wire::cidr::Cidr;
 use keyward_wire::fields::{Field, Input, Params};
@@ -9,9 +11,6 @@ use keyward_wire::gotext;
 use keyward_wire::json::Kind as Json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-use keyward_core::error::Refusal;
-use keyward_core::identity::token::ttl::SECOND;
 
 /// All parameters of the role endpoint.
 pub(in crate::token) const FIELDS: [Field; 22] = [
@@ -227,7 +226,7 @@ impl Role {
     /// Returns the data of a read response.
     pub(super) fn to_response(&self, name: &str) -> Value {
         let old = |name: &str| self.by_old_name.iter().any(|old| old == name);
-        let mut shown = json!({
+        let mut rendered = json!({
             "allowed_entity_aliases": self.allowed_entity_aliases,
             "allowed_policies": self.allowed_policies,
             "allowed_policies_glob": self.allowed_policies_glob,
@@ -245,15 +244,15 @@ impl Role {
             "token_type": self.kind.name(),
         });
         if !self.bound_cidrs.is_empty() {
-            shown["token_bound_cidrs"] = json!(self.bound_cidrs);
+            rendered["token_bound_cidrs"] = json!(self.bound_cidrs);
             if old("bound_cidrs") {
-                shown["bound_cidrs"] = json!(self.bound_cidrs);
+                rendered["bound_cidrs"] = json!(self.bound_cidrs);
             }
         }
         if self.uses != 0 {
-            shown["token_num_uses"] = json!(self.uses);
+            rendered["token_num_uses"] = json!(self.uses);
         }
-        shown
+        rendered
     }
 
     /// Returns the effective explicit max TTL for a `requested` one, both in nanoseconds; 0 for none.

@@ -13,7 +13,7 @@ fn outcomes(folder: &Path, segment_bytes: u64) -> WriteRecorder {
     let options = Options { segment_bytes, durability: Durability::Kernel, key };
     let journal = Arc::new(Journal::open(folder, Id([1; 16]), 1, options).unwrap());
     let outcomes = WriteRecorder::new(journal, Arc::default());
-    outcomes.open();
+    outcomes.finish_startup();
     outcomes
 }
 
@@ -76,7 +76,7 @@ fn entries_reapplied_after_restart_are_recorded_once() {
     // The state had entry 2 when the node started.
     (3..6).for_each(|index| again.record(at(index), intents(index)));
     assert_eq!(again.journal().last_index(), 4, "records are buffered until open");
-    again.open();
+    again.finish_startup();
     again.record(at(6), intents(6));
     drop(again);
     let mut text = String::new();

@@ -189,9 +189,9 @@ impl UsedProofs {
 /// The first half of the SHA-256 of texts, with a zero between them.
 fn short_hash(texts: &[&str]) -> ShortHash {
     let digest = Sha256::digest(texts.join("\0"));
-    let mut short = [0; 16];
-    short.copy_from_slice(&digest[..16]);
-    short
+    let mut truncated = [0; 16];
+    truncated.copy_from_slice(&digest[..16]);
+    truncated
 }
 
 impl std::fmt::Debug for Proofs {

@@ -66,8 +66,8 @@ pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     {
         asserted::withdraw(draft, moved)?;
     }
-    let before = before.map(|before| place(draft, AliasKind::Aliases, &before.place));
-    let now = place(draft, AliasKind::Aliases, &alias.place);
+    let before = before.map(|before| alias_name_ref(draft, AliasKind::Aliases, &before.place));
+    let now = alias_name_ref(draft, AliasKind::Aliases, &alias.place);
     update_name_index(
         draft,
         before,
@@ -84,7 +84,7 @@ pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
 /// A row cannot be read.
 pub fn remove_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     asserted::withdraw(draft, alias)?;
-    let name = place(draft, AliasKind::Aliases, &alias.place);
+    let name = alias_name_ref(draft, AliasKind::Aliases, &alias.place);
     draft.remove(Table::Subjects, &name)?;
     Ok(draft.remove(Table::Subjects, &rows::key(rows::ALIASES, alias.id))?)
 }
@@ -141,7 +141,7 @@ pub fn put_group(draft: &mut Draft<'_>, group: &Group) -> Result<(), Refusal> {
         }
         if let Some(alias) = &group.alias {
             validation::name(&alias.place.name)?;
-            let now = place(draft, AliasKind::Groups, &alias.place);
+            let now = alias_name_ref(draft, AliasKind::Groups, &alias.place);
             update_name_index(draft, None, &now, &[group.id], "another group has this alias")?;
             let key = rows::key(rows::GROUP_ALIASES, alias.id);
             draft.put(Table::Subjects, &key, Columns::default(), &group.id.0)?;
@@ -173,7 +173,7 @@ pub fn remove_group(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
 }
 
 fn remove_group_alias(draft: &mut Draft<'_>, alias: &GroupAlias) -> Result<(), Refusal> {
-    let name = place(draft, AliasKind::Groups, &alias.place);
+    let name = alias_name_ref(draft, AliasKind::Groups, &alias.place);
     draft.remove(Table::Subjects, &name)?;
     Ok(draft.remove(Table::Subjects, &rows::key(rows::GROUP_ALIASES, alias.id))?)
 }
@@ -239,7 +239,8 @@ pub fn merge_entities(draft: &mut Draft<'_>, mut to: Entity, from: &[Entity], ke
     for entity in from {
         aliases.append(&mut rows::aliases_of(draft, entity.id)?);
     }
-    let merge::Aliases { kept, dropped } = merge::aliases(to.id, aliases, keep).map_err(Refusal::malformed)?;
+    let merge::Aliases { retained: kept, dropped } =
+        merge::aliases(to.id, aliases, keep).map_err(Refusal::malformed)?;
     for alias in &dropped {
         remove_alias(draft, alias)?;
     }
@@ -263,7 +264,7 @@ pub fn merge_entities(draft: &mut Draft<'_>, mut to: Entity, from: &[Entity], ke
     put_entity(draft, &to)
 }
 
-fn place(draft: &Draft<'_>, of: AliasKind, place: &AliasName) -> Vec<u8> {
+fn alias_name_ref(draft: &Draft<'_>, of: AliasKind, place: &AliasName) -> Vec<u8> {
     rows::alias_name_key(draft.keyring(), of, place.mount, &place.name)
 }
 

@@ -124,8 +124,8 @@ impl Worker {
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
-    pub fn auth_response(&self, token: &Token, shown: &str, ttl_s: i64) -> Result<ApiResponse, Refusal> {
+    pub fn auth_response(&self, token: &Token, client_token: &str, ttl_s: i64) -> Result<ApiResponse, Refusal> {
         let identity = token.entity.map(|entity| self.identity_of(entity)).transpose()?;
-        Ok(token.auth_response(shown, ttl_s, &identity.map(|identity| identity.policies).unwrap_or_default()))
+        Ok(token.auth_response(client_token, ttl_s, &identity.map(|identity| identity.policies).unwrap_or_default()))
     }
 }

@@ -10,7 +10,7 @@ use super::records::Alias;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Aliases {
     /// The aliases of the merged entity, one per auth method.
-    pub kept: Vec<Alias>,
+    pub retained: Vec<Alias>,
     /// The aliases to remove.
     pub dropped: Vec<Alias>,
 }
@@ -35,7 +35,7 @@ pub fn aliases(to: Id, all: Vec<Alias>, keep: &[Id]) -> Result<Aliases, String> 
             alias.merged_from.push(alias.entity);
             alias.entity = to;
         }
-        after.kept.push(alias);
+        after.retained.push(alias);
         after.dropped.extend(removed);
     }
     Ok(after)
@@ -82,7 +82,7 @@ mod tests {
         }
         for (stays, goes) in [(1, 2), (2, 1)] {
             let after = aliases(to, all.clone(), &[Id([stays; 16])]).unwrap();
-            let kept: Vec<_> = after.kept.iter().map(|alias| (alias.id.0[0], alias.entity)).collect();
+            let kept: Vec<_> = after.retained.iter().map(|alias| (alias.id.0[0], alias.entity)).collect();
             assert_eq!(kept, [(stays, to), (3, to)]);
             assert_eq!(after.dropped.iter().map(|alias| alias.id.0[0]).collect::<Vec<_>>(), [goes]);
         }
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn alias_records_its_former_entity() {
         let after = aliases(Id([10; 16]), vec![alias(1, 10, 7), alias(3, 20, 8)], &[]).unwrap();
-        assert_eq!(after.kept[0].merged_from, []);
-        assert_eq!(after.kept[1].merged_from, [Id([20; 16])]);
+        assert_eq!(after.retained[0].merged_from, []);
+        assert_eq!(after.retained[1].merged_from, [Id([20; 16])]);
     }
 }

@@ -212,8 +212,8 @@ pub fn alias(rows: &mut impl Rows, id: Id) -> Result<Option<Alias>, Refusal> {
 ///
 /// # Errors
 /// A row cannot be read.
-pub fn alias_at(rows: &mut impl Rows, place: &AliasName) -> Result<Option<Alias>, Refusal> {
-    let key = alias_name_key(rows.keyring(), AliasKind::Aliases, place.mount, &place.name);
+pub fn alias_at(rows: &mut impl Rows, alias_name: &AliasName) -> Result<Option<Alias>, Refusal> {
+    let key = alias_name_key(rows.keyring(), AliasKind::Aliases, alias_name.mount, &alias_name.name);
     alias_by_key(rows, &key)
 }
 

@@ -32,10 +32,10 @@ struct Auth<'a> {
 impl Token {
     /// Builds the `auth` response. `shown` is the token itself, empty if only the accessor is known; `identity_policies` are
     /// inherited from the entity.
-    pub fn auth_response(&self, shown: &str, ttl_s: i64, identity_policies: &[String]) -> ApiResponse {
+    pub fn auth_response(&self, token_text: &str, ttl_s: i64, identity_policies: &[String]) -> ApiResponse {
         let auth = Auth {
             accessor: &self.accessor,
-            client_token: shown,
+            client_token: token_text,
             entity_id: self.entity.map_or_else(String::new, Id::to_uuid),
             identity_policies,
             lease_duration: ttl_s,
@@ -49,6 +49,6 @@ impl Token {
             token_policies: &self.policies,
             token_type: self.kind.name(),
         };
-        ApiResponse::auth(go_json::ordered_to_vec(&auth, shown.len() + 640), &self.accessor)
+        ApiResponse::auth(go_json::ordered_to_vec(&auth, token_text.len() + 640), &self.accessor)
     }
 }

@@ -11,7 +11,7 @@ const RESPONSE_WRAPPING: &str = "response-wrapping";
 #[derive(Clone, Copy, Debug)]
 pub struct TokenParams<'a> {
     /// The requested policies; empty to inherit the parent's.
-    pub given: &'a [String],
+    pub requested_policies: &'a [String],
     /// The parent's policies.
     pub parent: &'a [String],
     /// Whether the caller has `sudo` on the request path.
@@ -25,7 +25,7 @@ pub struct TokenParams<'a> {
 /// # Errors
 /// The error message.
 pub fn policies(params: &TokenParams<'_>) -> Result<Vec<String>, Cow<'static, str>> {
-    let add_default = match (params.given, params.sudo) {
+    let add_default = match (params.requested_policies, params.sudo) {
         ([], _) => false,
         (given, false) => {
             let held = sanitize_policies(params.parent, false);
@@ -36,8 +36,10 @@ pub fn policies(params: &TokenParams<'_>) -> Result<Vec<String>, Cow<'static, st
         }
         (_, true) => !params.no_default,
     };
-    let mut policies =
-        sanitize_policies(if params.given.is_empty() { params.parent } else { params.given }, add_default);
+    let mut policies = sanitize_policies(
+        if params.requested_policies.is_empty() { params.parent } else { params.requested_policies },
+        add_default,
+    );
     if params.no_default {
         policies.retain(|name| name != "default");
     }
@@ -119,7 +121,7 @@ mod tests {
         let owned = |names: Names| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         for &(what, given, parent, sudo, no_default, expected) in cases {
             let (given, parent) = (owned(given), owned(parent));
-            let resolved = policies(&TokenParams { given: &given, parent: &parent, sudo, no_default });
+            let resolved = policies(&TokenParams { requested_policies: &given, parent: &parent, sudo, no_default });
             assert_eq!(resolved, expected.map(owned).map_err(Cow::Borrowed), "{what}");
         }
     }

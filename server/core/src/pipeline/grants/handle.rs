@@ -22,7 +22,7 @@ impl Handle {
         let mut text = String::with_capacity(PREFIX.len() + RANDOM_CHARS + 1 + CHECKSUM_CHARS);
         text.push_str(PREFIX);
         URL_SAFE_NO_PAD.encode_string(octets, &mut text);
-        let checksum = check(text.as_bytes());
+        let checksum = compute_checksum(text.as_bytes());
         text.push('_');
         text.extend(checksum.map(char::from));
         Self(Secret::new(text))
@@ -32,7 +32,7 @@ impl Handle {
     pub fn parse(text: &str) -> Option<Self> {
         let (body, given) = text.rsplit_once('_')?;
         let random = body.strip_prefix(PREFIX)?;
-        let is_valid = random.len() == RANDOM_CHARS && given.as_bytes() == check(body.as_bytes());
+        let is_valid = random.len() == RANDOM_CHARS && given.as_bytes() == compute_checksum(body.as_bytes());
         is_valid.then(|| Self(Secret::new(text.to_owned())))
     }
 
@@ -63,7 +63,7 @@ pub fn prefix_of(id: Ulid) -> [u8; 10] {
 }
 
 /// The first 30 bits of the CRC-32C, in base 32.
-fn check(text: &[u8]) -> [u8; CHECKSUM_CHARS] {
+fn compute_checksum(text: &[u8]) -> [u8; CHECKSUM_CHARS] {
     let mut sum = crc32c::crc32c(text) >> 2;
     let mut out = [0; CHECKSUM_CHARS];
     for c in out.iter_mut().rev() {

@@ -41,15 +41,15 @@ pub async fn settle(
                 return Ok(opened.grant.clone());
             }
             PendingWrite::SenderMismatch => {
-                context.update_audit(|facts| facts.set_grant(&opened.grant));
-                let facts = AuditContext { kind: EventKind::BindingDrift, ..context.audit().borrow().clone() };
-                update(context, &presented, facts, |grant, now| grant.record_sender_mismatch(now)).await?;
+                context.update_audit(|audit_context| audit_context.set_grant(&opened.grant));
+                let audit_context = AuditContext { kind: EventKind::BindingDrift, ..context.audit().borrow().clone() };
+                update(context, &presented, audit_context, |grant, now| grant.record_sender_mismatch(now)).await?;
                 return Err(Refusal::Problem(Problem::BINDING_DRIFT));
             }
             PendingWrite::Revocation => {
-                context.update_audit(|facts| facts.set_grant(&opened.grant));
-                let facts = audit::revocation(&context.audit().borrow(), &*context.keys()?, &opened.grant);
-                update(context, &presented, facts, |grant, now| {
+                context.update_audit(|audit_context| audit_context.set_grant(&opened.grant));
+                let audit_context = audit::revocation(&context.audit().borrow(), &*context.keys()?, &opened.grant);
+                update(context, &presented, audit_context, |grant, now| {
                     grant.revoke(now);
                 })
                 .await?;
@@ -90,9 +90,9 @@ pub async fn settle(
 
 /// Adds the use of the grant to the request's audit record.
 fn audit_use(context: &Context<'_>, grant: &Grant) {
-    context.update_audit(|facts| {
-        facts.kind = EventKind::GrantUsed;
-        facts.set_grant(grant);
+    context.update_audit(|audit_context| {
+        audit_context.kind = EventKind::GrantUsed;
+        audit_context.set_grant(grant);
     });
 }
 
@@ -100,15 +100,15 @@ fn audit_use(context: &Context<'_>, grant: &Grant) {
 async fn update(
     context: &Context<'_>,
     presented: &PresentedGrant,
-    facts: AuditContext,
-    change: impl Fn(&mut Grant, keyward_model::Timestamp),
+    audit_context: AuditContext,
+    apply_change: impl Fn(&mut Grant, keyward_model::Timestamp),
 ) -> Result<(), Refusal> {
     let key = &presented.opened.key;
-    let facts = RefCell::new(facts);
-    let written = context.worker.write(&facts, |draft| {
+    let audit_context = RefCell::new(audit_context);
+    let written = context.worker.write(&audit_context, |draft| {
         let Some(mut grant) = rows::get(draft, key)? else { return Ok(()) };
         let before = grant.clone();
-        change(&mut grant, draft.now());
+        apply_change(&mut grant, draft.now());
         if grant == before { Ok(()) } else { rows::put(draft, key, &grant) }
     });
     written.await.map(drop)

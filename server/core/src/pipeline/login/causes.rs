@@ -94,5 +94,7 @@ pub fn record(context: &Context<'_>, cause: &str) {
         let Cause { id, source, mount, text, .. } = &cause;
         tracing::warn!(decision = %id, %mount, %source, cause = %text, "login rejected");
     }
-    context.update_audit(|facts| facts.details.get_or_insert_default().decision_id = Some(cause.id.into()));
+    context.update_audit(|audit_context| {
+        audit_context.details.get_or_insert_default().decision_id = Some(cause.id.into())
+    });
 }

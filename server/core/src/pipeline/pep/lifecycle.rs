@@ -232,8 +232,8 @@ async fn record_and_render(worker: &Worker, request: &Request, audit: &AuditCont
 }
 
 /// Records the rejection of input that never became a request: malformed, too large, or for an unknown path.
-pub async fn reject_malformed(worker: &Worker, id: Id, source: IpAddr, face: Api, refusal: Refusal) -> Refusal {
-    let mut audit = AuditContext::new(id, worker.app.barrier.now(), Some(source), face.channel());
+pub async fn reject_malformed(worker: &Worker, id: Id, source: IpAddr, api: Api, refusal: Refusal) -> Refusal {
+    let mut audit = AuditContext::new(id, worker.app.barrier.now(), Some(source), api.channel());
     audit.kind = EventKind::UriRejected;
     match record_refusal(worker, &audit, &refusal).await {
         Ok(_) => refusal,

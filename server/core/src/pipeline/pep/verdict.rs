@@ -69,7 +69,7 @@ pub(super) fn question<'a>(
     };
     let question = AccessRequest::from_path(mounts, call.operation(), call.path())?;
     let question = AccessRequest { action: call.action(), ..question };
-    let (Some(wanted), Some(read)) = (call.wanted_value(), call.read()) else { return Some(question) };
+    let (Some(wanted), Some(read)) = (call.read_target(), call.read()) else { return Some(question) };
     let selector = read.version.for_rules();
     Some(AccessRequest { key: wanted.key.map(Cow::Borrowed), selector, purpose: wanted.purpose, ..question })
 }

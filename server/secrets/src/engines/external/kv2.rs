@@ -159,11 +159,11 @@ async fn fetch(
     match SecretStore::read(authorization).await {
         Ok(value) => Ok(Ok(value)),
         Err(refusal) => {
-            let Some(shown) = removed_version_metadata(&refusal) else { return Err(refusal) };
-            context.update_audit(|facts| {
-                facts.version = Raw::trusted(shown).get("version").and_then(|raw| raw.text().parse().ok())
+            let Some(rendered) = removed_version_metadata(&refusal) else { return Err(refusal) };
+            context.update_audit(|audit_context| {
+                audit_context.version = Raw::trusted(rendered).get("version").and_then(|raw| raw.text().parse().ok())
             });
-            Ok(Err(shown.as_bytes().to_vec()))
+            Ok(Err(rendered.as_bytes().to_vec()))
         }
     }
 }
@@ -171,35 +171,35 @@ async fn fetch(
 async fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&DATA_READ)?;
     let authorization = authorized_read(context)?;
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
-    let answer = match fetch(context, &authorization).await? {
+    let response = match fetch(context, &authorization).await? {
         Ok(Value { data, metadata, .. }) => ApiResponse::json(object(&[
             ("data", data.expose()),
             ("metadata", metadata.as_deref().unwrap_or("null").as_bytes()),
         ])),
-        Err(shown) => ApiResponse::raw(404, object(&[("data", b"null"), ("metadata", &shown)])),
+        Err(rendered) => ApiResponse::raw(404, object(&[("data", b"null"), ("metadata", &rendered)])),
     };
-    Ok(context.with_parameter_warnings(answer, &DATA_READ))
+    Ok(context.with_parameter_warnings(response, &DATA_READ))
 }
 
 async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&SUBKEYS)?;
     let (authorization, depth) = (authorized_read(context)?, context.params.int("depth")?.unwrap_or(0));
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
-    let answer = match fetch(context, &authorization).await? {
+    let response = match fetch(context, &authorization).await? {
         Ok(Value { data, metadata, .. }) => {
             let tree = subkeys::of(data.expose(), depth)
                 .map_err(|_| Fault::Protocol("its value is not a JSON object".into()))?;
             let metadata = metadata.as_deref().unwrap_or("null").as_bytes();
             ApiResponse::json(object(&[("metadata", metadata), ("subkeys", &tree)]))
         }
-        Err(shown) => ApiResponse::raw(404, object(&[("metadata", &shown), ("subkeys", b"null")])),
+        Err(rendered) => ApiResponse::raw(404, object(&[("metadata", &rendered), ("subkeys", b"null")])),
     };
-    Ok(context.with_parameter_warnings(answer, &SUBKEYS))
+    Ok(context.with_parameter_warnings(response, &SUBKEYS))
 }
 
 /// Builds a JSON object from members whose values are already serialised.
@@ -218,8 +218,8 @@ fn object(members: &[(&str, &[u8])]) -> Vec<u8> {
 
 async fn read_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&METADATA)?;
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     let found = SecretStore::metadata(&context.authorization::<ReadMetadata>()?).await?;
     Ok(context.with_parameter_warnings(ApiResponse::json(found.raw_json.into_string().into_bytes()), &METADATA))
@@ -238,20 +238,20 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 async fn write(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
     context.params.check(fields)?;
     let authorization = authorized_change(context)?;
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
-    let answer = match SecretStore::send(&authorization).await {
+    let response = match SecretStore::send(&authorization).await {
         Err(refusal) if context.request.operation == Operation::Patch => return failed_patch_response(refusal),
         changed => change_response(changed?),
     };
-    Ok(context.record_external_write(context.with_parameter_warnings(answer, fields)).await)
+    Ok(context.record_external_write(context.with_parameter_warnings(response, fields)).await)
 }
 
 /// Builds the response to a failed patch, handling a missing, deleted or destroyed secret.
 fn failed_patch_response(refusal: Refusal) -> Result<ApiResponse, Refusal> {
     match removed_version_metadata(&refusal) {
-        Some(shown) => Ok(ApiResponse::raw(404, shown.as_bytes().to_vec())),
+        Some(rendered) => Ok(ApiResponse::raw(404, rendered.as_bytes().to_vec())),
         None if matches!(&refusal, Refusal::Store(fault) if **fault == Fault::Absent) => Err(Refusal::AbsentSilent),
         None => Err(refusal),
     }
@@ -262,8 +262,8 @@ async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<A
     if path.is_empty() {
         return Ok(ApiResponse::no_content());
     }
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     Ok(context.record_external_write(change_response(SecretStore::send(&authorized_change(context)?).await?)).await)
 }
@@ -271,8 +271,8 @@ async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<A
 async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&VERSIONS)?;
     let authorization = authorized_change(context)?;
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
+    if let Some(response) = key_path(context, path)? {
+        return Ok(response);
     }
     if context.params.ints("versions")?.iter().flatten().all(|number| *number <= 0) {
         return Ok(ApiResponse::no_content()); // no version has such a number
@@ -282,8 +282,8 @@ async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refu
 
 async fn show_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&CONFIG)?;
-    let shown = SecretStore::external_config(&context.authorization::<ReadMetadata>()?).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::json(shown.into_string().into_bytes()), &CONFIG))
+    let rendered = SecretStore::external_config(&context.authorization::<ReadMetadata>()?).await?;
+    Ok(context.with_parameter_warnings(ApiResponse::json(rendered.into_string().into_bytes()), &CONFIG))
 }
 
 async fn change_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {

@@ -14,7 +14,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Timestamp;
 use keyward_providers::Fault;
-use keyward_providers::kv::{Change, ChangeResult, Metadata, Value, WhichVersion};
+use keyward_providers::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
 use keyward_providers::vault::{Engine, Vault};
 use serde_json::json;
 
@@ -130,8 +130,8 @@ impl Remote {
 }
 
 impl Provider for Store {
-    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: WhichVersion) -> Reply<'a, Value> {
-        self.track(worker, self.remote.vault.read(path, which))
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, selector: RequestedVersion) -> Reply<'a, Value> {
+        self.track(worker, self.remote.vault.read(path, selector))
     }
 
     fn metadata<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, Metadata> {
@@ -158,7 +158,7 @@ impl Provider for Store {
         let vault = &self.remote.vault;
         self.track(worker, async move {
             let found = match vault.detect_engine().await? {
-                Engine::V1 => vault.read(path, WhichVersion::Current).await.map(drop),
+                Engine::V1 => vault.read(path, RequestedVersion::Current).await.map(drop),
                 Engine::V2 => vault.metadata(path).await.map(drop),
             };
             match found {
@@ -180,7 +180,7 @@ pub async fn renew_sessions(worker: &Worker) -> Result<(), Refusal> {
     let is_ours = |mount: &&Arc<Mount>| mount.external_store().is_some_and(|name| NAMES.contains(&name));
     for mount in mounts.iter().filter(is_ours) {
         let remote = remote(worker, mount)?;
-        if let Err(fault) = remote.vault.keep_session().await {
+        if let Err(fault) = remote.vault.maintain_session().await {
             remote.record_outcome(mount, worker.app.barrier.now(), Some(&fault));
         }
     }
@@ -233,20 +233,20 @@ fn settings_error(fault: &Fault) -> Refusal {
 async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::Value, Refusal> {
     let worker = context.worker;
     let settings = Settings::decode(&external::settings(worker, mount)?)?;
-    let mut shown = settings.to_public_json();
+    let mut rendered = settings.to_public_json();
     if pause::is_paused(worker)? {
-        shown["state"] = json!({ "ready": false, "error": "not contacted before `keyward operator resume`" });
-        return Ok(shown);
+        rendered["state"] = json!({ "ready": false, "error": "not contacted before `keyward operator resume`" });
+        return Ok(rendered);
     }
     if let Err(fault) = connect(worker, &settings) {
-        shown["state"] = json!({ "ready": false, "error": fault.to_string() });
-        return Ok(shown);
+        rendered["state"] = json!({ "ready": false, "error": fault.to_string() });
+        return Ok(rendered);
     }
     let remote = remote(worker, mount)?;
     let found = remote.vault.detect_engine().await;
     remote.record_outcome(mount, worker.app.barrier.now(), found.as_ref().err());
     let failure = remote.failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    shown["state"] = match (found, failure) {
+    rendered["state"] = match (found, failure) {
         (Ok(_), _) => {
             json!({ "ready": true, "session_ends": remote.vault.session_ends().map(Timestamp::rfc3339) })
         }
@@ -254,5 +254,5 @@ async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::V
             json!({ "ready": false, "error": fault.to_string(), "since": failure.map(|(since, _)| since.rfc3339()) })
         }
     };
-    Ok(shown)
+    Ok(rendered)
 }

@@ -20,7 +20,9 @@ pub(super) fn show(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusa
 pub(super) async fn set(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let authorization = context.authorization::<Change>()?;
     if let Change::Lifecycle(Lifecycle::SetAlias { name, version, .. }) = authorization.operation() {
-        context.update_audit(|facts| (facts.alias, facts.version) = (Some(name.clone()), Some(*version)));
+        context.update_audit(|audit_context| {
+            (audit_context.alias, audit_context.version) = (Some(name.clone()), Some(*version))
+        });
     }
     let refusal = |error| if matches!(error, ChangeError::Missing) { Refusal::Absent } else { error.into() };
     context

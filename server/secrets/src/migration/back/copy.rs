@@ -18,7 +18,7 @@ use crate::store::SecretStore;
 /// The external store rejects a change, or the local secret cannot be read or updated.
 pub(super) async fn copy_secret(
     source: &Source<'_>,
-    facts: &RefCell<AuditContext>,
+    audit_context: &RefCell<AuditContext>,
     path: &str,
     operations: Vec<StoreOperation>,
 ) -> Result<(), Refusal> {
@@ -38,11 +38,11 @@ pub(super) async fn copy_secret(
         };
         source.change(path, change).await?;
         if is_removal {
-            worker.write(facts, |draft| SecretStore::forget_removal(draft, operator, path)).await?;
+            worker.write(audit_context, |draft| SecretStore::forget_removal(draft, operator, path)).await?;
         }
     }
     if let Some(exported) = &record {
-        worker.write(facts, |draft| SecretStore::mark_exported(draft, operator, path, exported)).await?;
+        worker.write(audit_context, |draft| SecretStore::mark_exported(draft, operator, path, exported)).await?;
     }
     Ok(())
 }

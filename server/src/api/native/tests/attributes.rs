@@ -139,9 +139,9 @@ fn attributes_require_a_format_that_all_nodes_support() {
             body["classification"] = json!(classification);
             let mut asked = request(worker, "root", "POST", "secrets", &body.to_string());
             asked.headers.insert(header::CONTENT_TYPE, "application/json".parse().unwrap());
-            let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
-            let text = String::from_utf8(answer.body(Id::ZERO)).unwrap();
-            (answer.status, text, worker.tables().unwrap().format)
+            let response = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
+            let text = String::from_utf8(response.body(Id::ZERO)).unwrap();
+            (response.status, text, worker.tables().unwrap().format)
         };
         let attributes = |path: &str| {
             let mount = worker.tables().unwrap().mounts.get("secret/").cloned().unwrap();

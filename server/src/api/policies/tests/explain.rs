@@ -116,12 +116,12 @@ fn denial_details_depend_on_caller_permissions() {
         // The Vault-compatible API reports the decision in headers.
         for (token, hint) in [("ci", Some("needs the purpose `charge`")), ("blind", None)] {
             let asked = request(worker, token, "GET", "secret/data/prod/app/db", "");
-            let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
+            let reply = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
             let field = |name: &str| {
-                let found = answer.headers.iter().find(|(known, _)| known == name);
+                let found = reply.headers.iter().find(|(known, _)| known == name);
                 found.map(|(_, value)| value.to_str().unwrap().to_owned())
             };
-            assert_eq!((answer.status, field("keyward-code").as_deref()), (403, Some("ACCESS_DENIED")));
+            assert_eq!((reply.status, field("keyward-code").as_deref()), (403, Some("ACCESS_DENIED")));
             assert_eq!(field("keyward-hint").as_deref(), hint, "{token}");
             let id = field("keyward-decision").unwrap();
             assert!(id.starts_with("ev_") && id.len() == 29, "{id}");
