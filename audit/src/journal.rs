@@ -85,7 +85,7 @@ pub enum JournalError {
         at: u64,
     },
     /// Another process has this journal open.
-    #[error("{0}: another server uses this data folder: stop it first, or name another folder with --data")]
+    #[error("{0}: another server uses this data directory: stop it first, or name another directory with --data")]
     InUse(PathBuf),
 }
 

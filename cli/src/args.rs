@@ -41,7 +41,7 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca_cert: Option<String>,
     /// Directory of CA certificates (PEM) to verify the server with, instead of the system's [env: KEYWARD_CAPATH]
-    #[arg(long, global = true, value_name = "FOLDER")]
+    #[arg(long, global = true, value_name = "DIR")]
     pub(crate) ca_path: Option<String>,
     /// Client certificate (PEM) [env: KEYWARD_CLIENT_CERT]
     #[arg(long, global = true, value_name = "FILE")]

@@ -138,7 +138,7 @@ fn authority_hints(authority: &Authority) -> Vec<String> {
     let looked_at = (!authority.trusted.is_empty()).then(|| format!("looked at: {}", authority.trusted));
     let to_use = match &authority.suggested {
         Some(file) => format!("to use: {file} (--ca-cert FILE or KEYWARD_CACERT)"),
-        None => "to use: the server's `tls/ca.pem`, which is in its data folder; copy it here and name it with \
+        None => "to use: the server's `tls/ca.pem`, which is in its data directory; copy it here and name it with \
                      --ca-cert FILE or KEYWARD_CACERT"
             .to_owned(),
     };

@@ -229,7 +229,7 @@ impl Exchange<'_> {
         if state.cache.is_none() {
             return;
         }
-        let Envelope::<TokenInfo> { lease_id, data, .. } = decode(json);
+        let Envelope::<TokenInfo> { lease_id, auth, data, .. } = decode(json);
         state.with_cache(|cache| {
             if let Some(reservation) = &self.reservation {
                 // Checked on the raw body: a token in an unexpected form must not be cached either.

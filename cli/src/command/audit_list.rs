@@ -59,7 +59,7 @@ pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliErro
         let here = here.map(|data| data.join("audit")).filter(|folder| folder.is_dir());
         let location = here
             .map_or_else(|| "`audit` in each node's data directory".to_owned(), |folder| folder.display().to_string());
-        session.output.hint(&format!("\nThe records are in {location}; `keyward audit verify FOLDER` checks them."));
+        session.output.hint(&format!("\nThe records are in {location}; `keyward audit verify DIR` checks them."));
     }
     Ok(())
 }

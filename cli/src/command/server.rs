@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The data directory [default: ./keyward-data]
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Where to listen [default: 127.0.0.1:8200]
     #[arg(long, value_name = "HOST:PORT", value_parser = config::address)]

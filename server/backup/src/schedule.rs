@@ -133,7 +133,7 @@ impl Attempt {
         while let Some(part) = runtime.block_on(download.next()).map_err(io::Error::other)? {
             if shares_disk && !self.app.barrier.node().has_room(MARGIN_BYTES)? {
                 return Err(io::Error::other(
-                    "it would fill the disk of the data folder: free space, or use another disk",
+                    "it would fill the disk of the data directory: free space, or use another disk",
                 ));
             }
             out.write_all(&part)?;

@@ -593,7 +593,7 @@ mod tests {
             ("[backup]\nkeep = 3", "backup.destination is missing"),
             ("[backup]\ndestination = \"gs://bucket\"", "s3://bucket/prefix"),
             ("[backup]\ndestination = \"s3://bucket/../other\"", "s3://bucket/prefix"),
-            ("[backup]\ndestination = \"keyward-data/backups\"", "inside the data folder"),
+            ("[backup]\ndestination = \"keyward-data/backups\"", "inside the data directory"),
             ("[backup]\ndestination = \"/b\"\ninterval_s = 0", "line 3: backup.interval_s"),
             ("[enforcement]\ngrant_ttl_default = 3601", "from 1 to 3600"),
             ("[enforcement]\ngrant_max_uses_default = 0", "from 1 to 10000"),

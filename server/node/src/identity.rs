@@ -53,7 +53,7 @@ pub enum IdentityError {
     },
     /// The file is corrupt or has an unsupported format.
     #[error(
-        "{path}: {why}\nthis file identifies the node and cannot be regenerated: restore it from a backup, or start with an empty data folder"
+        "{path}: {why}\nthis file identifies the node and cannot be regenerated: restore it from a backup, or start with an empty data directory"
     )]
     Damaged {
         /// The file's path.
@@ -63,7 +63,7 @@ pub enum IdentityError {
     },
     /// The data directory has data but no identity.
     #[error(
-        "{0} holds a log or a state database but no identity.json: it was lost, or this is not a data folder of Keyward\nrestore the file, or start with an empty data folder"
+        "{0} holds a log or a state database but no identity.json: it was lost, or this is not a data directory of Keyward\nrestore the file, or start with an empty data directory"
     )]
     Missing(PathBuf),
 }

@@ -239,15 +239,15 @@ fn check_data_dir(config: &Config, token: &JoinToken) -> Result<bool, JoinError>
                 .into(),
         ),
         Some((cluster, _)) => refuse(format!(
-            "it holds a node of another cluster ({cluster})\nchoose another folder with --data, or empty this one if it is not needed"
+            "it holds a node of another cluster ({cluster})\nchoose another directory with --data, or empty this one if it is not needed"
         )),
         None if waiting::is_marked(folder) => Ok(true),
         None if folder.join("identity.json").exists() => refuse(
             "it holds an installation of its own, whose secrets the cluster would not take over\n\
-             choose another folder with --data, or empty this one if it is not needed"
+             choose another directory with --data, or empty this one if it is not needed"
                 .into(),
         ),
-        None => refuse("it is not empty: a node that joins begins with an empty data folder".into()),
+        None => refuse("it is not empty: a node that joins begins with an empty data directory".into()),
     }
 }
 
@@ -310,7 +310,7 @@ fn seal_key(config: &Config, from: SealKey, entropy: &dyn Entropy) -> Result<Sec
     if from != SealKey::Wanted && !path.exists() {
         return Err(JoinError::LocalSetup(format!(
             "{}: the key file used in this node's earlier join request is missing\n\
-             put it back, or empty the data folder, and join again",
+             put it back, or empty the data directory, and join again",
             path.display()
         )));
     }

@@ -169,7 +169,7 @@ impl Cluster {
                     || node_certificate.info.cluster.to_uuid() != file.cluster
                 {
                     return Err(ClusterError::Content(format!(
-                        "{}: its certificate is not of this node\nwas it copied from another one? a node that joins begins with an empty data folder",
+                        "{}: its certificate is not of this node\nwas it copied from another one? a node that joins begins with an empty data directory",
                         folder.display()
                     )));
                 }
@@ -504,7 +504,7 @@ impl Cluster {
             address,
             "the node at this address is not of this cluster any more: the cluster was recovered without this node, or \
              something else answers there, or the node authority was exchanged while this node was away; in the last case \
-             unseal it, else stop this node, empty its data folder, and join it again"
+             unseal it, else stop this node, empty its data directory, and join it again"
         );
     }
 

@@ -103,7 +103,7 @@ impl PendingJoin {
         };
         let invalid = |why: &dyn std::fmt::Display| {
             JoinError::from(ClusterError::Content(format!(
-                "{}: {why}\nempty the data folder, and join again",
+                "{}: {why}\nempty the data directory, and join again",
                 path.display()
             )))
         };

@@ -170,7 +170,7 @@ fn quorum(survey: &Survey, report: &mut Report) {
         None if survey.nodes.iter().any(Node::knows_leader) => return,
         _ if connected <= all / 2 => {
             let fix = "systemctl start keyward    # on the missing nodes\n\
-                       keyward operator recover -check -data=FOLDER    # only if they are lost for good";
+                       keyward operator recover -check -data=DIR    # only if they are lost for good";
             let why = format!("a leader needs {} votes", all / 2 + 1);
             report.fail(Check::Peers, &format!("{what}: no quorum"), &why, fix).see("incidents/lost-quorum")
         }

@@ -32,7 +32,7 @@ pub(crate) struct Recover {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Its data directory [default: ./keyward-data]
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Only show this node's state and which members are reachable
     #[arg(long)]

@@ -47,7 +47,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     dev_tls: bool,
     /// Where -dev-tls writes vault-ca.pem
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     dev_tls_cert_dir: Option<PathBuf>,
     /// An additional name for the certificate of -dev-tls
     #[arg(long, value_name = "NAME")]

@@ -123,7 +123,7 @@ pub fn check_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
     if target == Target::Uninitialised && seal::installation(worker.reader())?.is_some() {
         return Err(Refusal::malformed(
             "this node is already initialized; nothing was changed\n\
-             restore into a node with an empty data folder, or bring back single secrets with `keyward operator restore -path=PATH`\n\
+             restore into a node with an empty data directory, or bring back single secrets with `keyward operator restore -path=PATH`\n\
              to replace all data of a single node: `keyward operator raft snapshot restore FILE`",
         ));
     }
@@ -134,7 +134,7 @@ pub fn check_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
     if has_other_nodes || !node.members().iter().map(|member| member.node).eq([own]) {
         return Err(Refusal::malformed(
             "this node is one of several, and a whole backup is restored into a single node; nothing was changed\n\
-             start a node with an empty data folder, run `keyward operator restore` there, and let new nodes join it; \
+             start a node with an empty data directory, run `keyward operator restore` there, and let new nodes join it; \
              or bring back single secrets with `keyward operator restore -path=PATH`",
         ));
     }
@@ -198,7 +198,7 @@ fn prepare(app: &App, unpacked: Unpacked, open_seal: Option<BackupKeys>) -> Resu
         if manifest.seals.iter().all(seal::restore::is_key_file) {
             return Err(Refusal::malformed(
                 "only a key file of the cluster that made it opens this backup, and this node has another; nothing was changed\n\
-                 start a node with an empty data folder and run `keyward operator restore -key-file=KEY` there",
+                 start a node with an empty data directory and run `keyward operator restore -key-file=KEY` there",
             ));
         }
         if by_key_files {

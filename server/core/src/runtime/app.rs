@@ -85,7 +85,7 @@ impl App {
         self.states.get_or_insert_with(|| T::new(self))
     }
 
-    /// Sets the node's instance of `T`, unless it has one.
+    /// Sets the node's instance of `T`. Must come before its first use.
     pub(crate) fn set_state<T: NodeState>(&self, state: T) {
         let mut unused = Some(state);
         self.states.get_or_insert_with(|| unused.take().unwrap_or_else(|| T::new(self)));

@@ -68,7 +68,7 @@ impl Backup {
                 Err("backup.destination is missing: without it, the other settings of [backup] have no effect".into())
             }
             Some(Location::Directory(folder)) if path::absolute(data).is_ok_and(|data| folder.starts_with(data)) => {
-                Err("backup.destination is inside the data folder, and would be lost with it".into())
+                Err("backup.destination is inside the data directory, and would be lost with it".into())
             }
             _ => Ok(()),
         }
