@@ -31,7 +31,7 @@ profdata() {
 # $1 holds the rustc flags; the remaining arguments are the command that runs Cargo.
 build() {
     CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 CARGO_ENCODED_RUSTFLAGS="$1" \
-        "${@:2}" build --release --target "$host" --target-dir "$work" -p keyward-cli --bin keyward
+        "${@:2}" build --locked --release --target "$host" --target-dir "$work" -p keyward-cli --bin keyward
 }
 
 # Runs the instrumented binary with a temporary HOME, because a server records its address there.

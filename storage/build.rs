@@ -2,7 +2,7 @@
 //!
 //! `libsqlite3-sys` takes options only from the environment, which a package cannot set for `cargo install --git`.
 //! It also reveals the location of its source only if it compiles a default copy, which is then never linked.
-//! `tests/build.rs` checks that the options took effect.
+//! `tests/storage/build.rs` checks that the options took effect.
 
 use std::env;
 use std::error::Error;
