@@ -63,7 +63,7 @@ mod tests {
         assert_eq!(decode::<Vec<String>>(&json!(["a", null, 1, "b"])), ["a", "b"]);
         let envelope: Envelope<BTreeMap<String, u64>> = decode(&json!({ "data": { "a": 1, "b": "x", "c\"": 3 } }));
         assert_eq!(json!(envelope.data), json!({ "a": 1, "c\"": 3 }));
-        assert!(decode::<Envelope<TokenInfo>>(&json!({ "auth": [7] })).auth.is_none());
+        assert!(decode::<Envelope<TokenInfo>>(&json!({ "warnings": [7] })).warnings.is_none());
     }
 
     #[test]

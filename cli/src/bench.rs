@@ -88,7 +88,7 @@ pub(crate) struct Arguments {
     also: Vec<String>,
     /// Workloads to run: `mix` is 90 % reads and 10 % writes; `list` lists folders of ten; `grant` reads with unlimited
     /// grants, `counted-grant` with use-limited ones; `approle`, `jwt` and `kubernetes` log in for service tokens, or
-    /// with `-batch` for batch tokens
+    /// with a suffix for batch tokens, as in `jwt-batch`
     #[arg(long, value_enum, value_delimiter = ',', default_value = "read")]
     workload: Vec<Workload>,
     /// Connections, each with one request in flight
@@ -100,7 +100,7 @@ pub(crate) struct Arguments {
     /// Unmeasured time before each round
     #[arg(long, value_name = "SECONDS", default_value = "1")]
     warm_up: f64,
-    /// Rounds for each of the two servers, alternating
+    /// Number of rounds, alternating between the server and the baseline
     #[arg(long, value_name = "NUMBER", default_value = "2")]
     rounds: u32,
     /// Secrets to read and write
@@ -109,7 +109,7 @@ pub(crate) struct Arguments {
     /// Number of login clients: AppRole roles, or subjects with 16 JWTs each
     #[arg(long, value_name = "NUMBER", default_value = "256")]
     callers: usize,
-    /// Bytes of each value
+    /// Size of each value in bytes
     #[arg(long, value_name = "BYTES", default_value = "300")]
     value_size: usize,
     /// A mount of the kv engine, version 2
@@ -130,7 +130,7 @@ pub(crate) struct Arguments {
     /// Use existing secrets and keep them
     #[arg(long)]
     populated: bool,
-    /// Skip the bare responder and the ratio
+    /// Skip the comparison with the baseline server
     #[arg(long)]
     no_bare: bool,
 }

@@ -44,7 +44,7 @@ pub(crate) enum Command {
 /// Arguments of `audit verify`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 whole, 1 not whole, 2 usage, 3 cannot be read. In a pipe the report is JSON unless --format says otherwise.\n\nExamples:\n  keyward audit verify --keys audit-keys.txt /var/lib/keyward/audit\n  keyward audit heads > heads.txt\n  keyward audit verify --heads heads.txt node1/audit node2/audit node3/audit"
+    after_help = "Exit codes: 0 intact, 1 not intact, 2 wrong arguments, 3 a file cannot be read. In a pipe the report is JSON unless --format says otherwise.\n\nExamples:\n  keyward audit verify --keys audit-keys.txt /var/lib/keyward/audit\n  keyward audit heads > heads.txt\n  keyward audit verify --heads heads.txt node1/audit node2/audit node3/audit"
 )]
 pub(crate) struct Verify {
     /// A directory of segment files, or one segment file

@@ -55,7 +55,7 @@ pub(crate) struct Name {
     /// The mount; if omitted, the path starts with it
     #[arg(long, value_name = "MOUNT")]
     mount: Option<String>,
-    /// The secret, as `mount/path`; without `data/` in between
+    /// The secret, as `mount/path`, without the API's `data/` segment
     path: String,
 }
 

@@ -42,6 +42,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     token_only: bool,
     /// The token (or `-`), or the method's parameters as `name=value`, `name=-`, `name=@file`
+    #[arg(value_name = "ARGS")]
     words: Vec<String>,
 }
 

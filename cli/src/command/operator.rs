@@ -78,7 +78,7 @@ pub(crate) enum Command {
     Formats(formats::Formats),
     /// Recover the cluster from this node alone after a permanent loss of quorum
     Recover(recover::Recover),
-    /// Back up the running server; the backup is encrypted and needs the server's unseal keys
+    /// Back up the running server; the backup is encrypted; restoring it needs the server's unseal keys
     Backup(backup::Backup),
     /// Restore a backup into a node that is not initialised, or with -path one secret or folder into the running cluster
     Restore(restore::Restore),

@@ -22,7 +22,7 @@ pub(crate) struct Parts {
     #[arg(long, value_name = "MOUNT")]
     mount: Option<String>,
     /// Only this key of the value: `#KEY` of a URI
-    #[arg(long, value_name = "MEMBER")]
+    #[arg(long, value_name = "KEY")]
     key: Option<String>,
     /// This version: `?version=` of a URI
     #[arg(long, value_name = "VERSION")]

@@ -86,7 +86,7 @@ pub(crate) struct Settings {
 /// An engine and where to mount it.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward secrets enable -path=team -version=2 kv\n  keyward secrets enable -path=legacy openbao -store=https://bao.example:8200 -store-mount=secret -role-id=ID -secret-id=-"
+    after_help = "Examples:\n  keyward secrets enable -path=team -version=2 kv\n  keyward secrets enable -path=legacy openbao -store=https://bao.example:8200 \\\n    -store-mount=secret -role-id=ID -secret-id=-"
 )]
 pub(crate) struct Enable {
     #[command(flatten)]

@@ -58,10 +58,10 @@ pub(crate) struct Arguments {
     /// The name of this node [default: its previous name, or the host name]
     #[arg(long, value_name = "NAME", conflicts_with = "dev")]
     name: Option<String>,
-    /// Where to listen for other nodes of the cluster [default: as --listen, with the next port]
+    /// Where to listen for other nodes of the cluster [default: the --listen address, with its port plus one]
     #[arg(long, value_name = "HOST:PORT", value_parser = config::address, conflicts_with = "dev")]
     node_listen: Option<SocketAddr>,
-    /// The address advertised to other nodes; with cluster.peers, its entry there [default: as --node-listen]
+    /// The address advertised to other nodes; with cluster.peers, its entry there [default: same as --node-listen]
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "dev")]
     advertise: Option<String>,
     /// The URL advertised to clients [default: the listen address]
@@ -73,7 +73,7 @@ pub(crate) struct Arguments {
     /// The root token of a development server [env: KEYWARD_DEV_ROOT_TOKEN_ID] [default: a random one]
     #[arg(long, value_name = "TOKEN", requires = "dev")]
     dev_root_token_id: Option<String>,
-    /// Where a development server listens [env: KEYWARD_DEV_LISTEN_ADDRESS] [default: as --listen]
+    /// Where a development server listens [env: KEYWARD_DEV_LISTEN_ADDRESS] [default: same as --listen]
     #[arg(long, value_name = "HOST:PORT", requires = "dev", value_parser = config::address)]
     dev_listen_address: Option<SocketAddr>,
     /// A YAML file of secrets, or a directory with one file per secret; a development server mounts them at `dev/` and
@@ -89,7 +89,7 @@ pub(crate) struct Arguments {
 enum Action {
     /// Validate a configuration file and the certificate and keys that it names
     CheckConfig {
-        /// The file [default: the one of --config]
+        /// The file [default: the file given by --config]
         file: Option<PathBuf>,
         /// Print the configuration that would be used, defaults included
         #[arg(long)]
@@ -425,7 +425,7 @@ fn first_steps(here: &LocalServer, seal: SealKind) -> String {
     format!(
         "\nThis is a new installation. In another terminal:\n\
          \x20 export KEYWARD_ADDR={}{ca}\n\
-         \x20 keyward operator init                    # makes the keys; shows the root token once\n\
+         \x20 keyward operator init                    # creates the keys; shows the root token once\n\
          {unseal}\
          \x20 keyward login                            # paste the root token\n\
          \x20 keyward secrets enable -path=secret kv-v2\n\

@@ -29,7 +29,7 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             "the server is sealed: it holds its data but not the key".into(),
             vec![
                 "unseal it: `keyward operator unseal`".into(),
-                "a server that was never initialised: `keyward operator init`".into(),
+                "if it was never initialised: `keyward operator init`".into(),
             ],
         ),
         404 if server_message.contains("no handler for route") => {
@@ -45,7 +45,7 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
         ),
         400 if server_message.contains("check-and-set parameter required") => (
             format!("`{path}` demands --cas, the version that the write replaces; nothing was written"),
-            vec!["--cas 0 writes only if there is nothing yet".into()],
+            vec!["--cas 0 writes only if the secret does not exist".into()],
         ),
         400 if server_message.contains("root generation aborted")
             || server_message.contains("failed to read root key") =>

@@ -461,7 +461,7 @@ fn operator_commands() {
     assert!(out.contains("Unseal Key 1: qg==\n") && out.contains("Initial Root Token: s.root\n"), "{out}");
     assert_eq!(server.body("PUT /v1/sys/init"), json!({"secret_shares": 1, "secret_threshold": 1}));
     let run = server.run(&["operator", "init"], "").expect(0);
-    assert!(run.err.contains("keyward operator unseal, 3 times, each time with another share"), "{}", run.err);
+    assert!(run.err.contains("keyward operator unseal, 3 times, each time with a different share"), "{}", run.err);
     let phrase = Responder::start()
         .on("GET /v1/sys/seal-status", 200, json!({"type": "passphrase", "sealed": true}))
         .on("PUT /v1/sys/init", 200, json!({"keys": [], "keys_base64": [], "root_token": "s.root"}));

@@ -18,7 +18,7 @@ pub(crate) enum Command {
     Read(view::Read),
     /// Validate a file and show its effect without applying it
     Check(change::Check),
-    /// Activate a file, after showing the permissions gained and lost
+    /// Activate the rules in a file, after showing the permissions gained and lost
     Write(change::Write),
     /// Remove an active document
     Delete(change::Delete),

@@ -21,7 +21,7 @@ use crate::output::{Format, Sink, cell, duration, text_cell};
 /// Arguments of `grant create`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward grant create secret/app/db -purpose=migration -uses=2\n  keyward grant create secret/app/db secret/app/mail -purpose=deploy -ttl=10m\n  keyward grant create secret/app/db -field=handle | ssh host keyward grant read secret/app/db -grant=-"
+    after_help = "Examples:\n  keyward grant create secret/app/db -purpose=migration -uses=2\n  keyward grant create secret/app/db secret/app/mail -purpose=deploy -ttl=10m\n  keyward grant create secret/app/db -field=handle |\n    ssh host keyward grant read secret/app/db -grant=-"
 )]
 pub(crate) struct Create {
     #[command(flatten)]

@@ -39,7 +39,7 @@ pub(crate) struct Settings {
     /// Require -cas on every write
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     cas_required: Option<bool>,
-    /// Delete each version that long after it was written, as in `30m`; 0 for never
+    /// Delete each version this long after it was written, as in `30m`; 0 for never
     #[arg(long, value_name = "DURATION")]
     delete_version_after: Option<String>,
     /// Custom metadata, `name=value`; may be repeated

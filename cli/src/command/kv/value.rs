@@ -16,7 +16,7 @@ use crate::output::Format;
 /// A new version.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward kv put secret/app/db password=-            (typed without echo, or piped)\n  keyward kv put secret/app/tls key=@server.key\n  keyward kv put secret/app/db @values.json\n  keyward kv put -cas=0 secret/app/db password=-     (only if there is nothing yet)"
+    after_help = "Examples:\n  keyward kv put secret/app/db password=-            (typed without echo, or piped)\n  keyward kv put secret/app/tls key=@server.key\n  keyward kv put secret/app/db @values.json\n  keyward kv put -cas=0 secret/app/db password=-     (only if the secret does not exist)"
 )]
 pub(crate) struct Put {
     #[command(flatten)]
@@ -54,7 +54,7 @@ pub(crate) struct Patch {
     #[arg(long, value_enum)]
     method: Option<PatchMethod>,
     /// Key to remove; may be repeated
-    #[arg(long, value_name = "MEMBER")]
+    #[arg(long, value_name = "KEY")]
     remove_data: Vec<String>,
     /// As for `put`
     #[arg(required_unless_present = "remove_data")]

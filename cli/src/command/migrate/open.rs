@@ -39,10 +39,10 @@ pub(crate) struct Open {
     #[arg(long)]
     yes: bool,
     /// Import a mount at another path and rewrite the policies: secret=vault-secret, auth/approle=auth/vault-approle
-    #[arg(long, value_name = "THERE=HERE")]
+    #[arg(long, value_name = "OLD=NEW")]
     mount: Vec<String>,
     /// Rename a policy, also in roles, users and tokens; NAME=NAME uses the existing policy
-    #[arg(long, value_name = "THERE=HERE")]
+    #[arg(long, value_name = "OLD=NEW")]
     policy: Vec<String>,
     /// Overwrite local changes at this path, or below it if it ends in `/`
     #[arg(long, value_name = "PATH")]

@@ -14,7 +14,7 @@ use crate::output::Format;
 /// Arguments of `operator join-token`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Example, on the new machine:\n  keyward server --join kwj1.… --listen 10.0.0.2:8200\n  keyward operator join-token -field=join_token | ssh node2 keyward server --join - --listen 10.0.0.2:8200"
+    after_help = "Example, on the new machine:\n  keyward server --join kwj1.… --listen 10.0.0.2:8200\n  keyward operator join-token -field=join_token |\n    ssh node2 keyward server --join - --listen 10.0.0.2:8200"
 )]
 pub(crate) struct JoinToken {
     /// The token's TTL, at most 15m [default: 15m]

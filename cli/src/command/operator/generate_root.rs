@@ -28,11 +28,11 @@ const UPDATE: &str = "sys/generate-root/update";
 /// Without flags, prompts for each share and then shows the token.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-All holders of shares at one terminal:
+All share holders at one terminal:
   keyward operator generate-root
 On the machine of a server with a key file seal:
   keyward operator generate-root -key-file=/var/lib/keyward/seal/key
-Each holder at a terminal of their own; the last one gets the encoded token:
+Each holder at their own terminal; the last one gets the encoded token:
   keyward operator generate-root -init
   keyward operator generate-root -nonce=NONCE -
   keyward operator generate-root -decode=- -otp=OTP")]

@@ -149,7 +149,7 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
         session.output.hint("\nThe root token is not shown again. Next: keyward login");
     } else {
         let often = match init_request.secret_threshold {
-            Some(threshold @ 2..) => format!(", {threshold} times, each time with another share"),
+            Some(threshold @ 2..) => format!(", {threshold} times, each time with a different share"),
             _ => String::new(),
         };
         session.output.hint(&format!(

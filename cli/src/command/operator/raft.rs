@@ -24,7 +24,7 @@ pub(crate) enum Command {
 pub(crate) enum Snapshot {
     /// The same as `keyward operator backup`
     Save(backup::Backup),
-    /// Replace all data of an initialised single node by a backup
+    /// Replace all data on an initialised single node with a backup
     Restore(restore::Replace),
     /// Check a backup and show its summary; needs no server and no key
     Inspect(backup::Inspect),

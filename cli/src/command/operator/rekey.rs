@@ -23,7 +23,7 @@ Another kind of seal:
   keyward operator rekey -seal=shamir -key-shares=5 -key-threshold=3
 After a key was lost:
   keyward operator rekey -with=recovery
-Each holder at a terminal of their own; the last one gets the new shares:
+Each holder at their own terminal; the last one gets the new shares:
   keyward operator rekey -init -verify
   keyward operator rekey -nonce=NONCE
   keyward operator rekey -verify")]

@@ -40,7 +40,7 @@ pub(crate) struct Consent {
 /// A document to write.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Example, payments.json:\n  keyward authz policy write payments payments.json\n  keyward authz policy rollback                      (undoes it)"
+    after_help = "Examples:\n  keyward authz policy write payments payments.json\n  keyward authz policy rollback                      (undoes it)"
 )]
 pub(crate) struct Write {
     #[command(flatten)]
@@ -80,7 +80,7 @@ pub(crate) struct Rollback {
     /// Reason to record in the audit log
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// The version (`pv_…`) [default: the one before]
+    /// The version (`pv_…`) [default: the previous version]
     version: Option<String>,
 }
 
