@@ -65,8 +65,7 @@ pub(crate) fn on_a_node_of(
         fs: Arc::new(OsFs),
         entropy: entropy.clone(),
         clock: clock.clone(),
-        // A development server's small segments: filling a large one would take most of a test's time.
-        log: boot::log_options(Some(&Dev::default())),
+        log: keyward_raft::log::Options::default(),
         log_bytes_max: 1 << 20,
         timing: Timing::default(),
         dialer: Arc::new(keyward_raft::link::NoopDialer),
