@@ -83,7 +83,7 @@ impl Acl {
     }
 
     /// Returns all exact and prefix rules with their constraints, in the format of `sys/internal/ui/resultant-acl`.
-    /// That format cannot represent patterns with `+`.
+    /// The `resultant-acl` format cannot represent patterns with `+`.
     pub fn resultant(&self) -> Map<String, Value> {
         let mut out = Map::new();
         out.insert("root".to_owned(), self.root.into());
