@@ -1,7 +1,10 @@
 //! Reads secrets from a local directory, with timeouts and without opening anything outside of it.
 
+mod beneath;
+
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use backon::{ConstantBuilder, Retryable as _};
 use keyward_model::{SecretBytes, Timestamp};
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use tokio::sync::Semaphore;
 
@@ -122,7 +125,7 @@ impl Folder {
     /// Opens a directory below the configured one.
     fn directory(&self, below: &Path) -> Result<File, Fault> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let configured = openat2(CWD, &self.configured, flags, Mode::empty(), ResolveFlags::empty());
+        let configured = rustix::fs::open(&self.configured, flags, Mode::empty());
         let configured = configured.map_err(|error| match error {
             Errno::NOENT | Errno::NOTDIR => Fault::Unavailable("the configured folder is not there"),
             error => fault(error),
@@ -151,17 +154,8 @@ impl Folder {
 
 /// Opens a path, which must resolve to something below `folder`.
 pub(crate) fn open(folder: &File, path: &Path, flags: OFlags) -> Result<File, Fault> {
-    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    let mut tries = 0;
-    loop {
-        match openat2(folder, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve) {
-            Ok(file) => return Ok(File::from(file)),
-            // A directory was renamed concurrently.
-            Err(Errno::AGAIN | Errno::INTR) if tries < 100 => tries += 1,
-            Err(error) => return Err(fault(error)),
-        }
-    }
+    beneath::open(folder.as_fd(), path, flags).map(File::from).map_err(fault)
 }
 
 /// Opens a regular file. Checks the type first, because opening a pipe or device can block or have side effects.
@@ -224,7 +218,6 @@ pub(crate) fn io(error: &std::io::Error) -> Fault {
         (_, Some(Errno::XDEV | Errno::LOOP)) => {
             Fault::Forbidden("a link leads out of the configured folder, or forms a loop")
         }
-        (_, Some(Errno::NOSYS)) => Fault::Unavailable("the kernel lacks openat2: it must be Linux 5.6 or newer"),
         (_, Some(Errno::NXIO)) => NOT_A_FILE,
         _ => Fault::Unavailable("an I/O error occurred while reading this file"),
     }
