@@ -17,6 +17,8 @@ mod lookup;
 
 mod list;
 
+mod name;
+
 mod response;
 
 mod import;

@@ -13,7 +13,7 @@ use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use super::{DELETE, LIST, changes, ids, list, reads, response, text};
+use super::{DELETE, LIST, changes, ids, list, name, reads, response, text};
 
 const FIELDS: [Field; 5] = [
     Field::text("id"),
@@ -76,21 +76,23 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "identity.entity.name.read",
-        pattern: "entity/name/*",
-        handler: Handler::Sync(|context, name| read(context, Key::Name(name))),
+        pattern: "entity/name/**",
+        handler: Handler::Sync(|context, name| read(context, Key::Name(&resolve_name(context, name)?))),
         ..READ
     },
     Endpoint {
         name: "identity.entity.name.write",
-        pattern: "entity/name/*",
+        pattern: "entity/name/**",
         handler: Handler::Async(|context, name| Box::pin(write(context, None, Some(name.into())))),
         ..WRITE
     },
     Endpoint {
         name: "identity.entity.name.delete",
-        pattern: "entity/name/*",
+        pattern: "entity/name/**",
         verbs: DELETE,
-        handler: Handler::Async(|context, name| Box::pin(delete(context, Key::Name(name)))),
+        handler: Handler::Async(|context, name| {
+            Box::pin(async { delete(context, Key::Name(&resolve_name(context, name)?)).await })
+        }),
         ..WRITE
     },
 ];
@@ -121,6 +123,10 @@ struct EntityParams {
     disabled: Option<bool>,
 }
 
+fn resolve_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
+    name::resolve(context, rows::ENTITY_NAMES, given)
+}
+
 fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let keys = context.keys()?;
@@ -133,6 +139,11 @@ fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
 /// Creates an entity, or updates the one with this ID or name.
 async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
+    // With an ID, the name is the new one.
+    let name = match name {
+        Some(given) if id.is_none() => Some(resolve_name(context, &given)?),
+        name => name,
+    };
     let params = EntityParams {
         metadata: context.params.pairs("metadata")?,
         policies: context.params.strings("policies")?.map(|given| validation::policies(&given)).transpose()?,
@@ -145,7 +156,8 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                     (Some(id), _) => {
                         let absent = || Refusal::malformed("entity not found from id");
                         let mut entity = Key::Id(id).find(draft)?.ok_or_else(absent)?;
-                        if let Some(name) = &name {
+                        if let Some(name) = name.as_ref().filter(|name| **name != entity.name) {
+                            name::check_new(name)?;
                             entity.name.clone_from(name);
                         }
                         Some(entity)
@@ -156,7 +168,10 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                 let (is_new, now) = (existing.is_none(), draft.now());
                 let mut entity = match (existing, &name) {
                     (Some(existing), _) => existing,
-                    (None, Some(name)) => Entity::new(name.clone(), now, draft.entropy()),
+                    (None, Some(name)) => {
+                        name::check_new(name)?;
+                        Entity::new(name.clone(), now, draft.entropy())
+                    }
                     (None, None) => Entity::new(unused_name(draft)?, now, draft.entropy()),
                 };
                 if let Some(metadata) = &params.metadata {

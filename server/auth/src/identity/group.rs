@@ -11,7 +11,7 @@ use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use super::{DELETE, LIST, changes, ids, list, reads, response, text};
+use super::{DELETE, LIST, changes, ids, list, name, reads, response, text};
 
 const FIELDS: [Field; 7] = [
     Field::text("id"),
@@ -70,21 +70,23 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "identity.group.name.read",
-        pattern: "group/name/*",
-        handler: Handler::Sync(|context, name| read(context, Key::Name(name))),
+        pattern: "group/name/**",
+        handler: Handler::Sync(|context, name| read(context, Key::Name(&resolve_name(context, name)?))),
         ..READ
     },
     Endpoint {
         name: "identity.group.name.write",
-        pattern: "group/name/*",
+        pattern: "group/name/**",
         handler: Handler::Async(|context, name| Box::pin(write(context, None, Some(name.into())))),
         ..WRITE
     },
     Endpoint {
         name: "identity.group.name.delete",
-        pattern: "group/name/*",
+        pattern: "group/name/**",
         verbs: DELETE,
-        handler: Handler::Async(|context, name| Box::pin(delete(context, Key::Name(name)))),
+        handler: Handler::Async(|context, name| {
+            Box::pin(async { delete(context, Key::Name(&resolve_name(context, name)?)).await })
+        }),
         ..WRITE
     },
 ];
@@ -108,6 +110,10 @@ impl Key<'_> {
     }
 }
 
+fn resolve_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
+    name::resolve(context, rows::GROUP_NAMES, given)
+}
+
 fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let keys = context.keys()?;
@@ -120,6 +126,11 @@ fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
 /// Creates a group, or updates the one with this ID or name. Absent fields are left unchanged.
 async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
+    // With an ID, the name is the new one.
+    let name = match name {
+        Some(given) if id.is_none() => Some(resolve_name(context, &given)?),
+        name => name,
+    };
     let kind = match text(context, "type")? {
         None => None,
         Some(word) => {
@@ -170,7 +181,8 @@ fn resolve_group(
     let existing = match (id, name) {
         (Some(id), name) => {
             let mut group = Key::Id(id).find(draft)?.ok_or(Refusal::malformed("group not found from id"))?;
-            if let Some(name) = name {
+            if let Some(name) = name.filter(|name| *name != group.name) {
+                name::check_new(name)?;
                 name.clone_into(&mut group.name);
             }
             Some(group)
@@ -180,7 +192,7 @@ fn resolve_group(
     };
     let Some(group) = existing else {
         let name = match name {
-            Some(name) => name.to_owned(),
+            Some(name) => name::check_new(name).map(|()| name.to_owned())?,
             None => generate_name(draft)?,
         };
         let kind = kind.unwrap_or(GroupKind::Internal);

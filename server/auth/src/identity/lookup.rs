@@ -10,7 +10,7 @@ use keyward_policy::Operation;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 
-use super::{reads, response, text};
+use super::{name, reads, response, text};
 
 const FIELDS: [Field; 5] = [
     Field::text("name"),
@@ -81,7 +81,7 @@ fn entity(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let entity = match lookup_key(context)? {
-        LookupKey::Name(name) => rows::entity_named(rows, &name)?,
+        LookupKey::Name(name) => rows::entity_named(rows, &name::resolve(context, rows::ENTITY_NAMES, &name)?)?,
         LookupKey::Id(id) => find_by_id(rows, id, rows::entity)?,
         LookupKey::Alias(id) => {
             let alias = find_by_id(rows, id, rows::alias)?;
@@ -101,7 +101,7 @@ fn group(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let group = match lookup_key(context)? {
-        LookupKey::Name(name) => rows::group_named(rows, &name)?,
+        LookupKey::Name(name) => rows::group_named(rows, &name::resolve(context, rows::GROUP_NAMES, &name)?)?,
         LookupKey::Id(id) => find_by_id(rows, id, rows::group)?,
         LookupKey::Alias(id) => find_by_id(rows, id, rows::group_with_alias)?,
         LookupKey::AliasName(mount, name) => find_by_id(rows, mount, |rows, mount| rows::group_at(rows, mount, &name))?,

@@ -181,7 +181,9 @@ fn rejects_invalid_groups_and_aliases_without_leaving_rows() {
         for (path, body, text) in [
             ("entity", json!({ "name": "r", "policies": ["a", "Root"] }), "policies cannot contain root"),
             ("group", json!({ "name": "r", "policies": "root" }), "policies cannot contain root"),
-            ("entity", json!({ "name": "E" }), "entity name is already in use"),
+            ("group", json!({ "id": outer, "name": "INNER" }), "group name is already in use"),
+            ("entity", json!({ "name": "a/../b" }), "a name cannot have"),
+            ("group", json!({ "id": outer, "name": "a\tb" }), "a name cannot have"),
             ("entity", json!({ "id": unknown_id }), "entity not found from id"),
             ("group/name/inner", json!({ "member_group_ids": [outer] }), "a group cannot be in itself"),
             ("group/name/inner", json!({ "member_group_ids": [inner] }), "a group cannot be in itself"),
@@ -223,6 +225,53 @@ fn rejects_invalid_groups_and_aliases_without_leaving_rows() {
         }
         root(worker, 204, "POST", "identity/entity/batch-delete", json!({ "entity_ids": [entity] })).await;
         assert_eq!(worker.reader().count(Table::Subjects).unwrap(), 0);
+    });
+}
+
+#[test]
+fn every_name_is_reachable_in_any_letter_case() {
+    on_a_node(async |worker, _| {
+        for kind in ["entity", "group"] {
+            for (name, in_path, other_case) in [
+                ("Ann", "aNN", "ann"),
+                ("Ärger", "%C3%A4rger", "ÄRGER"),
+                ("team/Blue", "team/blue", "TEAM/BLUE"),
+                ("/admins", "/admins", "/Admins"),
+                ("spiffe://a/b", "spiffe://a/b", "SPIFFE://a/b"),
+            ] {
+                let (all, path) = (format!("identity/{kind}"), format!("identity/{kind}/name/{in_path}"));
+                root(worker, 200, "POST", &all, json!({ "name": name })).await;
+                root(worker, 204, "POST", &all, json!({ "name": other_case, "policies": "a" })).await;
+                root(worker, 204, "POST", &path, json!({ "metadata": { "k": "v" } })).await;
+                let read = root(worker, 200, "GET", &path, json!({})).await["data"].take();
+                let expected = [json!(name), json!(["a"]), json!({ "k": "v" })];
+                assert_eq!(["name", "policies", "metadata"].map(|field| read[field].clone()), expected);
+                let lookup = format!("identity/lookup/{kind}");
+                let found = root(worker, 200, "POST", &lookup, json!({ "name": other_case })).await;
+                assert_eq!(found["data"]["id"], read["id"]);
+                root(worker, 204, "DELETE", &path, json!({})).await;
+                assert_eq!(worker.reader().count(Table::Subjects).unwrap(), 0, "{kind} {name}");
+            }
+        }
+    });
+}
+
+#[test]
+fn other_letter_case_does_not_avoid_a_rule() {
+    on_a_node(async |worker, _| {
+        let policy = r#"path "identity/entity/name/*" { capabilities = ["read", "update", "delete"] }
+            path "identity/entity/name/Ann" { capabilities = ["deny"] }
+            path "identity/entity" { capabilities = ["update"] denied_parameters = { "name" = ["Ann"] } }"#;
+        root(worker, 204, "POST", "sys/policies/acl/staff", json!({ "policy": policy })).await;
+        root(worker, 200, "POST", "auth/token/create", json!({ "id": "t", "policies": ["staff"] })).await;
+        for (stored, given, is_allowed) in [("Ann", "ann", false), ("Bob", "bob", true)] {
+            root(worker, 200, "POST", "identity/entity", json!({ "name": stored })).await;
+            let (path, body) = (format!("identity/entity/name/{given}"), json!({ "name": given }).to_string());
+            for (method, path) in [("GET", &*path), ("POST", &path), ("POST", "identity/entity"), ("DELETE", &path)] {
+                let status = send_request(worker, "t", method, path, &body).await.0;
+                assert_eq!((status < 300, status == 403), (is_allowed, !is_allowed), "{method} {path}: {status}");
+            }
+        }
     });
 }
 

@@ -14,12 +14,13 @@
 //! | member of a group | [`ENTITY_MEMBERS`] or [`GROUP_MEMBERS`], the group's id, the member's | the member | |
 //!
 //! Names are sealed with their ASCII letters in lower case, so no two differ by that alone. Auth methods may use
-//! either case. Entities and groups are looked up by exact name, because policies match the path that contains it.
+//! either case. Entities and groups are looked up by exact name, because policies match the path that contains it;
+//! [`stored_name`] finds that spelling.
 
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table};
 use keyward_state::draft::open;
-use keyward_state::error::storage;
+use keyward_state::error::{integrity, storage};
 use keyward_state::{Draft, Opened};
 use keyward_storage::Reader;
 use serde::de::DeserializeOwned;
@@ -189,6 +190,32 @@ pub fn entity_named(rows: &mut impl Rows, name: &str) -> Result<Option<Entity>, 
     let key = name_key(rows.keyring(), ENTITY_NAMES, name);
     let found = indexed_id(rows, &key)?.map_or(Ok(None), |id| entity(rows, id))?;
     Ok(found.filter(|entity| entity.name == name))
+}
+
+/// Returns the name of the entity ([`ENTITY_NAMES`]) or group ([`GROUP_NAMES`]) that equals `name` in any letter case.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn stored_name(rows: &mut impl Rows, names: Id, name: &str) -> Result<Option<String>, Refusal> {
+    let key = name_key(rows.keyring(), names, name);
+    let mut id = indexed_id(rows, &key)?;
+    // The index folds only ASCII letters.
+    if id.is_none() && name.chars().any(|c| !c.is_ascii() && (c.is_lowercase() || c.is_uppercase())) {
+        let wanted = name.to_lowercase();
+        for key in rows.keys_with_prefix(&names.0)? {
+            let sealed = key.get(names.0.len()..).unwrap_or_default();
+            let other = rows.keyring().names().open(names, sealed).map_err(integrity)?;
+            if String::from_utf8_lossy(&other).to_lowercase() == wanted {
+                id = indexed_id(rows, &key)?;
+                break;
+            }
+        }
+    }
+    Ok(match id {
+        Some(id) if names == ENTITY_NAMES => entity(rows, id)?.map(|entity| entity.name),
+        Some(id) => group(rows, id)?.map(|group| group.name),
+        None => None,
+    })
 }
 
 /// Returns the id of the entity with this alias at an auth method.
