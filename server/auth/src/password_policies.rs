@@ -38,13 +38,13 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.policies.password", pattern: "policies/password", verbs: &[], ..READ },
     Endpoint {
         name: "sys.policies.password.generate",
-        pattern: "policies/password/*/generate",
+        pattern: "policies/password/**/generate",
         handler: Handler::Sync(generate),
         ..READ
     },
     Endpoint {
         name: "sys.policies.password.read",
-        pattern: "policies/password/*",
+        pattern: "policies/password/**",
         handler: Handler::Sync(|context, name| Ok(ApiResponse::data(&json!({ "policy": text(context, name)? })))),
         ..READ
     },
@@ -63,7 +63,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
 
 const READ: Endpoint = Endpoint { audit: AuditSpec::system("password policy"), ..Endpoint::READ };
 const WRITE: Endpoint =
-    Endpoint { pattern: "policies/password/*", audit: AuditSpec::config("password policy"), ..Endpoint::WRITE };
+    Endpoint { pattern: "policies/password/**", audit: AuditSpec::config("password policy"), ..Endpoint::WRITE };
 
 /// Imports password policies from Vault as text.
 pub const IMPORTER: Importer = Importer {

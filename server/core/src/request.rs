@@ -56,6 +56,12 @@ const SERVER_WIDE_PATHS: [&str; 13] = [
     "in-flight-req",
 ];
 
+/// Folders whose items are also read and deleted with a trailing slash, which is how listings show mounts.
+const SLASH_OPTIONAL_BELOW: [&str; 6] =
+    ["mounts/", "auth/", "audit/", "policies/acl/", "policies/password/", "policy/"];
+/// Paths that end in a name, which may contain `//` as URIs do. A redirect would address another name.
+const VERBATIM_BELOW: [&str; 2] = ["/v1/identity/entity/name/", "/v1/identity/group/name/"];
+
 /// The API that a request uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Api {
@@ -214,7 +220,7 @@ impl Head {
             return Err(Refusal::MalformedSilent.into());
         }
         let (list, scan) = (list && !is_status(below), scan && !is_status(below));
-        if let Some(clean) = canonical_path(raw) {
+        if let Some(clean) = canonical_path(raw).filter(|_| !VERBATIM_BELOW.iter().any(|at| raw.starts_with(at))) {
             return Err(redirect(clean));
         }
         let mut head = false;
@@ -234,6 +240,10 @@ impl Head {
             _ => return Err(Refusal::UnknownVerb.into()),
         };
         let mut path = below.to_owned();
+        // Removed here, so that policies, quotas and the audit see one path for each item.
+        if matches!(operation, Operation::Read | Operation::Delete) && has_optional_slash(below) {
+            path.pop();
+        }
         if matches!(operation, Operation::List | Operation::Scan) && !path.ends_with('/') {
             path.push('/');
         }
@@ -499,6 +509,12 @@ fn has_broken_escape(raw: &str) -> bool {
     raw.split('%')
         .skip(1)
         .any(|rest| !rest.as_bytes().get(..2).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit)))
+}
+
+/// Returns whether a decoded path is that of an item in [`SLASH_OPTIONAL_BELOW`], followed by one slash.
+fn has_optional_slash(path: &str) -> bool {
+    let Some(path) = path.strip_prefix("sys/").and_then(|path| path.strip_suffix('/')) else { return false };
+    !path.ends_with('/') && SLASH_OPTIONAL_BELOW.iter().any(|folder| path.starts_with(folder))
 }
 
 /// Returns whether this is a node status path, where `GET` is a read even if the query asks for a list.

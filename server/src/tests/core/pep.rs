@@ -122,6 +122,35 @@ fn uppercase_policy_name_also_needs_access_to_lowercase_name() {
 }
 
 #[test]
+fn trailing_slash_addresses_the_same_item_under_the_same_rule() {
+    on_a_node(async |worker, _| {
+        let policy = json!({ "policy": r#"path "sys/*" { capabilities = ["read", "delete", "sudo"] }
+            path "sys/+/kept" { capabilities = ["deny"] }
+            path "sys/policies/+/kept" { capabilities = ["deny"] }"# });
+        assert_eq!(send_request(worker, "root", "PUT", "sys/policy/admin", &policy.to_string()).await.0, 204);
+        let token = r#"{"id":"t","policies":["admin"]}"#;
+        assert_eq!(send_request(worker, "root", "POST", "auth/token/create", token).await.0, 200);
+        for (folder, body, absent) in [
+            ("sys/mounts", json!({ "type": "kv" }), 400),
+            ("sys/auth", json!({ "type": "approle" }), 400),
+            ("sys/policies/acl", policy.clone(), 404),
+            ("sys/policies/password", json!({ "policy": "length = 9\nrule \"charset\" { charset = \"ab\" }" }), 404),
+        ] {
+            for (name, statuses) in [("b", [200, 204, absent]), ("a/b", [200, 204, absent]), ("kept", [403; 3])] {
+                let path = format!("{folder}/{name}");
+                assert_eq!(send_request(worker, "root", "POST", &path, &body.to_string()).await.0, 204, "{path}");
+                for (method, status) in ["GET", "DELETE", "GET"].into_iter().zip(statuses) {
+                    let response = send_request(worker, "t", method, &format!("{path}/"), "").await;
+                    assert_eq!(response.0, status, "{method} {path}/: {}", response.1);
+                }
+            }
+            assert_eq!(send_request(worker, "t", "DELETE", &format!("{folder}/kept/%2F"), "").await.0, 404);
+            assert_eq!(send_request(worker, "root", "GET", &format!("{folder}/kept"), "").await.0, 200);
+        }
+    });
+}
+
+#[test]
 fn request_is_not_retried_after_token_use_or_without_token() {
     on_a_node(async |worker, _| {
         let mut req = request(worker, "root", "PUT", "secret/data/s", "{}");
