@@ -190,13 +190,17 @@ impl Collector {
             (Family::<Labels, U64Gauge>::default(), Family::<Labels, Gauge<f64, AtomicU64>>::default());
         // Unreadable node names must not block the metrics, which help to diagnose the cause.
         let nodes = rows::nodes(worker.reader()).unwrap_or_default();
+        let now = worker.app.barrier.now();
+        let leader_since = worker.app.cluster.leader_since.since(*worker.app.barrier.node().leadership().borrow(), now);
+        let leading_ms = leader_since.map(|since| u64::try_from((now.0 - since.0) / 1_000_000).unwrap_or(0));
         for member in status.members.iter().filter(|member| member.node != status.node_id) {
             let name = nodes.iter().find(|(number, _)| *number == member.node).map(|(_, row)| row.name.clone());
             let labels = vec![("member", format!("{:016x}", member.node)), ("name", name.unwrap_or_default())];
             if let Some((committed, matched)) = status.committed.zip(member.matched) {
                 lag.get_or_create(&labels).set(committed.saturating_sub(matched));
             }
-            if let Some(heard_ms) = member.heard_ms {
+            // A member that never responded to this leader, such as its dead predecessor, is silent since the election.
+            if let Some(heard_ms) = member.heard_ms.or(leading_ms) {
                 silence.get_or_create(&labels).set(heard_ms as f64 / 1000.0);
             }
         }

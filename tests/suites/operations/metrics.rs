@@ -104,6 +104,22 @@ fn back_up_and_rehearse(cluster: &Cluster) {
     }
 }
 
+#[test]
+fn new_leader_reports_the_silence_of_its_dead_predecessor() {
+    let mut cluster = Cluster::start(3);
+    let dead = cluster.await_leader(&cluster.awake()).0;
+    cluster.kill(dead);
+    let label = format!("name=\"node{dead}\"}} ");
+    cluster.wait("the silence of the former leader grows", || {
+        let leader = cluster.leader_among(&cluster.awake())?;
+        let text =
+            cluster.client(leader).send("GET", "/metrics", &[("X-Vault-Token", &cluster.root)], None).ok()?.text();
+        let mut series = text.lines().filter(|line| line.starts_with("keyward_member_silence_seconds"));
+        let seconds: f64 = series.find_map(|line| line.split_once(&label))?.1.parse().unwrap();
+        (seconds > 1.0).then_some(())
+    });
+}
+
 /// Creates a token that may only read metrics.
 fn token(cluster: &Cluster) -> String {
     let mut client = cluster.client(0);
