@@ -37,7 +37,7 @@ data:
     data = "/var/lib/keyward/data"
 
     [listen]
-    address = "0.0.0.0:8200"
+    address = "[::]:8200"
     names = [
       "keyward.keyward",
       "keyward.keyward.svc",
@@ -110,6 +110,44 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: keyward}
+---
+# A rollout ignores the disruption budget, and would stop a ready pod while another one is down. This makes it wait.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: keyward-rollout}
+spec:
+  failurePolicy: Ignore
+  paramKind: {apiVersion: apps/v1, kind: StatefulSet}
+  matchConstraints:
+    objectSelector:
+      matchLabels: {app.kubernetes.io/name: keyward}
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods]}
+  matchConditions:
+    - name: statefulset-controller
+      expression: >-
+        request.userInfo.username in
+        ["system:serviceaccount:kube-system:statefulset-controller", "system:kube-controller-manager"]
+  variables:
+    - name: isRollout
+      expression: >-
+        oldObject.metadata.ownerReferences.exists(owner, owner.uid == params.metadata.uid)
+        && !has(params.metadata.deletionTimestamp)
+        && int(oldObject.metadata.labels["apps.kubernetes.io/pod-index"]) < params.spec.replicas
+    - name: isReady
+      expression: oldObject.status.?conditions.orValue([]).exists(c, c.type == "Ready" && c.status == "True")
+  validations:
+    - expression: >-
+        !variables.isRollout || !variables.isReady || params.status.?readyReplicas.orValue(0) >= params.spec.replicas
+      message: another Keyward pod is not ready; the rollout continues when it is
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: keyward-rollout}
+spec:
+  policyName: keyward-rollout
+  validationActions: [Deny]
+  paramRef: {name: keyward, parameterNotFoundAction: Allow}
 ---
 apiVersion: apps/v1
 kind: StatefulSet

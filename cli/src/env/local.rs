@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{self, Path, PathBuf};
 
@@ -56,8 +56,8 @@ impl LocalServer {
         let listens = config.listen.address;
         let ip = match listens.ip() {
             // The unspecified address cannot be connected to, and no certificate is for it.
-            ip if ip.is_unspecified() && ip.is_ipv4() => Ipv4Addr::LOCALHOST.into(),
-            ip if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+            // `[::]` includes IPv4, and containers often have no IPv6 loopback address.
+            ip if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
             ip => ip,
         };
         let socket = SocketAddr::new(ip, listens.port());

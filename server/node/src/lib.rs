@@ -7,6 +7,7 @@ pub mod identity;
 pub mod key_file;
 pub mod limits;
 pub mod metrics;
+pub mod socket;
 pub mod telemetry;
 pub mod tls;
 pub mod uuid;

@@ -13,13 +13,13 @@ use arc_swap::ArcSwapOption;
 use keyward_model::{Entropy, Id, Secret};
 use keyward_node::config::Config;
 use keyward_node::identity::{FIRST_INCARNATION, Identity};
+use keyward_node::socket::{self, Port};
 use keyward_node::{build, config, files};
 use keyward_raft::InitMode;
 use keyward_state::{Barrier, StateError};
 use keyward_storage::Store;
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
-use socket2::{Domain, Protocol, Socket, Type};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -652,12 +652,7 @@ pub(crate) fn node_name(config: &Config) -> String {
 }
 
 pub(crate) fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    Ok(socket.into())
+    Ok(socket::listen(address, Port::Exclusive, BACKLOG)?.into())
 }
 
 /// File with the node's cluster ID and incarnation.

@@ -35,13 +35,13 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::Runner;
 use keyward_model::Id;
 use keyward_node::limits::{BodyReservation, ConnectionPermit, RequestLimiter};
+use keyward_node::socket::{self, Port};
 use keyward_node::tls::Acceptor;
 use keyward_node::tls::client::{CHAIN_BYTES_MAX, ClientCertificate};
 use keyward_peers::leader_link::{LINK_WINDOW_BYTES, LocalExecutor, REQUEST_WINDOW_BYTES};
 use keyward_peers::listener::{AcceptedConnection, InboundConnection, MemberConnection};
 use keyward_peers::rows;
 use keyward_wire::response::{ApiResponse, Body, ResponseBody};
-use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, watch};
@@ -87,25 +87,15 @@ pub struct ServeContext {
 pub fn bind(address: SocketAddr, workers: usize) -> io::Result<Vec<std::net::TcpListener>> {
     // Enable port sharing only once the first socket is listening. Otherwise a second server on the same address would
     // silently get some of the connections. This way it fails to bind, even if both start at the same time.
-    let first = listening(address, false)?;
+    let first = socket::listen(address, Port::Exclusive, BACKLOG)?;
     first.set_reuse_port(true)?;
     let first = std::net::TcpListener::from(first);
     let address = first.local_addr()?;
     let mut listeners = vec![first];
     while listeners.len() < workers {
-        listeners.push(listening(address, true)?.into());
+        listeners.push(socket::listen(address, Port::Shared, BACKLOG)?.into());
     }
     Ok(listeners)
-}
-
-fn listening(address: SocketAddr, shared: bool) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    socket.set_reuse_port(shared)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    Ok(socket)
 }
 
 /// Serves on the current thread until stopped, then lets in-flight requests finish.
@@ -151,12 +141,14 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, listener: std::net::T
             _ = stop.wait_for(|stop| *stop) => break,
         };
         let Some(permit) = serving.app.gate.acquire_connection().map(Rc::new) else { continue };
+        // On `[::]`, IPv4 clients have IPv4-mapped addresses.
+        let source = peer.ip().to_canonical();
         let watcher = graceful.watcher();
         let (serving, worker, task_permit) = (serving.clone(), Rc::clone(&worker), Rc::clone(&permit));
         let task = tokio::task::spawn_local(async move {
             drop(stream.set_nodelay(true));
             match &serving.tls {
-                None => connection(worker, stream, Version::HTTP_11, (peer.ip(), task_permit), None, watcher).await,
+                None => connection(worker, stream, Version::HTTP_11, (source, task_permit), None, watcher).await,
                 Some(acceptor) => {
                     match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls_handshake(acceptor, stream)).await {
                         Ok(Ok(stream)) => {
@@ -167,7 +159,7 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, listener: std::net::T
                                 worker,
                                 stream,
                                 version,
-                                (peer.ip(), task_permit),
+                                (source, task_permit),
                                 certificate.map(Rc::new),
                                 watcher,
                             )

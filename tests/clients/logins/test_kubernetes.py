@@ -170,9 +170,59 @@ class Kubernetes(Case):
         self.node.write(f"{self.at}/role/web", bound_service_account_namespace_selector='{"matchLabels":{"team":"a"}}')
         token = account(namespace="a")
         wait_for(lambda: self.login(token))
+        self.check_rollout_waits_for_all_pods()
         account()
         for page in ("operate/kubernetes.md", "guides/kubernetes-workloads.md"):
             create("\n---\n".join(examples(page, "yaml")))
+
+    def check_rollout_waits_for_all_pods(self):
+        """Runs the real StatefulSet controller on the manifest. The test reports the pods' status, as a kubelet does."""
+        pods, stateful_set = "/api/v1/namespaces/keyward/pods", "/apis/apps/v1/namespaces/keyward/statefulsets/keyward"
+        kubeconfig = {
+            "clusters": [{"name": "c", "cluster": {"server": HOST, "certificate-authority": CA.files[0]}}],
+            "users": [{"name": "c", "user": {"token": "admin"}}],
+            "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
+            "current-context": "c",
+        }
+        controller = Process(
+            pathlib.Path(program("kube-apiserver", "KEYWARD_KUBE_APISERVER")).with_name("kube-controller-manager"),
+            f"--kubeconfig={file(json.dumps(kubeconfig))}",
+            "--controllers=statefulset",
+            "--use-service-account-credentials",
+            "--leader-elect=false",
+            "--secure-port=0",
+        )
+        self.addCleanup(controller.kill)
+
+        def patch(path, **body):
+            headers = {"Authorization": "Bearer admin", "Content-Type": "application/merge-patch+json"}
+            assert http_call("PATCH", HOST + path, json=body, headers=headers)
+
+        def report(number, is_ready):
+            ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": "2020-01-01T00:00:00Z"}
+            patch(f"{pods}/keyward-{number}/status", status={"phase": "Running", "conditions": [ready]})
+
+        def uids():
+            return [pod["metadata"]["uid"] for pod in api("GET", pods).json()["items"]]
+
+        wait_for(lambda: len(uids()) == 3)
+        before = uids()
+        for number in range(3):
+            report(number, number != 0)
+        wait_for(lambda: api("GET", stateful_set).json()["status"].get("readyReplicas") == 2)
+        as_controller = {"Authorization": "Bearer admin", "Impersonate-User": "system:kube-controller-manager"}
+        dry_run = f"{HOST}{pods}/keyward-2?dryRun=All"
+        wait_for(lambda: "rollout continues" in http_call("DELETE", dry_run, headers=as_controller).text)
+
+        patch(stateful_set, spec={"template": {"metadata": {"annotations": {"restarted": "yes"}}}})
+        wait_for(lambda: "rollout continues" in api("GET", "/api/v1/namespaces/keyward/events").text)
+        self.assertEqual(uids(), before)
+        report(0, True)
+        wait_for(lambda: len(now := uids()) == 3 and now[2] != before[2])
+        self.assertEqual(uids()[:2], before[:2])
+        # Scaling down, as for a recovery, works while a pod is not ready.
+        patch(stateful_set, spec={"replicas": 0})
+        wait_for(lambda: not uids())
 
     def test_the_sidecar_of_the_guide(self):
         self.node.write("secret/data/shop/db", data={"password": "s3cr3t"})
