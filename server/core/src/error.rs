@@ -331,6 +331,26 @@ impl Refusal {
     }
 }
 
+/// The text for the server's log. Unlike a response, it includes internal details.
+impl std::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Internal(text) | Self::Integrity(text) | Self::MalformedList(text) | Self::MalformedAs500(text) => {
+                f.write_str(text)
+            }
+            Self::NotLeader => f.write_str("there is no leader at the moment"),
+            Self::OutcomeUnknown => f.write_str("the outcome of a write is not known"),
+            Self::Sealed => f.write_str("the node is sealed"),
+            Self::Denied => f.write_str("permission denied"),
+            Self::Store(fault) => write!(f, "{fault}"),
+            _ => {
+                let parts = self.parts();
+                f.write_str(parts.body.as_ref().and_then(|body| body["errors"][0].as_str()).unwrap_or(parts.code))
+            }
+        }
+    }
+}
+
 impl From<Fault> for Refusal {
     fn from(fault: Fault) -> Self {
         Self::Store(Box::new(fault))

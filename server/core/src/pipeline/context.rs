@@ -276,7 +276,7 @@ impl<'a> Context<'a> {
         match self.worker.write(self.audit, store).await {
             Ok((_, committed)) => self.receipt.set(committed.as_ref().map(Receipt::from_commit)),
             Err(refusal) => {
-                tracing::warn!(request.id = %self.request.id, ?refusal, "cannot record a write to an external store")
+                tracing::warn!(request.id = %self.request.id, error = %refusal, "cannot record a write to an external store")
             }
         }
         response

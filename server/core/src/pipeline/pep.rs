@@ -135,7 +135,7 @@ async fn run_steps(
     if let Some(session) = spent {
         // A failure here does not affect the response: the token is already unusable, and only its row remains.
         if let Err(refusal) = Box::pin(uses::revoke_spent(worker, request, &session)).await {
-            tracing::warn!(request.id = %request.id, ?refusal, "cannot revoke a token after its last use");
+            tracing::warn!(request.id = %request.id, error = %refusal, "cannot revoke a token after its last use");
         }
     }
     outcome.map(Some)

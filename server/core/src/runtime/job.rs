@@ -64,7 +64,7 @@ pub async fn repeat(
             continue;
         }
         if let Err(refusal) = run_once(&worker).await {
-            tracing::warn!(job = name, ?refusal, "a job failed and will be retried");
+            tracing::warn!(job = name, error = %refusal, "a job failed and will be retried");
             worker.app.note_damage(&refusal);
         }
     }

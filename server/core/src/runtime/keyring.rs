@@ -58,7 +58,7 @@ impl Settings {
         let row = draft.get(Table::Config, SETTINGS)?;
         let Some(row) = row else { return Ok(Self::default()) };
         Ok(Self::decode(row.body.expose()).unwrap_or_else(|refusal| {
-            tracing::warn!(?refusal, "the rotation settings cannot be read: resetting them");
+            tracing::warn!(error = %refusal, "the rotation settings cannot be read: resetting them");
             Self::default()
         }))
     }

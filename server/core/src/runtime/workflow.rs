@@ -41,7 +41,7 @@ pub trait Steps {
 
     /// Reports a failed step, which is retried later.
     fn failed<'a>(&'a self, _: &'a Worker, name: &'static str, refusal: &'a Refusal) -> Reply<'a, ()> {
-        tracing::warn!(work = name, ?refusal, "a workflow step failed and will be retried");
+        tracing::warn!(work = name, error = %refusal, "a workflow step failed and will be retried");
         Box::pin(ready(Ok(())))
     }
 }

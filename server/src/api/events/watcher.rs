@@ -125,7 +125,7 @@ pub(super) fn watch(context: &Context<'_>, params: WatchParams, write: Write) ->
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     drop(tokio::task::spawn_local(async move {
         // An error from the token or this node ends the stream. The client learns the cause when it reconnects.
-        drop(watcher.run(&sender).await.inspect_err(|refusal| tracing::debug!(?refusal, "event stream ended")));
+        drop(watcher.run(&sender).await.inspect_err(|refusal| tracing::debug!(error = %refusal, "event stream ended")));
     }));
     Ok(Box::pin(ChunkBody(receiver)))
 }

@@ -101,7 +101,7 @@ impl Worker {
         let details = question.and_then(|question| {
             // The request is denied even if the explanation fails.
             let found = self.denial_details(session, request, question, by_id);
-            found.inspect_err(|refusal| tracing::warn!(?refusal, "cannot explain a denial")).ok()
+            found.inspect_err(|refusal| tracing::warn!(error = %refusal, "cannot explain a denial")).ok()
         });
         let denial = Arc::new(Denial {
             id: id(request.id, request.received),
