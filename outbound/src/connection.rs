@@ -3,9 +3,7 @@
 
 use std::future::{Future as _, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::task::{Context, Waker};
-use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
@@ -13,21 +11,13 @@ use http_body_util::Full;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use keyward_model::SecretBytes;
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsConnector;
+use tokio::time::Instant;
 
-use crate::address::Address;
-use crate::{Outage, body, outage, resolver};
-
-/// Connection timeout, after which the service's next address is tried.
-const CONNECT_MAX: Duration = Duration::from_millis(1500);
+use crate::{Outage, body, outage};
 
 /// TCP, or TLS over it.
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 type Driver = http1::Connection<TokioIo<Box<dyn Stream>>, Full<Bytes>>;
@@ -49,31 +39,9 @@ pub(crate) struct RawResponse {
 }
 
 impl Connection {
-    /// Connects to the first reachable IP address of the host.
-    pub(crate) async fn open(address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
-        let opening = async {
-            let candidates = resolver::resolve(address.host(), address.port()).await?;
-            let attempt_timeout = CONNECT_MAX / u32::try_from(candidates.len()).unwrap_or(u32::MAX);
-            for candidate in candidates {
-                if let Ok(Ok(stream)) = timeout(attempt_timeout, TcpStream::connect(candidate)).await {
-                    return Self::handshake(stream, address, tls).await;
-                }
-            }
-            Err(Outage::Unreachable)
-        };
-        timeout(CONNECT_MAX, opening).await.unwrap_or(Err(Outage::Unreachable))
-    }
-
-    async fn handshake(stream: TcpStream, address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
-        stream.set_nodelay(true).map_err(|_| Outage::Unreachable)?;
-        let stream: Box<dyn Stream> = if address.is_https() {
-            let name = ServerName::try_from(address.host().to_owned()).map_err(|_| Outage::UnknownName)?;
-            let secured = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
-            Box::new(secured.map_err(|error| outage::from_handshake_error(&error))?)
-        } else {
-            Box::new(stream)
-        };
-        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await.map_err(|_| Outage::Closed)?;
+    /// Starts HTTP on a stream.
+    pub(crate) async fn over(stream: Box<dyn Stream>) -> Result<Self, Outage> {
+        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await.map_err(|_| Outage::Unreachable)?;
         Ok(Self { sender, driver: Some(driver), last_used: Instant::now() })
     }
 

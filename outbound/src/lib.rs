@@ -1,13 +1,18 @@
 //! The HTTP client for the server's requests to other services, and an [S3 client](s3) built on it.
 //!
 //! An [`Address`] is a validated destination. A [`Service`] sends requests to one of its addresses, with connection
-//! pooling, failover and a circuit breaker. An [`Outage`] is the reason why a request got no usable response.
+//! pooling, failover and a circuit breaker, directly or through a [`Proxy`].
+//! An [`Outage`] is the reason why a request got no usable response.
 
 mod address;
 mod body;
 mod breaker;
 mod connection;
+mod connector;
+mod happy_eyeballs;
 mod outage;
+mod pool;
+mod proxy;
 mod resolver;
 pub mod s3;
 mod service;
@@ -18,4 +23,5 @@ mod tls;
 pub use address::{Address, may_connect};
 pub use body::into_shared_bytes;
 pub use outage::Outage;
+pub use proxy::{Proxy, ProxyException, ProxyFault, ProxyUrl};
 pub use service::{Request, Response, Service};

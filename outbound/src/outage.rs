@@ -4,6 +4,8 @@ use std::io;
 
 use rustls::CertificateError;
 
+use crate::ProxyFault;
+
 /// The reason why a request got no usable response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outage {
@@ -11,17 +13,27 @@ pub enum Outage {
     Unreachable,
     /// The host name does not resolve.
     UnknownName,
+    /// The resolver did not respond in time.
+    ResolverTimeout,
+    /// The proxy opened no tunnel.
+    Proxy(ProxyFault),
+    /// The TLS handshake did not finish in time.
+    HandshakeTimeout,
+    /// The peer closed the connection during the TLS handshake.
+    HandshakeClosed,
     /// The host name resolves only to forbidden addresses.
     ForbiddenAddress,
     /// The certificate is not signed by a trusted authority.
     Untrusted,
     /// The certificate is for another name.
     WrongName,
+    /// The certificate has no subject alternative name.
+    NoName,
     /// The certificate has expired, or is not valid yet.
     Expired,
     /// The peer does not support TLS, or no compatible variant of it.
     NoTls,
-    /// The deadline passed.
+    /// The deadline passed after a connection was established.
     Timeout,
     /// The peer closed the connection.
     Closed,
@@ -39,9 +51,14 @@ impl Outage {
         match self {
             Self::Unreachable => "nothing answers at its address",
             Self::UnknownName => "its host name cannot be resolved",
+            Self::ResolverTimeout => "its host name was not resolved in time",
+            Self::Proxy(fault) => fault.text(),
+            Self::HandshakeTimeout => "it did not answer in time during the TLS handshake",
+            Self::HandshakeClosed => "it closed the connection during the TLS handshake",
             Self::ForbiddenAddress => "its host name resolves to a forbidden address",
             Self::Untrusted => "its certificate is not trusted",
             Self::WrongName => "its certificate is for another name",
+            Self::NoName => "its certificate has no subject alternative name; a common name is not enough",
             Self::Expired => "its certificate is not valid now",
             Self::NoTls => "it does not speak TLS as expected",
             Self::Timeout => "it did not answer in time",
@@ -57,6 +74,18 @@ impl Outage {
         !matches!(self, Self::NotHttp | Self::TooLarge | Self::Redirect)
     }
 
+    /// Whether the same request may succeed a moment later.
+    pub fn is_transient(self) -> bool {
+        use ProxyFault as Proxy;
+        match self {
+            Self::Unreachable | Self::UnknownName | Self::ResolverTimeout => true,
+            Self::HandshakeTimeout | Self::HandshakeClosed | Self::Closed => true,
+            Self::Proxy(Proxy::UnknownName | Proxy::UnresolvedDestination | Proxy::Unreachable) => true,
+            Self::Proxy(Proxy::Timeout | Proxy::NotHttp | Proxy::Gateway) => true,
+            _ => false,
+        }
+    }
+
     /// Whether the request certainly did not reach the service.
     pub fn is_before_request(self) -> bool {
         !matches!(self, Self::Timeout | Self::Closed | Self::NotHttp | Self::TooLarge | Self::Redirect)
@@ -66,7 +95,7 @@ impl Outage {
 /// Classifies an error of the TLS handshake.
 pub(crate) fn from_handshake_error(error: &io::Error) -> Outage {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    tls.map_or(Outage::Closed, from_tls_error)
+    tls.map_or(Outage::HandshakeClosed, from_tls_error)
 }
 
 /// Classifies an error while sending a request or reading its response.
@@ -81,6 +110,9 @@ pub(crate) fn from_http_error(error: &hyper::Error) -> Outage {
 fn from_tls_error(error: &rustls::Error) -> Outage {
     use CertificateError as Bad;
     match error {
+        rustls::Error::InvalidCertificate(Bad::NotValidForNameContext { presented, .. }) if presented.is_empty() => {
+            Outage::NoName
+        }
         rustls::Error::InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
             Outage::WrongName
         }

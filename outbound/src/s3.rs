@@ -135,7 +135,7 @@ impl Failure {
     fn is_temporary(&self) -> bool {
         match self {
             Self::Status(response) => matches!(response.status.as_u16(), 408 | 429 | 500 | 502..=504),
-            Self::Outage(outage) => matches!(outage, Outage::Unreachable | Outage::UnknownName | Outage::Closed),
+            Self::Outage(outage) => outage.is_transient(),
         }
     }
 }

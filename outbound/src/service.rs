@@ -1,50 +1,50 @@
 //! Sends requests to a service that has one or more addresses.
 //!
-//! All threads share one [`Service`]. Connections belong to the runtime that opened them.
+//! All threads share one [`Service`].
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::header::{HOST, LOCATION, USER_AGENT};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use http_body_util::Full;
 use keyward_model::{Clock, SecretBytes};
 use rustls::ClientConfig;
-use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, timeout_at};
 
 use crate::address::Address;
 use crate::body::into_shared_bytes;
 use crate::breaker::Breaker;
 use crate::connection::Connection;
+use crate::connector::{Connector, Progress};
 use crate::outage::Outage;
+use crate::pool::Pool;
+use crate::proxy::Proxy;
+use crate::resolver::Resolver;
 use crate::tls;
 
 /// Timeout for probing one address.
 const PROBE_MAX: Duration = Duration::from_secs(1);
-/// Idle timeout of a pooled connection. Load balancers close theirs after a minute.
-const IDLE_MAX: Duration = Duration::from_secs(30);
-/// Maximum number of idle connections per runtime and service.
-const IDLE_COUNT_MAX: usize = 256;
+/// Minimum time to connect to one address before the service's next address is tried.
+const FAILOVER_MIN: Duration = Duration::from_millis(1500);
 
 /// A remote HTTP service with its addresses, TLS configuration and circuit breaker. Shared by all threads.
 pub struct Service {
     addresses: Vec<Address>,
     /// Index of the address that responded last.
     current: AtomicUsize,
-    tls: Arc<ClientConfig>,
+    connector: Connector,
     breaker: Breaker,
     clock: Arc<dyn Clock>,
-    /// Idle connections by the runtime that opened them, each with the index of its address.
-    pools: Mutex<HashMap<runtime::Id, Vec<(usize, Connection)>>>,
+    pool: Arc<Pool>,
 }
 
 /// A request to a service.
@@ -139,8 +139,13 @@ impl Service {
     }
 
     fn with_tls(addresses: Vec<Address>, tls: ClientConfig, clock: Arc<dyn Clock>) -> Self {
-        let (current, breaker, pools) = (AtomicUsize::new(0), Breaker::default(), Mutex::default());
-        Self { addresses, current, tls: Arc::new(tls), breaker, clock, pools }
+        let connector = Connector { tls: Arc::new(tls), resolver: Resolver::system(), proxy: Proxy::installed() };
+        Self::with_connector(addresses, connector, clock)
+    }
+
+    pub(crate) fn with_connector(addresses: Vec<Address>, connector: Connector, clock: Arc<dyn Clock>) -> Self {
+        let (current, breaker, pool) = (AtomicUsize::new(0), Breaker::default(), Arc::new(Pool::new()));
+        Self { addresses, current, connector, breaker, clock, pool }
     }
 
     /// Sends a request and reads the whole response.
@@ -165,8 +170,7 @@ impl Service {
     /// # Errors
     /// The request fails.
     pub async fn send_now(&self, request: &Request) -> Result<Response, Outage> {
-        let response =
-            timeout_at(request.deadline, self.send_with_failover(request)).await.unwrap_or(Err(Outage::Timeout));
+        let response = self.send_with_failover(request).await;
         let failure = response.as_ref().err().copied().filter(|outage| outage.is_unresponsive());
         self.breaker.record(self.clock.now(), failure);
         response
@@ -184,7 +188,7 @@ impl Service {
         for nth in 0..self.addresses.len() {
             let at = (first + nth) % self.addresses.len();
             let deadline = probe.deadline.min(Instant::now() + PROBE_MAX);
-            if let Ok(Ok(Reply::Response(response))) = timeout_at(deadline, self.send_to(at, probe)).await
+            if let Ok(Reply::Response(response)) = self.send_to(at, probe, deadline, deadline).await
                 && response.status == StatusCode::OK
             {
                 self.current.store(at, Ordering::Relaxed);
@@ -200,14 +204,15 @@ impl Service {
         let mut sent = 0;
         loop {
             sent += 1;
-            match self.send_to(at, request).await {
+            let untried = self.addresses.len().saturating_sub(sent);
+            match self.send_to(at, request, connect_deadline(request.deadline, untried), request.deadline).await {
                 Ok(Reply::Response(response)) => {
                     self.current.store(at, Ordering::Relaxed);
                     return Ok(response);
                 }
                 Ok(Reply::Redirect(next)) if next != at && sent <= self.addresses.len() => at = next,
                 Ok(Reply::Redirect(_)) => return Err(Outage::Redirect),
-                Err(outage) if outage.is_before_request() && sent < self.addresses.len() => {
+                Err(outage) if outage.is_before_request() && untried > 0 && Instant::now() < request.deadline => {
                     at = (at + 1) % self.addresses.len();
                 }
                 Err(outage) => return Err(outage),
@@ -215,18 +220,27 @@ impl Service {
         }
     }
 
-    async fn send_to(&self, at: usize, request: &Request) -> Result<Reply, Outage> {
+    /// Sends a request to one address. A new connection must be open by `connect_by`, and the response read by `deadline`.
+    async fn send_to(
+        &self,
+        at: usize,
+        request: &Request,
+        connect_by: Instant,
+        deadline: Instant,
+    ) -> Result<Reply, Outage> {
         let address = &self.addresses[at];
         let response = loop {
-            let pooled = self.take(at);
+            let pooled = self.pool.take(at);
             let was_pooled = pooled.is_some();
             let mut connection = match pooled {
                 Some(pooled) => pooled,
-                None => Connection::open(address, &self.tls).await?,
+                None => self.connect(at, connect_by).await?,
             };
-            match connection.send(request.to_http(address)?, request.response_bytes_max).await {
+            let exchange = connection.send(request.to_http(address)?, request.response_bytes_max);
+            let exchanged = timeout_at(deadline, exchange).await.map_err(|_| Outage::Timeout)?;
+            match exchanged {
                 Ok(response) => {
-                    self.return_to_pool(at, connection);
+                    self.pool.put(at, connection);
                     break response;
                 }
                 // The peer closed the pooled connection, while it was idle or just now.
@@ -243,28 +257,27 @@ impl Service {
         Ok(Reply::Response(Response { status: response.status, headers: response.headers, body: response.body }))
     }
 
-    /// Takes an idle connection to this address from the pool.
-    fn take(&self, at: usize) -> Option<Connection> {
-        let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
-        let pool = pools.get_mut(&Handle::current().id())?;
-        let now = Instant::now();
-        pool.retain(|(_, connection)| now < connection.last_used + IDLE_MAX);
-        loop {
-            let last = pool.iter().rposition(|(to, _)| *to == at)?;
-            let (_, mut connection) = pool.remove(last);
-            if connection.is_open() {
-                return Some(connection);
-            }
+    async fn connect(&self, at: usize, deadline: Instant) -> Result<Connection, Outage> {
+        let (connector, address) = (self.connector.clone(), self.addresses[at].clone());
+        let progress = Arc::new(Progress::new());
+        let reached = Arc::clone(&progress);
+        let mut opening: BoxFuture<'static, _> = Box::pin(async move { connector.open(&address, &progress).await });
+        if let Ok(opened) = timeout_at(deadline, &mut opening).await {
+            return opened;
         }
+        self.pool.put_when_open(at, opening);
+        Err(reached.outage())
     }
+}
 
-    fn return_to_pool(&self, at: usize, connection: Connection) {
-        let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
-        let pool = pools.entry(Handle::current().id()).or_default();
-        if pool.len() < IDLE_COUNT_MAX {
-            pool.push((at, connection));
-        }
+/// Returns how long to wait for a connection, so that the `untried` other addresses get their share of the time.
+fn connect_deadline(deadline: Instant, untried: usize) -> Instant {
+    if untried == 0 {
+        return deadline;
     }
+    let now = Instant::now();
+    let share = deadline.saturating_duration_since(now) / u32::try_from(untried + 1).unwrap_or(u32::MAX);
+    deadline.min(now + share.max(FAILOVER_MIN))
 }
 
 /// The reply of one address.

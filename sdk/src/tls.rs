@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use keyward_model::Secret;
+use keyward_trust::Authorities;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use rustls_platform_verifier::{BuilderVerifierExt as _, Verifier};
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 
 use crate::error::Error;
 use crate::files::read_text;
 
-/// Which certificates to accept.
+/// Which certificates to accept. A trusted certificate is also accepted as the server's own, as when it is self-signed.
 #[derive(Clone, Debug)]
 pub enum Trust {
     /// Certificates trusted by the operating system.
@@ -50,24 +50,7 @@ pub fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<ClientCon
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::Local(format!("cannot set up TLS: {error}")))?;
-    let system =
-        |error: &rustls::Error| Error::Local(format!("cannot read this machine's certificate authorities: {error}"));
-    let builder = match trust {
-        Trust::System => builder.with_platform_verifier().map_err(|error| system(&error))?,
-        Trust::File(path) => builder.with_root_certificates(roots(&read(Path::new(path))?, path)?),
-        Trust::FileOrSystem(path) => {
-            let pem = read(Path::new(path))?;
-            roots(&pem, path)?;
-            let own = CertificateDer::pem_slice_iter(&pem).flatten();
-            let verifier = Verifier::new_with_extra_roots(own, provider);
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier.map_err(|error| system(&error))?))
-        }
-        Trust::Directory(path) => builder.with_root_certificates(roots(&read_all(Path::new(path))?, path)?),
-        Trust::Text(pem) => builder.with_root_certificates(roots(pem.as_bytes(), "the given authority")?),
-        Trust::SkipVerify => {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(NoCertificateVerification(provider)))
-        }
-    };
+    let builder = builder.dangerous().with_custom_certificate_verifier(verifier(trust, provider)?);
     let Some(identity) = identity else { return Ok(builder.with_no_client_auth()) };
     let unreadable = |path: &str, error: &dyn std::fmt::Display| {
         Error::Local(format!("cannot use the client certificate in `{path}`: {error}"))
@@ -79,6 +62,21 @@ pub fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<ClientCon
     let key = PrivateKeyDer::from_pem_slice(text(&identity.key)?.expose().as_bytes())
         .map_err(|error| unreadable(&identity.key, &error))?;
     builder.with_client_auth_cert(chain, key).map_err(|error| unreadable(&identity.certificate, &error))
+}
+
+fn verifier(trust: &Trust, provider: Arc<CryptoProvider>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+    let parse =
+        |pem: &[u8], name: &str| Authorities::from_pem(pem).map_err(|error| Error::Local(format!("`{name}` {error}")));
+    let with_system = |own: Authorities| own.with_system().map_err(|error| Error::Local(error.to_string()));
+    let authorities = match trust {
+        Trust::System => with_system(Authorities::none())?,
+        Trust::File(path) => parse(&read(Path::new(path))?, path)?,
+        Trust::FileOrSystem(path) => with_system(parse(&read(Path::new(path))?, path)?)?,
+        Trust::Directory(path) => parse(&read_all(Path::new(path))?, path)?,
+        Trust::Text(pem) => parse(pem.as_bytes(), "the given authority")?,
+        Trust::SkipVerify => return Ok(Arc::new(NoCertificateVerification(provider))),
+    };
+    Ok(authorities.into_verifier(&provider))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
@@ -101,20 +99,6 @@ fn read_all(dir: &Path) -> Result<Vec<u8>, Error> {
         pem.push(b'\n');
     }
     Ok(pem)
-}
-
-fn roots(pem: &[u8], name: &str) -> Result<RootCertStore, Error> {
-    let mut store = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(pem) {
-        certificate
-            .map_err(|error| error.to_string())
-            .and_then(|certificate| store.add(certificate).map_err(|error| error.to_string()))
-            .map_err(|error| Error::Local(format!("`{name}` holds a certificate that cannot be read: {error}")))?;
-    }
-    if store.is_empty() {
-        return Err(Error::Local(format!("`{name}` holds no certificate in PEM form")));
-    }
-    Ok(store)
 }
 
 /// `--tls-skip-verify`: the signature of the handshake is still checked, the certificate is not.

@@ -88,6 +88,9 @@ impl Server {
         let home = &suite::scratch_dir("home");
         let mut child = command
             .env_remove("RUST_LOG")
+            .env_remove("HTTPS_PROXY")
+            .env_remove("https_proxy")
+            .env_remove("KEYWARD_OUTBOUND_PROXY")
             .env("HOME", home)
             .env("XDG_CONFIG_HOME", home)
             .stdin(Stdio::null())

@@ -108,7 +108,6 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
         return check_config(&build_config(arguments)?, print);
     }
     telemetry::start();
-    let failed = |error: boot::BootError| CliError::Server(error.to_string());
     if arguments.dev {
         remove_stale_dev_data();
         let memory =
@@ -118,7 +117,7 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
         if let Some(secrets) = &secrets {
             secrets.permit(&mut config);
         }
-        let running = boot::start(config, Some(&dev)).map_err(failed)?;
+        let running = start(config, Some(&dev))?;
         let Some(secrets) = secrets else { return until_stopped(running, greet_dev) };
         if let Err(error) = secrets.mount(&running) {
             running.stop();
@@ -138,7 +137,7 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
     if let Some(token) = token {
         join(&config, &token)?;
     }
-    let running = boot::start(config, None).map_err(failed)?;
+    let running = start(config, None)?;
     // Lets this user's local clients find the server without configuration.
     let here = LocalServer::of(&running.app.config);
     if let Some(address) = &running.app.config.cluster.api_address {
@@ -146,6 +145,12 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
     }
     environment.record_local_server(&here);
     until_stopped(running, greet)
+}
+
+/// Starts the node of this process.
+fn start(config: Config, dev: Option<&Dev>) -> Result<Running, CliError> {
+    config.outbound.install_proxy().map_err(|error| CliError::Server(error.to_string()))?;
+    boot::start(config, dev).map_err(|error| CliError::Server(error.to_string()))
 }
 
 /// Configures a development server from flags and variables, with its data in `memory`.

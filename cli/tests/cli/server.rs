@@ -429,3 +429,26 @@ fn generate_root_accepts_shares_together_or_one_by_one() {
     assert!(text(generate(&["-status"], "")).contains("false"), "a failed attempt is cancelled");
     server.stop();
 }
+
+#[test]
+fn self_signed_certificate_is_its_own_authority() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    // As `openssl req -x509` makes it.
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let key = rcgen::KeyPair::generate().unwrap();
+    std::fs::write(home.join("cert.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
+    std::fs::write(home.join("key.pem"), key.serialize_pem()).unwrap();
+    let config = "[listen]\naddress = '127.0.0.1:0'\ntls = 'files'\ncertificate = 'cert.pem'\nkey = 'key.pem'";
+    std::fs::write(home.join("keyward.toml"), config).unwrap();
+    let server = Server::start(home, &["--config=keyward.toml"], "kv get");
+    let address = format!("--address={}", server.word_after("listens on"));
+    for (variable, is_trusted) in [("VAULT_CACERT", true), ("SSL_CERT_FILE", true), ("UNRELATED", false)] {
+        let output = keyward(home).env(variable, "cert.pem").args([&address, "status", "-field=initialized"]).output();
+        let Output { stdout, stderr, .. } = output.unwrap();
+        let shown = String::from_utf8([stdout, stderr].concat()).unwrap();
+        assert!(shown.contains(if is_trusted { "false" } else { "unknown authority" }), "{variable}: {shown}");
+    }
+    server.stop();
+}

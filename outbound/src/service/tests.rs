@@ -9,7 +9,6 @@ use rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::resolver;
 use crate::testing::{Action, Server};
 
 fn service_at(addresses: &str, authorities: Option<&str>) -> Service {
@@ -147,6 +146,48 @@ async fn fails_over_to_next_address() {
     assert_eq!(get(&service_at(&format!("http://{closed}"), None)).await, Err(Outage::Unreachable));
 }
 
+/// A service at `server` whose name takes `delay_ms` to resolve.
+fn slowly_resolved(server: &Server, delay_ms: u64) -> Service {
+    let (tls, resolver) = (Arc::new(tls::without_roots().unwrap()), Resolver::fixed(&["127.0.0.1"], delay_ms));
+    let address = Address::parse(&format!("http://localhost:{}", server.port), false).unwrap();
+    let clock = Arc::new(ManualClock::new(Timestamp::default()));
+    Service::with_connector(vec![address], Connector { tls, resolver, proxy: None }, clock)
+}
+
+#[tokio::test]
+async fn connecting_may_take_the_whole_time_of_the_request() {
+    let server = Server::start(|_, _| ok("")).await;
+    assert_eq!(get(&slowly_resolved(&server, 1600)).await, Ok("200 ".to_owned()));
+}
+
+#[tokio::test]
+async fn connection_that_opens_too_late_serves_the_next_request() {
+    let server = Server::start(|_, _| ok("")).await;
+    let service = slowly_resolved(&server, 500);
+    assert_eq!(get_briefly(&service).await.unwrap_err(), Outage::ResolverTimeout);
+    let deadline = Instant::now() + Duration::from_secs(10);
+    while server.connections() == 0 && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!((server.connections(), server.seen().len()), (1, 0), "the abandoned request is not sent");
+    assert_eq!((get(&service).await, server.connections()), (Ok("200 ".to_owned()), 1));
+}
+
+#[tokio::test]
+async fn write_fails_over_from_a_handshake_that_stalls_or_is_cut_off() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = Server::start(|_, _| ok("")).await;
+    let broken = format!("https://{}", listener.local_addr().unwrap());
+    let both = || service_at(&format!("{broken},{}", server.address()), None);
+    let (service, write) = (both(), request(Method::POST));
+    tokio::join!(service.send(&write), async { drop(listener.accept().await) }).0.unwrap();
+    // From here on the listener accepts nothing.
+    both().send(&request_within(Method::POST, Duration::from_secs(3))).await.unwrap();
+    assert_eq!(server.seen().len(), 2);
+    let outage = service_at(&broken, None).send(&request_within(Method::POST, Duration::from_millis(500))).await;
+    assert_eq!(outage.unwrap_err(), Outage::HandshakeTimeout);
+}
+
 #[tokio::test]
 async fn circuit_opens_after_repeated_failures() {
     let server = Server::start(|_, nth| if nth < 5 { Action::Hang } else { ok("") }).await;
@@ -204,9 +245,9 @@ async fn certificates_are_always_verified() {
 
 #[tokio::test]
 async fn resolver_rejects_forbidden_addresses() {
-    let found = resolver::resolve("localhost", 1).await.unwrap();
+    let found = Resolver::system().resolve("localhost", 1).await.unwrap();
     assert!(found.iter().all(|address| address.ip().is_loopback()));
     for name in ["169.254.169.254", "0.0.0.0", "224.0.0.1", "0xa9fea9fe"] {
-        assert_eq!(resolver::resolve(name, 1).await, Err(Outage::ForbiddenAddress), "{name}");
+        assert_eq!(Resolver::system().resolve(name, 1).await, Err(Outage::ForbiddenAddress), "{name}");
     }
 }

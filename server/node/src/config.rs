@@ -11,9 +11,11 @@ use toml::de::DeTable;
 pub use self::location::Location;
 
 mod backup;
+mod outbound;
 mod settings;
 
 pub use self::backup::Backup;
+pub use self::outbound::Outbound;
 
 /// Default validity of a node certificate, in seconds.
 pub const CERTIFICATE_S_DEFAULT: i64 = 86_400;
@@ -45,6 +47,8 @@ pub struct Config {
     pub audit: Audit,
     /// Scheduled backups.
     pub backup: Backup,
+    /// Requests to other services.
+    pub outbound: Outbound,
     /// Secret version lifecycle.
     pub lifecycle: Lifecycle,
     /// Request and connection limits.
@@ -246,6 +250,7 @@ impl Default for Config {
             seal: Seal::default(),
             audit: Audit::default(),
             backup: Backup::default(),
+            outbound: Outbound::default(),
             lifecycle: Lifecycle::default(),
             limits: Limits::default(),
             enforcement: Enforcement::default(),
@@ -402,6 +407,7 @@ impl Config {
             return invalid("limits.body_strings_max must be between 1000 and 1048576".into());
         }
         self.backup.check(&self.data).map_err(ConfigError::Value)?;
+        self.outbound.check().map_err(ConfigError::Value)?;
         self.enforcement.check().map_err(ConfigError::Value)?;
         if let Some(folder) = &self.enforcement.file_mount_path {
             let inside = |path: &Path| path::absolute(path).ok().zip(path::absolute(folder).ok());

@@ -163,7 +163,14 @@ pub fn inspect(certificate: &Path, key: &Path, now_s: i64) -> Result<Vec<String>
 /// Returns warnings about a usable certificate and key.
 fn warnings(pair: &CertificatePair, certificate: &Path, key: &Path, now_s: i64) -> Vec<String> {
     let out_of_time = pair.validity_error(now_s).map(|why| format!("{}: {why}", certificate.display()));
-    out_of_time.into_iter().chain(files::permission_warning(key)).collect()
+    let nameless = pair.names.is_empty().then(|| {
+        format!(
+            "{}: the certificate has no subject alternative name, so clients reject it: with `openssl req`, add \
+             `-addext subjectAltName=DNS:HOST`",
+            certificate.display()
+        )
+    });
+    out_of_time.into_iter().chain(nameless).chain(files::permission_warning(key)).collect()
 }
 
 /// The server's certificate and key, in the directory of the local CA.

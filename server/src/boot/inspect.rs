@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use keyward_node::config::{Config, SealKind, Tls};
+use keyward_node::config::{Config, ConfigError, SealKind, Tls};
 use keyward_node::tls::TlsError;
 use keyward_node::{files, key_file, tls};
 
@@ -40,6 +40,13 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
                 path.display()
             )),
         }
+    }
+    match config.outbound.inspect() {
+        Ok(found) => warnings.extend(found),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            warnings.push(format!("{error}: run this as the server's user to check it"));
+        }
+        Err(error) => return Err(ConfigError::Value(error.to_string()).into()),
     }
     let dir = config.audit.stream.as_deref().and_then(Path::parent).filter(|dir| !dir.as_os_str().is_empty());
     if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {

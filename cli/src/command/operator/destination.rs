@@ -96,8 +96,11 @@ impl Settings {
     }
 
     fn open(&self, location: &Location) -> Result<Destination, CliError> {
-        let settings = self.config()?.unwrap_or_default().backup;
-        Destination::open(location, &settings, Arc::new(SystemClock)).map_err(|error| failed(location, &error))
+        let config = self.config()?.unwrap_or_default();
+        if matches!(location, Location::S3 { .. }) {
+            config.outbound.install_proxy().map_err(|error| failed(location, &error))?;
+        }
+        Destination::open(location, &config.backup, Arc::new(SystemClock)).map_err(|error| failed(location, &error))
     }
 }
 

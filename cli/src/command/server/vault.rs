@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_node::config::{Config, Tls};
 use keyward_node::{config, files, telemetry};
 use keyward_sdk::Method;
-use keyward_server::boot::{self, Dev, Running};
+use keyward_server::boot::{Dev, Running};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -101,7 +101,7 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
     settings.warn_of_unused();
 
     let dev = is_dev.then(|| Dev { root_token: choose(&arguments.dev_root_token_id, "DEV_ROOT_TOKEN_ID") });
-    let running = boot::start(config, dev.as_ref()).map_err(|error| CliError::Server(error.to_string()))?;
+    let running = super::start(config, dev.as_ref())?;
     let banner = match prepare(environment, arguments, pid_file.as_deref(), &running) {
         Ok(banner) => banner,
         Err(error) => {

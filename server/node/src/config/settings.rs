@@ -29,6 +29,11 @@ const SETTINGS: &[(&str, &str)] = &[
     ("backup.s3_region", "a region, like \"eu-central-1\""),
     ("backup.s3_credentials_file", "a file, like \"/etc/keyward/s3-credentials\""),
     ("backup.s3_ca_file", "a PEM file, like \"/etc/keyward/s3-ca.pem\""),
+    ("outbound.proxy", "a URL, like \"http://proxy.example:3128\", or \"environment\""),
+    ("outbound.proxy_credentials_file", "a file, like \"/etc/keyward/proxy-credentials\""),
+    ("outbound.proxy_ca_file", "a PEM file, like \"/etc/keyward/proxy-ca.pem\""),
+    ("outbound.proxy_resolves_names", BOOLEAN),
+    ("outbound.no_proxy", "a list of names, addresses and networks, like [\"corp.example\", \"10.0.0.0/8\"]"),
     ("lifecycle.retention_min_s", "a number of seconds, like 604800"),
     ("limits.body_bytes_max", "a number of bytes, like 33554432"),
     ("limits.header_bytes_max", "a number of bytes, like 65536"),
@@ -206,6 +211,8 @@ mod tests {
         (config.backup.s3_endpoint, config.backup.s3_region) = (Some("e".into()), Some("r".into()));
         (config.backup.s3_credentials_file, config.backup.s3_ca_file) = (Some("c".into()), Some("c".into()));
         (config.cluster.node_name, config.cluster.secret_file) = (Some("n".into()), Some("s".into()));
+        config.outbound.proxy = Some("p".into());
+        (config.outbound.proxy_credentials_file, config.outbound.proxy_ca_file) = (Some("c".into()), Some("c".into()));
         config.cluster.listen = Some(config.listen.address);
         (config.cluster.advertise, config.cluster.api_address) = (Some("a".into()), Some("a".into()));
         let text = toml::to_string(&config).unwrap();

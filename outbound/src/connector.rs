@@ -1,0 +1,130 @@
+//! Opens connections: name resolution, TCP or a proxy's tunnel, then TLS, each with its own timeout.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rustls::ClientConfig;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::address::{Address, is_loopback, may_connect};
+use crate::connection::{Connection, Stream};
+use crate::proxy::{Proxy, ProxyFault};
+use crate::resolver::Resolver;
+use crate::{Outage, happy_eyeballs, tls};
+
+/// Timeout for resolving a name. The system's resolver waits five seconds for each name server that is down.
+const RESOLVE_MAX: Duration = Duration::from_secs(15);
+/// Timeout for TCP to all addresses of a host, or for a tunnel. Linux repeats a lost SYN three times within it.
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+/// Timeout for the TLS handshake.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// Time to check a name that the proxy resolves. Where only the proxy can resolve it, there may be no answer.
+const NAME_CHECK_MAX: Duration = Duration::from_secs(1);
+
+/// How a service's connections are opened.
+#[derive(Clone)]
+pub(crate) struct Connector {
+    pub(crate) tls: Arc<ClientConfig>,
+    pub(crate) resolver: Resolver,
+    pub(crate) proxy: Option<Arc<Proxy>>,
+}
+
+/// The step that an attempt to connect has reached, as the error to report if the caller stops waiting.
+pub(crate) struct Progress(Mutex<Outage>);
+
+/// The way to a host.
+#[derive(Debug)]
+pub(crate) enum Route<'a> {
+    Direct(Vec<SocketAddr>),
+    /// The proxy gets addresses that were resolved and checked here.
+    ProxyByAddress(&'a Proxy, Vec<SocketAddr>),
+    /// The proxy gets the name.
+    ProxyByName(&'a Proxy),
+}
+
+impl Connector {
+    /// Connects to an address.
+    ///
+    /// # Errors
+    /// A step fails or times out. No request has been sent.
+    pub(crate) async fn open(&self, address: &Address, progress: &Progress) -> Result<Connection, Outage> {
+        let stream = match progress.step(RESOLVE_MAX, Outage::ResolverTimeout, self.route(address)).await? {
+            Route::Direct(addresses) => progress.step(CONNECT_MAX, Outage::Unreachable, tcp(&addresses)).await?,
+            Route::ProxyByAddress(proxy, addresses) => {
+                let tunnel = |to: SocketAddr| self.tunnel(proxy, to.to_string());
+                let tunnels = happy_eyeballs::race(&addresses, tunnel);
+                progress.step(CONNECT_MAX, ProxyFault::Timeout.into(), tunnels).await?
+            }
+            Route::ProxyByName(proxy) => {
+                let tunnel = self.tunnel(proxy, format!("{}:{}", address.host(), address.port()));
+                progress.step(CONNECT_MAX, ProxyFault::Timeout.into(), tunnel).await?
+            }
+        };
+        if !address.is_https() {
+            return Connection::over(stream).await;
+        }
+        let handshake = tls::handshake(&self.tls, address.host(), stream);
+        Connection::over(progress.step(HANDSHAKE_MAX, Outage::HandshakeTimeout, handshake).await?).await
+    }
+
+    /// Applies the address rules and chooses between the proxy and a direct connection.
+    pub(crate) async fn route(&self, address: &Address) -> Result<Route<'_>, Outage> {
+        let (host, port) = (address.host(), address.port());
+        let Some(proxy) = self.proxy.as_deref().filter(|proxy| proxy.is_used_for(address)) else {
+            return self.resolver.resolve(host, port).await.map(Route::Direct);
+        };
+        if proxy.resolves(host) {
+            let known = timeout(NAME_CHECK_MAX, self.resolver.lookup(host)).await;
+            let known = known.ok().and_then(Result::ok).unwrap_or_default();
+            // The proxy may choose any of them.
+            if known.iter().any(|ip| may_connect(*ip).is_err()) {
+                return Err(Outage::ForbiddenAddress);
+            }
+            if !known.iter().any(|ip| is_loopback(*ip)) {
+                return Ok(Route::ProxyByName(proxy));
+            }
+        }
+        let addresses = self.resolver.resolve(host, port).await.map_err(|outage| match outage {
+            Outage::UnknownName => ProxyFault::UnresolvedDestination.into(),
+            outage => outage,
+        })?;
+        // To the proxy, a loopback address would mean its own machine.
+        let (local, remote): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|to| is_loopback(to.ip()));
+        Ok(if remote.is_empty() { Route::Direct(local) } else { Route::ProxyByAddress(proxy, remote) })
+    }
+
+    async fn tunnel(&self, proxy: &Proxy, destination: String) -> Result<Box<dyn Stream>, Outage> {
+        let addresses = self.resolver.resolve(proxy.host(), proxy.port()).await;
+        let stream = tcp(&addresses.map_err(|_| ProxyFault::UnknownName)?).await;
+        Ok(proxy.tunnel(stream.map_err(|_| ProxyFault::Unreachable)?, &destination).await?)
+    }
+}
+
+impl Progress {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::new(Outage::Unreachable))
+    }
+
+    pub(crate) fn outage(&self) -> Outage {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn step<T>(
+        &self,
+        limit: Duration,
+        on_timeout: Outage,
+        step: impl Future<Output = Result<T, Outage>>,
+    ) -> Result<T, Outage> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = on_timeout;
+        timeout(limit, step).await.unwrap_or(Err(on_timeout))
+    }
+}
+
+async fn tcp(addresses: &[SocketAddr]) -> Result<Box<dyn Stream>, Outage> {
+    let connect = |to: SocketAddr| async move { TcpStream::connect(to).await.map_err(|_| Outage::Unreachable) };
+    let stream = happy_eyeballs::race(addresses, connect).await?;
+    stream.set_nodelay(true).map_err(|_| Outage::Unreachable)?;
+    Ok(Box::new(stream))
+}
