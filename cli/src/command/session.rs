@@ -149,6 +149,9 @@ impl Session {
             let authority = named(&found)?;
             return Ok((Trust::File(found.value), authority));
         }
+        if let Some(found) = env.find("CACERT_BYTES").filter(|_| global.ca_path.is_none()) {
+            return Ok((Trust::Text(found.value), looked(format!("the certificates in {}", found.origin))));
+        }
         if let Some(found) = env.choose(global.ca_path.as_deref(), "--ca-path", "CAPATH") {
             let authority = named(&found)?;
             return Ok((Trust::Directory(found.value), authority));
