@@ -3,9 +3,11 @@
 //! `KEYWARD_LOG` sets the filter in the usual syntax (`info`, `keyward_server=debug`). Fields never contain values,
 //! tokens or paths. openraft is limited to errors, because it warns on every heartbeat to a dead node.
 
-use std::io::{IsTerminal, stderr};
+use std::io::{IsTerminal, Write, stderr};
+use std::sync::Mutex;
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::{BoxMakeWriter, Tee};
 
 /// Initialises logging. Later calls have no effect.
 pub fn start() {
@@ -14,6 +16,11 @@ pub fn start() {
 
 /// Like [`start`], with `level` instead of `info` unless `KEYWARD_LOG` is set.
 pub fn start_at(level: &str) {
+    start_with(level, false, None);
+}
+
+/// Like [`start_at`], with each event as a JSON object if `is_json`, and with a copy of the log in `file`.
+pub fn start_with(level: &str, is_json: bool, file: Option<Box<dyn Write + Send>>) {
     let value = std::env::var(FILTER_VARIABLE).unwrap_or_default();
     let wanted = EnvFilter::try_new(if value.is_empty() {
         DEFAULT_FILTER.replacen("info", level, 1)
@@ -24,8 +31,12 @@ pub fn start_at(level: &str) {
     let filter = wanted.unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
     // No escape codes for files or the system journal, or if the user opts out (no-color.org).
     let coloured = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(stderr);
-    drop(log.with_ansi(coloured).with_target(false).try_init());
+    let (writer, coloured) = match file {
+        Some(file) => (BoxMakeWriter::new(Tee::new(stderr, Mutex::new(file))), false),
+        None => (BoxMakeWriter::new(stderr), coloured),
+    };
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_target(false);
+    drop(if is_json { log.json().flatten_event(true).try_init() } else { log.with_ansi(coloured).try_init() });
     if let Some(why) = parse_error {
         tracing::warn!(
             "{FILTER_VARIABLE} is ignored ({why}): use `warn`, `info`, `debug`, or a filter like `info,keyward_server=debug`"
