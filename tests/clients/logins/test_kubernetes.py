@@ -210,7 +210,8 @@ class Kubernetes(Case):
         for number in range(3):
             report(number, number != 0)
         wait_for(lambda: api("GET", stateful_set).json()["status"].get("readyReplicas") == 2)
-        as_controller = {"Authorization": "Bearer admin", "Impersonate-User": "system:kube-controller-manager"}
+        user = "system:serviceaccount:kube-system:statefulset-controller"
+        as_controller = {"Authorization": "Bearer admin", "Impersonate-User": user}
         dry_run = f"{HOST}{pods}/keyward-2?dryRun=All"
         wait_for(lambda: "rollout continues" in http_call("DELETE", dry_run, headers=as_controller).text)
 
