@@ -19,6 +19,7 @@ use crate::link::message::Lane;
 use crate::machine::Machine;
 use crate::restore::restore;
 use crate::roster::{Member, Role, Roster};
+use crate::timeouts::Timeouts;
 use crate::types::{Types, Vote};
 
 /// Timeout for a membership change.
@@ -171,7 +172,7 @@ impl Changes {
             // A less eligible node would transfer leadership back.
             Candidacy::Willing => Candidacy::Willing,
         };
-        let (until, mut metrics) = (Instant::now() + TAKE_OVER_MAX, self.raft.metrics());
+        let (until, mut metrics) = (Instant::now() + self.take_over_max(), self.raft.metrics());
         while !self.hand_over_to(to, min_candidacy).await? {
             if to.is_some() || Instant::now() >= until || !self.has_eligible_voter(min_candidacy, u64::MAX).await? {
                 return Err(ChangeError::Timeout);
@@ -232,7 +233,7 @@ impl Changes {
             attempted = Some((self.vote(), candidate));
             self.raft.trigger().transfer_leader(candidate).await.map_err(|_| ChangeError::Stopped)?;
             let other = leadership.wait_for(|now| !now.is_leader && now.leader.is_some());
-            match timeout_at(Instant::now() + TAKE_OVER_MAX, other).await {
+            match timeout_at(Instant::now() + self.take_over_max(), other).await {
                 Ok(Ok(_)) => return Ok(true),
                 Ok(Err(_)) => return Err(ChangeError::Stopped),
                 Err(_) => {}
@@ -253,6 +254,10 @@ impl Changes {
             }
         }
         Ok(false)
+    }
+
+    fn take_over_max(&self) -> Duration {
+        TAKE_OVER_MAX + self.roster.timeouts().margin()
     }
 
     fn vote(&self) -> Vote {
@@ -295,7 +300,7 @@ impl Changes {
     pub(crate) async fn candidacy(&self, node: u64) -> Option<Candidacy> {
         // Use the heartbeat lane: a leader with a large replication backlog may still have to transfer leadership.
         let link = self.connections.link(node, Lane::Heartbeat, None)?;
-        Candidacy::decode(&link.call(Kind::Candidacy, Vec::new(), TAKE_OVER_MAX).await.ok()?)
+        Candidacy::decode(&link.call(Kind::Candidacy, Vec::new(), self.take_over_max()).await.ok()?)
     }
 
     /// Returns the transfer targets, most up to date first: `to`, or the voters that lag by at most `lag_max` entries.
@@ -304,8 +309,8 @@ impl Changes {
             return Err(ChangeError::NotLeader { leader: self.roster.leader() });
         }
         let own = self.roster.node_id();
-        let last = self.raft.data_metrics().borrow_watched().last_log.map(|last| last.index);
-        let mut voters = members(&self.raft);
+        let last = self.raft.data_metrics().borrow_watched().last_log.map_or(0, |last| last.index);
+        let mut voters = members(&self.raft, self.roster.timeouts());
         voters.retain(|member| member.role == Role::Voter && member.node != own);
         if let Some(node) = to {
             let known = voters.iter().any(|voter| voter.node == node);
@@ -314,23 +319,21 @@ impl Changes {
         if voters.is_empty() {
             return Err(ChangeError::LastVoter { node: own });
         }
-        let length = |last: Option<u64>| last.map_or(0, |index| index + 1);
-        let lag = |matched| length(last).saturating_sub(length(matched));
-        voters.retain(|voter| voter.heard_ms.is_some_and(|ms| ms < SILENT_MS) && lag(voter.matched) <= lag_max);
-        voters.sort_by_key(|voter| std::cmp::Reverse(voter.matched));
+        voters.retain(|voter| voter.is_heard_within(SILENT_MS) && voter.lag(last).unwrap_or(last) <= lag_max);
+        voters.sort_by_key(|voter| (std::cmp::Reverse(voter.matched), voter.link.margin));
         Ok(voters.into_iter().map(|voter| voter.node).collect())
     }
 
     fn is_only_voter(&self) -> bool {
-        members(&self.raft).iter().filter(|member| member.role == Role::Voter).count() == 1
+        members(&self.raft, self.roster.timeouts()).iter().filter(|member| member.role == Role::Voter).count() == 1
     }
 
     fn member(&self, node: u64) -> Option<Member> {
-        members(&self.raft).into_iter().find(|member| member.node == node)
+        members(&self.raft, self.roster.timeouts()).into_iter().find(|member| member.node == node)
     }
 
     async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), ChangeError> {
-        let until = Instant::now() + CHANGE_MAX;
+        let until = Instant::now() + CHANGE_MAX + self.roster.timeouts().margin();
         let changing = async {
             let _guard = self.change_lock.lock().await;
             let _change = self.roster.begin_change();
@@ -371,7 +374,7 @@ impl Changes {
 }
 
 /// Returns the members as known to `raft`.
-pub(crate) fn members(raft: &Raft<Types, Machine>) -> Vec<Member> {
+pub(crate) fn members(raft: &Raft<Types, Machine>, timeouts: &Timeouts) -> Vec<Member> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
@@ -386,6 +389,7 @@ pub(crate) fn members(raft: &Raft<Types, Machine>) -> Vec<Member> {
         role: if voters.contains(id) { Role::Voter } else { Role::Learner },
         matched: matched(*id),
         heard_ms: heard_ago(*id),
+        link: timeouts.link(*id),
     };
     metrics.membership_config.nodes().map(member).collect()
 }

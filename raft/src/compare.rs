@@ -35,7 +35,8 @@ pub(crate) async fn compare(
             continue;
         }
         let Some(link) = connections.link(leader, Lane::Log, None) else { continue };
-        let Ok(response) = link.call(Kind::Sums, encode_sums(&sums), COMPARE_INTERVAL).await else { continue };
+        let wait_max = COMPARE_INTERVAL + roster.timeouts().margin();
+        let Ok(response) = link.call(Kind::Sums, encode_sums(&sums), wait_max).await else { continue };
         match decode_mismatch(&response) {
             Some(None) => last_reported = last,
             Some(Some(index)) => {

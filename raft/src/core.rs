@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use keyward_model::Entropy;
 use keyward_storage::Position;
 use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
 use tokio::runtime::Handle;
@@ -15,23 +16,24 @@ use crate::applier::AppliedState;
 use crate::candidacy::Candidacy;
 use crate::change::{ChangeError, Changes};
 use crate::compare::compare;
-use crate::disk_health;
 use crate::jobs::Job;
 use crate::leader_loss::LeaderLossDetector;
-use crate::link::{CommitThrottle, ConnectionTable, Dialer, LinkServer};
+use crate::link::{CommitThrottle, ConnectionTable, Dialer, LinkServer, ping_members};
 use crate::log::Log;
 use crate::machine::Machine;
 use crate::network::Network;
 use crate::node::Stop;
 use crate::observer::Observer;
-use crate::options::{InitMode, StartError, Timing};
+use crate::options::{InitMode, StartError};
 use crate::reads::{Reads, Rounds};
 use crate::retention::LogRetention;
 use crate::roster::{REMOVED, Roster};
 use crate::store::{LogStore, PurgeState};
 use crate::submit::{Coalescer, DRAIN_MAX};
+use crate::timeouts::{LEADER_TIMEOUT_MAX, Timeouts, millis};
 use crate::transfer::{self, Outgoing, Receiver};
 use crate::types::Types;
+use crate::{disk_health, election};
 
 /// Delay between leadership transfer attempts when there is no successor.
 const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -50,7 +52,8 @@ pub(crate) struct Core {
     pub(crate) node_id: u64,
     pub(crate) address: String,
     pub(crate) init_mode: InitMode,
-    pub(crate) timing: Timing,
+    pub(crate) timeouts: Arc<Timeouts>,
+    pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) log: Log,
     pub(crate) purging: Arc<PurgeState>,
     pub(crate) jobs: mpsc::Sender<Job>,
@@ -85,11 +88,10 @@ impl Core {
     }
 
     async fn run_until_stopped(self, ready: &Ready, stopping: oneshot::Receiver<Stop>) {
-        let heartbeat_interval = Duration::from_millis(self.timing.heartbeat_ms);
         let connections = Arc::new(ConnectionTable::new(
             self.node_id,
             Arc::clone(&self.dialer),
-            heartbeat_interval,
+            Arc::clone(&self.timeouts),
             Arc::clone(&self.retention),
         ));
         let raft = match self.start(&connections).await {
@@ -110,7 +112,6 @@ impl Core {
             receiver: Receiver::new(self.log.clone(), &self.applied_state.directory()),
             leader_loss,
             commits: CommitThrottle::default(),
-            heartbeat_interval,
         });
         let started =
             Started { raft: raft.clone(), runtime: Handle::current(), link_server, changes: Arc::clone(&changes) };
@@ -128,7 +129,9 @@ impl Core {
             compare(Arc::clone(&connections), Arc::clone(&self.roster), Arc::clone(&self.applied_state), observer);
         let tasks = [
             tokio::spawn(Arc::clone(&self.roster).watch_metrics(raft.clone(), Arc::clone(&connections))),
-            tokio::spawn(rounds.run()),
+            tokio::spawn(election::run(raft.clone(), Arc::clone(&self.roster), self.entropy)),
+            tokio::spawn(ping_members(Arc::clone(&connections))),
+            tokio::spawn(Arc::new(rounds).run()),
             tokio::spawn(comparing),
             tokio::spawn(watch_removal(Arc::clone(&connections), Arc::clone(&self.observer))),
             tokio::spawn(finish_changes(Arc::clone(&changes), Arc::clone(&roster))),
@@ -156,7 +159,7 @@ impl Core {
                 drained_or_stalled.await;
             } else {
                 // Without a quorum, in-flight writes never complete.
-                drop(timeout(DRAIN_MAX, drained_or_stalled).await);
+                drop(timeout(DRAIN_MAX + self.timeouts.margin(), drained_or_stalled).await);
                 proposing.abort();
                 drop(handing_over.hand_over(None).await);
             }
@@ -174,7 +177,7 @@ impl Core {
     }
 
     async fn start(&self, connections: &Arc<ConnectionTable>) -> Result<Raft<Types, Machine>, StartError> {
-        let config = config(self.timing).validate().map_err(|error| start_error(&error))?;
+        let config = config().validate().map_err(|error| start_error(&error))?;
         if self.init_mode == InitMode::Bootstrap {
             self.log.reset_bootstrap_vote();
         }
@@ -234,12 +237,14 @@ fn start_error(error: &dyn Display) -> StartError {
     StartError::Raft(error.to_string())
 }
 
-fn config(timing: Timing) -> Config {
+fn config() -> Config {
+    // The timers are in `election`. These values only bound openraft's requests and its lease, and exceed the real ones.
+    let longest_ms = millis(LEADER_TIMEOUT_MAX);
     Config {
         cluster_name: "keyward".to_owned(),
-        heartbeat_interval: timing.heartbeat_ms,
-        election_timeout_min: timing.election_min_ms,
-        election_timeout_max: timing.election_max_ms,
+        heartbeat_interval: longest_ms,
+        election_timeout_min: 2 * longest_ms,
+        election_timeout_max: 3 * longest_ms,
         install_snapshot_timeout: 10 * 60 * 1000,
         max_payload_entries: 1024,
         // If this channel fills up, the core blocks on the applier, which may lack disk space for days, and stops
@@ -249,7 +254,8 @@ fn config(timing: Timing) -> Config {
         snapshot_policy: SnapshotPolicy::Never, // triggered by log size, in `compact`
         max_in_snapshot_log_to_keep: 0,
         enable_pre_vote: Some(true),
-        enable_elect: false,                // enabled by `Node::campaign`
+        enable_elect: false,
+        enable_heartbeat: false,
         enable_leader_restore: Some(false), // a restarted leader must win a new election
         ..Config::default()
     }

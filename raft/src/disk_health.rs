@@ -124,10 +124,8 @@ pub(crate) async fn watch(raft: Raft<Types, Machine>, log: Log, roster: Arc<Rost
         leaderless = if roster.leader().is_some() { Duration::ZERO } else { leaderless + SAMPLE_INTERVAL };
         // A leader's hung disk counts only if the others commit without it, which is handled above.
         let hangs = flushing && log.flush_time() >= LATE_MAX && !roster.is_leader() && !log.is_full();
-        let is_reluctant = (disk.is_slow() || hangs) && leaderless < LEADERLESS;
-        if roster.set_disk_candidacy(if is_reluctant { Candidacy::Reluctant } else { Candidacy::Willing }) {
-            roster.update_election_flag(&raft);
-        }
+        let is_reluctant = (disk.is_slow() || hangs) && leaderless < LEADERLESS + roster.timeouts().margin();
+        roster.set_disk_candidacy(if is_reluctant { Candidacy::Reluctant } else { Candidacy::Willing });
 
         let before = std::mem::replace(&mut flushes, log.flushes());
         quiet = if flushing || flushes != before { Duration::ZERO } else { quiet + SAMPLE_INTERVAL };

@@ -16,7 +16,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::candidacy::Candidacy;
@@ -74,7 +74,7 @@ impl LeaderLossDetector {
             let detector = Arc::clone(self);
             drop(tokio::spawn(async move {
                 // After this deadline, a normal election is just as fast.
-                detector.probe(vote, Instant::now() + detector.roster.leader_timeout()).await;
+                detector.probe(vote, Instant::now() + detector.roster.timeouts().silence_max(None)).await;
                 detector.probing.store(false, Ordering::Release);
             }));
         }
@@ -149,11 +149,10 @@ impl LeaderLossDetector {
         false
     }
 
-    /// Responds to the pre-vote of a node that lost the leader. Returns `None` if this node has not lost its leader.
-    pub(crate) fn handle_pre_vote(&self, request: &VoteRequest<Types>) -> Option<VoteResponse<Types>> {
-        let (vote, last) = self.vote_and_last_log();
-        let lost = request.leadership_transfer && *self.lost() == Some(vote);
-        lost.then(|| VoteResponse::new(vote, last, request.vote >= vote && request.last_log_id >= last))
+    /// Returns whether `request` is the pre-vote of a node that lost the leader, and this node has lost it too.
+    pub(crate) fn agrees_with(&self, request: &VoteRequest<Types>) -> bool {
+        let vote = self.vote_and_last_log().0;
+        request.leadership_transfer && *self.lost() == Some(vote)
     }
 }
 

@@ -7,6 +7,7 @@
 //! - [`submit`], `batch_handle`, [`completion`]: the path of a command and its outcome.
 //! - [`reads`]: linearizable reads.
 //! - [`roster`], [`candidacy`], [`change`]: membership and leadership.
+//! - `timeouts`, `election`: round trips, and the heartbeat and election timers that follow them.
 //! - [`fs`], [`log`]: the file system interface and the log.
 //! - [`types`], [`store`], [`machine`]: openraft's type configuration and storage traits.
 //! - `jobs`, `applier`, `checkpointer`: the threads that write the state.
@@ -30,6 +31,10 @@ pub mod roster;
 pub mod candidacy;
 
 pub mod change;
+
+mod timeouts;
+
+mod election;
 
 pub mod reads;
 
@@ -86,6 +91,7 @@ pub use reads::{ReadError, ReadPoint};
 pub use roster::{Leadership, Member, REMOVED, Role};
 pub use submit::{Submission, SubmitError};
 pub use survivor::{Survivor, SurvivorSummary};
+pub use timeouts::LinkStatus;
 
 #[cfg(test)]
 mod suite;

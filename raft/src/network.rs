@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::Either;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -16,6 +19,7 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
+use crate::election::denial;
 use crate::link::ConnectionTable;
 use crate::link::call::{CallError, Link, ResponseFuture};
 use crate::link::frame::Kind;
@@ -25,6 +29,7 @@ use crate::link::message::{
 };
 use crate::roster::Roster;
 use crate::snapshot::SnapshotData;
+use crate::timeouts::Timeouts;
 use crate::transfer::{Outgoing, SnapshotFile, check_reachable};
 use crate::types::{LogId, Types, Vote};
 
@@ -32,7 +37,7 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
 
 /// Timeout for an append. It is long because a follower's disk may be slow.
 const APPEND_MAX: Duration = Duration::from_secs(10);
-/// Timeout for a heartbeat on the link. openraft gives up on it sooner.
+/// Timeout for a heartbeat.
 const HEARTBEAT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of in-flight appends per node.
 const APPENDS_MAX: usize = 64;
@@ -98,6 +103,20 @@ impl Client {
         let reply = self.link().map_err(rpc_error)?.call(kind, body, response_timeout).await.map_err(rpc_error)?;
         decode(&reply).ok_or_else(|| RPCError::Network(NetworkError::from_string("invalid response")))
     }
+
+    /// Requests a vote or a pre-vote, and records why it is denied.
+    async fn request_vote(
+        &self,
+        kind: Kind,
+        request: &VoteRequest<Types>,
+        response_timeout: Duration,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.roster.timeouts().record_denial(self.node, Some("has not responded to the request for its vote"));
+        let response =
+            self.request_and_decode(kind, encode_vote(request), response_timeout, decode_vote_response).await?;
+        self.roster.timeouts().record_denial(self.node, denial(request, &response));
+        Ok(response)
+    }
 }
 
 impl RaftNetworkV2<Types> for Client {
@@ -131,7 +150,6 @@ impl RaftNetworkV2<Types> for Client {
     {
         Box::pin(async move {
             let link = self.link().map_err(rpc_error)?;
-            let response_timeout = if self.lane == Lane::Heartbeat { HEARTBEAT_MAX } else { APPEND_MAX };
             let (connections, roster, node) = (Arc::clone(&self.connections), Arc::clone(&self.roster), self.node);
             let in_flight = VecDeque::new();
             let pipeline = AppendPipeline {
@@ -140,7 +158,7 @@ impl RaftNetworkV2<Types> for Client {
                 node,
                 input: Some(input),
                 link,
-                response_timeout,
+                lane: self.lane,
                 in_flight,
                 bytes: 0,
                 finished: false,
@@ -155,7 +173,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_and_decode(Kind::Vote, encode_vote(&rpc), option.soft_ttl(), decode_vote_response).await
+        self.request_vote(Kind::Vote, &rpc, option.soft_ttl()).await
     }
 
     async fn pre_vote(
@@ -163,7 +181,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_and_decode(Kind::PreVote, encode_vote(&rpc), option.soft_ttl(), decode_vote_response).await
+        self.request_vote(Kind::PreVote, &rpc, option.soft_ttl()).await
     }
 
     async fn full_snapshot(
@@ -259,14 +277,37 @@ struct AppendPipeline<S> {
     node: u64,
     input: Option<S>,
     link: Link,
-    response_timeout: Duration,
+    lane: Lane,
     in_flight: VecDeque<InFlightAppend>,
     bytes: usize,
     finished: bool,
 }
 
+/// The pending response to an append.
+type Reply = Either<ResponseFuture, BoxFuture<'static, Result<Bytes, CallError>>>;
+
+/// Sends a heartbeat, and repeats it at the heartbeat interval until any copy gets a response.
+///
+/// openraft sends no heartbeat while one is outstanding, so a slow link or disk would look like a silent leader. All
+/// copies leave after openraft asked for the heartbeat, so any response confirms the leadership for waiting reads.
+fn heartbeat(link: &Link, request: AppendEntriesRequest<Types>, body: Vec<u8>, timeouts: &Timeouts) -> Reply {
+    let (link, interval, wait_max) = (link.clone(), timeouts.heartbeat_interval(), HEARTBEAT_MAX + timeouts.margin());
+    let mut copies = FuturesUnordered::from_iter([link.call(Kind::Append, body, wait_max)]);
+    Either::Right(Box::pin(async move {
+        loop {
+            tokio::select! {
+                Some(reply) = copies.next() => return reply,
+                // The commit index may be out of date by now, so the copy does not vouch for it.
+                () = tokio::time::sleep(interval) => {
+                    copies.push(link.call(Kind::Append, encode_append(&request, false), wait_max));
+                }
+            }
+        }
+    }))
+}
+
 struct InFlightAppend {
-    reply: ResponseFuture,
+    reply: Reply,
     vote: Vote,
     prev: Option<LogId>,
     last: Option<LogId>,
@@ -287,7 +328,11 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendPipeline<S> {
                     let (vote, prev) = (request.vote, request.prev_log_id);
                     let body = encode_append(&request, self.roster.is_leader());
                     let (last, bytes) = (request.entries.last().map(|entry| entry.log_id).or(prev), body.len());
-                    let reply = self.link.call(Kind::Append, body, self.response_timeout);
+                    let reply = if self.lane == Lane::Heartbeat {
+                        heartbeat(&self.link, request, body, self.roster.timeouts())
+                    } else {
+                        Either::Left(self.link.call(Kind::Append, body, APPEND_MAX + self.roster.timeouts().margin()))
+                    };
                     self.in_flight.push_back(InFlightAppend { reply, vote, prev, last, bytes });
                     self.bytes += bytes;
                 }

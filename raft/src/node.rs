@@ -27,8 +27,6 @@ use crate::checkpointer::Checkpointer;
 use crate::completion::CompletionQueue;
 use crate::core::{Core, Started, check_consistency};
 use crate::jobs::Jobs;
-use crate::link::frame::Kind;
-use crate::link::message::Lane;
 use crate::link::{Connection, LinkServer};
 use crate::log::{Log, LogEnv};
 use crate::machine::Machine;
@@ -39,6 +37,7 @@ use crate::retention::LogRetention;
 use crate::roster::{Leadership, Member, Roster};
 use crate::store::PurgeState;
 use crate::submit::{Coalescer, Submission, SubmitError};
+use crate::timeouts::Timeouts;
 use crate::types::Types;
 
 /// The status of a node. Values may be slightly out of date.
@@ -93,9 +92,6 @@ pub struct Node {
     link_server: Arc<LinkServer>,
 }
 
-/// Timeout for another node to respond to a ping.
-const PING_MAX: Duration = Duration::from_secs(1);
-
 /// Timeout for members to report their candidacy for an operator's request.
 const CANDIDACY_QUERY_MAX: Duration = Duration::from_millis(500);
 
@@ -122,7 +118,7 @@ impl Node {
         let env = LogEnv {
             fs: options.fs,
             dir: options.dir,
-            entropy: options.entropy,
+            entropy: Arc::clone(&options.entropy),
             clock: options.clock,
             failed: Box::new(move |error| fatal.failed(error)),
             inline: false,
@@ -165,14 +161,15 @@ impl Node {
         };
         threads.push(spawn("sm-settler", Box::new(checkpoint)).map_err(StartError::Thread)?);
 
-        let leader_timeout = Duration::from_millis(options.timing.election_max_ms);
-        let (roster, reads) = (Arc::new(Roster::new(options.node_id, leader_timeout)), Arc::new(Reads::new()));
+        let timeouts = Arc::new(Timeouts::new(options.timing));
+        let (roster, reads) = (Arc::new(Roster::new(options.node_id, Arc::clone(&timeouts))), Arc::new(Reads::new()));
         let coalescer = Arc::new(Coalescer::new(log.clone(), options.log.segment_bytes, Arc::clone(&roster)));
         let core = Core {
             node_id: options.node_id,
             address: options.address,
             init_mode: options.init_mode,
-            timing: options.timing,
+            timeouts,
+            entropy: options.entropy,
             log: log.clone(),
             purging: Arc::clone(&purging),
             jobs,
@@ -265,7 +262,7 @@ impl Node {
     pub fn status(&self) -> Status {
         // Do this before the borrow below: a second borrow on the same thread deadlocks with a writer waiting for the
         // first.
-        let members = members(&self.raft);
+        let members = self.members();
         // Do not use openraft's leader, which is just the node last voted for, even if it is no longer reachable.
         let leader = self.roster.leader();
         let metrics = self.raft.metrics();
@@ -422,43 +419,36 @@ impl Node {
     /// eligible node can take over.
     pub fn campaign(&self, candidacy: Candidacy) {
         self.roster.set_candidacy(candidacy);
-        self.roster.update_election_flag(&self.raft);
     }
 
     /// Bars this node from leadership in preparation for shutdown, overriding [`Node::campaign`]. If it is the leader,
     /// call [`Node::hand_over`] next; the successor will not transfer leadership back.
     pub fn retire(&self) {
         self.roster.retire();
-        self.roster.update_election_flag(&self.raft);
     }
 
-    /// Pings all other members. If this node has been removed, they report it and the node stops. This is for a node
-    /// that neither campaigns nor hears from a leader, and so would never contact them.
-    pub fn ping_members(&self) {
-        let (connections, own, members) = (Arc::clone(&self.link_server.connections), self.node_id, self.members());
-        self.spawn(async move {
-            for member in members.iter().filter(|member| member.node != own) {
-                if let Some(link) = connections.link(member.node, Lane::Heartbeat, None) {
-                    // The ping only serves to trigger the link's handshake.
-                    drop(link.call(Kind::Ping, Vec::new(), PING_MAX).await);
-                }
-            }
-        });
+    /// Returns the time that a timeout needs on the slowest link, in addition to its value on a fast network. Cheap.
+    pub fn margin(&self) -> Duration {
+        self.roster.timeouts().margin()
+    }
+
+    /// Returns the silence after which a leader on the slowest link is considered lost. Cheap.
+    pub fn leader_timeout(&self) -> Duration {
+        self.roster.timeouts().silence_max(None)
     }
 
     /// Returns the members as known to this node.
     pub fn members(&self) -> Vec<Member> {
-        members(&self.raft)
+        members(&self.raft, self.roster.timeouts())
     }
 
     /// Returns the candidacy reported by each member, including this node. Members that do not respond are omitted.
     pub async fn candidacies(&self) -> BTreeMap<u64, Candidacy> {
         let mut queries = JoinSet::new();
         for node in self.members().into_iter().map(|member| member.node).filter(|node| *node != self.node_id) {
-            let changes = Arc::clone(&self.changes);
-            let query = async move {
-                Some((node, tokio::time::timeout(CANDIDACY_QUERY_MAX, changes.candidacy(node)).await.ok()??))
-            };
+            let (changes, wait_max) = (Arc::clone(&self.changes), CANDIDACY_QUERY_MAX + self.margin());
+            let query =
+                async move { Some((node, tokio::time::timeout(wait_max, changes.candidacy(node)).await.ok()??)) };
             queries.spawn_on(query, &self.runtime);
         }
         let mut candidacies = BTreeMap::from([(self.node_id, self.roster.candidacy())]);

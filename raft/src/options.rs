@@ -21,7 +21,7 @@ pub struct Options {
     pub init_mode: InitMode,
     /// The file system of the log.
     pub fs: Arc<dyn Fs>,
-    /// The source of segment epochs.
+    /// The source of segment epochs and election timeouts.
     pub entropy: Arc<dyn Entropy>,
     /// The clock that determines the age of log segments.
     pub clock: Arc<dyn Clock>,
@@ -49,20 +49,25 @@ pub enum InitMode {
     RequireExisting,
 }
 
-/// Heartbeat and election timing in milliseconds. Requires `heartbeat < election_min < election_max`.
+/// Heartbeat and election timing on a fast network, in milliseconds. Slow links extend the timeouts.
+///
+/// Requires `heartbeat < election_min < election_max`.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// Interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
     /// Minimum election timeout.
     pub election_min_ms: u64,
-    /// Maximum election timeout.
+    /// Maximum election timeout, and the silence after which a leader is considered lost.
     pub election_max_ms: u64,
+    /// The silence after which a leader is considered lost on any link, whatever its round trip. It is limited to the
+    /// range from `election_max_ms` to ten seconds.
+    pub leader_timeout_ms: Option<u64>,
 }
 
 impl Default for Timing {
     fn default() -> Self {
-        Self { heartbeat_ms: 60, election_min_ms: 250, election_max_ms: 500 }
+        Self { heartbeat_ms: 60, election_min_ms: 250, election_max_ms: 500, leader_timeout_ms: None }
     }
 }
 

@@ -21,8 +21,10 @@ use crate::machine::Machine;
 use crate::roster::Roster;
 use crate::types::Types;
 
-/// Timeout for reaching a read point.
+/// Timeout for reaching a read point on a fast network.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+/// Time after which the next round starts beside an unfinished one, so that reads on a slow link do not wait for two.
+const OVERLAP_AFTER: Duration = Duration::from_millis(25);
 /// Delay before checking for a leader again if no change is announced.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -147,39 +149,51 @@ pub(crate) struct Rounds {
 
 impl Rounds {
     /// Runs a round whenever requests are queued.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self: Arc<Self>) {
         loop {
             self.reads.wake.notified().await;
             let waiting = self.reads.take();
             if waiting.is_empty() {
                 continue;
             }
-            let until = Instant::now() + WAIT_MAX;
-            let (mut local, mut remote) = (Vec::new(), Vec::new());
-            for request in waiting {
-                match request {
-                    ReadRequest::State(waiter) => local.push(waiter),
-                    ReadRequest::Index(waiter) => remote.push(waiter),
-                }
+            let mut round = Box::pin(Arc::clone(&self).round(waiting));
+            if timeout(OVERLAP_AFTER, &mut round).await.is_err() {
+                tokio::spawn(round);
             }
-            // Fail requests from followers immediately if this node is not the leader.
-            if !remote.is_empty() && !self.roster.is_leader() {
-                complete_all(remote.drain(..).map(|waiter| (waiter, Err(ReadError::NoLeader))));
-            }
-            let index = timeout_at(until, self.index()).await.unwrap_or(Err(ReadError::NoLeader));
-            complete_all(remote.into_iter().map(|waiter| (waiter, index)));
-            let applied_state = Arc::clone(&self.applied_state);
-            // The next round need not wait for this round's index to be applied.
-            tokio::spawn(async move {
-                let reached = match index {
-                    Ok(index) => {
-                        timeout_at(until, applied_state.wait_applied(index)).await.map_err(|_| ReadError::Timeout)
-                    }
-                    Err(error) => Err(error),
-                };
-                complete_all(local.into_iter().map(|waiter| (waiter, reached)));
-            });
         }
+    }
+
+    /// Gets one read index for all of `waiting`.
+    async fn round(self: Arc<Self>, waiting: Vec<ReadRequest>) {
+        let until = Instant::now() + self.wait_max();
+        let (mut local, mut remote) = (Vec::new(), Vec::new());
+        for request in waiting {
+            match request {
+                ReadRequest::State(waiter) => local.push(waiter),
+                ReadRequest::Index(waiter) => remote.push(waiter),
+            }
+        }
+        // Fail requests from followers immediately if this node is not the leader.
+        if !remote.is_empty() && !self.roster.is_leader() {
+            complete_all(remote.drain(..).map(|waiter| (waiter, Err(ReadError::NoLeader))));
+        }
+        let index = timeout_at(until, self.index()).await.unwrap_or(Err(ReadError::NoLeader));
+        complete_all(remote.into_iter().map(|waiter| (waiter, index)));
+        // The next round need not wait for this round's index to be applied.
+        tokio::spawn(async move {
+            let reached = match index {
+                Ok(index) => {
+                    timeout_at(until, self.applied_state.wait_applied(index)).await.map_err(|_| ReadError::Timeout)
+                }
+                Err(error) => Err(error),
+            };
+            complete_all(local.into_iter().map(|waiter| (waiter, reached)));
+        });
+    }
+
+    /// A follower's read crosses its link to the leader, and then the leader's links to a quorum.
+    fn wait_max(&self) -> Duration {
+        WAIT_MAX + 2 * self.roster.timeouts().margin()
     }
 
     /// Returns the read index: the entry that must be applied to include every write acknowledged so far.
@@ -196,7 +210,7 @@ impl Rounds {
             };
             let found = tokio::select! {
                 found = querying => found?,
-                // A deposed leader may never respond, and all later requests wait behind this round.
+                // A deposed leader may never respond, and the next one can serve this round.
                 changed = leadership.wait_for(|seen| *seen != now) => match changed {
                     Ok(_) => continue,
                     Err(_) => return Err(ReadError::Stopped),
@@ -215,7 +229,7 @@ impl Rounds {
     /// Confirms this node's leadership and returns its read index, or `None` if it is not the leader.
     async fn own_index(&self) -> Result<Option<u64>, ReadError> {
         // No lease reads: a lease relies on a clock, and a suspended process cannot tell how long it was suspended.
-        let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(WAIT_MAX);
+        let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.wait_max());
         match self.raft.get_read_linearizer(option).await {
             Ok(linearizer) => Ok(Some(linearizer.read_log_id().index())),
             Err(RaftError::Fatal(_)) => Err(ReadError::Stopped),
@@ -226,7 +240,7 @@ impl Rounds {
     /// Requests the read index from `leader`. Returns `None` if it is unreachable or no longer the leader.
     async fn leaders_index(&self, leader: u64) -> Result<Option<u64>, ReadError> {
         let Some(link) = self.connections.link(leader, Lane::Log, None) else { return Ok(None) };
-        match link.call(Kind::ReadPoint, Vec::new(), WAIT_MAX).await {
+        match link.call(Kind::ReadPoint, Vec::new(), self.wait_max()).await {
             Ok(response) => Ok(decode_read_point(&response).and_then(Result::ok)),
             Err(_) => Ok(None),
         }

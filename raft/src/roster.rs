@@ -1,6 +1,6 @@
 //! A shared view of membership and leadership, updated by a task on the raft thread and readable from any thread.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::candidacy::Candidacy;
 use crate::link::ConnectionTable;
 use crate::machine::Machine;
+use crate::timeouts::{LinkStatus, Timeouts, millis};
 use crate::types::Types;
 
 /// The error message of a node that has been removed.
@@ -31,6 +32,28 @@ pub struct Member {
     pub matched: Option<u64>,
     /// Milliseconds since its last response. Available only on the leader, and `None` before the first response.
     pub heard_ms: Option<u64>,
+    /// This node's link to it.
+    pub link: LinkStatus,
+}
+
+impl Member {
+    /// Returns whether it has responded within `fast_ms`, extended by the margin of its link. Only the leader knows.
+    pub fn is_heard_within(&self, fast_ms: u64) -> bool {
+        self.heard_ms.is_some_and(|heard_ms| heard_ms <= fast_ms + millis(self.link.margin))
+    }
+
+    /// Returns how many entries up to `index` it lacks, apart from those in transit. Only the leader knows.
+    pub fn lag(&self, index: u64) -> Option<u64> {
+        Some(index.saturating_sub(self.matched?).saturating_sub(self.link.in_transit))
+    }
+}
+
+/// A contact from a leader.
+#[derive(Clone, Copy)]
+pub(crate) struct LeaderContact {
+    pub(crate) at: Instant,
+    /// `None` before the first contact.
+    pub(crate) leader: Option<u64>,
 }
 
 /// The role of a member.
@@ -68,15 +91,13 @@ pub(crate) struct Roster {
     changes: AtomicUsize,
     sole_voter: AtomicBool,
     started_at: Instant,
-    /// The time of the last contact from a leader, in milliseconds after `started_at`.
-    heard_ms: AtomicU64,
+    contact: Mutex<LeaderContact>,
     freshness: Mutex<Freshness>,
-    /// The time without contact after which a leader is considered lost.
-    leader_timeout: Duration,
+    timeouts: Arc<Timeouts>,
     woken: Notify,
     /// A term, and the time this node first saw it.
     term_since: Mutex<(u64, Instant)>,
-    /// Held while updating `alone` or openraft's election flag.
+    /// Held while updating `alone`.
     update_lock: Mutex<()>,
 }
 
@@ -99,8 +120,8 @@ impl Freshness {
 }
 
 impl Roster {
-    /// Creates an empty roster. A leader without contact for longer than `leader_timeout` is considered lost.
-    pub(crate) fn new(node_id: u64, leader_timeout: Duration) -> Self {
+    /// Creates an empty roster.
+    pub(crate) fn new(node_id: u64, timeouts: Arc<Timeouts>) -> Self {
         Self {
             node_id,
             alone: AtomicBool::new(false),
@@ -112,9 +133,9 @@ impl Roster {
             changes: AtomicUsize::new(0),
             sole_voter: AtomicBool::new(false),
             started_at: Instant::now(),
-            heard_ms: AtomicU64::new(0),
+            contact: Mutex::new(LeaderContact { at: Instant::now(), leader: None }),
             freshness: Mutex::default(),
-            leader_timeout,
+            timeouts,
             woken: Notify::new(),
             term_since: Mutex::new((0, Instant::now())),
             update_lock: Mutex::new(()),
@@ -124,7 +145,7 @@ impl Roster {
     /// Creates a roster whose node is the leader.
     #[cfg(test)]
     pub(crate) fn leading() -> Self {
-        let roster = Self::new(1, Duration::ZERO);
+        let roster = Self::new(1, Arc::new(Timeouts::new(crate::Timing::default())));
         roster.is_leader.store(true, Ordering::Release);
         roster
     }
@@ -134,9 +155,9 @@ impl Roster {
         self.node_id
     }
 
-    /// Returns the time without contact after which a leader is considered lost.
-    pub(crate) fn leader_timeout(&self) -> Duration {
-        self.leader_timeout
+    /// Returns the round trips and timeouts.
+    pub(crate) fn timeouts(&self) -> &Timeouts {
+        &self.timeouts
     }
 
     /// Returns whether this node is the only voter and the leader, with no membership change in progress.
@@ -176,15 +197,9 @@ impl Roster {
         self.candidacy.send_replace(candidacy);
     }
 
-    /// Sets the highest candidacy that this node's disk allows. Returns whether it changed.
-    pub(crate) fn set_disk_candidacy(&self, disk_candidacy: Candidacy) -> bool {
-        self.disk_candidacy.send_if_modified(|now| std::mem::replace(now, disk_candidacy) != disk_candidacy)
-    }
-
-    /// Enables openraft's automatic elections only if this node is willing. Call this after every change of candidacy.
-    pub(crate) fn update_election_flag(&self, raft: &Raft<Types, Machine>) {
-        let _guard = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        raft.runtime_config().elect(self.candidacy() == Candidacy::Willing);
+    /// Sets the highest candidacy that this node's disk allows.
+    pub(crate) fn set_disk_candidacy(&self, disk_candidacy: Candidacy) {
+        self.disk_candidacy.send_if_modified(|now| std::mem::replace(now, disk_candidacy) != disk_candidacy);
     }
 
     fn is_retired(&self) -> bool {
@@ -229,11 +244,12 @@ impl Roster {
         ChangeGuard(Arc::clone(self))
     }
 
-    /// Records contact from a node that claims to be the leader. `commit_next` is the index after the last committed
-    /// entry, or `None` if the sender cannot be sure of it. This node has applied all entries before `applied_next`.
-    pub(crate) fn record_leader_contact(&self, commit_next: Option<u64>, applied_next: u64) {
-        let now = u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.heard_ms.store(now, Ordering::Release);
+    /// Records contact from `leader`. `commit_next` is the index after the last committed entry,
+    /// or `None` if the sender cannot be sure of it. This node has applied all entries before `applied_next`.
+    pub(crate) fn record_leader_contact(&self, leader: u64, commit_next: Option<u64>, applied_next: u64) {
+        let at = Instant::now();
+        *self.contact.lock().unwrap_or_else(PoisonError::into_inner) = LeaderContact { at, leader: Some(leader) };
+        let now = millis(at - self.started_at);
         let mut freshness = self.freshness.lock().unwrap_or_else(PoisonError::into_inner);
         freshness.advance(applied_next);
         if let Some(commit_next) = commit_next {
@@ -246,9 +262,19 @@ impl Roster {
         }
     }
 
+    /// Returns the last contact from a leader, or else this node's start.
+    pub(crate) fn leader_contact(&self) -> LeaderContact {
+        *self.contact.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn is_silent(&self) -> bool {
-        let last_contact = Duration::from_millis(self.heard_ms.load(Ordering::Acquire));
-        self.started_at.elapsed().saturating_sub(last_contact) > self.leader_timeout
+        let contact = self.leader_contact();
+        contact.at.elapsed() > self.timeouts.silence_max(contact.leader)
+    }
+
+    /// Returns whether this node leads or has recently heard a leader, and so supports no other candidate.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.is_leader() || !self.is_silent()
     }
 
     /// Returns an upper bound on the staleness of this follower's state, given that it has applied all entries before
@@ -258,7 +284,9 @@ impl Roster {
         freshness.advance(applied_next);
         let reached = Duration::from_millis(freshness.reached_ms?);
         drop(freshness);
-        Some(self.started_at.elapsed().saturating_sub(reached))
+        // The commit index was already that old when it arrived.
+        let in_transit = self.leader_contact().leader.map_or(Duration::ZERO, |leader| self.timeouts.round_trip(leader));
+        Some(self.started_at.elapsed().saturating_sub(reached) + in_transit)
     }
 
     /// Returns whether a quorum has recently acknowledged this leader. Always true for a sole voter.
@@ -274,7 +302,7 @@ impl Roster {
         drop(since);
         let since_quorum_ack = metrics.last_quorum_acked.as_ref().map_or(began, |at| at.elapsed());
         metrics.membership_config.voter_ids().eq([self.node_id])
-            || since_quorum_ack.min(began) <= self.leader_timeout * 2
+            || since_quorum_ack.min(began) <= self.timeouts.silence_max(None) * 2
     }
 
     /// Updates the roster whenever openraft's metrics change. An unresponsive leader counts as no leader.
@@ -288,7 +316,7 @@ impl Roster {
                     return;
                 },
                 () = self.woken.notified() => {}
-                () = tokio::time::sleep(self.leader_timeout / 2), if watches => {}
+                () = tokio::time::sleep(self.timeouts.election_timeout(0)), if watches => {}
             }
             self.refresh(&raft, &connections);
         }
@@ -338,16 +366,16 @@ mod tests {
 
     #[test]
     fn staleness_is_known_once_commit_index_is_applied() {
-        let roster = Roster::new(1, Duration::ZERO);
+        let roster = Roster::new(1, Arc::new(Timeouts::new(crate::Timing::default())));
         assert!(roster.staleness(9).is_none(), "no leader has made contact");
-        roster.record_leader_contact(None, 3);
+        roster.record_leader_contact(2, None, 3);
         assert!(roster.staleness(3).is_none(), "the sender cannot be sure of the commit index");
-        roster.record_leader_contact(Some(5), 3);
+        roster.record_leader_contact(2, Some(5), 3);
         assert!(roster.staleness(4).is_none(), "it lacks an entry");
-        roster.record_leader_contact(Some(9), 4);
+        roster.record_leader_contact(2, Some(9), 4);
         assert!(roster.staleness(4).is_none(), "the first commit index is still awaited");
         assert!(roster.staleness(5).is_some());
-        roster.record_leader_contact(Some(9), 5);
+        roster.record_leader_contact(2, Some(9), 5);
         assert!(roster.staleness(5).is_some(), "it was up to date a moment ago");
     }
 }

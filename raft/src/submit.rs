@@ -236,7 +236,7 @@ impl Coalescer {
                 _ = stalled.wait_for(|stalled| *stalled) => {}
             }
         };
-        drop(timeout(DRAIN_MAX, draining).await);
+        drop(timeout(DRAIN_MAX + self.roster.timeouts().margin(), draining).await);
         hold
     }
 

@@ -20,6 +20,7 @@ use crate::log::record::decode_membership;
 use crate::log::{self, CompletionCallback, Log, LogEnv};
 use crate::options::StartError;
 use crate::roster::{Member, Role};
+use crate::timeouts::LinkStatus;
 use crate::types::{Entry, LogId, Membership, Vote, log_id};
 
 /// Maximum bytes of entries applied at once, unless a single entry is larger.
@@ -188,6 +189,7 @@ fn members_of(membership: &Membership) -> Vec<Member> {
         role: if voters.contains(id) { Role::Voter } else { Role::Learner },
         matched: None,
         heard_ms: None,
+        link: LinkStatus::default(),
     };
     membership.nodes().map(member).collect()
 }

@@ -23,10 +23,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::applier::{read_membership, to_log_id};
-use crate::link::ConnectionTable;
-use crate::link::call::connect;
 use crate::link::frame::{CHUNK_BYTES, Frame, Kind, Wire};
 use crate::link::message::{InstallResult, Lane, Offer, OfferResponse, decode_chunk, encode_chunk};
+use crate::link::{ConnectionTable, connect};
 use crate::log::Log;
 use crate::machine::Machine;
 use crate::snapshot::SnapshotData;
@@ -183,7 +182,7 @@ impl SnapshotFile {
         address: &str,
         vote: Vote,
     ) -> io::Result<Vote> {
-        let mut wire = connect(connections.dialer(), address, connections.hello(node, Lane::Snapshot)).await?;
+        let (mut wire, _) = connect(connections.dialer(), address, connections.hello(node, Lane::Snapshot)).await?;
         connections.retention().retain_for(node, self.index);
         let offer = Offer { vote, bytes: self.bytes, hash: self.hash };
         wire.queue_request(Kind::Offer, 0, &offer.encode());

@@ -15,14 +15,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::Dialer;
+use super::connect::{Removed, connect};
 use super::frame::{Kind, Wire};
-use super::message::{Hello, HelloResponse, VERSION, VERSION_MIN};
+use super::message::Hello;
+use crate::timeouts::Timeouts;
 
-/// Timeout for dialling and the handshake together.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Backoff after the first failure. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Maximum backoff.
@@ -33,9 +33,6 @@ const WAITING_MAX: usize = 256;
 const OPEN_MAX: usize = 1024;
 /// Unsent bytes above which no more requests are taken from the queue.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
-/// Number of heartbeat intervals without a response, with a request outstanding, after which the link is considered
-/// dead.
-const SILENT_BEATS: u32 = 3;
 /// Minimum assumed throughput, which extends the silence timeout: a ping queues behind all earlier requests, in buffers
 /// that are not visible here.
 const BYTES_PER_MS: u64 = 256;
@@ -70,19 +67,15 @@ pub(crate) struct Link {
 /// The destination and settings of a link.
 pub(crate) struct Target {
     pub(crate) dialer: Arc<dyn Dialer>,
+    pub(crate) node: u64,
     pub(crate) address: String,
     /// Builds the handshake message, once per connection.
     pub(crate) hello: Box<dyn Fn() -> Hello + Send + Sync>,
     /// Called when the peer reports that this node was removed.
     pub(crate) removed: Box<dyn Fn() + Send + Sync>,
-    /// Interval between heartbeats.
-    pub(crate) heartbeat_interval: Duration,
+    /// Receives the link's round trips, and limits its silence.
+    pub(crate) timeouts: Arc<Timeouts>,
 }
-
-/// The peer reports that this node was removed.
-#[derive(Debug, thiserror::Error)]
-#[error("the peer reports that this node was removed")]
-struct Removed;
 
 struct Call {
     kind: Kind,
@@ -109,7 +102,8 @@ impl Link {
     pub(crate) fn new(target: Target) -> Self {
         let (calls, queue) = mpsc::channel(WAITING_MAX);
         let retry_at = Arc::new(Mutex::new(Instant::now()));
-        let caller = Caller { target, queue, retry_at: Arc::clone(&retry_at), backoff: BACKOFF_MIN };
+        let caller =
+            Caller { target, queue, retry_at: Arc::clone(&retry_at), backoff: BACKOFF_MIN, failure: String::new() };
         Self { calls, retry_at, task: tokio::spawn(caller.run()).abort_handle() }
     }
 
@@ -141,74 +135,62 @@ impl Call {
     }
 }
 
-/// Connects and performs the handshake.
-///
-/// # Errors
-/// The peer is unreachable or rejects this node.
-pub(crate) async fn connect(dialer: &dyn Dialer, address: &str, hello: Hello) -> io::Result<Wire> {
-    let handshake = async {
-        let mut wire = Wire::new(dialer.dial(hello.to, address).await?);
-        wire.queue_request(Kind::Hello, 0, &hello.encode());
-        let frame = wire.next().await?;
-        let hello_response =
-            (frame.kind == Kind::Hello && frame.is_response).then(|| HelloResponse::decode(&frame.body)).flatten();
-        let refused = |reason: &str| Err(io::Error::new(io::ErrorKind::ConnectionRefused, reason.to_owned()));
-        match hello_response {
-            Some(HelloResponse::Accepted(version)) if (VERSION_MIN..=VERSION).contains(&version) => Ok(wire),
-            Some(HelloResponse::Accepted(_) | HelloResponse::VersionMismatch) => {
-                refused("the peer runs an incompatible version of keyward")
-            }
-            Some(HelloResponse::NodeMismatch) => refused("a different node is listening at this address"),
-            Some(HelloResponse::NotMember) => refused("the peer does not recognise this node as a member"),
-            Some(HelloResponse::Removed) => Err(io::Error::new(io::ErrorKind::PermissionDenied, Removed)),
-            None => refused("the peer sent an invalid handshake response"),
-        }
-    };
-    timeout(CONNECT_MAX, handshake).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-}
-
 /// The task behind a link.
 struct Caller {
     target: Target,
     queue: mpsc::Receiver<Call>,
     retry_at: Arc<Mutex<Instant>>,
     backoff: Duration,
+    /// The cause of the last backoff.
+    failure: String,
 }
 
 impl Caller {
     async fn run(mut self) {
         while let Some(call) = self.queue.recv().await {
             if Instant::now() < *self.retry_at.lock().unwrap_or_else(PoisonError::into_inner) {
-                call.fail(&CallError::Unreachable("the peer was unreachable on the last attempt".to_owned()));
+                call.fail(&CallError::Unreachable(self.failure.clone()));
                 continue;
             }
             let mut waiting = VecDeque::from([call]);
             match self.connect(&mut waiting).await {
-                Ok(wire) => self.exchange(wire, waiting).await,
+                Ok((wire, round_trip)) => {
+                    self.target.timeouts.record_round_trip(self.target.node, round_trip);
+                    self.exchange(wire, waiting).await;
+                }
                 Err(error) => {
                     if error.get_ref().is_some_and(|error| error.is::<Removed>()) {
                         (self.target.removed)();
                     }
+                    self.back_off(&error);
                     let error = CallError::Unreachable(error.to_string());
                     waiting.into_iter().for_each(|call| call.fail(&error));
-                    self.back_off();
                 }
             }
         }
     }
 
-    fn back_off(&mut self) {
+    fn back_off(&mut self, cause: &io::Error) {
+        self.failure = cause.to_string();
         *self.retry_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + self.backoff;
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }
 
-    /// Connects, collecting the requests that arrive meanwhile.
-    async fn connect(&mut self, waiting: &mut VecDeque<Call>) -> io::Result<Wire> {
+    /// Connects, collecting the requests that arrive meanwhile and failing those that time out.
+    async fn connect(&mut self, waiting: &mut VecDeque<Call>) -> io::Result<(Wire, Duration)> {
         let hello = (self.target.hello)();
         let mut connecting = std::pin::pin!(connect(&*self.target.dialer, &self.target.address, hello));
         loop {
+            let first_timeout = waiting.iter().map(|call| call.until).min();
             tokio::select! {
                 wire = &mut connecting => return wire,
+                () = sleep_until(first_timeout.unwrap_or_else(Instant::now)), if first_timeout.is_some() => {
+                    let now = Instant::now();
+                    let (expired, left): (VecDeque<_>, _) = waiting.drain(..).partition(|call| call.until <= now);
+                    *waiting = left;
+                    let error = CallError::Unreachable("the request timed out before the link was open".to_owned());
+                    expired.into_iter().for_each(|call| call.fail(&error));
+                }
                 Some(call) = self.queue.recv(), if waiting.len() < WAITING_MAX => waiting.push_back(call),
             }
         }
@@ -226,14 +208,16 @@ impl Caller {
             outstanding_bytes: 0,
         };
         waiting.into_iter().for_each(|call| session.send_request(call));
-        let mut tick = interval(self.target.heartbeat_interval / 2);
+        let mut tick = interval(self.target.timeouts.heartbeat_interval() / 2);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let error = loop {
             let has_room = session.outstanding.len() < OPEN_MAX && session.wire.backlog() < BACKLOG_BYTES_MAX;
             let step_result = tokio::select! {
                 frame = session.wire.next() => match frame {
                     Ok(frame) if frame.is_response => {
-                        session.on_response(frame.id, frame.body);
+                        if let Some(round_trip) = session.on_response(frame.id, frame.body) {
+                            self.target.timeouts.record_round_trip(self.target.node, round_trip);
+                        }
                         self.backoff = BACKOFF_MIN;
                         Ok(())
                     }
@@ -247,15 +231,15 @@ impl Caller {
                     }
                     None => return,
                 },
-                _ = tick.tick(), if !session.outstanding.is_empty() => session.check(self.target.heartbeat_interval),
+                _ = tick.tick(), if !session.outstanding.is_empty() => session.check(&self.target),
             };
             if let Err(error) = step_result {
                 break error;
             }
         };
+        self.back_off(&error);
         let error = CallError::Broken(error.to_string());
         session.outstanding.into_values().for_each(|call| drop(call.response.send(Err(error.clone()))));
-        self.back_off();
     }
 }
 
@@ -274,6 +258,8 @@ struct Session {
 }
 
 struct Outstanding {
+    /// When the request was sent, if it is a ping. Other responses may wait for a disk.
+    pinged_at: Option<Instant>,
     bytes: u64,
     until: Instant,
     response: oneshot::Sender<Result<Bytes, CallError>>,
@@ -291,22 +277,25 @@ impl Session {
         self.wire.queue_request(call.kind, self.next_id, &call.body);
         let bytes = call.body.len() as u64;
         self.outstanding_bytes += bytes;
-        self.outstanding.insert(self.next_id, Outstanding { bytes, until: call.until, response: call.response });
+        let pinged_at = (call.kind == Kind::Ping).then(Instant::now);
+        self.outstanding
+            .insert(self.next_id, Outstanding { pinged_at, bytes, until: call.until, response: call.response });
     }
 
-    fn on_response(&mut self, id: u64, body: Bytes) {
+    /// Delivers a response. Returns the round trip if the request was a ping.
+    fn on_response(&mut self, id: u64, body: Bytes) -> Option<Duration> {
         (self.last_activity, self.pinged) = (Instant::now(), false);
-        if let Some(outstanding) = self.outstanding.remove(&id) {
-            self.outstanding_bytes -= outstanding.bytes;
-            drop(outstanding.response.send(Ok(body)));
-        }
+        let outstanding = self.outstanding.remove(&id)?;
+        self.outstanding_bytes -= outstanding.bytes;
+        drop(outstanding.response.send(Ok(body)));
+        outstanding.pinged_at.map(|at| at.elapsed())
     }
 
     /// Checks that the peer is alive.
     ///
     /// A slow disk may delay a response, but not the response to a ping. That is delayed only by a dead node or link,
     /// or by a slow link, which still accepts bytes.
-    fn check(&mut self, heartbeat_interval: Duration) -> io::Result<()> {
+    fn check(&mut self, target: &Target) -> io::Result<()> {
         let now = Instant::now();
         // Count progress only while there is a backlog: writing to a buffer with free space says nothing about the
         // peer.
@@ -315,10 +304,11 @@ impl Session {
         }
         self.bytes_written = self.wire.bytes_written();
         let silence = now - self.last_activity;
-        if silence >= heartbeat_interval * SILENT_BEATS + Duration::from_millis(self.outstanding_bytes / BYTES_PER_MS) {
+        let silence_max = target.timeouts.silence_max(Some(target.node));
+        if silence >= silence_max + Duration::from_millis(self.outstanding_bytes / BYTES_PER_MS) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer stopped responding"));
         }
-        if silence >= heartbeat_interval && !self.pinged {
+        if silence >= target.timeouts.heartbeat_interval() && !self.pinged {
             self.pinged = true;
             self.wire.queue_request(Kind::Ping, 0, &[]);
         }
@@ -335,8 +325,10 @@ mod tests {
 
     use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 
+    use super::super::message::{HelloResponse, VERSION, VERSION_MIN};
     use super::super::{Connection, DialFuture};
     use super::*;
+    use crate::options::Timing;
 
     /// A dialer that provides a single connection.
     struct Once(Mutex<Option<DuplexStream>>);
@@ -351,19 +343,20 @@ mod tests {
         }
     }
 
-    /// Returns a link with a 20 ms heartbeat interval, and its remote end.
+    /// Returns a link that may be silent for 60 ms, and its remote end.
     async fn link() -> (Link, DuplexStream) {
         use super::super::message::Lane;
         let (near, far) = duplex(16 << 10);
         let dialer = Arc::new(Once(Mutex::new(Some(near))));
         let hello = || Hello { versions: (VERSION_MIN, VERSION), lane: Lane::Log, from: 1, to: 2, member_since: 0 };
-        let heartbeat_interval = Duration::from_millis(20);
+        let timing = Timing { heartbeat_ms: 20, election_min_ms: 30, election_max_ms: 60, leader_timeout_ms: Some(60) };
         let link = Link::new(Target {
             dialer,
+            node: 2,
             address: String::new(),
             hello: Box::new(hello),
             removed: Box::new(|| {}),
-            heartbeat_interval,
+            timeouts: Arc::new(Timeouts::new(timing)),
         });
         (link, far)
     }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -11,13 +10,14 @@ use super::Dialer;
 use super::call::{Link, Target};
 use super::message::{Hello, Lane, VERSION, VERSION_MIN};
 use crate::retention::LogRetention;
+use crate::timeouts::Timeouts;
 use crate::types::{LogId, Vote};
 
 /// A node's links. Used on the raft thread.
 pub(crate) struct ConnectionTable {
     node_id: u64,
     dialer: Arc<dyn Dialer>,
-    heartbeat_interval: Duration,
+    timeouts: Arc<Timeouts>,
     retention: Arc<LogRetention>,
     state: Mutex<State>,
     /// Notified when this node has been removed.
@@ -59,10 +59,10 @@ impl ConnectionTable {
     pub(crate) fn new(
         node_id: u64,
         dialer: Arc<dyn Dialer>,
-        heartbeat_interval: Duration,
+        timeouts: Arc<Timeouts>,
         retention: Arc<LogRetention>,
     ) -> Self {
-        Self { node_id, dialer, heartbeat_interval, retention, state: Mutex::default(), removed: Notify::new() }
+        Self { node_id, dialer, timeouts, retention, state: Mutex::default(), removed: Notify::new() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -72,6 +72,16 @@ impl ConnectionTable {
     /// Returns the dialer for other nodes.
     pub(crate) fn dialer(&self) -> &dyn Dialer {
         &*self.dialer
+    }
+
+    /// Returns the round trips and timeouts of the links.
+    pub(crate) fn timeouts(&self) -> &Timeouts {
+        &self.timeouts
+    }
+
+    /// Returns all members but this node.
+    pub(crate) fn other_members(&self) -> Vec<u64> {
+        self.state().addresses.keys().copied().filter(|node| *node != self.node_id).collect()
     }
 
     /// Builds the handshake message for node `to`.
@@ -101,10 +111,11 @@ impl ConnectionTable {
         let (hello, removed) = (Box::new(hello), Box::new(removed));
         let link = Link::new(Target {
             dialer,
+            node,
             address: address.clone(),
             hello,
             removed,
-            heartbeat_interval: self.heartbeat_interval,
+            timeouts: Arc::clone(&self.timeouts),
         });
         if let Some((_, before)) = state.outbound.insert((node, lane), (address, link.clone())) {
             before.close();
@@ -255,7 +266,7 @@ mod tests {
     use crate::link::NoopDialer;
 
     fn table() -> ConnectionTable {
-        ConnectionTable::new(1, Arc::new(NoopDialer), Duration::from_millis(100), Arc::default())
+        ConnectionTable::new(1, Arc::new(NoopDialer), Arc::new(Timeouts::new(crate::Timing::default())), Arc::default())
     }
 
     fn addresses(nodes: &[u64]) -> BTreeMap<u64, String> {

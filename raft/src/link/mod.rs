@@ -3,16 +3,20 @@
 //! This crate handles neither addresses nor keys. The caller that starts a node supplies a [`Dialer`], and passes
 //! inbound connections to [`Node::accept`](crate::Node::accept) with the ID of the authenticated peer.
 //!
-//! Modules: `frame` and `message` (wire format), `call` (outbound links), `connection_table` (all
-//! links), `commits` (commit index throttling), `serve` (inbound links).
+//! Modules: `frame` and `message` (wire format), `connect` and `call` (outbound links), `connection_table` (all
+//! links), `ping` (round trips), `commits` (commit index throttling), `serve` (inbound links).
 
 pub(crate) mod frame;
 
 pub(crate) mod message;
 
+mod connect;
+
 pub(crate) mod call;
 
 mod connection_table;
+
+mod ping;
 
 mod commits;
 
@@ -25,7 +29,9 @@ use std::pin::Pin;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use commits::CommitThrottle;
+pub(crate) use connect::connect;
 pub(crate) use connection_table::ConnectionTable;
+pub(crate) use ping::ping_members;
 pub(crate) use serve::LinkServer;
 
 /// An authenticated, encrypted byte stream to one other node.

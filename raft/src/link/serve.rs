@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::Connection;
 use super::commits::CommitThrottle;
+use super::connect::HANDSHAKE_MAX;
 use super::connection_table::ConnectionTable;
 use super::frame::{Frame, Kind, Wire};
 use super::message::{
@@ -23,6 +24,7 @@ use super::message::{
 };
 use crate::applier::AppliedState;
 use crate::candidacy::Candidacy;
+use crate::election;
 use crate::leader_loss::LeaderLossDetector;
 use crate::log::Log;
 use crate::machine::Machine;
@@ -31,8 +33,6 @@ use crate::roster::Roster;
 use crate::transfer::Receiver;
 use crate::types::{LogId, Types, Vote};
 
-/// Timeout for the handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of requests in progress per link.
 const WORKING_MAX: usize = 1024;
 /// Maximum bytes of responses waiting for the peer to read them.
@@ -49,8 +49,6 @@ pub(crate) struct LinkServer {
     pub(crate) receiver: Receiver,
     pub(crate) leader_loss: Arc<LeaderLossDetector>,
     pub(crate) commits: CommitThrottle,
-    /// Interval between a leader's heartbeats.
-    pub(crate) heartbeat_interval: Duration,
 }
 
 type ResponseFuture = Pin<Box<dyn Future<Output = io::Result<(Kind, u64, Vec<u8>)>> + Send>>;
@@ -149,13 +147,16 @@ impl LinkServer {
                 let (mut request, is_leader) = decode_append(&body).ok_or_else(protocol_error)?;
                 let commit_next = is_leader.then(|| request.leader_commit.map_or(0, |last| last.index + 1));
                 let applied_next = self.applied_state.applied_next();
-                self.roster.record_leader_contact(commit_next, applied_next);
+                // A deposed leader must not delay an election.
+                if self.log.vote().is_none_or(|own| request.vote >= own) {
+                    self.roster.record_leader_contact(request.vote.leader_id.node_id, commit_next, applied_next);
+                }
                 request.leader_commit = self.commits.limit(request.leader_commit, applied_next);
                 let (log, vote) = (self.log.clone(), request.vote);
                 let upto = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
                 // Only on this lane: on the log lane, the leader uses the response to advance this node's match index.
                 let is_heartbeat = lane == Lane::Heartbeat && request.entries.is_empty();
-                let delay = self.heartbeat_interval / 4;
+                let delay = self.roster.timeouts().heartbeat_interval() / 4;
                 Box::pin(async move {
                     let mut response = tokio::select! {
                         biased;
@@ -175,9 +176,12 @@ impl LinkServer {
                 })
             }
             Kind::Vote | Kind::PreVote => {
-                let request = decode_vote(&body).ok_or_else(protocol_error)?;
-                let early_response =
-                    if kind == Kind::PreVote { self.leader_loss.handle_pre_vote(&request) } else { None };
+                let mut request = decode_vote(&body).ok_or_else(protocol_error)?;
+                // openraft's own lease is far longer than the real one. It ignores it for a leadership transfer.
+                let has_lease = self.roster.has_lease();
+                let early_response = (kind == Kind::PreVote && (!has_lease || self.leader_loss.agrees_with(&request)))
+                    .then(|| election::pre_vote_without_lease(&raft, &request));
+                request.leadership_transfer |= !has_lease;
                 Box::pin(async move {
                     let response = match early_response {
                         Some(response) => Ok(response),
@@ -191,12 +195,15 @@ impl LinkServer {
                 let request = decode_transfer(&body).ok_or_else(protocol_error)?;
                 let is_target = *request.to_node_id() == self.roster.node_id();
                 let is_barred = self.roster.candidacy() == Candidacy::Barred;
+                // The target waits for the leader's last entries to be durable, but not for longer than the leader.
+                let wait_max = self.roster.timeouts().silence_max(Some(request.from_leader().leader_id.node_id)) / 2;
                 Box::pin(async move {
                     if is_target && is_barred {
                         return Ok((kind, id, encode_transfer_response(None)));
                     }
-                    let response = raft.handle_transfer_leader(request).await.map_err(|error| stopped(&error))?;
-                    Ok((kind, id, encode_transfer_response(Some(&response))))
+                    let response = timeout(wait_max, raft.handle_transfer_leader(request)).await.ok();
+                    let response = response.transpose().map_err(|error| stopped(&error))?;
+                    Ok((kind, id, encode_transfer_response(response.as_ref())))
                 })
             }
             Kind::Candidacy => {

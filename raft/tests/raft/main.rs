@@ -5,4 +5,5 @@
 mod cluster;
 mod common;
 mod crash;
+mod latency;
 mod leadership;

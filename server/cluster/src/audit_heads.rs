@@ -50,19 +50,24 @@ pub struct HeadRow {
 }
 
 /// The reason a head was rejected.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, PartialEq, thiserror::Error)]
 pub enum HeadError {
     /// The head is not this node's, is signed with a different key than earlier heads, or belongs to a stream that has
     /// ended.
+    #[error("it is not this node's, has another signing key, or belongs to a stream that has ended")]
     Foreign,
     /// There is no capacity for another stream of this node, and no stored head can be evicted.
+    #[error("there is no room for another stream of this node")]
     Full,
     /// A different record is stored for the same sequence number.
+    #[error("the cluster has a different record with the same number")]
     Contradicts,
     /// A later record of the stream is stored. Either the submission was reordered, or the stream was truncated, which
     /// its node detects itself.
+    #[error("the cluster has a later record of the stream")]
     Older,
     /// A temporary failure.
+    #[error("{0}")]
     Refused(Refusal),
 }
 
@@ -114,7 +119,7 @@ fn key_of(stream: &str) -> Vec<u8> {
 pub fn check_own(journal: &Journal, reader: &Reader) -> Result<u64, String> {
     let row = reader.row(Table::Config, &key_of(journal.stream())).map_err(|error| error.to_string())?;
     let Some(row) = row else { return Ok(0) };
-    let (head, _) = decode(&row.body).map_err(|refusal| format!("{refusal:?}"))?;
+    let (head, _) = decode(&row.body).map_err(|refusal| refusal.to_string())?;
     let (seq, has, of_other_key) = (head.seq, journal.head().0, head.key != journal.public_key());
     let hash = journal.hash_of(seq).map_err(|error| error.to_string())?;
     let (found, differs) = (journal.opened_at(), hash.is_some_and(|hash| hash != head.hash));
@@ -171,7 +176,7 @@ pub async fn tick(worker: &Worker, progress: &mut Progress) {
             progress.not_before = Some(now + SUBMIT_INTERVAL);
         }
         Err(refused) => {
-            tracing::error!(?refused, "the cluster rejected the head of this node's audit stream");
+            tracing::error!(reason = %refused, "the cluster rejected the head of this node's audit stream");
             progress.not_before = Some(now + SUBMIT_INTERVAL);
         }
     }
@@ -207,13 +212,17 @@ pub async fn submit_final(worker: &Worker) {
     }
     let node = app.barrier.node();
     let mut leadership = node.leadership();
-    let submitted = timeout(FINAL_SUBMIT_TIMEOUT, async {
+    let submitted = timeout(FINAL_SUBMIT_TIMEOUT + node.margin(), async {
         drop(leadership.wait_for(|now| now.is_leader || now.leader.is_some()).await);
         submit(worker, &mut Progress::default()).await
     });
     match submitted.await {
         Ok(Ok(_)) => {}
-        Ok(Err(refused)) => tracing::warn!(?refused, "the cluster rejected the last head of the audit stream"),
+        // The usual case when all nodes stop.
+        Ok(Err(HeadError::Refused(Refusal::NotLeader))) => {
+            tracing::info!("no leader took the last head of the audit stream; it is sent after the next start");
+        }
+        Ok(Err(refused)) => tracing::warn!(reason = %refused, "the cluster rejected the last head of the audit stream"),
         Err(_) => tracing::warn!("no node accepted the last head of the audit stream in time"),
     }
 }
@@ -230,7 +239,11 @@ pub async fn submit(worker: &Worker, progress: &mut Progress) -> Result<Option<u
     // The state of a node that has just started may lack its last head. A truncated stream that has grown past that
     // head would replace it unnoticed.
     if progress.submitted.is_none() {
-        timeout(CATCH_UP_WAIT, node.read_point()).await.ok().and_then(Result::ok).ok_or(Refusal::NotLeader)?;
+        timeout(CATCH_UP_WAIT + node.margin(), node.read_point())
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or(Refusal::NotLeader)?;
         if check_newest(worker, progress).is_err() {
             return Ok(None);
         }
@@ -288,7 +301,7 @@ async fn handle_submission(worker: &Worker, peer: u64, text: &[u8]) -> u16 {
         HeadError::Foreign | HeadError::Contradicts | HeadError::Full => {}
     }
     let peer = format!("{peer:016x}");
-    tracing::error!(peer, ?refused, "the head of a node's audit stream was rejected: compare its files");
+    tracing::error!(peer, reason = %refused, "the head of a node's audit stream was rejected: compare its files");
     match refused {
         HeadError::Contradicts => CONTRADICTS,
         HeadError::Full => FULL,

@@ -25,7 +25,7 @@ use keyward_state::{Draft, seal};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-use crate::members::is_caught_up;
+use crate::promotion::{obstacle, why_no_vote};
 use crate::rotation::Phase;
 use crate::{invitation, renewal, rotation};
 
@@ -197,6 +197,7 @@ async fn members(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         "members": members,
         "leader": leadership.leader.map(hex_number),
         "term": leadership.term,
+        "leader_timeout_ms": u64::try_from(node.leader_timeout().as_millis()).ok(),
         "can_be_lost": leadership.leader.map(|_| failure_tolerance(&node.members(), &candidacies)),
         "authority_rotation": rows::authority(context.reader())?.map(|row| Phase::of(&row).name()),
         "formats": formats::status(context.worker)?,
@@ -261,6 +262,12 @@ fn describe(
         (None, None) => "gone",
     };
     let matched = member.and_then(|member| member.matched);
+    let link = member.filter(|_| !is_self).map(|member| &member.link);
+    let no_vote = member.filter(|_| role == "learner").and_then(|learner| match leader {
+        None => Some("only a leader can give it a vote, and there is none".to_owned()),
+        Some(leader) => (leader == cluster.number())
+            .then(|| why_no_vote(learner, committed.unwrap_or(0), worker.app.config.cluster.settle_s)),
+    });
     json!({
         "id": row.map(|row| row.node.to_uuid()).or_else(|| is_self.then(|| cluster.node().to_uuid())),
         "raft_id": hex_number(number),
@@ -276,6 +283,9 @@ fn describe(
         // Only the leader tracks replication progress.
         "lag": committed.zip(matched).map(|(committed, matched)| committed.saturating_sub(matched)),
         "last_heard_ms": member.filter(|_| !is_self).and_then(|member| member.heard_ms),
+        "round_trip_ms": link.and_then(|link| link.round_trip).map(|time| time.as_micros() as f64 / 1000.0),
+        "link_error": link.and_then(|link| link.failure.as_deref()),
+        "no_vote_reason": no_vote,
         "joined": row.map(|row| row.joined.rfc3339()),
         "certificate_until": row.map(|row| row.certificate_until.rfc3339()),
         "version": if is_self { Some(build::VERSION) } else { row.and_then(|row| row.version.as_deref()) },
@@ -321,9 +331,7 @@ fn breaks_quorum(removed: u64, me: u64, rows: &[u64], members: &[Member]) -> boo
         return false;
     }
     let left: Vec<_> = voters.iter().filter(|member| member.node != removed && rows.contains(&member.node)).collect();
-    let responses = |member: &&&&Member| {
-        member.node == me || member.heard_ms.is_some_and(|elapsed_ms| elapsed_ms <= CONTACT_TIMEOUT_MS)
-    };
+    let responses = |member: &&&&Member| member.node == me || member.is_heard_within(CONTACT_TIMEOUT_MS);
     left.iter().filter(responses).count() <= left.len() / 2
 }
 
@@ -334,11 +342,11 @@ async fn promote(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refu
         return Err(change_error(ChangeError::NotMember { node: number }));
     };
     let force = context.params.bool("force")?.unwrap_or(false);
-    if member.role == Role::Learner && !force && !is_caught_up(member, committed) {
-        return Err(Refusal::malformed(
-            "this node is unreachable or far behind, so it could not vote; wait until it has \
-             caught up (`keyward operator members`), or give force=true",
-        ));
+    if let Some(reason) = obstacle(member, committed).filter(|_| member.role == Role::Learner && !force) {
+        return Err(Refusal::malformed(format!(
+            "this node is unreachable or far behind, so it could not vote: {reason}\n\
+             wait until it has caught up (`keyward operator members`), or give force=true"
+        )));
     }
     let row = rows::node(context.reader(), number)?;
     context.audit_before_effect().await?;
@@ -381,11 +389,12 @@ fn change_error(error: ChangeError) -> Refusal {
 
 #[cfg(test)]
 mod tests {
+    use keyward_raft::LinkStatus;
 
     use super::*;
 
     fn voter(node: u64, heard_ms: Option<u64>) -> Member {
-        Member { node, address: String::new(), role: Role::Voter, matched: None, heard_ms }
+        Member { node, address: String::new(), role: Role::Voter, matched: None, heard_ms, link: LinkStatus::default() }
     }
 
     #[test]

@@ -101,7 +101,7 @@ async fn monitor_peer(worker: &Worker, discovery: &Discovery, address: &str) {
         if barrier.is_sealed() || !barrier.node().is_leader() || worker.app.cluster.is_recovering() {
             continue;
         }
-        let is_heard = |member: &Member| member.heard_ms.is_some_and(|elapsed_ms| elapsed_ms <= CONTACT_TIMEOUT_MS);
+        let is_heard = |member: &Member| member.is_heard_within(CONTACT_TIMEOUT_MS);
         if barrier.node().members().iter().any(|member| member.address == address && is_heard(member)) {
             (not_before, last_error) = (now, None);
         } else if now >= not_before {
@@ -120,7 +120,7 @@ async fn monitor_peer(worker: &Worker, discovery: &Discovery, address: &str) {
 /// Invites the node at `address` if it is empty. Returns whether it was invited.
 async fn invite(worker: &Worker, discovery: &Discovery, address: &str) -> Result<bool, String> {
     let peer = discovery.query(address).await?;
-    let (number, describe) = (peer.status.number, |refusal: Refusal| format!("{refusal:?}"));
+    let (number, describe) = (peer.status.number, |refusal: Refusal| refusal.to_string());
     if !peer.status.stage.is_waiting() {
         return match rows::node(worker.reader(), number).map_err(|error| describe(error.into()))? {
             Some(_) => Ok(false),
@@ -180,7 +180,14 @@ mod tests {
 
     #[test]
     fn empty_node_replaces_member_at_its_address() {
-        let voter = |node| Member { node, address: String::new(), role: Role::Voter, matched: None, heard_ms: None };
+        let voter = |node| Member {
+            node,
+            address: String::new(),
+            role: Role::Voter,
+            matched: None,
+            heard_ms: None,
+            link: keyward_raft::LinkStatus::default(),
+        };
         let mut rows = vec![(1, NodeRow::sample(1, "a")), (2, NodeRow::sample(2, "b"))];
         let voters = [voter(1), voter(2)];
         assert_eq!(next("c", 9, &rows, &voters), Step::Invite(None));

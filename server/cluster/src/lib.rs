@@ -12,6 +12,7 @@ pub mod join_server;
 pub mod key_files;
 pub mod keyring;
 pub mod members;
+pub mod promotion;
 pub mod recovery;
 pub mod rekey;
 pub mod renewal;

@@ -23,6 +23,7 @@ use keyward_state::{Draft, seal};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use crate::promotion::{is_caught_up, obstacle};
 use crate::recovery::finish;
 use crate::unseal::automatic;
 use crate::{renewal, rotation};
@@ -33,10 +34,9 @@ const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Retry delay when there was no leader, and after a certificate renewal.
 const SHORT_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of entries a node may lag and still count as keeping up.
-pub const LAG_MAX: u64 = 1024;
-/// Time without contact after which a node no longer counts as keeping up.
-pub const CONTACT_TIMEOUT_MS: u64 = 1000;
+/// Time after which the leader logs why a learner has not caught up, and the interval at which it repeats that.
+const LEARNER_WARNING_DELAY: Duration = Duration::from_secs(10);
+const LEARNER_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Time without a leader before a node that cannot write starts an election, so that the others get the first chance.
 const LEADERLESS_GRACE: Duration = Duration::from_secs(3);
 /// How long a node must have been leader before concluding that another never started, since the previous leader may
@@ -85,13 +85,14 @@ impl Step<'_> {
 struct JobState {
     /// Since when each learner has kept up.
     keeping_up: HashMap<u64, Instant>,
+    /// When to log next why a learner has not caught up.
+    warn_after: HashMap<u64, Instant>,
     /// The term in which this node is leader, and since when it has applied all earlier commits.
     leads_since: Option<(u64, Instant)>,
     /// Earliest retry times after a failed attempt.
     renew_after: Option<Instant>,
     change_after: Option<Instant>,
     unseal_after: Option<Instant>,
-    greet_after: Option<Instant>,
     recover_after: Option<Instant>,
     /// When a leader was last known.
     leader_seen_at: Option<Instant>,
@@ -132,7 +133,7 @@ async fn recover(worker: &Worker, recovery: &Recovery, state: &mut JobState) {
         return;
     }
     if let Err(refusal) = finish(worker, recovery).await {
-        tracing::error!(?refusal, "this node cannot continue as the sole member yet; retrying");
+        tracing::error!(error = %refusal, "this node cannot continue as the sole member yet; retrying");
         state.recover_after = Some(now + RETRY_DELAY);
     }
 }
@@ -155,7 +156,7 @@ async fn turn(worker: &Worker, state: &mut JobState) {
     campaign(worker, state, now).await;
     renewal::stop_if_superseded(worker);
     if let Err(refusal) = rotation::sync_trusted_cas(worker) {
-        tracing::warn!(?refusal, "failed to update the trusted node CAs; retrying");
+        tracing::warn!(error = %refusal, "failed to update the trusted node CAs; retrying");
     }
     if passed(state.renew_after) && renewal::is_due(worker) {
         state.renew_after = Some(now + RETRY_DELAY);
@@ -165,7 +166,7 @@ async fn turn(worker: &Worker, state: &mut JobState) {
             Err(_) if worker.app.barrier.node().leadership().borrow().leader.is_none() => {
                 state.renew_after = Some(now + SHORT_RETRY_DELAY);
             }
-            Err(refusal) => tracing::warn!(?refusal, "failed to renew this node's certificate; retrying"),
+            Err(refusal) => tracing::warn!(error = %refusal, "failed to renew this node's certificate; retrying"),
         }
     }
     if !worker.app.barrier.node().leadership().borrow().is_leader {
@@ -176,10 +177,10 @@ async fn turn(worker: &Worker, state: &mut JobState) {
             state.change_after = Some(now + RETRY_DELAY);
         }
         if let Err(refusal) = rotation::advance(worker).await {
-            tracing::warn!(?refusal, "failed to advance the node CA rotation; retrying");
+            tracing::warn!(error = %refusal, "failed to advance the node CA rotation; retrying");
         }
         if let Err(refusal) = remove_expired_tokens(worker).await {
-            tracing::warn!(?refusal, "failed to remove expired join tokens; retrying");
+            tracing::warn!(error = %refusal, "failed to remove expired join tokens; retrying");
         }
     }
 }
@@ -196,8 +197,8 @@ fn log_promotion(worker: &Worker, state: &mut JobState) {
 /// Reports to Raft whether this node may stand for election.
 ///
 /// A sealed node must not lead. Nor must a removed node that Raft still counts as a member: only another leader can
-/// complete the removal, and if it sees no leader it asks the others whether that has happened. A node with a full
-/// disk, a lagging audit log or damaged data defers to others, and hands over if it is the leader. It is still a
+/// complete the removal. A node with a full disk,
+/// a lagging audit log or damaged data defers to others, and hands over if it is the leader. It is still a
 /// candidate if no leader emerges, because reads need a leader even when all disks are full.
 async fn campaign(worker: &Worker, state: &mut JobState, now: Instant) {
     let node = worker.app.barrier.node();
@@ -205,7 +206,8 @@ async fn campaign(worker: &Worker, state: &mut JobState, now: Instant) {
     if leader.is_some() || state.leader_seen_at.is_none() {
         state.leader_seen_at = Some(now);
     }
-    let is_led = state.leader_seen_at.is_some_and(|leader_seen_at| now - leader_seen_at < LEADERLESS_GRACE);
+    let is_led =
+        state.leader_seen_at.is_some_and(|leader_seen_at| now - leader_seen_at < LEADERLESS_GRACE + node.margin());
     let is_gone = rows::is_removed(worker.reader(), worker.app.cluster.number()).unwrap_or(false);
     let is_sealed = worker.app.barrier.is_sealed();
     let candidacy = if node.is_alone() {
@@ -220,10 +222,6 @@ async fn campaign(worker: &Worker, state: &mut JobState, now: Instant) {
     if state.candidacy != Some(candidacy) {
         node.campaign(candidacy);
         state.candidacy = Some(candidacy);
-    }
-    if is_gone && leader.is_none() && state.greet_after.is_none_or(|after| now >= after) {
-        state.greet_after = Some(now + SHORT_RETRY_DELAY);
-        node.ping_members();
     }
 }
 
@@ -252,6 +250,7 @@ async fn reconcile(worker: &Worker, state: &mut JobState) -> Result<(), String> 
     let members = node.members();
     let committed = node.status().committed.unwrap_or(0);
     track_keeping_up(&members, committed, &mut state.keeping_up);
+    warn_of_learners(&rows, &members, committed, &mut state.warn_after);
     let settle = Duration::from_secs(app.config.cluster.settle_s);
     let settled = |number| state.keeping_up.get(&number).is_some_and(|since| since.elapsed() >= settle);
     let (now, arrive_s) = (app.barrier.effective_now(), app.config.cluster.arrive_s);
@@ -266,7 +265,7 @@ async fn reconcile(worker: &Worker, state: &mut JobState) -> Result<(), String> 
         Step::FinishReplacement(number) | Step::MarkStarted(number) | Step::RemoveUnstarted(number) => {
             return update_rows(worker, number, &step)
                 .await
-                .map_err(|refusal| format!("{}: {refusal:?}", step.describe(&rows)));
+                .map_err(|refusal| format!("{}: {refusal}", step.describe(&rows)));
         }
     };
     match changed {
@@ -277,10 +276,25 @@ async fn reconcile(worker: &Worker, state: &mut JobState) -> Result<(), String> 
     Ok(())
 }
 
-/// Whether a member is reachable and has nearly all of the log.
-pub fn is_caught_up(member: &Member, committed: u64) -> bool {
-    member.heard_ms.is_some_and(|elapsed_ms| elapsed_ms <= CONTACT_TIMEOUT_MS)
-        && member.matched.is_some_and(|matched| matched.saturating_add(LAG_MAX) >= committed)
+/// Logs why learners do not catch up, once they have had the time to.
+fn warn_of_learners(
+    rows: &[(u64, NodeRow)],
+    members: &[Member],
+    committed: u64,
+    warn_after: &mut HashMap<u64, Instant>,
+) {
+    let learners = || members.iter().filter(|member| member.role == Role::Learner);
+    warn_after.retain(|number, _| learners().any(|learner| learner.node == *number));
+    for learner in learners() {
+        let at = warn_after.entry(learner.node).or_insert_with(|| Instant::now() + LEARNER_WARNING_DELAY);
+        if Instant::now() >= *at
+            && let Some(reason) = obstacle(learner, committed)
+        {
+            *at = Instant::now() + LEARNER_WARNING_INTERVAL;
+            let name = rows.iter().find(|(number, _)| *number == learner.node).map(|(_, row)| row.name.as_str());
+            tracing::warn!(name, reason = %reason, "a new node gets no vote yet");
+        }
+    }
 }
 
 fn track_keeping_up(members: &[Member], committed: u64, since: &mut HashMap<u64, Instant>) {
@@ -426,15 +440,24 @@ async fn remove_expired_tokens(worker: &Worker) -> Result<(), Refusal> {
 
 #[cfg(test)]
 mod tests {
+    use keyward_raft::LinkStatus;
 
     use super::*;
+    use crate::promotion::CONTACT_TIMEOUT_MS;
 
     fn row(number: u64, address: &str) -> (u64, NodeRow) {
         (number, NodeRow::sample(u8::try_from(number).unwrap(), address))
     }
 
     fn member(node: u64, address: &str, role: Role) -> Member {
-        Member { node, address: address.into(), role, matched: Some(10), heard_ms: Some(10) }
+        Member {
+            node,
+            address: address.into(),
+            role,
+            matched: Some(10),
+            heard_ms: Some(10),
+            link: LinkStatus::default(),
+        }
     }
 
     #[test]

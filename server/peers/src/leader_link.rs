@@ -12,11 +12,13 @@ use tokio::time::{Instant, timeout};
 use crate::dialer::dial;
 use crate::tls::{PeerProtocol, Trust};
 
-/// Timeout for connecting to the leader, and the delay before retrying after a failure.
+/// Timeout for connecting to the leader on a fast network, and the delay before retrying after a failure.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const REDIAL_DELAY: Duration = Duration::from_millis(250);
-/// Keep-alive ping interval and timeout.
+/// Keep-alive ping interval, and its timeout on a fast network.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// A connection's timeouts are fixed, so it is replaced when the network needs this much more.
+const MARGIN_GROWTH_MAX: Duration = Duration::from_millis(500);
 /// HTTP/2 flow control windows per connection and per request.
 pub const LINK_WINDOW_BYTES: u32 = 8 << 20;
 /// The HTTP/2 flow control window of one forwarded request.
@@ -36,23 +38,25 @@ pub struct LeaderLink {
 
 struct Link {
     leader: u64,
+    margin: Duration,
     sender: Sender,
 }
 
 impl LeaderLink {
     /// Returns a sender for `leader`, connecting to the address from `target` if needed. `None` if it is unreachable or
-    /// no longer the leader.
+    /// no longer the leader. `margin` is added to the timeouts.
     pub async fn sender_for(
         &self,
         leader: u64,
+        margin: Duration,
         is_leader: impl Fn() -> bool,
         target: impl FnOnce() -> Option<(Arc<Trust>, String)>,
     ) -> Option<Sender> {
-        if let Some(sender) = self.open(leader) {
+        if let Some(sender) = self.open(leader, margin) {
             return Some(sender);
         }
         let _guard = self.dialing.lock().await;
-        if let Some(sender) = self.open(leader) {
+        if let Some(sender) = self.open(leader, margin) {
             return Some(sender);
         }
         // Callers that waited for the lock need not redial an unreachable or former leader.
@@ -61,7 +65,7 @@ impl LeaderLink {
             return None;
         }
         let (trust, address) = target()?;
-        let dialled = timeout(CONNECT_TIMEOUT, dial(&trust, PeerProtocol::Api, leader, &address)).await;
+        let dialled = timeout(CONNECT_TIMEOUT + margin, dial(&trust, PeerProtocol::Api, leader, &address)).await;
         let stream = match dialled.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())) {
             Ok(stream) => stream,
             Err(error) => {
@@ -74,7 +78,7 @@ impl LeaderLink {
         builder
             .timer(TokioTimer::new())
             .keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE)
+            .keep_alive_timeout(KEEP_ALIVE + margin)
             .initial_connection_window_size(LINK_WINDOW_BYTES)
             .initial_stream_window_size(REQUEST_WINDOW_BYTES);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.ok()?;
@@ -83,13 +87,14 @@ impl LeaderLink {
                 tracing::debug!(error = %error, "the link to the leader ended");
             }
         }));
-        *self.link.borrow_mut() = Some(Link { leader, sender: sender.clone() });
+        *self.link.borrow_mut() = Some(Link { leader, margin, sender: sender.clone() });
         Some(sender)
     }
 
-    fn open(&self, leader: u64) -> Option<Sender> {
+    fn open(&self, leader: u64, margin: Duration) -> Option<Sender> {
         let link = self.link.borrow();
-        link.as_ref().filter(|link| link.leader == leader && !link.sender.is_closed()).map(|link| link.sender.clone())
+        let link = link.as_ref().filter(|link| link.leader == leader && margin <= link.margin + MARGIN_GROWTH_MAX)?;
+        (!link.sender.is_closed()).then(|| link.sender.clone())
     }
 }
 

@@ -32,7 +32,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::http::quota;
 
-/// How long a request waits for a leader before the client is asked to retry.
+/// How long a request waits for a leader before the client is asked to retry, on a fast network.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// Delay before retrying an unreachable leader.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -114,7 +114,9 @@ async fn try_dispatch(
         return pep::enforce(worker, request).await.map(respond).map_err(refusal_of);
     }
     let started = Instant::now();
-    let mut until = started + LEADER_WAIT;
+    // Slow links delay both the detection of a lost leader and the election.
+    let leader_wait = || LEADER_WAIT + 2 * node.margin();
+    let mut until = started + leader_wait();
     // The error to return if no node accepts the request.
     let mut last = ForwardReason::NotLeader;
     let mut leadership = node.leadership();
@@ -147,7 +149,7 @@ async fn try_dispatch(
         } else if let Some(age_ms) = match wait_for_read_point(worker, request, &route).await {
             // Local state is far behind (out of space, or slow), so use the leader.
             Err(_) if !seen.is_leader => {
-                (force_leader, until) = (true, Instant::now() + LEADER_WAIT);
+                (force_leader, until) = (true, Instant::now() + leader_wait());
                 continue;
             }
             reached => reached.map_err(|refusal| final_error(last, refusal))?,
@@ -176,7 +178,7 @@ async fn try_dispatch(
         }
         if last == ForwardReason::OutcomeUnknown {
             // The next leader recognizes the idempotency key, so retrying is better than reporting an unknown outcome.
-            until = until.max((Instant::now() + LEADER_WAIT).min(started + RETRY_DURATION_MAX));
+            until = until.max((Instant::now() + leader_wait()).min(started + RETRY_DURATION_MAX));
         }
         let changed = leadership.wait_for(|now| *now != seen);
         let pause = until.min(Instant::now() + RETRY_DELAY);

@@ -5,6 +5,8 @@
 
 pub mod disk;
 
+pub mod latency;
+
 pub mod net;
 
 use std::path::Path;

@@ -19,6 +19,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex};
 
 use super::disk::Disk;
+use super::latency::Latency;
 use super::{Leader, rows};
 
 /// The bytes left before a connection breaks, and whether reconnects are then refused.
@@ -42,6 +43,7 @@ pub struct Net {
     limit_writes: Mutex<BTreeMap<(u64, u64), usize>>,
     /// Addresses of nodes that moved.
     moved: Mutex<BTreeMap<u64, String>>,
+    latency: Option<Arc<Latency>>,
     pub bytes: AtomicU64,
     pub dials: AtomicUsize,
 }
@@ -139,9 +141,12 @@ impl Dialer for NodeDialer {
             if address != net.address(node) || net.refuses(self.0, node) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
+            let (near, far) = match &net.latency {
+                Some(latency) => latency.connect(self.0, node).await,
+                None => duplex(64 << 10),
+            };
             let there = net.nodes.lock().unwrap().get(&node).and_then(Weak::upgrade);
             let there = there.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused))?;
-            let (near, far) = duplex(64 << 10);
             there.accept(self.0, Box::new(SimulatedConnection::new(far, node, self.0, net)));
             let near: Box<dyn Connection> = Box::new(SimulatedConnection::new(near, self.0, node, net));
             Ok(near)
@@ -253,6 +258,7 @@ pub struct Cluster {
     pub running: BTreeMap<u64, Running>,
     folders: BTreeMap<u64, TempDir>,
     pub log_bytes_max: u64,
+    timing: Timing,
     /// The shared clock that determines the age of log segments.
     pub clock: Arc<ManualClock>,
     founder: u64,
@@ -261,13 +267,19 @@ pub struct Cluster {
 /// The maximum age of a log segment.
 pub const AGE_MAX: Duration = Duration::from_millis(2400);
 
-pub const TIMING: Timing = Timing { heartbeat_ms: 50, election_min_ms: 300, election_max_ms: 600 };
+pub const TIMING: Timing =
+    Timing { heartbeat_ms: 50, election_min_ms: 300, election_max_ms: 600, leader_timeout_ms: None };
 
 impl Cluster {
     /// A cluster of one.
     pub fn alone(log_bytes_max: u64) -> Self {
+        Self::found(Net::default(), TIMING, log_bytes_max)
+    }
+
+    fn found(net: Net, timing: Timing, log_bytes_max: u64) -> Self {
         let mut cluster = Self {
-            net: Arc::default(),
+            net: Arc::new(net),
+            timing,
             running: BTreeMap::new(),
             folders: BTreeMap::new(),
             log_bytes_max,
@@ -280,7 +292,16 @@ impl Cluster {
 
     /// A cluster of voters `1..=count`.
     pub async fn of(count: u64) -> Self {
-        let mut cluster = Self::alone(u64::MAX);
+        Self::alone(u64::MAX).grow(count).await
+    }
+
+    /// A cluster of three voters that forms on links with `latency`.
+    pub async fn with_latency(latency: &Arc<Latency>, timing: Timing) -> Self {
+        Self::found(Net { latency: Some(Arc::clone(latency)), ..Net::default() }, timing, u64::MAX).grow(3).await
+    }
+
+    async fn grow(self, count: u64) -> Self {
+        let mut cluster = self;
         for id in 2..=count {
             cluster.join(id).await;
             cluster.node(1).promote(id).await.unwrap();
@@ -327,7 +348,7 @@ impl Cluster {
                 ..log::Options::default()
             },
             log_bytes_max: self.log_bytes_max,
-            timing: TIMING,
+            timing: self.timing,
             dialer: Arc::new(NodeDialer(id, Arc::clone(&self.net))),
             address: self.net.address(id),
         };

@@ -11,7 +11,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use super::{MEMBER, failure_tolerance, hex_number, number, remove};
-use crate::members::{CONTACT_TIMEOUT_MS, LAG_MAX, is_caught_up};
+use crate::promotion::{CONTACT_TIMEOUT_MS, LAG_MAX, is_caught_up};
 
 /// The `sys/storage/raft` endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[

@@ -43,7 +43,7 @@ async fn tick(worker: &Worker, state: &mut JobState) -> Result<(), Refusal> {
     if seals.awaits(app.cluster.node()) {
         let failure = key_files::enrol(worker).await.err();
         if let Some(refusal) = failure.as_ref().filter(|_| failure != state.failure) {
-            tracing::error!(?refusal, "this node has no new key file yet; its present seals still open it");
+            tracing::error!(error = %refusal, "this node has no new key file yet; its present seals still open it");
         }
         state.failure = failure;
     }

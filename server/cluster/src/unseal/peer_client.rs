@@ -166,7 +166,7 @@ async fn unseal(worker: &Worker, provider: u64, root: RootKey) -> Result<(), Str
     audit_context.member = rows::node(worker.reader(), provider).ok().flatten().map(|row| row.node);
     let recorded = worker.record(&audit_context, EventOutcome::Success, None).await;
     recorded.map_err(|_| "the audit record of the unseal cannot be written".to_owned())?;
-    app.barrier.unseal(opened, &app.store).map_err(|refusal| format!("{refusal:?}"))?;
+    app.barrier.unseal(opened, &app.store).map_err(|refusal| refusal.to_string())?;
     app.state::<UnsealCeremony>().reset();
     app.cluster.nudge();
     tracing::info!(node = format!("{provider:016x}"), "this node was unsealed by another member");

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::runtime::worker::Worker;
 
-/// Round-trip timeout of a call.
+/// Round-trip timeout of a call on a fast network.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size limit of a request or response.
 pub const BYTES_MAX: usize = 4096;
@@ -60,7 +60,7 @@ pub async fn call_leader(worker: &Worker, leader: u64, call: &NodeCall, body: By
         let body = Limited::new(response.into_body(), BYTES_MAX).collect().await.ok()?.to_bytes();
         Some(NodeResponse { status, body })
     };
-    timeout(CALL_TIMEOUT, exchange).await.ok().flatten()
+    timeout(CALL_TIMEOUT + worker.app.barrier.node().margin(), exchange).await.ok().flatten()
 }
 
 /// Returns this thread's link to the leader.
@@ -70,7 +70,7 @@ pub async fn link(worker: &Worker, leader: u64) -> Option<Sender> {
         let trust = worker.app.cluster.trust()?;
         Some((trust, rows::node(worker.reader(), leader).ok().flatten()?.node_address))
     };
-    worker.leader_link.sender_for(leader, is_leader, endpoint).await
+    worker.leader_link.sender_for(leader, worker.app.barrier.node().margin(), is_leader, endpoint).await
 }
 
 impl std::fmt::Debug for NodeCall {

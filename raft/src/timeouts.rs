@@ -1,0 +1,274 @@
+//! The measured round trips to the other nodes, and the timeouts that derive from them.
+//!
+//! Every timeout has a value for a fast network. A slow link adds a margin to it. Timeouts affect only availability:
+//! neither commits nor reads rely on a clock.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::options::Timing;
+
+/// A link with at most this round trip is fast and gets no margin.
+const FAST_MAX: Duration = Duration::from_millis(10);
+/// A link with at least this round trip is slow, and its margin covers a whole spike.
+const SLOW_MIN: Duration = Duration::from_millis(20);
+/// How long a slow link may deliver nothing without an election.
+const SPIKE: Duration = Duration::from_secs(1);
+/// Round trips in a margin: two for a heartbeat that waits for the previous one, and one for jitter.
+const MARGIN_ROUND_TRIPS: u32 = 3;
+/// The longest leader timeout, measured or configured.
+pub(crate) const LEADER_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// A round trip is the median of this many samples, so that a spike or a busy processor does not change it.
+const SAMPLES: usize = 5;
+/// Number of remembered log lengths, one per heartbeat.
+const LOG_ENDS_MAX: usize = 64;
+
+/// The links' round trips and the timeouts. Readable from any thread.
+pub(crate) struct Timeouts {
+    timing: Timing,
+    peers: Mutex<BTreeMap<u64, Peer>>,
+    /// The margin of the slowest link in milliseconds. Requests read it, so it needs no lock.
+    margin_ms: AtomicU64,
+    /// Recent last indexes of the leader's log, oldest first.
+    log_ends: Mutex<VecDeque<(Instant, u64)>>,
+}
+
+#[derive(Default)]
+struct Peer {
+    samples: VecDeque<Duration>,
+    /// The median of `samples`.
+    round_trip: Option<Duration>,
+    /// Whether the link was last logged as slow.
+    is_slow: bool,
+    /// Why the last ping failed.
+    failure: Option<String>,
+    /// Why the node last denied this node its vote.
+    denial: Option<&'static str>,
+}
+
+/// What a node knows about its link to a member.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct LinkStatus {
+    /// The round trip, or `None` while the member is unreachable.
+    pub round_trip: Option<Duration>,
+    /// Why the member is unreachable.
+    pub failure: Option<String>,
+    /// The time that timeouts on this link get in addition to their value on a fast network.
+    pub margin: Duration,
+    /// The number of entries by which the round trip alone makes the member seem to lag. Available only on the leader.
+    pub in_transit: u64,
+}
+
+impl Timeouts {
+    /// Creates the timeouts of a fast network.
+    pub(crate) fn new(timing: Timing) -> Self {
+        let timeouts =
+            Self { timing, peers: Mutex::default(), margin_ms: AtomicU64::new(0), log_ends: Mutex::default() };
+        timeouts.update_margin(&BTreeMap::new());
+        timeouts
+    }
+
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<u64, Peer>> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the interval between a leader's heartbeats.
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        Duration::from_millis(self.timing.heartbeat_ms)
+    }
+
+    /// Returns the margin of the slowest link.
+    pub(crate) fn margin(&self) -> Duration {
+        Duration::from_millis(self.margin_ms.load(Ordering::Relaxed))
+    }
+
+    /// Returns the round trip to `node`, as last measured, or else zero.
+    pub(crate) fn round_trip(&self, node: u64) -> Duration {
+        self.peers().get(&node).and_then(|peer| peer.round_trip).unwrap_or_default()
+    }
+
+    /// Returns the silence after which `node` is considered lost; for `None`, the longest of any node.
+    pub(crate) fn silence_max(&self, node: Option<u64>) -> Duration {
+        self.fast_silence_max() + node.map_or_else(|| self.margin(), |node| self.margin_for(self.round_trip(node)))
+    }
+
+    /// Returns an election timeout between the minimum and the maximum, chosen by `random`.
+    pub(crate) fn election_timeout(&self, random: u64) -> Duration {
+        let Timing { election_min_ms: min, election_max_ms: max, .. } = self.timing;
+        Duration::from_millis(min + random % max.saturating_sub(min).max(1))
+    }
+
+    fn fast_silence_max(&self) -> Duration {
+        Duration::from_millis(self.timing.election_max_ms)
+    }
+
+    fn margin_for(&self, round_trip: Duration) -> Duration {
+        let margin = match self.timing.leader_timeout_ms {
+            Some(fixed_ms) => Duration::from_millis(fixed_ms).saturating_sub(self.fast_silence_max()),
+            None => {
+                // Continuous, so that both ends of a link arrive at nearly the same value.
+                let slowness = round_trip.saturating_sub(FAST_MAX).div_duration_f64(SLOW_MIN - FAST_MAX).min(1.0);
+                (SPIKE + round_trip * MARGIN_ROUND_TRIPS).mul_f64(slowness)
+            }
+        };
+        margin.min(LEADER_TIMEOUT_MAX.saturating_sub(self.fast_silence_max()))
+    }
+
+    fn update_margin(&self, peers: &BTreeMap<u64, Peer>) {
+        let slowest = peers.values().filter_map(|peer| peer.round_trip).max().unwrap_or_default();
+        self.margin_ms.store(millis(self.margin_for(slowest)), Ordering::Relaxed);
+    }
+
+    /// Records that `node` responded after `sample`.
+    pub(crate) fn record_round_trip(&self, node: u64, sample: Duration) {
+        let mut peers = self.peers();
+        let peer = peers.entry(node).or_default();
+        if peer.samples.len() == SAMPLES {
+            peer.samples.pop_front();
+        }
+        peer.samples.push_back(sample);
+        let mut sorted = Vec::from(peer.samples.clone());
+        sorted.sort_unstable();
+        let round_trip = sorted.get((sorted.len() - 1) / 2).copied().unwrap_or(sample);
+        (peer.round_trip, peer.failure) = (Some(round_trip), None);
+        let is_slow = if peer.is_slow { round_trip > FAST_MAX } else { round_trip >= SLOW_MIN };
+        let changed = peer.samples.len() == SAMPLES && std::mem::replace(&mut peer.is_slow, is_slow) != is_slow;
+        self.update_margin(&peers);
+        drop(peers);
+        if changed {
+            tracing::info!(
+                node = format!("{node:016x}"),
+                round_trip_ms = millis(round_trip),
+                leader_timeout_ms = millis(self.silence_max(Some(node))),
+                "the link to a node is {}",
+                if is_slow { "slow" } else { "fast again" }
+            );
+        }
+    }
+
+    /// Records why `node` is unreachable. Its round trip still counts, because it may return on the same link.
+    pub(crate) fn record_failure(&self, node: u64, reason: String) {
+        self.peers().entry(node).or_default().failure = Some(reason);
+    }
+
+    /// Records why `node` denied this node its vote, or `None` if it granted it.
+    pub(crate) fn record_denial(&self, node: u64, reason: Option<&'static str>) {
+        self.peers().entry(node).or_default().denial = reason;
+    }
+
+    /// Describes why this node lacks the vote of `node`. Returns `None` if there is no known reason.
+    pub(crate) fn why_no_vote(&self, node: u64) -> Option<String> {
+        let peers = self.peers();
+        let peer = peers.get(&node)?;
+        match (&peer.failure, peer.denial, peer.round_trip) {
+            (Some(failure), ..) => Some(format!("is unreachable ({failure})")),
+            (None, Some(denial), Some(round_trip)) => Some(format!("{denial} (round trip {} ms)", millis(round_trip))),
+            _ => None,
+        }
+    }
+
+    /// Forgets all nodes but `members`.
+    pub(crate) fn retain(&self, members: &[u64]) {
+        let mut peers = self.peers();
+        peers.retain(|node, _| members.contains(node));
+        self.update_margin(&peers);
+    }
+
+    /// Records the last index of the leader's log.
+    pub(crate) fn record_log_end(&self, now: Instant, index: u64) {
+        let mut ends = self.log_ends.lock().unwrap_or_else(PoisonError::into_inner);
+        if ends.len() == LOG_ENDS_MAX {
+            ends.pop_front();
+        }
+        ends.push_back((now, index));
+    }
+
+    /// Returns the number of entries that the leader appended in the last `period`.
+    fn appended_within(&self, period: Duration) -> u64 {
+        let ends = self.log_ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some((now, last)) = ends.back() else { return 0 };
+        let first = ends.iter().find(|(at, _)| *now - *at <= period);
+        first.map_or(0, |(_, first)| last.saturating_sub(*first))
+    }
+
+    /// Returns the status of the link to `node`.
+    pub(crate) fn link(&self, node: u64) -> LinkStatus {
+        let (measured, failure) =
+            self.peers().get(&node).map(|peer| (peer.round_trip, peer.failure.clone())).unwrap_or_default();
+        let round_trip = measured.unwrap_or_default();
+        LinkStatus {
+            round_trip: measured.filter(|_| failure.is_none()),
+            failure,
+            margin: self.margin_for(round_trip),
+            in_transit: self.appended_within(round_trip * 2),
+        }
+    }
+}
+
+/// Returns `duration` in whole milliseconds.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn measured(timing: Timing, samples_ms: &[u64]) -> Timeouts {
+        let timeouts = Timeouts::new(timing);
+        samples_ms.iter().for_each(|ms| timeouts.record_round_trip(2, Duration::from_millis(*ms)));
+        timeouts
+    }
+
+    #[test]
+    fn leader_timeout_follows_the_median_round_trip() {
+        for (samples_ms, timeout_ms) in [
+            (&[][..], 500),
+            (&[0], 500),
+            (&[10], 500),
+            (&[20], 1560),
+            (&[80], 1740),
+            (&[300], 2400),
+            (&[60_000], 10_000),
+            (&[1, 1, 1, 1000, 1000], 500),
+            (&[1, 1, 1, 1, 300, 300, 300], 2400),
+            (&[300, 300, 300, 300, 1, 1, 1], 500),
+        ] {
+            let timeouts = measured(Timing::default(), samples_ms);
+            assert_eq!(millis(timeouts.silence_max(Some(2))), timeout_ms, "{samples_ms:?}");
+            assert_eq!(millis(timeouts.silence_max(None)), timeout_ms, "{samples_ms:?}");
+            assert_eq!(millis(timeouts.silence_max(Some(3))), 500, "another link is unaffected");
+        }
+    }
+
+    #[test]
+    fn configured_leader_timeout_overrides_the_measurement() {
+        for samples_ms in [&[][..], &[1], &[900]] {
+            let timeouts = measured(Timing { leader_timeout_ms: Some(2000), ..Timing::default() }, samples_ms);
+            assert_eq!([Some(2), None].map(|node| millis(timeouts.silence_max(node))), [2000, 2000]);
+        }
+    }
+
+    #[test]
+    fn unreachable_node_keeps_its_margin_until_it_is_removed() {
+        let timeouts = measured(Timing::default(), &[300]);
+        timeouts.record_denial(2, Some("has a longer log"));
+        assert_eq!(timeouts.why_no_vote(2).unwrap(), "has a longer log (round trip 300 ms)");
+        timeouts.record_failure(2, "connection refused".to_owned());
+        assert_eq!(timeouts.why_no_vote(2).unwrap(), "is unreachable (connection refused)");
+        assert_eq!((timeouts.link(2).round_trip, millis(timeouts.margin())), (None, 1900));
+        timeouts.retain(&[3]);
+        assert_eq!(timeouts.margin(), Duration::ZERO);
+    }
+
+    #[test]
+    fn entries_in_transit_grow_with_the_round_trip() {
+        let (timeouts, start) = (measured(Timing::default(), &[300]), Instant::now());
+        (0..100).for_each(|beat| timeouts.record_log_end(start + Duration::from_millis(60 * beat), 200 * beat));
+        assert_eq!((timeouts.link(2).in_transit, timeouts.link(3).in_transit), (2000, 0));
+    }
+}
