@@ -104,7 +104,7 @@ async fn join(worker: &Worker, source: IpAddr, presented: &PresentedToken<'_>) -
         if *why == RejectReason::Token {
             app.cluster.record_invalid_token(source, now.seconds());
         }
-        tracing::warn!(source = %source, ?why, reason = %text, "rejected a join request");
+        tracing::warn!(source = %source, reason = %text, "rejected a join request");
         drop(worker.record(&audit_context, EventOutcome::Deny, Some("ACCESS_DENIED")).await);
     }
     response
@@ -194,6 +194,11 @@ async fn admit(
     let seal_key = params.seal_key.as_ref().map(seal_key).transpose()?;
     // A retry with the same CSR comes from the same node, since only that node has the key.
     let csr_digest = hex::encode(Sha256::digest(&csr));
+    // A restore holds this lock from its check that there is no other node until the state is replaced.
+    let _guard = app.cluster.changing.lock().await;
+    if app.cluster.is_recovering() {
+        return Ok(JoinResponse::refused(RejectReason::Busy, "the cluster is being restored; try again"));
+    }
     app.audit_ready()?;
     let intent = audit_context.intent(app.barrier.entropy(), now);
     let (outcome, _) = app

@@ -138,6 +138,47 @@ fn forms_three_node_cluster_with_join_tokens() {
     one.0.stop();
 }
 
+/// Sends and returns bodies that are not text. HTTP/1.0 has no chunks.
+fn snapshot_request(founder: &(Running, String), method: &str, body: &[u8]) -> (u16, Vec<u8>) {
+    use std::io::{Read as _, Write as _};
+    let (root, length) = (&founder.1, body.len());
+    let mut stream = std::net::TcpStream::connect(founder.0.app.config.listen.address).unwrap();
+    let headers = format!("host: x\r\nx-vault-token: {root}\r\ncontent-length: {length}\r\n");
+    write!(stream, "{method} /v1/sys/storage/raft/snapshot HTTP/1.0\r\n{headers}\r\n").unwrap();
+    stream.write_all(body).unwrap();
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    let body_at = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap() + 4;
+    (String::from_utf8_lossy(&response[9..12]).parse().unwrap(), response.split_off(body_at))
+}
+
+#[test]
+fn no_node_is_admitted_during_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let one = founder(dir.path(), "one");
+    let token = create_join_token(&one, &json!({}));
+    // The backup contains the token.
+    let (status, backup) = snapshot_request(&one, "GET", &[]);
+    assert_eq!(status, 200);
+    let (app, two) = (&one.0.app, config(dir.path(), "two"));
+    let held = app.cluster.changing.blocking_lock();
+    let (joined, has_joined) = mpsc::channel();
+    std::thread::scope(|scope| {
+        let restoring = scope.spawn(|| snapshot_request(&one, "POST", &backup));
+        wait_until("the restore is about to install the backup", || app.rotating.try_lock().is_err());
+        // Not awaited: the node keeps trying to reach the cluster that the restore dissolves.
+        std::thread::spawn(move || joined.send(join(&two, &token).is_ok()).ok());
+        let early = has_joined.recv_timeout(Duration::from_secs(1));
+        drop(held);
+        assert!(early.is_err(), "the join did not wait for the restore");
+        let (status, body) = restoring.join().unwrap();
+        assert_eq!(status, 204, "{}", String::from_utf8_lossy(&body));
+    });
+    assert_eq!(members(&one).len(), 1);
+    assert_ne!(has_joined.try_recv(), Ok(true), "the node was told that it is a member");
+    one.0.stop();
+}
+
 #[test]
 fn removed_node_runs_until_removal_commits() {
     let dir = tempfile::tempdir().unwrap();
