@@ -1,6 +1,6 @@
 //! A cluster of `keyward` processes, set up as an operator would, with fault injection.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use crate::client::Client;
 use crate::disk::Disk;
 use crate::network::Network;
+use crate::proxy::Proxies;
 use crate::reservation::Reservation;
 use crate::server::{Server, binary};
 use crate::{slow_disk, suite};
@@ -25,6 +26,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const LOOPBACK_START: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 const LOOPBACK_BLOCK: u32 = 16;
 const LOOPBACK_BLOCKS: u32 = 1 << 16;
+/// The port of a node's proxy.
+const PROXY_PORT: u16 = 8202;
 /// The mount that clients work on: KV v2, and no version is ever pruned.
 pub const MOUNT: &str = "secret";
 
@@ -36,6 +39,7 @@ pub struct Cluster {
     pub root: String,
     // Fields are dropped in this order: processes before their network and directories.
     network: Option<Network>,
+    proxies: Option<Proxies>,
     folder: TempDir,
     /// A block of loopback addresses. Each node has its own address, so it keeps its ports across restarts.
     loopback: Reservation,
@@ -64,12 +68,17 @@ pub struct Node {
 impl Cluster {
     /// Starts `nodes` voters, each on its own loopback address.
     pub fn start(nodes: usize) -> Self {
-        Self::bootstrap(nodes, None, binary())
+        Self::empty(None).bootstrap(nodes, binary())
     }
 
     /// Like [`Cluster::start`], with the binary of another release.
     pub fn of_release(binary: &Path, nodes: usize) -> Self {
-        Self::bootstrap(nodes, None, binary)
+        Self::empty(None).bootstrap(nodes, binary)
+    }
+
+    /// Like [`Cluster::start`], with a proxy that adds `round_trip` at each node's advertised address.
+    pub fn behind_proxies(nodes: usize, round_trip: Duration) -> Self {
+        Self { proxies: Some(Proxies::new(round_trip)), ..Self::empty(None) }.bootstrap(nodes, binary())
     }
 
     /// Starts voters in separate network namespaces, or records a skip if this machine cannot.
@@ -79,7 +88,7 @@ impl Cluster {
 
     /// Like [`Cluster::in_namespaces`], with namespaces for `more` additional nodes.
     pub fn in_namespaces_with_spare(nodes: usize, more: usize) -> Option<Self> {
-        Network::new(nodes + more).map(|network| Self::bootstrap(nodes, Some(network), binary()))
+        Network::new(nodes + more).map(|network| Self::empty(Some(network)).bootstrap(nodes, binary()))
     }
 
     /// Returns a loopback cluster without nodes, for the caller to bootstrap.
@@ -91,11 +100,19 @@ impl Cluster {
         let lock_exclusive = exclusive_lock();
         let folder = tempfile::tempdir().unwrap();
         let loopback = Reservation::new("loopback", 0..LOOPBACK_BLOCKS);
-        Self { nodes: Vec::new(), root: String::new(), network, folder, loopback, _exclusive: lock_exclusive }
+        Self {
+            nodes: Vec::new(),
+            root: String::new(),
+            network,
+            proxies: None,
+            folder,
+            loopback,
+            _exclusive: lock_exclusive,
+        }
     }
 
-    fn bootstrap(nodes: usize, network: Option<Network>, binary: &Path) -> Self {
-        let mut cluster = Self::empty(network);
+    fn bootstrap(self, nodes: usize, binary: &Path) -> Self {
+        let mut cluster = self;
         let founder = cluster.add();
         binary.clone_into(&mut cluster.nodes[founder].binary);
         cluster.launch(founder, &[]).unwrap();
@@ -120,7 +137,16 @@ impl Cluster {
             Some(network) => network.address(number),
             None => Ipv4Addr::from(LOOPBACK_START.to_bits() + self.loopback.number * LOOPBACK_BLOCK + number as u32),
         };
-        self.nodes.push(Node::new(self.folder.path(), number, ip));
+        let mut node = Node::new(self.folder.path(), number, ip);
+        if let Some(proxies) = &mut self.proxies {
+            let advertised = SocketAddr::from((ip, PROXY_PORT));
+            proxies.add(advertised, node.node_address.parse().unwrap());
+            node.node_address = advertised.to_string();
+            node.configure(|table| {
+                table["cluster"].as_table_mut().unwrap().insert("advertise".to_owned(), advertised.to_string().into());
+            });
+        }
+        self.nodes.push(node);
         number
     }
 
@@ -187,6 +213,11 @@ impl Cluster {
     /// The network of a cluster that runs in namespaces.
     pub fn network(&self) -> &Network {
         self.network.as_ref().expect("a cluster in network namespaces")
+    }
+
+    /// The proxies of a cluster that runs behind them.
+    pub fn proxies(&self) -> &Proxies {
+        self.proxies.as_ref().expect("a cluster behind proxies")
     }
 
     /// Nodes that run and are not paused.

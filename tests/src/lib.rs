@@ -2,8 +2,9 @@
 //!
 //! - Nodes: [`server`] starts and kills `keyward` processes, if needed on a small [`disk`] or a [`slow_disk`]. [`client`] sends
 //!   them raw HTTP.
-//! - Clusters: [`cluster`] runs several nodes and injects faults, and [`network`] partitions them. [`load`] runs clients and records
-//!   a [`history`], which [`order`] and [`linearizable`] check with the help of [`owners`]. [`uses`] is a load on grants.
+//! - Clusters: [`cluster`] runs several nodes and injects faults, [`network`] partitions them and [`proxy`] delays their
+//!   links. [`load`] runs clients and records a [`history`], which [`order`] and [`linearizable`] check with the help of
+//!   [`owners`]. [`uses`] is a load on grants.
 //! - Other programs: [`hashicorp`] and [`minio`].
 //! - Checks: [`replay`] compares responses with recorded ones, and [`disguise`] searches for leaked secrets.
 //! - Environment: [`suite`] has directories, waiting and seeds, [`prerequisite`] finds programs and records skips, and
@@ -29,6 +30,8 @@ pub mod hashicorp;
 pub mod minio;
 
 pub mod network;
+
+pub mod proxy;
 
 pub mod cluster;
 

@@ -1,11 +1,10 @@
-//! One network namespace per node, joined by a bridge. Links between nodes can be delayed, or cut in one or both
+//! One network namespace per node, joined by a bridge. Links between nodes can be cut in one or both
 //! directions. Test clients sit on the bridge and can reach every node despite cuts.
 //!
-//! Needs root, `ip` and `nft`; delays need `tc` and a kernel with netem.
+//! Needs root, `ip` and `nft`.
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -116,18 +115,6 @@ impl Network {
         expressions.filter_map(|expression| expression["counter"]["packets"].as_u64()).sum()
     }
 
-    /// Delays what a node sends by `delay`, plus or minus `jitter`. Records a skip and returns false if the kernel cannot.
-    pub fn delay(&self, node: usize, delay: Duration, jitter: Duration) -> bool {
-        let [delay, jitter] = [delay, jitter].map(|time| format!("{}us", time.as_micros()));
-        let netem = ["tc", "qdisc", "replace", "dev", "eth0", "root", "netem", "delay", &delay, &jitter];
-        prerequisite::require("netem", self.inside(node, &netem, "")).is_some()
-    }
-
-    /// Undoes [`Network::delay`].
-    pub fn remove_delay(&self, node: usize) {
-        self.inside(node, &["tc", "qdisc", "del", "dev", "eth0", "root"], "").unwrap();
-    }
-
     fn inside(&self, node: usize, command: &[&str], input: &str) -> Result<String, String> {
         run("ip", &[&["netns", "exec", &self.namespace(node)], command].concat(), input)
     }
@@ -202,6 +189,7 @@ fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String>
 mod tests {
     use std::io::ErrorKind;
     use std::net::{TcpListener, TcpStream};
+    use std::time::Duration;
 
     use super::*;
 

@@ -488,23 +488,6 @@ fn step_down_until(cluster: &Cluster, is_wanted: impl Fn(usize) -> bool) {
     });
 }
 
-#[test]
-fn slow_links_preserve_leadership_and_consistency() {
-    let Some(cluster) = Cluster::in_namespaces(3) else { return };
-    if !ALL.into_iter().all(|node| cluster.network().delay(node, Duration::from_millis(15), Duration::from_millis(5))) {
-        return;
-    }
-    let mut rng = SeededRng::from_env("cluster, slow");
-    let load = Load::new("slow", &mut rng);
-    let (mut run, ()) = load::run(&Targets::new(&cluster, &ALL), &load, |watch| {
-        let leader = leader(&cluster);
-        watch.progress(2 * OPERATIONS_MIN);
-        assert_eq!(cluster.leader_among(&ALL), Some(leader), "a slow link must not cause an election");
-    });
-    assert_eq!(run.failure_count(), 0, "{:?}", run.failures);
-    check_history(&cluster, &mut run, "slow");
-}
-
 /// A randomly injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {

@@ -11,6 +11,7 @@ mod faults;
 mod grants;
 mod join;
 mod kubernetes;
+mod latency;
 mod linearizable;
 mod logins;
 mod recover;
