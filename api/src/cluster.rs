@@ -17,6 +17,9 @@ pub struct Members {
     /// The current Raft term.
     #[serde(deserialize_with = "lenient")]
     pub term: Option<u64>,
+    /// The silence after which a leader on the slowest link is considered lost, in milliseconds.
+    #[serde(deserialize_with = "lenient")]
+    pub leader_timeout_ms: Option<u64>,
     /// How many voters can fail without loss of quorum.
     #[serde(deserialize_with = "lenient")]
     pub can_be_lost: Option<u64>,
@@ -56,6 +59,15 @@ pub struct Member {
     /// Milliseconds since its last message.
     #[serde(deserialize_with = "lenient")]
     pub last_heard_ms: Option<u64>,
+    /// The round trip to it in milliseconds, from the node that responded.
+    #[serde(deserialize_with = "lenient")]
+    pub round_trip_ms: Option<f64>,
+    /// Why the node that responded cannot reach it.
+    #[serde(deserialize_with = "lenient")]
+    pub link_error: Option<String>,
+    /// Why a learner does not vote yet.
+    #[serde(deserialize_with = "lenient")]
+    pub no_vote_reason: Option<String>,
     /// The address for traffic between nodes.
     #[serde(deserialize_with = "lenient")]
     pub node_address: Option<String>,

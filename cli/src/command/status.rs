@@ -100,6 +100,7 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     if let Some(can_be_lost) = cluster.can_be_lost.filter(|_| voters > 1) {
         row("Can Be Lost", json!(format!("{can_be_lost} of {voters} nodes")));
     }
+    row("Leader Timeout", json!(cluster.leader_timeout_ms.filter(|_| voters > 1).map(|ms| format!("{ms} ms"))));
     let backups: Option<BackupStatus> = leader.get("backups").and_then(decode);
     for (label, text) in backups.iter().flat_map(|backups| backups::rows(backups, seal.paused == Some(true))) {
         row(label, json!(text));

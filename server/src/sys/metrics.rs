@@ -188,6 +188,7 @@ impl Collector {
     fn members(&mut self, worker: &Worker, status: &Status) {
         let (lag, silence) =
             (Family::<Labels, U64Gauge>::default(), Family::<Labels, Gauge<f64, AtomicU64>>::default());
+        let round_trip = Family::<Labels, Gauge<f64, AtomicU64>>::default();
         // Unreadable node names must not block the metrics, which help to diagnose the cause.
         let nodes = rows::nodes(worker.reader()).unwrap_or_default();
         let now = worker.app.barrier.now();
@@ -199,6 +200,9 @@ impl Collector {
             if let Some((committed, matched)) = status.committed.zip(member.matched) {
                 lag.get_or_create(&labels).set(committed.saturating_sub(matched));
             }
+            if let Some(time) = member.link.round_trip {
+                round_trip.get_or_create(&labels).set(time.as_secs_f64());
+            }
             // A member that never responded to this leader, such as its dead predecessor, is silent since the election.
             if let Some(heard_ms) = member.heard_ms.or(leading_ms) {
                 silence.get_or_create(&labels).set(heard_ms as f64 / 1000.0);
@@ -206,6 +210,7 @@ impl Collector {
         }
         self.0.register("member_lag_entries", "Committed entries not yet acknowledged by a member", lag);
         self.0.register_with_unit("member_silence", "Time since a member last responded", Unit::Seconds, silence);
+        self.0.register_with_unit("member_round_trip", "Round trip to a reachable member", Unit::Seconds, round_trip);
     }
 
     fn traffic(&mut self, app: &App) {

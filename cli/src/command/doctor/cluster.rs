@@ -7,10 +7,13 @@ use keyward_api::cluster::Member;
 use super::node::{LOG, is_audit_failure};
 use super::report::{Check, Report, count, span, split};
 use super::survey::{Node, Survey};
+use crate::command::operator::cluster::round_trip;
 use crate::error::CliError;
 
 /// A member that lags by more log entries gets a warning.
 const LAG_MAX: u64 = 10_000;
+/// A leader timeout of fewer round trips gets a warning.
+const ROUND_TRIPS_MIN: f64 = 3.0;
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     failed_requests(survey, report);
@@ -21,6 +24,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
             peer(survey, member, report);
         }
         quorum(survey, report);
+        round_trips(survey, report);
         lag(survey, report);
     }
     versions(survey, report);
@@ -130,12 +134,12 @@ fn peer(survey: &Survey, member: &Member, report: &mut Report) {
     let (role, runs) = (member.role.as_deref().unwrap_or_default(), node.is_some_and(Node::is_reachable));
     let finding = if role != "voter" {
         let fix = format!("keyward operator members    # if it stays so: keyward operator remove {name}");
-        report
-            .warn(Check::Peers, &format!("does not vote ({role})"), "it does not count for a majority", &fix)
-            .see("cluster")
+        let what = format!("does not vote ({role}){}", cause(member.no_vote_reason.as_deref()));
+        report.warn(Check::Peers, &what, "it does not count for a majority", &fix).see("cluster")
     } else if !is_connected(member) && runs {
+        let address = member.node_address.as_deref().unwrap_or_default();
         let what =
-            format!("runs, but is not reached at its node port {}", member.node_address.as_deref().unwrap_or_default());
+            format!("runs, but is not reached at its node port {address}{}", cause(member.link_error.as_deref()));
         let why = "a firewall, a wrong cluster.advertise or a wrong clock keeps it from voting";
         report.fail(Check::Peers, &what, why, &format!("{LOG}    # on {name}")).see("incidents/no-leader")
     } else if !is_connected(member) {
@@ -157,6 +161,25 @@ fn peer(survey: &Survey, member: &Member, report: &mut Report) {
         return;
     };
     finding.on(Some(&name));
+}
+
+fn cause(reason: Option<&str>) -> String {
+    reason.map(|reason| format!(": {reason}")).unwrap_or_default()
+}
+
+/// Reports the longest round trip, and warns if the leader timeout is too short for it.
+fn round_trips(survey: &Survey, report: &mut Report) {
+    let measured = survey.members().iter().filter_map(|member| Some((member, member.round_trip_ms?)));
+    let slowest = measured.max_by(|(_, a), (_, b)| a.total_cmp(b));
+    let Some(((member, ms), timeout_ms)) = slowest.zip(survey.cluster.leader_timeout_ms) else { return };
+    if ms * ROUND_TRIPS_MIN <= timeout_ms as f64 {
+        report.ok(Check::Peers, &format!("round trips up to {}; leader timeout {timeout_ms} ms", round_trip(ms)));
+    } else {
+        let what = format!("a round trip of {} is too long for the leader timeout of {timeout_ms} ms", round_trip(ms));
+        let fix = "keyward server check-config    # after you raise or remove cluster.leader_timeout_ms";
+        let finding = report.warn(Check::Peers, &what, "elections may fail, or replace a healthy leader", fix);
+        finding.on(Some(&survey.name(member))).see("cluster");
+    }
 }
 
 fn quorum(survey: &Survey, report: &mut Report) {

@@ -78,6 +78,15 @@ fn a_member_far_behind_is_a_warning() {
 }
 
 #[test]
+fn a_leader_timeout_of_few_round_trips_is_a_warning() {
+    for (timeout_ms, status) in [(2400, Status::Ok), (500, Status::Warn)] {
+        let members = json!([{"role": "voter", "candidacy": "willing", "round_trip_ms": 300.5}]);
+        let cluster = json!({"leader": "1", "leader_timeout_ms": timeout_ms, "members": members});
+        assert_eq!(verdict(&Survey { cluster: decode(&cluster), ..Survey::default() }, Check::Peers), status);
+    }
+}
+
+#[test]
 fn token_is_sent_to_other_machines_only_over_tls() {
     for (entry, member, follows) in [
         ("https://a.example", "https://b.example", true),

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use keyward_api::cluster::{self as api, Members};
+use keyward_model::text::printable;
 use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
 
@@ -95,14 +96,32 @@ pub(crate) fn members(session: &mut Session) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Warns if there is no leader or a member cannot become leader.
+/// Warns if there is no leader, or a member does not vote, is unreachable or cannot become leader.
 pub(crate) fn warn_of_problems(session: &mut Session, data: &Members) {
     if data.leader.is_none() {
         session.output.hint("no node leads: writes fail, and the members' lag is unknown");
     }
+    for line in data.members.iter().filter_map(problem) {
+        session.output.hint(&printable(&line));
+    }
     if data.members.iter().any(|member| member.candidacy.as_deref() == Some("barred")) {
         session.output.hint("a node that cannot lead is sealed, or shutting down: check it with `keyward status`");
     }
+}
+
+/// Describes why a member does not vote or is unreachable.
+fn problem(member: &api::Member) -> Option<String> {
+    let name = cell_or_dash(member.name.as_ref().or(member.raft_id.as_ref()));
+    match (&member.no_vote_reason, &member.link_error) {
+        (Some(reason), _) => Some(format!("{name} does not vote yet: {reason}")),
+        (None, Some(error)) => Some(format!("{name} is unreachable: {error}")),
+        (None, None) => None,
+    }
+}
+
+/// Formats a round trip, with a decimal only if it is short.
+pub(crate) fn round_trip(ms: f64) -> String {
+    if ms < 10.0 { format!("{ms:.1} ms") } else { format!("{ms:.0} ms") }
 }
 
 /// The headers of the members table.
@@ -118,6 +137,7 @@ pub(crate) const HEADERS: &[&str] = &[
     "API Address",
     "Certificate Ends",
     "Version",
+    "Round Trip",
 ];
 
 /// The rows of the members table.
@@ -147,6 +167,7 @@ pub(crate) fn rows(data: &Members) -> Vec<Vec<String>> {
             cell_or_dash(member.api_address.as_ref()),
             cell_or_dash(member.certificate_until.as_ref()),
             cell_or_dash(member.version.as_ref()),
+            cell_or_dash(member.round_trip_ms.map(round_trip).as_ref()),
         ]
     };
     data.members.iter().map(row).collect()
@@ -236,11 +257,15 @@ mod tests {
              "candidacy": "willing",
              "last_heard_ms": null, "node_address": "h:1", "api_address": "https://h:2", "certificate_until": "t"},
             {"id": null, "raft_id": "2", "name": null, "role": "leaving", "leader": false, "lag": null,
+             "round_trip_ms": 80.4, "link_error": "refused",
              "last_heard_ms": 12, "node_address": "h:3", "api_address": null, "certificate_until": null},
         ]});
         let rows = rows(&keyward_api::decode(&data));
         assert!(rows.iter().all(|row| row.len() == HEADERS.len()));
         assert_eq!(rows[0][..7], ["a", "one", "voter", "*", "yes", "0", "answers here"]);
         assert_eq!(rows[1][..7], ["2", "-", "leaving", "", "-", "-", "12 ms ago"]);
+        assert_eq!([rows[0].last().unwrap(), rows[1].last().unwrap()], ["-", "80 ms"]);
+        let members: Members = keyward_api::decode(&data);
+        assert_eq!(Vec::from_iter(members.members.iter().filter_map(problem)), ["2 is unreachable: refused"]);
     }
 }
