@@ -93,6 +93,8 @@ async fn delay_that_sets_in_costs_no_election() {
 async fn far_node_does_not_slow_the_near_ones_and_can_lead() {
     let latency = Latency::new(&[3], 300);
     let cluster = Cluster::with_latency(&latency, Timing::default()).await;
+    // The near nodes have formed the cluster without waiting for the far one.
+    await_measured(&cluster, 3, 300).await;
     assert_serves(&cluster).await;
     eventually("only the far link has a margin", || {
         let margins = cluster.node(2).members().into_iter().map(|member| member.link.margin);
