@@ -39,14 +39,16 @@ impl Operation {
 pub struct Capabilities(u16);
 
 /// Every capability name with its bit, in alphabetical order, which is the order they are reported in.
-const NAMES: [(&str, Capabilities); 9] = [
+const NAMES: [(&str, Capabilities); 11] = [
     ("create", Capabilities::CREATE),
     ("delete", Capabilities::DELETE),
     ("deny", Capabilities::DENY),
     ("list", Capabilities::LIST),
     ("patch", Capabilities::PATCH),
     ("read", Capabilities::READ),
+    ("recover", Capabilities::RECOVER),
     ("scan", Capabilities::SCAN),
+    ("subscribe", Capabilities::SUBSCRIBE),
     ("sudo", Capabilities::SUDO),
     ("update", Capabilities::UPDATE),
 ];
@@ -72,6 +74,12 @@ impl Capabilities {
     pub const PATCH: Self = Self(1 << 7);
     /// List all levels.
     pub const SCAN: Self = Self(1 << 8);
+    /// Vault's capability for event streams. No operation here requires it.
+    pub const SUBSCRIBE: Self = Self(1 << 9);
+    /// Vault's capability for recovery from a loaded snapshot. No operation here requires it.
+    pub const RECOVER: Self = Self(1 << 10);
+    /// Every capability that grants something.
+    pub(crate) const GRANTING: Self = Self(!Self::DENY.0);
 
     /// Returns the capability with this name (case-sensitive), or `None`.
     pub fn from_name(word: &str) -> Option<Self> {
@@ -88,6 +96,12 @@ impl Capabilities {
     #[must_use]
     pub const fn intersection(self, other: Self) -> Self {
         Self(self.0 & other.0)
+    }
+
+    /// The capabilities of this set that are not in `other`.
+    #[must_use]
+    pub(crate) const fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
     }
 
     /// Whether all of `other` is in this set.
@@ -123,12 +137,11 @@ impl Capabilities {
         NAMES.iter().filter(|(_, bit)| self.contains(*bit)).map(|(name, _)| *name).collect()
     }
 
-    /// Like [`Self::names`], but with the newest capabilities (`patch`, `scan`) last, as in
+    /// Like [`Self::names`], but with the newest capabilities last, as in
     /// `sys/internal/ui/resultant-acl`.
     pub fn names_newest_last(self) -> Vec<&'static str> {
-        let (latest, mut words): (Vec<_>, Vec<_>) =
-            self.names().into_iter().partition(|word| matches!(*word, "patch" | "scan"));
-        words.extend(latest);
+        let mut words = self.names();
+        words.sort_by_key(|word| ["patch", "scan", "subscribe", "recover"].iter().position(|newer| newer == word));
         words
     }
 }

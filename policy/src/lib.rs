@@ -35,7 +35,7 @@ pub use capability::{Capabilities, Operation};
 pub use filter::KeysFilter;
 pub use names::sanitize_policies;
 pub use parameters::Parameters;
-pub use rule::{Limits, Policy, RequiredParameter, Rule};
+pub use rule::{ForeignFeatures, Limits, Policy, RequiredParameter, Rule};
 pub use sudo::needs_sudo;
 pub use template::{Alias, Entity, Group, Subject};
 pub use text::{PolicyError, format, parse, parse_strict};

@@ -24,6 +24,19 @@ pub struct Policy {
     pub expires: Option<Timestamp>,
     /// Whether the text could not be parsed. Its denials are unknown, so a token with this policy is denied everything.
     pub unreadable: bool,
+    /// What the text uses of the features that Keyward lacks.
+    pub foreign: ForeignFeatures,
+}
+
+/// Features of Vault and OpenBao that a policy may name although Keyward lacks them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ForeignFeatures {
+    /// `subscribe`, `subscribe_event_types` or `recover`, which allow nothing here.
+    pub operations: bool,
+    /// A `control_group`. What it controls is denied, since nobody can approve a request here.
+    pub control_group: bool,
+    /// `mfa_methods`, which have no effect, as in OpenBao and in Vault without a licence.
+    pub mfa_methods: bool,
 }
 
 impl Policy {
@@ -99,6 +112,8 @@ pub struct Limits {
     pub pagination_limit: Option<u64>,
     /// The filter for the keys of a list response.
     pub keys_filter: Option<KeysFilter>,
+    /// The capabilities that need the approval of a control group. No rule for the same path grants them.
+    pub controlled: Capabilities,
 }
 
 impl Limits {
@@ -121,6 +136,7 @@ impl Limits {
         self.min_wrapping_ttl = smaller(self.min_wrapping_ttl, other.min_wrapping_ttl);
         self.max_wrapping_ttl = smaller(self.max_wrapping_ttl, other.max_wrapping_ttl);
         self.pagination_limit = smaller(self.pagination_limit, other.pagination_limit);
+        self.controlled = self.controlled.union(other.controlled);
         if self.keys_filter.is_none() {
             self.keys_filter.clone_from(&other.keys_filter);
         }

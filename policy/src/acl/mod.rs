@@ -135,6 +135,7 @@ impl Acl {
                 Pattern::Prefix(path) => acl.tree.insert_prefix(path, at),
                 Pattern::Plus { text, masked } => acl.plus.push(PlusRule::new(text, masked, at)),
             }
+            let capabilities = capabilities.without(limits.controlled);
             let limits = (!limits.is_empty()).then(|| Box::new(limits));
             acl.entries.push(Entry { pattern, capabilities, limits });
         }

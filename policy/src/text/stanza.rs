@@ -11,13 +11,14 @@ use super::{RULES_MAX, duration, quote};
 use crate::capability::Capabilities;
 use crate::filter::KeysFilter;
 use crate::parameters::ParameterLists;
-use crate::rule::{Limits, Policy, RequiredParameter, Rule};
+use crate::rule::{ForeignFeatures, Limits, Policy, RequiredParameter, Rule};
 use crate::template;
 
-const STANZA_KEYS: [&str; 12] = [
+const STANZA_KEYS: [&str; 14] = [
     "allowed_parameters",
     "capabilities",
     "comment",
+    "control_group",
     "denied_parameters",
     "expiration",
     "list_scan_response_keys_filter_path",
@@ -27,6 +28,7 @@ const STANZA_KEYS: [&str; 12] = [
     "pagination_limit",
     "policy",
     "required_parameters",
+    "subscribe_event_types",
 ];
 
 /// Builds a policy from the top-level items.
@@ -41,12 +43,12 @@ pub(super) fn policy(items: Vec<Item>) -> Result<Policy, String> {
         return Err(format!("{} paths are more than {RULES_MAX}", paths.len()));
     }
     for item in paths {
-        policy.rules.push(rule(item)?);
+        policy.rules.push(rule(item, &mut policy.foreign)?);
     }
     Ok(policy)
 }
 
-fn rule(item: Item) -> Result<Rule, String> {
+fn rule(item: Item, foreign: &mut ForeignFeatures) -> Result<Rule, String> {
     let path = item.keys.get(1).map_or("path", String::as_str).to_owned();
     if !template::is_balanced(&path) {
         return Err("failed to validate policy templating: unbalanced templating characters".to_owned());
@@ -72,7 +74,11 @@ fn rule(item: Item) -> Result<Rule, String> {
     let allowed = lists(&fields, "allowed_parameters").map_err(with_path)?;
     let denied = lists(&fields, "denied_parameters").map_err(with_path)?;
     let required = strings(&fields, "required_parameters", "root.required_parameters").map_err(with_path)?;
-    strings(&fields, "mfa_methods", "root.mfa_methods").map_err(with_path)?;
+    foreign.mfa_methods |= !strings(&fields, "mfa_methods", "root.mfa_methods").map_err(with_path)?.is_empty();
+    strings(&fields, "subscribe_event_types", "root.subscribe_event_types").map_err(with_path)?;
+    foreign.operations |= !fields.of("subscribe_event_types").is_empty()
+        || words.iter().any(|word| matches!(word.as_str(), "subscribe" | "recover"));
+    foreign.control_group |= !fields.of("control_group").is_empty();
     let mut pagination_limit = 0;
     for node in fields.of("pagination_limit") {
         pagination_limit = integer(node).map_err(with_path)?;
@@ -111,6 +117,7 @@ fn rule(item: Item) -> Result<Rule, String> {
         max_wrapping_ttl: positive(max),
         pagination_limit: u64::try_from(pagination_limit).ok().filter(|limit| *limit > 0),
         keys_filter: (!filter.is_empty()).then(|| keys_filter(&filter, capabilities)).transpose()?,
+        controlled: controlled(&fields)?,
     };
     Ok(rule)
 }
@@ -134,6 +141,27 @@ fn capabilities(words: Vec<String>, legacy_policy: &str) -> Result<Capabilities,
             Some(bit) => set = set.union(bit),
             None => return Err(format!("invalid capability {}", quote(word))),
         }
+    }
+    Ok(set)
+}
+
+/// The capabilities that the factors of a `control_group` control. A factor that names none, or an unknown one,
+/// controls all.
+fn controlled(fields: &Fields) -> Result<Capabilities, String> {
+    let groups = fields.of("control_group");
+    let mut set = Capabilities::NONE;
+    for group in Fields::inside(groups) {
+        for named in Fields::inside(group.of("factor")) {
+            for factor in named.0.values().flat_map(|nodes| Fields::inside(nodes)) {
+                let words = strings(&factor, "controlled_capabilities", "root.controlled_capabilities")?;
+                let bit = |word: &String| Capabilities::from_name(word).filter(|bit| *bit != Capabilities::DENY);
+                let bits = words.iter().map(|word| bit(word).unwrap_or(Capabilities::GRANTING));
+                set = set.union(bits.reduce(Capabilities::union).unwrap_or(Capabilities::GRANTING));
+            }
+        }
+    }
+    if set == Capabilities::NONE && !groups.is_empty() {
+        return Err("no control group factors provided".to_owned());
     }
     Ok(set)
 }
@@ -203,6 +231,16 @@ impl Fields {
             fields.entry(name).or_default().push(value);
         }
         Self(fields)
+    }
+
+    /// The fields of each block among `nodes`. JSON may put blocks in a list.
+    fn inside(nodes: &[Node]) -> Vec<Self> {
+        let blocks = |node: &Node| match &node.value {
+            Value::Object(items) => vec![Self::new(items.clone())],
+            Value::List(nodes) => Self::inside(nodes),
+            _ => Vec::new(),
+        };
+        nodes.iter().flat_map(blocks).collect()
     }
 
     fn of(&self, name: &str) -> &[Node] {

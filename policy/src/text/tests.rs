@@ -398,3 +398,38 @@ proptest! {
         prop_assert_eq!(&one(&json).path, &path);
     }
 }
+
+#[test]
+fn foreign_features_keep_the_other_rights_and_add_none() {
+    let held = |stanza: &str| {
+        let text =
+            format!(r#"path "*" {{ policy = "sudo" }} path "a" {{ capabilities = ["list"] }} path "a" {{ {stanza} }}"#);
+        crate::Acl::new(&[parse(&text).unwrap().into()], keyward_model::Timestamp(0), &crate::Subject::default())
+            .capabilities("a")
+            .join(" ")
+    };
+    let group =
+        |factors: &str| format!(r#"capabilities = ["read", "update"] control_group = {{ ttl = "4h" {factors} }}"#);
+    let factor =
+        |controls: &str| format!(r#"factor "f" {{ {controls} identity {{ group_names = ["g"] approvals = 1 }} }}"#);
+    let updates = factor(r#"controlled_capabilities = ["update"]"#);
+    for (stanza, expected) in [
+        (r#"capabilities = ["read", "subscribe"] subscribe_event_types = ["*"]"#.to_owned(), "list read subscribe"),
+        (r#"capabilities = ["recover"]"#.to_owned(), "list recover"),
+        (r#"capabilities = ["subscribe", "deny"]"#.to_owned(), "deny"),
+        (group(&updates), "list read"),
+        (group(&factor("")), "deny"),
+        (group(&factor(r#"controlled_capabilities = ["write"]"#)), "deny"),
+        (group(&format!("{updates} {}", factor(""))), "deny"),
+    ] {
+        assert_eq!(held(&stanza), expected, "{stanza}");
+    }
+    for group in [
+        r#"{"factor": {"f": {"controlled_capabilities": ["update"], "identity": {"approvals": 1}}}}"#,
+        r#"[{"ttl": 1, "factor": [{"f": [{"controlled_capabilities": ["update"]}]}]}]"#,
+    ] {
+        let rule = one(&format!(r#"{{"path": {{"a": {{"capabilities": ["update"], "control_group": {group}}}}}}}"#));
+        assert_eq!(rule.limits.controlled, crate::Capabilities::UPDATE, "{group}");
+    }
+    assert!(parse(r#"path "a" { control_group = {} }"#).unwrap_err().to_string().contains("no control group factors"));
+}

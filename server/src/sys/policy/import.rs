@@ -6,10 +6,10 @@ use keyward_core::pipeline::import::{ImportInput, ImportTarget, Importer, Prepar
 use keyward_core::tables::policies;
 use keyward_core::tables::policies::StoredPolicy;
 use keyward_model::{SecretBytes, Table};
-use keyward_policy::DEFAULT_POLICY;
+use keyward_policy::{DEFAULT_POLICY, ForeignFeatures};
 use keyward_state::Draft;
 
-use super::write::NAME_BYTES_MAX;
+use super::write::{NAME_BYTES_MAX, require_format};
 
 /// Importer for policies, keyed by local name.
 pub const POLICY: Importer = Importer {
@@ -43,12 +43,17 @@ fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<
     if is_built_in || name.is_empty() || name.len() > NAME_BYTES_MAX || name != name.trim().to_lowercase() {
         return Err(Refusal::malformed("this policy name is reserved or invalid"));
     }
-    let note = keyward_policy::parse(&policy.text).err().map(|error| error.to_string());
+    let (foreign, note) = match keyward_policy::parse(&policy.text) {
+        Ok(parsed) => (parsed.foreign, None),
+        Err(error) => (ForeignFeatures::default(), Some(error.to_string())),
+    };
     if let Some(why) = note.as_ref().filter(|_| name == "default") {
         return Err(Refusal::malformed(why.clone()));
     }
     let note = note.map(|why| format!("tokens with this policy have no access until it is rewritten: {why}"));
-    Ok(Prepared { state: Some(state_of(&policy)?), note, ..Prepared::new(move |draft| put(draft, name, &policy)) })
+    let state = Some(state_of(&policy)?);
+    let write = move |draft: &mut Draft<'_>| require_format(draft, foreign).and_then(|()| put(draft, name, &policy));
+    Ok(Prepared { state, note, ..Prepared::new(write) })
 }
 
 fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy) -> Result<(), Refusal> {

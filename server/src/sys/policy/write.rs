@@ -1,11 +1,12 @@
 //! Writes and patches policies.
 
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::policies;
 use keyward_core::tables::policies::StoredPolicy;
 use keyward_model::Timestamp;
-use keyward_policy::Operation;
+use keyward_policy::{ForeignFeatures, Operation};
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 
@@ -13,6 +14,9 @@ use super::{PolicyApi, stored, text};
 
 /// Maximum length of a policy name, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 512;
+
+/// The first format whose releases parse `subscribe`, `recover` and `control_group`.
+const FOREIGN_FEATURES_FORMAT: u32 = 6;
 
 /// The `cas` value that requires the policy not to exist.
 const CAS_MUST_NOT_EXIST: i64 = -1;
@@ -23,6 +27,8 @@ struct PolicyParams<'a> {
     /// If set, omitted fields are unchanged; otherwise they are reset.
     patch: bool,
     text: Option<String>,
+    /// What `text` uses of the features that Keyward lacks.
+    foreign: ForeignFeatures,
     /// The expected current version.
     cas: Option<i64>,
     cas_required: Option<bool>,
@@ -65,9 +71,15 @@ pub(super) async fn write(
     };
     let decide = |draft: &mut Draft<'_>| {
         let policy = params.build(draft)?;
+        require_format(draft, params.foreign)?;
         policies::put(draft, &policy)
     };
     context.write_with_response(decide, response).await
+}
+
+/// Ensures that every member can parse a policy. One that cannot would deny its holders everything.
+pub(super) fn require_format(draft: &mut Draft<'_>, foreign: ForeignFeatures) -> Result<(), Refusal> {
+    if foreign.operations || foreign.control_group { formats::require(draft, FOREIGN_FEATURES_FORMAT) } else { Ok(()) }
 }
 
 impl<'a> PolicyParams<'a> {
@@ -106,8 +118,10 @@ impl<'a> PolicyParams<'a> {
             return Err(Refusal::malformed("refusing to update policy as expiration time has already elapsed"));
         }
         let text = given.map(|given| text::decoded(&given)).transpose()?;
-        if let Some(text) = &text {
-            keyward_policy::parse_strict(text).map_err(|error| Refusal::malformed(error.to_string()))?;
+        let parsed = text.as_deref().map(keyward_policy::parse_strict).transpose();
+        let foreign = parsed.map_err(|error| Refusal::malformed(error.to_string()))?.unwrap_or_default().foreign;
+        if foreign.control_group {
+            warnings.push("Keyward has no control groups: requests that would need an approval are denied".into());
         }
         if is_built_in {
             return Err(Refusal::malformed(format!("cannot update \"{name}\" policy")));
@@ -123,6 +137,7 @@ impl<'a> PolicyParams<'a> {
             name,
             patch,
             text,
+            foreign,
             cas: params.int("cas")?,
             cas_required: params.bool("cas_required")?,
             expiry,
