@@ -8,6 +8,8 @@ mod document;
 
 mod echo;
 
+pub(crate) mod keys;
+
 use std::fs;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::Path;
@@ -272,11 +274,6 @@ fn prompt_input(prompt: &str) -> Text {
     rpassword::prompt_password(format!("{prompt}: "))
         .map(Zeroizing::new)
         .map_err(|error| CliError::Local(format!("cannot read from the terminal: {error}")))
-}
-
-/// A share without the label that it was printed with, such as `Unseal Key 1: `.
-pub(crate) fn unlabelled(line: &str) -> &str {
-    line.rsplit_once(": ").map_or(line, |(_, share)| share.trim_start())
 }
 
 #[cfg(test)]

@@ -33,6 +33,8 @@ mod folder;
 
 mod spool;
 
+pub mod keys;
+
 mod shares;
 
 mod sealed;
@@ -66,7 +68,6 @@ pub use kv::{Actor, Kv1Secret, Kv2Config, Kv2Secret, Kv2Version};
 pub use logins::{AppRole, Crl, SecretId, User};
 pub use mounts::{Lockout, Mount, MountConfig};
 pub use sealed::{Seal, Sealed};
-pub use shares::check_key;
 pub use snapshot::{Items, Product, Snapshot, SnapshotInfo};
 pub use system::{AuditDevice, MfaEnforcement, PasswordPolicy, Policy, PolicyKind, Quota};
 pub use tokens::{Lease, Token, TokenLease};

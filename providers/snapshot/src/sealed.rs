@@ -96,7 +96,7 @@ impl Sealed {
         self.taken
     }
 
-    /// Unseals with keys in any format that [`check_key`](crate::check_key) accepts. Can be retried after an error.
+    /// Unseals with keys in any format that [`single`](crate::keys::single) accepts. Can be retried after an error.
     ///
     /// # Errors
     /// [`Error::MalformedKey`], [`Error::DuplicateKey`], [`Error::TooFewKeys`], [`Error::WrongKeys`],

@@ -27,7 +27,11 @@ pub fn vault_snapshot(bytes: &[u8]) {
             read_all(&snapshot);
         }
     }
-    keyward_snapshot::check_key(&String::from_utf8_lossy(bytes));
+    let found = keyward_snapshot::keys::Keys::find(&String::from_utf8_lossy(bytes));
+    for key in found.unseal.iter().chain(&found.recovery) {
+        assert!(key.expose().len() <= 3 * bytes.len());
+        keyward_snapshot::keys::decode(key.expose());
+    }
 }
 
 /// Fuzzes the protobuf message inside a long token.
@@ -45,8 +49,9 @@ pub(super) fn corpus() -> Vec<Vec<u8>> {
     let full_snapshot = complete_snapshot();
     assert_eq!(read_all(&full_snapshot.open().unwrap()), 0, "the corpus has entries that do not decode");
     let values = entries().into_iter().zip(0..).map(|((_, value), pick)| [vec![pick], value].concat());
+    let printed = format!("\x1b[0mKey 1: {0}\x1b[0m\r\n{{\"keys\": [\"{0}\"]}}\nrecovery_keys:\n- {0}", Forged::key());
     let small = Forged::new(&[], &[]);
-    values.chain([small.file(), small.state()]).collect()
+    values.chain([small.file(), small.state(), printed.into_bytes()]).collect()
 }
 
 /// Reads everything in the snapshot and returns the number of errors.

@@ -19,6 +19,7 @@ use crate::command::Session;
 use crate::command::operator::cells::{cell_of, number};
 use crate::error::CliError;
 use crate::input;
+use crate::input::keys::{self, Kind};
 use crate::output::Format;
 use crate::program::Program;
 
@@ -123,19 +124,37 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
         return Ok(());
     }
     if let Some(nonce) = &arguments.nonce {
-        let share = match arguments.share.as_deref() {
-            None | Some("-") => input::secret("share")?,
+        let text = match arguments.share.as_deref() {
+            None | Some("-") => keys::read("share")?,
             Some(share) => {
                 session.warn_exposed(&["the share".to_owned()], "give `-` in its place");
-                Zeroizing::new(share.trim().to_owned())
+                Zeroizing::new(share.to_owned())
             }
         };
-        return show(session, &client.put(UPDATE, &json!({"key": share.as_str(), "nonce": nonce}))?);
+        return show(session, &contribute(&client, nonce, &text)?);
     }
     if arguments.share.is_some() {
         return Err(CliError::Usage("a share needs the -nonce of its generation; -status shows it".into()));
     }
     run_all_steps(session, &client, arguments)
+}
+
+/// Sends the keys in `text` until the attempt is complete. Returns the last response.
+fn contribute(client: &Client, nonce: &str, text: &str) -> Result<Response, CliError> {
+    let mut found = keys::parse(text, Kind::Unseal);
+    // Only the server knows which seal the attempt is for. It is not asked if that makes no difference.
+    if [Kind::Recovery, Kind::Passphrase].iter().any(|kind| keys::parse(text, *kind) != found) {
+        let term = status(client)?.decode::<RootGeneration>().keyward_key.unwrap_or_default();
+        found = keys::parse(text, Seal::kind_of(&term));
+    }
+    let mut last = None;
+    for key in found {
+        let response = last.insert(client.put(UPDATE, &json!({"key": key.as_str(), "nonce": nonce}))?);
+        if response.decode::<RootGeneration>().complete == Some(true) {
+            break;
+        }
+    }
+    last.ok_or_else(|| CliError::Usage("nothing was given for the share".into()))
 }
 
 fn status(client: &Client) -> Result<Response, CliError> {
@@ -170,15 +189,17 @@ fn run_all_steps(session: &mut Session, client: &Client, arguments: &GenerateRoo
     } else {
         Some(input::document("-")?)
     };
-    let mut lines = given.as_deref().map(|text| text.lines().filter(|line| !line.trim().is_empty()));
+    let kind = Seal::kind_of(&what);
+    let mut lines = given.map(|text| keys::parse(&text, kind).into_iter());
     let attempt: RootGeneration = client.put(ATTEMPT, &arguments.add_seal(json!({})))?.decode();
     let otp = Secret::new(cell_of(&attempt.otp));
     let required = attempt.required.unwrap_or(1);
     let mut progress = 0;
     loop {
         let key = match &mut lines {
-            None => input::secret(&format!("{what} {} of {required}", progress + 1)),
-            Some(lines) => lines.next().map(|line| Zeroizing::new(line.trim().to_owned())).ok_or_else(|| {
+            None => input::secret(&format!("{what} {} of {required}", progress + 1))
+                .map(|text| keys::parse(&text, kind).into_iter().next().unwrap_or(text)),
+            Some(lines) => lines.next().ok_or_else(|| {
                 CliError::Usage(format!("not enough keys: expected {what}, {required} of them, one per line"))
             }),
         };

@@ -12,6 +12,7 @@ use super::rekey::{NewKeys, Proof, ceremony};
 use crate::command::Session;
 use crate::command::operator::cells::{cell_of, number};
 use crate::error::CliError;
+use crate::input::keys::Kind;
 
 /// How many times, and at what interval, to poll for the enrolment of new key files.
 const ROLLOUT_POLLS: usize = 25;
@@ -73,6 +74,17 @@ impl Seal {
             Self::Passphrase => "passphrase",
             Self::Recovery => "recovery share",
             Self::Shamir | Self::Previous => "share",
+        }
+    }
+
+    /// The kind of key that a term of [`Seal::key`] stands for.
+    pub(super) fn kind_of(term: &str) -> Kind {
+        if term == Self::Passphrase.key() {
+            Kind::Passphrase
+        } else if term == Self::Recovery.key() {
+            Kind::Recovery
+        } else {
+            Kind::Unseal
         }
     }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use keyward_sdk::Client;
+use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
@@ -14,11 +14,12 @@ use super::seals::Seal;
 use crate::command::{Session, status};
 use crate::error::CliError;
 use crate::input;
+use crate::input::keys::{self, Kind};
 
 /// Arguments of `operator unseal`.
 #[derive(Args, Debug)]
 pub(crate) struct Unseal {
-    /// The share; if omitted or `-`, prompt without echo or read standard input. For a key file seal, the file's
+    /// The share; if omitted or `-`, prompt without echo or read one or more from standard input. For a key file seal, the file's
     /// content is sent
     share: Option<String>,
     /// The key file of the server [default: that of the server last started here]
@@ -32,30 +33,65 @@ pub(crate) struct Unseal {
     reset: bool,
 }
 
-/// Submits a share, a passphrase or the content of the key file.
+/// Submits shares, a passphrase or the content of the key file.
 ///
 /// # Errors
 /// The request fails, or no key is available.
 pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), CliError> {
     let client = session.client_with(None)?;
-    let mut body = match arguments.share.as_deref() {
-        _ if arguments.reset => json!({"reset": true}),
-        Some("-") => json!({"key": input::secret(PROMPT)?.as_str()}),
+    if arguments.reset {
+        return status::show(session, &client.put(UNSEAL, &json!({"reset": true}))?.body, &Value::Null);
+    }
+    let text = match arguments.share.as_deref() {
+        Some("-") => keys::read(PROMPT)?,
         Some(share) => {
             session.warn_exposed(&["the key share".to_owned()], "leave it out and it is asked for");
-            json!({"key": share.trim()})
+            Zeroizing::new(share.to_owned())
         }
-        None if arguments.with == Some(Seal::KeyFile) => json!({"key": key_file(session, &client, None)?.as_str()}),
-        None if arguments.with.is_some() => json!({"key": input::secret(PROMPT)?.as_str()}),
-        None => json!({"key": key(session, &client, arguments.key_file.as_deref())?.as_str()}),
+        None if arguments.with == Some(Seal::KeyFile) => key_file(session, &client, None)?,
+        None if arguments.with.is_some() => keys::read(PROMPT)?,
+        None => key(session, &client, arguments.key_file.as_deref())?,
     };
-    if let Some(seal) = arguments.with {
-        body["with"] = seal.name().into();
-    }
-    let response = client.put("sys/unseal", &body)?;
-    status::show(session, &response.body, &Value::Null)
+    status::show(session, &submit(&client, &text, arguments.with)?, &Value::Null)
 }
 
+/// Sends the keys in `text` until the server is unsealed. Returns the last response.
+fn submit(client: &Client, text: &str, with: Option<Seal>) -> Result<Value, CliError> {
+    let send = |key: &str, with: Option<Seal>| {
+        let mut body = json!({ "key": key });
+        if let Some(seal) = with {
+            body["with"] = seal.name().into();
+        }
+        client.put(UNSEAL, &body).map(|response| response.body)
+    };
+    let found = keys::parse(text, with.map_or(Kind::Unseal, |seal| Seal::kind_of(seal.key())));
+    let verbatim = keys::parse(text, Kind::Passphrase);
+    let Some(first_line) = verbatim.first() else {
+        return Err(CliError::Usage(format!("nothing was given for the {PROMPT}")));
+    };
+    // A passphrase may look like a key.
+    if with.is_none() && found != verbatim && has_passphrase(client) {
+        match send(first_line, Some(Seal::Passphrase)) {
+            Err(Error::Refused(refusal)) if refusal.status == 400 => {}
+            response => return Ok(response?),
+        }
+    }
+    let mut response = Value::Null;
+    for key in &found {
+        response = send(key, with)?;
+        if response["sealed"] == false {
+            break;
+        }
+    }
+    Ok(response)
+}
+
+fn has_passphrase(client: &Client) -> bool {
+    let status = super::seal_status(client).unwrap_or_default();
+    status.kind.iter().chain(&status.keyward_seals).any(|seal| seal == Seal::Passphrase.name())
+}
+
+const UNSEAL: &str = "sys/unseal";
 const PROMPT: &str = "unseal key or passphrase";
 
 fn key(session: &Session, client: &Client, given: Option<&Path>) -> Result<Zeroizing<String>, CliError> {
@@ -65,15 +101,15 @@ fn key(session: &Session, client: &Client, given: Option<&Path>) -> Result<Zeroi
     if given.is_none()
         && has_other
         && !io::stdin().is_terminal()
-        && let Ok(share) = input::secret(PROMPT)
+        && let Ok(share) = keys::read(PROMPT)
     {
         return Ok(share);
     }
     let by_file = given.is_some() || (status.kind.as_deref() == Some("keyfile") && status.sealed == Some(true));
     match by_file.then(|| key_file(session, client, given)) {
-        Some(Err(_)) if given.is_none() && has_other => input::secret("recovery share, unseal key or passphrase"),
+        Some(Err(_)) if given.is_none() && has_other => keys::read("recovery share, unseal key or passphrase"),
         Some(found) => found,
-        None => input::secret(PROMPT),
+        None => keys::read(PROMPT),
     }
 }
 

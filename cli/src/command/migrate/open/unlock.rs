@@ -9,8 +9,9 @@ use keyward_api::transit::{DecryptRequest, Decrypted};
 use keyward_model::Secret;
 use keyward_model::text::{pasted, printable};
 use keyward_sdk::{Client, Setting, Target, Trust};
-use keyward_snapshot::{Seal, Sealed, Snapshot, check_key};
-use serde_json::Value;
+use keyward_snapshot::keys::{Keys, single};
+use keyward_snapshot::{Seal, Sealed, Snapshot};
+use zeroize::Zeroizing;
 
 use super::Open;
 use crate::command::{Session, trim};
@@ -69,11 +70,12 @@ pub(super) fn open(session: &mut Session, open: &Open) -> Result<Snapshot, CliEr
 
 fn prompt_keys(session: &mut Session, needed: u8) -> Result<Vec<Secret<String>>, CliError> {
     let mut keys: Vec<Secret<String>> = Vec::new();
+    let bytes = |key: &str| single(key).map(|bytes| Zeroizing::new(bytes.expose().clone()));
     while keys.len() < needed.into() {
         let key = input::secret(&format!("unseal key {}", keys.len() + 1))?;
-        if !check_key(&key) {
+        if single(&key).is_none() {
             session.output.hint("not an unseal key: expected 44 characters of base64, or 64 or 66 of hex");
-        } else if keys.iter().any(|known| known.expose() == &*key) {
+        } else if keys.iter().any(|known| bytes(known.expose()) == bytes(&key)) {
             session.output.hint("that key was given already");
         } else {
             keys.push(Secret::new(key.to_string()));
@@ -83,35 +85,18 @@ fn prompt_keys(session: &mut Session, needed: u8) -> Result<Vec<Secret<String>>,
 }
 
 fn read_keys(file: &str) -> Result<Vec<Secret<String>>, CliError> {
-    if check_key(file) && !Path::new(file).exists() {
+    if single(file).is_some() && !Path::new(file).exists() {
         return Err(CliError::Usage(
             "-unseal-keys takes a file, not a key, which `ps` and the shell's history would show".into(),
         ));
     }
-    let keys = keys_in(&input::document(file)?);
+    let keys = Keys::find(&input::document(file)?).of_kind(false);
     if keys.is_empty() {
         return Err(CliError::Usage(
             "no unseal key was given; name a file that has them with -unseal-keys=FILE".into(),
         ));
     }
     Ok(keys)
-}
-
-/// Parses a key file: one key per line, or the text or JSON output of `vault operator init`.
-fn keys_in(text: &str) -> Vec<Secret<String>> {
-    let owned = |key: &str| Secret::new(key.to_owned());
-    if let Ok(document @ (Value::Object(_) | Value::Array(_))) = serde_json::from_str(text) {
-        let lists = [&document["unseal_keys_b64"], &document["keys_base64"], &document["keys"], &document];
-        let list = lists.into_iter().find_map(Value::as_array);
-        return list.into_iter().flatten().filter_map(Value::as_str).map(owned).collect();
-    }
-    let lines =
-        || text.lines().filter_map(|line| line.split('#').next()).map(str::trim).filter(|line| !line.is_empty());
-    let is_labelled = |line: &&str| line.to_ascii_lowercase().starts_with("unseal key");
-    if lines().any(|line| is_labelled(&line)) {
-        return lines().filter(is_labelled).map(owned).collect();
-    }
-    lines().map(owned).collect()
 }
 
 impl Transit {
@@ -149,29 +134,5 @@ impl Transit {
         })?;
         let plaintext = response.data::<Decrypted>().and_then(|data| data.plaintext);
         Ok(plaintext.ok_or(CliError::Unexpected("the transit server gave no plaintext".into()))?.0)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_common_key_file_formats() {
-        for (text, expected) in [
-            ("a\r\n\r\n  b  \r\n", &["a", "b"][..]),
-            ("# production\na # Ann's\n", &["a"]),
-            (
-                "Unseal Key 1: a\nUnseal Key 2: b\n\nInitial Root Token: x\n\nVault initialized",
-                &["Unseal Key 1: a", "Unseal Key 2: b"],
-            ),
-            (r#"{"unseal_keys_b64": ["a", "b"], "unseal_keys_hex": ["61", "62"], "root_token": "x"}"#, &["a", "b"]),
-            (r#"{"keys": ["61"], "keys_base64": ["a"]}"#, &["a"]),
-            (r#"["a", "b"]"#, &["a", "b"]),
-            ("", &[]),
-        ] {
-            let keys = keys_in(text);
-            assert_eq!(keys.iter().map(|key| key.expose().as_str()).collect::<Vec<_>>(), expected, "{text}");
-        }
     }
 }

@@ -3,16 +3,15 @@
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use keyward_backup::format::Manifest;
 use keyward_model::SecretBytes;
+use keyward_snapshot::keys::{Keys, decode, single};
 
 use crate::error::CliError;
 use crate::input;
 
-/// Reads the keys from `key_file`, the terminal or standard input, in that order. A file or standard input has one key,
-/// passphrase or share per line.
+/// Reads the keys from `key_file`, the terminal or standard input, in that order. A file or standard input has a
+/// passphrase, or keys in any form that [`Keys::find`] reads.
 ///
 /// # Errors
 /// No key was given, or the keys match no seal of the backup.
@@ -41,26 +40,40 @@ pub(crate) fn read_keys(manifest: &Manifest, key_file: Option<&Path>) -> Result<
             return Err(missing());
         }
         let text = input::document(&key_file.map_or("-".into(), Path::to_string_lossy))?;
-        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty()).peekable();
-        lines.peek().ok_or_else(missing)?;
-        if let Some(keys) = lines.find_map(|line| add(manifest, &mut shares, line)) {
+        if text.trim().is_empty() {
+            return Err(missing());
+        }
+        if let Some(keys) = add(manifest, &mut shares, &text) {
             return Ok(keys);
         }
     }
     Err(CliError::Local(manifest.wrong_key().to_string()))
 }
 
-/// Tries `line` as one more share or a key, then as a passphrase. Returns the keys once they open the backup.
-fn add(manifest: &Manifest, shares: &mut Vec<SecretBytes>, line: &str) -> Option<Vec<SecretBytes>> {
+/// Tries the keys in `text` as further shares, then its lines as a passphrase. Returns the keys once they open the backup.
+fn add(manifest: &Manifest, shares: &mut Vec<SecretBytes>, text: &str) -> Option<Vec<SecretBytes>> {
     let is_first = shares.is_empty();
-    let text = input::unlabelled(line);
-    let decoded = hex::decode(text).ok().or_else(|| STANDARD.decode(text).ok()).map(SecretBytes::new);
-    if let Some(share) = decoded.filter(|new| shares.iter().all(|share| share.expose() != new.expose())) {
-        shares.push(share);
-        if manifest.root_key(shares).is_ok() {
-            return Some(std::mem::take(shares));
+    let Keys { unseal, recovery } = Keys::find(text);
+    // Shares of two seals do not combine.
+    let has_both = !unseal.is_empty() && !recovery.is_empty();
+    for found in [unseal, recovery] {
+        if has_both {
+            shares.clear();
+        }
+        for share in found.iter().filter_map(|key| decode(key.expose())) {
+            if shares.iter().all(|known| known.expose() != share.expose()) {
+                shares.push(share);
+                if manifest.root_key(shares).is_ok() {
+                    return Some(std::mem::take(shares));
+                }
+            }
         }
     }
-    let passphrase = vec![SecretBytes::new(line.as_bytes().to_vec())];
-    (is_first && manifest.root_key(&passphrase).is_ok()).then_some(passphrase)
+    let lines = text.lines().map(str::trim).filter(|line| is_first && !line.is_empty());
+    // Deriving a key from a passphrase is slow, so the lines after a share are not tried.
+    let mut after_share = false;
+    let lines = lines.take_while(|line| !std::mem::replace(&mut after_share, single(line).is_some()));
+    lines
+        .map(|line| vec![SecretBytes::new(line.as_bytes().to_vec())])
+        .find(|passphrase| manifest.root_key(passphrase).is_ok())
 }

@@ -16,6 +16,7 @@ use crate::command::operator::seals::{self, Seal};
 use crate::command::operator::unseal::key_file;
 use crate::error::CliError;
 use crate::input;
+use crate::input::keys;
 use crate::output::Format;
 
 const INIT: &str = "sys/rekey/init";
@@ -87,7 +88,7 @@ pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rek
         None | Some("-") => read_keys(session, client, &what, 1, &arguments.proof)?,
         Some(key) => {
             session.warn_exposed(&["the key".to_owned()], "leave it out and it is asked for");
-            vec![Zeroizing::new(key.trim().to_owned())]
+            keys::parse(key, Seal::kind_of(&what))
         }
     };
     let nonce = arguments.nonce.as_deref().or(running.verification_nonce.as_deref());
@@ -132,21 +133,20 @@ pub(super) fn show(session: &mut Session, body: &Value) -> Result<(), CliError> 
     session.output.rows(body, &["Key", "Value"], &rows.collect::<Vec<_>>())
 }
 
-/// The key file, `count` keys from the terminal, or all lines of `-key-file` or of standard input.
+/// The key file, `count` keys from the terminal, or all keys in `-key-file` or of standard input.
 fn read_keys(session: &Session, client: &Client, what: &str, count: u64, proof: &Proof) -> Result<Keys, CliError> {
+    let kind = Seal::kind_of(what);
     if what == Seal::KeyFile.key() {
-        return Ok(vec![key_file(session, client, proof.key_file.as_deref())?]);
+        return Ok(keys::parse(&key_file(session, client, proof.key_file.as_deref())?, kind));
     }
     let file = proof.key_file.as_deref().filter(|_| what != NEW_SHARE);
     if (file.is_none() && io::stdin().is_terminal()) || input::placeholder(what).is_some() {
         let prompt = |number| if count == 1 { what.to_owned() } else { format!("{what} {number} of {count}") };
-        return (1..=count).map(|number| input::secret(&prompt(number))).collect();
+        let typed = (1..=count).map(|number| input::secret(&prompt(number))).collect::<Result<Keys, _>>()?;
+        return Ok(typed.iter().flat_map(|text| keys::parse(text, kind)).collect());
     }
     let text = input::document(&file.map_or("-".into(), Path::to_string_lossy))?;
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    let labelled = what != Seal::Passphrase.key();
-    let keys = lines.map(|line| if labelled { input::unlabelled(line) } else { line });
-    let keys: Keys = keys.map(|key| Zeroizing::new(key.to_owned())).collect();
+    let keys = keys::parse(&text, kind);
     if keys.is_empty() {
         let other = if what == NEW_SHARE { "" } else { "; -with=SEAL selects the keys of another seal" };
         return Err(CliError::Usage(format!("nothing was given for the {what}{other}")));
@@ -162,6 +162,9 @@ fn send(
     nonce: Option<&str>,
     keys: &Keys,
 ) -> Result<Value, CliError> {
+    if keys.is_empty() {
+        return Err(CliError::Usage("no key was given".into()));
+    }
     let mut last_response = Value::Null;
     for key in keys {
         let sent = client.put(path, &json!({ "key": key.as_str(), "nonce": nonce })).inspect_err(|error| {
