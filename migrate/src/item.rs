@@ -100,6 +100,8 @@ pub(super) enum State {
     },
     /// It is not sent, for this reason. An earlier import of it is left unchanged.
     Skipped(String),
+    /// It is not sent, for this reason, although it restricts access.
+    Refused(String),
     /// It is built in, at the source and in Keyward. Treated as removed.
     BuiltIn,
     /// It has expired. Treated as removed.

@@ -33,6 +33,10 @@ struct Pass<'a, 'b> {
     outcomes: &'a mut Outcomes,
     /// Mounts with unreadable entries, where an item that appears removed may still exist.
     incomplete: BTreeSet<Option<String>>,
+    /// Mounts in which an item stays although the source no longer has it.
+    occupied: BTreeSet<Option<String>>,
+    /// Tokens that were sent ahead of the removals.
+    sent_early: BTreeSet<String>,
     count: u64,
 }
 
@@ -47,14 +51,7 @@ impl Plan {
         reader: &Reader<'_>,
     ) -> Result<(Self, Report), Error> {
         let (mut outcomes, mut report) = (Outcomes::new(), Report::default());
-        let mut pass = Pass {
-            reporter,
-            sender,
-            report: &mut report,
-            outcomes: &mut outcomes,
-            incomplete: BTreeSet::new(),
-            count: 0,
-        };
+        let mut pass = Pass::new(reporter, sender, &mut report, &mut outcomes);
         pass.send_all(reader)?;
         let mut fixed = sender.names(None)?.names;
         // The contents of a mount that was being moved are unknown.
@@ -84,8 +81,7 @@ impl Plan {
         Ok((Self { outcomes, removed }, report))
     }
 
-    /// Applies the plan. Removals run first to free their names, except for tokens, whose children may remain valid,
-    /// and policies, which may still deny access.
+    /// Applies the plan. Removals run first to free their names, except for policies, which may still deny access.
     ///
     /// # Errors
     /// The server rejects a whole request.
@@ -96,16 +92,73 @@ impl Plan {
         reader: &Reader<'_>,
         report: &mut Report,
     ) -> Result<(), Error> {
-        let mut pass =
-            Pass { reporter, sender, report, outcomes: &mut self.outcomes, incomplete: BTreeSet::new(), count: 0 };
-        let goes_last = |sort| matches!(sort, Category::Token | Category::Policy);
-        pass.remove(&self.removed, |sort| !goes_last(sort))?;
+        let mut pass = Pass::new(reporter, sender, report, &mut self.outcomes);
+        let fixed = self.removed.last().map_or(&[][..], |(_, names)| names.as_slice());
+        if fixed.iter().any(|name| Category::of(None, name) == Category::Token) {
+            pass.send_orphans(reader)?;
+        }
+        let is_mount = |sort| sort == Category::Mount;
+        pass.remove(&self.removed, |sort| !is_mount(sort) && sort != Category::Policy)?;
+        // A group loses its alias only when the group is sent, so a mount that stays now is tried again at the end.
+        let mut staying = Vec::new();
+        for name in fixed.iter().filter(|name| is_mount(Category::of(None, name))) {
+            let (scope, item) = (Scope::default(), [removal(&self.removed, &Scope::default(), name)]);
+            match (sender.send(&scope, &item)?.pop(), item) {
+                (Some(done), [item]) if done.outcome != Outcome::Taken => pass.record(&scope, item, Some(done)),
+                (_, item) => staying.extend(item),
+            }
+        }
         pass.send_all(reader)?;
-        pass.remove(&self.removed, goes_last)
+        pass.send_items(&Scope::default(), |sink| staying.into_iter().try_for_each(sink))?;
+        pass.remove(&self.removed, |sort| sort == Category::Policy)
     }
 }
 
-impl Pass<'_, '_> {
+/// Returns the item that removes `name`. A mount is labelled with its path.
+fn removal(removed: &[(Scope, Vec<String>)], scope: &Scope, name: &str) -> ImportItem {
+    let mount =
+        mount_uuid(scope, name).and_then(|uuid| removed.iter().find(|(of, _)| of.uuid.as_deref() == Some(uuid)));
+    ImportItem {
+        label: mount.map(|(of, _)| of.path.clone()),
+        ..ImportItem::with_state(name.to_owned(), State::Removed)
+    }
+}
+
+/// Returns the source's UUID if the item is a mount.
+fn mount_uuid<'a>(scope: &Scope, name: &'a str) -> Option<&'a str> {
+    name.strip_prefix("sys/mounts/").filter(|_| scope.uuid.is_none())
+}
+
+impl<'a, 'b> Pass<'a, 'b> {
+    fn new(
+        reporter: &'a mut dyn Reporter,
+        sender: &'a Sender<'b>,
+        report: &'a mut Report,
+        outcomes: &'a mut Outcomes,
+    ) -> Self {
+        let (incomplete, occupied, sent_early) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        Self { reporter, sender, report, outcomes, incomplete, occupied, sent_early, count: 0 }
+    }
+
+    /// Sends the changed tokens that have no parent, so that removing a former parent does not revoke them.
+    fn send_orphans(&mut self, reader: &Reader<'_>) -> Result<(), Error> {
+        let mut orphans = Vec::new();
+        reader.tokens(&mut |item| {
+            if let State::Send { content, .. } = &item.state
+                && content["parent"].is_null()
+                && content["login"].is_null()
+                && self.outcome(None, &item.name) == Some(Outcome::Updated)
+            {
+                orphans.push(item);
+            }
+            Ok(())
+        })?;
+        let names = orphans.iter().map(|item| item.name.clone()).collect();
+        self.send_items(&Scope::default(), |sink| orphans.into_iter().try_for_each(sink))?;
+        self.sent_early = names;
+        Ok(())
+    }
+
     fn send_all(&mut self, reader: &Reader<'_>) -> Result<(), Error> {
         let (fixed, mounts) = (Scope::default(), reader.mounts()?);
         // Existing mounts first: moving one may free its path for a new mount.
@@ -131,16 +184,7 @@ impl Pass<'_, '_> {
     fn remove(&mut self, removed: &[(Scope, Vec<String>)], is_due: impl Fn(Category) -> bool) -> Result<(), Error> {
         for (scope, names) in removed {
             let mut due = names.iter().filter(|name| is_due(Category::of(scope.engine.as_deref(), name)));
-            self.send_items(scope, |sink| {
-                due.try_for_each(|name| {
-                    let mount = name.strip_prefix("sys/mounts/").filter(|_| scope.uuid.is_none());
-                    let mount = mount.and_then(|uuid| removed.iter().find(|(of, _)| of.uuid.as_deref() == Some(uuid)));
-                    sink(ImportItem {
-                        label: mount.map(|(of, _)| of.path.clone()),
-                        ..ImportItem::with_state(name.clone(), State::Removed)
-                    })
-                })
-            })?;
+            self.send_items(scope, |sink| due.try_for_each(|name| sink(removal(removed, scope, name))))?;
         }
         Ok(())
     }
@@ -172,7 +216,12 @@ impl Pass<'_, '_> {
         read(&mut |item| {
             let is_secret = matches!(Category::of(scope.engine.as_deref(), &item.name), Category::Kv1 | Category::Kv2);
             let planned = self.outcome(scope.uuid.as_ref(), &item.name).filter(|_| is_secret);
-            match item.state {
+            match &item.state {
+                _ if scope.uuid.is_none() && self.sent_early.contains(&item.name) => {}
+                State::Refused(why) => {
+                    let done = ItemResult::new(Outcome::Refused, Some(why.clone()));
+                    self.record(scope, item, Some(done));
+                }
                 State::Send { .. } if planned == Some(Outcome::Same) => {
                     self.record(scope, item, Some(ItemResult::new(Outcome::Same, None)));
                 }
@@ -196,12 +245,21 @@ impl Pass<'_, '_> {
         Ok(())
     }
 
-    fn record(&mut self, scope: &Scope, item: ImportItem, done: Option<ItemResult>) {
+    fn record(&mut self, scope: &Scope, item: ImportItem, mut done: Option<ItemResult>) {
         self.count += 1;
-        self.report.add(scope, &item, done.as_ref());
+        if let (State::Removed, Some(done), true) = (&item.state, &mut done, self.sender.dry_run) {
+            // A dry run removes nothing, so the server cannot see which imported items will keep their mount.
+            let mount = mount_uuid(scope, &item.name).map(str::to_owned);
+            match done.outcome {
+                Outcome::Conflict => drop(self.occupied.insert(scope.uuid.clone())),
+                Outcome::Removed if mount.is_some() && self.occupied.contains(&mount) => done.outcome = Outcome::Taken,
+                _ => {}
+            }
+        }
+        self.report.add(scope, &item, done.as_ref(), self.sender.dry_run);
         match item.state {
             State::Unreadable(_) => drop(self.incomplete.insert(scope.uuid.clone())),
-            State::Send { .. } | State::Skipped(_) => {
+            State::Send { .. } | State::Skipped(_) | State::Refused(_) => {
                 self.outcomes.entry(scope.uuid.clone()).or_default().insert(item.name, done.map(|done| done.outcome));
             }
             State::BuiltIn | State::Expired | State::Removed => {}

@@ -194,11 +194,11 @@ impl<'a> Reader<'a> {
                 Some(_) if self.names.shares_policy(&policy.name) => {
                     ImportItem::with_state(name, State::Skipped("the existing policy is used instead".into()))
                 }
-                Some(text) => ImportItem::new(name, &text),
+                Some(text) => ImportItem::new(name, &text).with_note(rules::lost_access(&text.text)),
                 None if policy.kind != PolicyKind::Acl => {
                     let why =
                         "Keyward has no Sentinel, so requests that it denied are allowed here; write it as a rule";
-                    ImportItem::with_state(name, State::Skipped(why.into()))
+                    ImportItem::with_state(name, State::Refused(why.into()))
                 }
                 None if policy.expires.is_some() => ImportItem::with_state(name, State::Expired),
                 None => ImportItem::with_state(name, State::BuiltIn).with_label(policy.name.clone()),

@@ -36,14 +36,15 @@ struct Row {
     built_in: Vec<String>,
 }
 
-/// The category of a remark, in display order.
+/// The category of a remark, in display order. Those from [`Topic::Refused`] on need the user's attention.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     Skipped,
-    Refused,
     Differs,
     Removed,
     Kept,
+    Refused,
+    Restricted,
     Outdated,
     Conflict,
 }
@@ -60,6 +61,7 @@ impl Topic {
         match self {
             Self::Skipped => ("stays", "Not imported:"),
             Self::Refused => ("refused", "Rejected:"),
+            Self::Restricted => ("restricted", "Imported, but its holders have fewer rights:"),
             Self::Differs => ("differs", "Behaves differently:"),
             Self::Removed => ("removed", "Removed:"),
             Self::Kept => ("kept", "Local state retained:"),
@@ -113,7 +115,7 @@ impl Report {
     }
 
     /// Counts an item, with the server's result if it was sent.
-    pub(super) fn add(&mut self, scope: &Scope, item: &ImportItem, done: Option<&ItemResult>) {
+    pub(super) fn add(&mut self, scope: &Scope, item: &ImportItem, done: Option<&ItemResult>, is_plan: bool) {
         let (sort, display_text) = (Category::of(scope.engine.as_deref(), &item.name), || scope.display_name(item));
         let mut remark =
             |topic, text: &str| self.remarks.entry((topic, text.to_owned())).or_default().add(&display_text());
@@ -148,8 +150,19 @@ impl Report {
             }
             Outcome::Conflict if is_gone => remark(Topic::Conflict, "removed there, and changed here"),
             Outcome::Conflict => remark(Topic::Conflict, "changed there, and changed or removed here"),
+            Outcome::Taken if is_gone => {
+                remark(
+                    Topic::Conflict,
+                    "removed there, but it holds data created or changed here; disable it to remove it",
+                );
+            }
             Outcome::Taken => remark(Topic::Conflict, note.as_deref().unwrap_or("made here, and there, too")),
             Outcome::Kept => remark(Topic::Kept, "changed or removed here only"),
+            // The server cannot tell all that an auth method holds before the imported items are gone.
+            Outcome::Removed if is_plan && sort == Category::Mount && display_text().starts_with("auth/") => remark(
+                Topic::Removed,
+                "the snapshot no longer has it; it stays, as a conflict, if it has roles, users or logins from here",
+            ),
             Outcome::Removed => remark(Topic::Removed, "the snapshot no longer has it"),
             Outcome::Refused if outdated => {
                 remark(Topic::Outdated, note.as_deref().unwrap_or_default());
@@ -157,7 +170,12 @@ impl Report {
             Outcome::Refused => remark(Topic::Refused, note.as_deref().unwrap_or_default()),
             Outcome::New | Outcome::Updated | Outcome::Same => {
                 let State::Send { values, note: own, .. } = &item.state else { return };
-                [own, &note].into_iter().flatten().for_each(|note| remark(Topic::Differs, note));
+                if sort == Category::Policy {
+                    // The server's note comes first: an older release parses less than this one.
+                    note.iter().chain(own).take(1).for_each(|note| remark(Topic::Restricted, note));
+                } else {
+                    [own, &note].into_iter().flatten().for_each(|note| remark(Topic::Differs, note));
+                }
                 row.versions += if outcome == Outcome::Same { 0 } else { values.len() as u64 };
             }
         }
@@ -179,11 +197,9 @@ impl Report {
         self.total(&[Outcome::New, Outcome::Updated, Outcome::Removed]) > 0
     }
 
-    /// Returns whether the user has to resolve something, or an item that `planned` expected to import was not
-    /// imported.
-    pub fn needs_attention(&self, planned: &Self) -> bool {
-        self.remarks.keys().any(|(topic, _)| *topic >= Topic::Outdated)
-            || self.unplanned_problems(planned).next().is_some()
+    /// Returns whether the user has to resolve something.
+    pub fn needs_attention(&self) -> bool {
+        self.remarks.keys().any(|(topic, _)| *topic >= Topic::Refused)
     }
 
     /// Formats the plan as a table.
@@ -201,7 +217,7 @@ impl Report {
     /// Formats the summary shown after the import.
     pub fn conclusion(&self, planned: &Self, took: Duration) -> String {
         let unplanned_problems = remarks(self.unplanned_problems(planned));
-        let end = match (self.needs_attention(planned), self.changes_anything()) {
+        let end = match (self.needs_attention(), self.changes_anything()) {
             (true, _) => "except for the items listed above".to_owned(),
             (false, true) => {
                 "applications can use this server now with their existing tokens and credentials".to_owned()
@@ -245,8 +261,7 @@ impl Report {
         planned: &'a Self,
     ) -> impl Iterator<Item = (&'a (Topic, String), &'a NameList)> {
         self.remarks.iter().filter(|(key, named)| {
-            matches!(key.0, Topic::Refused | Topic::Outdated | Topic::Conflict)
-                && planned.remarks.get(key).is_none_or(|expected| expected.count < named.count)
+            key.0 >= Topic::Refused && planned.remarks.get(key).is_none_or(|expected| expected.count < named.count)
         })
     }
 }

@@ -50,10 +50,22 @@ pub(super) fn is_stock(text: &str) -> bool {
             || (is_own && rule.path.starts_with("agent-registry/"));
         is_known
             && !rule.capabilities.contains(Capabilities::DENY)
+            && rule.limits.controlled == Capabilities::NONE
             && (is_own || !rule.path.starts_with("identity/entity/"))
     };
     let has_all = |rules: &[Rule]| STOCK_REQUIRED_PATHS.iter().all(|path| rules.iter().any(|rule| rule.path == *path));
     keyward_policy::parse(text).is_ok_and(|policy| policy.rules.iter().all(is_stock) && has_all(&policy.rules))
+}
+
+/// Says what the holders of a policy cannot do in Keyward, if anything.
+pub(super) fn lost_access(text: &str) -> Option<String> {
+    match keyward_policy::parse(text) {
+        Err(why) => Some(format!("tokens with this policy have no access until it is rewritten: {why}")),
+        Ok(policy) if policy.foreign.control_group => {
+            Some("Keyward has no control groups: what would need an approval is denied until it is rewritten".into())
+        }
+        Ok(_) => None,
+    }
 }
 
 /// Rewrites a policy's paths for the target mounts, preserving comments and layout.
@@ -95,8 +107,11 @@ pub(super) fn compare(reader: &Reader<'_>, known: &SourceStatus, report: &mut Re
     for (source_name, text) in reader.policy_texts()? {
         let Ok(mut policy) = keyward_policy::parse(&text.text) else { continue };
         let display_name = format!("sys/policies/acl/{}", reader.names.policy(&source_name));
-        if text.text.contains("mfa_methods") {
+        if policy.foreign.mfa_methods {
             report.warn(&display_name, "its `mfa_methods` ask for no second factor here".into());
+        }
+        if policy.foreign.operations {
+            report.warn(&display_name, "`subscribe` and `recover` allow nothing here; the rest of it applies".into());
         }
         if text.allow_slashes_in_templates && reader.snapshot.info().product == Product::Vault {
             let remark = "its template values may contain `/`, as by default in Vault; if Vault's configuration has \

@@ -33,6 +33,10 @@ impl Reader<'_> {
                 let name = format!("identity/entity-alias/id/{}", alias.id);
                 sink(match self.alias(&entity.id, alias) {
                     Some(content) => ImportItem::new(name, &content),
+                    // Vault keeps the aliases of an auth method that was disabled.
+                    None if self.snapshot.auth_mounts().iter().all(|mount| mount.accessor != alias.mount_accessor) => {
+                        ImportItem::with_state(name, State::Expired)
+                    }
                     None => ImportItem::with_state(name, State::Skipped(NO_METHOD.into())),
                 })?;
             }

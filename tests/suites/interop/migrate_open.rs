@@ -266,6 +266,74 @@ fn later_snapshot_imports_vault_changes_and_preserves_local_ones() {
 }
 
 #[test]
+fn policies_keep_their_rights_and_removed_mounts_go_as_previewed() {
+    let Some(vault) = Vault::raft() else { return };
+    let (keyward, mut theirs) = (Server::dev(), vault.client());
+    let mut ours = keyward.client();
+    let keys = format!(
+        "\x1b[0mKey 1: {}\x1b[0m\r\n\x1b[0mKey 2: {}\x1b[0m\r\nOperation nonce: 1",
+        vault.keys[0], vault.keys[1]
+    );
+    let run = |flags: &[&str]| open(&keyward.address, &keyward.client(), &vault.snapshot(), &keys, flags);
+    let set_policy = |stanza: &str| {
+        let text = format!("path \"gone/*\" {{ capabilities = [\"read\"] }}\npath \"gone/b\" {{ {stanza} }}");
+        vault.client().put("sys/policies/acl/app", &json!({ "policy": text })).expect(204);
+    };
+    for mount in ["gone", "added-to", "changed"] {
+        theirs.post(&format!("sys/mounts/{mount}"), &json!({ "type": "kv" })).expect(204);
+        for name in ["a", "b"] {
+            theirs.post(&format!("{mount}/{name}"), &json!({ "a": 1 })).expect(204);
+        }
+    }
+    let enable_and_log_in = || {
+        let mut theirs = vault.client();
+        theirs.post("sys/auth/approle", &json!({ "type": "approle" })).expect(204);
+        let role = json!({ "role_id": "r", "bind_secret_id": false, "token_bound_cidrs": "127.0.0.1/8", "token_policies": "app" });
+        theirs.post("auth/approle/role/web", &role);
+        let login = theirs.without_token().post("auth/approle/login", &json!({ "role_id": "r" })).expect(200).json();
+        login["auth"]["client_token"].as_str().unwrap().to_owned()
+    };
+    let token = enable_and_log_in();
+    let reads = |at: &Client| ["gone/a", "gone/b"].map(|path| at.with_token(&token).get(path).status);
+    let capabilities = |at: &Client| {
+        at.with_token(&token).post("sys/capabilities-self", &json!({ "path": "gone/b" })).json()["capabilities"].take()
+    };
+
+    set_policy("capabilities = [\"read\", \"subscribe\", \"recover\"]\nsubscribe_event_types = [\"*\"]");
+    assert!(run(&[]).succeeds().out.contains("applications can use"));
+    assert_eq!((reads(&ours), capabilities(&ours)), ([200; 2], capabilities(&theirs)));
+    set_policy("capabilities = [\"read\"]\nmfa_methods = [\"totp\"]");
+    run(&[]).fails("-without-mfa");
+    set_policy(
+        "capabilities = [\"read\"]\ncontrol_group = { factor \"f\" { identity { group_names = [\"g\"]\napprovals = 1 } } }",
+    );
+    let opened = run(&[]);
+    assert!(opened.out.contains("no control groups") && !opened.out.contains("applications can use"), "{}", opened.out);
+    assert_eq!((opened.code, reads(&ours)), (Some(1), [200, 403]));
+
+    set_policy("capabilities = [\"read\"]");
+    ours.post("added-to/mine", &json!({ "a": 2 })).expect(204);
+    ours.post("changed/a", &json!({ "a": 2 })).expect(204);
+    for path in ["sys/mounts/gone", "sys/mounts/added-to", "sys/mounts/changed", "sys/auth/approle"] {
+        theirs.delete(path).expect(204);
+    }
+    let later_token = enable_and_log_in();
+    let (planned, opened) = (run(&["-dry-run", "-format=json"]).json(), run(&["-format=json"]));
+    assert_eq!((opened.code, &opened.json()["counts"]), (Some(1), &planned["counts"]), "{}", opened.out);
+    for report in [planned, opened.json()] {
+        assert_eq!(remarks(&report, "conflict"), ["added-to/", "changed/", "changed/a"], "{report}");
+        assert!(
+            ["auth/approle/", "gone/"].iter().all(|path| remarks(&report, "removed").contains(&(*path).to_owned()))
+        );
+    }
+    assert_eq!(["added-to/mine", "changed/a", "sys/mounts/gone"].map(|path| ours.get(path).status), [200, 200, 400]);
+    assert_eq!(
+        [&token, &later_token].map(|token| ours.with_token(token).get("auth/token/lookup-self").status),
+        [403, 200]
+    );
+}
+
+#[test]
 fn name_collisions_do_not_grant_permissions() {
     let Some(mut vault) = Vault::start() else { return };
     let (keyward, key) = (Server::dev(), vault.keys[0].clone());

@@ -29,7 +29,7 @@ use crate::output::Format;
                   -unseal-keys=keys.txt -dry-run vault.snap\n  keyward migrate open -mount=secret=vault-secret /var/lib/vault/data"
 )]
 pub(crate) struct Open {
-    /// The unseal keys, one per line, or the output of `vault operator init`; `-` is standard input [default: prompt]
+    /// The unseal keys, one per line, or the output of `vault operator init` or `rekey`; `-` is standard input [default: prompt]
     #[arg(long, value_name = "FILE")]
     unseal_keys: Option<String>,
     /// Only show what would be imported
@@ -50,7 +50,7 @@ pub(crate) struct Open {
     /// Also import root tokens; requires a root token
     #[arg(long)]
     root_tokens: bool,
-    /// Continue even if logins required MFA in Vault; they will not require it in Keyward
+    /// Continue even if logins or policies required MFA in Vault; they will not require it in Keyward
     #[arg(long)]
     without_mfa: bool,
     /// Continue even if some policies, entities, groups or revocation lists cannot be imported
@@ -68,7 +68,7 @@ pub(crate) struct Open {
 /// Imports the snapshot.
 ///
 /// # Errors
-/// The file or the keys are wrong, a request fails, an item changed on both sides, or the result differs from the plan.
+/// The file or the keys are wrong, a request fails, an item changed on both sides, or one was not imported whole.
 pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     if session.global.is_dry_run() {
         return Err(CliError::Usage("this command sends many requests; -dry-run shows what they would do".into()));
@@ -139,7 +139,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         }
     }
     result?;
-    if done.needs_attention(&planned) { Err(CliError::Quiet(EXIT_DIFFERENT)) } else { Ok(()) }
+    if done.needs_attention() { Err(CliError::Quiet(EXIT_DIFFERENT)) } else { Ok(()) }
 }
 
 /// Prompts for another name to resolve `conflict`. Returns an empty string if there is no terminal.

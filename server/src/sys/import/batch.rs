@@ -24,7 +24,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::sys::mounts::import::planned;
+use crate::sys::mounts::import::{has_local_secret, kept, planned};
 
 /// Items per command. Small, because all other writes wait while a command is built.
 const ITEMS_PER_COMMAND: usize = 4;
@@ -88,6 +88,16 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<ApiRespon
         let own = if run.dry_run { 0 } else { items.len() as u64 + 1 };
         if std::mem::replace(&mut seen, records()) + own < seen {
             tokio::time::sleep(began.elapsed().min(PAUSE_MAX)).await;
+        }
+    }
+    if run.dry_run && run.mount.is_none() {
+        for (item, done) in batch.items.iter().zip(&mut done).filter(|(_, done)| done.outcome == Outcome::Removed) {
+            if let Some(uuid) = item.name.strip_prefix("sys/mounts/")
+                && let Some(mount) = super::mount(context, source, uuid)?.filter(|mount| !mount.is_auth())
+                && has_local_secret(context.worker, source, &mount).await?
+            {
+                *done = rejected_result(kept(&mount))?;
+            }
         }
     }
     Ok(ApiResponse::data(&json!({ "items": done })))
@@ -214,6 +224,8 @@ impl BatchImport<'_> {
         };
         match changed {
             Ok(()) | Err(Refusal::AbsentBecause(_)) if self.dry_run => return Ok(done),
+            // The mount still holds the items whose removal was only previewed.
+            Err(Refusal::Forbidden(_)) if self.dry_run && change == Change::Removed => return Ok(done),
             changed => changed?,
         }
         let theirs = theirs.map(|theirs| if item.more { [0; 32] } else { theirs });

@@ -25,6 +25,9 @@ use keyward_state::Draft;
 use super::enable::{self, TOKEN_TYPES};
 use super::{LIST_SETTINGS, api_mount_path, check_mount_path, check_reachable};
 
+/// Secrets that [`has_local_secret`] checks without yielding.
+const WALK_PAGE: usize = 256;
+
 /// Importer for mounts, keyed by their UUID at the source.
 pub const MOUNT: Importer = Importer {
     prefix: "mounts/",
@@ -159,10 +162,7 @@ fn put(draft: &mut Draft<'_>, at: ImportTarget<'_>, desired: &Mount) -> Result<(
 fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
     let Some(mount) = mount_of(draft, at, at.name)? else { return Ok(()) };
     if !is_empty(draft, &mount)? || !ledger::clear(draft, mount.id, &mut 0)? {
-        return Err(missing_dependency(format!(
-            "{} contains data created or changed locally: disable it to remove it",
-            mount.path
-        )));
+        return Err(kept(&mount));
     }
     if mount.is_auth() {
         credentials::expire(draft, mount.id)?;
@@ -170,6 +170,38 @@ fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
     SourceProperty::Mount(at.name).put(draft, at.source, None)?;
     SourceProperty::Owns(mount.id).put(draft, at.source, None)?;
     Ok(draft.remove(Table::Mounts, &key_of(mount.id))?)
+}
+
+/// The result for a mount that the source removed and that stays.
+pub fn kept(mount: &Mount) -> Refusal {
+    conflict(format!("{} contains data created or changed locally: disable it to remove it", mount.path))
+}
+
+/// Whether a KV mount has a secret that was not imported from `source`. Lets other requests run between pages.
+///
+/// # Errors
+/// Sealed, or a row cannot be read.
+pub async fn has_local_secret(worker: &Worker, source: Id, mount: &Mount) -> Result<bool, Refusal> {
+    #[expect(clippy::disallowed_methods, reason = "the caller has access to `sys/import`")]
+    let operator = OperatorAuthorization::assume(mount.id);
+    let mut walk = if &*mount.kind == kv2::KIND {
+        SecretStore::walk_records(operator)
+    } else {
+        SecretStore::walk_entries(operator)
+    };
+    loop {
+        let paths = SecretStore::next_paths(worker, &mut walk, WALK_PAGE)?;
+        if paths.is_empty() {
+            return Ok(false);
+        }
+        for path in paths {
+            let key = ledger::Ledger { source, mount: mount.id }.key(&*worker.app.barrier.keyring()?, &path);
+            if worker.app.barrier.read(worker.reader(), Table::Works, &key)?.is_none() {
+                return Ok(true);
+            }
+        }
+        tokio::task::yield_now().await;
+    }
 }
 
 fn is_compatible(one: &Mount, other: &Mount) -> bool {
