@@ -33,15 +33,23 @@ fn hcl_and_json_describe_the_same_server() {
     let hcl =
         format!("\u{feff}{LISTENER}storage \"raft\" {{ path = \"data\" }}\ntelemetry {{ api_token = \"s3cr3t\" }}\n");
     shell.write("a.hcl", &hcl.replace('\n', "\r\n"));
-    shell.write("b.json", r#"{"cluster_name": "blue", "max_lease_ttl": "768h", "pid_file": "pid"}"#);
-    let log = shell.serve("-config .").unwrap();
+    shell.write(
+        "b.json",
+        r#"{"cluster_name": "blue", "max_lease_ttl": "1h", "log_level": " Info ", "pid_file": "pid"}"#,
+    );
+    fs::create_dir(shell.home.path().join("directory.hcl")).unwrap();
+    let log = shell.serve("-config . -log-file=x").unwrap();
     assert!(
         log.contains("`telemetry.api_token` is ignored") && !log.contains("s3cr3t") && !log.contains("lease"),
         "{log}"
     );
     assert_eq!(shell.read("pid"), shell.server.as_ref().unwrap().id().to_string());
-    let key = shell.field("operator init -key-shares=1 -key-threshold=1", "/unseal_keys_b64/0");
+    let init: Value =
+        serde_json::from_str(&shell.run("operator init -key-shares=1 -key-threshold=1 -format=json")).unwrap();
+    let key = init["unseal_keys_b64"][0].as_str().unwrap();
     assert_eq!(shell.field(&format!("operator unseal {key}"), "/cluster_name"), "blue");
+    shell.run(&format!("login {}", init["root_token"].as_str().unwrap()));
+    assert_eq!(shell.run("token create -policy=default -ttl=9h -field=token_duration"), "1h");
 
     shell.write("c", r#"{"backend": {"file": {"path": "data"}}, "listener": [{"tcp": {"address": "127.0.0.1:0", "tls_disable": "true"}}]}"#);
     shell.serve("-config=c").unwrap();
@@ -55,9 +63,43 @@ fn hcl_and_json_describe_the_same_server() {
 }
 
 #[test]
+fn every_command_takes_keys_as_vault_printed_them() {
+    let mut shell = Shell::new("vault");
+    shell.write("c.hcl", &format!("{LISTENER}storage \"inmem\" {{}}"));
+    shell.serve("-config=c.hcl").unwrap();
+    let json = shell.run("operator init -key-shares=3 -key-threshold=2 -format=json");
+    let init: Value = serde_json::from_str(&json).unwrap();
+    let lines = |list: &str, form: &str| {
+        let keys = init[list].as_array().unwrap().iter().zip(1..);
+        keys.map(|(key, n)| form.replace('N', &n.to_string()).replace("<key>", key.as_str().unwrap()))
+            .collect::<String>()
+    };
+    let forms = [
+        lines("unseal_keys_b64", "\x1b[0mUnseal Key N: <key>\x1b[0m\r\n") + "\r\nInitial Root Token: x\r\n",
+        lines("unseal_keys_hex", "Key N: <key>\n") + "\nOperation nonce: 1\n",
+        format!("\u{feff}{}", lines("unseal_keys_b64", "\"<key>\" \n")),
+        json.clone(),
+    ];
+    shell.pipe("operator unseal", &forms[0]);
+    shell.run(&format!("login {}", init["root_token"].as_str().unwrap()));
+    shell.run("operator raft snapshot save b.snap");
+    for form in &forms {
+        shell.run("operator seal");
+        assert!(shell.pipe("operator unseal -format=json", form).contains("\"sealed\": false"), "{form}");
+        shell.pipe("operator generate-root", form);
+        let nonce = shell.field("operator generate-root -init", "/nonce");
+        assert!(shell.pipe(&format!("operator generate-root -nonce={nonce} -"), form).contains("Encoded Token"));
+        shell.pipe("operator seals check", form);
+        shell.write("keys", form);
+        shell.run("operator raft snapshot inspect -key-file=keys b.snap");
+    }
+}
+
+#[test]
 fn rejects_configuration_that_cannot_be_honoured_safely() {
     let mut shell = Shell::new("vault");
     shell.write("vault.db", "");
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let tls = |setting| format!("storage \"inmem\" {{}}\n{}", LISTENER.replace("tls_disable = 1", setting));
     for (config, expected) in [
         (format!("{LISTENER}storage \"raft\" {{ path = \".\" }}"), "holds data of Vault"),
@@ -67,6 +109,11 @@ fn rejects_configuration_that_cannot_be_honoured_safely() {
         (tls(""), "needs `tls_cert_file`"),
         (tls("tls_disable = \"no\""), "true or false"),
         (tls("tls_require_and_verify_client_cert = true"), "is not supported"),
+        (tls("tls_cert_file = \"no.pem\"\ntls_key_file = \"no.key\""), "`tls_cert_file`: no.pem"),
+        (
+            tls("tls_disable = 1").replace("127.0.0.1:0", &taken.local_addr().unwrap().to_string()),
+            "`address` in the `listener`",
+        ),
         ("listener \"tcp\" {".to_owned(), "c.hcl: "),
     ] {
         shell.write("c.hcl", &config);
@@ -111,7 +158,12 @@ impl Shell {
     }
 
     fn run(&self, line: &str) -> String {
-        let done = self.command(line).output().unwrap();
+        self.pipe(line, "")
+    }
+
+    fn pipe(&self, line: &str, input: &str) -> String {
+        self.write("input", input);
+        let done = self.command(line).stdin(File::open(self.home.path().join("input")).unwrap()).output().unwrap();
         assert!(done.status.success(), "{line}: {}", String::from_utf8_lossy(&done.stderr));
         String::from_utf8(done.stdout).unwrap().trim().to_owned()
     }

@@ -1,14 +1,19 @@
 //! `vault server` and `bao server`: their flags, their configuration, and the lines that scripts wait for.
 
-pub(crate) mod settings;
+mod address;
+mod ignored;
+mod listener;
+mod settings;
+mod translate;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_core::tables::mounts::SystemLeases;
 use keyward_node::config::{Config, Tls};
-use keyward_node::{config, files, telemetry};
+use keyward_node::{files, telemetry};
 use keyward_sdk::Method;
 use keyward_server::boot::{Dev, Running};
 use serde_json::json;
@@ -37,6 +42,8 @@ pub(crate) struct Arguments {
     /// Accepted with a warning: the log is always text
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
+    #[command(flatten)]
+    without_effect: WithoutEffect,
     /// For development: in memory, initialised and unsealed, `secret/` a KV v2 mount
     #[arg(long)]
     dev: bool,
@@ -66,6 +73,40 @@ pub(crate) struct Arguments {
     exit_on_core_shutdown: bool,
 }
 
+/// Flags of `vault server` that are accepted with a warning.
+#[derive(Debug, clap::Args)]
+struct WithoutEffect {
+    #[arg(long, hide = true)]
+    log_file: Option<String>,
+    #[arg(long, hide = true)]
+    log_rotate_bytes: Option<String>,
+    #[arg(long, hide = true)]
+    log_rotate_duration: Option<String>,
+    #[arg(long, hide = true, allow_hyphen_values = true)]
+    log_rotate_max_files: Option<String>,
+    #[arg(long, hide = true)]
+    experiment: Vec<String>,
+    #[arg(long, hide = true)]
+    pprof_dump_dir: Option<String>,
+    #[arg(long, hide = true)]
+    dev_plugin_dir: Option<String>,
+}
+
+impl WithoutEffect {
+    fn given(&self) -> impl Iterator<Item = &'static str> {
+        let flags = [
+            ("-log-file", self.log_file.is_some()),
+            ("-log-rotate-bytes", self.log_rotate_bytes.is_some()),
+            ("-log-rotate-duration", self.log_rotate_duration.is_some()),
+            ("-log-rotate-max-files", self.log_rotate_max_files.is_some()),
+            ("-experiment", !self.experiment.is_empty()),
+            ("-pprof-dump-dir", self.pprof_dump_dir.is_some()),
+            ("-dev-plugin-dir", self.dev_plugin_dir.is_some()),
+        ];
+        flags.into_iter().filter_map(|(flag, is_given)| is_given.then_some(flag))
+    }
+}
+
 /// Runs the server until a signal or a failure ends it.
 ///
 /// # Errors
@@ -75,33 +116,44 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
     let choose = |flag: &Option<String>, name| {
         flag.clone().filter(|value| !value.is_empty()).or_else(|| Some(environment.find(name)?.value))
     };
-    let mut settings = Settings::read(&arguments.config)?;
+    let mut paths = arguments.config.clone();
+    if paths.is_empty() && environment.program() == Program::Bao {
+        paths.extend(environment.find("CONFIG_PATH").map(|found| PathBuf::from(found.value)));
+    }
+    let mut settings = Settings::read(environment, &paths)?;
     start_log(choose(&arguments.log_level, "LOG_LEVEL").or(settings.take("log_level")).as_deref())?;
     if arguments.log_format.as_deref() == Some("json") {
         tracing::warn!("-log-format is ignored: the log is text");
     }
+    arguments.without_effect.given().for_each(|flag| tracing::warn!("{flag} is ignored"));
     let pid_file = settings.take("pid_file");
     let is_dev = arguments.dev || arguments.dev_tls || arguments.dev_kv_v1;
     let mut memory = None;
     let mut in_memory = || Ok::<_, CliError>(memory.insert(scratch(is_dev)?).path().to_owned());
     let config = if is_dev {
         let address = choose(&arguments.dev_listen_address, "DEV_LISTEN_ADDRESS");
-        let address = address.as_deref().map(socket).transpose()?.unwrap_or(Config::default().listen.address);
+        let address = address.map(|text| address::socket("-dev-listen-address", &text)).transpose()?;
+        let address = address.unwrap_or(Config::default().listen.address);
         let mut config = dev_config(address, &in_memory()?);
         if arguments.dev_tls {
             config.listen.tls = Tls::LocalCa;
             config.listen.names.clone_from(&arguments.dev_tls_san);
         }
         config
-    } else if arguments.config.is_empty() {
+    } else if paths.is_empty() {
         return Err(CliError::Usage("name a configuration with -config=FILE, or use -dev".into()));
     } else {
-        settings.translate(environment, in_memory)?
+        ignored::check_lockouts(&mut settings)?;
+        translate::config(&mut settings, environment, in_memory)?
     };
-    settings.warn_of_unused();
+    SystemLeases::set(translate::leases(&mut settings)?);
+    ignored::warnings(&settings, environment).iter().for_each(|warning| tracing::warn!("{warning}"));
 
     let dev = is_dev.then(|| Dev { root_token: choose(&arguments.dev_root_token_id, "DEV_ROOT_TOKEN_ID") });
-    let running = super::start(config, dev.as_ref())?;
+    let running = super::start(config.clone(), dev.as_ref()).map_err(|error| match error {
+        CliError::Server(message) => CliError::Server(translate::explain(&config, is_dev, &message)),
+        other => other,
+    })?;
     let banner = match prepare(environment, arguments, pid_file.as_deref(), &running) {
         Ok(banner) => banner,
         Err(error) => {
@@ -117,21 +169,20 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
 }
 
 pub(crate) fn start_log(level: Option<&str>) -> Result<(), CliError> {
-    telemetry::start_at(match level.unwrap_or("info").to_lowercase().as_str() {
+    telemetry::start_at(match level.unwrap_or_default().trim().to_lowercase().as_str() {
         // Only Keyward's crates: libraries may log the data that they send.
         "trace" | "debug" => "info,keyward_server=debug,keyward_agent=debug",
-        "info" | "notice" => "info",
+        "" | "info" | "notice" => "info",
         "warn" | "warning" => "warn",
         "err" | "error" => "error",
-        _ => return Err(CliError::Usage("the log level must be trace, debug, info, warn or error".into())),
+        _ => {
+            return Err(CliError::Usage(
+                "the log level (`log_level`, -log-level or VAULT_LOG_LEVEL) must be trace, debug, info, warn or error"
+                    .into(),
+            ));
+        }
     });
     Ok(())
-}
-
-/// Parses an address in Go's syntax, where an empty host means all interfaces.
-fn socket(text: &str) -> Result<std::net::SocketAddr, CliError> {
-    let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
-    config::address(&whole).map_err(|why| CliError::Server(format!("cannot listen on `{text}`: {why}")))
 }
 
 /// Creates a temporary data directory.

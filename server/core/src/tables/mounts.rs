@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use keyward_crypto::Keyring;
 use keyward_model::event::EventKind;
@@ -23,8 +24,34 @@ use crate::runtime::worker::Worker;
 use crate::tables::engine::{EngineType, EngineTypes, MountPoint};
 use crate::tables::lockout::LockoutConfig;
 
-/// The system's default and maximum lease TTL, in seconds: 768 hours.
-pub const SYSTEM_LEASE_S: i64 = 2_764_800;
+/// The system's default and maximum lease TTL unless they are configured, in seconds: 768 hours.
+const SYSTEM_LEASE_S: i64 = 2_764_800;
+
+/// The lease TTLs of mounts that have none of their own, in seconds. They hold for the whole process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SystemLeases {
+    /// The default TTL.
+    pub default_s: i64,
+    /// The maximum TTL.
+    pub max_s: i64,
+}
+
+static SYSTEM_LEASES: OnceLock<SystemLeases> = OnceLock::new();
+
+impl SystemLeases {
+    /// What applies without [`SystemLeases::set`].
+    pub const DEFAULT: Self = Self { default_s: SYSTEM_LEASE_S, max_s: SYSTEM_LEASE_S };
+
+    /// Sets them, before the server starts. Later calls have no effect.
+    pub fn set(leases: Self) {
+        SYSTEM_LEASES.get_or_init(|| leases);
+    }
+
+    /// Returns those in effect.
+    pub fn get() -> Self {
+        SYSTEM_LEASES.get().copied().unwrap_or(Self::DEFAULT)
+    }
+}
 
 /// The kind of the mount of identities.
 pub const IDENTITY: &str = "identity";
@@ -243,18 +270,18 @@ impl Mount {
 
     /// Effective default lease TTL in seconds; may exceed the maximum.
     pub fn default_lease(&self) -> i64 {
-        self.effective(self.default_lease_s)
+        self.effective(self.default_lease_s, SystemLeases::get().default_s)
     }
 
     /// Effective maximum lease TTL in seconds.
     pub fn max_lease(&self) -> i64 {
-        self.effective(self.max_lease_s)
+        self.effective(self.max_lease_s, SystemLeases::get().max_s)
     }
 
     /// 0 means the system's TTL. So does a negative value on an auth method, whose tokens would otherwise be expired at
     /// once.
-    fn effective(&self, lease_s: i64) -> i64 {
-        if lease_s == 0 || (lease_s < 0 && self.is_auth()) { SYSTEM_LEASE_S } else { lease_s }
+    fn effective(&self, lease_s: i64, system_s: i64) -> i64 {
+        if lease_s == 0 || (lease_s < 0 && self.is_auth()) { system_s } else { lease_s }
     }
 
     /// Returns the non-empty list settings. `sys/` always passes the `Accept` header through.

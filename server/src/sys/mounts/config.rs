@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::tables::lockout::LockoutConfig;
-use keyward_core::tables::mounts::SYSTEM_LEASE_S;
+use keyward_core::tables::mounts::SystemLeases;
 use keyward_wire::duration;
 use keyward_wire::json::{Kind, Raw};
 
@@ -50,9 +50,10 @@ impl Config {
         if config.max_lease_s != 0 && config.default_lease_s > config.max_lease_s {
             return Err(Refusal::malformed("given default lease TTL greater than given max lease TTL"));
         }
-        if config.max_lease_s == 0 && config.default_lease_s > SYSTEM_LEASE_S {
+        let system_max_s = SystemLeases::get().max_s;
+        if config.max_lease_s == 0 && config.default_lease_s > system_max_s {
             return Err(Refusal::malformed(format!(
-                "given default lease TTL greater than system max lease TTL of {SYSTEM_LEASE_S}"
+                "given default lease TTL greater than system max lease TTL of {system_max_s}"
             )));
         }
         Ok(config)

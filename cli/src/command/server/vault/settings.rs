@@ -1,188 +1,161 @@
-//! Translates Vault's server configuration into Keyward's.
-//!
-//! A setting without a counterpart is a warning. One that protects data or connections is an error if it cannot be honoured.
+//! Reads Vault's server configuration files, and their values in every spelling that Vault accepts.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
 use keyward_agent::config_files;
-use keyward_core::tables::mounts::SYSTEM_LEASE_S;
-use keyward_node::config::{Config, SealKind, Tls};
 use keyward_node::files;
 use keyward_policy::text::{Setting, settings};
 use keyward_wire::duration;
-use reqwest::Url;
 
-use super::socket;
 use crate::env::Environment;
 use crate::error::CliError;
 
 /// The settings that were not used yet.
+#[derive(Default)]
 pub(super) struct Settings(Vec<Setting>);
 
 impl Settings {
     /// Reads files, and the `.hcl` and `.json` files of directories in name order.
-    pub(super) fn read(paths: &[PathBuf]) -> Result<Self, CliError> {
-        let mut all: Vec<Setting> = Vec::new();
+    pub(super) fn read(environment: &Environment, paths: &[PathBuf]) -> Result<Self, CliError> {
+        let checks_permissions = environment.flag("ENABLE_FILE_PERMISSIONS_CHECK")?;
+        let mut all = Self::default();
         for path in paths {
-            for file in config_files(path).map_err(|error| CliError::file(path, "cannot read", &error))? {
+            let mut found = config_files(path).map_err(|error| CliError::file(path, "cannot read", &error))?;
+            let is_lock = |file: &Path| file.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".#"));
+            found.retain(|file| file == path || !(file.is_dir() || is_lock(file)));
+            if checks_permissions {
+                found.iter().chain([path]).try_for_each(|file| check_permissions(file))?;
+            }
+            for file in found {
                 let text = files::read_text(&file).map_err(|error| CliError::file(&file, "cannot read", &error))?;
-                let found = settings(&text).map_err(|why| CliError::Server(format!("{}: {why}", file.display())))?;
-                let first = all.last().map_or(0, |last| last.block + 1);
-                all.extend(found.into_iter().map(|Setting { block, name, value }| {
-                    // Vault ignores the case of names, and `backend` is the older name of `storage`.
-                    let name = name.to_lowercase();
-                    let name = name.strip_prefix("backend.").map(|rest| format!("storage.{rest}")).unwrap_or(name);
-                    Setting { block: first + block, name, value }
-                }));
+                all.add(&text).map_err(|why| CliError::Server(format!("{}: {why}", file.display())))?;
             }
         }
-        Ok(Self(all))
+        Ok(all)
     }
 
-    /// Removes and returns a setting. If several files have it, the last one wins.
-    pub(super) fn take(&mut self, name: &str) -> Option<String> {
-        let last = self.0.extract_if(.., |setting| setting.name == name).last();
-        last.map(|setting| setting.value).filter(|value| !value.is_empty())
-    }
-
-    fn flag(&mut self, name: &str) -> Result<bool, CliError> {
-        match self.take(name).map(|value| value.to_lowercase()).as_deref() {
-            None | Some("false" | "f" | "0") => Ok(false),
-            Some("true" | "t" | "1") => Ok(true),
-            Some(_) => refuse(&format!("`{name}` must be true or false")),
+    /// Adds the settings of one file. Its `storage` replaces that of earlier files.
+    pub(super) fn add(&mut self, text: &str) -> Result<(), String> {
+        let first = self.0.last().map_or(0, |last| last.block + 1);
+        let mut found = settings(text)?;
+        for setting in &mut found {
+            // Vault ignores the case of names, and `backend` is the older name of `storage`.
+            let name = setting.name.to_lowercase();
+            setting.name = name.strip_prefix("backend.").map(|rest| format!("storage.{rest}")).unwrap_or(name);
+            setting.block += first;
         }
+        // `listener { type = "tcp" }` means `listener "tcp" {}`.
+        let kinds: BTreeMap<_, _> = found
+            .extract_if(.., |setting| setting.name == "listener.type")
+            .map(|setting| (setting.block, setting.value.to_lowercase()))
+            .collect();
+        for setting in &mut found {
+            if let Some(kind) = kinds.get(&setting.block) {
+                setting.name = setting.name.replacen("listener", &format!("listener.{kind}"), 1);
+            }
+        }
+        if found.iter().any(|setting| is_below(setting, "storage")) {
+            self.0.retain(|setting| !is_below(setting, "storage"));
+        }
+        self.0.append(&mut found);
+        Ok(())
+    }
+
+    /// Removes the blocks called `name`, and returns the settings of each.
+    pub(super) fn blocks(&mut self, name: &str) -> Vec<Self> {
+        let found: Vec<_> = self.0.extract_if(.., |setting| is_below(setting, name)).collect();
+        found.chunk_by(|one, next| one.block == next.block).map(|block| Self(block.to_vec())).collect()
+    }
+
+    /// Takes back the unused settings of a block.
+    pub(super) fn put_back(&mut self, mut block: Self) {
+        self.0.append(&mut block.0);
     }
 
     /// The labels of the blocks of one kind: `raft` for `storage "raft" {…}`.
-    fn labels(&self, kind: &str) -> Vec<String> {
+    pub(super) fn labels(&self, kind: &str) -> Vec<String> {
         let label =
             |setting: &Setting| Some(setting.name.strip_prefix(kind)?.strip_prefix('.')?.split('.').next()?.to_owned());
         self.0.iter().filter_map(label).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Builds the configuration. `in_memory` provides the data directory for `storage "inmem"`.
-    pub(super) fn translate(
-        &mut self,
-        environment: &Environment,
-        in_memory: impl FnOnce() -> Result<PathBuf, CliError>,
-    ) -> Result<Config, CliError> {
-        let variable = |name| environment.find(name).map(|found| found.value);
-        if let Some(seal) = self.labels("seal").into_iter().chain(variable("SEAL_TYPE")).find(|seal| seal != "shamir") {
-            return refuse(&format!(
-                "the seal `{seal}` is not supported\nremove it to unseal by shares, or use `keyward server` with a key file"
-            ));
-        }
-        self.take("seal.shamir");
-        let mut config = Config::default();
-        config.seal.kind = SealKind::Shamir;
-        self.listener(&mut config)?;
-        let cluster = &mut config.cluster;
-        cluster.node_name = variable("RAFT_NODE_ID").or(self.take("storage.raft.node_id"));
-        if let Some(address) = variable("API_ADDR").or(self.take("api_addr")) {
-            host_and_port("api_addr", &address)?;
-            cluster.api_address = Some(address);
-        }
-        if let Some(address) = variable("CLUSTER_ADDR").or(self.take("cluster_addr")) {
-            cluster.advertise = Some(host_and_port("cluster_addr", &address)?);
-        }
-        if let Some(name) = self.take("cluster_name") {
-            cluster.name = name;
-        }
-        config.data = self.storage()?.map_or_else(in_memory, Ok)?;
-        Ok(config)
+    /// The names of the remaining settings. Their values may be credentials.
+    pub(super) fn names(&self) -> BTreeSet<&str> {
+        self.0.iter().map(|setting| setting.name.as_str()).collect()
     }
 
-    /// The data directory; `None` for in-memory storage.
-    fn storage(&mut self) -> Result<Option<PathBuf>, CliError> {
-        let labels = self.labels("storage");
-        let [kind] = labels.as_slice() else { return refuse("the configuration needs exactly one `storage` block") };
-        self.take(&format!("storage.{kind}"));
-        match kind.as_str() {
-            "inmem" | "inmem_ha" => return Ok(None),
-            "raft" | "file" => {}
-            _ => return refuse(&format!("the storage `{kind}` is not supported\nuse `raft`, `file` or `inmem`")),
-        }
-        let Some(path) = self.take(&format!("storage.{kind}.path")).map(PathBuf::from) else {
-            return refuse(&format!("the storage `{kind}` needs a `path`"));
-        };
-        // The server would look uninitialised, and a script would initialise it beside the real secrets.
-        if ["vault.db", "core/_keyring"].iter().any(|name| path.join(name).exists()) {
-            return refuse(&format!(
-                "{} holds data of Vault or OpenBao, which Keyward cannot open; nothing was changed\n\
-                 name an empty directory, and move the secrets with `keyward migrate`",
-                path.display()
-            ));
-        }
-        Ok(Some(path))
+    /// Removes and returns a setting. If several files have it, the last one wins.
+    pub(super) fn take(&mut self, name: &str) -> Option<String> {
+        self.take_all(name).pop()
     }
 
-    /// Uses the first TCP listener.
-    fn listener(&mut self, config: &mut Config) -> Result<(), CliError> {
-        let is_tcp = |setting: &Setting| setting.name.split('.').take(2).eq(["listener", "tcp"]);
-        let Some(first) = self.0.iter().find(|setting| is_tcp(setting)).map(|setting| setting.block) else {
-            return refuse("the configuration needs a `listener \"tcp\"` block");
-        };
-        if self.0.extract_if(.., |setting| is_tcp(setting) && setting.block != first).count() > 0 {
-            tracing::warn!("only the first `listener \"tcp\"` is used");
-        }
-        let listen = &mut config.listen;
-        if let Some(address) = self.take("listener.tcp.address") {
-            listen.address = socket(&address)?;
-        }
-        config.cluster.listen = self.take("listener.tcp.cluster_address").as_deref().map(socket).transpose()?;
-        listen.open_metrics = self.flag("listener.tcp.telemetry.unauthenticated_metrics_access")?;
-        if let Some(size) = self.take("listener.tcp.max_request_size").filter(|size| size != "0") {
-            config.limits.body_bytes_max =
-                size.parse().or_else(|_| refuse("`max_request_size` must be a number of bytes"))?;
-        }
-        if self.flag("listener.tcp.tls_disable")? {
-            listen.tls = Tls::PlainAnywhere;
-            return Ok(());
-        }
-        if self.flag("listener.tcp.tls_require_and_verify_client_cert")? {
-            return refuse(
-                "`tls_require_and_verify_client_cert` is not supported\nlet a proxy in front demand certificates",
-            );
-        }
-        if self.take("listener.tcp.tls_min_version").as_deref() == Some("tls13") {
-            return refuse("`tls_min_version = \"tls13\"` is not supported: the server accepts TLS 1.2 and 1.3");
-        }
-        listen.tls = Tls::Files;
-        listen.certificate = self.take("listener.tcp.tls_cert_file").map(PathBuf::from);
-        listen.key = self.take("listener.tcp.tls_key_file").map(PathBuf::from);
-        if listen.certificate.is_none() || listen.key.is_none() {
-            return refuse("the listener needs `tls_cert_file` and `tls_key_file`, or `tls_disable = true`");
-        }
-        Ok(())
+    fn take_all(&mut self, name: &str) -> Vec<String> {
+        let all = self.0.extract_if(.., |setting| setting.name == name);
+        all.map(|setting| setting.value).filter(|value| !value.is_empty()).collect()
     }
 
-    /// Logs the names of the unused settings. Their values may be credentials.
-    pub(super) fn warn_of_unused(self) {
-        let warning = |Setting { name, value, .. }: Setting| {
-            let hint = match name.as_str() {
-                "disable_mlock" => return None,
-                "default_lease_ttl" | "max_lease_ttl" => match duration::parse(&value) {
-                    Ok(nanos) if nanos / 1_000_000_000 == SYSTEM_LEASE_S => return None,
-                    _ => ": it is 768h; set it for each auth method with `auth tune`",
-                },
-                name if name.starts_with("storage.raft.retry_join") => ": nodes join with `keyward server -join`",
-                _ => "",
+    /// Takes a boolean. Any number but 0 is true.
+    pub(super) fn flag(&mut self, name: &str) -> Result<bool, CliError> {
+        match self.take(name).map(|value| value.to_lowercase()).as_deref() {
+            None | Some("false" | "f") => Ok(false),
+            Some("true" | "t") => Ok(true),
+            Some(other) => integer(other)
+                .map_or_else(|| refuse(&format!("`{name}` must be true or false")), |number| Ok(number != 0)),
+        }
+    }
+
+    /// Takes an integer. 0 means Vault's default, and so counts as unset.
+    pub(super) fn number(&mut self, name: &str) -> Result<Option<i64>, CliError> {
+        let Some(text) = self.take(name) else { return Ok(None) };
+        let number = integer(&text).map_or_else(|| refuse(&format!("`{name}` must be a whole number")), Ok)?;
+        Ok(Some(number).filter(|number| *number != 0))
+    }
+
+    /// Takes a duration, rounded up to seconds. The longest of several wins, as Vault has it for lease TTLs, and one
+    /// that is not positive counts as unset.
+    pub(super) fn seconds(&mut self, name: &str) -> Result<Option<u64>, CliError> {
+        let mut longest = None;
+        for text in self.take_all(name) {
+            // A number with a fraction is seconds, too.
+            let Ok(nanos) = duration::parse(text.trim()).or_else(|_| duration::parse(&format!("{text}s"))) else {
+                return refuse(&format!("`{name}` must be a duration, like \"90s\" or \"24h\""));
             };
-            Some(format!("the setting `{name}` is ignored{hint}"))
-        };
-        for warning in self.0.into_iter().filter_map(warning).collect::<BTreeSet<_>>() {
-            tracing::warn!("{warning}");
+            let seconds =
+                u64::try_from(nanos).ok().filter(|nanos| *nanos > 0).map(|nanos| nanos.div_ceil(1_000_000_000));
+            longest = longest.max(seconds);
         }
+        Ok(longest)
     }
 }
 
-fn refuse<T>(why: &str) -> Result<T, CliError> {
+/// The error for a configuration that cannot be honoured.
+pub(super) fn refuse<T>(why: &str) -> Result<T, CliError> {
     Err(CliError::Server(why.to_owned()))
 }
 
-fn host_and_port(name: &str, url: &str) -> Result<String, CliError> {
-    let found =
-        url.parse::<Url>().ok().and_then(|url| Some(format!("{}:{}", url.host_str()?, url.port_or_known_default()?)));
-    found.map_or_else(|| refuse(&format!("`{name}` must be a URL like https://HOST:PORT, without templates")), Ok)
+fn is_below(setting: &Setting, name: &str) -> bool {
+    setting.name.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+/// Parses a number as HCL writes it: decimal, hexadecimal, or with a fraction or an exponent.
+#[expect(clippy::cast_possible_truncation, reason = "Vault drops the fraction, too")]
+fn integer(text: &str) -> Option<i64> {
+    match text.to_lowercase().strip_prefix("0x") {
+        Some(digits) => i64::from_str_radix(digits, 16).ok(),
+        None => text.parse().ok().or_else(|| text.parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| n as i64)),
+    }
+}
+
+fn check_permissions(path: &Path) -> Result<(), CliError> {
+    let found = fs::metadata(path).map_err(|error| CliError::file(path, "cannot read", &error))?;
+    if found.uid() == rustix::process::geteuid().as_raw() && found.mode() & 0o022 == 0 {
+        return Ok(());
+    }
+    refuse(&format!(
+        "{}: with VAULT_ENABLE_FILE_PERMISSIONS_CHECK, it must belong to this user, and nobody else may write to it",
+        path.display()
+    ))
 }

@@ -1,0 +1,243 @@
+//! Translates Vault's server configuration into Keyward's, and Keyward's messages back into Vault's terms.
+
+use std::path::PathBuf;
+
+use keyward_core::tables::mounts::SystemLeases;
+use keyward_node::config::{self, Config, SealKind};
+use reqwest::Url;
+
+use super::settings::{Settings, refuse};
+use super::{address, listener};
+use crate::env::Environment;
+use crate::error::CliError;
+
+/// The longest name of a node.
+const NODE_NAME_CHARS_MAX: usize = 64;
+
+/// Builds the configuration. `in_memory` provides the data directory for `storage "inmem"`.
+pub(super) fn config(
+    settings: &mut Settings,
+    environment: &Environment,
+    in_memory: impl FnOnce() -> Result<PathBuf, CliError>,
+) -> Result<Config, CliError> {
+    check_seals(settings, environment)?;
+    let mut config = Config::default();
+    config.seal.kind = SealKind::Shamir;
+    listener::translate(settings, &mut config)?;
+    let labels = settings.labels("storage");
+    let [kind] = labels.as_slice() else { return refuse("the configuration needs exactly one `storage` block") };
+    let storage = format!("storage.{kind}");
+
+    // A variable overrides the files, and a setting at the top overrides one in `storage`.
+    let mut first = |variables: &[&str], names: &[&str]| {
+        let in_files: Vec<_> =
+            names.iter().filter_map(|name| Some(((*name).to_owned(), settings.take(name)?))).collect();
+        let set = variables.iter().filter_map(|name| environment.find(name)).map(|found| (found.origin, found.value));
+        set.chain(in_files).next()
+    };
+    let [redirect, advertise, cluster_addr] =
+        ["redirect_addr", "advertise_addr", "cluster_addr"].map(|name| format!("{storage}.{name}"));
+    let cluster = &mut config.cluster;
+    if let Some((name, text)) =
+        first(&["API_ADDR", "REDIRECT_ADDR", "ADVERTISE_ADDR"], &["api_addr", &redirect, &advertise])
+    {
+        cluster.api_address = Some(url(&name, &text)?.0);
+    }
+    if let Some((name, text)) = first(&["CLUSTER_ADDR"], &["cluster_addr", &cluster_addr]) {
+        cluster.advertise = Some(url(&name, &text)?.1);
+    }
+    cluster.node_name = first(&["RAFT_NODE_ID"], &["storage.raft.node_id"]).map(|(name, id)| node_name(&name, &id));
+    if let Some((_, name)) = first(&[], &["cluster_name"]) {
+        cluster.name = name;
+    }
+    let variables: &[&str] = if kind == "raft" { &["RAFT_PATH"] } else { &[] };
+    let path = first(variables, &[&format!("{storage}.path")]);
+    if kind != "raft"
+        && let Some(found) = environment.find("RAFT_PATH")
+    {
+        tracing::warn!("{} is ignored: the storage is `{kind}`", found.origin);
+    }
+    settings.take(&storage);
+    config.data = match (kind.as_str(), path) {
+        ("inmem" | "inmem_ha" | "inmem_transactional" | "inmem_transactional_ha", _) => in_memory()?,
+        ("raft" | "file" | "file_transactional", Some((name, path))) => data_directory(&name, path.into())?,
+        ("raft" | "file" | "file_transactional", None) => {
+            return refuse(&format!("the storage `{kind}` needs a `path`"));
+        }
+        _ => return refuse(&format!("the storage `{kind}` is not supported\nuse `raft`, `file` or `inmem`")),
+    };
+    Ok(config)
+}
+
+/// Takes `default_lease_ttl` and `max_lease_ttl`.
+pub(super) fn leases(settings: &mut Settings) -> Result<SystemLeases, CliError> {
+    let mut take = |name| Ok::<_, CliError>(settings.seconds(name)?.and_then(|seconds| i64::try_from(seconds).ok()));
+    let max_s = take("max_lease_ttl")?.unwrap_or(SystemLeases::DEFAULT.max_s);
+    Ok(SystemLeases {
+        default_s: take("default_lease_ttl")?.unwrap_or(SystemLeases::DEFAULT.default_s).min(max_s),
+        max_s,
+    })
+}
+
+/// Rewrites an error of the start so that it names the keys of Vault's configuration.
+pub(super) fn explain(config: &Config, is_dev: bool, message: &str) -> String {
+    let address = if is_dev { "-dev-listen-address" } else { "`address` in the `listener`" };
+    let message = message
+        .replace("`--listen=HOST:PORT`, or listen.address in the configuration", address)
+        .replace("cluster.listen", "`cluster_address` in the `listener`")
+        .replace("cluster.advertise = \"host:port\"", "`cluster_addr`");
+    let files = [
+        ("tls_cert_file", config.listen.certificate.as_ref()),
+        ("tls_key_file", config.listen.key.as_ref()),
+        ("path", Some(&config.data).filter(|_| !is_dev)),
+    ];
+    let is_about = |path: &PathBuf| {
+        message.strip_prefix(&*path.to_string_lossy()).is_some_and(|rest| rest.starts_with([':', '/']))
+    };
+    match files.into_iter().find(|(_, path)| path.is_some_and(is_about)) {
+        Some((name, _)) => format!("`{name}`: {message}"),
+        None => message,
+    }
+}
+
+fn check_seals(settings: &mut Settings, environment: &Environment) -> Result<(), CliError> {
+    let mut seals = Vec::new();
+    for mut block in settings.blocks("seal") {
+        for kind in block.labels("seal") {
+            // A disabled seal is one that Vault migrates away from.
+            if !block.flag(&format!("seal.{kind}.disabled"))? {
+                seals.push((String::new(), kind));
+            }
+        }
+    }
+    seals.extend(environment.find("SEAL_TYPE").map(|found| (format!(" of {}", found.origin), found.value)));
+    let Some((origin, kind)) = seals.into_iter().find(|(_, kind)| kind != "shamir") else { return Ok(()) };
+    refuse(&format!(
+        "the seal `{kind}`{origin} is not supported\nremove it to unseal by shares, or use `keyward server` with a key file"
+    ))
+}
+
+fn data_directory(name: &str, path: PathBuf) -> Result<PathBuf, CliError> {
+    // The server would look uninitialised, and a script would initialise it beside the real secrets.
+    if ["vault.db", "core/_keyring"].iter().any(|name| path.join(name).exists()) {
+        return refuse(&format!(
+            "`{name}`: {} holds data of Vault or OpenBao, which Keyward cannot open; nothing was changed\n\
+             name an empty directory, and move the secrets with `keyward migrate`",
+            path.display()
+        ));
+    }
+    Ok(path)
+}
+
+/// Returns the URL in the setting `name`, and its host with the port.
+fn url(name: &str, text: &str) -> Result<(String, String), CliError> {
+    let text = address::render(name, text)?;
+    let text = if text.contains("://") { text } else { format!("https://{text}") };
+    let parsed = text.parse::<Url>().ok();
+    match parsed.and_then(|url| Some(format!("{}:{}", url.host_str()?, url.port_or_known_default()?))) {
+        Some(host) if config::is_host_and_port(&host) => Ok((text, host)),
+        _ => refuse(&format!("`{name}` must be a URL like https://HOST:PORT, and is `{text}`")),
+    }
+}
+
+/// Vault takes any text as a node's id.
+fn node_name(name: &str, id: &str) -> String {
+    let allowed = |c: char| if config::is_node_name(c.encode_utf8(&mut [0; 4])) { c } else { '-' };
+    let node: String = id.chars().map(allowed).take(NODE_NAME_CHARS_MAX).collect();
+    if node != id {
+        tracing::warn!("`{name}` cannot be the name of a node here, so this one is called `{node}`");
+    }
+    node
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::ignored;
+    use super::*;
+    use crate::program::Program;
+
+    const RAFT: &str = r#"storage "raft" { path = "/data" }"#;
+
+    fn listener(settings: &str) -> String {
+        format!("listener \"tcp\" {{ tls_disable = 1\n{settings} }}")
+    }
+
+    /// The configuration and the warnings.
+    fn translated(files: &[&str], variables: &[(&str, &str)]) -> Result<(Config, String), String> {
+        let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
+        let environment = Environment::from_variables(variables).of(Program::Vault);
+        let mut settings = Settings::default();
+        files.iter().try_for_each(|text| settings.add(text))?;
+        let config = config(&mut settings, &environment, || Ok("memory".into())).map_err(|error| error.explain())?;
+        ignored::check_lockouts(&mut settings).map_err(|error| error.explain())?;
+        config.check().unwrap();
+        Ok((config, ignored::warnings(&settings, &environment).join("\n")))
+    }
+
+    #[test]
+    fn takes_the_files_of_the_helm_chart() {
+        let file = r#"ui = true
+            listener "tcp" {
+              tls_disable = 1
+              address = "[::]:8200"
+              cluster_address = "[::]:8201"
+              telemetry { unauthenticated_metrics_access = "true" }
+            }
+            storage "raft" { path = "/vault/data" }
+            service_registration "kubernetes" {}
+            disable_mlock = true"#;
+        let variables = [
+            ("VAULT_API_ADDR", "http://10.0.0.7:8200"),
+            ("VAULT_CLUSTER_ADDR", "https://vault-0.vault-internal:8201"),
+            ("VAULT_RAFT_NODE_ID", "vault-0"),
+            ("VAULT_RAFT_PATH", "/other"),
+            ("VAULT_RAFT_AUTOPILOT_DISABLE", "1"),
+        ];
+        let (config, warnings) = translated(&[file], &variables).unwrap();
+        assert_eq!((config.data, config.listen.open_metrics), ("/other".into(), true));
+        assert_eq!(config.cluster.advertise.unwrap(), "vault-0.vault-internal:8201");
+        assert!(warnings.contains("VAULT_RAFT_AUTOPILOT_DISABLE") && warnings.contains("labels"), "{warnings}");
+        assert!(!warnings.contains("mlock") && !warnings.contains("listener"), "{warnings}");
+    }
+
+    #[test]
+    fn takes_every_spelling_of_a_value() {
+        for (size, expected) in
+            [("-1", 256 << 20), ("0", 32 << 20), ("1", 1024), ("\"4096\"", 4096), ("0x1000", 4096), ("1e4", 10_000)]
+        {
+            let (config, _) = translated(&[RAFT, &listener(&format!("max_request_size = {size}"))], &[]).unwrap();
+            assert_eq!(config.limits.body_bytes_max, expected, "{size}");
+        }
+        for (timeout, expected) in [("90", 90), ("\"1m30s\"", 90), ("1.5", 2), ("\"7d\"", 86_400), ("\"0\"", 300)] {
+            let (config, _) = translated(&[RAFT, &listener(&format!("http_idle_timeout = {timeout}"))], &[]).unwrap();
+            assert_eq!(config.limits.idle_timeout_s, expected, "{timeout}");
+        }
+        for flag in ["true", "\"True\"", "\"1\"", "2", "\"t\""] {
+            translated(&[RAFT, &format!("listener {{ type = \"TCP\"\ntls_disable = {flag} }}")], &[]).unwrap();
+        }
+        let later = r#"{"storage": {"raft": {"node_id": "zone/a:1", "redirect_addr": "vault.example:8200"}}}"#;
+        let files = [r#"storage "consul" {} seal "awskms" { disabled = "true" }"#, later, &listener("")];
+        let (Config { cluster, .. }, _) = translated(&files, &[("VAULT_RAFT_PATH", "/data")]).unwrap();
+        assert_eq!(
+            [cluster.node_name.unwrap(), cluster.api_address.unwrap()],
+            ["zone-a-1", "https://vault.example:8200"]
+        );
+    }
+
+    #[test]
+    fn refusals_name_the_key() {
+        for (file, key) in [
+            (listener(r#"x_forwarded_for_authorized_addrs = ["10.0.0.0/8"]"#), "x_forwarded_for_authorized_addrs"),
+            (listener(r#"proxy_protocol_behavior = "use_always""#), "proxy_protocol_behavior"),
+            (listener(r#"chroot_namespace = "a""#), "chroot_namespace"),
+            (listener(r#"max_request_size = "1MB""#), "max_request_size"),
+            (listener(r#"address = "8200""#), "listener.tcp.address"),
+            (listener("") + r#" api_addr = "https://{{ Unknown }}:8200""#, "api_addr"),
+            (listener("") + r#" user_lockout "all" { lockout_threshold = "3" }"#, "lockout_threshold"),
+        ] {
+            let error = translated(&[RAFT, &file], &[]).unwrap_err();
+            assert!(error.contains(key), "{file}: {error}");
+        }
+        translated(&[RAFT, &listener(""), r#"user_lockout "all" { lockout_threshold = "25" }"#], &[]).unwrap();
+    }
+}
