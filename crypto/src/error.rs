@@ -27,6 +27,8 @@ pub enum CryptoError {
     #[error("wrong key: the data is intact but was encrypted with a different key")]
     WrongKey,
     /// Argon2id parameters outside the bounds of [`crate::seal::PassphraseCost`].
-    #[error("passphrase cost out of bounds; memory 8 to 1048576 KiB per lane, 1 to 64 passes, 1 to 16 lanes")]
+    #[error(
+        "passphrase cost out of bounds; memory from 8 KiB for each lane to 1 GiB in all, 1 to 64 passes, 1 to 16 lanes"
+    )]
     CostOutOfBounds,
 }

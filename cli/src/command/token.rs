@@ -120,10 +120,12 @@ enum Mode {
 
 /// Arguments of `token capabilities`.
 #[derive(Args, Debug)]
+#[command(allow_missing_positional = true)]
 pub(crate) struct Capabilities {
-    /// `[TOKEN] PATH`; the token defaults to your own, and `-` reads it from standard input
-    #[arg(required = true, num_args = 1..=2, value_names = ["TOKEN", "PATH"])]
-    words: Vec<String>,
+    /// The token, or `-` for standard input [default: your token]
+    token: Option<String>,
+    /// The path
+    path: String,
 }
 
 /// Runs a `token` subcommand.
@@ -216,15 +218,11 @@ fn accept_loss(session: &mut Session, arguments: &Revoke, loss: &str) -> Result<
 
 fn capabilities(session: &mut Session, arguments: &Capabilities) -> Result<(), CliError> {
     let client = session.client()?;
-    let (endpoint, mut body, path) = match arguments.words.as_slice() {
-        [path] => ("sys/capabilities-self", json!({}), path),
-        [token, path] => {
-            let which = TokenRef { token: Some(token.clone()), accessor: false };
-            ("sys/capabilities", which.name()?.unwrap_or_else(|| json!({})), path)
-        }
-        _ => return Err(CliError::Usage("give a path, or a token and a path".into())),
+    let (endpoint, mut body) = match (TokenRef { token: arguments.token.clone(), accessor: false }).name()? {
+        None => ("sys/capabilities-self", json!({})),
+        Some(name) => ("sys/capabilities", name),
     };
-    let path = trim(path);
+    let path = trim(&arguments.path);
     body["paths"] = json!([path]);
     let response = client.post(endpoint, &body)?.body;
     if session.output.wrapped(&response)? {

@@ -133,6 +133,13 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
         }
         return invalid_token(&token, origin, path);
     }
+    // The server says this of the token in the body, and only after it accepted the caller's.
+    if server_message == "bad token" && refusal.path == "auth/token/lookup" {
+        return (
+            "the token to look up is unknown, expired or revoked".into(),
+            vec!["if it is an accessor: `keyward token lookup -accessor ACCESSOR`".into()],
+        );
+    }
     if refusal.is_about_token() {
         // Without a client token, `unwrap` authenticates with the wrapping token.
         let is_wrapping = refusal.path == "sys/wrapping/unwrap" && origin.is_none();
@@ -247,6 +254,14 @@ mod tests {
         assert!(text.starts_with("error: `secret/app` needs a token"), "{text}");
         let text = refused(403, "LIST", "auth/token/accessors", denied, sent());
         assert!(text.contains(r#"capabilities = ["list", "sudo"]"#), "{text}");
+    }
+
+    #[test]
+    fn lookup_of_a_bad_token_does_not_blame_the_caller() {
+        let lookup =
+            |error| refused(403, "POST", "auth/token/lookup", error, TokenSent::Yes(Some("VAULT_TOKEN".into())));
+        assert!(lookup("bad token").starts_with("error: the token to look up is unknown"));
+        assert!(lookup("2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n").contains("VAULT_TOKEN"));
     }
 
     #[test]

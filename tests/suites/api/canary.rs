@@ -282,9 +282,7 @@ fn scan(finder: &Finder, folder: &Path) -> ScanResult {
 
 /// Asserts that the core file size limit of the process is zero.
 fn assert_core_dumps_disabled(pid: u32) {
-    let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap_or_default();
-    let line = limits.lines().find(|line| line.starts_with("Max core file size"));
-    if let Some(line) = line {
-        assert_eq!(line.split_whitespace().nth(4), Some("0"), "{line}");
-    }
+    let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
+    let line = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
+    assert_eq!(line.split_whitespace().nth(4), Some("0"), "{line}");
 }

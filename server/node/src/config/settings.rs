@@ -21,6 +21,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("seal.peer_unseal", BOOLEAN),
     ("audit.durability", "\"fsync\" or \"kernel\""),
     ("audit.segment_bytes", "a number of bytes, like 67108864"),
+    ("audit.stream", "a file, like \"/var/log/keyward/audit.log\", or \"stdout\""),
     ("backup.destination", "a folder, like \"/var/backups/keyward\", or \"s3://bucket/prefix\""),
     ("backup.interval_s", "a number of seconds, like 3600"),
     ("backup.keep", "a number of backups, like 48; 0 keeps all"),
@@ -204,7 +205,7 @@ mod tests {
         // Settings without a default are not serialised unless set.
         let mut config = Config::default();
         (config.listen.certificate, config.listen.key) = (Some("c".into()), Some("k".into()));
-        config.seal.key_file = Some("k".into());
+        (config.seal.key_file, config.audit.stream) = (Some("k".into()), Some("s".into()));
         config.enforcement.tenant_allowed_mounts = Some(vec!["secret".into()]);
         (config.enforcement.yaml_vault_path, config.enforcement.file_mount_path) = (Some("y".into()), Some("f".into()));
         config.backup.destination = "/b".to_owned().try_into().ok();
@@ -247,6 +248,7 @@ mod tests {
             ("[listen]\naddress = \"8200\"", "line 2: `listen.address` must be an address and port"),
             ("[listen]\n\nopen_metrics = \"yes\"", "line 3: `listen.open_metrics` must be true or false"),
             ("[listen]\nnames = [\"a\", 1]", "line 2: `listen.names` must be a list"),
+            ("[audit]\nstream = true", "line 2: `audit.stream` must be a file"),
             ("[data]\nx = 1", "line 2: there is no setting `data.x`"),
             ("\ndata = /var/lib", "line 2 is not TOML"),
             ("data = /var/lib", "strings must be quoted"),
