@@ -404,7 +404,7 @@ fn foreign_features_keep_the_other_rights_and_add_none() {
     let held = |stanza: &str| {
         let text =
             format!(r#"path "*" {{ policy = "sudo" }} path "a" {{ capabilities = ["list"] }} path "a" {{ {stanza} }}"#);
-        crate::Acl::new(&[parse(&text).unwrap().into()], keyward_model::Timestamp(0), &crate::Subject::default())
+        crate::Acl::new(&[parse(&text).unwrap().into()], Timestamp(0), &crate::Subject::default())
             .capabilities("a")
             .join(" ")
     };
