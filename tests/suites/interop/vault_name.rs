@@ -49,7 +49,7 @@ fn hcl_and_json_describe_the_same_server() {
     let key = init["unseal_keys_b64"][0].as_str().unwrap();
     assert_eq!(shell.field(&format!("operator unseal {key}"), "/cluster_name"), "blue");
     shell.run(&format!("login {}", init["root_token"].as_str().unwrap()));
-    assert_eq!(shell.run("token create -policy=default -ttl=9h -field=token_duration"), "1h");
+    assert_eq!(shell.run("token create -policy=default -ttl=9h -field=token_duration"), "3600");
 
     shell.write("c", r#"{"backend": {"file": {"path": "data"}}, "listener": [{"tcp": {"address": "127.0.0.1:0", "tls_disable": "true"}}]}"#);
     shell.serve("-config=c").unwrap();
