@@ -120,12 +120,14 @@ enum Mode {
 
 /// Arguments of `token capabilities`.
 #[derive(Args, Debug)]
-#[command(allow_missing_positional = true)]
+#[command(
+    override_usage = "keyward token capabilities [OPTIONS] [TOKEN] <PATH>",
+    after_help = "TOKEN defaults to your own; `-` reads it from standard input."
+)]
 pub(crate) struct Capabilities {
-    /// The token, or `-` for standard input [default: your token]
-    token: Option<String>,
-    /// The path
-    path: String,
+    /// One list, because an optional first argument could not be followed by a flag
+    #[arg(required = true, num_args = 1..=2, value_name = "PATH", hide = true)]
+    words: Vec<String>,
 }
 
 /// Runs a `token` subcommand.
@@ -218,11 +220,15 @@ fn accept_loss(session: &mut Session, arguments: &Revoke, loss: &str) -> Result<
 
 fn capabilities(session: &mut Session, arguments: &Capabilities) -> Result<(), CliError> {
     let client = session.client()?;
-    let (endpoint, mut body) = match (TokenRef { token: arguments.token.clone(), accessor: false }).name()? {
-        None => ("sys/capabilities-self", json!({})),
-        Some(name) => ("sys/capabilities", name),
+    let (endpoint, mut body, path) = match arguments.words.as_slice() {
+        [path] => ("sys/capabilities-self", json!({}), path),
+        [token, path] => {
+            let which = TokenRef { token: Some(token.clone()), accessor: false };
+            ("sys/capabilities", which.name()?.unwrap_or_else(|| json!({})), path)
+        }
+        _ => return Err(CliError::Usage("give a path, or a token and a path".into())),
     };
-    let path = trim(&arguments.path);
+    let path = trim(path);
     body["paths"] = json!([path]);
     let response = client.post(endpoint, &body)?.body;
     if session.output.wrapped(&response)? {

@@ -19,13 +19,15 @@ const AGAIN: &str = "run the command again to see the current effect of the chan
 
 /// A file to check.
 #[derive(Args, Debug)]
-#[command(after_help = "Exit codes: 0 if the document is valid, 1 if it is not, otherwise as for other commands.")]
-#[command(allow_missing_positional = true)]
+#[command(
+    override_usage = "keyward authz policy check [OPTIONS] [NAME] <FILE>",
+    after_help = "FILE may be `-` for standard input. NAME defaults to the file's name.\n\n\
+                  Exit codes: 0 if the document is valid, 1 if it is not, otherwise as for other commands."
+)]
 pub(crate) struct Check {
-    /// The document's name [default: the file's name]
-    name: Option<String>,
-    /// The file with its text, in Cedar or JSON; `-` for standard input
-    file: String,
+    /// One list, because an optional first argument could not be followed by a flag
+    #[arg(required = true, num_args = 1..=2, value_name = "FILE", hide = true)]
+    words: Vec<String>,
 }
 
 /// Flags that skip confirmations.
@@ -88,8 +90,11 @@ pub(crate) struct Rollback {
 
 /// `authz policy check`.
 pub(super) fn check(session: &mut Session, arguments: &Check) -> Result<(), CliError> {
-    let file = &arguments.file;
-    let name = arguments.name.clone().unwrap_or_else(|| name_of(file));
+    let (name, file) = match arguments.words.as_slice() {
+        [name, file] => (name.clone(), file),
+        [file] => (name_of(file), file),
+        _ => return Err(CliError::Usage("give a file, or a name and a file".into())),
+    };
     let changes = json!([document(&name, file)?]);
     let client = session.client()?.plain();
     let validated = validate(&client, &changes)?;
