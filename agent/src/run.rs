@@ -1,11 +1,12 @@
 //! Starts a program with secrets in its environment or in files.
 //!
 //! `mapping` selects the secrets, `values` reads them, `files` holds them in memory, `changes` watches for new
-//! versions, and `supervisor` manages the child process.
+//! versions, `signals` catches signals, and `supervisor` manages the child process.
 
 mod changes;
 mod files;
 mod mapping;
+mod signals;
 mod supervisor;
 mod values;
 
@@ -73,8 +74,7 @@ pub fn run(
         return Ok(Exit::NotStarted(options.command(&values).exec()));
     }
     let (sender, events) = mpsc::sync_channel(supervisor::EVENTS_MAX);
-    supervisor::catch_signals(sender.clone())
-        .map_err(|error| Error::Local(format!("cannot handle signals: {error}")))?;
+    signals::catch(sender.clone()).map_err(|error| Error::Local(format!("cannot handle signals: {error}")))?;
     if options.watch {
         changes::watch(client, mappings, sender);
     }

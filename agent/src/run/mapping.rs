@@ -19,6 +19,8 @@ pub struct Mapping {
     pub(super) selector: Option<(&'static str, String)>,
     /// Whether the variable holds the path of a file instead of the value.
     pub(super) in_file: bool,
+    /// Whether the names of all keys keep their case instead of becoming capitals.
+    pub keeps_case: bool,
 }
 
 impl Mapping {
@@ -61,7 +63,14 @@ impl Mapping {
             Some(Some(("alias", alias))) if !alias.is_empty() => Some(("alias", alias.to_owned())),
             Some(_) => return Err("expected `?version=NUMBER` or `?alias=NAME` at the end"),
         };
-        Ok(Self { name: name.to_owned(), secret: secret.to_owned(), key: key.map(str::to_owned), selector, in_file })
+        Ok(Self {
+            name: name.to_owned(),
+            secret: secret.to_owned(),
+            key: key.map(str::to_owned),
+            selector,
+            in_file,
+            keeps_case: false,
+        })
     }
 }
 

@@ -4,15 +4,15 @@ use std::fs::File;
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, ExitStatus};
-use std::sync::mpsc::{Receiver, SyncSender};
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use keyward_sdk::Error;
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpgrp, kill_process, kill_process_group, test_kill_process_group, waitpgid,
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpgrp, getpid, kill_process, kill_process_group,
+    test_kill_process_group, waitid, waitpgid,
 };
 use rustix::termios::tcgetpgrp;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::files::Files;
 use super::values::Values;
@@ -24,27 +24,20 @@ pub(super) const EVENTS_MAX: usize = 16;
 const STOPPING_POLL: Duration = Duration::from_millis(20);
 /// Signals after which the program is not started again.
 const TERMINATING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
+/// Signals that suspend a program which does not handle them.
+const SUSPENDING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
 pub(super) enum Event {
-    /// This process received a signal.
-    Signal(Signal),
+    /// This process received a signal for the program.
+    Signal {
+        signal: Signal,
+        /// Whether a terminal sent it to our whole process group.
+        is_for_group: bool,
+    },
+    /// The program exited or was suspended.
+    Child,
     /// The values were read again.
     Read(Result<Values, Error>),
-}
-
-/// Installs handlers that turn signals into events.
-pub(super) fn catch_signals(events: SyncSender<Event>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let caught = TERMINATING.into_iter().chain([Signal::HUP, Signal::USR1, Signal::USR2, Signal::CHILD]);
-    let listen = |caught: Signal| Ok((caught, signal(SignalKind::from_raw(caught.as_raw()))?));
-    let streams = runtime.block_on(async { caught.map(listen).collect::<io::Result<Vec<_>>>() })?;
-    std::thread::spawn(move || {
-        let events = &events;
-        runtime.block_on(futures_util::future::join_all(streams.into_iter().map(|(caught, mut stream)| async move {
-            while stream.recv().await.is_some() && events.send(Event::Signal(caught)).is_ok() {}
-        })));
-    });
-    Ok(())
 }
 
 /// Runs the program until it exits, by itself or after we receive a terminating signal.
@@ -95,7 +88,7 @@ impl Supervisor<'_> {
 
     /// Handles events until the program exits. Returns `None` if it was stopped for a restart.
     fn supervise(&mut self, program: &mut Program, events: &Receiver<Event>) -> io::Result<Option<ExitStatus>> {
-        let (mut stopping, mut terminating) = (None::<Instant>, false);
+        let (mut stopping, mut terminating, mut suspending) = (None::<Instant>, false, false);
         loop {
             let mut ended = program.child.try_wait()?;
             if let Some(since) = stopping
@@ -111,19 +104,21 @@ impl Supervisor<'_> {
             if ended.is_some() {
                 return Ok(ended.filter(|_| terminating || stopping.is_none()));
             }
+            // The shell waits for this process to be suspended. A program that handles the signal still needs us.
+            if suspending && program.is_suspended() {
+                suspending = false;
+                kill_process(getpid(), Signal::STOP).ok();
+            }
             match events.recv_timeout(stopping.map_or(Duration::MAX, |_| STOPPING_POLL)) {
-                Ok(Event::Signal(signal)) if TERMINATING.contains(&signal) => {
-                    terminating = true;
-                    // A terminal sends INT and QUIT to the program itself.
-                    if program.has_group || signal == Signal::TERM {
-                        program.signal_all(signal);
-                    }
+                Ok(Event::Signal { signal, is_for_group }) => {
+                    terminating |= TERMINATING.contains(&signal);
+                    suspending = SUSPENDING.contains(&signal) || (suspending && signal != Signal::CONT);
+                    program.pass_on(signal, is_for_group);
                 }
-                Ok(Event::Signal(signal)) if signal != Signal::CHILD => program.signal(signal),
                 Ok(Event::Read(Ok(values))) if terminating || stopping.is_some() => self.values = values,
                 Ok(Event::Read(Ok(values))) => stopping = self.update(program, values)?.then(Instant::now),
                 Ok(Event::Read(Err(error))) => self.warn(&error),
-                Ok(Event::Signal(_)) | Err(_) => {}
+                Ok(Event::Child) | Err(_) => {}
             }
         }
     }
@@ -166,6 +161,21 @@ struct Program {
 }
 
 impl Program {
+    fn pass_on(&mut self, signal: Signal, is_for_group: bool) {
+        if is_for_group && !self.has_group {
+            // The program has it from the terminal.
+        } else if is_for_group || TERMINATING.contains(&signal) || signal == Signal::CONT {
+            self.signal_all(signal);
+        } else {
+            self.signal(signal);
+        }
+    }
+
+    fn is_suspended(&self) -> bool {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), options), Ok(Some(_)))
+    }
+
     fn signal(&mut self, signal: Signal) {
         // The PID of a reaped process may have been reused.
         if matches!(self.child.try_wait(), Ok(None)) {

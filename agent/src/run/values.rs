@@ -99,7 +99,8 @@ fn select<'a>(mapping: &Mapping, data: &'a Map<String, Value>) -> Result<BTreeMa
     }
     let mut selected = BTreeMap::new();
     for (key, value) in data {
-        let name = format!("{name}{}", key.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
+        let cased = if mapping.keeps_case { key.clone() } else { key.to_ascii_uppercase() };
+        let name = format!("{name}{}", cased.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
         let why = if !is_variable(&name) {
             "which is not a valid variable name: put a prefix before the `*`"
         } else if name.starts_with("LD_") || RESERVED.contains(&name.as_str()) {

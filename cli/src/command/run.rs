@@ -27,6 +27,9 @@ pub(crate) struct Arguments {
     /// A file with one mapping per line; may be repeated [default: keyward.env, without -env]
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
+    /// Keep the case of keys in the names of a `*` mapping: TF_VAR_db_password
+    #[arg(long)]
+    keep_case: bool,
     /// Restart the program when a value changes
     #[arg(long)]
     watch: bool,
@@ -97,6 +100,7 @@ impl Arguments {
                 "no secret is named: give -env 'NAME=mount/path#key', or write such lines into `{DEFAULT_FILE}`"
             )));
         }
+        mappings.iter_mut().for_each(|mapping| mapping.keeps_case = self.keep_case);
         Ok(without_overridden(mappings))
     }
 
@@ -116,7 +120,7 @@ fn signal(name: &str) -> Result<Signal, &'static str> {
     }
 }
 
-fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
     let nanos = keyward_wire::duration::parse(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
     nanos.map(Duration::from_nanos).ok_or("expected a time like `30s` or `5m`")
 }

@@ -29,6 +29,37 @@ fn a_program_gets_its_secrets_and_not_the_token() {
 }
 
 #[test]
+fn signals_are_passed_on_and_names_can_keep_their_case() {
+    let server = Server::dev();
+    put(&server, "tf", &json!({"db-Password": "one"}));
+    let signals = "HUP INT QUIT TRAP ABRT USR1 USR2 PIPE ALRM TERM CONT TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO \
+                   PWR SYS 37 64";
+    // `wait` ends at each signal. INT, QUIT and TERM go to the whole group.
+    let script = format!(
+        r#"ulimit -c 0; for s in {signals}; do trap "echo got $s." $s; done; echo "has $TF_VAR_db_Password $$."
+           while [ ! -e default ]; do sleep 0.05 & wait; done; trap - TSTP TERM; echo default; exec sleep 60"#
+    );
+    let mut run = Run::start(&server, ROOT, "TF_VAR_*=secret/tf", &["-watch", "-keep-case"], &script);
+    run.wait("has one ");
+    for signal in signals.split(' ') {
+        run.signal(signal);
+        run.wait(&format!("got {signal}."));
+    }
+    fs::write(run.directory.path().join("default"), "").unwrap();
+    run.wait("default");
+    let program = run.output().split([' ', '.']).nth(2).unwrap().to_owned();
+    for (signal, is_suspended) in [("TSTP", true), ("CONT", false)] {
+        run.signal(signal);
+        for pid in [&program, &run.process.id().to_string()] {
+            let is_expected = || suite::read(format!("/proc/{pid}/stat")).contains(") T ") == is_suspended;
+            suite::wait_for(signal, WAIT_MAX, || is_expected().then_some(()));
+        }
+    }
+    run.terminate();
+    assert_eq!(run.wait_exit(), 128 + 15);
+}
+
+#[test]
 fn the_program_does_not_start_without_all_its_secrets() {
     let server = Server::dev();
     put(&server, "db", &json!({"password": "hunter2", "ld_preload": "hunter2", "zero": "hunter2\0"}));
@@ -117,6 +148,11 @@ impl Run {
     fn wait(&self, text: &str) {
         let seen = suite::try_wait(WAIT_MAX, || self.output().contains(text).then_some(()));
         assert!(seen.is_some(), "no {text:?} in {}", self.output());
+    }
+
+    fn signal(&self, name: &str) {
+        let kill = format!("kill -{name} {}", self.process.id());
+        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
     }
 
     fn terminate(&mut self) {

@@ -1,0 +1,51 @@
+//! Catches every signal that can be passed on to the program.
+
+use std::fs::File;
+use std::io;
+use std::sync::mpsc::SyncSender;
+
+use rustix::process::{Signal, getpid};
+use rustix::termios::{LocalModes, tcgetattr};
+use rustix_libc_wrappers::process::SignalExt as _;
+use signal_hook::iterator::SignalsInfo;
+use signal_hook::iterator::exfiltrator::WithOrigin;
+use signal_hook::low_level::siginfo::{Cause, Origin};
+
+use super::supervisor::Event;
+
+/// Signals that cannot be caught, and faults, from which a handler cannot return.
+const UNCAUGHT: [Signal; 6] = [Signal::KILL, Signal::STOP, Signal::ILL, Signal::FPE, Signal::SEGV, Signal::BUS];
+/// Signals that a terminal sends to its whole foreground process group.
+const FROM_TERMINAL: [Signal; 6] = [Signal::INT, Signal::QUIT, Signal::TSTP, Signal::TTIN, Signal::TTOU, Signal::WINCH];
+
+/// Installs handlers that turn signals into events.
+pub(super) fn catch(events: SyncSender<Event>) -> io::Result<()> {
+    // With `stty tostop`, a write from the background would be tried again for ever if TTOU had a handler.
+    let stops_writers = File::open("/dev/tty")
+        .is_ok_and(|terminal| tcgetattr(terminal).is_ok_and(|modes| modes.local_modes.contains(LocalModes::TOSTOP)));
+    let is_caught = |signal: &Signal| !(UNCAUGHT.contains(signal) || (stops_writers && *signal == Signal::TTOU));
+    let caught = (1..=Signal::rt_max().as_raw()).filter_map(Signal::from_raw).filter(is_caught);
+    let mut signals = SignalsInfo::<WithOrigin>::new(caught.map(Signal::as_raw))?;
+    std::thread::spawn(move || {
+        for event in signals.forever().filter_map(|origin| event(&origin)) {
+            if events.send(event).is_err() {
+                break;
+            }
+        }
+    });
+    Ok(())
+}
+
+/// Returns `None` for a signal that is about this process, such as PIPE after one of its own writes.
+fn event(origin: &Origin) -> Option<Event> {
+    let signal = Signal::from_raw(origin.signal)?;
+    let is_from_kernel = origin.cause == Cause::Kernel;
+    let is_own = origin.process.as_ref().is_some_and(|sender| sender.pid == getpid().as_raw_nonzero().get());
+    if signal == Signal::CHILD {
+        Some(Event::Child)
+    } else if is_own || (is_from_kernel && signal == Signal::XCPU) {
+        None
+    } else {
+        Some(Event::Signal { signal, is_for_group: is_from_kernel && FROM_TERMINAL.contains(&signal) })
+    }
+}
