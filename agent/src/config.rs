@@ -11,7 +11,8 @@ use std::rc::Rc;
 use keyward_policy::text::{Entry, entries};
 use keyward_sdk::{Error, Setting, files};
 
-pub(super) use self::block::Block;
+pub(super) use self::block::{Block, find_id, octal_mode};
+use super::log::LogSettings;
 use super::method::CertFiles;
 use super::proxy::{self, AutoAuthTokenUse};
 use super::template::Templates;
@@ -42,8 +43,8 @@ pub struct Config {
     pub(super) proxy: proxy::Settings,
     pub(super) exit_after_auth: bool,
     pub(super) pid_file: Option<PathBuf>,
-    /// The setting `log_level`.
-    pub log_level: Option<String>,
+    /// The settings of the log.
+    pub log: LogSettings,
     /// Warnings about ignored or risky settings, for the log.
     pub warnings: Vec<String>,
 }
@@ -97,7 +98,7 @@ impl Config {
             proxy: proxy::Settings::read(&mut top)?,
             exit_after_auth,
             pid_file: top.path("pid_file")?,
-            log_level: top.text("log_level")?,
+            log: LogSettings::read(&mut top)?,
             warnings: Vec::new(),
         };
         config.check().map_err(Error::Invalid)?;
@@ -201,6 +202,12 @@ mod tests {
             ("", template("perms = 440"), "`template.perms` must be a file mode"),
             ("", template("perms = 400"), "`template.perms` must be a file mode"),
             ("", template("perms = 644"), "`template.perms` must be a file mode"),
+            ("", template(r#"perms = "0680""#), "`template.perms` must be a file mode"),
+            (
+                "",
+                r#"template { destination = "d" contents = "{{ if false }}{{ toYaml . }}{{ end }}" }"#.into(),
+                "the function `toYaml` is not supported (line 1)",
+            ),
             ("", template(r#"user = "no such user""#), "a name in /etc/passwd"),
             ("", template(r#"source = "s""#), "either `source` or `contents`"),
             ("", template(r#"sandbox_path = "/a""#), "`template.sandbox_path` is not supported"),

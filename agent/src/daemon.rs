@@ -26,7 +26,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Runs until a signal arrives or, with `exit_after_auth`, until everything is written.
+    /// Runs until a signal or a request to quit arrives or, with `exit_after_auth`, until everything is written.
     ///
     /// # Errors
     /// The configuration cannot be applied, or it says to exit after a failure.
@@ -117,6 +117,10 @@ async fn event_loop(
             _ = hangup.recv() => {
                 state.request_token_check();
                 state.notify_change(Change::All);
+            }
+            () = state.quit.notified() => {
+                tracing::info!("stopping after a request to /agent/v1/quit");
+                break;
             }
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,

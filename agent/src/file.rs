@@ -26,6 +26,7 @@ pub(super) struct Access {
 }
 
 /// A file that the agent manages.
+#[derive(Clone)]
 pub(super) struct Destination {
     pub(super) path: PathBuf,
     pub(super) access: Access,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use keyward_model::Secret;
 use keyward_sdk::{Client, Error};
 use serde::Serialize;
+use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::describe::{self, Explain};
@@ -26,6 +27,8 @@ pub(super) struct State {
     wake_templates: SyncSender<()>,
     wake_token: SyncSender<()>,
     progress: UnboundedSender<Result<Progress, Error>>,
+    /// Notified by `/agent/v1/quit`.
+    pub(super) quit: Notify,
     pub(super) explain: Explain,
 }
 
@@ -94,6 +97,7 @@ impl State {
             wake_templates,
             wake_token,
             progress,
+            quit: Notify::new(),
             explain,
         };
         (Arc::new(state), Receivers { token_checks, changes, progress: reports })

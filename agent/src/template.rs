@@ -1,23 +1,26 @@
 //! Keeps rendered files up to date: renders each template in full, writes the files that changed, then runs the
 //! commands.
 //!
-//! `settings` parses the configuration, `secrets` fetches and caches secrets, `render` (with `functions` and `values`)
-//! produces the output, and `command` runs the commands.
-
-mod settings;
-
-mod secrets;
-
-mod render;
-
-mod functions;
-
-mod values;
+//! `settings` parses the configuration, `secrets` fetches and caches secrets, `render` produces the output, and
+//! `command` runs the commands. The other modules are the template language: `parse`, `evaluate` with its `context`,
+//! `functions`, `format`, and the types in `value` and `text`.
 
 mod command;
+mod context;
+mod evaluate;
+mod format;
+mod functions;
+mod parse;
+mod render;
+mod secrets;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod text;
+mod value;
 
+use std::cell::RefCell;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keyward_model::{Clock as _, OsEntropy, SystemClock};
@@ -25,7 +28,8 @@ use keyward_sdk::Error;
 use keyward_sdk::time::{Backoff, now, pause};
 
 use self::command::Command;
-use self::secrets::Secrets;
+use self::render::Rendered;
+use self::secrets::{Call, Secrets};
 use self::settings::Template;
 pub(super) use self::settings::Templates;
 use super::describe;
@@ -36,19 +40,25 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Maximum attempts of a failing command per change.
 const COMMAND_TRIES_MAX: u32 = 5;
+/// Maximum size of the output, and of a string in a template.
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
+/// Maximum total `range` iterations and template calls per render.
+const ITERATIONS_MAX: usize = 1_000_000;
+/// Maximum depth of blocks and calls, and of a value.
+const NESTING_MAX: usize = 200;
 
 /// Renders the templates on each notification from `changes` and whenever a refresh is due.
 pub(super) fn run(state: &State, templates: &Templates, changes: &Receiver<()>) {
-    let secrets = Arc::new(Mutex::new(Secrets::new(state.token(), templates.interval, state.explain)));
+    let secrets = RefCell::new(Secrets::new(state.token(), templates.interval, state.explain));
     let (mut backoff, mut retry_at) = (BACKOFF, Duration::ZERO);
     let mut pending = PendingCommands(Vec::new());
     let mut steps = [Progress::FilesWritten, Progress::CommandsRun].into_iter().peekable();
     loop {
         let token = state.token();
-        lock(&secrets).begin(token, &state.take_changes(), now());
+        secrets.borrow_mut().begin(token, &state.take_changes(), now());
         let failures: Vec<_> =
             templates.all.iter().filter_map(|template| update(state, template, &secrets, &mut pending).err()).collect();
-        let (mut due, token_rejected) = lock(&secrets).end(failures.is_empty(), now());
+        let (mut due, token_rejected) = secrets.borrow_mut().end(failures.is_empty(), now());
         if token_rejected {
             state.request_token_check();
         }
@@ -83,14 +93,13 @@ pub(super) fn run(state: &State, templates: &Templates, changes: &Receiver<()>) 
 fn update<'a>(
     state: &State,
     template: &'a Template,
-    secrets: &Arc<Mutex<Secrets>>,
+    secrets: &RefCell<Secrets>,
     pending: &mut PendingCommands<'a>,
 ) -> Result<(), String> {
     let name = template.destination.path.display().to_string();
-    let rendered = render::render(template, secrets);
-    let versions = lock(secrets).take_versions();
-    let written =
-        rendered.and_then(|content| template.destination.write(&content).map_err(|error| describe::line(&error)));
+    let rendered = render::render(template, &|call: &Call| secrets.borrow_mut().get(call));
+    let versions = secrets.borrow_mut().take_versions();
+    let written = rendered.and_then(|files| write(&files).map_err(|error| describe::line(&error)));
     let mut files = lock(&state.files);
     let status = files.entry(name.clone()).or_default();
     let earlier = std::mem::replace(&mut status.error, written.as_ref().err().cloned());
@@ -112,6 +121,15 @@ fn update<'a>(
         tracing::info!("{name} is current again");
     }
     Ok(())
+}
+
+/// Returns whether any file had to be replaced.
+fn write(files: &[Rendered]) -> Result<bool, Error> {
+    files.iter().try_fold(false, |is_replaced, file| Ok(file.destination.write(&file.content)? || is_replaced))
+}
+
+fn check_size(bytes: usize) -> Result<(), String> {
+    if bytes > OUTPUT_BYTES_MAX { Err("the output is larger than 16 MiB".into()) } else { Ok(()) }
 }
 
 /// Commands waiting to run. A command shared by several templates runs once.

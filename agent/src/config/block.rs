@@ -114,6 +114,10 @@ impl Block {
         }
     }
 
+    pub(crate) fn number<T: std::str::FromStr>(&mut self, name: &str) -> Result<Option<T>, Error> {
+        self.text(name)?.map(|text| text.parse().map_err(|_| self.invalid(name, "must be a whole number"))).transpose()
+    }
+
     /// Takes a duration. Zero means unset.
     pub(crate) fn duration(&mut self, name: &str) -> Result<Option<Duration>, Error> {
         let Some(text) = self.text(name)? else { return Ok(None) };
@@ -125,31 +129,43 @@ impl Block {
     /// Takes a file mode. Strings are octal. Numbers are octal with a leading zero and decimal without, as JSON
     /// requires.
     pub(crate) fn mode(&mut self, name: &str) -> Result<Option<u32>, Error> {
-        let mode = match self.take(name).pop() {
-            None => return Ok(None),
-            Some(Entry::Number(text)) if !text.starts_with('0') => text.parse().ok(),
-            Some(Entry::Number(text) | Entry::Text(text)) => u32::from_str_radix(&text, 8).ok(),
-            Some(_) => None,
-        };
         // `400` and `440` without the leading zero are 0620 and 0670, which is certainly a mistake.
         let is_plausible = |mode: &u32| {
-            let is_sound = |bits: u32| bits & !(mode >> 6) == 0 && (bits == 0 || bits & 4 != 0);
+            let is_sound = |bits: u32| bits & !(mode >> 6) == 0 && (bits <= 1 || bits & 4 != 0);
             (0o400..=0o777).contains(mode) && is_sound(mode >> 3 & 7) && is_sound(mode & 7)
         };
-        mode.filter(is_plausible).map(Some).ok_or_else(|| self.invalid(name, "must be a file mode like \"0640\""))
+        let mode = match self.take(name).pop() {
+            None => return Ok(None),
+            Some(Entry::Text(text)) if text.is_empty() => return Ok(None),
+            Some(Entry::Number(text)) if !text.starts_with('0') => text.parse().ok().filter(is_plausible),
+            Some(Entry::Number(text) | Entry::Text(text)) => octal_mode(&text),
+            Some(_) => None,
+        };
+        mode.map(Some).ok_or_else(|| self.invalid(name, "must be a file mode like \"0640\""))
     }
 
     /// Takes a user or group ID, set under one of `names` as a number or as a name in the file `table`.
     pub(crate) fn id(&mut self, names: &[&str], table: &str) -> Result<Option<u32>, Error> {
         let Some(name) = names.iter().find(|name| self.has(name)) else { return Ok(None) };
         let Some(text) = self.text(name)? else { return Ok(None) };
-        let listed = || {
-            let lines = fs::read_to_string(table).ok()?;
-            lines.lines().find_map(|line| line.strip_prefix(&text)?.strip_prefix(':')?.split(':').nth(1)?.parse().ok())
-        };
-        let id = text.parse().ok().or_else(listed).filter(|id| *id != u32::MAX);
-        id.map(Some).ok_or_else(|| self.invalid(name, &format!("must be a number, or a name in {table}")))
+        find_id(&text, table)
+            .map(Some)
+            .ok_or_else(|| self.invalid(name, &format!("must be a number, or a name in {table}")))
     }
+}
+
+/// Reads an octal file mode. Like Vault Agent, it drops the set-ID and sticky bits.
+pub(crate) fn octal_mode(text: &str) -> Option<u32> {
+    u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777).map(|mode| mode & 0o777)
+}
+
+/// Reads a user or group ID: a number, or a name in the file `table`.
+pub(crate) fn find_id(text: &str, table: &str) -> Option<u32> {
+    let listed = || {
+        let lines = fs::read_to_string(table).ok()?;
+        lines.lines().find_map(|line| line.strip_prefix(text)?.strip_prefix(':')?.split(':').nth(1)?.parse().ok())
+    };
+    text.parse().ok().or_else(listed).filter(|id| *id != u32::MAX)
 }
 
 impl Drop for Block {

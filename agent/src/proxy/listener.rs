@@ -1,11 +1,13 @@
 //! Proxy listeners: Unix or TCP, with or without TLS.
 
+use std::convert::Infallible;
 use std::fs::{self, Permissions};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::server::conn::http1;
@@ -20,7 +22,7 @@ use tokio::net::{TcpListener, UnixListener, UnixSocket};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
-use super::request::{RequestChecks, handle};
+use super::request::{Quit, RequestChecks, handle};
 use super::{AutoAuthTokenUse, Proxy};
 use crate::config::{Block, GROUPS, USERS};
 use crate::file::Access;
@@ -86,7 +88,8 @@ impl Listener {
             ));
         }
         let needs_header = block.flag("require_request_header")?.unwrap_or(false);
-        let checks = RequestChecks { needs_header, needs_local_host: is_loopback && tls.is_none() };
+        let may_quit = block.block("agent_api")?.flag("enable_quit")?.unwrap_or(false);
+        let checks = RequestChecks { needs_header, may_quit, needs_local_host: is_loopback && tls.is_none() };
         Ok(Some(Self { address, tls, checks }))
     }
 
@@ -143,10 +146,22 @@ async fn serve(mut stream: Box<dyn Stream>, tls: Option<TlsAcceptor>, proxy: Arc
         let Ok(Ok(secured)) = tokio::time::timeout(IDLE_MAX, tls.accept(stream)).await else { return };
         stream = Box::new(secured);
     }
-    let service = service_fn(|request| handle(Arc::clone(&proxy), checks, request));
+    let quits = Arc::new(AtomicBool::new(false));
+    let service = service_fn(|request| {
+        let (proxy, quits) = (Arc::clone(&proxy), Arc::clone(&quits));
+        async move {
+            let response = handle(proxy, checks, request).await?;
+            quits.fetch_or(response.extensions().get::<Quit>().is_some(), Ordering::Relaxed);
+            Ok::<_, Infallible>(response)
+        }
+    });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX);
     builder.serve_connection(TokioIo::new(stream), service).await.ok();
+    // Only now, so that the client has its response.
+    if quits.load(Ordering::Relaxed) {
+        proxy.state.quit.notify_one();
+    }
 }
 
 /// Resolves an address in Go's syntax, where an empty host means all interfaces. Prefers IPv4, because clients look for

@@ -49,6 +49,8 @@ const STRIPPED_HEADERS: [&str; 13] = [
     "x-forwarded-for",
 ];
 
+const FROM_BROWSER: &str =
+    "the agent rejects requests from web pages: send no `Origin`, and address it by IP or as localhost";
 const CANNOT_REDACT: &str = "the server's response may hold the agent's token, and is too long or has an unknown form";
 
 type Response = hyper::Response<UnsyncBoxBody<Bytes, io::Error>>;
@@ -59,7 +61,12 @@ pub(super) struct RequestChecks {
     pub(super) needs_header: bool,
     /// A web page can reach loopback under a name of its own (DNS rebinding).
     pub(super) needs_local_host: bool,
+    pub(super) may_quit: bool,
 }
+
+/// Marks the response after which the agent stops.
+#[derive(Clone, Copy)]
+pub(super) struct Quit;
 
 pub(super) async fn handle(
     proxy: Arc<Proxy>,
@@ -78,14 +85,14 @@ pub(super) async fn handle(
 
 impl Proxy {
     fn handle(&self, checks: RequestChecks, head: &Parts, body: Vec<u8>) -> Response {
+        if head.uri.path() == "/agent/v1/quit" {
+            return quit(checks, head);
+        }
         if checks.needs_header && text(&head.headers, "x-vault-request") != Some("true") {
             return error_response(412, "missing \"X-Vault-Request\" header");
         }
         if self.token_use != AutoAuthTokenUse::Never && is_from_browser(checks, &head.headers) {
-            return error_response(
-                403,
-                "the agent rejects requests from web pages: send no `Origin`, and address it by IP or as localhost",
-            );
+            return error_response(403, FROM_BROWSER);
         }
         let whole = percent_encoding::percent_decode_str(head.uri.path()).decode_utf8_lossy();
         if whole == "/agent/v1/status" {
@@ -264,6 +271,22 @@ impl Exchange<'_> {
             }
         });
     }
+}
+
+fn quit(checks: RequestChecks, head: &Parts) -> Response {
+    if !checks.may_quit {
+        return error_response(404, "this listener has no `agent_api { enable_quit = true }`");
+    }
+    if head.method != Method::POST {
+        return error_response(405, "send POST to stop the agent");
+    }
+    if is_from_browser(checks, &head.headers) {
+        return error_response(403, FROM_BROWSER);
+    }
+    let mut response = respond(StatusCode::OK, HeaderMap::new(), full(Bytes::new()));
+    response.headers_mut().insert("connection", HeaderValue::from_static("close"));
+    response.extensions_mut().insert(Quit);
+    response
 }
 
 fn is_from_browser(checks: RequestChecks, headers: &HeaderMap) -> bool {

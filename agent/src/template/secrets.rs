@@ -37,8 +37,8 @@ pub(super) struct Fetched {
     /// The names in a list.
     pub(super) keys: Vec<String>,
     /// The version of a KV 2 secret.
-    version: Option<u64>,
-    certificate: IssuedCertificate,
+    pub(super) version: Option<u64>,
+    pub(super) certificate: IssuedCertificate,
 }
 
 struct CachedResponse {

@@ -26,7 +26,7 @@ pub(crate) struct Templates {
 pub(crate) struct Template {
     pub(super) text: Text,
     pub(super) delimiters: (String, String),
-    /// If unset, a missing key may be tested but not printed.
+    /// If unset, a missing key may be tested but not used.
     pub(super) error_on_missing_key: Option<bool>,
     pub(in super::super) destination: Destination,
     pub(super) command: Option<Command>,

@@ -1,13 +1,16 @@
 //! `agent`: a long-running client that accepts the configuration of Vault Agent and OpenBao Agent.
 
+use std::io::Write;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use keyward_agent::{Agent, CertFiles, Config};
+use keyward_agent::{Agent, CertFiles, Config, LogSettings};
+use keyward_node::telemetry;
 use keyward_sdk::Client;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use super::Session;
-use super::server::{systemd, vault};
+use super::server::systemd;
 use crate::error::{CliError, explain};
 
 /// The flags of `vault agent`.
@@ -25,9 +28,21 @@ pub(crate) struct Arguments {
     /// trace, debug, info, warn or error [env: KEYWARD_LOG_LEVEL]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
-    /// Accepted and ignored: the log is always text
-    #[arg(long, value_name = "FORMAT", hide = true)]
+    /// standard or json [env: KEYWARD_LOG_FORMAT]
+    #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
+    /// Write the log to this file, too
+    #[arg(long, value_name = "PATH")]
+    log_file: Option<PathBuf>,
+    /// Start a new log file at this size
+    #[arg(long, value_name = "BYTES")]
+    log_rotate_bytes: Option<u64>,
+    /// Start a new log file after this time [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = super::run::duration)]
+    log_rotate_duration: Option<Duration>,
+    /// How many older log files to keep; 0 keeps all, -1 none [default: 0]
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
+    log_rotate_max_files: Option<i64>,
 }
 
 /// Runs until a signal, or until the work of `exit_after_auth` is done.
@@ -36,8 +51,7 @@ pub(crate) struct Arguments {
 /// The configuration cannot be honoured, or it says to give up after a failure.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let mut config = Config::read(&arguments.config, arguments.exit_after_auth)?;
-    let level = session.env.choose(arguments.log_level.as_deref(), "--log-level", "LOG_LEVEL");
-    vault::start_log(level.map(|found| found.value).or(config.log_level.take()).as_deref())?;
+    start_log(session, arguments, std::mem::take(&mut config.log))?;
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     // Not all of the server's hardening: the commands of templates may need `sudo`.
     set_dumpable_behavior(DumpableBehavior::NotDumpable).ok();
@@ -50,6 +64,34 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         None => client.plain(),
     };
     Ok(Agent { config, client, login_client, explain, on_ready: systemd::notify_ready }.run()?)
+}
+
+/// Flags take precedence over variables, and those over the configuration.
+fn start_log(session: &Session, arguments: &Arguments, configured: LogSettings) -> Result<(), CliError> {
+    let variable = |name: &str| session.env.find(name).map(|found| found.value);
+    let log = LogSettings {
+        level: arguments.log_level.clone().or_else(|| variable("LOG_LEVEL")).or(configured.level),
+        format: arguments.log_format.clone().or_else(|| variable("LOG_FORMAT")).or(configured.format),
+        file: arguments.log_file.clone().or(configured.file),
+        rotate_bytes: arguments.log_rotate_bytes.or(configured.rotate_bytes),
+        rotate_duration: arguments.log_rotate_duration.or(configured.rotate_duration),
+        rotate_max_files: arguments.log_rotate_max_files.or(configured.rotate_max_files),
+    };
+    let filter = log_filter(log.level.as_deref())?;
+    let is_json = log.format.as_deref().is_some_and(|format| format.trim().eq_ignore_ascii_case("json"));
+    telemetry::start_with(filter, is_json, log.open_file()?.map(|file| Box::new(file) as Box<dyn Write + Send>));
+    Ok(())
+}
+
+fn log_filter(level: Option<&str>) -> Result<&'static str, CliError> {
+    Ok(match level.unwrap_or("info").trim().to_lowercase().as_str() {
+        // Only Keyward's crates: libraries may log the data that they send.
+        "trace" | "debug" => "info,keyward_agent=debug",
+        "info" | "notice" => "info",
+        "warn" | "warning" => "warn",
+        "err" | "error" => "error",
+        _ => return Err(CliError::Usage("the log level must be trace, debug, info, warn or error".into())),
+    })
 }
 
 /// The client for the method `cert`, whose files take precedence over the flags.

@@ -1,5 +1,7 @@
 //! Tests `keyward agent` against a real server and compares it with HashiCorp's agent.
 
+mod functions;
+mod injector;
 mod lending;
 mod logins;
 mod socket;

@@ -164,6 +164,11 @@ fn every_method_logs_in_over_tls_under_every_name() {
         assert_eq!((agent.path("jwt").exists(), agent.path("pid").exists()), (method["type"] != "jwt", false));
     }
 
+    // The Kubernetes injector passes the CA in a variable.
+    let mut read = server.command(&names[0], &["kv", "get", "-field=password", "secret/db"]);
+    read.env("VAULT_ADDR", &address).env("VAULT_CACERT_BYTES", server.read("vault-ca.pem"));
+    assert_eq!(read.output().unwrap().stdout, b"hunter1");
+
     // A TLS listener. Proxied requests must not present the agent's client certificate.
     run(
         openssl,

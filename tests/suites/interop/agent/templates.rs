@@ -105,7 +105,10 @@ fn files_are_updated_on_new_versions_and_survive_errors() {
     let inode = || fs::metadata(agent.path("deep/er/env")).unwrap().ino();
     let before = inode();
     put(&server, "db", &json!({"pasword": "hunter3"}));
-    agent.wait("log", "deep/er/env is not updated: the template prints a key that is missing");
+    agent.wait(
+        "log",
+        "deep/er/env is not updated: the template prints a key that is missing: `.Data.data.password` (line 2)",
+    );
     server.client().delete("secret/data/db").expect(204);
     agent.wait("log", "deep/er/env is not updated: secret: no value found at `secret/data/db`");
     // A failing template does not block the others.

@@ -1,0 +1,148 @@
+//! Functions on strings.
+
+use super::Takes::Values;
+use super::{ANY, Function, Outcome, boolean, list, string};
+use crate::template::check_size;
+use crate::template::context::Context;
+use crate::template::format::{display, quote};
+use crate::template::text::Text;
+use crate::template::value::{Kind, Value};
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    Function("toLower sprig_lower", 1..=1, Values, |_, a| string(a[0].str()?.chars().map(lower).collect::<String>())),
+    Function("toUpper sprig_upper", 1..=1, Values, |_, a| string(a[0].str()?.chars().map(upper).collect::<String>())),
+    Function("toTitle", 1..=1, Values, |_, a| string(title(a[0].str()?))),
+    Function("sprig_title", 1..=1, Values, |_, a| {
+        let is_separator = |c: char| c.is_whitespace() || (c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_');
+        let pairs = a[0].str()?.chars().zip([' '].into_iter().chain(a[0].str()?.chars()));
+        string(pairs.map(|(c, before)| if is_separator(before) { upper(c) } else { c }).collect::<String>())
+    }),
+    Function("trimSpace sprig_trim", 1..=1, Values, |_, a| string(a[0].str()?.trim())),
+    Function("trim sprig_trimAll", 2..=2, Values, |_, a| {
+        let set = a[0].str()?;
+        string(a[1].str()?.trim_matches(|c: char| set.contains(c)))
+    }),
+    Function("trimPrefix sprig_trimPrefix", 2..=2, Values, |_, a| {
+        string(a[1].str()?.strip_prefix(a[0].str()?).unwrap_or(a[1].str()?))
+    }),
+    Function("trimSuffix sprig_trimSuffix", 2..=2, Values, |_, a| {
+        string(a[1].str()?.strip_suffix(a[0].str()?).unwrap_or(a[1].str()?))
+    }),
+    Function("sprig_nospace", 1..=1, Values, |_, a| string(a[0].str()?.replace(char::is_whitespace, ""))),
+    Function("sprig_contains", 2..=2, Values, |_, a| boolean(a[1].str()?.contains(a[0].str()?))),
+    Function("sprig_hasPrefix", 2..=2, Values, |_, a| boolean(a[1].str()?.starts_with(a[0].str()?))),
+    Function("sprig_hasSuffix", 2..=2, Values, |_, a| boolean(a[1].str()?.ends_with(a[0].str()?))),
+    Function("replaceAll sprig_replace", 3..=3, Values, |_, a| string(replace(a[2].str()?, a[0].str()?, a[1].str()?)?)),
+    Function("sprig_repeat", 2..=2, Values, |_, a| string(repeat(a[1].str()?, &a[0])?)),
+    Function("indent", 2..=2, Values, indent),
+    Function("sprig_indent", 2..=2, Values, |_, a| string(indent_all(a)?)),
+    Function("sprig_nindent", 2..=2, Values, |_, a| string(["\n", &indent_all(a)?].concat())),
+    Function("sprig_trunc", 2..=2, Values, |_, a| match a[0].int()? {
+        count @ 0.. => substring(&a[1], 0, count),
+        count => substring(&a[1], count + a[1].as_text()?.to_bytes().len() as i64, -1),
+    }),
+    Function("sprig_substr", 3..=3, Values, |_, a| substring(&a[2], a[0].int()?, a[1].int()?)),
+    Function("sprig_quote", 0..=ANY, Values, |_, a| join(a, " ", quote)),
+    Function("sprig_squote", 0..=ANY, Values, |_, a| join(a, " ", |text| format!("'{}'", &**text))),
+    Function("sprig_cat", 0..=ANY, Values, |_, a| join(a, " ", |text| text.to_string())),
+    Function("sprig_toString", 1..=1, Values, |_, a| display(&a[0]).map(Value::Text)),
+    Function("sprig_toStrings", 1..=1, Values, |_, a| list(texts(items(&a[0]))?.into_iter().map(Value::Text))),
+    Function("sprig_sortAlpha", 1..=1, Values, |_, a| {
+        let mut sorted = texts(items(&a[0]))?;
+        sorted.sort();
+        list(sorted.into_iter().map(Value::Text))
+    }),
+    Function("join", 2..=2, Values, |_, a| {
+        a[1].list()?.iter().try_for_each(|item| item.str().map(drop))?;
+        join(a[1].list()?, a[0].str()?, |text| text.to_string())
+    }),
+    Function("sprig_join", 2..=2, Values, |_, a| join(items(&a[1]), a[0].str()?, |text| text.to_string())),
+    Function("split", 2..=2, Values, |_, a| match a[1].str()?.trim() {
+        "" => list([]),
+        whole => Ok(Value::texts(split(whole, a[0].str()?))),
+    }),
+    Function("sprig_splitList", 2..=2, Values, |_, a| Ok(Value::texts(split(a[1].str()?, a[0].str()?)))),
+    Function("sprig_split", 2..=2, Values, |_, a| {
+        let parts = split(a[1].str()?, a[0].str()?).enumerate();
+        Ok(Value::map(Kind::Plain, parts.map(|(at, part)| (Text::new(format!("_{at}")), Value::text(part)))))
+    }),
+    Function("splitToMap", 3..=3, Values, |_, a| {
+        let between = a[1].str()?;
+        let pairs = split(a[2].str()?.trim(), a[0].str()?).filter_map(|pair| pair.split_once(between));
+        Ok(Value::map(Kind::Plain, pairs.map(|(key, value)| (Text::new(key.into()), Value::text(value)))))
+    }),
+];
+
+/// Go maps one character to one, so `ß` stays.
+fn upper(c: char) -> char {
+    let mut mapped = c.to_uppercase();
+    if mapped.len() == 1 { mapped.next().unwrap_or(c) } else { c }
+}
+
+fn lower(c: char) -> char {
+    c.to_lowercase().next().unwrap_or(c)
+}
+
+/// Capitalises the first letter of each word. One apostrophe, full stop or colon does not end a word.
+fn title(text: &str) -> String {
+    let (mut in_word, mut after_mark) = (false, false);
+    let convert = |c: char| {
+        let (is_cased, is_mark) = (c.is_lowercase() || c.is_uppercase(), "'.:’".contains(c));
+        let converted = if is_cased && !in_word { upper(c) } else { c };
+        in_word = is_cased || (in_word && (c.is_alphanumeric() || c == '_' || (is_mark && !after_mark)));
+        after_mark = is_mark;
+        converted
+    };
+    text.chars().map(convert).collect()
+}
+
+fn replace(text: &str, old: &str, new: &str) -> Result<String, String> {
+    check_size(text.matches(old).count().saturating_mul(new.len()))?;
+    Ok(text.replace(old, new))
+}
+
+fn repeat(text: &str, count: &Value) -> Result<String, String> {
+    let count = usize::try_from(count.int()?).map_err(|_| "the number is negative")?;
+    check_size(text.len().saturating_mul(count))?;
+    Ok(text.repeat(count))
+}
+
+/// Empty lines stay empty.
+fn indent(_: &mut Context<'_>, arguments: &[Value]) -> Outcome {
+    let (padding, lines) = (repeat(" ", &arguments[0])?, arguments[1].str()?.split_inclusive('\n'));
+    check_size(lines.clone().count().saturating_mul(padding.len()))?;
+    string(lines.flat_map(|line| [if line == "\n" { "" } else { &padding }, line]).collect::<String>())
+}
+
+fn indent_all(arguments: &[Value]) -> Result<String, String> {
+    let padding = repeat(" ", &arguments[0])?;
+    let rest = replace(arguments[1].str()?, "\n", &format!("\n{padding}"))?;
+    Ok(padding + &rest)
+}
+
+/// Bytes from `start` to `end`. A negative bound is left out.
+fn substring(text: &Value, start: i64, end: i64) -> Outcome {
+    let bytes = text.as_text()?.to_bytes();
+    let range = usize::try_from(start).unwrap_or(0)..usize::try_from(end).unwrap_or(usize::MAX).min(bytes.len());
+    Ok(Value::Text(Text::from_bytes(bytes.get(range).ok_or("the start is after the end")?)))
+}
+
+/// A value that is no list counts as a list of one.
+fn items(value: &Value) -> &[Value] {
+    value.list().unwrap_or(std::slice::from_ref(value))
+}
+
+fn texts(values: &[Value]) -> Result<Vec<Text>, String> {
+    values.iter().filter(|value| !value.is_nil()).map(display).collect()
+}
+
+fn join(values: &[Value], separator: &str, convert: fn(&Text) -> String) -> Outcome {
+    let texts = texts(values)?;
+    check_size(texts.iter().skip(1).map(|text| text.len() + separator.len()).sum())?;
+    string(texts.iter().map(convert).collect::<Vec<_>>().join(separator))
+}
+
+/// An empty separator gives the characters.
+fn split<'a>(text: &'a str, separator: &'a str) -> impl Iterator<Item = &'a str> {
+    text.split(separator).filter(move |part| !part.is_empty() || !separator.is_empty())
+}
