@@ -10,7 +10,7 @@ use keyward_sdk::Client;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use super::Session;
-use super::server::systemd;
+use super::server::{systemd, vault};
 use crate::error::{CliError, explain};
 
 /// The flags of `vault agent`.
@@ -77,21 +77,10 @@ fn start_log(session: &Session, arguments: &Arguments, configured: LogSettings) 
         rotate_duration: arguments.log_rotate_duration.or(configured.rotate_duration),
         rotate_max_files: arguments.log_rotate_max_files.or(configured.rotate_max_files),
     };
-    let filter = log_filter(log.level.as_deref())?;
+    let filter = vault::log_filter(log.level.as_deref())?;
     let is_json = log.format.as_deref().is_some_and(|format| format.trim().eq_ignore_ascii_case("json"));
     telemetry::start_with(filter, is_json, log.open_file()?.map(|file| Box::new(file) as Box<dyn Write + Send>));
     Ok(())
-}
-
-fn log_filter(level: Option<&str>) -> Result<&'static str, CliError> {
-    Ok(match level.unwrap_or("info").trim().to_lowercase().as_str() {
-        // Only Keyward's crates: libraries may log the data that they send.
-        "trace" | "debug" => "info,keyward_agent=debug",
-        "info" | "notice" => "info",
-        "warn" | "warning" => "warn",
-        "err" | "error" => "error",
-        _ => return Err(CliError::Usage("the log level must be trace, debug, info, warn or error".into())),
-    })
 }
 
 /// The client for the method `cert`, whose files take precedence over the flags.

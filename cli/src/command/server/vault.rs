@@ -121,7 +121,9 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
         paths.extend(environment.find("CONFIG_PATH").map(|found| PathBuf::from(found.value)));
     }
     let mut settings = Settings::read(environment, &paths)?;
-    start_log(choose(&arguments.log_level, "LOG_LEVEL").or(settings.take("log_level")).as_deref())?;
+    telemetry::start_at(log_filter(
+        choose(&arguments.log_level, "LOG_LEVEL").or(settings.take("log_level")).as_deref(),
+    )?);
     if arguments.log_format.as_deref() == Some("json") {
         tracing::warn!("-log-format is ignored: the log is text");
     }
@@ -168,8 +170,9 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
     ended
 }
 
-pub(crate) fn start_log(level: Option<&str>) -> Result<(), CliError> {
-    telemetry::start_at(match level.unwrap_or_default().trim().to_lowercase().as_str() {
+/// The log filter for one of Vault's levels.
+pub(crate) fn log_filter(level: Option<&str>) -> Result<&'static str, CliError> {
+    Ok(match level.unwrap_or_default().trim().to_lowercase().as_str() {
         // Only Keyward's crates: libraries may log the data that they send.
         "trace" | "debug" => "info,keyward_server=debug,keyward_agent=debug",
         "" | "info" | "notice" => "info",
@@ -181,8 +184,7 @@ pub(crate) fn start_log(level: Option<&str>) -> Result<(), CliError> {
                     .into(),
             ));
         }
-    });
-    Ok(())
+    })
 }
 
 /// Creates a temporary data directory.
