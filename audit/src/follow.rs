@@ -22,6 +22,8 @@ pub struct Follower {
     stream: String,
     /// `seq` of the last record returned or skipped.
     last: u64,
+    /// `seq` of the last valid record. It is below `last` after a damaged line, which need not have been a record.
+    last_valid: u64,
     open: Option<OpenSegment>,
 }
 
@@ -76,7 +78,7 @@ pub fn streams(dir: &Path) -> io::Result<Vec<String>> {
 impl Follower {
     /// Follows `stream` starting after record `seq`; 0 starts at the beginning.
     pub fn after(dir: &Path, stream: &str, seq: u64) -> Self {
-        Self { dir: dir.to_path_buf(), stream: stream.to_owned(), last: seq, open: None }
+        Self { dir: dir.to_path_buf(), stream: stream.to_owned(), last: seq, last_valid: seq, open: None }
     }
 
     /// Follows `stream` starting with the last `records` available records.
@@ -128,14 +130,16 @@ impl Follower {
                 }
                 continue;
             };
+            let start = open.at;
             if let Some((from, to)) = open.line()? {
-                let parsed = line::parse(&open.buffer[from..to - 1]).ok().map(|line| line.seq);
-                let (seq, start) = (parsed.unwrap_or(open.seq), open.at - (to - from) as u64);
+                let text = open.buffer[from..to].strip_suffix(b"\n");
+                let parsed = text.and_then(|text| line::parse(text).ok()).map(|line| line.seq);
+                let seq = parsed.unwrap_or(open.seq);
                 open.seq = seq + 1;
-                if seq <= self.last {
+                if seq <= parsed.map_or(self.last, |_| self.last_valid) {
                     continue;
                 }
-                self.last = seq;
+                (self.last, self.last_valid) = (seq, parsed.unwrap_or(self.last_valid));
                 // Reborrow, so that the returned line lives until the next call.
                 let Some(open) = &self.open else { break };
                 return Ok(match parsed {
@@ -173,6 +177,7 @@ impl OpenSegment {
     }
 
     /// Returns the buffer range of the next complete line, including its newline, or `None` if there is none yet.
+    /// The range is empty for a line that does not fit into the buffer.
     fn line(&mut self) -> io::Result<Option<(usize, usize)>> {
         let (mut seen, mut is_fresh) = (0, false);
         loop {
@@ -192,6 +197,9 @@ impl OpenSegment {
                 return Ok(Some(line));
             }
             seen = rest.len();
+            if seen == self.buffer.len() {
+                return self.skip_long_line();
+            }
             self.buffer.copy_within(self.from..self.to, 0);
             (self.from, self.to, is_fresh) = (0, seen, true);
             match self.file.read_at(&mut self.buffer[seen..], self.at + seen as u64) {
@@ -204,6 +212,28 @@ impl OpenSegment {
         // The remainder may be a write in progress. Discard it and read it again next time.
         self.to = self.from;
         Ok(None)
+    }
+
+    /// Moves past a line whose beginning fills the buffer, if the line is complete.
+    fn skip_long_line(&mut self) -> io::Result<Option<(usize, usize)>> {
+        (self.from, self.to) = (0, 0);
+        let mut at = self.at + self.buffer.len() as u64;
+        loop {
+            let read = match self.file.read_at(&mut self.buffer, at) {
+                Ok(0) => return Ok(None),
+                Ok(read) => read,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error),
+            };
+            match memchr::memchr2(b'\n', 0, &self.buffer[..read]) {
+                Some(n) if self.buffer[n] == 0 => return Ok(None),
+                Some(n) => {
+                    self.at = at + n as u64 + 1;
+                    return Ok(Some((0, 0)));
+                }
+                None => at += read as u64,
+            }
+        }
     }
 }
 
@@ -285,6 +315,30 @@ mod tests {
         for seq in 1..100 {
             write(&journal, 1);
             assert!(matches!(follower.next(seq).unwrap(), Next::Record { seq: found, .. } if found == seq), "{seq}");
+        }
+    }
+
+    #[test]
+    fn continues_after_a_damaged_line_of_any_length() {
+        let dir = TempDir::new().unwrap();
+        let journal = journal(dir.path(), 1 << 20);
+        write(&journal, 3);
+        let stream = journal.stream().to_owned();
+        drop(journal);
+        let (_, path) = segments(dir.path(), &stream).unwrap().remove(0);
+        let text = std::fs::read_to_string(&path).unwrap();
+        let lines: Vec<_> = text.split_inclusive('\n').collect();
+        for length in [1, CHUNK_BYTES - 1, CHUNK_BYTES, 3 * CHUNK_BYTES + 1] {
+            // The line replaces the second record, or stands before it.
+            for (rest, expected) in [(&lines[2..3], &[3][..]), (&lines[1..3], &[2, 3][..])] {
+                let begun = format!("{}{}", lines[0], "x".repeat(length));
+                std::fs::write(&path, format!("{begun}\0\0")).unwrap();
+                let mut follower = Follower::after(dir.path(), &stream, 0);
+                assert_eq!(all(&mut follower), [1]);
+                std::fs::write(&path, format!("{begun}\n{}", rest.concat())).unwrap();
+                assert_eq!(follower.next(u64::MAX).unwrap(), Next::Damaged(path.clone(), lines[0].len() as u64));
+                assert_eq!(all(&mut follower), expected, "{length}");
+            }
         }
     }
 
