@@ -145,7 +145,7 @@ pub struct RestoredSecret {
     /// The version that was written.
     #[serde(deserialize_with = "lenient")]
     pub version: Option<u64>,
-    /// Why it was not restored.
+    /// Why it was not restored, or why another version than the current one was taken.
     #[serde(deserialize_with = "lenient")]
     pub reason: Option<String>,
 }

@@ -3,6 +3,8 @@
 //!
 //! A value only returns to its own path, with attributes that are at least as strict. So an `egressOnly` secret can be restored.
 
+mod source;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use keyward_state::tree::Tree;
 use keyward_storage::Reader;
 use serde_json::{Value, json};
 
+use self::source::Source;
 use super::attribution::Caller;
 use super::path::join;
 use super::write::{Writer, check_mount};
@@ -65,6 +68,9 @@ enum Outcome {
     Failed(&'static str),
 }
 
+/// A secret in the backup, and the version that is restored.
+type Versioned = (SecretRecord, Source);
+
 struct Restore<'a> {
     authorizer: Authorizer<'a>,
     backup: &'a BackupMount<'a>,
@@ -94,13 +100,13 @@ impl SecretStore {
         let mut report = RestoreReport::default();
         let own = reader.row(tree.leaves, &tree.key(keyring, top)).map_err(unreadable)?;
         if let Some(row) = own.filter(|_| !only_below && !top.is_empty()) {
-            restore.secret(top, &row, &mut report).await?;
+            restore.secret(top, &row, true, &mut report).await?;
         }
         let (mut next, mut after) = (Some(top.to_owned()), None);
         while let Some(folder) = &next {
             let mut page = tree.leaves_after(keyring, reader, folder, after.as_deref(), PAGE).map_err(unreadable)?;
             for (name, row) in &page {
-                restore.secret(&join(folder, name), row, &mut report).await?;
+                restore.secret(&join(folder, name), row, false, &mut report).await?;
             }
             after = page.pop().map(|(name, _)| name);
             if after.is_none() {
@@ -114,7 +120,8 @@ impl SecretStore {
 }
 
 impl Restore<'_> {
-    async fn secret(&self, path: &str, row: &Row, report: &mut RestoreReport) -> Result<(), Refusal> {
+    /// `is_named` is false for a secret that is restored because it is in a folder.
+    async fn secret(&self, path: &str, row: &Row, is_named: bool, report: &mut RestoreReport) -> Result<(), Refusal> {
         let audit_context = self.audit_context(EventKind::SecretPermit, "read");
         let read = Read::new(VersionSelector::Current, Reason::Copy);
         let read = self.unless_denied(
@@ -127,9 +134,18 @@ impl Restore<'_> {
             }
             return Ok(());
         };
-        let (result, version, reason) = match self.restore(&read, row).await? {
-            Outcome::Restored(version) => ("restored", version, None),
-            Outcome::Unchanged => ("unchanged", None, None),
+        let (outcome, note) = match self.open(row, is_named) {
+            Ok(Some((earlier, value))) => {
+                (self.restore(&read, earlier.as_ref(), value).await?, earlier.and_then(|(_, source)| source.note()))
+            }
+            Ok(None) => {
+                (Outcome::Skipped("each of its versions was deleted, destroyed or disabled in the backup"), None)
+            }
+            Err(_) => (Outcome::Failed("it does not decrypt in the backup"), None),
+        };
+        let (result, version, reason) = match outcome {
+            Outcome::Restored(version) => ("restored", version, note.as_deref()),
+            Outcome::Unchanged => ("unchanged", None, note.as_deref()),
             Outcome::Skipped(reason) => ("skipped", None, Some(reason)),
             Outcome::Failed(reason) => ("failed", None, Some(reason)),
             Outcome::Denied(reason) => ("denied", None, Some(reason)),
@@ -143,22 +159,22 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn restore(&self, read: &Authorization<'_, Read>, row: &Row) -> Result<Outcome, Refusal> {
-        let (record, value) = match self.open(row) {
-            Ok(Some(earlier)) => earlier,
-            Ok(None) => return Ok(Outcome::Skipped("it had no readable version in the backup")),
-            Err(_) => return Ok(Outcome::Failed("it does not decrypt in the backup")),
-        };
-        let change = match &record {
+    async fn restore(
+        &self,
+        read: &Authorization<'_, Read>,
+        earlier: Option<&Versioned>,
+        value: SecretBytes,
+    ) -> Result<Outcome, Refusal> {
+        let change = match earlier {
             None => Change::write(value, None),
-            Some(record) => {
+            Some((record, source)) => {
                 // The old version becomes the current one, so the right to read only the current one is not enough.
-                let current = record.current_number();
-                let pinned = read.reauthorize(Read::new(VersionSelector::Number(current), Reason::Copy));
+                let pinned = read.reauthorize(Read::new(VersionSelector::Number(source.number), Reason::Copy));
                 if self.unless_denied(read.audit(), pinned).await?.is_none() {
                     return Ok(Outcome::Denied("the token may not read that version"));
                 }
-                let (values, classification) = (vec![(current, value)], record.attributes.classification);
+                let current = if source.becomes_current() { source.number } else { 0 };
+                let (values, classification) = (vec![(source.number, value)], record.attributes.classification);
                 let versions =
                     Versions { values, current, keep_numbers: true, labels: None, classification, cas: None };
                 Change::AddVersions(Box::new(versions))
@@ -172,7 +188,7 @@ impl Restore<'_> {
         let Some(write) = self.unless_denied(&audit_context, write).await? else {
             return Ok(Outcome::Denied("the token may not write it"));
         };
-        if let Some(settings) = record.as_ref().filter(|_| !exists).and_then(settings)
+        if let Some(settings) = earlier.filter(|_| !exists).and_then(|(record, _)| settings(record))
             && self.unless_denied(&audit_context, write.check_not_denied(&settings)).await?.is_none()
         {
             return Ok(Outcome::Denied("a policy refuses to write its metadata"));
@@ -182,8 +198,8 @@ impl Restore<'_> {
             if rows::exists_in(draft, self.tree, write.path())? != exists {
                 return Ok(Outcome::Failed("it was created or removed meanwhile"));
             }
-            match (write.operation(), &record) {
-                (Change::AddVersions(versions), Some(record)) => self.put_version(draft, &write, record, versions),
+            match (write.operation(), earlier) {
+                (Change::AddVersions(versions), Some(earlier)) => self.put_version(draft, &write, earlier, versions),
                 (Change::Write { data, .. }, _) => self.put_entry(draft, &write, data),
                 _ => Err(Refusal::internal("a restore has another change than it made")),
             }
@@ -191,12 +207,12 @@ impl Restore<'_> {
         Ok(worker.write(&audit_context, decide).await?.0)
     }
 
-    /// Makes the earlier value the current one. A secret that was removed also gets back its settings and its version number.
+    /// Adds the earlier value as a version. A secret that was removed also gets back its settings and its version number.
     fn put_version(
         &self,
         draft: &mut Draft<'_>,
         write: &Authorization<'_, Change>,
-        earlier: &SecretRecord,
+        (earlier, source): &Versioned,
         versions: &Versions,
     ) -> Result<Outcome, Refusal> {
         let (mount, path) = (self.mount.id, write.path());
@@ -206,12 +222,19 @@ impl Restore<'_> {
             if now.classification < then.classification || (then.egress_only && !now.egress_only) {
                 return Ok(Outcome::Failed("it is classified lower than in the backup: raise it first"));
             }
-            if let Resolution::Live(version) = present.resolve(Selector::Current, draft.now())
-                // A value that is damaged here is replaced.
-                && let Ok(value) = rows::open_in(draft, present, version)
-                && versions.values.iter().all(|(_, earlier)| is_same(value.expose(), earlier.expose()))
-            {
-                return Ok(Outcome::Unchanged);
+            for number in source.counterparts(present) {
+                if let Resolution::Live(version) = present.resolve(Selector::Version(number), draft.now())
+                    // A value that is damaged here is replaced.
+                    && let Ok(value) = rows::open_in(draft, present, version)
+                    && versions.values.iter().all(|(_, earlier)| is_same(value.expose(), earlier.expose()))
+                {
+                    return Ok(Outcome::Unchanged);
+                }
+            }
+            if !source.may_extend_a_secret() {
+                return Ok(Outcome::Skipped(
+                    "it had no readable current version in the backup: restore it by its own path",
+                ));
             }
         }
         if self.dry_run {
@@ -258,18 +281,18 @@ impl Restore<'_> {
         Ok(Outcome::Restored(None))
     }
 
-    /// The record, and the value that a read would have returned when the backup was made.
-    fn open(&self, row: &Row) -> Result<Option<(Option<SecretRecord>, SecretBytes)>, CryptoError> {
+    /// The value to restore, with its origin in KV version 2. `None` if no version was readable when the backup was made.
+    fn open(&self, row: &Row, is_named: bool) -> Result<Option<(Option<Versioned>, SecretBytes)>, CryptoError> {
         let BackupMount { reader, keyring, created, .. } = self.backup;
         let body: SecretBytes = keyring.open_row(self.tree.leaves, row)?;
         if self.tree.leaves == Table::Entries {
             return Ok(Some((None, body)));
         }
         let record = SecretRecord::decode(body.expose()).map_err(|_| CryptoError::Malformed)?;
-        let Resolution::Live(version) = record.resolve(Selector::Current, *created) else { return Ok(None) };
+        let Some((source, version)) = Source::choose(&record, *created, is_named) else { return Ok(None) };
         let blob = reader.version(version.blob).ok().flatten().ok_or(CryptoError::Malformed)?;
         let value = rows::open_blob(keyring, &record, version, &blob)?;
-        Ok(Some((Some(record), value)))
+        Ok(Some((Some((record, source)), value)))
     }
 
     /// Whether a caller who may not read a secret learns on the KV routes that it exists.

@@ -5,6 +5,7 @@ use std::path::Path;
 use keyward_api::Envelope;
 use keyward_api::backup::{RestoredSecret, RestoredSecrets};
 use keyward_backup::format::Manifest;
+use keyward_model::text::printable;
 
 use super::{Restore, keys};
 use crate::command::Session;
@@ -27,12 +28,9 @@ pub(super) fn run(
     let (restored, data) = split_data::<RestoredSecrets>(response);
     let word = |result: &str| if arguments.dry_run && result == "restored" { "to restore" } else { result }.to_owned();
     let row = |secret: &RestoredSecret| {
-        let detail = match (secret.version, &secret.reason) {
-            (Some(version), _) => format!(" as version {version}"),
-            (_, Some(reason)) => format!(": {reason}"),
-            _ => String::new(),
-        };
-        vec![cell_of(&secret.path), word(&cell_of(&secret.result)) + &detail]
+        let version = secret.version.map(|version| format!(" as version {version}")).unwrap_or_default();
+        let reason = secret.reason.as_deref().map(|reason| format!(": {}", printable(reason))).unwrap_or_default();
+        vec![cell_of(&secret.path), word(&cell_of(&secret.result)) + &version + &reason]
     };
     let rows: Vec<_> = restored.secrets.iter().map(row).collect();
     session.output.rows(&data, &["Secret", "Result"], &rows)?;
@@ -47,5 +45,7 @@ pub(super) fn run(
     if count("denied").is_some() {
         session.output.hint("the token needs `read` on each secret, and `create` or `update`");
     }
-    count("denied").or_else(|| count("failed")).map_or(Ok(()), |_| Err(CliError::Quiet(2)))
+    let has = |result: &str| restored.counts.contains_key(result);
+    let succeeded = (has("restored") || has("unchanged")) && !has("denied") && !has("failed");
+    if succeeded { Ok(()) } else { Err(CliError::Quiet(2)) }
 }
