@@ -110,13 +110,14 @@ fn fmt(session: &mut Session, file: &str) -> Result<(), CliError> {
     let text = input::document(file)?;
     let tidy = keyward_policy::format(text.trim_start_matches('\u{feff}'))
         .map_err(|error| CliError::Usage(format!("`{file}`: {error}")))?;
-    if file == "-" {
+    let path = std::path::Path::new(file);
+    // Nobody would read what is written back to a pipe, such as `/dev/stdin`.
+    if file == "-" || path.metadata().is_ok_and(|found| !found.is_file()) {
         return session.output.text(&tidy);
     }
     if *tidy == **text {
         return session.output.print_status(&format!("{file} is already formatted"));
     }
-    let path = std::path::Path::new(file);
     std::fs::write(path, &tidy).map_err(|error| CliError::file(path, "cannot write", &error))?;
     session.output.print_status(&format!("formatted {file}"))
 }

@@ -549,6 +549,116 @@ fn restores_secrets_as_new_versions_subject_to_policies() {
 }
 
 #[test]
+fn restores_the_newest_readable_version_and_undoes_no_deletion() {
+    let dir = TempDir::new().unwrap();
+    let (mut node, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));
+    let mut client = node.client();
+    let native = |name: &str, action: &str, body: Value| {
+        let id =
+            node.client().get(&format!("secret/aliases/prod/{name}")).expect(200).json()["data"]["secret_id"].take();
+        let response = node.client().post(&format!("secrets/{}/{action}", id.as_str().unwrap()), &body);
+        assert!(response.status < 300, "{}", response.text());
+    };
+    let hidden = ["deleted", "destroyed", "disabled"];
+    for name in hidden.into_iter().chain(["all-deleted"]) {
+        for value in ["one", "two"] {
+            put(&mut client, &format!("prod/{name}"), value);
+        }
+    }
+    put(&mut client, "prod/pending", "one");
+    client.post("secret/metadata/prod/only-pending", &json!({ "max_versions": 5 })).expect(204);
+    native("pending", "versions", json!({ "value": "two", "status": "PENDING", "expected_version": 1 }));
+    native("only-pending", "versions", json!({ "value": "one", "status": "PENDING", "expected_version": null }));
+    native("disabled", "versions/2/disable", json!({ "emergency": true }));
+    client.delete("secret/data/prod/deleted").expect(204);
+    client.post("secret/destroy/prod/destroyed", &json!({ "versions": [2] })).expect(204);
+    client.post("secret/delete/prod/all-deleted", &json!({ "versions": [1, 2] })).expect(204);
+    node.keyward("operator backup a.snap").unwrap();
+    let restore = |path: &str| node.keyward(&format!("operator restore -path=secret/prod{path} a.snap"));
+    let is_readable = |path: &str| node.client().get(&format!("secret/data/prod/{path}")).status == 200;
+
+    assert_contains(&restore("").unwrap(), &["\n5 unchanged, 1 skipped"]);
+    assert_contains(&restore("/all-deleted").unwrap_err(), &["each of its versions was deleted"]);
+    for name in hidden.into_iter().chain(["all-deleted", "pending", "only-pending"]) {
+        client.delete(&format!("secret/metadata/prod/{name}")).expect(204);
+    }
+    assert_contains(&restore("/only-pending").unwrap(), &["restored as version 1: not current"]);
+    assert_contains(&restore("").unwrap(), &["\n4 restored, 1 unchanged, 1 skipped"]);
+    assert!(!is_readable("only-pending") && is_readable("only-pending?version=1"));
+    assert!(!is_readable("all-deleted?version=1") && !is_readable("pending?version=2"));
+    assert_eq!(get(&mut client, "prod/pending"), "one");
+    for name in hidden {
+        assert!(!is_readable(name) && !is_readable(&format!("{name}?version=2")), "{name}");
+        assert_eq!(get(&mut client, &format!("prod/{name}?version=1")), "one");
+        let why = format!("from version 1 of the backup, where the current version was {name}");
+        assert_contains(&restore(&format!("/{name}")).unwrap(), &["1 restored", &why]);
+        assert_eq!(get(&mut client, &format!("prod/{name}")), "one");
+    }
+    assert_contains(&restore("/deleted").unwrap(), &["1 unchanged"]);
+
+    // A folder restore adds no outdated value to a secret that was created again.
+    client.delete("secret/metadata/prod/deleted").expect(204);
+    put(&mut client, "prod/deleted", "new");
+    assert_contains(&restore("").unwrap(), &["restore it by its own path"]);
+    let acl = r#"path "sys/restore/secrets" { capabilities = ["update"] }
+        path "secret/data/prod/*" { capabilities = ["read", "update"] denied_parameters = { version = [] } }"#;
+    node.token = token(&mut client, "current-only", acl, "service");
+    let denied = node.keyward("operator restore -path=secret/prod/deleted a.snap").unwrap_err();
+    assert!(denied.contains("1 denied") && !denied.contains("version 1"), "{denied}");
+    assert_eq!(get(&mut client, "prod/deleted"), "new");
+}
+
+#[test]
+fn a_backup_passes_through_streams() {
+    let dir = TempDir::new().unwrap();
+    let (node, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));
+    let shell = |script: &str| {
+        let prelude = format!(
+            "set -e -o pipefail\nexport TMPDIR=.\nkeyward='{}'\nk() {{ \"$keyward\" operator \"$@\"; }}\nsave() {{ k raft snapshot save \"$@\"; }}",
+            binary().display()
+        );
+        fs::write(dir.path().join("script"), format!("{prelude}\n{script}")).unwrap();
+        run(Path::new("bash"), dir.path(), (&node.server.address, &node.token), "script", "")
+    };
+    for script in [
+        "save /dev/stdout | cat >out",
+        "save /dev/fd/1 2>&1 | cat >out",
+        "save - >out",
+        "save -format=json /dev/stdout >out",
+        "save out >out",
+        "save -format=json /dev/stderr 2>out",
+        "exec 3<>held; save /dev/fd/3; cat <&3 >out",
+        "mkfifo fifo; cat fifo >out & save fifo; wait",
+        "ln -s out link; save link; test -L link",
+    ] {
+        shell(&format!("rm -f out; {script}")).unwrap();
+        let saved = fs::read(dir.path().join("out")).unwrap();
+        assert!(format::check(&saved[..]).is_ok(), "{script}");
+    }
+    for (script, message) in [
+        ("exec 3<>fifo 4>fifo 3<&-; save /dev/stdout >&4", "Broken pipe"),
+        ("save - >/dev/full", "No space left"),
+        ("save /dev/ptmx", "terminal"),
+        ("k restore - </dev/ptmx", "terminal"),
+        ("head -c 500 out | k raft snapshot restore -", "`-`: the backup is cut off"),
+        ("k rehearse -key-file=- /dev/stdin <out", "both the backup and its keys"),
+    ] {
+        assert_contains(&shell(script).unwrap_err(), &[message]);
+    }
+    put(&mut node.client(), "kept", "later");
+    for (script, message) in [
+        (r#"echo 'path "a" {capabilities=["read"]}' | "$keyward" policy fmt /dev/stdin"#, r#"capabilities = ["read"]"#),
+        ("cat out | k raft snapshot inspect -", "Opened By"),
+        ("k rehearse -key-file=old/seal/key <(cat out)", "The signed sums match"),
+        ("k restore -dry-run -path=secret/kept - <out", "1 to restore"),
+        ("cat out | k raft snapshot restore /dev/stdin", "Restored in"),
+    ] {
+        assert_contains(&shell(script).unwrap(), &[message]);
+    }
+    assert_eq!(node.stored_value(), "old");
+}
+
+#[test]
 fn a_folder_restore_shows_no_more_than_the_kv_routes() {
     let dir = TempDir::new().unwrap();
     let (mut node, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));

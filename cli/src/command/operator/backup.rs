@@ -1,9 +1,9 @@
 //! `operator backup`: downloads and verifies a backup of the running server.
 
+pub(super) mod file;
 pub(crate) mod keys;
 
-use std::fs::File;
-use std::io::{self, IsTerminal as _, Read, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -20,8 +20,6 @@ use crate::error::CliError;
 
 /// The route of backups.
 pub(super) const SNAPSHOT: &str = "sys/storage/raft/snapshot";
-/// Bytes between two flushes of the file. More at once would delay a server on the same disk.
-const FLUSH_BYTES: usize = 2 << 20;
 
 /// Arguments of `operator backup`.
 #[derive(Args, Debug)]
@@ -36,7 +34,7 @@ pub(crate) struct Backup {
 /// Arguments of `operator raft snapshot inspect`.
 #[derive(Args, Debug)]
 pub(crate) struct Inspect {
-    /// The backup
+    /// The backup, or `-` for standard input
     file: PathBuf,
     /// Also check that this key file decrypts it
     #[arg(long, value_name = "FILE")]
@@ -49,11 +47,9 @@ pub(crate) struct Inspect {
 /// The request fails or is interrupted, or the destination cannot be written.
 pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliError> {
     let (client, began) = (session.client()?.plain(), Instant::now());
-    if arguments.destination == "-" {
-        if io::stdout().is_terminal() {
-            return Err(CliError::Usage("a backup is binary: redirect standard output, or name a file".into()));
-        }
-        return download(&client, &mut io::stdout().lock()).map(drop);
+    // No summary: it would become a part of the backup, even from standard error after `2>&1`.
+    if let Some(stream) = file::own_output(Path::new(&arguments.destination))? {
+        return file::write_in_place(&client, &stream).map(drop);
     }
     let (name, summary) = arguments.settings.store(&client, &arguments.destination)?;
     show(session, &name, &summary)?;
@@ -65,21 +61,23 @@ pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliEr
 /// # Errors
 /// The backup is invalid, or the key file does not open it.
 pub(crate) fn inspect(session: &mut Session, arguments: &Inspect) -> Result<(), CliError> {
-    let summary = check(&arguments.file)?;
-    show(session, &arguments.file.to_string_lossy(), &summary)?;
+    file::check_one_reader(&arguments.file, arguments.key_file.as_deref())?;
+    let name = arguments.file.to_string_lossy();
+    let summary = check(&arguments.file, &name)?;
+    show(session, &name, &summary)?;
     let Some(key_file) = &arguments.key_file else { return Ok(()) };
     keys::read_keys(&summary.manifest, Some(key_file))?;
     session.output.print_status(&format!("\n{} opens it", key_file.display()))
 }
 
-/// Reads a whole backup and compares its checksums.
+/// Reads a whole backup and compares its checksums. `name` is where it came from.
 ///
 /// # Errors
 /// The backup is invalid.
-pub(crate) fn check(path: &Path) -> Result<Summary, CliError> {
-    File::open(path).map_err(BackupError::from).and_then(format::check).map_err(|error| match error {
+pub(crate) fn check(path: &Path, name: &str) -> Result<Summary, CliError> {
+    format::check(file::open(path)?).map_err(|error| match error {
         BackupError::Io(error) => CliError::file(path, "cannot read", &error),
-        error => CliError::Local(format!("`{}`: {error}", path.display())),
+        error => CliError::Local(format!("`{name}`: {error}")),
     })
 }
 
@@ -99,27 +97,6 @@ pub(crate) fn download(client: &Client, out: &mut dyn Write) -> Result<Summary, 
         }
         error => CliError::Server(error.to_string()),
     })
-}
-
-/// Writes a new backup to `path`, with mode 0600. The file is replaced atomically.
-///
-/// # Errors
-/// As [`download`]. An earlier file of that name is unchanged.
-pub(crate) fn save(client: &Client, path: &Path) -> Result<Summary, CliError> {
-    let failed = |error: io::Error| CliError::file(path, "cannot write", &error);
-    // Devices, pipes and symlinks must not be replaced.
-    if path.metadata().is_ok_and(|found| !found.is_file()) {
-        return download(client, &mut File::options().write(true).open(path).map_err(failed)?);
-    }
-    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let names = File::open(folder).map_err(failed)?;
-    let partial =
-        tempfile::Builder::new().prefix(".keyward-").suffix(".partial").tempfile_in(folder).map_err(failed)?;
-    let summary = download(client, &mut Flushed { file: partial.as_file(), unflushed: 0 })?;
-    partial.persist(&path).map_err(|error| failed(error.error))?;
-    names.sync_all().map_err(failed)?;
-    Ok(summary)
 }
 
 /// Prints the summary of the backup `name`.
@@ -168,25 +145,5 @@ impl<R: Read> Read for Tee<'_, R> {
         let read = self.source.read(buffer)?;
         self.out.write_all(&buffer[..read]).map_err(|error| self.failure.insert(error).kind())?;
         Ok(read)
-    }
-}
-
-/// A file that is synced to disk in small steps.
-struct Flushed<'a> {
-    file: &'a File,
-    unflushed: usize,
-}
-
-impl Write for Flushed<'_> {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        if self.unflushed >= FLUSH_BYTES {
-            self.flush()?;
-        }
-        self.file.write(data).inspect(|written| self.unflushed += written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.unflushed = 0;
-        self.file.sync_data()
     }
 }

@@ -1,7 +1,8 @@
 //! Directories and S3 buckets as destinations of `backup` and as sources of `restore` and `rehearse`.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -20,6 +21,10 @@ use crate::error::CliError;
 
 /// Space that temporary files must leave free: a server may be using the same disk.
 const MARGIN_BYTES: u64 = 256 << 20;
+/// Bytes of a stream that are copied between two checks of the free space.
+const COPY_BYTES: u64 = 8 << 20;
+/// A URL with one of these endings names an object. Other names with a dot may be prefixes, like `vault.example.com`.
+const OBJECT_EXTENSIONS: [&str; 4] = [EXTENSION, ".snapshot", ".gz", ".tgz"];
 
 /// The source of the S3 settings.
 #[derive(Args, Debug)]
@@ -34,9 +39,30 @@ pub(crate) struct Settings {
 pub(crate) struct Fetched {
     /// Its path or URL, for display.
     pub(crate) name: String,
-    /// The file, or a temporary copy of the object.
+    /// The file, or a temporary copy of the object or the stream.
     pub(crate) path: PathBuf,
     _download: Option<TempDir>,
+}
+
+impl Fetched {
+    /// A file of this machine. A stream is copied, because a backup is checked first and then read again.
+    ///
+    /// # Errors
+    /// The stream cannot be read, or there is no room for the copy.
+    pub(crate) fn local(path: &Path) -> Result<Self, CliError> {
+        let name = path.display().to_string();
+        if !backup::file::is_stream(path) {
+            return Ok(Self { name, path: path.to_owned(), _download: None });
+        }
+        let failed = |error: io::Error| CliError::file(path, "cannot make a temporary copy of", &error);
+        let (stream, folder) = (backup::file::open(path)?, scratch(0)?);
+        let path = folder.path().join("backup");
+        let mut copy = File::create(&path).map_err(failed)?;
+        while io::copy(&mut (&stream).take(COPY_BYTES), &mut copy).map_err(failed)? > 0 {
+            check_room(folder.path(), 0)?;
+        }
+        Ok(Self { name, path, _download: Some(folder) })
+    }
 }
 
 impl Settings {
@@ -54,7 +80,7 @@ impl Settings {
     /// The server refuses, or the destination fails.
     pub(crate) fn store(&self, client: &Client, target: &str) -> Result<(String, Summary), CliError> {
         let Some((location, file)) = parse(target)? else {
-            return Ok((target.to_owned(), backup::save(client, Path::new(target))?));
+            return Ok((target.to_owned(), backup::file::save(client, Path::new(target))?));
         };
         let destination = self.open(&location)?;
         let file = file.map_or_else(|| new_name(client), Ok)?;
@@ -75,24 +101,38 @@ impl Settings {
     /// # Errors
     /// There is no such backup, or it cannot be downloaded.
     pub(crate) fn fetch(&self, client: &Client, source: &str) -> Result<Fetched, CliError> {
-        let Some((location, file)) = parse(source)? else {
-            return Ok(Fetched { name: source.to_owned(), path: source.into(), _download: None });
+        let Some((location, file)) = parse(source)? else { return Fetched::local(Path::new(source)) };
+        let file = match file {
+            Some(file) => file,
+            None => {
+                let backups = self.open(&location)?.backups().map_err(|error| failed(&location, &error))?;
+                // A name without backups below it may be that of an object.
+                if backups.is_empty()
+                    && let Some((parent, file)) = split_object(source)
+                    && let Some(fetched) = self.fetch_file(&parent, file)?
+                {
+                    return Ok(fetched);
+                }
+                newest(backups, &location, cluster_of(client))?
+            }
         };
-        let destination = self.open(&location)?;
-        let file = file.map_or_else(|| newest(&destination, &location, cluster_of(client)), Ok)?;
+        self.fetch_file(&location, &file)?.ok_or_else(|| CliError::Local(format!("{location}{file} does not exist")))
+    }
+
+    /// Returns `None` if the bucket has no such object.
+    fn fetch_file(&self, location: &Location, file: &str) -> Result<Option<Fetched>, CliError> {
         let name = format!("{location}{file}");
-        let Destination::S3(bucket, prefix) = destination else {
-            return Ok(Fetched { path: PathBuf::from(&name), name, _download: None });
+        let Destination::S3(bucket, prefix) = self.open(location)? else {
+            return Ok(Some(Fetched { path: PathBuf::from(&name), name, _download: None }));
         };
         let key = format!("{prefix}{file}");
-        let listed = bucket.list(&key).map_err(|error| failed(&location, &error))?;
-        let found = listed.into_iter().find(|(listed, _)| *listed == key);
-        let (_, bytes) = found.ok_or_else(|| CliError::Local(format!("{name} does not exist")))?;
+        let listed = bucket.list(&key).map_err(|error| failed(location, &error))?;
+        let Some((_, bytes)) = listed.into_iter().find(|(listed, _)| *listed == key) else { return Ok(None) };
         let folder = scratch(bytes)?;
-        let path = folder.path().join(&file);
-        let downloaded = std::fs::File::create(&path).and_then(|mut copy| bucket.download(&key, bytes, &mut copy));
+        let path = folder.path().join(file);
+        let downloaded = File::create(&path).and_then(|mut copy| bucket.download(&key, bytes, &mut copy));
         downloaded.map_err(|error| CliError::Local(format!("cannot download {name}: {error}")))?;
-        Ok(Fetched { name, path, _download: Some(folder) })
+        Ok(Some(Fetched { name, path, _download: Some(folder) }))
     }
 
     fn open(&self, location: &Location) -> Result<Destination, CliError> {
@@ -117,23 +157,34 @@ pub(super) fn scratch(bytes: u64) -> Result<TempDir, CliError> {
     let folder = on_disk.map_or_else(|| builder.tempdir(), Ok);
     let folder =
         folder.map_err(|error| CliError::Local(format!("cannot make a temporary directory: {error}; set TMPDIR")))?;
+    check_room(folder.path(), bytes)?;
+    Ok(folder)
+}
+
+fn check_room(folder: &Path, bytes: u64) -> Result<(), CliError> {
     let needed = bytes.saturating_add(MARGIN_BYTES);
-    if rustix::fs::statvfs(folder.path()).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < needed) {
-        let (path, needed) = (folder.path().display(), needed >> 20);
+    if rustix::fs::statvfs(folder).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < needed) {
+        let (path, needed) = (folder.display(), needed >> 20);
         return Err(CliError::Local(format!("{path} needs {needed} MiB of free space: set TMPDIR to a larger disk")));
     }
-    Ok(folder)
+    Ok(())
 }
 
 /// A folder or a prefix, with the object in it if one is named. `None` for a local file.
 fn parse(text: &str) -> Result<Option<(Location, Option<String>)>, CliError> {
-    let is_url = text.contains("://");
-    if !is_url && !text.ends_with('/') && !Path::new(text).is_dir() {
+    if text == "-" || (!text.contains("://") && !text.ends_with('/') && !Path::new(text).is_dir()) {
         return Ok(None);
     }
-    let object = text.rsplit_once('/').filter(|(_, file)| is_url && file.ends_with(EXTENSION));
-    let location = Location::try_from(object.map_or(text, |(prefix, _)| prefix).to_owned());
-    Ok(Some((location.map_err(|why| CliError::Usage(why.into()))?, object.map(|(_, file)| file.to_owned()))))
+    let location = Location::try_from(text.to_owned()).map_err(|why| CliError::Usage(why.into()))?;
+    let object = split_object(text).filter(|(_, file)| OBJECT_EXTENSIONS.iter().any(|ending| file.ends_with(ending)));
+    Ok(Some(object.map_or((location, None), |(parent, file)| (parent, Some(file.to_owned())))))
+}
+
+/// Splits a URL that can name an object into its prefix and its last segment.
+fn split_object(url: &str) -> Option<(Location, &str)> {
+    let (parent, file) =
+        url.rsplit_once('/').filter(|(parent, file)| parent.starts_with("s3://") && !file.is_empty())?;
+    Some((Location::try_from(parent.to_owned()).ok()?, file))
 }
 
 /// The name has the server's time, so that it sorts correctly among scheduled backups.
@@ -147,8 +198,7 @@ fn new_name(client: &Client) -> Result<String, CliError> {
     Ok(Name::new(Timestamp(0).plus_seconds(seconds), cluster, false).to_string())
 }
 
-fn newest(destination: &Destination, location: &Location, cluster: Option<Id>) -> Result<String, CliError> {
-    let backups = destination.backups().map_err(|error| failed(location, &error))?;
+fn newest(backups: Vec<(Name, u64)>, location: &Location, cluster: Option<Id>) -> Result<String, CliError> {
     let newest: BTreeMap<_, _> = backups.into_iter().map(|(name, _)| (name.cluster.0, name)).collect();
     let (chosen, why) = match cluster {
         Some(cluster) => (newest.get(&cluster.0), "no backup of this cluster"),
@@ -165,4 +215,23 @@ fn newest(destination: &Destination, location: &Location, cluster: Option<Id>) -
 
 fn failed(location: &Location, error: &io::Error) -> CliError {
     CliError::Local(format!("{location}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ending_tells_an_object_from_a_prefix() {
+        for (url, location, file) in [
+            ("s3://bucket/a/b.snap", "s3://bucket/a/", Some("b.snap")),
+            ("s3://bucket/b.tar.gz", "s3://bucket/", Some("b.tar.gz")),
+            ("s3://bucket/b.snap/", "s3://bucket/b.snap/", None),
+            ("s3://bucket/vault.example.com", "s3://bucket/vault.example.com/", None),
+            ("s3://bucket.snap", "s3://bucket.snap/", None),
+        ] {
+            let (found, object) = parse(url).unwrap().unwrap();
+            assert_eq!((found.to_string().as_str(), object.as_deref()), (location, file));
+        }
+    }
 }

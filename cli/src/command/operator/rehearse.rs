@@ -28,7 +28,8 @@ use crate::output::Format;
 /// Arguments of `operator rehearse`.
 #[derive(Args, Debug)]
 pub(crate) struct Rehearse {
-    /// A backup, or a directory or s3://bucket/prefix for its newest backup [default: the destination of the schedule]
+    /// A backup, `-` for standard input, or a directory or s3://bucket/prefix for its newest backup [default: the
+    /// destination of the schedule]
     source: Option<String>,
     /// A key file of the cluster, or a file with its passphrase or one share per line [default: the key file of a local
     /// server; otherwise prompt, or read standard input]
@@ -54,6 +55,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
     let own_key =
         config.as_ref().map(Config::key_file).or_else(|| session.env.local_server_at(client.base())?.key_file);
     let source = arguments.source.clone().map_or_else(|| scheduled(&client, config.as_ref()), Ok)?;
+    backup::file::check_one_reader(Path::new(&source), arguments.key_file.as_deref())?;
 
     let mut began = Instant::now();
     let fetched = arguments.settings.fetch(&client, &source)?;

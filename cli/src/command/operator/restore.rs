@@ -14,7 +14,7 @@ use keyward_sdk::Error;
 use serde_json::{Value, json};
 
 use super::backup::{self, SNAPSHOT, keys};
-use super::destination::Settings;
+use super::destination::{Fetched, Settings};
 use crate::command::Session;
 use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
@@ -27,7 +27,7 @@ pub(crate) const PAUSED: &str = "The cluster is paused: it serves its own data, 
 /// Arguments of `operator restore`.
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// A backup, or a directory or s3://bucket/prefix for its newest backup
+    /// A backup, `-` for standard input, or a directory or s3://bucket/prefix for its newest backup
     file: String,
     /// A key file of the cluster that made the backup, or a file with its passphrase or one share per line [default:
     /// the node's own key file if it matches; otherwise prompt, or read standard input]
@@ -52,7 +52,7 @@ pub(crate) struct Restore {
 /// Arguments of `operator raft snapshot restore`.
 #[derive(Args, Debug)]
 pub(crate) struct Replace {
-    /// The backup
+    /// The backup, or `-` for standard input
     file: PathBuf,
     /// Also accept a backup that the node's keys cannot decrypt; the node must then be unsealed with the backup's keys
     #[arg(long)]
@@ -65,6 +65,7 @@ pub(crate) struct Replace {
 /// The backup is invalid, no key opens it, or the server refuses.
 pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliError> {
     let began = Instant::now();
+    backup::file::check_one_reader(Path::new(&arguments.file), arguments.key_file.as_deref())?;
     let fetched = arguments.settings.fetch(&session.client_with(None)?.plain(), &arguments.file)?;
     let file = fetched.path.as_path();
     let summary = verify_and_show(session, &fetched.name, file)?;
@@ -112,8 +113,9 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
             "this node is not initialised, and need not be: use `keyward operator restore`".into(),
         ));
     }
-    verify_and_show(session, &arguments.file.to_string_lossy(), &arguments.file)?;
-    client.upload(&format!("{SNAPSHOT}{}", if arguments.force { "-force" } else { "" }), &[], &arguments.file, &[])?;
+    let fetched = Fetched::local(&arguments.file)?;
+    verify_and_show(session, &fetched.name, &fetched.path)?;
+    client.upload(&format!("{SNAPSHOT}{}", if arguments.force { "-force" } else { "" }), &[], &fetched.path, &[])?;
     let status = client.get("sys/seal-status", &[])?.map_or(Value::Null, |response| response.body);
     conclude(session, &status, &report(&keyward_api::decode(&status), false, began))
 }
@@ -130,12 +132,7 @@ pub(crate) fn resume(session: &mut Session) -> Result<(), CliError> {
 
 /// Verifies the backup and, in table format, prints its summary.
 fn verify_and_show(session: &mut Session, name: &str, file: &Path) -> Result<Summary, CliError> {
-    if name == "-" || file.metadata().is_ok_and(|found| !found.is_file()) {
-        return Err(CliError::Usage(format!(
-            "`{name}` is not a regular file; a backup is checked first and then read again"
-        )));
-    }
-    let summary = backup::check(file)?;
+    let summary = backup::check(file, name)?;
     if is_table(session) {
         backup::show(session, name, &summary)?;
         session.output.text("\n")?;
