@@ -4,13 +4,13 @@ use std::io::{self, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::header::{ETAG, RANGE};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::header::ETAG;
 use md5::{Digest as _, Md5};
-use rusty_s3::S3Action as _;
-use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload};
+use rusty_s3::Method;
 
-use super::{Bucket, text, unexpected};
+use super::Bucket;
+use super::failure::{Failure, USE_PATH_STYLE};
+use super::request::Call;
 
 /// The size of each part but the last. S3 requires at least 5 MiB.
 pub const PART_BYTES: usize = 8 << 20;
@@ -28,6 +28,8 @@ pub struct Upload<'a> {
     /// The number of parts whose upload began.
     parts: u16,
     etags: Vec<String>,
+    /// The digest of the parts' digests, from which stores derive the entity tag of the object.
+    digests: Md5,
     finished: bool,
 }
 
@@ -37,11 +39,24 @@ impl Bucket {
     /// # Errors
     /// The store is unavailable or rejects the request.
     pub fn upload(&self, key: &str) -> io::Result<Upload<'_>> {
-        let action = self.urls.create_multipart_upload(Some(&self.credentials), key);
-        let response = self.send(&action, HeaderMap::new(), Some(Vec::new()))?;
-        let created = CreateMultipartUpload::parse_response(text(&response)).map_err(|_| unexpected(&response))?;
-        let (key, id) = (key.to_owned(), created.upload_id().to_owned());
-        Ok(Upload { bucket: self, key, id, part: Vec::new(), parts: 0, etags: Vec::new(), finished: false })
+        let call = Call::new(Method::Post, key).query("uploads", "").body(Vec::new());
+        let created = self.document(call, "InitiateMultipartUpload")?;
+        let id = created.text("UploadId").ok_or_else(|| io::Error::other("the store gave the upload no id"))?;
+        let upload = Upload {
+            bucket: self,
+            key: key.to_owned(),
+            id: id.trim().to_owned(),
+            part: Vec::new(),
+            parts: 0,
+            etags: Vec::new(),
+            digests: Md5::new(),
+            finished: false,
+        };
+        // A store that does not look for the bucket in the host name takes the beginning of the key for it.
+        if key.split_once('/').is_some_and(|parts| Some(parts) == created.text("Bucket").zip(created.text("Key"))) {
+            return Err(io::Error::other(format!("the store chose another bucket: {USE_PATH_STYLE}")));
+        }
+        Ok(upload)
     }
 
     /// Copies an object of `bytes` bytes to `out`.
@@ -49,10 +64,10 @@ impl Bucket {
     /// # Errors
     /// The store is unavailable or rejects a request, the object is shorter, or `out` fails.
     pub fn download(&self, key: &str, bytes: u64, out: &mut dyn Write) -> io::Result<()> {
-        let action = self.urls.get_object(Some(&self.credentials), key);
         for start in (0..bytes).step_by(PART_BYTES) {
             let end = bytes.min(start.saturating_add(PART_BYTES as u64));
-            let response = self.send(&action, header(RANGE, &format!("bytes={start}-{}", end - 1))?, None)?;
+            let range = format!("bytes={start}-{}", end - 1);
+            let response = self.send(Call::new(Method::Get, key).header("range", &range))?;
             if response.body.expose().len() as u64 != end - start {
                 return Err(io::Error::other("the size of the object changed during the download"));
             }
@@ -71,12 +86,28 @@ impl Upload<'_> {
         self.send_part()?;
         let Bucket { urls, credentials, .. } = self.bucket;
         let etags = self.etags.iter().map(String::as_str);
-        let action = urls.complete_multipart_upload(Some(credentials), &self.key, &self.id, etags);
-        let response = self.bucket.send(&action, HeaderMap::new(), Some(action.clone().body().into_bytes()))?;
-        // S3 reports a late failure in the body of a response with status 200.
-        CompleteMultipartUploadResponse::parse(text(&response).trim()).map_err(|_| unexpected(&response))?;
+        let parts = urls.complete_multipart_upload(Some(credentials), &self.key, &self.id, etags).body();
+        let call = self.call(Method::Post).header("content-type", "application/xml").body(parts.into_bytes());
+        match self.bucket.document(call, "CompleteMultipartUpload") {
+            Ok(_) => {}
+            // An earlier attempt may have succeeded without its response arriving.
+            Err(failure) if failure.has_code("NoSuchUpload") && self.is_stored() => {}
+            Err(failure) => return Err(failure.into()),
+        }
         self.finished = true;
         Ok(())
+    }
+
+    /// Whether the object consists of the parts of this upload. An earlier object may have the same key and size.
+    fn is_stored(&self) -> bool {
+        let digest: Vec<_> = self.digests.clone().finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+        let expected = format!("{}-{}", digest.concat(), self.parts);
+        let listed = self.bucket.list(&self.key).ok().and_then(|mut objects| objects.remove(&self.key)?.etag);
+        listed.is_some_and(|etag| etag.eq_ignore_ascii_case(&expected))
+    }
+
+    fn call(&self, method: Method) -> Call<'_> {
+        Call::new(method, &self.key).query("uploadId", &self.id)
     }
 
     fn send_part(&mut self) -> io::Result<()> {
@@ -88,13 +119,13 @@ impl Upload<'_> {
         }
         self.parts += 1;
         let part = std::mem::take(&mut self.part);
-        let digest = STANDARD.encode(Md5::digest(&part));
-        let Bucket { urls, credentials, .. } = self.bucket;
-        let mut action = urls.upload_part(Some(credentials), &self.key, self.parts, &self.id);
-        action.headers_mut().insert(CONTENT_MD5, digest.as_str());
-        let response = self.bucket.send(&action, header(HeaderName::from_static(CONTENT_MD5), &digest)?, Some(part))?;
+        let digest = Md5::digest(&part);
+        self.digests.update(digest);
+        let (digest, number) = (STANDARD.encode(digest), self.parts.to_string());
+        let call = self.call(Method::Put).query("partNumber", &number).header(CONTENT_MD5, &digest).body(part);
+        let response = self.bucket.send(call)?;
         let etag = response.headers.get(ETAG).and_then(|etag| etag.to_str().ok());
-        self.etags.push(etag.ok_or_else(|| unexpected(&response))?.to_owned());
+        self.etags.push(etag.ok_or_else(|| Failure::of(&response))?.to_owned());
         Ok(())
     }
 }
@@ -117,13 +148,8 @@ impl Write for Upload<'_> {
 impl Drop for Upload<'_> {
     fn drop(&mut self) {
         if !self.finished {
-            let action = self.bucket.urls.abort_multipart_upload(Some(&self.bucket.credentials), &self.key, &self.id);
             // If this fails, the parts stay invisible until the store expires them.
-            self.bucket.send(&action, HeaderMap::new(), None).ok();
+            self.bucket.send(self.call(Method::Delete)).ok();
         }
     }
-}
-
-fn header(name: HeaderName, value: &str) -> io::Result<HeaderMap> {
-    Ok(HeaderMap::from_iter([(name, HeaderValue::from_str(value).map_err(io::Error::other)?)]))
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use keyward_model::{Clock, Id};
 use keyward_node::config::Backup;
 use keyward_node::config::Location;
-use keyward_outbound::s3::Bucket;
+use keyward_outbound::s3::{Bucket, Object};
 
 pub use self::name::{EXTENSION, Name};
 
@@ -114,7 +114,8 @@ impl Destination {
             }
             Self::S3(bucket, prefix) => {
                 let objects = bucket.list(&format!("{prefix}{}", name::PREFIX))?.into_iter();
-                Ok(objects.filter_map(|(key, bytes)| Some((key.strip_prefix(prefix)?.to_owned(), bytes))).collect())
+                let file = |(key, object): (String, Object)| Some((key.strip_prefix(prefix)?.to_owned(), object.bytes));
+                Ok(objects.filter_map(file).collect())
             }
         }
     }

@@ -14,7 +14,7 @@ mod backup;
 mod outbound;
 mod settings;
 
-pub use self::backup::Backup;
+pub use self::backup::{AddressingStyle, Backup};
 pub use self::outbound::Outbound;
 
 /// Default validity of a node certificate, in seconds.

@@ -163,17 +163,25 @@ fn a_backup_goes_to_s3_in_parts_and_is_restored_from_there() {
     assert!(node.refused(&backup).contains("403 SignatureDoesNotMatch: check the credentials"));
     node.variables.push(("AWS_SECRET_ACCESS_KEY", SECRET.into()));
     assert!(node.refused(&["operator", "backup", "s3://missing"]).contains("create the bucket"));
+    assert!(node.refused(&["operator", "backup", "-s3-addressing-style=virtual", backup[2]]).contains("IP address"));
+
+    node.ok(&["operator", "backup", "s3://backups/named/a&b.tar.gz"]);
+    assert_eq!(files(&minio.objects("named")), ["a&b.tar.gz".to_owned()].into());
+    // The same object, as another tool would have named it.
+    fs::rename(minio.objects("named/a&b.tar.gz"), minio.objects("named/a&b")).unwrap();
+    node.ok(&["operator", "rehearse", "-key-file", &node.key_file(), "s3://backups/named/a&b"]);
 
     node.fill(10);
     minio.cut_after(1 << 20);
     assert!(node.refused(&backup).contains("closed the connection"));
-    assert_eq!((files(&minio.objects("")).len(), minio.open_uploads()), (0, 0));
+    assert_eq!((files(&minio.objects("")).len(), minio.open_uploads()), (1, 0));
     // Only the second part is interrupted, and its retry succeeds.
     minio.cut_after(9 << 20);
     node.ok(&backup);
 
     (copy.variables, copy.root) = (node.variables.clone(), node.root.clone());
     assert!(copy.refused(&["operator", "restore", "s3://backups/none.snap"]).contains("does not exist"));
+    assert!(copy.refused(&["operator", "restore", "s3://backups/none"]).contains("has no backup"));
     copy.ok(&["operator", "restore", "-key-file", &node.key_file(), backup[2]]);
     assert_eq!(
         copy.client().get("kv/data/19").expect(200).json()["data"],

@@ -11,7 +11,7 @@ use keyward_api::status::Health;
 use keyward_backup::destination::{Destination, EXTENSION, Name};
 use keyward_backup::format::Summary;
 use keyward_model::{Id, SystemClock, Timestamp};
-use keyward_node::config::{Config, Location};
+use keyward_node::config::{AddressingStyle, Config, Location};
 use keyward_sdk::Client;
 use tempfile::TempDir;
 
@@ -33,6 +33,9 @@ pub(crate) struct Settings {
     /// AWS_ACCESS_KEY_ID and AWS's other variables]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Name the bucket in the `path` of requests, or in the host name (`virtual`) [default: as in -config, or `auto`]
+    #[arg(long, value_name = "STYLE", value_parser = addressing_style)]
+    s3_addressing_style: Option<AddressingStyle>,
 }
 
 /// A backup that can be read on this machine.
@@ -127,20 +130,18 @@ impl Settings {
         };
         let key = format!("{prefix}{file}");
         let listed = bucket.list(&key).map_err(|error| failed(location, &error))?;
-        let Some((_, bytes)) = listed.into_iter().find(|(listed, _)| *listed == key) else { return Ok(None) };
-        let folder = scratch(bytes)?;
+        let Some(object) = listed.get(&key) else { return Ok(None) };
+        let folder = scratch(object.bytes)?;
         let path = folder.path().join(file);
-        let downloaded = File::create(&path).and_then(|mut copy| bucket.download(&key, bytes, &mut copy));
+        let downloaded = File::create(&path).and_then(|mut copy| bucket.download(&key, object.bytes, &mut copy));
         downloaded.map_err(|error| CliError::Local(format!("cannot download {name}: {error}")))?;
         Ok(Some(Fetched { name, path, _download: Some(folder) }))
     }
 
     fn open(&self, location: &Location) -> Result<Destination, CliError> {
-        let config = self.config()?.unwrap_or_default();
-        if matches!(location, Location::S3 { .. }) {
-            config.outbound.install_proxy().map_err(|error| failed(location, &error))?;
-        }
-        Destination::open(location, &config.backup, Arc::new(SystemClock)).map_err(|error| failed(location, &error))
+        let mut settings = self.config()?.unwrap_or_default().backup;
+        settings.s3_addressing_style = self.s3_addressing_style.unwrap_or(settings.s3_addressing_style);
+        Destination::open(location, &settings, Arc::new(SystemClock)).map_err(|error| failed(location, &error))
     }
 }
 
@@ -168,6 +169,10 @@ fn check_room(folder: &Path, bytes: u64) -> Result<(), CliError> {
         return Err(CliError::Local(format!("{path} needs {needed} MiB of free space: set TMPDIR to a larger disk")));
     }
     Ok(())
+}
+
+fn addressing_style(text: &str) -> Result<AddressingStyle, &'static str> {
+    serde_json::from_value(text.into()).map_err(|_| "use `auto`, `path` or `virtual`")
 }
 
 /// A folder or a prefix, with the object in it if one is named. `None` for a local file.

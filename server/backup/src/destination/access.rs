@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use keyward_model::Secret;
 use keyward_outbound::s3::{Access, Credentials};
 
-use keyward_node::config::Backup;
+use keyward_node::config::{AddressingStyle, Backup};
 use keyward_node::files;
 
 /// Region expected by stores that have no regions.
@@ -28,6 +28,11 @@ pub(super) fn read(settings: &Backup) -> io::Result<Access> {
     Ok(Access {
         endpoint,
         region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+        virtual_host: match settings.s3_addressing_style {
+            AddressingStyle::Auto => None,
+            AddressingStyle::Path => Some(false),
+            AddressingStyle::Virtual => Some(true),
+        },
         authorities: ca_file.as_deref().map(text).transpose()?,
         credentials: credentials(settings)?,
     })

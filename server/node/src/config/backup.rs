@@ -28,10 +28,24 @@ pub struct Backup {
     pub s3_endpoint: Option<String>,
     /// The region of the bucket.
     pub s3_region: Option<String>,
+    /// Where requests name the bucket.
+    pub s3_addressing_style: AddressingStyle,
     /// The access key, in the format of `~/.aws/credentials`.
     pub s3_credentials_file: Option<PathBuf>,
     /// PEM file with the certificate authority of the store.
     pub s3_ca_file: Option<PathBuf>,
+}
+
+/// Where requests to an S3 store name the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AddressingStyle {
+    /// In the host name for Amazon S3, and in the path for a store with an endpoint.
+    Auto,
+    /// `https://s3.example/bucket/key`
+    Path,
+    /// `https://bucket.s3.example/key`
+    Virtual,
 }
 
 impl Default for Backup {
@@ -43,6 +57,7 @@ impl Default for Backup {
             keep_daily: 0,
             s3_endpoint: None,
             s3_region: None,
+            s3_addressing_style: AddressingStyle::Auto,
             s3_credentials_file: None,
             s3_ca_file: None,
         }

@@ -1,0 +1,101 @@
+//! Failed requests: which are retried, and what is reported.
+
+use std::io;
+use std::time::Duration;
+
+use http::StatusCode;
+use http::header::RETRY_AFTER;
+
+use super::Element;
+use crate::{Outage, Response};
+
+/// The longest pause that a store can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
+/// Attempts of a request while the store does not respond. A store that responds with errors gets more.
+const OUTAGE_ATTEMPTS: usize = 3;
+/// Codes of temporary errors, whatever their status.
+const TEMPORARY: [&str; 6] =
+    ["RequestTimeout", "SlowDown", "InternalError", "ServiceUnavailable", "OperationAborted", "IncompleteBody"];
+/// The advice for a store that did not find the bucket in the host name.
+pub(super) const USE_PATH_STYLE: &str = "check the endpoint, or use the addressing style `path`";
+
+/// A failed attempt to send a request.
+pub(super) enum Failure {
+    /// The response is an error, or not what was asked for.
+    Response {
+        status: StatusCode,
+        /// The error code, or the name of another result. The rest of a body may repeat the signature and the session token.
+        code: Option<String>,
+        retry_after: Option<Duration>,
+    },
+    /// There is no usable response from this host.
+    Outage(String, Outage),
+    /// The request cannot be built.
+    Local(&'static str),
+}
+
+impl Failure {
+    pub(super) fn of(response: &Response) -> Self {
+        let root = Element::parse(response.body.expose());
+        let code = root.as_ref().and_then(|root| match root.text("Code") {
+            None if root.name.ends_with("Result") => Some(root.name.as_str()),
+            code => code.map(str::trim),
+        });
+        let is_code = |code: &&str| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        let seconds = response.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let retry_after = seconds.map(|seconds| Duration::from_secs(seconds).min(RETRY_AFTER_MAX));
+        Self::Response { status: response.status, code: code.filter(is_code).map(str::to_owned), retry_after }
+    }
+
+    pub(super) fn has_code(&self, wanted: &str) -> bool {
+        matches!(self, Self::Response { code: Some(code), .. } if code == wanted)
+    }
+
+    /// The pause before the next attempt, which is at least `usual`. `None` if another attempt is useless.
+    pub(super) fn pause(&self, attempts: usize, usual: Duration) -> Option<Duration> {
+        match self {
+            Self::Response { status, code, retry_after } => {
+                // A store that fails after it has sent the status 200 ends the body with an error, or with nothing.
+                let is_temporary = match code.as_deref() {
+                    Some(code) if code.ends_with("Result") => false,
+                    Some(code) if TEMPORARY.contains(&code) => true,
+                    _ => matches!(status.as_u16(), 200 | 408 | 429 | 500 | 502..=504),
+                };
+                is_temporary.then(|| usual.max(retry_after.unwrap_or_default()))
+            }
+            Self::Outage(_, outage) => (outage.is_transient() && attempts < OUTAGE_ATTEMPTS).then_some(usual),
+            Self::Local(_) => None,
+        }
+    }
+}
+
+impl From<Failure> for io::Error {
+    fn from(failure: Failure) -> Self {
+        Self::other(match failure {
+            Failure::Response { status, code, .. } => {
+                let code = code.as_deref().unwrap_or("in another protocol than S3");
+                let advice = advice(status, code).map(|advice| format!(": {advice}")).unwrap_or_default();
+                format!("the store answered {} {code}{advice}", status.as_u16())
+            }
+            Failure::Outage(host, Outage::Redirect) => format!("{host} redirects: check the region of the bucket"),
+            Failure::Outage(host, outage) => format!("the store {host} is not available: {}", outage.text()),
+            Failure::Local(why) => why.to_owned(),
+        })
+    }
+}
+
+fn advice(status: StatusCode, code: &str) -> Option<&'static str> {
+    Some(match code {
+        "NoSuchBucket" => "create the bucket",
+        "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" => "check the credentials",
+        "AccessDenied" => "check the permissions of the access key, and the clock of this machine",
+        "RequestTimeTooSkewed" => "check the clock of this machine",
+        "AuthorizationQueryParametersError" | "AuthorizationHeaderMalformed" | "InvalidRegionName" => {
+            "check the region"
+        }
+        "SecondLevelDomainForbidden" | "PathStyleDomainForbidden" => "use the addressing style `virtual`",
+        "ListAllMyBucketsResult" => USE_PATH_STYLE,
+        _ if status == StatusCode::INSUFFICIENT_STORAGE => "the store is full",
+        _ => return None,
+    })
+}

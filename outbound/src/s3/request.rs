@@ -1,0 +1,117 @@
+//! Signs, sends and retries one request.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use backon::Retryable as _;
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use keyward_model::SecretBytes;
+use rusty_s3::Method;
+use tokio::time::Instant;
+use url::Position;
+
+use super::failure::Failure;
+use super::{Bucket, Element, PART_BYTES};
+use crate::{Request, Response};
+
+/// Time for one request with all its attempts, and the lifetime of its signature.
+const REQUEST_MAX: Duration = Duration::from_secs(300);
+/// Pauses before the second and the later attempts of a request.
+pub(super) const RETRY_PAUSES: [Duration; 4] =
+    [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(8)];
+
+/// A request before it is signed. The maps keep names in the order that a signature needs.
+pub(super) struct Call<'a> {
+    method: Method,
+    /// Empty for the bucket itself.
+    key: &'a str,
+    query: BTreeMap<&'static str, &'a str>,
+    headers: BTreeMap<&'static str, &'a str>,
+    body: Option<Vec<u8>>,
+}
+
+impl<'a> Call<'a> {
+    pub(super) fn new(method: Method, key: &'a str) -> Self {
+        Self { method, key, query: BTreeMap::new(), headers: BTreeMap::new(), body: None }
+    }
+
+    pub(super) fn query(mut self, name: &'static str, value: &'a str) -> Self {
+        self.query.insert(name, value);
+        self
+    }
+
+    /// Adds a signed header. `name` is in lower case.
+    pub(super) fn header(mut self, name: &'static str, value: &'a str) -> Self {
+        self.headers.insert(name, value);
+        self
+    }
+
+    pub(super) fn body(mut self, body: Vec<u8>) -> Self {
+        self.body = Some(body);
+        self
+    }
+}
+
+impl Bucket {
+    /// Sends a request whose response is not a document.
+    pub(super) fn send(&self, call: Call<'_>) -> Result<Response, Failure> {
+        self.send_until(call, |response| {
+            let is_error = response.status == StatusCode::OK
+                && Element::parse(response.body.expose()).is_some_and(|root| root.name == "Error");
+            if is_error { Err(Failure::of(&response)) } else { Ok(response) }
+        })
+    }
+
+    /// Sends a request, and returns the root of its response, whose name begins with `operation`.
+    pub(super) fn document(&self, call: Call<'_>, operation: &str) -> Result<Element, Failure> {
+        self.send_until(call, |response| {
+            let root = Element::parse(response.body.expose()).filter(|root| root.name.starts_with(operation));
+            root.ok_or_else(|| Failure::of(&response))
+        })
+    }
+
+    /// Repeats a request after temporary failures, until `accept` takes a response that has a successful status.
+    fn send_until<T>(&self, call: Call<'_>, accept: impl Fn(Response) -> Result<T, Failure>) -> Result<T, Failure> {
+        let request = self.sign(call).ok_or(Failure::Local("the request to the store cannot be signed"))?;
+        let host = &self.urls.base_url()[Position::BeforeHost..Position::BeforePath];
+        let attempt = || async {
+            let response = self.service.send_now(&request).await;
+            let response = response.map_err(|outage| Failure::Outage(host.to_owned(), outage))?;
+            if response.status.is_success() { accept(response) } else { Err(Failure::of(&response)) }
+        };
+        let mut attempts = 0;
+        let pause = |failure: &Failure, usual: Option<Duration>| {
+            attempts += 1;
+            failure.pause(attempts, usual?)
+        };
+        self.runtime.block_on(attempt.retry(self.pauses.into_iter()).adjust(pause))
+    }
+
+    fn sign(&self, Call { method, key, query, headers, body }: Call<'_>) -> Option<Request> {
+        let url = rusty_s3::signing::sign(
+            &jiff::Timestamp::from_second(self.clock.now().seconds()).ok()?,
+            method,
+            if key.is_empty() { self.urls.base_url().clone() } else { self.urls.object_url(key) },
+            self.credentials.key(),
+            self.credentials.secret(),
+            self.credentials.token(),
+            self.urls.region(),
+            REQUEST_MAX.as_secs(),
+            query.iter().map(|(name, value)| (*name, *value)),
+            headers.iter().map(|(name, value)| (*name, *value)),
+        );
+        let method = http::Method::from_bytes(method.to_str().as_bytes()).ok()?;
+        let path = url[Position::BeforePath..].to_owned();
+        let mut request = Request::new(method, path, HeaderMap::new(), Instant::now() + REQUEST_MAX, PART_BYTES);
+        for (name, value) in headers {
+            request.headers_mut().insert(name, HeaderValue::from_str(value).ok()?);
+        }
+        if let Some(body) = body {
+            // Some stores require the length of an empty body, too.
+            request.headers_mut().insert(CONTENT_LENGTH, body.len().into());
+            request = request.with_body(SecretBytes::new(body));
+        }
+        Some(request)
+    }
+}
