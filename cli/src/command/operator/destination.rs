@@ -139,7 +139,11 @@ impl Settings {
     }
 
     fn open(&self, location: &Location) -> Result<Destination, CliError> {
-        let mut settings = self.config()?.unwrap_or_default().backup;
+        let config = self.config()?.unwrap_or_default();
+        if matches!(location, Location::S3 { .. }) {
+            config.outbound.install_proxy().map_err(|error| failed(location, &error))?;
+        }
+        let mut settings = config.backup;
         settings.s3_addressing_style = self.s3_addressing_style.unwrap_or(settings.s3_addressing_style);
         Destination::open(location, &settings, Arc::new(SystemClock)).map_err(|error| failed(location, &error))
     }
