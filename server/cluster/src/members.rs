@@ -163,7 +163,7 @@ async fn turn(worker: &Worker, state: &mut JobState) {
         match renewal::renew(worker).await {
             // The result may require another renewal right away.
             Ok(()) => state.renew_after = Some(now + SHORT_RETRY_DELAY),
-            Err(_) if worker.app.barrier.node().leadership().borrow().leader.is_none() => {
+            Err(_) if !knows_leader_address(worker) => {
                 state.renew_after = Some(now + SHORT_RETRY_DELAY);
             }
             Err(refusal) => tracing::warn!(error = %refusal, "failed to renew this node's certificate; retrying"),
@@ -183,6 +183,12 @@ async fn turn(worker: &Worker, state: &mut JobState) {
             tracing::warn!(error = %refusal, "failed to remove expired join tokens; retrying");
         }
     }
+}
+
+/// On a slow link, a new node hears the leader well before it receives the membership.
+fn knows_leader_address(worker: &Worker) -> bool {
+    let status = worker.app.barrier.node().status();
+    status.members.iter().any(|member| Some(member.node) == status.leader)
 }
 
 /// Logs when this node becomes a voter.
