@@ -140,13 +140,17 @@ pub async fn issue(worker: &Worker, number: u64, csr: &[u8], params: &Renew) -> 
         other => Refusal::internal(other.to_string()),
     })?;
     let (request, intent) = intent(worker);
-    let (is_written, _) = app
+    let (rejection, _) = app
         .barrier
         .write(&worker.reader, request, &|| intent.clone(), |draft| {
             // Two processes may request as the same member. The second sees the first one's write.
-            let row = rows::draft_node(draft, number)?;
-            let next = |row: &NodeRow| row.incarnation_for(params.incarnation, params.start.as_deref(), &params.before);
-            let Some(row) = row.filter(|row| next(row) == Some(incarnation)) else { return Ok(false) };
+            let Some(row) = rows::draft_node(draft, number)? else { return Ok(Some(IssueOutcome::NotMember)) };
+            match row.incarnation_for(params.incarnation, params.start.as_deref(), &params.before) {
+                None => return Ok(Some(IssueOutcome::Copied)),
+                Some(next) if next == incarnation => {}
+                // The request of the node's previous start was still being written.
+                Some(_) => return Err(Refusal::Unavailable("the member's row has just changed; try again".into())),
+            }
             let in_use = formats::in_use(draft)?;
             if in_use > params.place.supported_format() {
                 return Err(Refusal::malformed(formats::too_old(in_use)));
@@ -172,11 +176,10 @@ pub async fn issue(worker: &Worker, number: u64, csr: &[u8], params: &Renew) -> 
                 ..row
             };
             rows::put_node(draft, number, &row)?;
-            Ok(true)
+            Ok(None)
         })
         .await?;
-    let issued = IssueOutcome::Issued((leaf, authority.certificate().clone(), incarnation));
-    Ok(if is_written { issued } else { IssueOutcome::Copied })
+    Ok(rejection.unwrap_or_else(|| IssueOutcome::Issued((leaf, authority.certificate().clone(), incarnation))))
 }
 
 /// Whether this node needs a new certificate, or must report a changed address or version.

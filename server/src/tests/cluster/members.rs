@@ -726,6 +726,38 @@ fn lagging_leader_does_not_reject_on_stale_state() {
 }
 
 #[test]
+fn restart_during_a_renewal_is_not_taken_for_a_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let one = founder(dir.path(), "one");
+    join(&config(dir.path(), "two"), &create_join_token(&one, &json!({}))).unwrap();
+    let results = boot::with_local_worker(&one.0.app, async |worker| {
+        let nodes = keyward_peers::rows::nodes(worker.reader()).unwrap();
+        let (number, row) = nodes.into_iter().find(|(_, row)| row.name == "two").unwrap();
+        let mut place = one.0.app.cluster.node_info(String::new()).unwrap();
+        place.node_address.clone_from(&row.node_address);
+        let message = |start: &str, before: &[&str]| Renew {
+            csr: String::new(),
+            trusts: Vec::new(),
+            incarnation: row.incarnation,
+            start: Some(start.to_owned()),
+            before: before.iter().map(|start| (*start).to_owned()).collect(),
+            place: place.clone(),
+        };
+        let (first, second, copy) = (message("a", &[]), message("b", &["a"]), message("c", &[]));
+        let applicant = keyward_peers::certificate::CertificateRequest::new().unwrap();
+        let issue = async |message: &Renew| match renewal::issue(&worker, number, applicant.csr(), message).await {
+            Ok(renewal::IssueOutcome::Copied) => "copy",
+            Ok(renewal::IssueOutcome::Issued(_)) | Err(Refusal::Unavailable(_)) => "member",
+            other => panic!("{other:?}"),
+        };
+        // The later requests arrive while the write of the first is in flight.
+        Ok(tokio::join!(issue(&first), issue(&second), issue(&copy)))
+    });
+    assert_eq!(results.unwrap(), ("member", "member", "copy"));
+    one.0.stop();
+}
+
+#[test]
 fn leader_with_corrupt_data_steps_down() {
     let dir = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(dir.path());
