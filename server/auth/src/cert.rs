@@ -1,7 +1,7 @@
 //! The TLS certificate auth method: a machine logs in with the client certificate of its connection.
 //!
-//! `config`, `role` and `crl` hold the settings, `leaf` parses the certificate, `chain` verifies it, and `login` issues
-//! the token.
+//! `config`, `role` and `crl` hold the settings. `der`, `names`, `certificate` and `leaf` parse certificates, and `path`
+//! verifies them with `constraints` and `policies`. `chain` checks a client against a role, and `login` issues the token.
 
 mod config;
 
@@ -9,11 +9,27 @@ mod role;
 
 mod crl;
 
+mod der;
+
+mod names;
+
+mod constraints;
+
+mod policies;
+
+mod certificate;
+
 mod leaf;
+
+mod path;
 
 mod chain;
 
 mod login;
+
+pub use certificate::Certificate;
+pub use leaf::Leaf;
+pub use path::Verifier;
 
 use super::entries::{self, login_endpoint, reads, writes};
 use super::import;

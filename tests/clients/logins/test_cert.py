@@ -2,6 +2,9 @@
 
 import base64
 import json
+import pathlib
+import subprocess
+import types
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
@@ -58,11 +61,9 @@ class Cert(Case):
             "expired at": Certificate(name, ISSUING, life=(-60, -2)),
             "not valid before": Certificate(name, ISSUING, life=(600, 900)),
             "is not trusted": Certificate(name),
-            "InvalidSignature": Certificate(name, Certificate("CN=root", ca=True)),
-            "EndEntityUsedAsCa": Certificate(name, Certificate("CN=leaf", ROOT)),
-            "an intermediate certificate has expired": Certificate(
-                name, Certificate("CN=old", ROOT, ca=True, life=(-60, -2))
-            ),
+            "is not signed by the key of": Certificate(name, Certificate("CN=root", ca=True)),
+            "is not a CA": Certificate(name, Certificate("CN=leaf", ROOT)),
+            '"CN=old" expired': Certificate(name, Certificate("CN=old", ROOT, ca=True, life=(-60, -2))),
             "lacks clientAuth": Certificate(name, ISSUING, for_servers),
             "allowed_common_names": Certificate("CN=db.example", ISSUING),
         }.items():
@@ -76,10 +77,30 @@ class Cert(Case):
         with self.invalid("private key"):
             self.role(certificate=WEB.pem + private_pem(WEB.key))
 
+    def test_unusual_chains_pass_the_handshake(self):
+        """tests/fuzz/src/certificate/tests.rs compares the verdicts on all the chains of this program."""
+        words, directory = (program("go", "KEYWARD_GO"), "run", "./chains"), pathlib.Path(__file__).parents[1] / "go"
+        lines = subprocess.run(words, cwd=directory, stdout=subprocess.PIPE, check=True).stdout.splitlines()
+        cases = {case["name"]: case for case in map(json.loads, lines)}
+
+        def login(case):
+            self.role(certificate=case["trusted"], allowed_common_names="")
+            return self.login(types.SimpleNamespace(files=(file(case["chain"]), file(case["key"]))))
+
+        names = "SPIFFE ID", "required policy is mapped", "leaf for any usage", "BMPString", "T61String"
+        names += "leaf of version 1", "leaf that is a CA", "leaf with RSA", "leaf with P-521", "leaf with Ed25519"
+        for name in (*names, "cross-signed, with an expired alternative"):
+            answer = login(cases[name])
+            self.token(answer)
+            self.assertEqual(answer.json()["auth"]["metadata"]["common_name"], cases[name]["common_name"])
+        self.refused(login(cases["intermediate without keyCertSign"]), "lacks keyCertSign")
+
     def test_a_single_certificate_takes_precedence_over_its_ca(self):
         self.role("zone", certificate=WEB.chain)
         self.assertEqual(self.login(WEB).json()["auth"]["metadata"]["cert_name"], "zone")
         self.refused(self.login(OTHER, name="zone"), "a single certificate")
+        self.revoke(ISSUING, ROOT)
+        self.refused(self.login(types.SimpleNamespace(files=(file(WEB.pem), WEB.files[1])), name="zone"), "is revoked")
 
     def test_uris_and_extensions(self):
         uri = x509.SubjectAlternativeName([x509.UniformResourceIdentifier("spiffe://example/web")])
@@ -87,12 +108,17 @@ class Cert(Case):
         self.role(allowed_common_names="", allowed_uri_sans="spiffe://example/*")
         self.role(required_extensions="1.2.3.4:pr*", allowed_metadata_extensions="1.2.3.4")
         self.assertEqual(self.login(Certificate("O=x", ROOT, uri, stage)).json()["auth"]["metadata"]["1-2-3-4"], "prod")
+        stage = x509.UnrecognizedExtension(stage.oid, b"\x1e\x08" + "prod".encode("utf-16-be"))
+        self.token(self.login(Certificate("O=x", ROOT, uri, stage)))
         self.refused(self.login(Certificate("O=x", ROOT, uri)), "required extension")
         self.refused(self.login(WEB), "allowed_uri_sans")
 
     def test_renewal_and_revocation(self):
         token = self.token(self.login(WEB))
         self.assertEqual([self.renews(token, one) for one in (WEB, OTHER, None)], [True, False, False])
+        for policies in ("app,more", "app"):
+            self.role(token_policies=policies)
+            self.assertEqual(self.renews(token, WEB), policies == "app")
         self.node.write(f"{self.at}/config", disable_binding=True)
         self.assertTrue(self.renews(token, None))
         self.revoke(WEB, ISSUING)

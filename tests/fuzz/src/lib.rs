@@ -4,6 +4,7 @@
 
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "targets fail by panicking")]
 
+mod certificate;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+pub use certificate::certificate;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use keyward_auth::jose::{Jwt, KeySet, Leeway};
 use keyward_backup::destination::Name;
@@ -51,6 +53,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "destination", run: destination, corpus: destination_texts },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },
+    Target { name: "certificate", run: certificate, corpus: certificate::corpus },
     Target { name: "rules", run: rules, corpus: rule_texts },
     Target { name: "yaml", run: yaml, corpus: yaml_texts },
     Target { name: "vault_snapshot", run: vault_snapshot, corpus: snapshot::corpus },

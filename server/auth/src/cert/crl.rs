@@ -13,12 +13,12 @@ use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use x509_parser::prelude::X509Certificate;
 
+use super::certificate::Certificate;
 use crate::entries;
 use crate::entries::Entry;
 use crate::import::prepared;
-use crate::text::{pem, quoted, string_or_empty, unsupported};
+use crate::text::{pem, string_or_empty, unsupported};
 
 /// The serial numbers of a CRL, in decimal. As in OpenBao, they apply to every CA of the mount.
 #[derive(Default, Serialize, Deserialize)]
@@ -71,9 +71,9 @@ impl RevocationLists {
     }
 
     /// Rejects a revoked certificate.
-    pub(super) fn check(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
-        match self.list_with(&certificate.serial.to_string()) {
-            Some(name) => Err(format!("{} is revoked by crls/{name}", quoted(&certificate.subject().to_string()))),
+    pub(super) fn check(&self, certificate: &Certificate<'_>) -> Result<(), String> {
+        match self.list_with(&certificate.parsed.serial.to_string()) {
+            Some(name) => Err(format!("{} is revoked by crls/{name}", certificate.subject())),
             None => Ok(()),
         }
     }

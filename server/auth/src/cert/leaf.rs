@@ -2,15 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use x509_parser::asn1_rs::{Any, Tag};
-use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, GeneralName, ParsedExtension, X509Certificate};
+use x509_parser::asn1_rs::Any;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, ParsedExtension};
 
-pub(super) const UNREADABLE: &str = "failed to parse certificate";
+use super::certificate::{Certificate, UNREADABLE};
+use super::der;
+use super::names::Name;
 
 /// A client's certificate, parsed. Nothing in it is verified.
-pub(super) struct Leaf<'a> {
-    pub(super) parsed: X509Certificate<'a>,
-    pub(super) common_name: String,
+pub struct Leaf<'a> {
+    /// The whole certificate.
+    pub certificate: Certificate<'a>,
+    /// The last common name of the subject; empty if there is none.
+    pub common_name: String,
     pub(super) units: Vec<String>,
     pub(super) organizations: Vec<String>,
     pub(super) dns_names: Vec<String>,
@@ -18,28 +22,27 @@ pub(super) struct Leaf<'a> {
     pub(super) uris: Vec<String>,
 }
 
-pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, &'static str> {
-    X509Certificate::from_der(der).map(|(_, parsed)| parsed).map_err(|_| UNREADABLE)
-}
-
 impl<'a> Leaf<'a> {
-    pub(super) fn parse(der: &'a [u8]) -> Result<Self, String> {
-        let parsed = parse(der)?;
+    /// Parses a certificate from DER.
+    ///
+    /// # Errors
+    /// It is malformed, or a name that roles match cannot be decoded.
+    pub fn parse(der: &'a [u8]) -> Result<Self, String> {
+        let certificate = Certificate::parse(der)?;
         let (mut dns_names, mut emails, mut uris) = (Vec::new(), Vec::new(), Vec::new());
-        let alternatives = parsed.subject_alternative_name().map_err(|_| UNREADABLE)?;
-        for name in alternatives.iter().flat_map(|names| &names.value.general_names) {
-            match name {
-                GeneralName::DNSName(name) => dns_names.push((*name).to_owned()),
-                GeneralName::RFC822Name(name) => emails.push((*name).to_owned()),
-                GeneralName::URI(name) => uris.push((*name).to_owned()),
-                _ => {}
+        for name in &certificate.extensions.names {
+            match *name {
+                Name::Dns(name) => dns_names.push(name.to_owned()),
+                Name::Email(name) => emails.push(name.to_owned()),
+                Name::Uri(name) => uris.push(name.to_owned()),
+                Name::Ip(_) | Name::Other => {}
             }
         }
-        let text = |attribute: &AttributeTypeAndValue<'_>| attribute.as_str().ok().map(str::to_owned);
-        let common_name = parsed.subject().iter_common_name().last().and_then(text).unwrap_or_default();
-        let units = parsed.subject().iter_organizational_unit().filter_map(text).collect();
-        let organizations = parsed.subject().iter_organization().filter_map(text).collect();
-        Ok(Self { parsed, common_name, units, organizations, dns_names, emails, uris })
+        let subject = certificate.parsed.subject();
+        let common_name = strings(subject.iter_common_name())?.pop().unwrap_or_default();
+        let (units, organizations) =
+            (strings(subject.iter_organizational_unit())?, strings(subject.iter_organization())?);
+        Ok(Self { certificate, common_name, units, organizations, dns_names, emails, uris })
     }
 
     /// Returns the alias name: the common name, else the first URI (as in a SPIFFE certificate), else the first DNS
@@ -50,16 +53,15 @@ impl<'a> Leaf<'a> {
 
     /// The value of an extension; empty if it is not a string.
     pub(super) fn extension(&self, oid: &str) -> Option<String> {
-        let extension = self.parsed.extensions().iter().find(|extension| extension.oid.to_id_string() == oid)?;
-        let value = Any::from_der(extension.value).ok().map(|(_, value)| value);
-        let text = value.filter(|value| [Tag::Utf8String, Tag::Ia5String, Tag::PrintableString].contains(&value.tag()));
-        Some(text.and_then(|text| String::from_utf8(text.data.to_vec()).ok()).unwrap_or_default())
+        let extension =
+            self.certificate.parsed.extensions().iter().find(|extension| extension.oid.to_id_string() == oid)?;
+        Some(Any::from_der(extension.value).ok().and_then(|(_, value)| der::string(&value)).unwrap_or_default())
     }
 
     /// Returns the metadata that identifies this certificate.
     pub(super) fn metadata(&self) -> BTreeMap<String, String> {
         let (mut subject, mut authority) = (&[][..], &[][..]);
-        for extension in self.parsed.extensions() {
+        for extension in self.certificate.parsed.extensions() {
             match extension.parsed_extension() {
                 ParsedExtension::SubjectKeyIdentifier(id) => subject = id.0,
                 ParsedExtension::AuthorityKeyIdentifier(id) => {
@@ -71,9 +73,14 @@ impl<'a> Leaf<'a> {
         let hex = |id: &[u8]| id.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
         BTreeMap::from([
             ("common_name".to_owned(), self.common_name.clone()),
-            ("serial_number".to_owned(), self.parsed.serial.to_string()),
+            ("serial_number".to_owned(), self.certificate.parsed.serial.to_string()),
             ("subject_key_id".to_owned(), hex(subject)),
             ("authority_key_id".to_owned(), hex(authority)),
         ])
     }
+}
+
+fn strings<'a>(attributes: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>) -> Result<Vec<String>, String> {
+    let strings: Option<_> = attributes.map(|attribute| der::string(attribute.attr_value())).collect();
+    strings.ok_or_else(|| format!("{UNREADABLE}: its subject has a name in an invalid or unsupported encoding"))
 }

@@ -11,7 +11,8 @@ use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::leaf::{self, Leaf};
+use super::certificate::{Certificate, UNREADABLE};
+use super::leaf::Leaf;
 use crate::entries;
 use crate::entries::{Entry, TokenRole};
 use crate::text::{glob, pem, quoted, set, unsupported};
@@ -71,7 +72,7 @@ impl Entry for Role {
         }
         // `lease` is the oldest alias of `token_ttl`; the newer names take precedence.
         set(&mut self.token.ttl_s, params.duration("lease")?);
-        let warnings = entries::update_token(params, mount, &mut self.token)?;
+        let mut warnings = entries::update_token(params, mount, &mut self.token)?;
         set(&mut self.certificate, params.string("certificate")?);
         set(&mut self.display_name, params.string("display_name")?);
         set(&mut self.allowed_names, params.strings("allowed_names")?);
@@ -87,6 +88,8 @@ impl Entry for Role {
             name.clone_into(&mut self.display_name);
         }
         self.check().map_err(Refusal::malformed)?;
+        let unreadable = self.trusted().iter().filter_map(|der| Certificate::parse(der).err());
+        warnings.extend(unreadable.map(|why| format!("a certificate is ignored: {why}")));
         Ok(warnings)
     }
 
@@ -103,7 +106,7 @@ impl Entry for Role {
 }
 
 impl Role {
-    /// Returns the role's certificates. If the first is a CA, all CAs among them are trusted; otherwise only the first
+    /// Returns the role's certificates. If the first is a CA, all of them are trusted; otherwise only the first
     /// is.
     pub(super) fn trusted(&self) -> &[CertificateDer<'static>] {
         self.trusted.get_or_init(|| {
@@ -140,20 +143,19 @@ impl Role {
         Ok(())
     }
 
-    fn check(&self) -> Result<(), &'static str> {
+    fn check(&self) -> Result<(), String> {
         if self.certificate.contains("PRIVATE KEY-----") {
             return Err(
-                "certificate holds a private key, which a read of the role would show; give the certificate alone",
+                "certificate holds a private key, which a read of the role would show; give the certificate alone"
+                    .into(),
             );
         }
-        let parsed: Vec<_> = self.trusted().iter().map(|der| leaf::parse(der)).collect::<Result<_, _>>()?;
-        let first = parsed.first().ok_or(leaf::UNREADABLE)?;
-        let usage = first.extended_key_usage().map_err(|_| leaf::UNREADABLE)?;
-        if !first.is_ca() && usage.is_some_and(|usage| !usage.value.client_auth && !usage.value.any) {
-            return Err("nonCA certificates should have TLS client authentication set as an extended key usage");
+        let first = Certificate::parse(self.trusted().first().ok_or(UNREADABLE)?)?.extensions;
+        if !first.is_ca && first.lacks_client_auth {
+            return Err("nonCA certificates should have TLS client authentication set as an extended key usage".into());
         }
         if self.required_extensions.iter().flatten().any(|required| !required.contains(':')) {
-            return Err("each of required_extensions has the form OID:PATTERN");
+            return Err("each of required_extensions has the form OID:PATTERN".into());
         }
         Ok(())
     }

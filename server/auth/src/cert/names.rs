@@ -1,0 +1,97 @@
+//! Subject alternative names, and the syntax of each form (RFC 5280, 4.2.1.6).
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use x509_parser::asn1_rs::Any;
+
+use super::der;
+
+/// A `GeneralName`: a subject alternative name, or the base of a name constraint.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Name<'a> {
+    Email(&'a str),
+    Dns(&'a str),
+    Uri(&'a str),
+    Ip(&'a [u8]),
+    /// A form that neither roles nor constraints are applied to, such as a directory name.
+    Other,
+}
+
+/// An email address, without the quoting of its local part.
+pub(super) struct Mailbox<'a> {
+    pub(super) local: String,
+    pub(super) domain: &'a str,
+}
+
+impl<'a> Name<'a> {
+    pub(super) fn parse(value: &Any<'a>) -> Option<Self> {
+        Some(match der::context_tag(value).filter(|_| !value.header.is_constructed()) {
+            Some(1) => Self::Email(der::ascii(value.data)?),
+            Some(2) => Self::Dns(der::ascii(value.data)?),
+            Some(6) => Self::Uri(der::ascii(value.data)?),
+            Some(7) => Self::Ip(value.data),
+            _ => Self::Other,
+        })
+    }
+
+    /// Parses the value of a `subjectAltName` extension.
+    pub(super) fn parse_alternatives(extension: &'a [u8]) -> Option<Vec<Self>> {
+        let is_valid = |name: &Self| match name {
+            Self::Uri(uri) => uri_host(uri).is_some(),
+            Self::Ip(address) => matches!(address.len(), 4 | 16),
+            _ => true,
+        };
+        der::sequence(extension)?.iter().map(|value| Self::parse(value).filter(is_valid)).collect()
+    }
+}
+
+impl<'a> Mailbox<'a> {
+    /// Parses a `Mailbox` of RFC 2821, 4.1.2.
+    pub(super) fn parse(text: &'a str) -> Option<Self> {
+        let is_quoted = text.starts_with('"');
+        let (mut local, mut rest) = (String::new(), text[usize::from(is_quoted)..].chars());
+        loop {
+            local.push(match rest.next()? {
+                '\\' => rest.next()?,
+                '"' if is_quoted && rest.next()? == '@' => break,
+                '@' if !is_quoted => break,
+                '"' => return None,
+                c if is_quoted || c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~.".contains(c) => c,
+                _ => return None,
+            });
+        }
+        let is_valid = !local.contains(['\0', '\r', '\n']) && (is_quoted || !local.split('.').any(str::is_empty));
+        (is_valid && is_domain(rest.as_str())).then_some(Self { local, domain: rest.as_str() })
+    }
+}
+
+/// Whether `text` is empty or consists of labels of visible characters. Private CAs use more than host names allow.
+pub(super) fn is_domain(text: &str) -> bool {
+    text.is_empty() || text.split('.').all(|label| !label.is_empty() && label.bytes().all(|b| b.is_ascii_graphic()))
+}
+
+/// Returns the host of a URI if it is a domain name.
+pub(super) fn uri_domain(uri: &str) -> Option<&str> {
+    uri_host(uri).filter(|host| !host.is_empty() && !host.starts_with('[') && host.parse::<Ipv4Addr>().is_err())
+}
+
+/// Returns the host of a URI as it is written, which is empty without an authority; `None` if the URI is malformed. The
+/// `url` crate would repair and decode it, while roles match the written text.
+fn uri_host(uri: &str) -> Option<&str> {
+    if uri.contains(|c: char| c.is_ascii_control()) {
+        return None;
+    }
+    let consists_of = |text: &str, more: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c));
+    let is_scheme = |text: &str| text.starts_with(|c: char| c.is_ascii_alphabetic()) && consists_of(text, "+-.");
+    let rest = uri.split_once(':').filter(|(scheme, _)| is_scheme(scheme)).map_or(uri, |(_, rest)| rest);
+    let Some(rest) = rest.strip_prefix("//") else { return Some("") };
+    let authority = rest.split(['/', '?', '#']).next()?;
+    let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let is_port = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
+    let host = address.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(address, |(host, _)| host);
+    let is_host = match host.strip_prefix('[') {
+        Some(literal) => literal.strip_suffix(']')?.parse::<Ipv6Addr>().is_ok(),
+        None => is_domain(host) && consists_of(host, "-._~!$&'()*+,;="),
+    };
+    (is_host && consists_of(user, "-._~!$&'()*+,;=:%@")).then_some(host)
+}
