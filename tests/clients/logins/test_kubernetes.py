@@ -10,7 +10,7 @@ import hvac
 import jwt
 from cryptography.hazmat.primitives.asymmetric import rsa
 from external_secrets import reconcile
-from harness import CA, FOLDER, KEYWARD, POD, SERVER, Case, Issuer, Node, Process
+from harness import CA, FOLDER, KEYWARD, POD, SERVER, Case, Certificate, Issuer, Node, Process
 from harness import file, http_call, port, private_pem, program, public_pem, wait_for
 
 PORT, KEY, ISSUER = port(), rsa.generate_private_key(65537, 2048), "https://cluster.invalid"
@@ -87,7 +87,7 @@ class Kubernetes(Case):
             f"--service-account-issuer={ISSUER}",
             "--token-auth-file=" + file("admin,admin,1,system:masters"),
         )
-        cls.node = Node(KUBERNETES_SERVICE_HOST="127.0.0.1", KUBERNETES_SERVICE_PORT=str(PORT))
+        cls.node = Node(KUBERNETES_SERVICE_HOST="127.0.0.1", KUBERNETES_SERVICE_PORT=str(PORT), SSL_CERT_FILE=CA.files[0])
         wait_for(lambda: api("GET", "/readyz"), 180)
         rbac, rule = (
             "/apis/rbac.authorization.k8s.io/v1",
@@ -291,6 +291,33 @@ class Kubernetes(Case):
         self.token(self.login(token))
         self.configure(disable_local_ca_jwt=True)
         self.denied(token, "system:auth-delegator")
+
+    def test_the_systems_authorities(self):
+        self.configure(kubernetes_ca_cert="", disable_local_ca_jwt=True, token_reviewer_jwt=self.reviewer)
+        self.token(self.login(account()))
+        self.configure(kubernetes_ca_cert="", disable_local_ca_jwt=True)
+        self.denied(account(), "the caller's token")
+        with self.invalid("no valid certificates"):
+            self.configure(kubernetes_ca_cert="/etc/ca.crt")
+
+    def test_the_pods_files_are_read_again(self):
+        authority, token, other = POD / "ca.crt", account(), Certificate("CN=other", ca=True).pem
+        self.addCleanup(authority.write_text, CA.pem)
+        self.addCleanup((POD / "token").write_text, self.reviewer)
+        authority.write_text(other)
+        self.configure(kubernetes_ca_cert="")
+        self.denied(token, "not trusted")
+        for text in (other + CA.pem, "", CA.pem):
+            authority.write_text(text)
+            self.token(self.login(token))
+        authority.write_text(other)
+        self.denied(token, "not trusted")
+        # A configured CA is still the pod's own while ca.crt also has its successor.
+        authority.write_text(other + CA.pem)
+        self.configure()
+        self.token(self.login(token))
+        (POD / "token").write_text(token)
+        self.denied(token, "the token of Keyward's pod")
 
     def test_command_lines_with_a_token_that_reviews_itself(self):
         self.configure(disable_local_ca_jwt=True)

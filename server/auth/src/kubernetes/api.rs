@@ -14,7 +14,6 @@ use crate::jose::published::PublishedKeys;
 use crate::remote::Remote;
 use crate::remote::Trust;
 use crate::remote::bearer;
-use crate::text::pem;
 use crate::text::quoted;
 use keyward_core::runtime::app::App;
 
@@ -27,6 +26,8 @@ pub(super) struct Cluster {
     reviews: Remote,
     namespaces: Remote,
     reviewer: Arc<Reviewer>,
+    /// The pod's `ca.crt` when this client was made, if the mount uses it.
+    pub(super) pod_authority: Option<String>,
 }
 
 /// The token with which Keyward authenticates to the API server.
@@ -49,13 +50,13 @@ impl Reviewer {
 }
 
 impl Cluster {
-    pub(super) fn of(app: &App, config: &Config) -> Result<Self, String> {
-        let (public, url, authority) = (&config.public, config.public.url(), config.public.authority()?);
+    pub(super) fn of(app: &App, config: &Config, pod_authority: Option<String>) -> Result<Self, String> {
+        let (public, url, authority) =
+            (&config.public, config.public.url(), config.public.authority(pod_authority.as_deref())?);
         let trust = Trust::new(app, &authority);
         // Write access to the configuration must not allow obtaining the pod's token by naming another server or CA.
-        let is_own = !public.disable_local_ca_jwt
-            && pod::is_own_api_server(&trust.check(&url)?.0)
-            && pod::authority().is_ok_and(|own| pem(&own) == pem(&authority));
+        let is_own = pod::is_own_api_server(&trust.check(&url)?.0)
+            && pod_authority.as_ref().is_some_and(|own| pod::are_own_authorities(&authority, own));
         let reviewer = Arc::new(match config.reviewer.expose().as_str() {
             "" if is_own => Reviewer::Pod,
             "" => Reviewer::Caller,
@@ -66,6 +67,7 @@ impl Cluster {
             reviews: trust.remote(&format!("{url}/apis/authentication.k8s.io/v1/tokenreviews"))?,
             namespaces: trust.remote(&format!("{url}/api/v1/namespaces/"))?,
             reviewer: Arc::clone(&reviewer),
+            pod_authority,
             published: PublishedKeys::new(trust, move |trust| discover(trust, url.clone(), Arc::clone(&reviewer))),
         })
     }

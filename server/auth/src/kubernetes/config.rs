@@ -1,7 +1,7 @@
 //! `config`: the cluster that a mount trusts. A write replaces the whole configuration, so the old reviewer token is
 //! never sent to a new host.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -40,7 +40,7 @@ pub(super) struct Config {
     #[serde(with = "secret_text")]
     pub(super) reviewer: Secret<String>,
     #[serde(skip)]
-    cluster: OnceLock<Cluster>,
+    cluster: Mutex<Option<Arc<Cluster>>>,
 }
 
 /// The settings that a read returns. Fields are named after the API parameters.
@@ -58,13 +58,18 @@ pub(super) struct PublicConfig {
 }
 
 impl Config {
-    /// Returns the cluster client, initialised on the first successful use.
-    pub(super) fn cluster(&self, context: &Context<'_>) -> Result<&Cluster, String> {
-        if let Some(cluster) = self.cluster.get() {
-            return Ok(cluster);
+    /// Returns the cluster client. It is made on first use, and again when the pod's `ca.crt` has changed.
+    pub(super) fn cluster(&self, context: &Context<'_>) -> Result<Arc<Cluster>, String> {
+        let pod_authority = self.public.pod_authority();
+        let mut cached = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        // A file that is being replaced may be missing or empty for a moment.
+        let is_current = |cluster: &&Arc<Cluster>| pod_authority.is_none() || cluster.pod_authority == pod_authority;
+        if let Some(cluster) = cached.as_ref().filter(is_current) {
+            return Ok(Arc::clone(cluster));
         }
-        let cluster = Cluster::of(&context.worker.app, self)?;
-        Ok(self.cluster.get_or_init(|| cluster))
+        let cluster = Arc::new(Cluster::of(&context.worker.app, self, pod_authority)?);
+        *cached = Some(Arc::clone(&cluster));
+        Ok(cluster)
     }
 
     fn from_params(params: &Params<'_>) -> Result<Self, Refusal> {
@@ -81,7 +86,7 @@ impl Config {
             disable_local_ca_jwt: flag("disable_local_ca_jwt")?,
             local_validation: flag("local_validation")?,
         };
-        Ok(Self { public, reviewer: credential(params, "token_reviewer_jwt")?, cluster: OnceLock::new() })
+        Ok(Self { public, reviewer: credential(params, "token_reviewer_jwt")?, cluster: Mutex::default() })
     }
 
     /// Validates the configuration. Contacts the API server only if its keys are needed, since tools configure a mount
@@ -91,7 +96,10 @@ impl Config {
         if public.kubernetes_host.is_empty() {
             return Err("no host provided".into());
         }
-        let trust = Trust::new(&context.worker.app, &public.authority()?);
+        if !public.kubernetes_ca_cert.trim().is_empty() && !public.kubernetes_ca_cert.contains("-----BEGIN") {
+            return Err("kubernetes_ca_cert contains no valid certificates: give PEM, not base64 or a file name".into());
+        }
+        let trust = Trust::new(&context.worker.app, &public.authority(None)?);
         trust.check(&public.url()).map_err(|why| format!("invalid kubernetes_host: {why}"))?;
         KeySet::from_pem(&public.pem_keys)?;
         if public.local_validation && public.pem_keys.is_empty() {
@@ -110,13 +118,21 @@ impl PublicConfig {
         if host.contains("://") { host.to_owned() } else { format!("https://{host}") }
     }
 
-    /// The API server's certificate authority, as PEM.
-    pub(super) fn authority(&self) -> Result<String, String> {
+    /// Reads the pod's `ca.crt`, if there is one and the mount may use it.
+    fn pod_authority(&self) -> Option<String> {
+        if self.disable_local_ca_jwt { None } else { pod::authority().ok() }
+    }
+
+    /// The API server's certificate authorities, as PEM; empty for those of the system. `of_pod` is the pod's `ca.crt`,
+    /// if the caller has read it.
+    pub(super) fn authority(&self, of_pod: Option<&str>) -> Result<String, String> {
         match self.kubernetes_ca_cert.trim() {
-            "" if self.disable_local_ca_jwt => {
-                Err("kubernetes_ca_cert must be given when disable_local_ca_jwt is true".into())
-            }
-            "" => pod::authority().map_err(|why| format!("{why}; outside a pod, give kubernetes_ca_cert")),
+            "" if self.disable_local_ca_jwt => Ok(String::new()),
+            "" => of_pod.map_or_else(pod::authority, |text| Ok(text.to_owned())).map_err(|why| {
+                format!(
+                    "{why}; outside a pod, give kubernetes_ca_cert, or disable_local_ca_jwt=true for the system's CAs"
+                )
+            }),
             given => Ok(given.to_owned()),
         }
     }
@@ -144,7 +160,10 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     let (params, note) = given.params(&FIELDS)?;
     let config = Config::from_params(&params)?;
-    let missing_ca =
-        config.public.authority().err().map(|why| format!("logins fail until the configuration is rewritten: {why}"));
+    let missing_ca = config
+        .public
+        .authority(None)
+        .err()
+        .map(|why| format!("logins fail until the configuration is rewritten: {why}"));
     prepared(at, config, missing_ca.or(note))
 }

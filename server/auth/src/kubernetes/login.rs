@@ -75,7 +75,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
 /// Authenticates a token for a role. All local checks run before the API server is contacted.
 async fn authenticate(context: &Context<'_>, config: &Config, role: &Role, token: &str) -> Result<Account, String> {
     let (cluster, is_local) = (config.cluster(context)?, config.public.local_validation);
-    let claims = claims(cluster, &config.public, &Jwt::parse(token)?).await?;
+    let claims = claims(&cluster, &config.public, &Jwt::parse(token)?).await?;
     if claims.time("exp")?.is_some() {
         // A token with `exp` alone is valid until then.
         claims.check_times(context.worker.app.barrier.now(), Leeway { not_before: i64::MAX, ..Leeway::default() })?;

@@ -3,7 +3,11 @@
 use std::path::PathBuf;
 
 use keyward_model::Secret;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
 use url::Url;
+
+use crate::text::pem;
 
 /// Directory where Kubernetes mounts the service account; `KEYWARD_SERVICE_ACCOUNT_DIR` overrides it.
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -20,9 +24,19 @@ pub(super) fn token() -> Result<Secret<String>, String> {
     Ok(Secret::new(text.expose().trim().to_owned()))
 }
 
-/// The certificate authority of the pod's cluster, as PEM.
+/// The certificate authorities of the pod's cluster, as PEM. Not cached, since they are rotated too.
 pub(super) fn authority() -> Result<String, String> {
-    read("ca.crt")
+    let text = read("ca.crt")?;
+    // An empty text would select the system's authorities.
+    if text.contains("-----BEGIN") { Ok(text) } else { Err("the pod's ca.crt has no certificate".into()) }
+}
+
+/// Whether `authorities` has certificates, and only those of the pod's `ca.crt`, which has several during a rotation.
+pub(super) fn are_own_authorities(authorities: &str, own: &str) -> bool {
+    let [given, own] = [authorities, own].map(|text| {
+        CertificateDer::pem_slice_iter(pem(text).as_bytes()).collect::<Result<Vec<_>, _>>().unwrap_or_default()
+    });
+    !given.is_empty() && given.iter().all(|certificate| own.contains(certificate))
 }
 
 /// Whether `url` names the API server of the pod's own cluster.

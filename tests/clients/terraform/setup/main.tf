@@ -192,7 +192,9 @@ resource "vault_auth_backend" "kubernetes" {
 resource "vault_kubernetes_auth_backend_config" "cluster" {
   backend            = vault_auth_backend.kubernetes.path
   kubernetes_host    = "https://${local.word}.invalid"
-  kubernetes_ca_cert = var.authority
+  kubernetes_ca_cert = var.changed ? var.authority : null
+
+  disable_local_ca_jwt = !var.changed
 }
 
 resource "vault_kubernetes_auth_backend_role" "web" {
