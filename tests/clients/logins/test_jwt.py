@@ -120,6 +120,35 @@ class Jwt(Case):
             with self.invalid("valid public keys"):
                 self.configure(jwt_validation_pubkeys=key)
 
+    def test_the_purpose_of_a_key_counts_and_an_ignored_key_is_named(self):
+        key, settings = self.issuer.pages["/keys"]["keys"][1], {"jwks_url": f"{self.issuer.url}/keys", "jwks_ca_pem": CA.pem}
+        unusable = {
+            '"use" is "x509-svid"': {"use": "x509-svid"},
+            '"key_ops" is ["encrypt"]': {"key_ops": ["encrypt"]},
+            '"alg" is "RSA-OAEP"': {"alg": "RSA-OAEP"},
+            '"kty" is "oct"': {"kty": "oct"},
+            "2048 to 8192 bits": {"n": key["n"][:172]},
+        }
+        others = [key | change | {"kid": str(number)} for number, change in enumerate(unusable.values())]
+        self.issuer.pages["/keys"] = {"keys": [*others, key | {"use": "jwt-svid", "key_ops": ["verify"]}]}
+        self.assertEqual(self.configure(**settings).status_code, 204)
+        self.token(self.login())
+        warnings = self.node.root.read(f"{self.at}/config")["warnings"]
+        for number, cause in enumerate(unusable):
+            self.assertIn(cause, warnings[number])
+            self.refused(self.login(headers={"kid": str(number)}), cause)
+        self.assertIn("a key that cannot verify tokens", self.node.process.log())
+        self.issuer.pages["/keys"] = {"keys": others}
+        self.assertIn("every login fails", self.configure(**settings)["warnings"][0])
+
+    def test_groups_overage_is_named(self):
+        self.role(groups_claim="groups")
+        self.refused(self.login(_claim_names={"groups": "src1"}), "groups overage")
+        self.role(groups_claim="", bound_claims={"/groups": "ops"})
+        self.refused(self.login(hasgroups=True), "groups overage")
+        self.role(groups_claim="roles", bound_claims={"sub": "job"})
+        self.refused(self.login(_claim_names={"roles": "src1"}, hasgroups=True), "distributed claims")
+
     def test_groups_follow_the_last_login(self):
         self.role(groups_claim="groups", token_policies="")
         group = self.node.write("identity/group", name="ops", type="external", policies="app")["data"]["id"]

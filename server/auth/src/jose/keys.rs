@@ -1,5 +1,7 @@
 //! Public keys from PEM or from a JWK set (RFC 7517), parsed once for each algorithm that they can verify.
 
+use std::fmt;
+
 use aws_lc_rs::signature::{self as lc, ParsedPublicKey, RsaParameters, RsaPublicKeyComponents, VerificationAlgorithm};
 use keyward_dpop::Jwk;
 use serde_json::Value;
@@ -13,6 +15,9 @@ use crate::text::quoted;
 
 /// Maximum number of keys in a set.
 const KEYS_MAX: usize = 100;
+
+/// The values of `use` for keys that sign JWTs. SPIFFE bundles have the second.
+const SIGNATURE_USES: [&str; 2] = ["sig", "jwt-svid"];
 
 const RSA: [(&str, &RsaParameters); 6] = [
     ("RS256", &lc::RSA_PKCS1_2048_8192_SHA256),
@@ -37,7 +42,26 @@ pub fn is_algorithm(name: &str) -> bool {
 
 /// The keys of an issuer.
 #[derive(Debug)]
-pub struct KeySet(Vec<Key>);
+pub struct KeySet {
+    keys: Vec<Key>,
+    ignored: Vec<IgnoredKey>,
+}
+
+/// A member of a JWK set that cannot verify tokens.
+#[derive(Debug, PartialEq)]
+pub(crate) struct IgnoredKey {
+    id: Option<String>,
+    cause: String,
+}
+
+impl fmt::Display for IgnoredKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.id {
+            Some(id) => write!(f, "the key {} is ignored: {}", quoted(id), self.cause),
+            None => write!(f, "a key without an id is ignored: {}", self.cause),
+        }
+    }
+}
 
 #[derive(Debug)]
 struct Key {
@@ -63,10 +87,13 @@ impl KeySet {
                 "data does not contain any valid public keys: give RSA of 2048 bits or more, ECDSA or Ed25519, as PEM",
             )?);
         }
-        if keys.len() > KEYS_MAX { Err(format!("more than {KEYS_MAX} keys are given")) } else { Ok(Self(keys)) }
+        if keys.len() > KEYS_MAX {
+            return Err(format!("more than {KEYS_MAX} keys are given"));
+        }
+        Ok(Self { keys, ignored: Vec::new() })
     }
 
-    /// Parses a JWK set. Keys of unknown types and encryption keys are skipped.
+    /// Parses a JWK set. Keys that cannot verify tokens are ignored (RFC 7517, 5), and the cause is kept.
     ///
     /// # Errors
     /// The document is not a JWK set, or has too many keys.
@@ -75,7 +102,24 @@ impl KeySet {
         if keys.len() > KEYS_MAX {
             return Err(format!("the JWK set has more than {KEYS_MAX} keys"));
         }
-        Ok(Self(keys.iter().filter_map(key_from_jwk).collect()))
+        let mut set = Self { keys: Vec::new(), ignored: Vec::new() };
+        for jwk in keys {
+            let id = jwk["kid"].as_str().map(str::to_owned);
+            match jwk_verifiers(jwk) {
+                Ok(verifiers) => set.keys.push(Key { id, verifiers }),
+                Err(cause) => set.ignored.push(IgnoredKey { id, cause }),
+            }
+        }
+        Ok(set)
+    }
+
+    pub(crate) fn ignored(&self) -> &[IgnoredKey] {
+        &self.ignored
+    }
+
+    /// Whether the set has no key that can verify tokens.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
     }
 
     /// Verifies the signature and returns the claims.
@@ -84,13 +128,19 @@ impl KeySet {
     /// No key in the set verifies the signature.
     pub fn verify(&self, token: &Jwt<'_>) -> Result<Claims, String> {
         let (id, algorithm) = (&token.header.kid, token.algorithm());
-        let named = self.0.iter().filter(|key| id.is_none() || key.id.is_none() || key.id == *id);
+        let is_named = |key_id: &Option<String>| id.is_none() || key_id.is_none() || key_id == id;
+        let named = self.keys.iter().filter(|key| is_named(&key.id));
         let mut fitting = named.flat_map(|key| &key.verifiers).filter(|(name, _)| *name == algorithm).peekable();
+        let refuse = |cause: String| {
+            let mut ignored = self.ignored.iter();
+            let key = ignored.clone().find(|key| key.id == *id).or_else(|| ignored.find(|key| is_named(&key.id)));
+            Err(key.map(|key| format!("{cause}; {key}")).unwrap_or(cause))
+        };
         if fitting.peek().is_none() {
-            return Err(format!("no {algorithm} key is known for the key id {}", quoted(id)));
+            return refuse(format!("no {algorithm} key is known for the key id {}", quoted(id)));
         }
         if !fitting.any(|(_, key)| key.verify_sig(token.signed.as_bytes(), token.signature.expose()).is_ok()) {
-            return Err("the signature is not from any known key".into());
+            return refuse("the signature is not from any known key".into());
         }
         token.unverified_claims()
     }
@@ -110,20 +160,32 @@ fn key_from_pem(pem: &Pem) -> Option<Key> {
     Some(Key { id: None, verifiers })
 }
 
-fn key_from_jwk(jwk: &Value) -> Option<Key> {
-    if jwk["use"].as_str().is_some_and(|usage| usage != "sig") {
-        return None;
+fn jwk_verifiers(jwk: &Value) -> Result<Verifiers, String> {
+    let (usage, operations, algorithm) = (&jwk["use"], &jwk["key_ops"], &jwk["alg"]);
+    if !usage.is_null() && !SIGNATURE_USES.iter().any(|known| usage == *known) {
+        return Err(format!("its \"use\" is {}, expected one of {}", quoted(usage), quoted(&SIGNATURE_USES)));
     }
-    let mut verifiers = match Jwk::parse(|name| jwk[name].as_str().map(str::to_owned), decoded)? {
-        Jwk::Rsa { n, e } => rsa_verifiers(&n, &e)?,
-        key => {
-            let (curve, point) = key.point()?;
-            let (name, _, algorithm) = CURVES.iter().find(|known| known.1 == curve)?;
-            vec![(*name, ParsedPublicKey::new(*algorithm, point).ok()?)]
-        }
+    if !operations.is_null() && !operations.as_array().is_some_and(|all| all.iter().any(|one| one == "verify")) {
+        return Err(format!("its \"key_ops\" is {}, expected a list with \"verify\"", quoted(operations)));
+    }
+    let unreadable = || {
+        let (kind, curve) = (quoted(&jwk["kty"]), quoted(&jwk["crv"]));
+        format!("it is malformed, or its type is not supported (\"kty\" is {kind}, \"crv\" is {curve})")
     };
-    verifiers.retain(|(name, _)| jwk["alg"].as_str().is_none_or(|only| only == *name));
-    Some(Key { id: jwk["kid"].as_str().map(str::to_owned), verifiers })
+    let mut verifiers =
+        match Jwk::parse(|name| jwk[name].as_str().map(str::to_owned), decoded).ok_or_else(unreadable)? {
+            Jwk::Rsa { n, e } => rsa_verifiers(&n, &e).ok_or("it is not a valid RSA key of 2048 to 8192 bits")?,
+            key => {
+                let (curve, point) = key.point().ok_or_else(unreadable)?;
+                let (name, _, algorithm) = CURVES.iter().find(|known| known.1 == curve).ok_or_else(unreadable)?;
+                vec![(*name, ParsedPublicKey::new(*algorithm, point).map_err(|_| unreadable())?)]
+            }
+        };
+    verifiers.retain(|(name, _)| algorithm.as_str().is_none_or(|only| only == *name));
+    if verifiers.is_empty() {
+        return Err(format!("its \"alg\" is {}, which is not a signature algorithm for this key", quoted(algorithm)));
+    }
+    Ok(verifiers)
 }
 
 fn rsa_verifiers(modulus: &[u8], exponent: &[u8]) -> Option<Verifiers> {

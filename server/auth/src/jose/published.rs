@@ -118,6 +118,10 @@ impl<T: 'static> PublishedKeys<T> {
                 tracing::warn!(%error, "the keys of an issuer cannot be fetched");
             }
             state.send_modify(|state| {
+                let known = state.cached.as_ref().map_or(&[][..], |(document, _)| document.keys.ignored());
+                for key in fetched.iter().flat_map(|new| new.keys.ignored()).filter(|key| !known.contains(key)) {
+                    tracing::info!(cause = %key, "an issuer publishes a key that cannot verify tokens");
+                }
                 let cached = fetched.ok().map(|document| (Arc::new(document), now_s)).or(state.cached.take());
                 *state = State { cached, last_fetch_s: Some(now_s), failure, running: false };
             });

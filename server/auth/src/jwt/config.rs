@@ -68,6 +68,13 @@ pub(super) struct PublicConfig {
     namespace_in_state: bool,
 }
 
+/// The state of an issuer's keys. The lists are warnings that name the ignored keys.
+enum KeyStatus {
+    Usable(Vec<String>),
+    NoneUsable(Vec<String>),
+    Unavailable(String),
+}
+
 impl Config {
     /// Returns the issuer's keys, initialised on first use.
     pub(super) fn keys(&self, context: &Context<'_>) -> Result<&Keys, String> {
@@ -101,11 +108,22 @@ impl Config {
         Ok(Self { public, client_secret, keys: OnceLock::new() })
     }
 
-    /// Returns the reason why the issuer's keys are currently unavailable, if they are.
-    async fn key_error(&self, context: &Context<'_>) -> Result<Option<String>, Refusal> {
-        let Keys::Published(published) = self.keys(context).map_err(Refusal::malformed)? else { return Ok(None) };
+    /// Returns the state of the issuer's keys, fetching them if necessary.
+    async fn key_status(&self, context: &Context<'_>) -> Result<KeyStatus, Refusal> {
+        let Keys::Published(published) = self.keys(context).map_err(Refusal::malformed)? else {
+            return Ok(KeyStatus::Usable(Vec::new()));
+        };
         let what = if self.public.jwks_url.is_empty() { "oidc discovery" } else { "jwks" };
-        Ok(published.current().await.err().map(|why| format!("error checking {what} URL: {why}")))
+        let document = match published.current().await {
+            Ok(document) => document,
+            Err(why) => return Ok(KeyStatus::Unavailable(format!("error checking {what} URL: {why}"))),
+        };
+        let mut warnings: Vec<_> = document.keys.ignored().iter().map(ToString::to_string).collect();
+        if !document.keys.is_empty() {
+            return Ok(KeyStatus::Usable(warnings));
+        }
+        warnings.insert(0, "the issuer publishes no key that can verify tokens, so every login fails".into());
+        Ok(KeyStatus::NoneUsable(warnings))
     }
 }
 
@@ -145,13 +163,17 @@ impl PublicConfig {
 
 pub(super) async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let config = entries::config::<Config>(context)?.ok_or(Refusal::Absent)?;
-    let key_error = config.key_error(context).await?;
+    let (status, warnings) = match config.key_status(context).await? {
+        KeyStatus::Usable(warnings) => ("valid", warnings),
+        KeyStatus::NoneUsable(warnings) => ("invalid", warnings),
+        KeyStatus::Unavailable(why) => ("invalid", vec![why]),
+    };
     let mut data = json!(config.public);
     data["override_allowed_server_names"] = json!([]);
     data["provider_config"] = json!({});
-    data["status"] = json!(if key_error.is_none() { "valid" } else { "invalid" });
+    data["status"] = json!(status);
     let mut response = ApiResponse::data(&data);
-    key_error.into_iter().for_each(|warning| response.warn(warning));
+    warnings.into_iter().for_each(|warning| response.warn(warning));
     Ok(response)
 }
 
@@ -159,11 +181,12 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let (params, mount) = (context.params, context.mount()?.id);
     params.check(&FIELDS)?;
     let mut config = Config::from_params(params)?;
-    let warnings = match config.key_error(context).await? {
-        Some(key_error) if params.bool("skip_jwks_validation")? != Some(true) => {
-            return Err(Refusal::malformed(key_error));
-        }
-        key_error => Vec::from_iter(key_error),
+    let warnings = match config.key_status(context).await? {
+        // Many issuers also publish an encryption key, and a warning would change the response from 204 to 200.
+        KeyStatus::Usable(_) => Vec::new(),
+        KeyStatus::NoneUsable(warnings) => warnings,
+        KeyStatus::Unavailable(why) if params.bool("skip_jwks_validation")? == Some(true) => vec![why],
+        KeyStatus::Unavailable(why) => return Err(Refusal::malformed(why)),
     };
     let decide = |draft: &mut Draft<'_>| {
         let before =

@@ -108,7 +108,7 @@ fn check_bounds(context: &Context<'_>, role: &Role, claims: &Claims) -> Result<(
         _ => bound == found && !found.is_null(),
     };
     for (name, bound) in role.bound_claims.iter().flatten() {
-        let found = claims.get(name).ok_or_else(|| format!("claim {} is missing", quoted(name)))?;
+        let found = claims.get(name).ok_or_else(|| missing(claims, name))?;
         // As in OpenBao, a number inside a list never matches.
         let mut values = items(found).iter().filter(|value| !(found.is_array() && value.is_number()));
         if !values.any(|value| items(bound).iter().any(|bound| matches(bound, value))) {
@@ -130,10 +130,27 @@ fn identity_from_claims(name: &str, role: &Role, claims: &Claims) -> Result<(Str
     }
     let groups = match role.groups_claim.as_str() {
         "" => Vec::new(),
-        claim => claims.texts(claim)?.ok_or_else(|| format!("the groups claim {} is missing", quoted(claim)))?,
+        claim => claims.texts(claim)?.ok_or_else(|| format!("the groups {}", missing(claims, claim)))?,
     };
     if groups.len() > GROUPS_MAX {
         return Err(format!("the token names more than {GROUPS_MAX} groups"));
     }
     Ok((alias.to_owned(), Asserted { metadata, groups: groups.into_iter().map(str::to_owned).collect() }))
+}
+
+/// Describes a missing claim. An issuer may replace a large one with a reference (OpenID Connect Core, 5.6.2), which is
+/// not followed.
+fn missing(claims: &Claims, name: &str) -> String {
+    let member = name.strip_prefix('/').unwrap_or(name);
+    let is_elsewhere = claims.named("_claim_names").is_some_and(|names| names.get(member).is_some());
+    let has_groups = claims.named("hasgroups").is_some_and(|flag| *flag == true || *flag == "true");
+    let cause = if member == "groups" && (is_elsewhere || has_groups) {
+        ": the user is in more groups than Microsoft Entra ID puts into a token (groups overage); have it send only the \
+         groups that are assigned to the application, or use app roles"
+    } else if is_elsewhere {
+        ": the token only refers to it in _claim_names, and Keyward does not fetch distributed claims"
+    } else {
+        ""
+    };
+    format!("claim {} is missing{cause}", quoted(name))
 }
