@@ -291,7 +291,8 @@ pub fn renewal_settings(
     let engine = Registry::of(&context.worker.app).engine(&mount.kind).and_then(|engine| engine.renew);
     let Some(renew) = engine else { return Err(Refusal::malformed("lease is not renewable")) };
     let settings = renew(draft, &mount, token, context)?;
-    if sanitize_policies(&settings.policies, !settings.no_default_policy) != token.policies {
+    // As in Vault, `default` does not count.
+    if sanitize_policies(&settings.policies, true) != sanitize_policies(&token.policies, true) {
         return Err(Refusal::MalformedAs500("failed to renew entry: policies have changed, not renewing".into()));
     }
     Ok(Some((settings, mount)))

@@ -89,7 +89,7 @@ fn renewal_uses_current_user_settings() {
         let (_, actual) = login(worker, "ann", "x").await;
         let token = actual["auth"]["client_token"].as_str().unwrap();
         let renew = async || send_request(worker, token, "POST", "auth/token/renew-self", "{}").await;
-        assert_eq!(write(worker, user, json!({ "token_ttl": 300 })).await.0, 204);
+        assert_eq!(write(worker, user, json!({ "token_ttl": 300, "token_no_default_policy": true })).await.0, 204);
         assert_eq!(renew().await.1["auth"]["lease_duration"], 300);
         assert_eq!(write(worker, user, json!({ "token_policies": "a,b" })).await.0, 204);
         let (status, actual) = renew().await;
