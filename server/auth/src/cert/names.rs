@@ -70,28 +70,28 @@ pub(super) fn is_domain(text: &str) -> bool {
     text.is_empty() || text.split('.').all(|label| !label.is_empty() && label.bytes().all(|b| b.is_ascii_graphic()))
 }
 
-/// Returns the host of a URI if it is a domain name.
+/// Returns the host of a URI, unless it has no authority or an IP address.
 pub(super) fn uri_domain(uri: &str) -> Option<&str> {
-    uri_host(uri).filter(|host| !host.is_empty() && !host.starts_with('[') && host.parse::<Ipv4Addr>().is_err())
+    uri_host(uri)?.filter(|host| is_domain(host) && !host.starts_with('[') && host.parse::<Ipv4Addr>().is_err())
 }
 
-/// Returns the host of a URI as it is written, which is empty without an authority; `None` if the URI is malformed. The
-/// `url` crate would repair and decode it, while roles match the written text.
-fn uri_host(uri: &str) -> Option<&str> {
+/// Returns the host of a URI as it is written, if it has one; `None` if the URI is malformed. The `url` crate would
+/// repair and decode it, while roles match the written text.
+fn uri_host(uri: &str) -> Option<Option<&str>> {
     if uri.contains(|c: char| c.is_ascii_control()) {
         return None;
     }
     let consists_of = |text: &str, more: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c));
     let is_scheme = |text: &str| text.starts_with(|c: char| c.is_ascii_alphabetic()) && consists_of(text, "+-.");
     let rest = uri.split_once(':').filter(|(scheme, _)| is_scheme(scheme)).map_or(uri, |(_, rest)| rest);
-    let Some(rest) = rest.strip_prefix("//") else { return Some("") };
+    let Some(rest) = rest.strip_prefix("//") else { return Some(None) };
     let authority = rest.split(['/', '?', '#']).next()?;
     let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
     let is_port = |text: &str| text.bytes().all(|b| b.is_ascii_digit());
     let host = address.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(address, |(host, _)| host);
     let is_host = match host.strip_prefix('[') {
         Some(literal) => literal.strip_suffix(']')?.parse::<Ipv6Addr>().is_ok(),
-        None => is_domain(host) && consists_of(host, "-._~!$&'()*+,;="),
+        None => is_domain(address) && consists_of(host, "-._~!$&'()*+,;="),
     };
-    (is_host && consists_of(user, "-._~!$&'()*+,;=:%@")).then_some(host)
+    (is_host && consists_of(user, "-._~!$&'()*+,;=:%@")).then_some((!address.is_empty()).then_some(host))
 }

@@ -91,6 +91,8 @@ func nameCases() []namedCase {
 		{"SPIFFE ID with the trust domain as user", under(domain, uri("spiffe://example.org@other.org/web"))},
 		{"SPIFFE ID with a backslash", under(domain, uri(`spiffe://other.org\@example.org/web`))},
 		{"SPIFFE ID with an escaped host", under(excluded(uri("example.org")), uri("spiffe://%65xample.org/web"))},
+		{"URI with a final dot and a port", onLeaf(altNames, sequence(uri("https://example.org.:8443/")))},
+		{"URI with a final dot under constraints", under(excluded(uri("example.org")), uri("https://example.org.:8443/"))},
 		{"URN under constraints", under(permitted(dns("example.org")), web, uri("urn:uuid:1"))},
 		{"permitted DNS name", under(permitted(dns("example.org")), web)},
 		{"wildcard over an excluded name", under(excluded(web), dns("*.example.org"))},
