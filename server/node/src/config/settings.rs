@@ -28,6 +28,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("backup.keep_daily", "a number of days, like 30"),
     ("backup.s3_endpoint", "a URL, like \"https://s3.example:9000\""),
     ("backup.s3_region", "a region, like \"eu-central-1\""),
+    ("backup.s3_addressing_style", "\"auto\", \"path\" or \"virtual\""),
     ("backup.s3_credentials_file", "a file, like \"/etc/keyward/s3-credentials\""),
     ("backup.s3_ca_file", "a PEM file, like \"/etc/keyward/s3-ca.pem\""),
     ("outbound.proxy", "a URL, like \"http://proxy.example:3128\", or \"environment\""),
