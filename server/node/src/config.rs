@@ -233,6 +233,8 @@ pub struct Cluster {
     pub secret_file: Option<PathBuf>,
     /// Time a new node must stay caught up before it becomes a voter.
     pub settle_s: u64,
+    /// Silence after which a leader is considered lost; by default it follows the measured round trips.
+    pub leader_timeout_ms: Option<u64>,
     /// Time an admitted node has to come online before it is removed.
     pub arrive_s: u64,
     /// Maximum age of a stale read, regardless of what the request allows. A partitioned node accepts a revoked token
@@ -334,6 +336,7 @@ impl Default for Cluster {
             peers: Vec::new(),
             secret_file: None,
             settle_s: 10,
+            leader_timeout_ms: None,
             arrive_s: 3600,
             stale_max_s: 60,
             certificate_s: CERTIFICATE_S_DEFAULT,
@@ -423,6 +426,9 @@ impl Config {
         }
         if !CERTIFICATE_S.contains(&self.cluster.certificate_s) {
             return invalid("cluster.certificate_s must be from 10 to 604800".into());
+        }
+        if self.cluster.leader_timeout_ms.is_some_and(|ms| !(500..=10_000).contains(&ms)) {
+            return invalid("cluster.leader_timeout_ms must be from 500 to 10000".into());
         }
         if self.cluster.settle_s > 3600 {
             return invalid("cluster.settle_s must be at most 3600".into());

@@ -62,6 +62,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("cluster.peers", "a list of hosts and ports, like [\"node1.example:8201\", \"node2.example:8201\"]"),
     ("cluster.secret_file", "a file, like \"/etc/keyward/cluster.key\""),
     ("cluster.settle_s", "a number of seconds, like 10"),
+    ("cluster.leader_timeout_ms", "a number of milliseconds, like 3000"),
     ("cluster.arrive_s", "a number of seconds, like 3600"),
     ("cluster.stale_max_s", "a number of seconds, like 60"),
     ("cluster.certificate_s", "a number of seconds, like 86400"),
@@ -216,6 +217,7 @@ mod tests {
         config.outbound.proxy = Some("p".into());
         (config.outbound.proxy_credentials_file, config.outbound.proxy_ca_file) = (Some("c".into()), Some("c".into()));
         config.cluster.listen = Some(config.listen.address);
+        config.cluster.leader_timeout_ms = Some(3000);
         (config.cluster.advertise, config.cluster.api_address) = (Some("a".into()), Some("a".into()));
         let text = toml::to_string(&config).unwrap();
         let table = DeTable::parse(&text).unwrap();
