@@ -24,7 +24,7 @@ pub enum Fault {
     /// The store cannot be reached, is sealed or too slow, or its certificate is not trusted. Nothing was changed.
     #[error("the store is not available: {0}")]
     Unavailable(&'static str),
-    /// A write was sent but got no response, so its outcome is unknown.
+    /// A write was sent, and no response shows whether it was done.
     #[error("the store did not confirm the change ({0}): it may have been done, so check before you retry")]
     Unconfirmed(&'static str),
     /// The response is invalid. For files, the message gives the position of the error.
@@ -33,4 +33,9 @@ pub enum Fault {
     /// This kind of store does not support the operation.
     #[error("the store cannot do this: {0}")]
     Unsupported(&'static str),
+}
+
+impl Fault {
+    /// The store accepts Keyward's credentials, but their policies deny the request.
+    pub const DENIED: Self = Self::Forbidden("its policies do not allow this");
 }

@@ -1,7 +1,9 @@
 //! Client for the KV engines (versions 1 and 2) of OpenBao and HashiCorp Vault.
 //!
-//! This file builds the requests, `transport` sends them, `response` parses the responses, and `session` logs in.
+//! This file builds the requests, `transport` sends them, `response` parses the responses, `listing` joins
+//! pages, and `session` logs in.
 
+mod listing;
 mod path;
 mod response;
 mod session;
@@ -26,6 +28,9 @@ use crate::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
 
 /// Timeout for one request, including any login, so that callers get a response within five seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Number of tokens that one request tries before it concludes that the store accepts none.
+const REJECTIONS_MAX: usize = 3;
 
 /// The connection settings of a store.
 #[derive(Clone, Debug, Default)]
@@ -153,20 +158,6 @@ impl Vault {
         }
     }
 
-    /// Lists a folder, sorted. Names of subfolders end with a slash. The empty path is the mount's root.
-    ///
-    /// # Errors
-    /// [`Fault::Absent`] if the folder is empty, or the request fails.
-    pub async fn list(&self, folder: &str) -> Result<Vec<String>, Fault> {
-        let below = if self.engine().await? == Engine::V1 { "" } else { "metadata/" };
-        let folder = folder.strip_suffix('/').unwrap_or(folder);
-        let url = match folder {
-            "" => format!("{}{below}?list=true", self.base),
-            folder => self.url(below, folder)? + "/?list=true",
-        };
-        response::names(&self.call(Method::GET, url, None).await?)
-    }
-
     /// Changes a secret.
     ///
     /// # Errors
@@ -203,7 +194,7 @@ impl Vault {
                 (method, self.url("metadata/", path)?, Some(concat_secret(&[settings.as_bytes()])))
             }
         };
-        response::changed(&self.call(method, url, body).await?)
+        self.send_change(method, url, body, response::changed).await
     }
 
     /// Reads the engine's configuration, as the store's JSON object.
@@ -226,7 +217,7 @@ impl Vault {
         match self.engine().await? {
             Engine::V1 => Err(Fault::Unsupported("KV version 1 has no settings")),
             Engine::V2 => {
-                response::warnings_only(&self.call(Method::POST, format!("{}config", self.base), body).await?)
+                self.send_change(Method::POST, format!("{}config", self.base), body, response::warnings_only).await
             }
         }
     }
@@ -236,12 +227,17 @@ impl Vault {
         self.sessions.expires_at()
     }
 
+    /// Whether the store limits the number of requests with the session's token.
+    pub fn has_use_limit(&self) -> bool {
+        self.sessions.has_use_limit()
+    }
+
     /// Revokes the session's token if Keyward obtained it by login. The next request logs in again.
     pub async fn end_session(&self) {
         self.sessions.end().await;
     }
 
-    /// Keeps an idle session alive. Call it about once a minute: a configured token that expires cannot be replaced.
+    /// Keeps an idle session alive. Call it every second: a configured token that expires cannot be replaced.
     ///
     /// # Errors
     /// The store rejects Keyward's credentials or does not respond.
@@ -249,7 +245,11 @@ impl Vault {
         self.sessions.keep_alive().await
     }
 
-    async fn engine(&self) -> Result<Engine, Fault> {
+    /// Returns the engine's version, which is queried at most once.
+    ///
+    /// # Errors
+    /// As [`Vault::detect_engine`].
+    pub async fn engine(&self) -> Result<Engine, Fault> {
         if let Some(engine) = self.engine.get() {
             return Ok(*engine);
         }
@@ -265,7 +265,19 @@ impl Vault {
         Ok(url)
     }
 
-    /// Sends a request with the session's token. If the store rejects the token, starts a new session and retries once.
+    /// Sends a change. It fails with [`Fault::Unconfirmed`] unless the response shows whether it was done.
+    async fn send_change(
+        &self,
+        method: Method,
+        url: String,
+        body: Option<SecretBytes>,
+        parse: fn(&Response) -> Result<ChangeResult, Fault>,
+    ) -> Result<ChangeResult, Fault> {
+        let response = self.call(method, url, body).await?;
+        parse(&response).map_err(|fault| response::unknown_outcome(&response).map_or(fault, Fault::Unconfirmed))
+    }
+
+    /// Sends a request with the session's token. If the store rejects the token, starts a new session and retries.
     async fn call(&self, method: Method, url: String, body: Option<SecretBytes>) -> Result<Response, Fault> {
         let mut request = self.wire.request(method, url, REQUEST_TIMEOUT);
         if let Some(body) = body {
@@ -273,14 +285,20 @@ impl Vault {
         }
         // Each step enforces the deadline itself. An enclosing timer would add a tenth of the store's response time.
         let until = request.deadline();
-        let session = self.sessions.get(until).await?;
-        let response = self.wire.send(request.clone(), Some(&session.token)).await?;
-        if !response::is_invalid_token(&response) {
-            return Ok(response);
+        let (mut session, mut rejections) = (self.sessions.get(until).await?, 0);
+        loop {
+            let response = self.wire.send(request.clone(), Some(&session.token)).await?;
+            if !response::is_invalid_token(&response) {
+                session.mark_accepted();
+                return Ok(response);
+            }
+            // A token that worked, or that other requests share, may have been used up or revoked meanwhile.
+            rejections += usize::from(rejections == 0 || !session.was_accepted());
+            if rejections >= REJECTIONS_MAX || (rejections > 1 && session.has_one_user()) {
+                return Err(self.sessions.mark_rejected(&session));
+            }
+            session = self.sessions.replace_expired(&session, until).await?;
         }
-        let session = self.sessions.replace_expired(&session, until).await?;
-        let response = self.wire.send(request, Some(&session.token)).await?;
-        if response::is_invalid_token(&response) { Err(self.sessions.mark_rejected(&session)) } else { Ok(response) }
     }
 }
 

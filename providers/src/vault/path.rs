@@ -19,9 +19,14 @@ pub(super) fn push(url: &mut String, path: &str) -> Result<(), Fault> {
         if nth > 0 {
             url.push('/');
         }
-        url.extend(utf8_percent_encode(segment, ESCAPED));
+        push_escaped(url, segment);
     }
     Ok(())
+}
+
+/// Appends a path segment or the value of a query parameter.
+pub(super) fn push_escaped(url: &mut String, text: &str) {
+    url.extend(utf8_percent_encode(text, ESCAPED));
 }
 
 #[cfg(test)]

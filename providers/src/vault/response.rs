@@ -8,6 +8,7 @@ use keyward_outbound::Response;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::listing::Page;
 use crate::Fault;
 use crate::kv::{ChangeResult, Metadata, RequestedVersion, Value, Version};
 
@@ -31,6 +32,9 @@ pub(super) struct Auth {
     pub(super) client_token: String,
     pub(super) lease_duration: i64,
     pub(super) renewable: bool,
+    /// 0 means no limit.
+    #[serde(default)]
+    pub(super) num_uses: i64,
 }
 
 #[derive(Deserialize)]
@@ -66,7 +70,7 @@ struct SecretMetadata {
 
 #[derive(Deserialize)]
 struct Keys {
-    keys: Vec<String>,
+    keys: Option<Vec<String>>,
 }
 
 /// Parses a JSON body.
@@ -139,12 +143,18 @@ pub(super) fn warnings_only(response: &Response) -> Result<ChangeResult, Fault> 
     Ok(ChangeResult { warnings, ..ChangeResult::default() })
 }
 
-/// Parses a listing into sorted names.
-pub(super) fn names(response: &Response) -> Result<Vec<String>, Fault> {
-    let keys = parse::<Envelope<Keys>>(succeeded(response)?)?.data;
-    let mut names = keys.ok_or_else(|| Fault::Protocol("the response has no list".into()))?.keys;
+/// Parses one page of a listing. An empty page has the status 404, or 200 if it has warnings.
+pub(super) fn page(response: &Response) -> Result<Page, Fault> {
+    let body = match succeeded(response) {
+        Err(Fault::Absent) => return Ok(Page::default()),
+        body => body?,
+    };
+    let Envelope { data, warnings, .. } = parse::<Envelope<Keys>>(body)?;
+    let names = data.and_then(|data| data.keys).or_else(|| warnings.as_ref().map(|_| Vec::new()));
+    let mut names = names.ok_or_else(|| Fault::Protocol("the response has no list".into()))?;
     names.sort_unstable();
-    Ok(names)
+    let ignores_limit = |warning: &String| warning.contains("unrecognized parameters") && warning.contains("limit");
+    Ok(Page { names, is_unpaged: warnings.iter().flatten().any(ignores_limit) })
 }
 
 /// Parses the response to a change of a secret.
@@ -179,6 +189,30 @@ pub(super) fn is_invalid_token(response: &Response) -> bool {
         && errors(response).iter().any(|error| error == "permission denied" || error.contains("invalid token"))
 }
 
+/// Returns why the failed change with this response may have been done, unless the store certainly refused it. A proxy
+/// can send any 5xx status after it passed the request on, and the store can fail after it wrote.
+pub(super) fn unknown_outcome(response: &Response) -> Option<&'static str> {
+    /// Parts of the errors that a store returns before it changes anything.
+    const REFUSALS: [&str; 7] = [
+        "is sealed",
+        "has been locked",
+        "no active Vault instance found",
+        "active cluster node not found",
+        "duplicate key",
+        "failed to parse JSON",
+        "nothing was changed",
+    ];
+    let is_refusal = |error: &String| REFUSALS.iter().any(|text| error.contains(text));
+    match response.status.as_u16() {
+        200..300 => Some("its response cannot be read"),
+        300..500 => None,
+        _ if errors(response).iter().any(is_refusal) => None,
+        502 | 504 => Some("its proxy or load balancer got no response from it"),
+        503 => Some("it or its proxy reports that it is not available"),
+        _ => Some("it has an internal error"),
+    }
+}
+
 /// Converts an error response.
 pub(super) fn to_fault(response: &Response) -> Fault {
     let message = errors(response).join("; ");
@@ -191,7 +225,7 @@ pub(super) fn to_fault(response: &Response) -> Fault {
         500 if mentions("duplicate key") || mentions("failed to parse JSON") => {
             Fault::Invalid(truncate_message(&message))
         }
-        403 => Fault::Forbidden("its policies do not allow this"),
+        403 => Fault::DENIED,
         404 if mentions("no handler for route") => Fault::Unavailable("it has no mount of that name"),
         404 if mentions("namespace not found") => Fault::Unavailable("it has no namespace of that name"),
         404 if is_other_engine(response) => Fault::Protocol("the KV version of its mount has changed".into()),

@@ -1,6 +1,6 @@
 //! Keyward's session at an external store. All threads share it, and concurrent callers share one login.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::Fault;
 
 /// Seconds before rejected credentials are retried. Stores lock a role after several failed logins.
 const REJECTED_RETRY_DELAY: i64 = 60;
-/// Seconds before a failed renewal is retried.
+/// Seconds before a failed renewal is retried, but at most a tenth of the TTL.
 const RENEWAL_RETRY_DELAY: i64 = 10;
 /// Minimum TTL in seconds that a renewal must yield. Renewals get shorter as the token nears its max TTL.
 const RENEWED_TTL_MIN: i64 = 3;
@@ -47,6 +47,14 @@ pub(super) struct Session {
     renewable: bool,
     /// Earliest renewal time, in seconds. The caller that starts a renewal postpones it.
     renewal: AtomicI64,
+    /// Seconds between attempts to renew.
+    retry_delay: i64,
+    /// The number of requests that the store allows with this token, if it is limited.
+    uses_max: Option<u64>,
+    /// The number of requests that were given this session.
+    uses: AtomicU64,
+    /// Whether the store has accepted the token in a request.
+    accepted: AtomicBool,
 }
 
 /// Manages the single session at a store.
@@ -70,14 +78,15 @@ impl Sessions {
         Self { login, wire, current: Mutex::new(None), login_lock: tokio::sync::Mutex::new(None) }
     }
 
-    /// Returns the session, logging in if there is none. A session that expires soon is renewed in the background.
+    /// Returns the session for one request, logging in if there is none or its token has no uses left. A session that
+    /// expires soon is renewed in the background.
     ///
     /// # Errors
     /// The login fails.
     pub(super) async fn get(self: &Arc<Self>, until: Instant) -> Result<Arc<Session>, Fault> {
         let now = self.wire.now();
         let Some(session) = self.current() else { return self.establish(None, until).await };
-        if session.expires_at.is_some_and(|end| end <= now) {
+        if session.expires_at.is_some_and(|end| end <= now) || !session.take_use() {
             return self.replace_expired(&session, until).await;
         }
         if session.must_renew(now) {
@@ -134,7 +143,7 @@ impl Sessions {
     pub(super) async fn end(&self) {
         let Some(session) = self.current() else { return };
         self.forget(&session);
-        if matches!(self.login, Login::AppRole { .. }) {
+        if matches!(self.login, Login::AppRole { .. }) && session.take_use() {
             let request = self.wire.request(Method::POST, "/v1/auth/token/revoke-self".to_owned(), LOGIN_TIME_MAX);
             drop(self.wire.send(request, Some(&session.token)).await); // best effort: the token also expires
         }
@@ -143,6 +152,11 @@ impl Sessions {
     /// Returns when the session expires unless it is renewed.
     pub(super) fn expires_at(&self) -> Option<Timestamp> {
         self.current()?.expires_at
+    }
+
+    /// Whether the token of the session has a limited number of uses.
+    pub(super) fn has_use_limit(&self) -> bool {
+        self.current().is_some_and(|session| session.uses_max.is_some())
     }
 
     fn current(&self) -> Option<Arc<Session>> {
@@ -161,13 +175,14 @@ impl Sessions {
     }
 
     /// Logs in, unless a session other than `old` already exists. The login completes even if the caller is cancelled,
-    /// because it may have consumed a single-use secret ID.
+    /// because it may have consumed a single-use secret ID. One use of the token is reserved for the caller.
     async fn establish(self: &Arc<Self>, old: Option<Arc<Session>>, until: Instant) -> Result<Arc<Session>, Fault> {
         let (sessions, requested_at) = (Arc::clone(self), Instant::now());
         let attempt = tokio::spawn(async move {
             let mut login_lock = sessions.login_lock.lock().await;
             if let Some(current) = sessions.current()
                 && old.is_none_or(|old| old.token != current.token)
+                && current.take_use()
             {
                 return Ok(current);
             }
@@ -178,7 +193,10 @@ impl Sessions {
             }
             let attempt = sessions.authenticate().await.map(Arc::new);
             match &attempt {
-                Ok(session) => sessions.replace(session),
+                Ok(session) => {
+                    session.uses.fetch_add(1, Ordering::Relaxed);
+                    sessions.replace(session);
+                }
                 Err(fault) => *login_lock = Some(sessions.failure(fault)),
             }
             attempt
@@ -211,7 +229,7 @@ impl Sessions {
                     }
                     StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => {
                         Err(Fault::Forbidden(
-                            "the role_id or the secret_id is wrong or has expired, or AppRole is mounted elsewhere",
+                            "the role_id or the secret_id is wrong, has expired or is used up, or AppRole is mounted elsewhere",
                         ))
                     }
                     _ => Err(response::to_fault(&response)),
@@ -227,6 +245,9 @@ impl Sessions {
             ttl: i64,
             #[serde(default)]
             renewable: Option<bool>,
+            /// The uses left after this request: 0 means no limit, and -1 none.
+            #[serde(default)]
+            num_uses: i64,
         }
         let header = header(SecretBytes::new(token.expose().as_bytes().to_vec()))?;
         let request = self.wire.request(Method::GET, "/v1/auth/token/lookup-self".to_owned(), LOGIN_TIME_MAX);
@@ -234,20 +255,22 @@ impl Sessions {
         if response::is_invalid_token(&response) {
             return Err(Fault::Forbidden("the token has expired or is unknown to the store"));
         }
-        let (ttl, renewable) = match response.status {
-            StatusCode::OK => {
-                let data = response::parse::<Envelope<TokenTtl>>(&response.body)?.data;
-                data.map_or((0, false), |info| (info.ttl, info.renewable.unwrap_or(false)))
-            }
-            StatusCode::FORBIDDEN => (0, false),
+        let info = match response.status {
+            StatusCode::OK => response::parse::<Envelope<TokenTtl>>(&response.body)?.data,
+            StatusCode::FORBIDDEN => None,
             _ => return Err(response::to_fault(&response)),
         };
-        Ok(self.with_ttl(header, ttl, renewable))
+        let Some(TokenTtl { ttl, renewable, num_uses }) = info else {
+            // Its policies may allow a renewal, which also tells the TTL.
+            let unknown = self.with_ttl(header, 0, false);
+            return Ok(self.renewed(&unknown).await.unwrap_or(unknown));
+        };
+        Ok(Session { uses_max: use_limit(num_uses), ..self.with_ttl(header, ttl, renewable.unwrap_or(false)) })
     }
 
     /// Renews the session, or logs in again.
     async fn renew(self: Arc<Self>, old: Arc<Session>) {
-        let renewed = if old.renewable { self.renewed(&old).await } else { None };
+        let renewed = if old.renewable && old.take_use() { self.renewed(&old).await } else { None };
         match renewed {
             Some(renewed) => {
                 // Take the login lock, so that a session created in the meantime is not overwritten.
@@ -270,14 +293,19 @@ impl Sessions {
         let auth =
             response::parse::<Envelope<serde::de::IgnoredAny>>(response::succeeded(&response).ok()?).ok()?.auth?;
         let renewed = self.with_ttl(old.token.clone(), auth.lease_duration, auth.renewable);
-        (renewed.expires_at? > self.wire.now().plus_seconds(RENEWED_TTL_MIN)).then_some(renewed)
+        let left = old.uses_max.map(|max| max.saturating_sub(old.uses.load(Ordering::Relaxed)));
+        // A supplied token cannot be replaced, so any extension helps.
+        let ttl_min = if matches!(self.login, Login::Token(_)) { 0 } else { RENEWED_TTL_MIN };
+        (renewed.expires_at? > self.wire.now().plus_seconds(ttl_min)).then_some(Session { uses_max: left, ..renewed })
     }
 
     fn session(&self, body: &SecretBytes) -> Result<Session, Fault> {
         let auth = response::parse::<Envelope<serde::de::IgnoredAny>>(body)?.auth;
-        let Auth { client_token, lease_duration, renewable } =
+        let Auth { client_token, lease_duration, renewable, num_uses } =
             auth.ok_or_else(|| Fault::Protocol("a login response without a token".into()))?;
-        Ok(self.with_ttl(header(SecretBytes::new(client_token.into_bytes()))?, lease_duration, renewable))
+        let (token, uses_max) = (header(SecretBytes::new(client_token.into_bytes()))?, use_limit(num_uses));
+        // A renewal would take one of the uses, so such a token is replaced instead.
+        Ok(Session { uses_max, ..self.with_ttl(token, lease_duration, renewable && uses_max.is_none()) })
     }
 
     /// Builds a session with a TTL of `seconds`; 0 means no expiry.
@@ -287,17 +315,52 @@ impl Sessions {
         let lease = Lease::new(Duration::ZERO, ttl_s, renewable, RenewAfter::TwoThirds);
         let after = |delay: Duration| i64::try_from(delay.as_secs()).ok().map(|seconds| now.plus_seconds(seconds));
         let (expires_at, renewal) = (after(lease.expires_at), after(lease.renew_at).unwrap_or(Timestamp::MAX));
-        Session { token, expires_at, renewable, renewal: AtomicI64::new(renewal.seconds()) }
+        Session {
+            token,
+            expires_at,
+            renewable,
+            renewal: AtomicI64::new(renewal.seconds()),
+            retry_delay: (seconds / 10).clamp(1, RENEWAL_RETRY_DELAY),
+            uses_max: None,
+            uses: AtomicU64::new(0),
+            accepted: AtomicBool::new(false),
+        }
     }
 }
 
 impl Session {
+    /// Records that the store accepted the token.
+    pub(super) fn mark_accepted(&self) {
+        self.accepted.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the store has accepted the token in any request.
+    pub(super) fn was_accepted(&self) -> bool {
+        self.accepted.load(Ordering::Relaxed)
+    }
+
+    /// Whether only one request was given this session.
+    pub(super) fn has_one_user(&self) -> bool {
+        self.uses.load(Ordering::Relaxed) == 1
+    }
+
+    /// Counts a request before it is sent, so that concurrent ones stay within the limit. Returns whether it may be sent.
+    fn take_use(&self) -> bool {
+        let before = self.uses.fetch_add(1, Ordering::Relaxed);
+        self.uses_max.is_none_or(|max| before < max)
+    }
+
     /// Returns whether a renewal is due. Only one concurrent caller gets `true`.
     fn must_renew(&self, now: Timestamp) -> bool {
         let at = self.renewal.load(Ordering::Relaxed);
-        let next = now.plus_seconds(RENEWAL_RETRY_DELAY).seconds();
+        let next = now.plus_seconds(self.retry_delay).seconds();
         at <= now.seconds() && self.renewal.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
+}
+
+/// Converts `num_uses` of a token.
+fn use_limit(num_uses: i64) -> Option<u64> {
+    (num_uses != 0).then(|| u64::try_from(num_uses).unwrap_or(0))
 }
 
 /// Builds a sensitive header value that is zeroed when its last clone is dropped.

@@ -10,6 +10,7 @@ use keyward_model::{Clock, Timestamp};
 use keyward_outbound::{Outage, Request, Response, Service};
 use tokio::time::Instant;
 
+use super::response;
 use crate::Fault;
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
@@ -85,8 +86,9 @@ impl Transport {
             self.find_active(request).await;
         }
         let response = self.send_once(request, is_write).await?;
-        // The node is sealed, or a standby without an active node. It changed nothing, so a retry is safe.
-        if response.status == StatusCode::SERVICE_UNAVAILABLE && self.find_active(request).await {
+        // The node is sealed, or a standby without an active node. A change is repeated only if it was refused.
+        let may_repeat = || !is_write || response::unknown_outcome(&response).is_none();
+        if response.status == StatusCode::SERVICE_UNAVAILABLE && may_repeat() && self.find_active(request).await {
             return self.send_once(request, is_write).await;
         }
         Ok(response)

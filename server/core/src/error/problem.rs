@@ -186,7 +186,12 @@ impl From<&Fault> for Problem {
             Fault::Invalid(_) => Self::INVALID_FIELD,
             Fault::Forbidden(_) => Self::PROVIDER_FORBIDDEN,
             Fault::Unavailable(_) => Self::PROVIDER_UNAVAILABLE,
-            Fault::Unconfirmed(_) => Self::UNAVAILABLE,
+            // A retry could apply the change twice.
+            Fault::Unconfirmed(_) => Self {
+                retryable: false,
+                title: "It is not known whether the store made the change",
+                ..Self::UNAVAILABLE
+            },
             Fault::Protocol(_) => Self::PROVIDER_PROTOCOL_ERROR,
             Fault::Unsupported(_) => Self::PROVIDER_NOT_SUPPORTED,
         }

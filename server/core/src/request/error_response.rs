@@ -66,6 +66,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
     }
     let retry_after_s = match refusal {
         Refusal::TooMany(seconds) => Some(*seconds),
+        Refusal::Store(_) if !problem.retryable => None,
         _ => matches!(problem.status, 429 | 503).then_some(RETRY_AFTER_S),
     };
     if let Some(seconds) = retry_after_s {
