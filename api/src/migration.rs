@@ -1,6 +1,9 @@
 //! Migration of a mount from an external store: `sys/mounts/<mount>/migration`.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::lenient;
 
@@ -29,6 +32,9 @@ pub struct MigrationStatus {
     /// The total number of findings.
     #[serde(deserialize_with = "lenient")]
     pub notes_in_all: Option<u64>,
+    /// The settings of the engine, after the switch and in the response that starts `verify` or `switch`.
+    #[serde(deserialize_with = "lenient")]
+    pub settings: BTreeMap<String, Value>,
 }
 
 /// A finding about one secret.
@@ -62,6 +68,12 @@ pub struct MigrationPlan {
     /// The estimated number of deleted versions.
     #[serde(deserialize_with = "lenient")]
     pub deleted_versions: Option<u64>,
+    /// The settings of the store's engine; none in KV version 1.
+    #[serde(deserialize_with = "lenient")]
+    pub settings: BTreeMap<String, Value>,
+    /// The estimated number of secrets with settings of their own.
+    #[serde(deserialize_with = "lenient")]
+    pub own_settings: Option<u64>,
     /// The first paths that are not valid in Keyward.
     #[serde(deserialize_with = "lenient")]
     pub stay_behind: Vec<String>,

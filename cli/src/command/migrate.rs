@@ -5,10 +5,12 @@
 
 mod open;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use keyward_api::migration::{MigrationPlan, MigrationStatus};
+use keyward_model::text::printable;
 use keyward_sdk::Client;
 use keyward_sdk::time::pause;
 use serde_json::{Value, json};
@@ -102,8 +104,11 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         }
     };
     let mount = trim(mount);
-    client.post(&path(mount), &json!({ "step": step }))?;
-    let (state, document) = follow(session, &client, mount)?;
+    let (begun, _) = split_data::<MigrationStatus>(client.post(&path(mount), &json!({ "step": step }))?);
+    let (mut state, document) = follow(session, &client, mount)?;
+    if step == "verify" {
+        state.settings = begun.settings;
+    }
     conclude(session, step, mount, &state, &document)
 }
 
@@ -161,13 +166,16 @@ fn conclude(
         }
     }
     let is = |wanted: &str| state.state.as_deref() == Some(wanted);
+    let settings =
+        |label: &str| settings_text(&state.settings).map_or_else(String::new, |text| format!("\n{label}: {text}"));
     let text = match step {
         "copy" if is("copied") => format!(
             "{mount}/ is copied; secrets: {secrets}, versions: {versions}, secrets new or changed: {}\nnext: keyward migrate verify {mount}",
             state.copied.unwrap_or_default()
         ),
         "verify" if is("verified") && more == 0 => format!(
-            "the copy of {mount}/ equals the store; secrets compared: {secrets}\nnext: keyward migrate switch {mount}"
+            "the copy of {mount}/ equals the store; secrets compared: {secrets}{}\nnext: keyward migrate switch {mount}",
+            settings("engine settings that the switch carries over")
         ),
         "verify" if is("verified") => {
             session.output.hint(&format!(
@@ -176,7 +184,8 @@ fn conclude(
             return Err(CliError::Quiet(EXIT_DIFFERENT));
         }
         "switch" if is("switched") => format!(
-            "{mount}/ is now served by Keyward; secrets: {secrets}\nnext: keyward migrate finish {mount}, to make it permanent; to revert: keyward migrate switch -back {mount}"
+            "{mount}/ is now served by Keyward; secrets: {secrets}{}\nnext: keyward migrate finish {mount}, to make it permanent; to revert: keyward migrate switch -back {mount}",
+            settings("engine settings")
         ),
         "back" if is("copied") => {
             format!(
@@ -205,6 +214,12 @@ fn conclude(
     session.output.print_status(&text)
 }
 
+/// The settings as `keyward write` takes them, if there are any.
+fn settings_text(settings: &BTreeMap<String, Value>) -> Option<String> {
+    let pairs = settings.iter().map(|(name, value)| format!("{name}={}", value.to_string().trim_matches('"')));
+    (!settings.is_empty()).then(|| printable(&pairs.collect::<Vec<_>>().join(" ")))
+}
+
 fn size(bytes: u64) -> String {
     match bytes {
         0..10_240 => format!("{bytes} bytes"),
@@ -222,6 +237,10 @@ fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliEr
         ("Versions", format!("about {}", number(plan.versions))),
         ("Size", format!("about {}", size(plan.bytes.unwrap_or_default()))),
     ];
+    details.extend(settings_text(&plan.settings).map(|text| ("Engine settings", text)));
+    if let Some(count @ 1..) = plan.own_settings {
+        details.push(("Own settings", format!("about {count} secrets, which keep them")));
+    }
     if let Some(count @ 1..) = plan.deleted_versions {
         details.push((
             "Stay behind",

@@ -7,12 +7,8 @@ pub mod rewrap;
 pub mod store;
 
 use crate::engines::external;
-use std::time::Duration;
 
-use keyward_core::runtime::job::{Job, RunsOn, repeat};
-
-/// How often sessions at external stores are renewed if they are due.
-const SESSION_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
 
 /// The jobs of this crate.
 pub const JOBS: &[Job] = &[
@@ -20,8 +16,8 @@ pub const JOBS: &[Job] = &[
     Job {
         name: "stores",
         run: |worker, stop| {
-            let turn = async |worker: &_| external::renew_sessions(worker).await;
-            Box::pin(repeat(worker, stop, "stores", (RunsOn::EveryNode, SESSION_RENEWAL_INTERVAL), turn))
+            let turn = async |worker: &_| external::renew_sessions(worker);
+            Box::pin(repeat(worker, stop, "stores", (RunsOn::EveryNode, JOB_INTERVAL), turn))
         },
     },
 ];

@@ -1,14 +1,16 @@
 //! `sys/mounts/<path>/migration`: migrates a mount's secrets from an external store to local storage, and back.
 //!
 //! Secrets are copied into rows under the mount, which stay invisible while the mount is of another kind. One command
-//! then turns it into a KV version 2 mount. `row` holds the progress, `workflow` runs the steps, `pass` and `secret`
+//! then turns it into a local KV mount. `row` holds the progress, `workflow` runs the steps, `pass`, `secret` and `entry`
 //! copy and verify, and `switch` and `back` change the mount's kind.
 
 mod back;
+mod entry;
 mod pass;
 mod plan;
 mod row;
 mod secret;
+mod settings;
 mod source;
 mod switch;
 mod walk;
@@ -18,19 +20,26 @@ use std::sync::Arc;
 
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::provider::external;
+use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{Closed, Mount, current_at, put};
+use keyward_kv::KvConfig;
 use keyward_model::{Id, Table};
 use keyward_state::Draft;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
 use row::{Migration, State};
 use serde_json::{Value, json};
-use source::Source;
+use source::{Source, is_denied};
 
 pub use self::workflow::WORKFLOW;
-use crate::engines::kv2;
+use crate::engines::{kv1, kv2};
 use crate::store::SecretStore;
+
+/// The first data format with migrations of KV version 1, and with the settings of an engine in the row.
+const FORMAT: u32 = 6;
 
 /// Returns the status of a mount's migration.
 ///
@@ -44,7 +53,8 @@ pub fn read(context: &Context<'_>, mount: &Mount) -> Result<ApiResponse, Refusal
 fn status(mount: &Mount, migration: &Migration) -> Value {
     let mut rendered = migration.to_json();
     rendered["mount"] = json!(mount.path);
-    rendered["here"] = json!(mount.kind == kv2::KIND);
+    rendered["here"] = json!(is_served_locally(mount));
+    rendered["settings"] = json!(mount.kv.filter(|_| migration.before.is_some()).map(settings::to_json));
     rendered
 }
 
@@ -75,6 +85,17 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
     if matches!(target, State::Copying | State::Verifying | State::Switching) {
         check_store(mount)?;
     }
+    let config = match target {
+        State::Verifying | State::Switching => {
+            settings_for(&Source::of(context.worker, mount, &mount.kind)?, target).await?
+        }
+        _ => None,
+    };
+    let needs_format = match target {
+        State::Copying => !mount.has_uris(),
+        State::Switching => config.is_some_and(|config| config != KvConfig::default()),
+        _ => false,
+    };
     context
         .write_with_response(
             |draft| {
@@ -84,13 +105,20 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
                 let mut migration = row::current(draft, mount.id)?.unwrap_or_default();
                 if migration.state != target {
                     check_transition(&mount, &migration, target)?;
+                    if needs_format {
+                        formats::require(draft, FORMAT)?;
+                    }
                     if mount.closed.take() == Some(Closed::Moving) {
                         put(draft, &mount)?;
                     }
                     migration.begin(target, draft.now());
                     migration.put(draft, mount.id)?;
                 }
-                Ok(status(&mount, &migration))
+                let mut rendered = status(&mount, &migration);
+                if let Some(config) = config {
+                    rendered["settings"] = settings::to_json(config);
+                }
+                Ok(rendered)
             },
             |rendered| Ok(ApiResponse::data(&rendered)),
         )
@@ -103,18 +131,44 @@ fn check_store(mount: &Mount) -> Result<(), Refusal> {
     if mount.has_secrets() && mount.is_local() {
         return Err(Refusal::malformed(format!("the secrets of {quoted_path} are already stored locally")));
     }
-    if !mount.has_uris() {
-        return Err(Refusal::malformed(format!(
-            "the secrets of {quoted_path} have no versions; make it KV version 2 in its store (`bao kv enable-versioning`), or copy them \
-             with `keyward kv copy`"
-        )));
+    if mount.is_local() {
+        return Err(Refusal::malformed(format!("mount {quoted_path} has no external store")));
     }
     Ok(())
 }
 
+/// Reads the settings that a step reports. A switch that may not read them is refused at once. Any other failure is left
+/// to the step, which retries.
+async fn settings_for(source: &Source<'_>, target: State) -> Result<Option<KvConfig>, Refusal> {
+    match settings::read(source).await {
+        Err(refusal) if target == State::Switching && is_denied(&refusal) => {
+            Err(Refusal::malformed(format!("nothing was changed: {}", settings::UNREADABLE)))
+        }
+        config => Ok(config.ok().flatten()),
+    }
+}
+
+/// Whether this server serves the mount's secrets. It does not need the engine, which a row that was just read lacks.
+fn is_served_locally(mount: &Mount) -> bool {
+    mount.kind == kv2::KIND || mount.kind == kv1::KIND
+}
+
+/// The mounts that can be switched back, as they were before their switch.
+///
+/// # Errors
+/// Sealed, or a row cannot be read.
+pub fn previous_mounts(worker: &Worker) -> Result<Vec<Arc<Mount>>, Refusal> {
+    let (tables, migrations) = (worker.tables()?, row::all(worker)?);
+    let previous = migrations.iter().filter_map(|(id, migration)| {
+        let (before, mount) = (migration.before.as_ref()?, tables.mounts.iter().find(|mount| mount.id == *id)?);
+        Some(Source::of(worker, mount, &before.kind).ok()?.mount)
+    });
+    Ok(previous.collect())
+}
+
 /// Checks that the step is allowed in the current state.
 fn check_transition(mount: &Mount, migration: &Migration, target: State) -> Result<(), Refusal> {
-    let is_local = mount.kind == kv2::KIND;
+    let is_local = is_served_locally(mount);
     let reason = match (target, migration.state) {
         (State::Returning | State::Finishing, _) if migration.before.is_none() => {
             "the secrets of this mount did not come from another store, or switching back is no longer possible"
@@ -138,9 +192,12 @@ fn check_transition(mount: &Mount, migration: &Migration, target: State) -> Resu
 /// A row cannot be read.
 pub fn forget(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
     SecretStore::track_removals(draft, operator(mount), false)?;
-    if !SecretStore::forget_removals(draft, operator(mount), left)? {
+    if !SecretStore::forget_removals(draft, operator(mount), left)?
+        || !SecretStore::forget_baselines(draft, operator(mount), left)?
+    {
         return Ok(false);
     }
+    external::remove_detached_settings(draft, mount)?;
     draft.remove(Table::Works, &row::key(mount))?;
     Ok(true)
 }

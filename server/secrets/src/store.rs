@@ -30,9 +30,9 @@ mod search;
 mod watch;
 mod write;
 
-pub use self::copy::History;
+pub use self::copy::{History, is_kv1};
 pub use self::maintenance::{Authors, ImportedRecord, MountWalk, Origin};
-pub use self::migrated::Removed;
+pub use self::migrated::{Baseline, Removed};
 pub use self::path::{canonical, canonical_folder};
 pub use self::read::{FoundVersion, VersionValue};
 pub use self::restore::{BackupMount, RestoreReport};

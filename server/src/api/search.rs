@@ -15,7 +15,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::{Form, SecretUri, escape};
 use keyward_policy::Operation;
-use keyward_secrets::store::{SearchPage, SearchPosition, SecretStore};
+use keyward_secrets::store::{SearchPage, SearchPosition, SecretStore, is_kv1};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
@@ -39,7 +39,9 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     Query::read(&context.request.query, &[])?;
     let (keys, tables) = (context.keys()?, context.worker.tables()?);
     let search = Search::read(&keys, Members::of(context.params.body(), &input::KNOWN_FIELDS)?)?;
-    let mounts: Vec<_> = tables.mounts.iter().filter(|mount| mount.has_uris() && search.covers(mount)).collect();
+    // Only a copy accepts the URI of a KV version 1 secret, so such a mount is searched only if it is named.
+    let is_searched = |mount: &Mount| mount.has_uris() || (search.prefix.is_some() && is_kv1(mount));
+    let mounts: Vec<_> = tables.mounts.iter().filter(|mount| is_searched(mount) && search.covers(mount)).collect();
     if let Some(prefix) = &search.prefix {
         context.update_audit(|audit_context| audit_context.set_secret(references::of_uri(&keys, &prefix.to_string())));
         // For a caller without any right there, a missing mount looks like an empty one.

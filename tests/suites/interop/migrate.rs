@@ -38,6 +38,57 @@ fn migrates_from_hashicorp_vault_and_back() {
     suite::wait_for("Vault's KV engine is ready", STEP_MAX, upgraded);
     let store_config = json!({ "address": store.address, "mount": "secret", "token": store.root });
     migrate_and_roll_back("hashicorp", &mut client, &store_config);
+    migrate_with_ten_uses_per_token(&mut client, &store.address);
+}
+
+/// Migrates a KV version 1 engine, and a secret larger than a log entry of a development server.
+fn migrate_with_ten_uses_per_token(store: &mut Client, address: &str) {
+    let policy = r#"path "*" { capabilities = ["create", "read", "update", "list"] }"#;
+    for (path, body) in [
+        ("sys/mounts/plain", json!({ "type": "kv" })),
+        ("sys/mounts/large", json!({ "type": "kv-v2" })),
+        ("sys/auth/approle", json!({ "type": "approle" })),
+        ("sys/policies/acl/keyward", json!({ "policy": policy })),
+        ("auth/approle/role/keyward", json!({ "token_policies": "keyward", "token_num_uses": 10 })),
+        ("auth/approle/role/keyward/role-id", json!({ "role_id": "r" })),
+    ] {
+        store.post(path, &body).expect(204);
+    }
+    store.post("auth/approle/role/keyward/custom-secret-id", &json!({ "secret_id": "s" })).expect(200);
+    let keyward = Server::dev();
+    let mut client = keyward.client();
+    let mount = |client: &mut Client, mount: &str| {
+        let store = json!({ "address": address, "mount": mount, "role_id": "r", "secret_id": "s" });
+        client.post("sys/mounts/legacy", &json!({ "type": "hashicorp", "store": store })).expect(204);
+    };
+    let run = |client: &mut Client, step: &str, state: &str| {
+        begin(client, step);
+        let done = await_step(client);
+        assert_eq!((&done["state"], &done["notes"]), (&json!(state), &json!([])), "{done}");
+    };
+
+    mount(&mut client, "plain");
+    for number in 0..40 {
+        client.post(&format!("legacy/app/{number}"), &json!({ "k": format!("<{number}>") })).expect(204);
+    }
+    for (step, state) in [("copy", "copied"), ("verify", "verified"), ("switch", "switched")] {
+        run(&mut client, step, state);
+    }
+    assert_eq!(client.get("legacy/app/39").expect(200).json()["data"]["k"], "<39>");
+    // Vault escapes these characters, so the two sides differ in their text.
+    client.post("legacy/app/7", &json!({ "k": "<changed>" })).expect(204);
+    run(&mut client, "back", "copied");
+    assert_eq!(store.get("plain/app/7").expect(200).json()["data"]["k"], "<changed>");
+    client.delete("sys/mounts/legacy").expect(204);
+
+    suite::wait_for("Vault's KV engine is ready", STEP_MAX, || (store.get("large/config").status == 200).then_some(()));
+    mount(&mut client, "large");
+    client.get("legacy/metadata/?list=true").expect(404);
+    for _ in 0..6 {
+        write(store, "large/data/a", &"x".repeat(900_000)).expect(200);
+    }
+    run(&mut client, "copy", "copied");
+    run(&mut client, "verify", "verified");
 }
 
 fn migrate_and_roll_back(kind: &str, store: &mut Client, store_config: &Value) {
@@ -46,6 +97,7 @@ fn migrate_and_roll_back(kind: &str, store: &mut Client, store_config: &Value) {
             write(store, &format!("secret/data/app/{number}"), &format!("{number} {version}")).expect(200);
         }
     }
+    store.post("secret/config", &json!({ "max_versions": 7, "delete_version_after": "3h" })).expect(204);
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let mut keyward = Server::durable(&data);
@@ -78,6 +130,9 @@ fn migrate_and_roll_back(kind: &str, store: &mut Client, store_config: &Value) {
             (&json!(version.to_string()), &json!(version))
         );
     }
+    let config = client.get("legacy/config").expect(200).json()["data"].clone();
+    assert_eq!((&config["max_versions"], &config["delete_version_after"]), (&json!(7), &json!("3h0m0s")));
+    client.post("legacy/config", &json!({ "max_versions": 8 })).expect(204);
     let read = json!({ "uri": format!("{kind}+kv2://legacy/app/7?version=1") });
     assert_eq!(client.post("secrets/read", &read).expect(200).json()["data"]["k"], "7 1");
 
@@ -91,6 +146,7 @@ fn migrate_and_roll_back(kind: &str, store: &mut Client, store_config: &Value) {
     );
     let there = store.get("secret/data/app/7").expect(200).json()["data"].clone();
     assert_eq!((&there["data"]["k"], &there["metadata"]["version"]), (&json!("7 3"), &json!(3)));
+    assert_eq!(store.get("secret/config").expect(200).json()["data"]["max_versions"], 8);
     for (path, version) in written {
         let there = store.get(&path.replace("legacy/", "secret/")).expect(200).json();
         assert_eq!(there["data"]["metadata"]["version"], version, "{path}");

@@ -36,6 +36,7 @@ pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)
             vec![
                 "a name begins with its mount, like secret/prod/app/db".into(),
                 "secrets in another store go by their URI, like openbao+kv2://legacy/app/db".into(),
+                "a KV version 1 mount works only with `keyward kv`, `read` and `write`".into(),
                 "see what is mounted: `keyward secrets list`".into(),
             ],
         ),

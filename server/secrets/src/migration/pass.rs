@@ -8,12 +8,11 @@ use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::workflow::StepResult;
 use keyward_model::Id;
-use keyward_providers::Fault;
 use keyward_state::Draft;
 
 use super::row::{Migration, PassStats, load_for_pass};
-use super::secret::{SecretOutcome, VersionCounts, compare, fetch};
-use super::source::Source;
+use super::secret::{SecretOutcome, compare, fetch};
+use super::source::{Source, is_denied};
 use super::walk::Walk;
 use crate::store::SecretStore;
 
@@ -162,14 +161,18 @@ impl Pass {
 
 /// Fetches or compares secrets concurrently.
 async fn examine(source: &Source<'_>, task: Task, paths: Vec<String>) -> Result<Vec<(String, SecretOutcome)>, Refusal> {
+    let bytes_max = source.worker.app.barrier.node().command_bytes_max();
     let requests = paths.into_iter().map(async |path| {
         let outcome = match task {
             Task::Copy => fetch(source, &path).await,
             Task::Compare => compare(source, &path).await,
         };
         match outcome {
+            Ok(outcome) if outcome.bytes() > bytes_max => Err(Refusal::Unavailable(
+                format!("`{path}` has a value of more than {bytes_max} bytes, which this server cannot store").into(),
+            )),
             Ok(outcome) => Ok((path, outcome)),
-            Err(Refusal::Store(fault)) if matches!(*fault, Fault::Forbidden(_)) => {
+            Err(refusal) if is_denied(&refusal) => {
                 Err(Refusal::Unavailable(format!("the store does not let Keyward read `{path}`").into()))
             }
             Err(refusal) => Err(refusal),
@@ -192,8 +195,7 @@ fn put_batch(
     migration.trouble = None;
     let mut done = 0;
     for (path, outcome) in outcome {
-        let bytes = if let SecretOutcome::Changed(changed) = outcome { changed.bytes() } else { 0 };
-        if !draft.has_capacity(bytes) {
+        if !draft.has_capacity(outcome.bytes()) {
             break;
         }
         put(draft, mount, path, outcome)?;
@@ -207,6 +209,7 @@ fn put_batch(
 fn put(draft: &mut Draft<'_>, mount: Id, path: &str, outcome: &SecretOutcome) -> Result<(), Refusal> {
     match outcome {
         SecretOutcome::Changed(changed) => changed.put(draft, mount, path),
+        SecretOutcome::ChangedEntry(value) => SecretStore::copy_entry(draft, super::operator(mount), path, value),
         SecretOutcome::Gone => SecretStore::discard(draft, super::operator(mount), path),
         SecretOutcome::Same(_) | SecretOutcome::Flagged(_) => Ok(()),
     }
@@ -233,21 +236,19 @@ fn record_outcome(migration: &mut Migration, path: &str, outcome: &SecretOutcome
 impl PassStats {
     fn count(&mut self, outcome: &SecretOutcome) {
         match outcome {
-            SecretOutcome::Same(size) => self.count_secret(*size),
-            SecretOutcome::Changed(changed) => {
-                self.count_secret(changed.size());
-                self.copied += 1;
-                self.bytes += changed.bytes() as u64;
-            }
+            SecretOutcome::Same(versions) => self.count_secret(*versions, false),
+            SecretOutcome::Changed(changed) => self.count_secret(changed.size(), true),
+            SecretOutcome::ChangedEntry(_) => self.count_secret(1, true),
             SecretOutcome::Gone => self.removed += 1,
             SecretOutcome::Flagged(_) => self.secrets += 1,
         }
+        self.bytes += outcome.bytes() as u64;
     }
 
-    fn count_secret(&mut self, size: VersionCounts) {
+    fn count_secret(&mut self, versions: u64, is_copied: bool) {
         self.secrets += 1;
-        self.versions += size.versions;
-        self.widest = self.widest.max(size.by_mount);
+        self.versions += versions;
+        self.copied += u64::from(is_copied);
     }
 
     fn add(&mut self, other: Self) {
@@ -256,6 +257,5 @@ impl PassStats {
         self.copied += other.copied;
         self.bytes += other.bytes;
         self.removed += other.removed;
-        self.widest = self.widest.max(other.widest);
     }
 }

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use keyward_core::error::Refusal;
-use keyward_providers::Fault;
 use serde_json::{Value, json};
 
-use super::source::Source;
+use super::secret::requires_metadata_cas;
+use super::settings;
+use super::source::{Source, is_denied};
 use super::walk::Walk;
 use crate::store::canonical;
 
@@ -30,6 +31,7 @@ struct Sample {
     versions: u64,
     bytes: u64,
     deleted: u64,
+    own_settings: u64,
     no_metadata: bool,
     no_values: bool,
 }
@@ -67,8 +69,15 @@ pub(super) async fn make(source: &Source<'_>) -> Result<Value, Refusal> {
         }
     };
     let extrapolate = |count: u64| (count * secrets).checked_div(sample.secrets).unwrap_or(0);
+    let (config, no_config) = match settings::read(source).await {
+        Err(refusal) if is_denied(&refusal) => (None, true),
+        config => (config?, false),
+    };
+    let values = if source.has_versions() { "read on `data/`" } else { "read on the secrets" };
     let mut lacking = Vec::new();
-    for (lacks, what) in [(sample.no_metadata, "read on `metadata/`"), (sample.no_values, "read on `data/`")] {
+    for (lacks, what) in
+        [(sample.no_metadata, "read on `metadata/`"), (sample.no_values, values), (no_config, "read on `config`")]
+    {
         lacking.extend(lacks.then_some(what));
     }
     Ok(json!({
@@ -77,6 +86,8 @@ pub(super) async fn make(source: &Source<'_>) -> Result<Value, Refusal> {
         "versions": extrapolate(sample.versions),
         "bytes": extrapolate(sample.bytes),
         "deleted_versions": extrapolate(sample.deleted),
+        "settings": config.map(settings::to_json),
+        "own_settings": extrapolate(sample.own_settings),
         "sampled": sample.secrets,
         "stay_behind": unsupported,
         "lacking": lacking,
@@ -85,25 +96,29 @@ pub(super) async fn make(source: &Source<'_>) -> Result<Value, Refusal> {
 
 async fn sample_secret(source: &Source<'_>, path: &str) -> Result<Sample, Refusal> {
     let mut sample = Sample { secrets: 1, ..Sample::default() };
+    if !source.has_versions() {
+        return match source.read_entry(path).await {
+            Err(refusal) if is_denied(&refusal) => Ok(Sample { no_values: true, ..sample }),
+            value => Ok(Sample { versions: 1, bytes: value?.map_or(0, |value| value.expose().len() as u64), ..sample }),
+        };
+    }
     let found = match source.metadata(path).await {
-        Err(refusal) if is_forbidden(&refusal) => return Ok(Sample { no_metadata: true, ..sample }),
+        Err(refusal) if is_denied(&refusal) => return Ok(Sample { no_metadata: true, ..sample }),
         found => found?,
     };
     let Some(found) = found else { return Ok(Sample::default()) };
+    let has_retention = found.max_versions > 0 || found.delete_version_after != 0;
+    sample.own_settings = u64::from(has_retention || found.cas_required || requires_metadata_cas(&found));
     let now = source.worker.app.barrier.effective_now();
     let deleted = |at: Option<keyward_model::Timestamp>| at.is_some_and(|at| at <= now);
     let undestroyed = found.versions.iter().filter(|version| !version.destroyed);
     (sample.versions, sample.deleted) =
         (found.versions.len() as u64, undestroyed.filter(|v| deleted(v.deletion)).count() as u64);
     match source.read(path, found.current).await {
-        Err(refusal) if is_forbidden(&refusal) => sample.no_values = true,
+        Err(refusal) if is_denied(&refusal) => sample.no_values = true,
         value => sample.bytes = value?.map_or(0, |value| value.expose().len() as u64) * sample.versions,
     }
     Ok(sample)
-}
-
-fn is_forbidden(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Store(fault) if matches!(**fault, Fault::Forbidden(_)))
 }
 
 impl Sample {
@@ -112,6 +127,7 @@ impl Sample {
         self.versions += other.versions;
         self.bytes += other.bytes;
         self.deleted += other.deleted;
+        self.own_settings += other.own_settings;
         self.no_metadata |= other.no_metadata;
         self.no_values |= other.no_values;
     }

@@ -52,7 +52,7 @@ pub(super) struct PassStats {
     pub bytes: u64,
     /// Secrets removed locally because they no longer exist in the store.
     pub removed: u64,
-    /// Highest version count among the secrets whose version limit comes from the mount.
+    /// Unused. Older releases cannot read the row without it.
     pub widest: u32,
 }
 
@@ -63,6 +63,9 @@ pub(super) struct PreviousMount {
     pub kind: String,
     /// Its KV version 2 configuration.
     pub kv: Option<KvConfig>,
+    /// The settings that the store's engine had at the switch, unless they were the defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<KvConfig>,
     /// When the mount was switched.
     pub until: Timestamp,
 }

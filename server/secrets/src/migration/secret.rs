@@ -9,31 +9,36 @@ use keyward_providers::kv::Metadata;
 use keyward_state::Draft;
 use keyward_wire::json::Raw;
 
+use super::entry;
 use super::source::Source;
 use crate::store::{ImportedRecord, Origin, SecretStore, canonical};
 
-/// Bytes of values fetched per secret at a time. A larger secret is copied in chunks.
+/// Bytes of values fetched per secret at a time, but at most half of a command. A larger secret is copied in chunks.
 const CHUNK_BYTES: usize = 4 << 20;
 
 /// The outcome of examining a secret.
 pub(super) enum SecretOutcome {
-    /// The local copy matches the store.
-    Same(VersionCounts),
+    /// The local copy matches the store. Holds the number of its versions.
+    Same(u64),
     /// It is new or has changed.
     Changed(Box<Changed>),
+    /// It is in KV version 1, and has this new value.
+    ChangedEntry(SecretBytes),
     /// The secret does not exist in the store.
     Gone,
     /// The secret cannot be stored locally or does not match, for the given reason.
     Flagged(String),
 }
 
-/// The version counts of a secret.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct VersionCounts {
-    /// Total number of versions.
-    pub versions: u64,
-    /// The same count if the mount's version limit applies to the secret, otherwise 0.
-    pub by_mount: u32,
+impl SecretOutcome {
+    /// Total size of the values to store.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Changed(changed) => changed.values.values().map(|value| value.expose().len()).sum(),
+            Self::ChangedEntry(value) => value.expose().len(),
+            Self::Same(_) | Self::Gone | Self::Flagged(_) => 0,
+        }
+    }
 }
 
 /// A new or changed secret, with the values that are not stored locally yet.
@@ -42,24 +47,19 @@ pub(super) struct Changed {
     values: BTreeMap<u64, SecretBytes>,
     /// Whether all missing values were fetched.
     complete: bool,
-    size: VersionCounts,
+    size: u64,
     /// Number of deleted versions, whose values the store retains but does not return.
     deleted: usize,
 }
 
 impl Changed {
-    /// Total size of the fetched values.
-    pub(super) fn bytes(&self) -> usize {
-        self.values.values().map(|value| value.expose().len()).sum()
-    }
-
     /// Whether nothing remains to be fetched.
     pub(super) fn is_complete(&self) -> bool {
         self.complete
     }
 
     /// How many versions it has.
-    pub(super) fn size(&self) -> VersionCounts {
+    pub(super) fn size(&self) -> u64 {
         self.size
     }
 
@@ -87,6 +87,9 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<SecretOutco
     if canonical(path).is_err() {
         return Ok(SecretOutcome::Flagged("a secret cannot have this path here: it stays behind".into()));
     }
+    if !source.has_versions() {
+        return entry::fetch(source, path).await;
+    }
     let Some(found) = source.metadata(path).await? else { return Ok(SecretOutcome::Gone) };
     let local = source.local_record(path)?;
     let now = source.worker.app.barrier.effective_now();
@@ -108,16 +111,18 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<SecretOutco
     {
         return Ok(SecretOutcome::Same(size(&metadata)));
     }
-    let (mut values, mut bytes, mut left) = (BTreeMap::new(), 0, missing.into_iter());
-    for number in left.by_ref() {
+    let chunk_bytes = CHUNK_BYTES.min(source.worker.app.barrier.node().command_bytes_max() / 2);
+    let (mut values, mut bytes, mut left) = (BTreeMap::new(), 0, missing.into_iter().peekable());
+    while let Some(&number) = left.peek() {
         // The next pass picks up versions deleted or pruned since the metadata was read.
-        let Some(value) = source.read(path, number).await? else { continue };
-        let value = to_stored(value.expose());
-        bytes += value.expose().len();
-        values.insert(number, value);
-        if bytes > CHUNK_BYTES {
-            break;
+        if let Some(value) = source.read(path, number).await? {
+            bytes += value.expose().len();
+            if bytes > chunk_bytes && !values.is_empty() {
+                break;
+            }
+            values.insert(number, to_stored(value.expose()));
         }
+        left.next();
     }
     let (left, size): (Vec<u64>, _) = (left.collect(), size(&metadata));
     metadata.versions.retain(|version| !left.contains(&version.number));
@@ -129,6 +134,9 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<SecretOutco
 /// # Errors
 /// As [`fetch`], or a local value cannot be decrypted.
 pub(super) async fn compare(source: &Source<'_>, path: &str) -> Result<SecretOutcome, Refusal> {
+    if !source.has_versions() {
+        return entry::compare(source, path).await;
+    }
     let noted = |what: &str| Ok(SecretOutcome::Flagged(what.to_owned()));
     let Some(found) = source.metadata(path).await? else { return noted("is gone from the store since it was copied") };
     let Some(local) = source.local_record(path)? else { return noted("is not here yet") };
@@ -163,13 +171,21 @@ fn is_same(local: &SecretRecord, metadata: &Imported, now: Timestamp) -> bool {
     expected == *local
 }
 
-fn size(metadata: &Imported) -> VersionCounts {
-    let by_mount = if metadata.max_versions > 0 { 0 } else { metadata.versions.len() };
-    VersionCounts { versions: metadata.versions.len() as u64, by_mount: u32::try_from(by_mount).unwrap_or(u32::MAX) }
+fn size(metadata: &Imported) -> u64 {
+    metadata.versions.len() as u64
+}
+
+/// Whether changes of the metadata need `metadata_cas`. Only OpenBao has that setting.
+pub(super) fn requires_metadata_cas(found: &Metadata) -> bool {
+    Raw::trusted(&found.raw_json).get("metadata_cas_required").is_some_and(|raw| raw.text() == "true")
+}
+
+/// The number that `metadata_cas` is compared with.
+pub(super) fn metadata_version(found: &Metadata) -> u64 {
+    Raw::trusted(&found.raw_json).get("current_metadata_version").and_then(|raw| raw.text().parse().ok()).unwrap_or(0)
 }
 
 fn imported(found: Metadata) -> Imported {
-    let rendered = Raw::trusted(&found.raw_json);
     let versions = found.versions.iter().map(|version| ImportedVersion {
         number: version.number,
         created: version.created,
@@ -185,9 +201,9 @@ fn imported(found: Metadata) -> Imported {
         versions: versions.collect(),
         max_versions: found.max_versions,
         cas_required: found.cas_required,
-        metadata_cas_required: rendered.get("metadata_cas_required").is_some_and(|raw| raw.text() == "true"),
+        metadata_cas_required: requires_metadata_cas(&found),
         delete_version_after: found.delete_version_after,
-        metadata_version: rendered.get("current_metadata_version").and_then(|raw| raw.text().parse().ok()).unwrap_or(0),
+        metadata_version: metadata_version(&found),
         custom_metadata: found.custom,
     }
 }

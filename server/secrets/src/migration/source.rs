@@ -36,13 +36,19 @@ impl<'a> Source<'a> {
     /// The store behind a mount, as a mount of `kind`.
     ///
     /// # Errors
-    /// Secrets of that kind have no versions.
+    /// That kind has no external store.
     pub(super) fn of(worker: &'a Worker, mount: &Mount, kind: &str) -> Result<Self, Refusal> {
-        let engine = Registry::of(&worker.app).engine(kind).filter(|engine| engine.provider.is_some());
+        let engine = Registry::of(&worker.app).engine(kind);
+        let engine = engine.filter(|engine| engine.provider.is_some() || engine.external_store.is_some());
         let engine = engine.ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?;
         let mount = Arc::new(Mount { kind: kind.to_owned().into(), engine: Some(engine), ..mount.clone() });
         let unrecorded = RefCell::new(AuditContext::for_server(&worker.app.barrier));
         Ok(Self { worker, operator: super::operator(mount.id), mount, unrecorded })
+    }
+
+    /// False for KV version 1.
+    pub(super) fn has_versions(&self) -> bool {
+        self.mount.has_uris()
     }
 
     fn authorize<'s, O>(&'s self, path: &'s str, operation: O) -> Result<Authorization<'s, O>, Refusal> {
@@ -72,7 +78,27 @@ impl<'a> Source<'a> {
     /// # Errors
     /// The store returns an error.
     pub(super) async fn read(&self, path: &str, version: u64) -> Result<Option<SecretBytes>, Refusal> {
-        let read = self.authorize(path, Read::new(VersionSelector::Number(version), Reason::Copy))?;
+        self.read_selected(path, VersionSelector::Number(version)).await
+    }
+
+    /// The value of a KV version 1 secret, if it exists.
+    ///
+    /// # Errors
+    /// The store returns an error.
+    pub(super) async fn read_entry(&self, path: &str) -> Result<Option<SecretBytes>, Refusal> {
+        self.read_selected(path, VersionSelector::Current).await
+    }
+
+    /// The settings of the store's engine, as JSON text.
+    ///
+    /// # Errors
+    /// The store returns an error.
+    pub(super) async fn config(&self) -> Result<Box<str>, Refusal> {
+        SecretStore::external_config(&self.authorize("", ReadMetadata)?).await
+    }
+
+    async fn read_selected(&self, path: &str, version: VersionSelector) -> Result<Option<SecretBytes>, Refusal> {
+        let read = self.authorize(path, Read::new(version, Reason::Copy))?;
         Ok(unless_absent(SecretStore::read(&read).await)?.map(|value| value.data))
     }
 
@@ -94,14 +120,20 @@ impl<'a> Source<'a> {
         let kind = match change.action() {
             Action::Delete => EventKind::SecretDeleted,
             Action::Destroy => EventKind::VersionDestroyed,
+            Action::Administer => EventKind::SysConfig,
             _ => EventKind::VersionCreated,
         };
-        audit_context.set(kind, change.action().name(), "kv2");
+        audit_context.set(kind, change.action().name(), if self.has_versions() { "kv2" } else { "kv1" });
         audit_context.set_secret(self.mount.references(&*self.worker.app.barrier.keyring()?, path, None));
         let audit_context = RefCell::new(audit_context);
         let authorization = self.operator.authorize(self.worker, &self.mount, path, change, &audit_context)?;
         authorization.record(SecretStore::send(&authorization).await).await.map(drop)
     }
+}
+
+/// Whether the store's policies deny a request. Credentials that it rejects are another matter.
+pub(super) fn is_denied(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Store(fault) if **fault == Fault::DENIED)
 }
 
 /// Maps a missing, deleted or destroyed secret or version to `None`.

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::provider::external;
 use keyward_core::pipeline::provider::outgoing::Outgoing;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{Closed, put};
@@ -14,14 +16,13 @@ use keyward_state::Draft;
 
 use super::pass::Pass;
 use super::row::{PassStats, PreviousMount, State, load_for_pass};
-use super::source::Source;
-use crate::engines::kv2;
+use super::source::{Source, is_denied};
+use super::{FORMAT, settings};
+use crate::engines::{kv1, kv2};
 use crate::store::SecretStore;
 
 /// Time allowed for in-flight changes to the store to finish. Longer than one request to the store can take.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
-/// Number of versions that a mount retains by default.
-const VERSIONS_DEFAULT: u32 = 10;
 
 /// Starts a switch from scratch, even if another node had begun it. Returns `false` if the pass was superseded.
 ///
@@ -99,21 +100,31 @@ async fn catch_up(source: &Source<'_>, audit_context: &RefCell<AuditContext>, pa
     }
     let changed = outgoing.take_changed(id);
     let changed = changed.ok_or(Refusal::Unavailable("too many secrets were changed meanwhile".into()))?;
-    pass.recopy(source, audit_context, changed.into_iter().collect()).await?;
+    // A change of the settings has no path.
+    pass.recopy(source, audit_context, changed.into_iter().filter(|path| !path.is_empty()).collect()).await?;
+    let config = match settings::read(source).await {
+        Err(refusal) if is_denied(&refusal) => return Err(Refusal::Unavailable(settings::UNREADABLE.into())),
+        config => config?,
+    };
     let number = pass.number;
     let write = |draft: &mut Draft<'_>| {
         let Some((mut migration, mut mount)) = load_for_pass(draft, id, number)? else { return Ok(()) };
         if mount.closed != Some(Closed::Moving) {
             return Err(Refusal::mount_closed());
         }
-        // Retain as many versions as any secret has in the store.
-        let widest = migration.seen.widest;
-        let max_versions = if widest > VERSIONS_DEFAULT { widest } else { 0 };
-        let kv = Some(KvConfig { max_versions, ..KvConfig::default() });
-        let (kind, kv) = (std::mem::replace(&mut mount.kind, kv2::KIND.into()), std::mem::replace(&mut mount.kv, kv));
+        let local_kind = if source.has_versions() { kv2::KIND } else { kv1::KIND };
+        let (kind, kv) =
+            (std::mem::replace(&mut mount.kind, local_kind.into()), std::mem::replace(&mut mount.kv, config));
+        let settings = config.filter(|config| *config != KvConfig::default());
+        if settings.is_some() {
+            formats::require(draft, FORMAT)?;
+        }
+        if !source.has_versions() {
+            external::detach_settings(draft, id, true)?;
+        }
         mount.closed = None;
         put(draft, &mount)?;
-        migration.before = Some(PreviousMount { kind: kind.into_owned(), kv, until: draft.now() });
+        migration.before = Some(PreviousMount { kind: kind.into_owned(), kv, settings, until: draft.now() });
         migration.state = State::Switched;
         migration.put(draft, id)?;
         SecretStore::track_removals(draft, source.operator, true)

@@ -93,8 +93,9 @@ impl Walk {
             Some(names) => names,
             None => self.list_with_prefetch(source, &folder).await?,
         };
-        let local =
-            |folder: &str, recursive| SecretStore::migrated_names(source.worker, source.operator, folder, recursive);
+        let local = |folder: &str, recursive| {
+            SecretStore::migrated_names(source.worker, source.operator, source.has_versions(), folder, recursive)
+        };
         for name in local(folder.trim_end_matches('/'), false)? {
             if names.binary_search(&name).is_ok() {
                 continue;

@@ -76,7 +76,7 @@ impl MigrationSteps {
             State::Verifying => self.pass(worker, &audit_context, mount, &migration, Task::Compare).await,
             State::Switching => Box::pin(self.switch(worker, &audit_context, mount, &migration)).await,
             State::Returning => Box::pin(back::switch_back(worker, &audit_context, mount, &migration)).await,
-            State::Cancelling => cancel(worker, &audit_context, id, migration.pass).await,
+            State::Cancelling => cancel(worker, &audit_context, mount, migration.pass).await,
             State::Finishing => finish(worker, &audit_context, id, migration.pass).await,
             State::None | State::Copied | State::Verified | State::Switched => Ok(StepResult::Idle),
         }
@@ -143,10 +143,14 @@ impl MigrationSteps {
 async fn record_failure(worker: &Worker, mount: Id, refusal: &Refusal) -> Result<(), Refusal> {
     let reason = match refusal {
         Refusal::Store(fault) => match &**fault {
-            Fault::Invalid(_) | Fault::Protocol(_) => "the store's response is invalid".to_owned(),
+            Fault::Invalid(_) => "the store refuses a request as invalid".to_owned(),
             fault => fault.to_string(),
         },
         Refusal::Unavailable(reason) => reason.to_string(),
+        Refusal::Malformed(reason) => reason.to_string(),
+        Refusal::EntryTooLarge { bytes_max, .. } => {
+            format!("a secret exceeds this server's limit of {bytes_max} bytes")
+        }
         Refusal::Sealed | Refusal::NotLeader | Refusal::OutcomeUnknown => return Ok(()),
         _ => "see the server log".to_owned(),
     };
@@ -189,10 +193,17 @@ async fn complete_pass(
 async fn cancel(
     worker: &Worker,
     audit_context: &RefCell<AuditContext>,
-    mount: Id,
+    mount: &Mount,
     pass: u64,
 ) -> Result<StepResult, Refusal> {
-    let paths = SecretStore::next_paths(worker, &mut SecretStore::walk_records(operator(mount)), SECRETS_PER_COMMAND)?;
+    let walk = if mount.has_uris() { SecretStore::walk_records } else { SecretStore::walk_entries };
+    let (mount, mut walk) = (mount.id, walk(operator(mount.id)));
+    let mut paths = SecretStore::next_paths(worker, &mut walk, SECRETS_PER_COMMAND)?;
+    // The entry without a name has the settings of the store.
+    if paths == [""] {
+        paths = SecretStore::next_paths(worker, &mut walk, SECRETS_PER_COMMAND)?;
+    }
+    paths.retain(|path| !path.is_empty());
     let write = |draft: &mut Draft<'_>| {
         if load_for_pass(draft, mount, pass)?.is_none() {
             return Ok(StepResult::Idle);

@@ -5,15 +5,18 @@ use std::collections::BTreeMap;
 
 use keyward_core::authorization::secret::{Authorization, Change, Read, ReadMetadata, VersionSelector, Versions};
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::tables::mounts::Mount;
 use keyward_kv::{
-    Attributes, CustomMetadata, MetadataChange, Operation, Resolution, SecretRecord, Selector, Status, to_stored,
+    Attributes, CustomMetadata, MetadataChange, Operation, Resolution, SecretRecord, Selector, Status, from_stored,
+    to_stored,
 };
-use keyward_model::Timestamp;
+use keyward_model::{Table, Timestamp};
 use keyward_providers::Fault;
+use keyward_providers::kv::Value;
 use keyward_state::Draft;
 
 use super::write::{self, ChangeError, ChangeOutcome, Writer, append_version, current_cas, live, save};
-use super::{SecretStore, read, rows};
+use super::{SecretStore, canonical, read, rows};
 
 /// The parts of a secret's metadata that a copy needs.
 #[derive(Debug, Default)]
@@ -39,7 +42,41 @@ impl History {
     }
 }
 
+/// Whether a mount is KV version 1, in this server or in an external store.
+pub fn is_kv1(mount: &Mount) -> bool {
+    mount.has_secrets() && !mount.has_uris() && !mount.is_fixed()
+}
+
 impl SecretStore {
+    /// Like [`SecretStore::read`], in a mount of either KV version.
+    ///
+    /// # Errors
+    /// As [`SecretStore::read`].
+    pub async fn read_any(read: &Authorization<'_, Read>) -> Result<Value, Refusal> {
+        if !read.mount().is_local() || !is_kv1(read.mount()) {
+            return Self::read(read).await;
+        }
+        read.mount().ensure_readable()?;
+        Ok(Value { data: Self::read_entry(read)?, version: None, metadata: None })
+    }
+
+    /// Checks that a KV version 1 secret of this server does not exist, in place of a check-and-set.
+    ///
+    /// # Errors
+    /// [`Fault::CasMismatch`]
+    pub fn check_absent(draft: &mut Draft<'_>, write: &Authorization<'_, Change>) -> Result<(), Refusal> {
+        let exists = rows::exists_in(draft, rows::tree(write)?, write.path())?;
+        if exists { Err(Fault::CasMismatch.into()) } else { Ok(()) }
+    }
+
+    /// Like [`SecretStore::check_absent`], for an external store.
+    ///
+    /// # Errors
+    /// [`Fault::CasMismatch`], or an error from the store.
+    pub async fn check_absent_in_store(write: &Authorization<'_, Change>) -> Result<(), Refusal> {
+        if write::exists(write).await? { Err(Fault::CasMismatch.into()) } else { Ok(()) }
+    }
+
     /// The versions and labels of a secret in any mount with versions.
     ///
     /// # Errors
@@ -86,6 +123,9 @@ impl SecretStore {
         all: bool,
     ) -> Result<Versions, Refusal> {
         write::check_mount(draft, read)?;
+        if is_kv1(read.mount()) {
+            return take_entry(draft, read);
+        }
         let (_, record) = rows::current(draft, rows::tree(read)?.mount, read.path())?.ok_or(Fault::Absent)?;
         rows::check_reason(&record.attributes, read.operation().reason)?;
         let now = draft.now();
@@ -151,7 +191,7 @@ impl SecretStore {
     pub async fn read_unless_gone(
         read: &Authorization<'_, Read>,
     ) -> Result<Option<keyward_model::SecretBytes>, Refusal> {
-        match Self::read(read).await {
+        match Self::read_any(read).await {
             Ok(found) => Ok(Some(to_stored(found.data.expose()))),
             Err(refusal) if matches!(refusal.problem().status, 404 | 410) => Ok(None),
             Err(refusal) => Err(refusal),
@@ -180,6 +220,15 @@ impl SecretStore {
         };
         authorize_labels(write, present.as_ref(), labels)
     }
+}
+
+/// Opens a KV version 1 secret as the only version of a copy.
+fn take_entry(draft: &mut Draft<'_>, read: &Authorization<'_, Read>) -> Result<Versions, Refusal> {
+    canonical(read.path())?;
+    let key = rows::tree(read)?.key(draft.keyring(), read.path());
+    let value = from_stored(draft.get(Table::Entries, &key)?.ok_or(Fault::Absent)?.body);
+    let (values, classification) = (vec![(1, to_stored(value.expose()))], Attributes::UNSET.classification);
+    Ok(Versions { values, current: 1, keep_numbers: false, labels: None, classification, cas: None })
 }
 
 /// Changing the labels of an existing secret needs the right to its `metadata/` route. A new secret gets them with its first

@@ -1,6 +1,8 @@
 //! The local rows of a mount migrated from an external store. As long as the mount can be switched back, local changes
 //! and removals are tracked.
 
+mod entries;
+
 use std::collections::BTreeMap;
 
 use keyward_core::authorization::secret::{OperatorAuthorization, Reason};
@@ -12,9 +14,11 @@ use keyward_model::{Id, SecretBytes, Table, Timestamp};
 use keyward_state::draft::open;
 use keyward_state::error::{integrity, storage};
 use keyward_state::{Columns, Draft};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{SecretStore, rows};
+pub use self::entries::Baseline;
+use super::{SecretStore, canonical, rows};
 
 /// The group of a record's row while it equals the external store's. Every change writes the row without it.
 const UNCHANGED: &[u8] = b"as it came";
@@ -48,11 +52,15 @@ impl SecretStore {
     pub fn migrated_names(
         worker: &Worker,
         operator: OperatorAuthorization,
+        has_versions: bool,
         folder: &str,
         recursive: bool,
     ) -> Result<Vec<String>, Refusal> {
-        let (tree, keys, reader) = (rows::records(operator.mount()), worker.app.barrier.keyring()?, worker.reader());
-        Ok(if recursive { tree.scan(&keys, reader, folder)? } else { tree.list(&keys, reader, folder)? })
+        let tree = if has_versions { rows::records(operator.mount()) } else { rows::entries(operator.mount()) };
+        let (keys, reader) = (worker.app.barrier.keyring()?, worker.reader());
+        let mut names = if recursive { tree.scan(&keys, reader, folder)? } else { tree.list(&keys, reader, folder)? };
+        names.retain(|name| !name.is_empty()); // the settings of the store
+        Ok(names)
     }
 
     /// Whether a local version has this value. The local value does not leave the store.
@@ -132,7 +140,10 @@ impl SecretStore {
     /// # Errors
     /// A row cannot be read.
     pub fn discard(draft: &mut Draft<'_>, operator: OperatorAuthorization, path: &str) -> Result<(), Refusal> {
-        rows::erase(draft, rows::records(operator.mount()), path)
+        canonical(path)?;
+        rows::erase(draft, rows::records(operator.mount()), path)?;
+        rows::erase(draft, rows::entries(operator.mount()), path)?;
+        Self::set_baseline(draft, operator, path, None)
     }
 
     /// Starts or stops tracking which secrets of a mount are removed.
@@ -153,17 +164,7 @@ impl SecretStore {
     /// # Errors
     /// Sealed, or a row cannot be read.
     pub fn removals(worker: &Worker, operator: OperatorAuthorization) -> Result<BTreeMap<String, Removed>, Refusal> {
-        let keys = worker.app.barrier.keyring()?;
-        let parent = removals_prefix(&keys, operator.mount());
-        let rows = worker.reader().children(Table::Works, &parent.0, None, usize::MAX).map_err(storage)?;
-        let removals = rows.into_iter().map(|row| {
-            let name =
-                keys.names().open(parent, row.key.get(parent.0.len()..).unwrap_or_default()).map_err(integrity)?;
-            let removed = serde_json::from_slice(open(&keys, Table::Works, &row)?.body.expose());
-            let removed = removed.map_err(|error| Refusal::damaged("row of a removed secret", error))?;
-            Ok((String::from_utf8_lossy(&name).into_owned(), removed))
-        });
-        removals.collect()
+        read_by_path(worker, removals_prefix(&*worker.app.barrier.keyring()?, operator.mount()))
     }
 
     /// Forgets the removal of one secret.
@@ -185,15 +186,33 @@ impl SecretStore {
         left: &mut usize,
     ) -> Result<bool, Refusal> {
         let parent = removals_prefix(draft.keyring(), operator.mount());
-        for key in draft.keys_below(Table::Works, &parent.0, None, left.saturating_add(1))? {
-            if *left == 0 || !draft.has_capacity(0) {
-                return Ok(false);
-            }
-            draft.remove(Table::Works, &key)?;
-            *left -= 1;
-        }
-        Ok(true)
+        remove_below(draft, parent, left)
     }
+}
+
+/// Reads the rows below `parent`, whose names are paths of secrets.
+fn read_by_path<T: DeserializeOwned>(worker: &Worker, parent: Id) -> Result<BTreeMap<String, T>, Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let rows = worker.reader().children(Table::Works, &parent.0, None, usize::MAX).map_err(storage)?;
+    let decoded = rows.into_iter().map(|row| {
+        let name = keys.names().open(parent, row.key.get(parent.0.len()..).unwrap_or_default()).map_err(integrity)?;
+        let body = serde_json::from_slice(open(&keys, Table::Works, &row)?.body.expose());
+        let body = body.map_err(|error| Refusal::damaged("row of a migrated secret", error))?;
+        Ok((String::from_utf8_lossy(&name).into_owned(), body))
+    });
+    decoded.collect()
+}
+
+/// Removes up to `left` rows below `parent`. Returns whether that was all.
+fn remove_below(draft: &mut Draft<'_>, parent: Id, left: &mut usize) -> Result<bool, Refusal> {
+    for key in draft.keys_below(Table::Works, &parent.0, None, left.saturating_add(1))? {
+        if *left == 0 || !draft.has_capacity(0) {
+            return Ok(false);
+        }
+        draft.remove(Table::Works, &key)?;
+        *left -= 1;
+    }
+    Ok(true)
 }
 
 fn open_version(

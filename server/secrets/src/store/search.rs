@@ -88,6 +88,10 @@ impl SecretStore {
         position: SearchPosition,
         page: &mut SearchPage,
     ) -> Result<Option<SearchPosition>, Refusal> {
+        // KV version 1 has no labels.
+        if !mount.has_uris() && !query.labels.is_empty() {
+            return Ok(None);
+        }
         let search = Search { authorizer, query, mount };
         if mount.is_local() { search.local(position, page).await } else { search.external(position, page).await }
     }
@@ -109,7 +113,7 @@ impl<'a> Search<'a> {
         mut position: SearchPosition,
         page: &mut SearchPage,
     ) -> Result<Option<SearchPosition>, Refusal> {
-        let (worker, tree, mut examined) = (self.authorizer.worker(), rows::records(self.mount.id), 0);
+        let (worker, tree, mut examined) = (self.authorizer.worker(), rows::tree_of(self.mount), 0);
         loop {
             let keys = worker.app.barrier.keyring()?;
             let listing = self.listing(&position.folder)?;
@@ -164,8 +168,9 @@ impl<'a> Search<'a> {
     /// Rules may permit a listing anywhere.
     fn may_list_below(&self, folder: &str) -> Result<bool, Refusal> {
         let rights = self.authorizer.rights()?;
+        let below = if self.mount.has_uris() { "metadata/" } else { "" };
         Ok(rights.rule_evaluator().is_some()
-            || rights.has_access_under(&format!("{}metadata/{}", self.mount.path, join(folder, ""))))
+            || rights.has_access_under(&format!("{}{below}{}", self.mount.path, join(folder, ""))))
     }
 
     async fn external(

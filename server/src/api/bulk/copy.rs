@@ -5,12 +5,12 @@ use std::cell::RefCell;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change, Read, VersionSelector, Versions};
 use keyward_core::error::Refusal;
-use keyward_kv::is_same;
+use keyward_kv::{from_stored, is_same};
 use keyward_model::SecretBytes;
 use keyward_policy::Operation;
 use keyward_providers::Fault;
 use keyward_providers::kv::Value;
-use keyward_secrets::store::{History, SecretStore};
+use keyward_secrets::store::{History, SecretStore, is_kv1};
 use keyward_state::Draft;
 use serde_json::json;
 
@@ -59,7 +59,7 @@ impl<'a> AuthorizedCopy<'a> {
     /// See [`AuthorizedCopy::run`].
     pub(super) fn apply_to_draft(&self, draft: &mut Draft<'_>) -> Result<OperationResult, Refusal> {
         let versions = SecretStore::take_versions(draft, &self.read, self.metadata.as_ref(), self.copy.all_versions)?;
-        let numbers = SecretStore::apply(draft, &self.authorize_write(versions)?)?.versions;
+        let numbers = self.put(draft, &self.authorize_write(versions)?)?;
         if let Some(delete) = &self.delete {
             SecretStore::apply(draft, delete)?;
         }
@@ -74,7 +74,8 @@ impl<'a> AuthorizedCopy<'a> {
     /// Whether a parameter rule on the destination inspects the values.
     pub(super) fn has_parameter_rules(&self) -> Result<bool, Refusal> {
         let Some(authorizer) = self.write.authorizer() else { return Ok(false) };
-        let path = format!("{}data/{}", self.write.mount().path, self.write.path());
+        let below = if is_kv1(self.write.mount()) { "" } else { "data/" };
+        let path = format!("{}{below}{}", self.write.mount().path, self.write.path());
         Ok(authorizer.rights()?.reads_parameters(Operation::Create, &path)
             || authorizer.rights()?.reads_parameters(Operation::Update, &path))
     }
@@ -83,7 +84,24 @@ impl<'a> AuthorizedCopy<'a> {
         std::iter::once(self.read.audit()).chain(self.metadata.as_ref().map(Authorization::audit))
     }
 
-    fn authorize_write(&self, versions: Versions) -> Result<Authorization<'a, Change>, Refusal> {
+    /// Writes a local destination. Returns the numbers of the new versions.
+    fn put(&self, draft: &mut Draft<'_>, write: &Authorization<'_, Change>) -> Result<Vec<u64>, Refusal> {
+        if self.needs_absent_entry() {
+            SecretStore::check_absent(draft, write)?;
+        }
+        Ok(SecretStore::apply(draft, write)?.versions)
+    }
+
+    /// Whether the destination must not exist, and has no check-and-set to ensure that.
+    fn needs_absent_entry(&self) -> bool {
+        is_kv1(self.write.mount()) && self.copy.expected == Some(0)
+    }
+
+    fn authorize_write(&self, mut versions: Versions) -> Result<Authorization<'a, Change>, Refusal> {
+        if is_kv1(self.write.mount()) {
+            let (_, value) = versions.values.pop().ok_or(Fault::Absent)?;
+            return self.write.reauthorize(Change::write(value, None));
+        }
         let (labels, cas) = (versions.labels.filter(|_| self.copy.custom_metadata), self.copy.expected.map(signed));
         self.write.reauthorize(Change::AddVersions(Box::new(Versions { labels, cas, ..versions })))
     }
@@ -116,7 +134,7 @@ impl<'a> AuthorizedCopy<'a> {
         let write = self.authorize_write(record_failure(&self.read, versions).await?);
         let write = record_failure(&self.write, write).await?;
         let put = |draft: &mut Draft<'_>| {
-            let numbers = SecretStore::apply(draft, &write)?.versions;
+            let numbers = self.put(draft, &write)?;
             self.add_audit_records(draft, self.read_records())?;
             Ok(numbers)
         };
@@ -133,7 +151,11 @@ impl<'a> AuthorizedCopy<'a> {
         if let Some(metadata) = &self.metadata {
             metadata.record(Ok(())).await?;
         }
-        let (mut expected, mut numbers, mut next) = (self.copy.expected, Vec::new(), 0);
+        if self.needs_absent_entry() {
+            record_failure(&self.write, SecretStore::check_absent_in_store(&self.write).await).await?;
+        }
+        let mut expected = self.copy.expected.filter(|_| !is_kv1(self.write.mount()));
+        let (mut numbers, mut next) = (Vec::new(), 0);
         let failed =
             |refusal, numbers: &[u64]| Failed { refusal, stage: (!numbers.is_empty()).then_some("copied_in_part") };
         while next <= earlier.len() {
@@ -176,7 +198,7 @@ impl<'a> AuthorizedCopy<'a> {
             Some(metadata) => SecretStore::history(metadata).await?,
             None => History::default(),
         };
-        let last = SecretStore::read(&self.read).await?;
+        let last = SecretStore::read_any(&self.read).await?;
         let current = last.version.map_or(1, |version| version.number);
         let earlier = history.readable.iter().copied().filter(|number| self.copy.all_versions && *number < current);
         let earlier = SecretStore::authorize_versions(&self.read, earlier)?.into_values().collect();
@@ -258,8 +280,9 @@ impl<'a> AuthorizedCopy<'a> {
 
     /// Deletes all versions of the source of a move.
     async fn delete_source(&self) -> Result<(), Failed> {
-        let (Some(delete), Some(metadata)) = (&self.delete, &self.metadata) else { return Ok(()) };
+        let Some(delete) = &self.delete else { return Ok(()) };
         let deleted = async {
+            let Some(metadata) = &self.metadata else { return self.remove_entry(delete).await };
             if delete.mount().is_local() {
                 return run::change(delete, None).await;
             }
@@ -267,6 +290,25 @@ impl<'a> AuthorizedCopy<'a> {
             run::change(&record_failure(delete, delete.reauthorize(Change::DeleteVersions(numbers))).await?, None).await
         };
         deleted.await.map(drop).map_err(|refusal| Failed { refusal, stage: Some("copied") })
+    }
+
+    /// Removes a KV version 1 source that was copied before. That cannot be undone, so the same command compares the two
+    /// secrets again. Both are local.
+    async fn remove_entry(&self, delete: &Authorization<'_, Change>) -> Result<OperationResult, Refusal> {
+        let compare = self.compare.as_ref().ok_or(Fault::CasMismatch)?;
+        let remove = |draft: &mut Draft<'_>| {
+            let source = SecretStore::take_versions(draft, &self.read, None, false)?.values.pop();
+            let destination = SecretStore::take_versions(draft, compare, None, false)?.values.pop();
+            if !source
+                .zip(destination)
+                .is_some_and(|((_, one), (_, other))| is_same(from_stored(one).expose(), from_stored(other).expose()))
+            {
+                return Err(Fault::CasMismatch.into());
+            }
+            SecretStore::apply(draft, delete)?;
+            Ok(json!({}))
+        };
+        write_audited(delete.worker(), delete.audit(), None, remove).await
     }
 }
 
@@ -288,7 +330,7 @@ async fn record_failure<O, T>(authorization: &Authorization<'_, O>, step: Result
 }
 
 async fn recorded_read(read: &Authorization<'_, Read>) -> Option<Value> {
-    read.record(SecretStore::read(read).await).await.ok()
+    read.record(SecretStore::read_any(read).await).await.ok()
 }
 
 async fn has_same_value(one: &Authorization<'_, Read>, other: &Authorization<'_, Read>) -> bool {

@@ -2,18 +2,20 @@
 //! earlier operations may change the state.
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 
 use keyward_core::audit::record::{AuditContext, ExtraRecords};
 use keyward_core::authorization::secret::{
     Authorization, Authorizer, Change, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
 };
-use keyward_core::error::Refusal;
+use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::request::access::AccessRequest;
+use keyward_core::tables::mounts::Mount;
 use keyward_kv::to_stored;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::{SecretBytes, SecretUri};
-use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::{SecretStore, is_kv1};
 
 use super::input::{Copy, Operation, key};
 use crate::api::input::{signed, whole_value};
@@ -116,6 +118,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
                 return self
                     .authorize(EventKind::MetadataRead, uri, ReadMetadata, audit_context)
                     .await
+                    .and_then(Self::check_versioned)
                     .map(Authorized::Metadata);
             }
             Operation::Set { uri, value, expected } => {
@@ -137,7 +140,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
                 (EventKind::VersionDestroyed, uri, Change::Destroy(numbers(versions)))
             }
         };
-        let change = self.authorize(kind, uri, change, audit_context).await?;
+        let change = Self::check_versioned(self.authorize(kind, uri, change, audit_context).await?)?;
         if !is_repeated {
             self.precheck(&change, SecretStore::check_existence(&change).await).await?;
         }
@@ -148,24 +151,30 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         let Records([read, write, metadata, delete, compare]) = records;
         let (from, to) = (&copy.from, &copy.to);
         let tables = self.context.worker.tables()?;
-        let is_export = tables.mounts.get(&format!("{}/", to.mount())).is_some_and(|mount| !mount.is_local());
-        let reason = if is_export { Reason::Export } else { Reason::Copy };
+        let mount_of = |uri: &SecretUri| tables.mounts.get(&format!("{}/", uri.mount()));
+        let is_external = |uri: &SecretUri| mount_of(uri).is_some_and(|mount| !mount.is_local());
+        let (from_kv1, to_kv1) = (self.kv1_mount(from)?.is_some(), self.kv1_mount(to)?.is_some());
+        // Neither keeps the attributes of the source.
+        let reason = if is_external(to) || to_kv1 { Reason::Export } else { Reason::Copy };
         let read = self.authorize(EventKind::SecretPermit, from, Read::new(copy.version.clone(), reason), read).await?;
         let write =
             self.authorize(EventKind::VersionCreated, to, Change::add_later(copy.expected.map(signed)), write).await?;
-        let metadata = if copy.custom_metadata || copy.all_versions {
+        if let Some(why) = kv1_obstacle(copy, (from_kv1, to_kv1), is_external(from) || is_external(to)) {
+            return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, why));
+        }
+        let metadata = if (copy.custom_metadata || copy.all_versions) && !from_kv1 {
             Some(self.authorize(EventKind::MetadataRead, from, ReadMetadata, metadata).await?)
         } else {
             None
         };
         let delete = if copy.is_move {
-            Some(self.authorize(EventKind::SecretDeleted, from, Change::DeleteAll, delete).await?)
+            let change = if from_kv1 { Change::DeleteCurrent } else { Change::DeleteAll };
+            Some(self.authorize(EventKind::SecretDeleted, from, change, delete).await?)
         } else {
             None
         };
-        compare.borrow_mut().set(EventKind::SecretPermit, "read", "kv2");
         let current = Read::new(VersionSelector::Current, Reason::Copy);
-        let compare = self.authorizer.with_record(compare).authorize_uri(to, current).ok();
+        let compare = self.authorize_unrecorded(EventKind::SecretPermit, to, current, compare).ok();
         // An existing copy needs no `update` capability, and `expected_version` prevents any change.
         if !(write.is_create_only() && copy.expected == Some(0) && compare.is_some()) {
             self.precheck(&write, SecretStore::check_existence(&write).await).await?;
@@ -233,11 +242,40 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         operation: O,
         audit_context: &'a RefCell<AuditContext>,
     ) -> Result<Authorization<'a, O>, Refusal> {
-        audit_context.borrow_mut().set(kind, operation.action().name(), "kv2");
-        match self.authorizer.with_record(audit_context).authorize_uri(uri, operation) {
+        match self.authorize_unrecorded(kind, uri, operation, audit_context) {
             Err(refusal) if refusal.is_item_error() => Err(self.reject(audit_context, refusal).await),
             authorized => authorized,
         }
+    }
+
+    fn authorize_unrecorded<O: SecretOperation>(
+        &self,
+        kind: EventKind,
+        uri: &SecretUri,
+        operation: O,
+        audit_context: &'a RefCell<AuditContext>,
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        let (authorizer, kv1) = (self.authorizer.with_record(audit_context), self.kv1_mount(uri)?);
+        audit_context.borrow_mut().set(kind, operation.action().name(), if kv1.is_some() { "kv1" } else { "kv2" });
+        let Some(mount) = kv1 else { return authorizer.authorize_uri(uri, operation) };
+        audit_context.borrow_mut().provider = mount.provider_name();
+        authorizer.authorize(&mount, &uri.stored_path(), operation)
+    }
+
+    /// The mount that a URI names, if it is KV version 1.
+    fn kv1_mount(&self, uri: &SecretUri) -> Result<Option<Arc<Mount>>, Refusal> {
+        let tables = self.context.worker.tables()?;
+        let mount = tables.mounts.get(&format!("{}/", uri.mount()));
+        Ok(mount.filter(|mount| is_kv1(mount) && mount.scheme() == uri.scheme()).cloned())
+    }
+
+    /// Refuses an operation other than a copy in KV version 1. A caller without the right is not told what is mounted.
+    fn check_versioned<O>(authorization: Authorization<'a, O>) -> Result<Authorization<'a, O>, Refusal> {
+        let why = "the mount is KV version 1, where a batch can only copy and move";
+        if is_kv1(authorization.mount()) {
+            return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, why));
+        }
+        Ok(authorization)
     }
 
     /// Rejects the operation if a precheck was denied. Other failures are left to the operation itself.
@@ -265,5 +303,24 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         }
         let recorded = worker.record(&audit_context.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
         recorded.await.err().unwrap_or(refusal)
+    }
+}
+
+/// Why a copy from or to KV version 1 is not possible as it was asked for.
+fn kv1_obstacle(copy: &Copy, (from_kv1, to_kv1): (bool, bool), is_external: bool) -> Option<&'static str> {
+    if from_kv1 && copy.version != VersionSelector::Current {
+        Some("the source is in KV version 1, which has no versions")
+    } else if from_kv1 && copy.is_move && is_external {
+        Some(
+            "KV version 1 cannot undo a deletion, and with an external store a move is not one step: copy, then delete",
+        )
+    } else if to_kv1 && copy.expected.is_some_and(|expected| expected > 0) {
+        Some("the destination is in KV version 1, which has no versions: `expected_version` must be 0 or null")
+    } else if to_kv1 && !from_kv1 && (copy.all_versions || copy.custom_metadata) {
+        Some(
+            "the destination is in KV version 1, which keeps no versions and no metadata: copy only the current version",
+        )
+    } else {
+        None
     }
 }

@@ -1,3 +1,5 @@
+mod migration;
+
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::rc::Rc;
@@ -32,14 +34,18 @@ impl Store {
 
     /// Creates a mount in the external store.
     fn mount(&self, name: &str, body: &str) {
+        self.post(&format!("sys/mounts/{name}"), body);
+    }
+
+    /// Sends a change to the external store, as its root.
+    fn post(&self, path: &str, body: &str) {
         let mut stream = TcpStream::connect(self.address().trim_start_matches("http://")).unwrap();
         let length = body.len();
-        let head =
-            format!("POST /v1/sys/mounts/{name} HTTP/1.1\r\nhost: x\r\nconnection: close\r\nx-vault-token: there\r\n");
+        let head = format!("POST /v1/{path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\nx-vault-token: there\r\n");
         stream.write_all(format!("{head}content-length: {length}\r\n\r\n{body}").as_bytes()).unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();
-        assert!(response.starts_with("HTTP/1.1 204"), "{response}");
+        assert!(response.starts_with("HTTP/1.1 20"), "{response}");
     }
 
     fn stop(&mut self) {

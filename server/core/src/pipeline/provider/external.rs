@@ -20,7 +20,7 @@ use crate::request::Reply;
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
-use crate::tables::mounts::{Mount, MountTable};
+use crate::tables::mounts::Mount;
 
 /// The first data format that supports such mounts.
 const FORMAT: u32 = 4;
@@ -78,7 +78,10 @@ impl ValidatedSettings {
 /// The server is sealed, or the settings are missing or cannot be read.
 pub fn settings(worker: &Worker, mount: &Mount) -> Result<SecretBytes, Refusal> {
     let barrier = &worker.app.barrier;
-    let found = barrier.read(worker.reader(), Table::Entries, &key(&*barrier.keyring()?, mount.id))?;
+    let found = match barrier.read(worker.reader(), Table::Entries, &key(&*barrier.keyring()?, mount.id))? {
+        None => barrier.read(worker.reader(), Table::Works, &detached_key(mount.id))?,
+        found => found,
+    };
     found
         .map(|opened| opened.body)
         .ok_or_else(|| Refusal::internal("the external store settings of a mount are missing"))
@@ -91,6 +94,31 @@ pub fn settings(worker: &Worker, mount: &Mount) -> Result<SecretBytes, Refusal> 
 pub fn remove_settings(draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
     let key = key(draft.keyring(), mount);
     Ok(draft.remove(Table::Entries, &key)?)
+}
+
+/// Removes the store settings that [`detach_settings`] moved, if there are any.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn remove_detached_settings(draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
+    Ok(draft.remove(Table::Works, &detached_key(mount))?)
+}
+
+/// Moves the store settings out of a mount's entries, or back. Once the mount is served as KV version 1, listings and
+/// an upgrade would take the credentials for one of its secrets.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn detach_settings(draft: &mut Draft<'_>, mount: Id, detach: bool) -> Result<(), Refusal> {
+    let (entry, detached) = ((Table::Entries, key(draft.keyring(), mount)), (Table::Works, detached_key(mount)));
+    let (from, to) = if detach { (entry, detached) } else { (detached, entry) };
+    let Some(opened) = draft.get(from.0, &from.1)? else { return Ok(()) };
+    draft.remove(from.0, &from.1)?;
+    Ok(draft.put(to.0, &to.1, Columns::default(), opened.body.expose())?)
+}
+
+fn detached_key(mount: Id) -> Vec<u8> {
+    [b"store/", &mount.0[..]].concat()
 }
 
 /// The key of the settings row: an entry that is removed with the mount, under the empty name, which no secret has.
@@ -141,10 +169,10 @@ impl ProviderCache {
         Ok(made)
     }
 
-    /// Drops the state of mounts that no longer use an external store.
-    pub fn retain_external(&self, mounts: &MountTable) {
-        let is_external = |id: &Id| mounts.iter().any(|mount| mount.id == *id && mount.external_store().is_some());
-        self.mounts.write().unwrap_or_else(PoisonError::into_inner).retain(|id, _| is_external(id));
+    /// Drops the state of all mounts but these.
+    pub fn retain(&self, mounts: &[Arc<Mount>]) {
+        let is_kept = |id: &Id| mounts.iter().any(|mount| mount.id == *id);
+        self.mounts.write().unwrap_or_else(PoisonError::into_inner).retain(|id, _| is_kept(id));
     }
 
     /// Drops all cached state.

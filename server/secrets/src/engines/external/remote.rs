@@ -19,6 +19,7 @@ use keyward_providers::vault::{Engine, Vault};
 use serde_json::json;
 
 use super::settings::Settings;
+use crate::migration;
 
 /// Names of the stores that this module handles.
 const NAMES: [&str; 2] = ["openbao", "hashicorp"];
@@ -157,7 +158,7 @@ impl Provider for Store {
     fn exists<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, bool> {
         let vault = &self.remote.vault;
         self.track(worker, async move {
-            let found = match vault.detect_engine().await? {
+            let found = match vault.engine().await? {
                 Engine::V1 => vault.read(path, RequestedVersion::Current).await.map(drop),
                 Engine::V2 => vault.metadata(path).await.map(drop),
             };
@@ -169,20 +170,31 @@ impl Provider for Store {
     }
 }
 
-/// Renews the sessions at all stores even when idle. A token that an operator created for Keyward would otherwise
-/// expire permanently.
-pub async fn renew_sessions(worker: &Worker) -> Result<(), Refusal> {
+/// Renews the sessions at all stores even when idle, including stores that a mount can still be switched back to. A
+/// token that an operator created for Keyward would otherwise expire permanently.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn renew_sessions(worker: &Worker) -> Result<(), Refusal> {
     if worker.app.barrier.is_sealed() || pause::is_paused(worker)? {
         return Ok(());
     }
-    let mounts = Arc::clone(&worker.tables()?.mounts);
-    worker.app.state::<ProviderCache>().retain_external(&mounts);
-    let is_ours = |mount: &&Arc<Mount>| mount.external_store().is_some_and(|name| NAMES.contains(&name));
-    for mount in mounts.iter().filter(is_ours) {
-        let remote = remote(worker, mount)?;
-        if let Err(fault) = remote.vault.maintain_session().await {
-            remote.record_outcome(mount, worker.app.barrier.now(), Some(&fault));
-        }
+    let mut mounts = migration::previous_mounts(worker)?;
+    mounts.extend(worker.tables()?.mounts.iter().filter(|mount| mount.external_store().is_some()).cloned());
+    worker.app.state::<ProviderCache>().retain(&mounts);
+    for mount in mounts.into_iter().filter(|mount| mount.external_store().is_some_and(|name| NAMES.contains(&name))) {
+        let remote = match remote(worker, &mount) {
+            // Requests to this mount report its settings.
+            Err(Refusal::Store(_)) => continue,
+            remote => remote?,
+        };
+        let clock = Arc::clone(worker.app.barrier.clock());
+        // In a task of its own, so that a store that hangs delays no other.
+        drop(tokio::spawn(async move {
+            if let Err(fault) = remote.vault.maintain_session().await {
+                remote.record_outcome(&mount, clock.now(), Some(&fault));
+            }
+        }));
     }
     Ok(())
 }
@@ -202,6 +214,12 @@ async fn validate_settings(
     settings.version = 0;
     let vault = connect(worker, &settings).map_err(|fault| settings_error(&fault))?;
     let found = vault.detect_engine().await;
+    if settings.has_token() && vault.has_use_limit() {
+        return Err(Refusal::malformed(
+            "nothing was changed: the token has a use limit, and Keyward cannot replace it when it is used up; give it a \
+             token without `num_uses`, or an AppRole",
+        ));
+    }
     // Each node logs in by itself, and again after each start.
     vault.end_session().await;
     let engine = found.map_err(|fault| settings_error(&fault))?;

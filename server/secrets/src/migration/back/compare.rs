@@ -1,11 +1,15 @@
 //! Compares one local secret with the external store, to find the operations that bring the store up to date.
 
+use std::collections::BTreeMap;
+
 use keyward_core::error::Refusal;
 use keyward_kv::{SecretRecord, Status, Version};
-use keyward_model::Timestamp;
+use keyward_model::{SecretBytes, Timestamp};
 use keyward_providers::kv::{Metadata, Version as RemoteVersion};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
+use crate::migration::secret::requires_metadata_cas;
+use crate::migration::settings::keeps_more;
 use crate::migration::source::Source;
 use crate::store::{Removed, SecretStore};
 
@@ -29,8 +33,8 @@ pub(super) enum StoreOperation {
     Delete(Vec<u64>),
     /// Destroys these versions.
     Destroy(Vec<u64>),
-    /// Updates the secret's settings and custom metadata, given as JSON.
-    UpdateSettings(String),
+    /// Updates the secret's settings and custom metadata.
+    UpdateSettings(Map<String, Value>),
 }
 
 /// Compares a local secret with its copy in the external store.
@@ -44,8 +48,9 @@ pub(super) async fn compare_secret(
     rules_read_attributes: bool,
 ) -> Result<Comparison, Refusal> {
     let (mut operations, mut remote) = (Vec::new(), source.metadata(path).await?);
-    if let (Some(found), Some(removed)) = (&remote, removed) {
-        if found.created != removed.created || found.current > removed.newest {
+    if let Some(removed) = removed {
+        // If it is gone, an earlier attempt may not have been confirmed. Removing it again completes that attempt.
+        if remote.as_ref().is_some_and(|found| found.created != removed.created || found.current > removed.newest) {
             return Ok(Comparison::Conflict("was removed locally and has changed in the store"));
         }
         operations.push(StoreOperation::Remove);
@@ -85,6 +90,11 @@ pub(super) async fn compare_secret(
             _ => {}
         }
     }
+    let present = remote.as_ref().map_or((0, 0), |remote| (remote.max_versions, remote.delete_version_after));
+    let (first, last): (Map<_, _>, Map<_, _>) = settings_update(&local, remote.as_ref())
+        .into_iter()
+        .partition(|(name, _)| keeps_more(name, (local.max_versions, local.delete_version_after), present));
+    operations.extend((!first.is_empty()).then_some(StoreOperation::UpdateSettings(first)));
     for number in remote.as_ref().map_or(0, |remote| remote.current) + 1..=local.newest {
         match local.version(number).filter(|version| version.status != Status::Destroyed) {
             None => {
@@ -99,7 +109,7 @@ pub(super) async fn compare_secret(
     }
     operations.extend((!delete.is_empty()).then_some(StoreOperation::Delete(delete)));
     operations.extend((!destroy.is_empty()).then_some(StoreOperation::Destroy(destroy)));
-    operations.extend(settings_update(&local, remote.as_ref()).map(StoreOperation::UpdateSettings));
+    operations.extend((!last.is_empty()).then_some(StoreOperation::UpdateSettings(last)));
     Ok(Comparison::Operations(operations))
 }
 
@@ -115,31 +125,45 @@ async fn is_same_value(
     remote_version: &RemoteVersion,
 ) -> Result<bool, Refusal> {
     if local_version.status == Status::Destroyed {
-        return Ok(remote_version.destroyed);
+        // An interrupted attempt may have left its placeholder.
+        let is_placeholder = |value: SecretBytes| value.expose() == b"{}";
+        return Ok(
+            remote_version.destroyed || source.read(path, remote_version.number).await?.is_some_and(is_placeholder)
+        );
     }
     let Some(remote) = source.read(path, remote_version.number).await? else { return Ok(false) };
     SecretStore::has_value(source.worker, source.operator, path, local_version.number, remote.expose())
 }
 
-/// Returns the settings to send to the external store as JSON, or `None` if no update is needed.
-fn settings_update(local: &SecretRecord, remote: Option<&Metadata>) -> Option<String> {
-    let is_unchanged = |remote: &Metadata| {
-        (remote.max_versions, remote.cas_required, remote.delete_version_after)
-            == (local.max_versions, local.cas_required, local.delete_version_after)
-            && remote.custom == local.custom_metadata
+/// Returns the settings to send to the external store; none if no update is needed.
+fn settings_update(local: &SecretRecord, remote: Option<&Metadata>) -> Map<String, Value> {
+    let to_json = |max_versions: u32, (cas, metadata_cas): (bool, bool), after: i64, custom: &BTreeMap<_, _>| {
+        json!({
+            "max_versions": max_versions,
+            "cas_required": cas,
+            "metadata_cas_required": metadata_cas,
+            "delete_version_after": format!("{after}s"),
+            "custom_metadata": custom,
+        })
     };
-    let is_default = local.max_versions == 0
-        && !local.cas_required
-        && local.delete_version_after == 0
-        && local.custom_metadata.is_empty();
-    if remote.map_or(is_default && local.newest > 0, is_unchanged) {
-        return None;
-    }
-    let settings = json!({
-        "max_versions": local.max_versions,
-        "cas_required": local.cas_required,
-        "delete_version_after": format!("{}s", local.delete_version_after),
-        "custom_metadata": local.custom_metadata,
-    });
-    Some(settings.to_string())
+    let wanted = to_json(
+        local.max_versions,
+        (local.cas_required, local.metadata_cas_required),
+        local.delete_version_after,
+        &local.custom_metadata,
+    );
+    let present = match remote {
+        Some(remote) => {
+            let cas = (remote.cas_required, requires_metadata_cas(remote));
+            to_json(remote.max_versions, cas, remote.delete_version_after, &remote.custom)
+        }
+        // Only its metadata can create a secret without versions.
+        None if local.newest == 0 => Value::Null,
+        None => to_json(0, (false, false), 0, &BTreeMap::new()),
+    };
+    let wanted = wanted.as_object().into_iter().flatten();
+    wanted
+        .filter(|(name, value)| present[*name] != **value)
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect()
 }

@@ -7,8 +7,10 @@ use keyward_core::authorization::secret::Change;
 use keyward_core::error::Refusal;
 use keyward_kv::Verb;
 use keyward_model::SecretBytes;
+use serde_json::Value;
 
 use super::compare::StoreOperation;
+use crate::migration::secret::metadata_version;
 use crate::migration::source::Source;
 use crate::store::SecretStore;
 
@@ -34,7 +36,12 @@ pub(super) async fn copy_secret(
             StoreOperation::WritePlaceholder(number) => append(number, SecretBytes::new(b"{}".to_vec())),
             StoreOperation::Delete(versions) => Change::DeleteVersions(signed(versions)),
             StoreOperation::Destroy(versions) => Change::Destroy(signed(versions)),
-            StoreOperation::UpdateSettings(settings) => Change::ForwardMetadata(settings, Verb::Write),
+            StoreOperation::UpdateSettings(mut settings) => {
+                // OpenBao may require it, and Vault ignores it.
+                let version = source.metadata(path).await?.as_ref().map_or(0, metadata_version);
+                settings.insert("metadata_cas".to_owned(), version.into());
+                Change::ForwardMetadata(Value::Object(settings).to_string(), Verb::Write)
+            }
         };
         source.change(path, change).await?;
         if is_removal {

@@ -1,0 +1,112 @@
+//! Writes the local changes of a KV version 2 mount to the external store: its secrets and its settings.
+
+use std::cell::RefCell;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use keyward_cedar::Language;
+use keyward_core::audit::record::AuditContext;
+use keyward_core::authorization::secret::Change;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::rules::rows;
+use keyward_core::tables::rules::rows::RulesView;
+use keyward_kv::KvConfig;
+use serde_json::{Map, Value};
+
+use super::compare::{Comparison, compare_secret};
+use super::copy::copy_secret;
+use super::{CONCURRENCY, Conflicts, SCAN_BATCH, local_mount};
+use crate::migration::settings;
+use crate::migration::source::Source;
+use crate::store::SecretStore;
+
+/// The path by which a conflict of the settings is reported.
+const SETTINGS_PATH: &str = "config";
+
+/// Writes all local changes to the store, or none if it returns conflicts. `switched` has the settings at the switch.
+/// Those that keep less than the store's wait until writes are blocked.
+///
+/// # Errors
+/// The store returns an error, or a row cannot be read.
+pub(super) async fn copy_changes(
+    source: &Source<'_>,
+    audit_context: &RefCell<AuditContext>,
+    switched: KvConfig,
+) -> Result<Conflicts, Refusal> {
+    let removed = SecretStore::removals(source.worker, source.operator)?;
+    let rules_read_attributes = rules_read_attributes(source.worker)?;
+    let mut paths = changed_paths(source).await?;
+    paths.extend(removed.keys().filter(|path| !paths.contains(path)).cloned().collect::<Vec<_>>());
+    let compared = paths.into_iter().map(async |path| {
+        let comparison = compare_secret(source, &path, removed.get(&path), rules_read_attributes).await?;
+        Ok::<_, Refusal>((path, comparison))
+    });
+    let compared: Vec<_> = stream::iter(compared).buffered(CONCURRENCY).try_collect().await?;
+    let mut pending = Vec::new();
+    let mut conflicts = Vec::new();
+    for (path, comparison) in compared {
+        match comparison {
+            Comparison::Operations(operations) => pending.push((path, operations)),
+            Comparison::Conflict(reason) => conflicts.push((path, reason)),
+        }
+    }
+    let mount = local_mount(source)?;
+    let local = mount.kv.unwrap_or_default();
+    let remote = if local == switched { switched } else { settings::read(source).await?.unwrap_or_default() };
+    let changes = settings::local_changes(switched, local, remote).unwrap_or_else(|| {
+        conflicts.push((SETTINGS_PATH.to_owned(), "a setting of the engine changed both locally and in the store"));
+        Map::new()
+    });
+    if !conflicts.is_empty() {
+        return Ok(conflicts);
+    }
+    let retention = |config: KvConfig| (config.max_versions, config.delete_version_after);
+    let (first, last): (Map<_, _>, Map<_, _>) =
+        changes.into_iter().partition(|(name, _)| settings::keeps_more(name, retention(local), retention(remote)));
+    configure(source, first).await?;
+    let written =
+        pending.into_iter().map(async |(path, operations)| copy_secret(source, audit_context, &path, operations).await);
+    stream::iter(written).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
+    if mount.closed.is_some() {
+        configure(source, last).await?;
+    }
+    Ok(conflicts)
+}
+
+async fn configure(source: &Source<'_>, changes: Map<String, Value>) -> Result<(), Refusal> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    source.change("", Change::ForwardConfig(Value::Object(changes).to_string())).await
+}
+
+/// Returns the paths of the secrets that differ from the store's copy.
+async fn changed_paths(source: &Source<'_>) -> Result<Vec<String>, Refusal> {
+    let (mut walk, mut changed) = (SecretStore::walk_records(source.operator), Vec::new());
+    loop {
+        let paths = SecretStore::next_paths(source.worker, &mut walk, SCAN_BATCH)?;
+        if paths.is_empty() {
+            return Ok(changed);
+        }
+        for path in paths {
+            if SecretStore::differs_from_source(source.worker, source.operator, &path)? {
+                changed.push(path);
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Whether a rule in force mentions the owner or the classification of secrets.
+fn rules_read_attributes(worker: &Worker) -> Result<bool, Refusal> {
+    let (tables, keys) = (worker.tables()?, worker.app.barrier.keyring()?);
+    let mut seen = RulesView { keyring: &keys, reader: worker.reader() };
+    // JSON rules can only demand a low classification, and a secret in a store counts as class 2.
+    for document in tables.rules.documents.values().filter(|document| document.language == Language::Cedar) {
+        let text = rows::text(&mut seen, &document.location)?.document.text;
+        if text.contains("owner_team") || text.contains("classification") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,306 @@
+//! Migrations and copies over HTTP, with a second server as the store.
+
+use keyward_core::runtime::workflow::Runner;
+use keyward_model::Table;
+use keyward_secrets::migration::WORKFLOW;
+
+use super::*;
+
+async fn call(worker: &Rc<Worker>, method: &str, path: &str) -> (u16, Value) {
+    let (status, mut response) = send_request(worker, "root", method, path, "").await;
+    (status, response["data"].take())
+}
+
+async fn put(worker: &Rc<Worker>, path: &str, body: Value) {
+    let (status, response) = post(worker, path, &body).await;
+    assert!(status < 300, "{path}: {response}");
+}
+
+async fn start(worker: &Rc<Worker>, step: &str) -> (u16, Value) {
+    post(worker, "sys/mounts/m/migration", &json!({ "step": step })).await
+}
+
+/// Runs a step of the migration of `m/` to its end.
+async fn step(worker: &Rc<Worker>, step: &str) -> Value {
+    let (status, response) = start(worker, step).await;
+    assert_eq!(status, 200, "{step}: {response}");
+    let mut runner = Runner::new(&WORKFLOW);
+    loop {
+        runner.turn(worker).await.unwrap();
+        let state = call(worker, "GET", "sys/mounts/m/migration").await.1;
+        assert_eq!(state["trouble"], Value::Null, "{step}");
+        if !state["state"].as_str().unwrap().ends_with("ing") {
+            return state;
+        }
+    }
+}
+
+/// Mounts `secret/` of the store at `m/`, with a token that has this policy.
+async fn mount_with_policy(worker: &Rc<Worker>, store: &Store, policy: &str) {
+    store.post("sys/policies/acl/keyward", &json!({ "policy": policy }).to_string());
+    store.post("auth/token/create", r#"{"id":"keyward","policies":["keyward"]}"#);
+    let mut body = store.mount_body("secret");
+    body["store"]["token"] = json!("keyward");
+    put(worker, "sys/mounts/m", body).await;
+}
+
+/// Mounts one KV version 1 engine of the store at `m/` and at `there/`.
+async fn mount_kv1(worker: &Rc<Worker>, store: &Store) {
+    store.mount("plain", r#"{"type":"kv"}"#);
+    for name in ["m", "there"] {
+        put(worker, &format!("sys/mounts/{name}"), store.mount_body("plain")).await;
+    }
+}
+
+#[test]
+fn pagination_limit_of_the_store_hides_no_secret() {
+    with_external_store(async |worker, store| {
+        let policy = r#"path "secret/metadata/*" { capabilities = ["read", "list"] pagination_limit = 2 }
+            path "secret/data/*" { capabilities = ["read"] }"#;
+        mount_with_policy(worker, store, policy).await;
+        let paths = ["a", "b", "c", "c/1", "c/2", "c/3", "d"];
+        for path in paths {
+            put(worker, &format!("legacy/data/{path}"), json!({ "data": { "k": path } })).await;
+        }
+        assert_eq!(call(worker, "LIST", "m/metadata/").await.1["keys"], json!(["a", "b", "c", "c/", "d"]));
+        let found = post(worker, "secrets/search", &json!({ "prefix": "openbao+kv2://m/" })).await.1;
+        assert_eq!(found["secrets"].as_array().unwrap().len(), paths.len(), "{found}");
+        let plan = start(worker, "plan").await.1["data"].take();
+        assert_eq!((&plan["secrets"], &plan["lacking"]), (&json!(7), &json!(["read on `config`"])));
+        assert_eq!(step(worker, "copy").await["secrets"], 7);
+        assert_eq!(step(worker, "verify").await["secrets"], 7);
+
+        // The switch would drop settings that it cannot read.
+        let (status, response) = start(worker, "switch").await;
+        assert!(status == 400 && response.to_string().contains("`config`"), "{response}");
+        let policy = format!(r#"{policy} path "secret/config" {{ capabilities = ["read"] }}"#);
+        store.post("sys/policies/acl/keyward", &json!({ "policy": policy }).to_string());
+        assert_eq!(step(worker, "switch").await["here"], true);
+        for path in paths {
+            assert_eq!(call(worker, "GET", &format!("m/data/{path}")).await.1["data"]["k"], path);
+        }
+    });
+}
+
+#[test]
+fn settings_follow_the_switch_and_the_way_back() {
+    with_external_store(async |worker, store| {
+        put(worker, "sys/mounts/m", store.mount_body("secret")).await;
+        put(worker, "m/config", json!({ "cas_required": true, "max_versions": 2, "delete_version_after": "3h" })).await;
+        put(worker, "m/metadata/own", json!({ "max_versions": 3, "metadata_cas_required": true })).await;
+        let config = call(worker, "GET", "legacy/config").await.1;
+        let plan = start(worker, "plan").await.1["data"].take();
+        assert_eq!((&plan["settings"], &plan["own_settings"]), (&config, &json!(1)));
+        step(worker, "copy").await;
+        assert_eq!(start(worker, "verify").await.1["data"]["settings"], config);
+        step(worker, "verify").await;
+        assert_eq!(step(worker, "switch").await["settings"], config);
+        assert_eq!(call(worker, "GET", "m/config").await.1, config);
+        assert_eq!(post(worker, "m/data/a", &json!({ "data": {} })).await.0, 400, "`cas` is required");
+        assert_eq!(keyward_secrets::migration::previous_mounts(worker).unwrap().len(), 1, "its session is renewed");
+
+        // The store would remove these versions under its own limits.
+        put(worker, "m/config", json!({ "cas_required": false, "max_versions": 4 })).await;
+        let version = call(worker, "GET", "m/metadata/own").await.1["current_metadata_version"].take();
+        let own = json!({ "max_versions": 6, "cas_required": true, "metadata_cas": version });
+        put(worker, "m/metadata/own", own).await;
+        for (path, count) in [("a", 4), ("own", 6)] {
+            for cas in 0..count {
+                put(worker, &format!("m/data/{path}"), json!({ "data": { "k": cas }, "options": { "cas": cas } }))
+                    .await;
+            }
+        }
+        put(worker, "legacy/config", json!({ "max_versions": 1, "delete_version_after": "5h" })).await;
+        let refused = step(worker, "back").await;
+        assert_eq!((&refused["here"], &refused["notes"][0]["path"]), (&json!(true), &json!("config")), "{refused}");
+        put(worker, "legacy/config", json!({ "max_versions": 2 })).await;
+        assert_eq!(step(worker, "back").await["here"], false);
+        let config = call(worker, "GET", "legacy/config").await.1;
+        let values = ["cas_required", "max_versions", "delete_version_after"].map(|name| config[name].clone());
+        assert_eq!(values, [json!(false), json!(4), json!("5h0m0s")]);
+        assert_eq!(call(worker, "GET", "legacy/metadata/own").await.1["cas_required"], true);
+        for path in ["a", "own"] {
+            assert_eq!(call(worker, "GET", &format!("legacy/data/{path}?version=1")).await.1["data"]["k"], 0, "{path}");
+        }
+    });
+}
+
+#[test]
+fn kv1_mount_migrates_and_returns() {
+    with_external_store(async |worker, store| {
+        mount_kv1(worker, store).await;
+        let rows = || [Table::Entries, Table::Folders, Table::Works].map(|table| worker.reader().count(table).unwrap());
+        let before = rows();
+        let value = async |path: &str| call(worker, "GET", path).await.1["k"].take();
+        for path in ["a", "both", "f/gone", "f/removed", "theirs"] {
+            put(worker, &format!("there/{path}"), json!({ "k": path })).await;
+        }
+        assert_eq!(start(worker, "plan").await.1["data"]["versions"], 5);
+        assert_eq!(step(worker, "copy").await["copied"], 5);
+        assert_eq!(step(worker, "verify").await["notes"], json!([]));
+        put(worker, "there/a", json!({ "k": "newer" })).await;
+        call(worker, "DELETE", "there/f/gone").await;
+        assert_eq!(step(worker, "verify").await["notes_in_all"], 2);
+        let switched = step(worker, "switch").await;
+        assert_eq!(["here", "copied", "removed"].map(|name| switched[name].clone()), [json!(true), json!(1), json!(1)]);
+        // The credentials for the store are not among the secrets.
+        assert_eq!(call(worker, "LIST", "m/").await.1["keys"], json!(["a", "both", "f/", "theirs"]));
+        assert_eq!(value("m/a").await, "newer");
+
+        for (path, text) in
+            [("m/a", "ours"), ("m/new", "ours"), ("m/both", "ours"), ("there/both", "x"), ("there/theirs", "x")]
+        {
+            put(worker, path, json!({ "k": text })).await;
+        }
+        call(worker, "DELETE", "m/f/removed").await;
+        let refused = step(worker, "back").await;
+        assert_eq!((&refused["notes_in_all"], &refused["notes"][0]["path"]), (&json!(1), &json!("both")), "{refused}");
+        assert_eq!(value("there/a").await, "newer", "nothing was changed");
+        put(worker, "there/both", json!({ "k": "ours" })).await;
+        assert_eq!(step(worker, "back").await["here"], false);
+        assert_eq!(call(worker, "LIST", "there/").await.1["keys"], json!(["a", "both", "new", "theirs"]));
+        assert_eq!([value("there/a").await, value("there/new").await, value("m/theirs").await], ["ours", "ours", "x"]);
+        assert_eq!(step(worker, "cancel").await["state"], "none");
+        assert_eq!((rows(), value("m/a").await), (before, json!("ours")));
+
+        // An upgrade removes the entries, which must not count as deletions.
+        step(worker, "copy").await;
+        step(worker, "switch").await;
+        put(worker, "sys/mounts/m/tune", json!({ "options": { "version": "2" } })).await;
+        assert_eq!(call(worker, "LIST", "m/metadata/").await.1["keys"], json!(["a", "both", "new", "theirs"]));
+        assert_eq!(step(worker, "back").await["here"], true);
+        assert_eq!(value("there/a").await, "ours");
+        assert_eq!(step(worker, "finish").await["state"], "none");
+        assert_eq!(rows()[2], before[2]);
+    });
+}
+
+/// Runs one operation. Returns its status, or the code of its error.
+async fn bulk(worker: &Rc<Worker>, token: &str, operation: Value) -> String {
+    let body = json!({ "operations": [operation], "continue_on_error": true }).to_string();
+    let result = send_request(worker, token, "POST", "bulk", &body).await.1["results"][0].take();
+    let unchanged = result.get("unchanged").map(|_| "unchanged");
+    unchanged.or(result["code"].as_str()).or(result["status"].as_str()).unwrap().to_owned()
+}
+
+#[test]
+fn copies_from_and_to_kv1() {
+    with_external_store(async |worker, store| {
+        mount_kv1(worker, store).await;
+        put(worker, "sys/mounts/one", json!({ "type": "kv" })).await;
+        // The beginning of the URIs and of the paths of each kind of mount.
+        let mounts = [
+            ("keyward+kv2://one", "one"),
+            ("openbao+kv2://m", "m"),
+            ("keyward+kv2://secret", "secret/data"),
+            ("openbao+kv2://legacy", "legacy/data"),
+        ];
+        let body = |path: &str, text: &str| match path.contains("/data") {
+            true => json!({ "data": { "k": text } }),
+            false => json!({ "k": text }),
+        };
+        for (nth, (from, source)) in mounts.into_iter().enumerate() {
+            for (to, destination) in mounts {
+                put(worker, &format!("{source}/from"), body(source, "first")).await;
+                let mut copy = json!({ "op": "copy", "from": format!("{from}/from"), "to": format!("{to}/to/{nth}") });
+                assert_eq!(bulk(worker, "root", copy.clone()).await, "done", "{copy}");
+                assert_eq!(bulk(worker, "root", copy.clone()).await, "unchanged", "{copy}");
+                put(worker, &format!("{source}/from"), body(source, "second")).await;
+                assert_eq!(bulk(worker, "root", copy.clone()).await, "CAS_MISMATCH", "{copy}");
+                copy["expected_version"] = Value::Null;
+                assert_eq!(bulk(worker, "root", copy.clone()).await, "done", "{copy}");
+                let mut found = call(worker, "GET", &format!("{destination}/to/{nth}")).await.1;
+                found.as_object_mut().unwrap().remove("metadata");
+                assert_eq!(found, body(destination, "second"), "{copy}");
+            }
+            let found = post(worker, "secrets/search", &json!({ "prefix": format!("{from}/to/") })).await.1;
+            assert_eq!(found["secrets"].as_array().unwrap().len(), nth + 1, "{found}");
+        }
+
+        let operation = |op: &str, from: &str, to: &str| {
+            let uri =
+                |name: &str| format!("{}+kv2://{name}", if name.starts_with("m/") { "openbao" } else { "keyward" });
+            json!({ "op": op, "from": uri(from), "to": uri(to) })
+        };
+        let policy = r#"path "one/from" { capabilities = ["read"] } path "one/new/*" { capabilities = ["create"] }
+            path "one/data/*" { capabilities = ["read", "create"] }
+            path "one/strict" { capabilities = ["create"] denied_parameters = { k = ["second"] } }"#;
+        let limited = token_with(worker, policy).await;
+        let classified = json!({ "classification": 3 });
+        let id = call(worker, "GET", "secret/aliases/to/1").await.1["secret_id"].take();
+        let path = format!("secrets/{}/classification", id.as_str().unwrap());
+        assert_eq!(send_request(worker, "root", "PUT", &path, &classified.to_string()).await.0, 200);
+        for (token, op, from, to, result) in [
+            (limited, "copy", "one/from", "one/new/a", "done"),
+            (limited, "copy", "one/to/0", "one/new/b", "ACCESS_DENIED"),
+            (limited, "copy", "one/from", "one/other", "ACCESS_DENIED"),
+            (limited, "copy", "one/from", "one/strict", "ACCESS_DENIED"),
+            (limited, "move", "one/from", "one/new/b", "ACCESS_DENIED"),
+            ("root", "copy", "secret/to/1", "one/x", "ACCESS_DENIED"),
+            ("root", "copy", "one/none", "one/x", "SECRET_NOT_FOUND"),
+            ("root", "copy", "one/from?version=1", "one/x", "PROVIDER_NOT_SUPPORTED"),
+            ("root", "move", "secret/from", "one/x", "PROVIDER_NOT_SUPPORTED"),
+            ("root", "move", "m/from", "secret/x", "PROVIDER_NOT_SUPPORTED"),
+            ("root", "move", "one/from", "secret/x", "done"),
+            ("root", "move", "one/to/0", "secret/x", "unchanged"),
+        ] {
+            assert_eq!(bulk(worker, token, operation(op, from, to)).await, result, "{op} {from} {to}");
+        }
+        for path in ["one/from", "one/to/0"] {
+            assert_eq!(call(worker, "GET", path).await.0, 404);
+        }
+        let delete = json!({ "op": "delete", "uri": "keyward+kv2://one/to/1" });
+        assert_eq!(bulk(worker, "root", delete).await, "PROVIDER_NOT_SUPPORTED");
+    });
+}
+
+#[test]
+fn rejects_a_token_with_a_use_limit() {
+    with_external_store(async |worker, store| {
+        let policy = json!({ "policy": r#"path "secret/*" { capabilities = ["read"] }"# });
+        store.post("sys/policies/acl/keyward", &policy.to_string());
+        store.post("auth/token/create", r#"{"id":"counted","policies":["keyward"],"num_uses":10}"#);
+        let (status, response) = post(worker, "sys/mounts/legacy/store", &json!({ "token": "counted" })).await;
+        assert!(status == 400 && response.to_string().contains("use limit"), "{response}");
+    });
+}
+
+/// A gateway in front of `store` that passes every request on, and answers writes with 504.
+fn gateway(store: &Store) -> String {
+    let (listener, target) = (TcpListener::bind("127.0.0.1:0").unwrap(), store.address().replace("http://", ""));
+    let address = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let (mut request, mut byte) = (String::new(), [0]);
+            while !request.ends_with("\r\n\r\n") && client.read_exact(&mut byte).is_ok() {
+                request.push(byte[0].into());
+            }
+            let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            let mut body = vec![0; length.unwrap_or(0)];
+            client.read_exact(&mut body).unwrap();
+            let (mut upstream, mut response) = (TcpStream::connect(&target).unwrap(), Vec::new());
+            let head = request.replacen("\r\n", "\r\nconnection: close\r\n", 1);
+            upstream.write_all(&[head.as_bytes(), &body].concat()).unwrap();
+            upstream.read_to_end(&mut response).unwrap();
+            let timeout = b"HTTP/1.1 504 Gateway Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+            client.write_all(if request.starts_with("GET") { &response } else { timeout }).unwrap();
+        }
+    });
+    address
+}
+
+#[test]
+fn write_behind_a_gateway_timeout_has_an_unknown_outcome() {
+    with_external_store(async |worker, store| {
+        let mut body = store.mount_body("secret");
+        body["store"]["address"] = json!(gateway(store));
+        put(worker, "sys/mounts/m", body).await;
+        let (status, response) = post(worker, "m/data/a", &json!({ "data": { "k": "v" } })).await;
+        assert!(status == 503 && response.to_string().contains("may have been done"), "{response}");
+        let record = records(worker).pop().unwrap().to_string();
+        assert!(record.contains(r#""UNAVAILABLE""#), "{record}");
+        let set = json!({ "op": "set", "uri": "openbao+kv2://m/a#k", "value": "w" });
+        assert_eq!(bulk(worker, "root", set).await, "UNAVAILABLE");
+        assert_eq!(call(worker, "GET", "legacy/data/a").await.1["metadata"]["version"], 2, "each was sent once");
+    });
+}
