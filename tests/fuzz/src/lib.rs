@@ -124,10 +124,11 @@ pub fn path(bytes: &[u8]) {
     }
 }
 
-/// Fuzzes the parsers for backup destinations, backup file names and S3 credentials files.
+/// Fuzzes the parsers for backup destinations, backup file names, S3 credentials files and S3 responses.
 pub fn destination(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     keyward_outbound::s3::Credentials::parse(&text, "default").ok();
+    drop(keyward_outbound::s3::Element::parse(bytes));
     assert!(Name::parse(&text).is_none() || !text.contains('/'), "{text}: the name escapes its directory");
     if let Ok(location) = Location::try_from(text.into_owned()) {
         assert_eq!(Location::try_from(location.to_string()), Ok(location));
@@ -137,7 +138,8 @@ pub fn destination(bytes: &[u8]) {
 fn destination_texts() -> Vec<Vec<u8>> {
     let name = Name::new(Timestamp(0), Id([1; 16]), false).to_string();
     let credentials = "[default]\naws_access_key_id = a\naws_secret_access_key = 'b'\n";
-    ["s3://bucket/a/b", "/var/backups", &name, credentials].map(Vec::from).into()
+    let listing = "<?xml version='1.0'?><L xmlns='x'><C><Key>a&amp;&#34;<![CDATA[b]]></Key><Size/></C></L>";
+    ["s3://bucket/a/b", "/var/backups", &name, credentials, listing].map(Vec::from).into()
 }
 
 /// Fuzzes JSON and form bodies, and the coercion of their fields.
