@@ -42,7 +42,10 @@ func (g generator) names(c *chain) {
 			in, out := permitted(bases()...), excluded(bases()...)
 			one.set(nameConstraints, g.oneIn(2), pick(g, sequence(in), sequence(out), sequence(in, out)))
 		}
-		if one == c.leaf || g.oneIn(6) {
+		// Go misses a cycle through certificates of one CA with and without alternative names, and spends its
+		// signature checks there.
+		isReissued := slices.ContainsFunc(c.all(), func(other *cert) bool { return other != one && other.key == one.key })
+		if one == c.leaf || !isReissued && g.oneIn(6) {
 			one.set(altNames, g.oneIn(4), sequence(g.some(2, func() []byte { return g.name(form()) })...))
 		}
 	}
