@@ -26,10 +26,8 @@ async fn assert_serves(cluster: &Cluster) {
 async fn await_measured(cluster: &Cluster, node: u64, round_trip_ms: u128) {
     let expected = round_trip_ms * 3 / 4..round_trip_ms * 3 / 2 + 30;
     eventually("the round trips are measured", || {
-        let mut others = cluster.node(node).members().into_iter().filter(|member| member.node != node);
-        others
-            .all(|member| member.link.round_trip.is_some_and(|time| expected.contains(&time.as_millis())))
-            .then_some(())
+        let round_trips = cluster.node(node).members().into_iter().filter_map(|member| member.link.round_trip);
+        (round_trips.filter(|time| expected.contains(&time.as_millis())).count() == ALL.len() - 1).then_some(())
     })
     .await;
 }
