@@ -183,8 +183,8 @@ impl Collector {
         self.0.register_with_unit("disk_size", "Size of the data file system", Unit::Bytes, size);
     }
 
-    /// Adds the leader's view of the other members. A leader that lost quorum reports it too, to show which members are
-    /// unresponsive.
+    /// Adds the round trips to the other members, and the leader's view of them. A leader that lost quorum reports it
+    /// too, to show which members are unresponsive.
     fn members(&mut self, worker: &Worker, status: &Status) {
         let (lag, silence) =
             (Family::<Labels, U64Gauge>::default(), Family::<Labels, Gauge<f64, AtomicU64>>::default());

@@ -30,7 +30,9 @@ fn prometheus_scrapes_a_cluster() {
     assert!(sample(&texts[1], "keyward_requests_passed_on_total") >= 1.0, "{}", texts[1]);
     assert!(sample(&texts[0], "keyward_requests_taken_total") >= 1.0, "{}", texts[0]);
     assert!(sample(&texts[1], "keyward_read_points_total") >= 1.0, "{}", texts[1]);
-    assert!(texts[0].contains(&format!("name=\"node{follower}\"")) && !texts[1].contains("name=\""), "{}", texts[0]);
+    assert!(texts[0].contains(&format!("name=\"node{follower}\"")), "{}", texts[0]);
+    let mut of_members = texts[1].lines().filter(|line| line.contains("name=\""));
+    assert!(of_members.all(|line| line.starts_with("keyward_member_round_trip_seconds{")), "{}", texts[1]);
     assert!(texts[1].contains("keyward_certificate_end_seconds{of=\"node\"}"), "{}", texts[1]);
     let plain = plain(&mut cluster.client(leader).with_token(&token));
     assert_eq!(names(&plain), documented(), "the Prometheus text format has the same metrics");
@@ -46,6 +48,7 @@ fn prometheus_scrapes_a_cluster() {
     prometheus.wait("sum(keyward_leads)", 1.0);
     prometheus.wait("count(keyward_committed_index > 0)", 2.0);
     prometheus.wait("count(keyward_member_silence_seconds < 5)", 1.0);
+    prometheus.wait("count(keyward_member_round_trip_seconds < 5)", 2.0);
     prometheus.wait("min(keyward_build_info)", 1.0);
     let taken = "sum(keyward_requests_taken_total)";
     let before = prometheus.value(taken).unwrap();
