@@ -138,44 +138,30 @@ impl Directive {
         let is_go_syntax = self.verb == 'v' && self.options.contains('#');
         let (verb, scalar) = match (value, self.verb) {
             (_, 'T') => ('s', string(type_name(value))),
-            (Value::List(items), _) if !is_go_syntax => {
-                output.push('[');
-                for (at, item) in items.iter().enumerate() {
-                    output.extend((at > 0).then_some(' '));
-                    self.write(output, item)?;
-                }
-                output.push(']');
-                return Ok(());
-            }
-            (Value::Map(map), _) if !is_go_syntax => {
-                output.push_str("map[");
-                for (at, (key, member)) in map.members().into_iter().enumerate() {
-                    output.extend((at > 0).then_some(' '));
-                    self.write(output, &Value::Text(key))?;
-                    output.push(':');
-                    self.write(output, &member)?;
-                }
-                output.push(']');
-                return Ok(());
-            }
+            (Value::List(_) | Value::Map(_), _) => return self.write_collection(output, value, is_go_syntax),
             (Value::Text(text) | Value::Number(text), 's' | 'v') if self.options.is_empty() => {
                 output.push_str(text);
                 return check_size(output.len());
             }
             (Value::Text(text) | Value::Number(text), 's' | 'v' | 'q' | 'x' | 'X') => match self.verb {
                 'v' if is_go_syntax => ('s', string(&quote(text))),
-                'q' if is_plain => ('s', string(&quote(text))),
+                'q' if !self.options.contains(['#', '.']) => ('s', string(&self.escape_unicode(&quote(text)))),
+                'x' | 'X' if self.options == " " => {
+                    let pairs = text.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ");
+                    ('s', string(&if self.verb == 'X' { pairs.to_uppercase() } else { pairs }))
+                }
                 'x' if is_plain => ('s', string(&hex::encode(text.to_bytes()))),
                 'X' if is_plain => ('s', string(&hex::encode_upper(text.to_bytes()))),
                 'v' => ('s', string(text)),
                 verb => (verb, string(text)),
             },
             (Value::Absent(_) | Value::Null, 'v') => ('s', string("<nil>")),
+            (Value::Int(code), 'c' | 'q' | 'U') => (self.verb, Scalar::Int(*code)),
             (Value::Bool(is), 'v' | 't') => ('t', Scalar::Bool(*is)),
             (Value::Int(_) | Value::Float(_), 'e' | 'E' | 'f' | 'F' | 'g' | 'G') => {
                 (if self.verb == 'F' { 'f' } else { self.verb }, Scalar::Float(value.float()?))
             }
-            (Value::Int(_) | Value::Float(_), 'v' | 'd' | 'b' | 'o' | 'x' | 'X' | 'c' | 'U') if value.int().is_ok() => {
+            (Value::Int(_) | Value::Float(_), 'v' | 'd' | 'b' | 'o' | 'x' | 'X') if value.int().is_ok() => {
                 (if self.verb == 'v' { 'd' } else { self.verb }, Scalar::Int(value.int()?))
             }
             (Value::Float(number), 'v') if is_plain => ('s', string(&float(*number, -4..6, 2))),
@@ -195,6 +181,37 @@ impl Directive {
             }
         }
         check_size(output.len())
+    }
+
+    /// The directive applies to each item, key and member.
+    fn write_collection(&self, output: &mut String, value: &Value, is_go_syntax: bool) -> Result<(), String> {
+        let (start, entries): (_, Vec<_>) = match value {
+            Value::Map(map) => ("map", map.members().into_iter().map(|(key, member)| (Some(key), member)).collect()),
+            other => ("", other.list()?.iter().map(|item| (None, item.clone())).collect()),
+        };
+        let [start, open, separator, close] =
+            if is_go_syntax { [type_name(value), "{", ", ", "}"] } else { [start, "[", " ", "]"] };
+        output.extend([start, open]);
+        for (at, (key, entry)) in entries.into_iter().enumerate() {
+            output.push_str(if at > 0 { separator } else { "" });
+            if let Some(key) = key {
+                self.write(output, &Value::Text(key))?;
+                output.push(':');
+            }
+            self.write(output, &entry)?;
+        }
+        output.push_str(close);
+        Ok(())
+    }
+
+    /// With the flag `+`, a quoted string has only ASCII.
+    fn escape_unicode(&self, quoted: &str) -> String {
+        let escape = |c: char| match u32::from(c) {
+            _ if c.is_ascii() || !self.options.contains('+') => c.to_string(),
+            code @ ..=0xffff => format!("\\u{code:04x}"),
+            code => format!("\\U{code:08x}"),
+        };
+        quoted.chars().map(escape).collect()
     }
 }
 

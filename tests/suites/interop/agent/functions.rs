@@ -14,6 +14,7 @@ const TEMPLATES: &[&str] = &[
     r#"{{ $j := parseJSON `{"a":[1,2.5,1e30,1e-7]}` }}{{ toJSON $j }} {{ toYAML $j }} {{ toTOML $j }} {{ $j }} {{ index $j.a 0 | divide 2 }} {{ sprig_fromJson "[true]" }} {{ parseJSON "" }}"#,
     r#"{{ range $s }}{{ printf "%q %x" . . }} {{ len . }} {{ urlquery . }} {{ html . }} {{ sprig_quote . }} {{ toUpper . }}{{ end }} {{ js "<a'b>" }}"#,
     r#"{{ printf "%q %s %v %q %4s %x" $d.hosts $d.hosts $d.tables $d.pool $d.hosts $d.hosts }} {{ printf "%[2]s %[1]q %%" "a" "b" }}"#,
+    r#"{{ printf "%+q %#q % x % X %5q %q %U %+v %#v" "é🔑" "a" "az" "az" "a" 65 65 $d.hosts $d.pool }} {{ printf "%#v" $d.hosts }}"#,
     r#"{{ printf "%05d %+d %x %#o %c %.2f %8.3e %g %v %t %*d|%-*d|%.1s %T %#v" 42 1 255 8 65 2.5 1234.5 0.5 0.00001 true 3 1 3 1 "ab" "a" "b" }} {{ print 1 2 "a" 3 }}{{ println 1 "a" }}"#,
     r#"{{ $d.user | regexReplaceAll "(a)(?P<x>n+)" "${x}-$1$$" }} {{ "é1 _" | regexReplaceAll `\w` "x" }} {{ "a{b}[c]<" | regexReplaceAll `{b}|[[\]]|\<` "" }} {{ "a.b" | regexReplaceAll `\Q.\E|x*` "-" }} {{ regexMatch `^[[:alpha:]\d]{2,3}$` $d.user }}"#,
     r#"{{ sprig_regexReplaceAll "a(.)" "abac" "$1" }} {{ sprig_regexReplaceAllLiteral "a" "ab" "$1" }} {{ sprig_regexFind "[0-9]+" "a12b3" }} {{ sprig_regexFindAll "[0-9]" "123" 2 }}"#,
