@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use keyward_api::bulk::{BulkResponse, OperationResult, SearchPage};
 use keyward_api::decode;
-use keyward_sdk::Client;
+use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 
 use crate::command::secret::{self, Parts};
@@ -88,7 +88,13 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
     let at = |name: &str| Parts::default().uri_at(client, name);
     let (from, to) = (at(&transfer.from)?, at(&transfer.to)?);
     let operation = action.of(transfer, &from.to_string(), &to.to_string());
-    let response = client.post("bulk", &json!({ "operations": [operation] }))?;
+    let response = match client.post("bulk", &json!({ "operations": [operation] })) {
+        // Nothing ran. As the result of its operation, the refusal comes with its reason.
+        Err(Error::Refused(refusal)) if refusal.is("PROVIDER_NOT_SUPPORTED") => {
+            client.post("bulk", &json!({ "operations": [operation], "continue_on_error": true }))?
+        }
+        response => response?,
+    };
     let raw = response.decode::<BulkResponse>().results.into_iter().next().unwrap_or_default();
     let result: &OperationResult = &decode(&raw);
     let (from, to) = (trim(&transfer.from), trim(&transfer.to));
@@ -117,6 +123,9 @@ fn why(result: &OperationResult) -> String {
     };
     if result.code.as_deref() == Some("CAS_MISMATCH") {
         return format!("the destination has a different value; -overwrite writes a new version{stage}");
+    }
+    if result.code.as_deref() == Some("PROVIDER_NOT_SUPPORTED") && !result.detail.is_empty() {
+        return format!("{}{stage}", result.detail);
     }
     format!("{}{detail}{stage}", result.title)
 }
