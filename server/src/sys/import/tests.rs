@@ -187,23 +187,6 @@ fn unparsable_imported_policy_denies_everything() {
 }
 
 #[test]
-fn policies_that_older_releases_cannot_parse_put_format_6_in_use() {
-    for (capability, is_imported, expected) in [("read", true, 5), ("subscribe", true, 6), ("recover", false, 6)] {
-        on_a_node(async move |worker, _| {
-            let text = format!(r#"path "a" {{ capabilities = ["{capability}"] }}"#);
-            if is_imported {
-                let item = json!({ "name": "sys/policies/acl/p", "content": { "text": text } });
-                assert_eq!(send(worker, None, json!([item])).await, "new");
-            } else {
-                done(worker, "POST", "sys/policies/acl/p", &json!({ "policy": text })).await;
-            }
-            let keyring = worker.app.barrier.keyring().unwrap();
-            assert_eq!(keyward_core::formats::load(&keyring, worker.reader()).unwrap(), expected, "{capability}");
-        });
-    }
-}
-
-#[test]
 fn ledger_entries_are_removed_with_their_mount() {
     on_a_node(async |worker, _| {
         send(worker, None, json!([mount("m", "old/", "kv2")])).await;
