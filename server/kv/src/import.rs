@@ -110,6 +110,7 @@ impl ImportedVersion {
             disabled_at: None,
             created_by: None,
             deleted_by: None,
+            expires: None,
             destroyed_by: None,
         }
     }

@@ -13,6 +13,8 @@ mod attribution;
 
 mod versions;
 
+mod expiry;
+
 mod metadata;
 
 mod lifecycle;
@@ -34,7 +36,7 @@ pub use attribution::{ACTOR_BYTES_MAX, Attribution, Client, Operation};
 pub use config::{ConfigChange, KvConfig};
 pub use import::{Imported, ImportedVersion};
 pub use lifecycle::{ALIASES_MAX, Demote, Disable, Expected, LifecycleError, Scope, is_alias};
-pub use metadata::{CustomMetadata, MetadataChange, Verb};
+pub use metadata::{CustomMetadata, DESCRIPTION, MetadataChange, Verb, is_label_value};
 pub use record::{Aliases, Deletion, Pointer, RecordError, Resolution, SecretRecord, Selector, Status, Version};
 pub use value::{from_stored, is_same, to_stored, with_entry};
 pub use versions::{NewVersion, Written, cas_parameter};

@@ -23,6 +23,9 @@ pub enum LifecycleError {
     /// The version is soft-deleted.
     #[error("version is deleted; undelete it first")]
     Deleted,
+    /// The version is past its expiry.
+    #[error("version {0} has expired and cannot be used again; write a new one")]
+    Expired(u64),
     /// `next` or a custom alias points to the version.
     #[error("an alias points to the version; move it first")]
     Referenced,
@@ -106,6 +109,7 @@ impl SecretRecord {
         expected.check(self, "current")?;
         let version = self.version(number).ok_or(LifecycleError::VersionNotFound(number))?;
         match version.status_at(now) {
+            _ if version.is_expired(now) => return Err(LifecycleError::Expired(number)),
             Status::Pending | Status::Previous if version.is_deleted(now) => return Err(LifecycleError::Deleted),
             Status::Pending | Status::Previous => {}
             Status::Current => return Ok(()),
@@ -139,6 +143,7 @@ impl SecretRecord {
         }
         let version = self.version(number).ok_or(LifecycleError::VersionNotFound(number))?;
         match (version.status_at(now), name) {
+            _ if version.is_expired(now) => return Err(LifecycleError::Expired(number)),
             (Status::Pending, _) => {}
             (Status::Current | Status::Previous, other) if other != "next" => {}
             (status, _) => return Err(LifecycleError::StateConflict(status)),
@@ -201,6 +206,7 @@ impl SecretRecord {
         let is_current = self.current_number() == number;
         let version = self.version_mut(number).ok_or(LifecycleError::VersionNotFound(number))?;
         match version.status_at(now) {
+            _ if version.is_expired(now) => return Err(LifecycleError::Expired(number)),
             Status::Disabled => {}
             status => return Err(LifecycleError::StateConflict(status)),
         }
@@ -271,6 +277,9 @@ impl SecretRecord {
             let version = self.version(number).ok_or(LifecycleError::VersionNotFound(number))?;
             if version.status == Status::Destroyed {
                 return Err(LifecycleError::StateConflict(Status::Destroyed));
+            }
+            if version.is_expired(now) {
+                return Err(LifecycleError::Expired(number));
             }
         }
         let numbers = self.numbers(scope);

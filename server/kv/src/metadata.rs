@@ -14,6 +14,14 @@ const KEYS_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 128;
 const VALUE_BYTES_MAX: usize = 512;
 
+/// The key of the custom metadata that holds a secret's description.
+pub const DESCRIPTION: &str = "description";
+
+/// Returns whether `text` may be a value of the custom metadata.
+pub fn is_label_value(text: &str) -> bool {
+    (1..=VALUE_BYTES_MAX).contains(&text.len()) && text.chars().all(is_printable)
+}
+
 /// How a request changes the settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verb {

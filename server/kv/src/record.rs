@@ -11,9 +11,11 @@ use super::attribution::{self, Attribution, StoredAttributions};
 
 /// The first byte of an encoded record, which identifies the layout.
 ///
-/// In this layout the record is followed by its attributes, then by its attributions.
-const FORMAT: u8 = 4;
-/// The previous layout: the record is followed by its attributions.
+/// In this layout the record is followed by its attributes, the expiries of its versions, and its attributions.
+const FORMAT: u8 = 5;
+/// The fourth layout: the record is followed by its attributes, then by its attributions.
+const FORMAT_WITHOUT_EXPIRIES: u8 = 4;
+/// The third layout: the record is followed by its attributions.
 const FORMAT_WITHOUT_ATTRIBUTES: u8 = 3;
 /// The second layout: nothing follows the record.
 const FORMAT_UNATTRIBUTED: u8 = 2;
@@ -80,6 +82,9 @@ pub struct Version {
     /// Attribution of the soft deletion; `None` if unknown or if the version expired.
     #[serde(skip)]
     pub deleted_by: Option<Arc<Attribution>>,
+    /// When it ends for good. Its `deletion` is never later, so a read need not look here.
+    #[serde(skip)]
+    pub expires: Option<Timestamp>,
     /// Attribution of the destruction, if known.
     #[serde(skip)]
     pub destroyed_by: Option<Arc<Attribution>>,
@@ -206,8 +211,10 @@ impl SecretRecord {
         let stored = StoredAttributions::of(self);
         // Use the oldest layout that can represent the record, so that nodes not yet upgraded can read it.
         let done = self.versions.iter().any(|version| matches!(version.deletion, Deletion::Done(_)));
-        let has_attributes = self.attributes != Attributes::UNSET;
+        let expiries = self.expiries();
+        let has_attributes = self.attributes != Attributes::UNSET || !expiries.is_empty();
         out.push(match (has_attributes, &stored, done) {
+            (true, _, _) if expiries.is_empty() => FORMAT_WITHOUT_EXPIRIES,
             (true, _, _) => FORMAT,
             (false, Some(_), _) => FORMAT_WITHOUT_ATTRIBUTES,
             (false, None, true) => FORMAT_UNATTRIBUTED,
@@ -216,6 +223,9 @@ impl SecretRecord {
         let mut out = postcard::to_extend(self, out).map_err(|_| RecordError::Malformed)?;
         if has_attributes {
             out = postcard::to_extend(&self.attributes, out).map_err(|_| RecordError::Malformed)?;
+        }
+        if !expiries.is_empty() {
+            out = postcard::to_extend(&expiries, out).map_err(|_| RecordError::Malformed)?;
         }
         if let Some(stored) = stored {
             out = postcard::to_extend(&stored, out).map_err(|_| RecordError::Malformed)?;
@@ -255,12 +265,19 @@ impl SecretRecord {
             [] => return Err(RecordError::Malformed),
         };
         let (mut record, mut rest): (Self, _) = postcard::take_from_bytes(body).map_err(|_| RecordError::Malformed)?;
-        if format == FORMAT {
+        if format >= FORMAT_WITHOUT_EXPIRIES {
             (record.attributes, rest) = postcard::take_from_bytes(rest).map_err(|_| RecordError::Malformed)?;
+        }
+        if format == FORMAT {
+            let expiries: BTreeMap<u64, Timestamp>;
+            (expiries, rest) = postcard::take_from_bytes(rest).map_err(|_| RecordError::Malformed)?;
+            for (number, at) in expiries {
+                record.version_mut(number).ok_or(RecordError::Malformed)?.expires = Some(at);
+            }
         }
         match format {
             FORMAT_WITHOUT_ATTRIBUTES => Ok((record, Some(rest))),
-            FORMAT => Ok((record, Some(rest).filter(|rest| !rest.is_empty()))),
+            FORMAT_WITHOUT_EXPIRIES | FORMAT => Ok((record, Some(rest).filter(|rest| !rest.is_empty()))),
             _ if rest.is_empty() => Ok((record, None)),
             _ => Err(RecordError::Malformed),
         }
@@ -411,6 +428,7 @@ mod tests {
             disabled_at: None,
             created_by: None,
             deleted_by: None,
+            expires: None,
             destroyed_by: None,
         }
     }
@@ -477,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_use_newest_layout() {
+    fn attributes_use_fourth_layout() {
         let mut record = record();
         let plain = record.encode().unwrap();
         for (classification, owner_team, egress_only) in
@@ -487,7 +505,7 @@ mod tests {
             for by in [None, Some(Arc::new(Attribution::new("ann", Client::Entity(Id::ZERO), Operation::Update)))] {
                 record.last_updated_by = by;
                 let encoded = record.encode().unwrap();
-                assert_eq!(encoded[0], FORMAT);
+                assert_eq!(encoded[0], FORMAT_WITHOUT_EXPIRIES);
                 assert_eq!(SecretRecord::decode(&encoded).as_ref(), Ok(&record));
                 assert_eq!(SecretRecord::decode_unattributed(&encoded).unwrap().attributes, record.attributes);
                 assert_eq!(SecretRecord::decode(&[&encoded[..], &[0]].concat()), Err(RecordError::Malformed));
@@ -498,6 +516,19 @@ mod tests {
         record.attributes = Attributes::UNSET;
         assert_eq!(record.encode().unwrap(), plain);
         assert_eq!(plain[0], FORMAT_WITHOUT_DONE);
+    }
+
+    #[test]
+    fn expiries_use_newest_layout() {
+        let mut record = record();
+        record.expire(6, Timestamp(1_800_000_000_000_000_000));
+        for by in [None, Some(Arc::new(Attribution::new("ann", Client::Entity(Id::ZERO), Operation::Update)))] {
+            record.last_updated_by = by;
+            let encoded = record.encode().unwrap();
+            assert_eq!(encoded[0], FORMAT);
+            assert_eq!(SecretRecord::decode(&encoded).as_ref(), Ok(&record));
+            assert_eq!(SecretRecord::decode_unattributed(&encoded).unwrap().expiries(), record.expiries());
+        }
     }
 
     #[test]

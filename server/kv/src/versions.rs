@@ -80,6 +80,7 @@ impl SecretRecord {
             disabled_at: None,
             created_by: new.created_by.clone(),
             deleted_by: None,
+            expires: None,
             destroyed_by: None,
         });
         self.last_updated_by = new.created_by;
@@ -162,12 +163,14 @@ impl SecretRecord {
         })
     }
 
-    /// Undeletes versions and restarts `delete_version_after` from `now`, for live versions too. Skips unknown and
-    /// destroyed ones. Returns whether anything changed.
+    /// Undeletes versions and restarts `delete_version_after` from `now`, for live versions too, but not beyond a
+    /// version's expiry. Skips unknown, expired and destroyed ones. Returns whether anything changed.
     pub fn undelete(&mut self, config: &KvConfig, numbers: &[i64], now: Timestamp) -> bool {
         let deletion = config.deletion(self, now);
         self.update_versions(numbers, |version| {
-            let change = version.status != Status::Destroyed && version.deletion != deletion;
+            let deletion = version.expires.map_or(deletion, |at| Deletion::Due(deletion.at_most(at)));
+            let change =
+                version.status != Status::Destroyed && !version.is_expired(now) && version.deletion != deletion;
             if change {
                 version.deletion = deletion;
             }

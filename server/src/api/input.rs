@@ -56,6 +56,14 @@ impl<'a> Members<'a> {
         self.get(name).map(|raw| raw.string().ok_or_else(|| invalid(message))).transpose()
     }
 
+    /// Like [`Members::text`], but null counts as absent.
+    ///
+    /// # Errors
+    /// Fails with `message` if it is neither a string nor null.
+    pub(super) fn text_or_null(self, name: &str, message: &'static str) -> Result<Option<Cow<'a, str>>, Refusal> {
+        if self.get(name).is_some_and(|raw| raw.kind() == Kind::Null) { Ok(None) } else { self.text(name, message) }
+    }
+
     /// Returns a version number (at least 1).
     ///
     /// # Errors

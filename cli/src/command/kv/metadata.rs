@@ -52,6 +52,9 @@ pub(crate) struct Settings {
 pub(crate) struct Change {
     #[command(flatten)]
     settings: Settings,
+    /// What the secret is for: the custom metadata key `description`. An empty text removes it
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
     /// Custom metadata key to remove; may be repeated
     #[arg(long, value_name = "NAME")]
     remove_custom_metadata: Vec<String>,
@@ -155,10 +158,13 @@ fn put(session: &mut Session, settings: &Settings) -> Result<(), CliError> {
 
 fn patch(session: &mut Session, change: &Change) -> Result<(), CliError> {
     let mut body = change.settings.body()?;
-    if !change.remove_custom_metadata.is_empty() {
+    if !change.remove_custom_metadata.is_empty() || change.description.is_some() {
         let labels = body.entry("custom_metadata").or_insert_with(|| json!({}));
         if let Some(labels) = labels.as_object_mut() {
             labels.extend(change.remove_custom_metadata.iter().map(|name| (name.clone(), Value::Null)));
+            if let Some(text) = &change.description {
+                labels.insert("description".into(), if text.is_empty() { Value::Null } else { text.as_str().into() });
+            }
         }
     }
     let client = session.client()?.plain();

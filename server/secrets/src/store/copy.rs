@@ -7,14 +7,15 @@ use keyward_core::authorization::secret::{Authorization, Change, Read, ReadMetad
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{
-    Attributes, CustomMetadata, MetadataChange, Operation, Resolution, SecretRecord, Selector, Status, from_stored,
-    to_stored,
+    Attributes, CustomMetadata, DESCRIPTION, MetadataChange, Operation, Resolution, SecretRecord, Selector, Status,
+    from_stored, to_stored,
 };
 use keyward_model::{Table, Timestamp};
 use keyward_providers::Fault;
 use keyward_providers::kv::Value;
 use keyward_state::Draft;
 
+use super::lifecycle::expiry;
 use super::write::{self, ChangeError, ChangeOutcome, Writer, append_version, current_cas, live, save};
 use super::{SecretStore, canonical, read, rows};
 
@@ -27,6 +28,8 @@ pub struct History {
     pub readable: Vec<u64>,
     /// The versions that are neither deleted nor destroyed. Disabled ones are among them.
     pub undeleted: Vec<u64>,
+    /// The readable versions that have an expiry.
+    pub expiring: Vec<u64>,
     /// The custom metadata.
     pub labels: BTreeMap<String, String>,
 }
@@ -38,7 +41,16 @@ impl History {
         let undeleted: Vec<u64> = undeleted.map(|version| version.number).collect();
         let is_live = |number: &u64| matches!(record.resolve(Selector::Version(*number), now), Resolution::Live(_));
         let readable = undeleted.iter().copied().filter(is_live).collect();
-        Self { current: record.current_number(), readable, undeleted, labels: record.custom_metadata }
+        let expiring = record.expiries().into_keys().filter(is_live).collect();
+        Self { current: record.current_number(), readable, undeleted, expiring, labels: record.custom_metadata }
+    }
+
+    /// Checks that an external store can take the versions up to `last`.
+    ///
+    /// # Errors
+    /// One of them has an expiry.
+    pub fn check_exportable(&self, last: u64) -> Result<(), Refusal> {
+        if self.expiring.iter().any(|number| *number <= last) { Err(expiry::not_kept()) } else { Ok(()) }
     }
 }
 
@@ -90,7 +102,13 @@ impl SecretStore {
         let live_versions =
             metadata.versions.iter().filter(|version| !version.destroyed && version.deletion.is_none_or(|at| at > now));
         let readable: Vec<u64> = live_versions.map(|version| version.number).collect();
-        Ok(History { current: metadata.current, undeleted: readable.clone(), readable, labels: metadata.custom })
+        Ok(History {
+            current: metadata.current,
+            undeleted: readable.clone(),
+            readable,
+            labels: metadata.custom,
+            ..History::default()
+        })
     }
 
     /// Authorizes reading versions by their numbers, for the reason of `read`.
@@ -146,7 +164,8 @@ impl SecretStore {
             values.push((version.number, value));
         }
         let (labels, classification) = (history.map(|history| history.labels), record.attributes.classification);
-        Ok(Versions { values, current, keep_numbers: all, labels, classification, cas: None })
+        let (description, expiries) = (record.custom_metadata.get(DESCRIPTION).cloned(), record.expiries());
+        Ok(Versions { values, current, keep_numbers: all, labels, description, expiries, classification, cas: None })
     }
 
     /// Like [`SecretStore::take_versions`], for an external store.
@@ -181,7 +200,8 @@ impl SecretStore {
         values.sort_unstable_by_key(|(number, _)| *number);
         read.audit().borrow_mut().version = Some(current);
         let (labels, classification) = (history.map(|history| history.labels), Attributes::UNSET.classification);
-        Ok(Versions { values, current, keep_numbers: all, labels, classification, cas: None })
+        let (description, expiries) = (None, BTreeMap::new());
+        Ok(Versions { values, current, keep_numbers: all, labels, description, expiries, classification, cas: None })
     }
 
     /// A value in its stored form; `None` if the version was deleted or disabled since the history was read.
@@ -228,7 +248,16 @@ fn take_entry(draft: &mut Draft<'_>, read: &Authorization<'_, Read>) -> Result<V
     let key = rows::tree(read)?.key(draft.keyring(), read.path());
     let value = from_stored(draft.get(Table::Entries, &key)?.ok_or(Fault::Absent)?.body);
     let (values, classification) = (vec![(1, to_stored(value.expose()))], Attributes::UNSET.classification);
-    Ok(Versions { values, current: 1, keep_numbers: false, labels: None, classification, cas: None })
+    Ok(Versions {
+        values,
+        current: 1,
+        keep_numbers: false,
+        labels: None,
+        description: None,
+        expiries: BTreeMap::new(),
+        classification,
+        cas: None,
+    })
 }
 
 /// Changing the labels of an existing secret needs the right to its `metadata/` route. A new secret gets them with its first
@@ -276,10 +305,25 @@ impl Writer<'_> {
                 let (key, mut record) = rows::create(draft, self.mount, self.path)?;
                 record.attributes.classification = versions.classification;
                 rows::require_format(draft, &record.attributes)?;
+                if versions.labels.is_none() {
+                    record.custom_metadata = self.description_label(versions)?;
+                }
                 ((key, record), Operation::Create)
             }
         };
         self.append_all(draft, &key, record, operation, versions)
+    }
+
+    /// The source's description as the labels of a new secret. The caller did not ask for it, so a policy that denies
+    /// these labels does not fail the copy.
+    fn description_label(&self, versions: &Versions) -> Result<BTreeMap<String, String>, Refusal> {
+        let Some((text, authorizer)) = versions.description.as_ref().zip(self.authorization.authorizer()) else {
+            return Ok(BTreeMap::new());
+        };
+        let labels = BTreeMap::from([(DESCRIPTION.to_owned(), text.clone())]);
+        let is_denied =
+            authorizer.is_explicitly_denied(self.authorization.mount(), self.path, &Change::set_labels(&labels))?;
+        Ok(if is_denied { BTreeMap::new() } else { labels })
     }
 
     pub(super) fn append_all(
@@ -306,7 +350,11 @@ impl Writer<'_> {
             }
             let status = if *number <= versions.current { Status::Current } else { Status::Pending };
             let (cas, new) = (current_cas(&record), (status, self.caller.attribution(operation)));
-            numbers.push(append_version(draft, &mut record, &self.config, cas, new, value.expose())?);
+            let added = append_version(draft, &mut record, &self.config, cas, new, value.expose())?;
+            if let Some(at) = versions.expiries.get(number) {
+                self.expire(draft, &mut record, added, *at)?;
+            }
+            numbers.push(added);
         }
         save(draft, key, record, numbers)
     }

@@ -1,9 +1,11 @@
-//! Changes of aliases, of the status of versions, and of attributes.
+//! Changes of aliases, of the status of versions, of attributes, and of the description.
+
+pub(super) mod expiry;
 
 use keyward_core::authorization::secret::{Change, Lifecycle};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
-use keyward_kv::{Attributes, Operation, Scope, SecretRecord};
+use keyward_kv::{Attributes, CustomMetadata, DESCRIPTION, MetadataChange, Operation, Scope, SecretRecord};
 use keyward_state::Draft;
 
 use super::rows;
@@ -61,6 +63,11 @@ impl Writer<'_> {
                 let attributes = Attributes { owner_team: Some(team.clone()), ..record.attributes.clone() };
                 set_attributes(draft, record, attributes)?;
             }
+            Lifecycle::Describe(ref text) if record.custom_metadata.get(DESCRIPTION) == text.as_ref() => {}
+            Lifecycle::Describe(ref text) => {
+                let custom_metadata = Some(CustomMetadata::Merge([(DESCRIPTION.to_owned(), text.clone())].into()));
+                record.apply_metadata(&MetadataChange { custom_metadata, ..MetadataChange::default() }, config, now)?;
+            }
             Lifecycle::Classify { classification, egress_only } => {
                 let egress_only = egress_only.unwrap_or(record.attributes.egress_only);
                 let attributes = Attributes { classification, egress_only, ..record.attributes.clone() };
@@ -73,15 +80,15 @@ impl Writer<'_> {
 
 fn set_attributes(draft: &mut Draft<'_>, record: &mut SecretRecord, attributes: Attributes) -> Result<(), Refusal> {
     if attributes != record.attributes {
-        require_attributes(draft)?;
+        require_format(draft, rows::ATTRIBUTES_FORMAT)?;
         (record.attributes, record.updated) = (attributes, draft.now());
     }
     Ok(())
 }
 
-/// Makes sure that every member can read a record with attributes, with the native API's message.
-pub(super) fn require_attributes(draft: &mut Draft<'_>) -> Result<(), Refusal> {
-    formats::require(draft, rows::ATTRIBUTES_FORMAT).map_err(|refusal| match refusal {
+/// Makes sure that every member can read `format`, with the native API's message.
+pub(super) fn require_format(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
+    formats::require(draft, format).map_err(|refusal| match refusal {
         Refusal::Malformed(_) => Refusal::explained(
             Problem::INVALID_FIELD,
             "not every member of the cluster can store this yet: upgrade keyward there; `keyward operator formats` shows where",

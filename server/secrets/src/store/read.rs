@@ -1,6 +1,6 @@
 //! Reads of values and metadata.
 
-use keyward_core::authorization::secret::{Authorization, Read, ReadMetadata, VersionSelector};
+use keyward_core::authorization::secret::{Authorization, Read, ReadMetadata, Reason, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_kv::render::{self, Detail};
 use keyward_kv::{Resolution, SecretRecord, Selector, Status, Version, from_stored};
@@ -9,6 +9,7 @@ use keyward_providers::Fault;
 use keyward_providers::kv::{self, Metadata, Value};
 use keyward_wire::json::Raw;
 
+use super::lifecycle::expiry;
 use super::{KV2, SecretStore, canonical, external, rows};
 
 /// A version of a KV version 2 secret that this server stores.
@@ -58,6 +59,9 @@ impl SecretStore {
         }
         authorization.audit().borrow_mut().version = Some(version.number);
         let value = match resolution {
+            Resolution::Live(_) if read.reason == Reason::Export && version.expires.is_some() => {
+                return Err(expiry::not_kept());
+            }
             Resolution::Live(_) => VersionValue::Live(only_key(read, from_stored(found.open(&keys, version)?))?),
             Resolution::Destroyed(_) => VersionValue::Destroyed,
             _ => VersionValue::Deleted,

@@ -175,8 +175,16 @@ impl Restore<'_> {
                 }
                 let current = if source.becomes_current() { source.number } else { 0 };
                 let (values, classification) = (vec![(source.number, value)], record.attributes.classification);
-                let versions =
-                    Versions { values, current, keep_numbers: true, labels: None, classification, cas: None };
+                let versions = Versions {
+                    values,
+                    current,
+                    keep_numbers: true,
+                    labels: None,
+                    description: None,
+                    expiries: record.expiries(),
+                    classification,
+                    cas: None,
+                };
                 Change::AddVersions(Box::new(versions))
             }
         };
@@ -193,8 +201,23 @@ impl Restore<'_> {
         {
             return Ok(Outcome::Denied("a policy refuses to write its metadata"));
         }
+        let expires = match write.operation() {
+            Change::AddVersions(versions) => {
+                versions.values.iter().find_map(|(number, _)| versions.expiries.get(number).copied())
+            }
+            _ => None,
+        };
+        if expires.is_some()
+            && earlier.is_some_and(|(_, source)| source.becomes_current())
+            && self.unless_denied(&audit_context, write.reauthorize(Change::DeleteAll)).await?.is_none()
+        {
+            return Ok(Outcome::Denied("its version expires, and the token may not delete it"));
+        }
         let decide = |draft: &mut Draft<'_>| {
             check_mount(draft, &write)?;
+            if expires.is_some_and(|at| at <= draft.now()) {
+                return Ok(Outcome::Skipped("its version has expired since the backup"));
+            }
             if rows::exists_in(draft, self.tree, write.path())? != exists {
                 return Ok(Outcome::Failed("it was created or removed meanwhile"));
             }

@@ -124,6 +124,7 @@ fn apply_to_entry(draft: &mut Draft<'_>, authorization: &Authorization<'_, Chang
         if authorization.mount().is_fixed() { Ok(()) } else { mark_secret_path(draft, tree.mount, path) }
     };
     match authorization.operation() {
+        Change::Write { expires: Some(_), .. } => Err(super::lifecycle::expiry::not_kept()),
         Change::Write { data, .. } => announce(draft).and_then(|()| rows::put_entry(draft, tree, path, data.expose())),
         Change::DeleteCurrent if rows::exists_in(draft, tree, path)? => {
             announce(draft).and_then(|()| rows::erase(draft, tree, path))
@@ -174,7 +175,7 @@ impl Writer<'_> {
         let (now, config) = (draft.now(), &self.config);
         match self.authorization.operation() {
             Change::Create { attributes, labels } => self.create(draft, attributes, labels),
-            Change::Write { data, cas, status } => self.write(draft, *cas, *status, data.expose()),
+            Change::Write { data, cas, status, expires } => self.write(draft, *cas, *status, *expires, data.expose()),
             Change::Patch { data, cas } => self.patch(draft, cas, data.expose()),
             Change::SetKey { key, value, cas } => self.set_key(draft, *cas, key, value),
             Change::AddVersions(versions) => self.add_versions(draft, versions),
@@ -194,6 +195,7 @@ impl Writer<'_> {
                 })
             }),
             Change::Undelete(numbers) => self.update_if_present(draft, Operation::Undelete, |_, record| {
+                record.check_not_expired(numbers, now)?;
                 record.undelete(config, numbers, now);
                 Ok(())
             }),
@@ -231,7 +233,7 @@ impl Writer<'_> {
         // format is in use.
         let is_plain = attributes.classification == Attributes::UNSET.classification;
         if !is_plain || formats::in_use(draft)? >= rows::ATTRIBUTES_FORMAT {
-            super::lifecycle::require_attributes(draft)?;
+            super::lifecycle::require_format(draft, rows::ATTRIBUTES_FORMAT)?;
             record.attributes = attributes.clone();
         }
         let key = rows::register(draft, self.mount, self.path, record.id)?;
@@ -249,6 +251,7 @@ impl Writer<'_> {
         draft: &mut Draft<'_>,
         cas: Option<i64>,
         status: Status,
+        expires: Option<Timestamp>,
         value: &[u8],
     ) -> Result<ChangeOutcome, ChangeError> {
         let ((key, mut record), operation) = match self.current(draft)? {
@@ -261,6 +264,9 @@ impl Writer<'_> {
         };
         let number =
             append_version(draft, &mut record, &self.config, cas, (status, self.caller.attribution(operation)), value)?;
+        if let Some(at) = expires {
+            self.expire(draft, &mut record, number, at)?;
+        }
         save(draft, &key, record, vec![number])
     }
 
@@ -303,7 +309,7 @@ impl Writer<'_> {
             None => SecretBytes::new(b"{}".to_vec()),
             Some(record) => from_stored(rows::open_in(draft, &record, live(&record, Selector::Current, draft.now())?)?),
         };
-        self.write(draft, cas, Status::Current, with_key(&before, key, value)?.expose())
+        self.write(draft, cas, Status::Current, None, with_key(&before, key, value)?.expose())
     }
 
     /// Only [`Verb::Write`] creates the secret.

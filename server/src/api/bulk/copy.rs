@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change, Read, VersionSelector, Versions};
 use keyward_core::error::Refusal;
-use keyward_kv::{from_stored, is_same};
+use keyward_kv::{Status, from_stored, is_same};
 use keyward_model::SecretBytes;
 use keyward_policy::Operation;
 use keyward_providers::Fault;
@@ -99,8 +99,9 @@ impl<'a> AuthorizedCopy<'a> {
 
     fn authorize_write(&self, mut versions: Versions) -> Result<Authorization<'a, Change>, Refusal> {
         if is_kv1(self.write.mount()) {
-            let (_, value) = versions.values.pop().ok_or(Fault::Absent)?;
-            return self.write.reauthorize(Change::write(value, None));
+            let (number, data) = versions.values.pop().ok_or(Fault::Absent)?;
+            let expires = versions.expiries.get(&number).copied();
+            return self.write.reauthorize(Change::Write { data, cas: None, status: Status::Current, expires });
         }
         let (labels, cas) = (versions.labels.filter(|_| self.copy.custom_metadata), self.copy.expected.map(signed));
         self.write.reauthorize(Change::AddVersions(Box::new(Versions { labels, cas, ..versions })))
@@ -200,6 +201,9 @@ impl<'a> AuthorizedCopy<'a> {
         };
         let last = SecretStore::read_any(&self.read).await?;
         let current = last.version.map_or(1, |version| version.number);
+        if self.copy.all_versions {
+            history.check_exportable(current)?;
+        }
         let earlier = history.readable.iter().copied().filter(|number| self.copy.all_versions && *number < current);
         let earlier = SecretStore::authorize_versions(&self.read, earlier)?.into_values().collect();
         Ok((history, last.data, earlier))

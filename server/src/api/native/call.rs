@@ -263,7 +263,9 @@ fn describe(action: &Action, rule_action: keyward_cedar::Action, audit_context: 
         }
         Action::Lifecycle(change) => describe_lifecycle(change, audit_context),
     };
-    audit_context.set(kind, rule_action.name(), "kv2");
+    // The same action as for a change of labels on Vault's paths.
+    let is_label = matches!(action, Action::Lifecycle(Lifecycle::Describe(_)));
+    audit_context.set(kind, if is_label { "write_metadata" } else { rule_action.name() }, "kv2");
 }
 
 fn describe_lifecycle(change: &Lifecycle, audit_context: &mut AuditContext) -> EventKind {
@@ -283,7 +285,7 @@ fn describe_lifecycle(change: &Lifecycle, audit_context: &mut AuditContext) -> E
         Lifecycle::Delete(scope) => (EventKind::SecretDeleted, number(scope), None),
         Lifecycle::Undelete(scope) => (EventKind::SecretUndeleted, number(scope), None),
         Lifecycle::SetOwner(_) => (EventKind::OwnerChanged, None, None),
-        Lifecycle::Classify { .. } => (EventKind::MetadataChanged, None, None),
+        Lifecycle::Classify { .. } | Lifecycle::Describe(_) => (EventKind::MetadataChanged, None, None),
     };
     (audit_context.version, audit_context.version_status) = (version, status.map(Status::name));
     kind

@@ -33,9 +33,9 @@ pub(super) async fn value(
     let version = version.map(|version| {
         format!(",\"version\":{},\"created\":\"{}\"", version.number, read::format_time(version.created))
     });
-    let mut out = Vec::with_capacity(json.len() + 384);
-    out.push(b'{');
-    Ok(read::response(context, call, reading, out, version.as_deref().unwrap_or_default(), json))
+    let expires = value.version.as_ref().and_then(|version| version.deletion);
+    let source = read::ValueSource { secret: None, version: version.as_deref().unwrap_or_default(), expires };
+    Ok(read::response(context, call, reading, &source, json))
 }
 
 /// Fetches the value into `call` before a grant use is consumed, so that a failure does not spend one.

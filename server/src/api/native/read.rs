@@ -1,14 +1,16 @@
 //! Read handlers of the native API: values, metadata and lists.
 
+use std::borrow::Cow;
+
 use keyward_core::authorization::secret::{List, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_kv::{Attribution, Client, SecretRecord, Status, Version};
+use keyward_kv::{Attribution, Client, DESCRIPTION, SecretRecord, Status, Version};
 use keyward_model::event::Ulid;
-use keyward_model::{SecretBytes, Timestamp};
+use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_policy::grant::Grant;
 use keyward_secrets::store::{FoundVersion, SecretStore, VersionValue};
-use keyward_wire::json::write_string;
+use keyward_wire::json::{Raw, write_string};
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::{Map, Value, json};
 
@@ -25,31 +27,58 @@ pub(super) fn value(context: &Context<'_>, call: &NativeRequest, reading: &ReadP
     let stored = std::str::from_utf8(stored.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
     let (number, status, created) = (version.number, version.status.name(), format_time(version.created));
     let details = format!(",\"version\":{number},\"status\":\"{status}\",\"created\":\"{created}\"");
-    let mut out = Vec::with_capacity(stored.len() + 384);
-    out.extend_from_slice(b"{\"secretId\":\"");
-    record.id.write_uuid(&mut out);
-    out.extend_from_slice(b"\",");
-    Ok(response(context, call, reading, out, &details, stored))
+    let source = ValueSource { secret: Some(record.id), version: &details, expires: version.deletion.time() };
+    Ok(response(context, call, reading, &source, stored))
 }
 
-/// Builds a read response. `value_json` is the JSON of the value or of one key; `out` holds the leading members, and
-/// `version` the version members.
+/// Bytes to reserve for the members of a read response other than names and values.
+const ENVELOPE_BYTES: usize = 512;
+
+/// The version that a value comes from.
+pub(super) struct ValueSource<'a> {
+    /// `None` in an external store.
+    pub(super) secret: Option<Id>,
+    /// The members that describe the version, each after a comma.
+    pub(super) version: &'a str,
+    /// When it stops being readable.
+    pub(super) expires: Option<Timestamp>,
+}
+
+/// Builds a read response. `value_json` is the JSON of the value or of one key.
 pub(super) fn response(
     context: &Context<'_>,
     call: &NativeRequest,
     reading: &ReadParams,
-    mut out: Vec<u8>,
-    version: &str,
+    source: &ValueSource<'_>,
     value_json: &str,
 ) -> ApiResponse {
-    out.extend_from_slice(b"\"uri\":");
-    match &reading.uri {
-        Some(uri) => write_string(&mut out, uri),
-        None => write_string(&mut out, &call.location.uri(&call.location.path).unwrap_or_default()),
+    let single = (reading.key.is_none() && reading.uri.is_none()).then(|| single_value(value_json)).flatten();
+    let named = || Cow::Owned(call.location.uri(&call.location.path).unwrap_or_default());
+    let uri = reading.uri.as_deref().map_or_else(named, Cow::Borrowed);
+    let mut out = Vec::with_capacity(ENVELOPE_BYTES + 2 * uri.len() + value_json.len() + single.map_or(0, str::len));
+    out.push(b'{');
+    if let Some(id) = source.secret {
+        out.extend_from_slice(b"\"secretId\":\"");
+        id.write_uuid(&mut out);
+        out.extend_from_slice(b"\",");
     }
-    out.extend_from_slice(version.as_bytes());
+    out.extend_from_slice(b"\"uri\":");
+    write_string(&mut out, &uri);
+    out.extend_from_slice(source.version.as_bytes());
+    out.extend_from_slice(b",\"expiresAt\":");
+    match source.expires {
+        Some(at) => write_string(&mut out, &format_time(at)),
+        None => out.extend_from_slice(b"null"),
+    }
     if reading.uri.is_some() {
         write_decision(&mut out, context, reading.to_read_target(&call.location).alias);
+    } else {
+        // What follows `scheme://mount/environment/`, or the only segment.
+        out.extend_from_slice(b",\"path\":");
+        write_string(&mut out, uri.splitn(5, '/').last().unwrap_or_default());
+    }
+    if let Some(value) = single {
+        member(&mut out, "value", value);
     }
     match (&reading.key, &reading.uri) {
         (None, _) => member(&mut out, "data", value_json),
@@ -69,6 +98,15 @@ pub(super) fn response(
     ApiResponse::new(200, ResponseBody::Bare(out))
 }
 
+/// The JSON of `value` in an object that has no other key, which is how a string is stored.
+fn single_value(object: &str) -> Option<&str> {
+    // Saves scanning the first value of other secrets.
+    object.strip_prefix('{')?.trim_start().strip_prefix("\"value\"")?;
+    let mut members = Raw::trusted(object).members();
+    let (_, value) = members.next()?;
+    members.next().is_none().then_some(value.text())
+}
+
 /// Appends the `alias` and `decision_id` members, for reads by URI.
 fn write_decision(out: &mut Vec<u8>, context: &Context<'_>, alias: Option<&str>) {
     out.extend_from_slice(b",\"alias\":");
@@ -85,8 +123,9 @@ fn write_decision(out: &mut Vec<u8>, context: &Context<'_>, alias: Option<&str>)
 
 /// Appends a member to a non-empty, unclosed JSON object.
 fn member(out: &mut Vec<u8>, name: &str, json: &str) {
-    out.extend_from_slice(format!(",\"{name}\":").as_bytes());
-    out.extend_from_slice(json.as_bytes());
+    for part in [",\"", name, "\":", json] {
+        out.extend_from_slice(part.as_bytes());
+    }
 }
 
 /// The grant status returned to its holder after a use.
@@ -120,6 +159,7 @@ pub(super) fn show(context: &Context<'_>, call: &NativeRequest, view: View) -> R
         View::Secret => json!({
             "secretId": id,
             "uri": call.location.uri(&call.location.path),
+            "description": record.custom_metadata.get(DESCRIPTION),
             "ownerTeam": owner_team(&record),
             "rotationStrategy": record.custom_metadata.get("rotation_strategy"),
             "classification": record.attributes.classification,
@@ -225,6 +265,7 @@ fn version_json(version: &Version, now: Timestamp) -> Value {
         }
     };
     add(if version.is_deleted(now) { "deletedAt" } else { "deleteAfter" }, version.deletion.time());
+    add("expiresAt", version.expires);
     add("disableAfter", version.disable_after);
     add("disabledAt", version.disabled_at);
     for (name, by) in

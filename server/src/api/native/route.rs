@@ -1,14 +1,15 @@
 //! Routes a native API request to an action and validates its arguments. Syntax only; no state is read.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use http::header;
 use keyward_core::authorization::secret::{Lifecycle, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::request::{KV2_SEGMENTS, Request};
-use keyward_kv::{Attributes, Demote, Disable, Expected, Scope, Status};
+use keyward_kv::{Attributes, DESCRIPTION, Demote, Disable, Expected, Scope, Status, is_label_value};
 use keyward_model::secret_uri::Form;
-use keyward_model::{Id, SecretUri, secret_uri};
+use keyward_model::{Id, SecretUri, Timestamp, secret_uri};
 use keyward_policy::Operation;
 use keyward_wire::fields::Params;
 use keyward_wire::json::Kind as Json;
@@ -33,7 +34,7 @@ pub(super) enum Action {
     /// Creates a secret without versions, with the given attributes and custom metadata.
     Create(Attributes, BTreeMap<String, String>),
     /// Writes a version. The value stays in the request body.
-    Write { status: Status, expected: Option<u64> },
+    Write { status: Status, expected: Option<u64>, expires: Option<Timestamp> },
     /// Reads the value of a version, or one key of it.
     Read(ReadParams),
     /// Reads a secret's metadata.
@@ -113,7 +114,8 @@ pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Ta
     Ok((action, target))
 }
 
-const CREATE_FIELDS: [&str; 6] = ["environment", "path", "ownerTeam", "rotationStrategy", "classification", "mount"];
+const CREATE_FIELDS: [&str; 7] =
+    ["environment", "path", "ownerTeam", "rotationStrategy", "classification", "mount", "description"];
 /// Error message for an invalid `ownerTeam`.
 const INVALID_TEAM: &str = "`ownerTeam` must be a string of 1 to 128 bytes";
 const READ_FIELDS: [&str; 8] = ["uri", "environment", "path", "secretId", "alias", "version", "key", "purpose"];
@@ -156,13 +158,23 @@ fn create(body: Members<'_>) -> Result<(Action, Target), Refusal> {
             .ok_or_else(|| invalid("`mount` must be the name of a KV v2 mount"))?,
     };
     let path = path_of(body)?;
-    let metadata = BTreeMap::from([
+    let mut metadata = BTreeMap::from([
         ("owner_team".to_owned(), team.clone()),
         ("rotation_strategy".to_owned(), strategy),
         ("classification".to_owned(), classification.to_string()),
     ]);
+    metadata.extend(description(body)?.map(|text| (DESCRIPTION.to_owned(), text)));
     let attributes = Attributes { classification, owner_team: Some(team), ..Attributes::UNSET };
     Ok((Action::Create(attributes, metadata), Target::Path { mount: mount.to_owned(), path }))
+}
+
+/// The member `description`; `None` if it is absent, null or empty.
+fn description(body: Members<'_>) -> Result<Option<String>, Refusal> {
+    const MESSAGE: &str = "`description` must be one line of at most 512 bytes";
+    match body.text_or_null("description", MESSAGE)?.filter(|text| !text.is_empty()) {
+        Some(text) if !is_label_value(&text) => Err(invalid(MESSAGE)),
+        text => Ok(text.map(Cow::into_owned)),
+    }
 }
 
 fn classification(body: Members<'_>) -> Result<u8, Refusal> {
@@ -203,7 +215,9 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
         (Operation::Read, []) => return no_query().map(|()| Action::Show(View::Secret)),
         (Operation::Read, ["versions"]) => return no_query().map(|()| Action::Show(View::Versions)),
         (Operation::Read, ["aliases"]) => return no_query().map(|()| Action::Show(View::Aliases)),
-        (Operation::Update, ["versions"]) => return write(body(&["value", "status", "expected_version"])?),
+        (Operation::Update, ["versions"]) => {
+            return write(body(&["value", "status", "expected_version", "expiresAt"])?);
+        }
         (Operation::Update, ["aliases", name]) => {
             let name = input::alias(name)?;
             set_alias(request, body(&["version", "expectedPreviousVersion", "demote"])?, name)?
@@ -241,6 +255,11 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
         (Operation::Update, ["owner"]) => {
             Lifecycle::SetOwner(short_string(body(&["ownerTeam"])?, "ownerTeam", INVALID_TEAM)?)
         }
+        (Operation::Update, ["description"]) => {
+            let body = body(&["description"])?;
+            body.get("description").ok_or_else(|| invalid("`description` must be given; null removes it"))?;
+            Lifecycle::Describe(description(body)?)
+        }
         (Operation::Update, ["classification"]) => {
             let body = body(&["classification", "egressOnly"])?;
             let egress_only = match body.get("egressOnly").map(|raw| raw.text()) {
@@ -269,7 +288,20 @@ fn write(body: Members<'_>) -> Result<Action, Refusal> {
     };
     let message =
         "`expected_version` must be given: the version that `current` points to (0 if there is none), or null for any";
-    Ok(Action::Write { status, expected: body.number_or_null("expected_version", message)? })
+    let expected = match body.get("expected_version") {
+        // A pending version replaces nothing, so there is no update to lose.
+        None if status == Status::Pending => None,
+        _ => body.number_or_null("expected_version", message)?,
+    };
+    Ok(Action::Write { status, expected, expires: expiry(body)? })
+}
+
+/// The member `expiresAt`; `None` if it is absent, null, or a date such as the year 9999 that means "never".
+fn expiry(body: Members<'_>) -> Result<Option<Timestamp>, Refusal> {
+    const MESSAGE: &str = "`expiresAt` must be a time with its zone, like \"2027-01-31T12:00:00Z\"";
+    let Some(text) = body.text_or_null("expiresAt", MESSAGE)? else { return Ok(None) };
+    let at = Timestamp::parse_expiry(&text).ok_or_else(|| invalid(MESSAGE))?;
+    Ok((at != Timestamp::MAX).then_some(at))
 }
 
 fn set_alias(request: &Request, body: Members<'_>, name: String) -> Result<Lifecycle, Refusal> {

@@ -479,7 +479,7 @@ fn requests_are_parsed_strictly() {
         (r#"{"value":"a","status":"PENDING","expected_version":null,"extra":1}"#, "UNKNOWN_FIELD"),
         (r#"{"value":1,"status":"PENDING","expected_version":null}"#, "INVALID_FIELD"),
         (r#"{"value":"a","status":"pending","expected_version":null}"#, "INVALID_FIELD"),
-        (r#"{"value":"a","status":"PENDING"}"#, "INVALID_FIELD"),
+        (r#"{"value":"a","status":"CURRENT"}"#, "INVALID_FIELD"),
         (r#"{"value":"a","status":"PENDING","expected_version":"1"}"#, "INVALID_FIELD"),
         (r#"{"value":"a","status":"PENDING","expected_version":null} x"#, "MALFORMED_JSON"),
         (r#"["value"]"#, "MALFORMED_JSON"),

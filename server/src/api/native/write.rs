@@ -3,7 +3,7 @@
 use keyward_core::authorization::secret::{Change, Lifecycle, ReadMetadata};
 use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_kv::{Attributes, KvError, LifecycleError, SecretRecord, Status, to_stored};
+use keyward_kv::{Attributes, DESCRIPTION, KvError, LifecycleError, SecretRecord, Status, to_stored};
 use keyward_secrets::store::{ChangeError, ChangeOutcome, SecretStore};
 use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
@@ -20,9 +20,9 @@ pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> 
     Some(match action {
         Action::Read(_) | Action::Show(_) | Action::List { .. } => return None,
         Action::Create(attributes, labels) => Change::Create { attributes: attributes.clone(), labels: labels.clone() },
-        Action::Write { status, expected } => {
+        Action::Write { status, expected, expires } => {
             let data = to_stored(input::whole_value(params.body()?.get("value")?).expose());
-            Change::Write { data, cas: expected.map(input::signed), status: *status }
+            Change::Write { data, cas: expected.map(input::signed), status: *status, expires: *expires }
         }
         Action::Lifecycle(change) => Change::Lifecycle(change.clone()),
     })
@@ -45,6 +45,12 @@ pub(super) async fn apply(context: &Context<'_>, call: &NativeRequest) -> Result
             ChangeError::Kv(KvError::CasRequired) => {
                 invalid("`expected_version` must be a number: this secret or mount requires check-and-set")
             }
+            ChangeError::Kv(KvError::MetadataCasRequired) => {
+                invalid("this secret or mount requires `metadata_cas`: patch the label `description` at `metadata/`")
+            }
+            ChangeError::Kv(KvError::CustomMetadata(_)) => {
+                invalid("the secret has 64 labels already: remove one first")
+            }
             ChangeError::Kv(KvError::CasMismatch) => Refusal::Problem(Problem::CAS_MISMATCH),
             ChangeError::Lifecycle(error) => lifecycle_error(&error, || authorization.may(&ReadMetadata)),
             other => other.into(),
@@ -64,8 +70,10 @@ fn response(call: &NativeRequest, change: &Change, record: &SecretRecord, added:
             json!({ "uri": call.location.uri(&call.location.path), "created": format_time(record.created) }),
         ),
         Change::Write { status, .. } => {
-            let created = added.and_then(|number| record.version(number)).map(|version| format_time(version.created));
-            with_id(201, json!({ "version": added, "status": status.name(), "created": created }))
+            let version = added.and_then(|number| record.version(number));
+            let created = version.map(|version| format_time(version.created));
+            let expires = version.and_then(|version| version.deletion.time()).map(format_time);
+            with_id(201, json!({ "version": added, "status": status.name(), "created": created, "expiresAt": expires }))
         }
         Change::Lifecycle(Lifecycle::SetAlias { name, version, .. }) => {
             let revision = record.aliases.get(name).map(|pointer| pointer.revision);
@@ -81,6 +89,9 @@ fn response(call: &NativeRequest, change: &Change, record: &SecretRecord, added:
                 200,
                 json!({ "ownerTeam": owner_team(record), "classification": classification, "egressOnly": egress_only }),
             )
+        }
+        Change::Lifecycle(Lifecycle::Describe(_)) => {
+            with_id(200, json!({ "description": record.custom_metadata.get(DESCRIPTION) }))
         }
         _ => ApiResponse::no_content(),
     }
@@ -99,6 +110,7 @@ fn lifecycle_error(error: &LifecycleError, may_read_metadata: impl FnOnce() -> b
         LifecycleError::StateConflict(Status::Previous) => conflict("the version is still readable: disable it first"),
         LifecycleError::StateConflict(Status::Pending) => conflict("the version is pending: promote it first"),
         LifecycleError::Deleted => conflict("the version is deleted: undelete it first"),
+        LifecycleError::Expired(_) => conflict("the version has expired: write a new one"),
         LifecycleError::Referenced => conflict("an alias points to the version: move it first"),
         LifecycleError::Retained { .. } => {
             conflict("the version is still in its retention period: see `lifecycle.retention_min_s`")

@@ -78,6 +78,9 @@ struct Secret {
     version: Option<u64>,
     status: Option<String>,
     created: Option<String>,
+    /// When the version stops being readable; null if never.
+    #[serde(rename = "expiresAt")]
+    expires_at: Option<String>,
     /// The alias that named the version.
     alias: Option<String>,
     decision_id: Option<String>,

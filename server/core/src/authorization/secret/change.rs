@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use keyward_cedar::Action;
-use keyward_kv::{Attributes, Demote, Disable, Expected, MetadataChange, Scope, Status, Verb};
-use keyward_model::SecretBytes;
+use keyward_kv::{Attributes, DESCRIPTION, Demote, Disable, Expected, MetadataChange, Scope, Status, Verb};
+use keyward_model::{SecretBytes, Timestamp};
 use keyward_policy::Operation;
 use serde_json::{Value, json};
 
@@ -29,6 +29,8 @@ pub enum Change {
         cas: Option<i64>,
         /// `Current` or `Pending`.
         status: Status,
+        /// When the version ends. Only KV version 2 mounts of this server support it.
+        expires: Option<Timestamp>,
     },
     /// Adds a version by a JSON merge patch of the current one.
     Patch {
@@ -103,6 +105,8 @@ pub enum Lifecycle {
     Undelete(Scope),
     /// Sets the owning team.
     SetOwner(String),
+    /// Sets or removes the description.
+    Describe(Option<String>),
     /// Sets the classification.
     Classify {
         /// From 0 to 4.
@@ -123,6 +127,10 @@ pub struct Versions {
     pub keep_numbers: bool,
     /// Custom metadata that replace those of the secret.
     pub labels: Option<BTreeMap<String, String>>,
+    /// The source's description, which a new secret gets even without `labels`.
+    pub description: Option<String>,
+    /// The expiries of the versions that have one, by source version number.
+    pub expiries: BTreeMap<u64, Timestamp>,
     /// The classification of the source. The secret must not have a lower one.
     pub classification: u8,
     /// The expected current version; 0 for none.
@@ -132,7 +140,7 @@ pub struct Versions {
 impl Change {
     /// Adds a current version.
     pub const fn write(data: SecretBytes, cas: Option<i64>) -> Self {
-        Self::Write { data, cas, status: Status::Current }
+        Self::Write { data, cas, status: Status::Current, expires: None }
     }
 
     /// Adds versions whose values are not known yet.
@@ -143,6 +151,8 @@ impl Change {
             current: 0,
             keep_numbers: false,
             labels: None,
+            description: None,
+            expiries: BTreeMap::new(),
             classification,
             cas,
         }))
@@ -170,7 +180,8 @@ impl SecretOperation for Change {
             | Self::SetKey { .. }
             | Self::AddVersions(_)
             | Self::UpdateMetadata(..)
-            | Self::ForwardMetadata(..) => Action::Write,
+            | Self::ForwardMetadata(..)
+            | Self::Lifecycle(Lifecycle::Describe(_)) => Action::Write,
             Self::DeleteCurrent | Self::DeleteVersions(_) | Self::DeleteAll | Self::Lifecycle(Lifecycle::Delete(_)) => {
                 Action::Delete
             }
@@ -213,7 +224,11 @@ impl SecretOperation for Change {
                 const { &[KvRoute::new(Operation::Update, "aliases")] }
             }
             Self::Lifecycle(
-                Lifecycle::Disable(..) | Lifecycle::Enable(_) | Lifecycle::SetOwner(_) | Lifecycle::Classify { .. },
+                Lifecycle::Disable(..)
+                | Lifecycle::Enable(_)
+                | Lifecycle::SetOwner(_)
+                | Lifecycle::Describe(_)
+                | Lifecycle::Classify { .. },
             ) => &[UPDATE_METADATA],
         }
     }
@@ -291,6 +306,7 @@ impl Lifecycle {
             Self::Destroy(number) | Self::Delete(Scope::Version(number)) | Self::Undelete(Scope::Version(number)) => {
                 vec![("versions", json!([number]))]
             }
+            Self::Describe(text) => vec![("custom_metadata", json!({ DESCRIPTION: text }))],
             Self::SetOwner(team) => vec![("owner_team", json!(team))],
             Self::Classify { classification, egress_only } => {
                 let egress_only = egress_only.map(|only| ("egress_only", json!(only)));

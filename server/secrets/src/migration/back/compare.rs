@@ -69,6 +69,9 @@ pub(super) async fn compare_secret(
         return Ok(Comparison::Conflict("has versions in the store that do not exist locally"));
     }
     let now = source.worker.app.barrier.effective_now();
+    if local.versions.iter().any(|it| it.expires.is_some() && it.status != Status::Destroyed && !it.is_expired(now)) {
+        return Ok(Comparison::Conflict("has a version with an expiry, which the store cannot keep"));
+    }
     let (mut delete, mut destroy) = (Vec::new(), Vec::new());
     for remote_version in remote.iter().flat_map(|remote| &remote.versions) {
         let Some(local_version) = local.version(remote_version.number) else { continue };

@@ -36,11 +36,11 @@ fn a_uri_names_secret_key_and_version() {
     server.expect_problem("SECRET_VERSION_NOT_FOUND", "POST", "secrets/read", &uri_body(&format!("{base}?version=9")));
     server.expect_problem("SECRET_NOT_FOUND", "POST", "secrets/read", &uri_body("keyward+kv2://secret/prod/none"));
 
-    // Reads by path keep their response members, and also accept a purpose.
+    // Reads by path have their own response members, and also accept a purpose.
     let by_path = json!({ "environment": "prod", "path": "app/db", "key": "value", "purpose": "charge" });
     let got = server.expect_status(200, "POST", "secrets/read", &by_path);
     let members: Vec<&String> = got.as_object().unwrap().keys().collect();
-    assert_eq!(members, ["secretId", "uri", "version", "status", "created", "value"]);
+    assert_eq!(members, ["secretId", "uri", "version", "status", "created", "expiresAt", "path", "value"]);
 }
 
 #[test]

@@ -38,6 +38,8 @@ struct Metadata {
     current_version: u64,
     created: Option<String>,
     updated: Option<String>,
+    /// The label `description`.
+    description: Option<String>,
     /// Labels.
     labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -117,6 +119,7 @@ async fn read_metadata(dispatcher: &Dispatcher, uri: &str) -> Result<Metadata, E
         current_version: data["current_version"].as_u64().unwrap_or_default(),
         created: text(&data["created_time"]),
         updated: text(&data["updated_time"]),
+        description: text(&data["custom_metadata"][keyward_kv::DESCRIPTION]),
         labels: labels.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect(),
         versions: Some(versions),
     })
