@@ -104,6 +104,7 @@ pub struct Compiled {
     pub(crate) rules: Vec<LocatedRule>,
     warnings: Vec<RuleDiagnostic>,
     resolved_resources: Vec<ResolvedResource>,
+    has_default_ids: bool,
 }
 
 /// A rule and its position in the document.
@@ -120,6 +121,7 @@ pub(crate) struct Draft {
     pub(crate) errors: Vec<RuleDiagnostic>,
     pub(crate) warnings: Vec<RuleDiagnostic>,
     pub(crate) resolved_resources: Vec<ResolvedResource>,
+    pub(crate) has_default_ids: bool,
 }
 
 impl Draft {
@@ -150,7 +152,7 @@ impl Compiled {
         };
         let mut draft = match document.language {
             Language::Cedar => cedar_text::read(builtin, &source, compile_context),
-            Language::Json => json::read(builtin, &source, compile_context),
+            Language::Json => json::read(builtin, &document.name, &source, compile_context),
         };
         if draft.errors.is_empty() {
             let name = Arc::from(document.name.as_str());
@@ -159,6 +161,7 @@ impl Compiled {
                 rules: draft.rules,
                 warnings: draft.warnings,
                 resolved_resources: draft.resolved_resources,
+                has_default_ids: draft.has_default_ids,
             })
         } else {
             draft.errors.sort_by_key(|fault| (fault.line, fault.column));
@@ -175,6 +178,11 @@ impl Compiled {
     /// The IDs of its rules, in order.
     pub fn ids(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().map(|located| &*located.rule.id)
+    }
+
+    /// Whether a JSON policy has no `id`, and is named after the document.
+    pub fn has_default_ids(&self) -> bool {
+        self.has_default_ids
     }
 
     /// Warnings about rules that are valid but probably unintended.

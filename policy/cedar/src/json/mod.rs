@@ -44,7 +44,13 @@ const MEMBERS: &[&str] = &[
 /// Maximum number of Cedar policies that one JSON policy may expand to.
 const PRODUCT_MAX: usize = 1000;
 
-pub(crate) fn read(builtin: &BuiltinSchema, source: &Source<'_>, compile_context: &CompileContext<'_>) -> Draft {
+/// Compiles the document called `name`.
+pub(crate) fn read(
+    builtin: &BuiltinSchema,
+    name: &str,
+    source: &Source<'_>,
+    compile_context: &CompileContext<'_>,
+) -> Draft {
     let mut draft = Draft::default();
     let top = match node::read(source) {
         Ok(top) => top,
@@ -54,12 +60,14 @@ pub(crate) fn read(builtin: &BuiltinSchema, source: &Source<'_>, compile_context
         }
     };
     let mut seen: BTreeMap<String, u32> = BTreeMap::new();
-    for node in top.items() {
+    for (index, node) in top.items().iter().enumerate() {
         if draft.is_full(source, node.at) {
             break;
         }
         let mut reader = Reader::new(source);
-        let policy = policy(&mut reader, builtin, compile_context, node, &mut draft);
+        // No name and no explicit id has a colon, so these cannot collide.
+        let default_id = if top.items().len() == 1 { name.to_owned() } else { format!("{name}:{}", index + 1) };
+        let policy = policy(&mut reader, builtin, compile_context, node, &default_id, &mut draft);
         let id = id_of(node).map(str::to_owned);
         let line = source.position(node.at).0;
         if let Some(id) = id
@@ -137,6 +145,7 @@ fn policy(
     builtin: &BuiltinSchema,
     compile_context: &CompileContext<'_>,
     node: &Node,
+    default_id: &str,
     draft: &mut Draft,
 ) -> Option<Vec<(Policy, Shape)>> {
     let members = reader.members(node, "a policy", MEMBERS)?;
@@ -152,19 +161,25 @@ fn policy(
             }
         }
     };
-    let [id, effect] = ["id", "effect"].map(|name| needed(&[name]));
+    let effect = needed(&["effect"]);
     let principals = needed(&["principal", "principals"]);
     let [actions, resources] = ["actions", "resources"].map(|name| needed(&[name]));
 
-    let id = id.and_then(|node| {
-        let id = reader.text(node, "id")?;
-        if is_id(id) {
-            Some(id)
-        } else {
+    let id = match find(members, "id") {
+        Some(node) => reader.text(node, "id").and_then(|id| {
+            if is_id(id) {
+                return Some(id);
+            }
             reader
                 .error(node.at, format!("`{id}`: an id is 1 to 63 of a-z, 0-9 and -, and does not begin with `guard`"))
+        }),
+        None if default_id.starts_with(GUARD_PREFIX) => reader
+            .error(node.at, format!("the policy needs an `id`: names that begin with `{GUARD_PREFIX}` are reserved")),
+        None => {
+            draft.has_default_ids = true;
+            Some(default_id)
         }
-    });
+    };
     let forbids = effect.and_then(|node| match reader.text(node, "effect")? {
         "allow" => Some(false),
         "deny" => Some(true),

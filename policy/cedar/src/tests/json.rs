@@ -350,3 +350,25 @@ fn policies_compile_to_expected_cedar_or_error() {
     }
     assert!(mismatches.is_empty(), "\n{}", mismatches.join("\n"));
 }
+
+#[test]
+fn policy_without_id_is_named_after_its_document() {
+    let plain =
+        json!({ "effect": "allow", "principal": "user:ann", "actions": ["secrets:read"], "resources": ["a/b"] });
+    let mut named = plain.clone();
+    named["id"] = json!("own");
+    let compile = |name: &str, policies: &Value| {
+        let document = crate::Document { name: name.to_owned(), language: Language::Json, text: policies.to_string() };
+        Compiled::read(&document, &super::compile_context())
+    };
+    for (name, policies, ids, has_default_ids) in [
+        ("pay_v1.2", plain.clone(), &["pay_v1.2#0"][..], true),
+        ("guardrails", json!([plain]), &["guardrails#0"], true),
+        ("pay", json!([plain, named, plain]), &["pay:1#0", "own#0", "pay:3#0"], true),
+        ("guard.x", named.clone(), &["own#0"], false),
+    ] {
+        let compiled = compile(name, &policies).unwrap();
+        assert_eq!((compiled.ids().collect::<Vec<_>>(), compiled.has_default_ids()), (ids.to_vec(), has_default_ids));
+    }
+    assert!(compile("guard.x", &plain).unwrap_err()[0].text.contains("needs an `id`"));
+}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use keyward_core::audit::record::ChangeHashes;
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::rules::change::VersionInfo;
 use keyward_core::tables::rules::compiler::Compiler;
@@ -18,6 +19,9 @@ use crate::api::input::{Members, invalid};
 
 /// Maximum length of a reason, in bytes.
 const REASON_BYTES_MAX: usize = 512;
+/// The first data format in which a JSON policy needs no `id`. An older node could not read the document, and would
+/// reject all requests for secrets.
+const DEFAULT_IDS_FORMAT: u32 = 6;
 
 /// `POST /v1/policies/drafts`.
 pub(super) async fn propose(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -121,6 +125,14 @@ async fn activate_checked(
         if let Some(id) = from {
             drafts::find(draft, id)?;
             drafts::remove(draft, id)?;
+        }
+        if checked.has_default_ids() {
+            formats::require(draft, DEFAULT_IDS_FORMAT).map_err(|refusal| match refusal {
+                Refusal::Malformed(_) => invalid(
+                    "not every member of the cluster can read a policy without `id`: add one, or upgrade keyward there; `keyward operator formats` shows where",
+                ),
+                other => other,
+            })?;
         }
         let version = change::apply(draft, checked.base.version, &checked.edits, maker)?;
         context.update_audit(|audit_context| {

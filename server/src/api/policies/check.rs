@@ -214,6 +214,11 @@ impl CheckedChange {
         Ok(Self { _permit: Some(permit), ..checked })
     }
 
+    /// Whether a JSON policy of the change has no `id`.
+    pub(super) fn has_default_ids(&self) -> bool {
+        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.has_default_ids())
+    }
+
     /// Passes the compiled documents to the active rules, so that this node does not recompile them on activation.
     pub(super) fn offer_compiled(&self) {
         self.base.offer(self.documents.clone());

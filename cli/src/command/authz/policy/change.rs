@@ -44,16 +44,17 @@ pub(crate) struct Consent {
 /// A document to write.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward authz policy write payments payments.json\n  keyward authz policy rollback                      (undoes it)"
+    after_help = "Examples:\n  keyward authz policy write payments.json           (as the document `payments`)\n  keyward authz policy rollback                      (undoes it)"
 )]
+#[command(allow_missing_positional = true)]
 pub(crate) struct Write {
     #[command(flatten)]
     consent: Consent,
     /// Save it as a draft, to be applied with `activate`
     #[arg(long, conflicts_with_all = ["yes", "force"])]
     draft: bool,
-    /// The document's name
-    name: String,
+    /// The document's name [default: the file's name]
+    name: Option<String>,
     /// The file with its text, in Cedar or JSON; `-` for standard input
     file: String,
 }
@@ -108,7 +109,12 @@ pub(super) fn check(session: &mut Session, arguments: &Check) -> Result<(), CliE
 
 /// `authz policy write`.
 pub(super) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliError> {
-    let Write { name, file, .. } = arguments;
+    let file = &arguments.file;
+    let name = &match &arguments.name {
+        Some(name) => name.clone(),
+        None if file == "-" => return Err(CliError::Usage("give the document's name before `-`".into())),
+        None => name_of(file),
+    };
     let changes = json!([document(name, file)?]);
     let client = session.client()?.plain();
     let validated = validate(&client, &changes)?;
