@@ -1,6 +1,7 @@
 //! Reads secrets from a local directory, with timeouts and without opening anything outside of it.
 
 mod beneath;
+mod replace;
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use keyward_model::{SecretBytes, Timestamp};
 
 use crate::Fault;
-use crate::kv::{Metadata, RequestedVersion, Value, Version};
+use crate::kv::{ChangeResult, Metadata, RequestedVersion, Value, Version};
 
 /// Checks that `which` selects the only version.
 pub(crate) fn check_version(selector: RequestedVersion) -> Result<(), Fault> {
@@ -16,10 +16,17 @@ pub(crate) fn check_version(selector: RequestedVersion) -> Result<(), Fault> {
 }
 
 pub(crate) fn value(data: SecretBytes, written: Timestamp) -> Value {
-    let metadata = format!(
-        r#"{{"created_time":"{written}","custom_metadata":null,"deletion_time":"","destroyed":false,"version":1}}"#
-    );
-    Value { data, version: Some(version(written)), metadata: Some(metadata.into()) }
+    Value { data, version: Some(version(written)), metadata: Some(version_json(written)) }
+}
+
+/// The result of a write.
+pub(crate) fn written(at: Timestamp) -> ChangeResult {
+    ChangeResult { version: Some(1), raw_json: Some(version_json(at)), ..ChangeResult::default() }
+}
+
+fn version_json(written: Timestamp) -> Box<str> {
+    format!(r#"{{"created_time":"{written}","custom_metadata":null,"deletion_time":"","destroyed":false,"version":1}}"#)
+        .into()
 }
 
 pub(crate) fn metadata(written: Timestamp) -> Metadata {

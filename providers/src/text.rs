@@ -1,6 +1,8 @@
-//! Decoding of text files, and encoding of JSON strings.
+//! Encodings of text files, and of JSON strings.
 
 use std::borrow::Cow;
+
+use keyward_model::SecretBytes;
 
 /// The reason why bytes are not supported text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,6 +30,19 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
             text.map(Cow::Borrowed).map_err(|error| EncodingError::Utf8(mark + error.valid_up_to()))
         }
     }
+}
+
+/// Encodes `text` with the encoding and byte order mark of the file `original`.
+pub(crate) fn encode_like(original: &[u8], text: &str) -> SecretBytes {
+    let unit: fn(u16) -> [u8; 2] = match original {
+        [0xff, 0xfe, ..] => u16::to_le_bytes,
+        [0xfe, 0xff, ..] => u16::to_be_bytes,
+        [0xef, 0xbb, 0xbf, ..] => return SecretBytes::new([&original[..3], text.as_bytes()].concat()),
+        _ => return SecretBytes::new(text.as_bytes().to_vec()),
+    };
+    let mut out = SecretBytes::new(Vec::with_capacity(2 + 2 * text.len()));
+    out.expose_mut().extend([0xfeff].into_iter().chain(text.encode_utf16()).flat_map(unit));
+    out
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {

@@ -1,5 +1,9 @@
 //! Provider for secrets in a YAML file, meant for development.
 
+mod change;
+mod edit;
+mod layout;
+mod quote;
 mod tree;
 
 #[cfg(test)]
@@ -20,6 +24,7 @@ use crate::only_version::{self, check_version};
 
 /// Maximum size of the file.
 const BYTES_MAX: usize = 4 << 20;
+const TOO_LARGE: &str = "the YAML file is larger than 4 MiB";
 /// Once a stamp has been observed for this long, the content cannot change without changing the stamp. File timestamps
 /// have a resolution of up to two seconds.
 const SETTLED: Duration = Duration::from_secs(3);
@@ -33,6 +38,8 @@ pub struct Yaml {
     folder: Folder,
     name: Arc<str>,
     cached: Arc<Mutex<Option<CachedFile>>>,
+    /// Makes writes wait their turn, so that they do not use up their attempts on each other.
+    writer: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The cached result of the last read.
@@ -52,7 +59,12 @@ struct CachedFile {
 impl Yaml {
     /// Creates a provider for the file at `path` below the configured directory.
     pub fn new(configured: &Path, path: &str) -> Self {
-        Self { folder: Folder::new(configured, &PathBuf::from(path)), name: path.into(), cached: Arc::default() }
+        Self {
+            folder: Folder::new(configured, &PathBuf::from(path)),
+            name: path.into(),
+            cached: Arc::default(),
+            writer: Arc::default(),
+        }
     }
 
     /// Reads a secret.
@@ -91,6 +103,10 @@ impl Yaml {
     }
 }
 
+fn parse(name: &str, bytes: &[u8]) -> Result<Tree, Fault> {
+    Tree::parse(bytes).map_err(|error| Fault::Protocol(format!("{name}, {error}").into()))
+}
+
 fn load(folder: &Folder, name: &str, cached: &Mutex<Option<CachedFile>>) -> ReadAttempt<(Arc<Tree>, Timestamp)> {
     // Held during the read, so that concurrent requests share its result.
     let mut cached = cached.lock().unwrap_or_else(PoisonError::into_inner);
@@ -105,7 +121,7 @@ fn load(folder: &Folder, name: &str, cached: &Mutex<Option<CachedFile>>) -> Read
     let current = match before {
         Some(before) if before.settled => before,
         before => {
-            let bytes = match content(&file, &stamp, BYTES_MAX, "the YAML file is larger than 4 MiB") {
+            let bytes = match content(&file, &stamp, BYTES_MAX, TOO_LARGE) {
                 ReadAttempt::Done(Ok(bytes)) if bytes.expose().is_empty() => return ReadAttempt::Done(Err(EMPTY)),
                 ReadAttempt::Done(Ok(bytes)) => bytes,
                 ReadAttempt::Done(Err(fault)) => return ReadAttempt::Done(Err(fault)),
@@ -114,10 +130,10 @@ fn load(folder: &Folder, name: &str, cached: &Mutex<Option<CachedFile>>) -> Read
             let settled = now.duration_since(since) >= SETTLED;
             let hasher = before.as_ref().map_or_else(RandomState::new, |cached| cached.hasher.clone());
             let hash = hasher.hash_one(bytes.expose());
-            let found = before.filter(|cached| cached.hash == hash).map(|cached| cached.found).unwrap_or_else(|| {
-                let tree = Tree::parse(bytes.expose()).map(Arc::new);
-                tree.map_err(|error| Fault::Protocol(format!("{name}, {error}").into()))
-            });
+            let found = before
+                .filter(|cached| cached.hash == hash)
+                .map(|cached| cached.found)
+                .unwrap_or_else(|| parse(name, bytes.expose()).map(Arc::new));
             CachedFile { stamp, since, settled, hash, hasher, found }
         }
     };

@@ -260,6 +260,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     }
     let app = App::new(barrier, cluster, observed, config, store);
     plugins::REGISTRY.install(&app);
+    app.set_development(dev.is_some());
     let app = Arc::new(app.with_tls(tls.clone()).with_audit_stream(audit_stream));
     let made = with_local_worker(&app, async |worker| {
         audit_startup(&worker).await;

@@ -26,6 +26,7 @@ pub static REGISTRY: Registry = Registry {
         &identity::ENGINE,
         &sys::ENGINE,
         &sys::audit::RESOLVE,
+        &sys::audit::RECORDS,
         &token::ENGINE,
         &userpass::ENGINE,
         &approle::ENGINE,

@@ -97,6 +97,30 @@ impl Tree {
         names
     }
 
+    /// Removes a secret and returns its key-value pairs.
+    pub(super) fn take(&mut self, path: &str) -> Option<SecretBytes> {
+        let (folder, name) = match path.rsplit_once('/') {
+            Some((above, name)) => (self.node(above)?.id, name),
+            None => (ROOT, path),
+        };
+        self.nodes.get_mut(&(folder, name.into()))?.entries.take().map(|(entries, _)| entries)
+    }
+
+    /// Whether both have the same paths with the same values.
+    pub(super) fn has_same_secrets(&self, other: &Self) -> bool {
+        self.is_within(ROOT, other, Some(ROOT)) && other.is_within(ROOT, self, Some(ROOT))
+    }
+
+    /// Whether every secret below `folder` is also below the folder `there` of `other`.
+    fn is_within(&self, folder: u32, other: &Self, there: Option<u32>) -> bool {
+        self.below(folder).all(|((_, name), node)| {
+            let twin = there.and_then(|id| other.nodes.get(&(id, name.clone())));
+            let theirs = twin.and_then(|twin| twin.entries.as_ref()).map(|(entries, _)| entries.expose());
+            node.entries.as_ref().is_none_or(|(entries, _)| theirs == Some(entries.expose()))
+                && self.is_within(node.id, other, twin.map(|twin| twin.id))
+        })
+    }
+
     fn node(&self, path: &str) -> Option<&Node> {
         let mut node = None;
         for name in path.split('/') {

@@ -2,6 +2,7 @@
 
 pub mod app;
 pub mod detached;
+mod development;
 pub mod events;
 pub mod idempotency;
 pub mod job;

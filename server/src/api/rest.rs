@@ -5,6 +5,7 @@ mod secrets;
 
 use std::sync::LazyLock;
 
+use axum::Extension;
 use axum::routing::get;
 use serde_json::Value;
 use utoipa::openapi::security::{ApiKey, ApiKeyValue, Http, HttpAuthScheme, SecurityScheme};
@@ -17,21 +18,36 @@ use keyward_core::pipeline::router::EarlyExit;
 use keyward_core::pipeline::router::Router;
 
 /// The router, as registered with the server.
-pub static ROUTER: Router = Router { prefix: "/api/", routes: || API.0.clone() };
+pub static ROUTER: Router = Router {
+    prefix: "/api/",
+    routes: |development| if development { DEVELOPMENT_ROUTES.clone() } else { ROUTES.clone() },
+};
 
-/// The routes and their OpenAPI document.
-static API: LazyLock<(axum::Router, String)> = LazyLock::new(|| {
-    let api = OpenApiRouter::with_openapi(Described::openapi()).nest("/api/secrets", secrets::routes());
-    let (routes, document) = api.split_for_parts();
+static ROUTES: LazyLock<axum::Router> = LazyLock::new(|| routes(false));
+static DEVELOPMENT_ROUTES: LazyLock<axum::Router> = LazyLock::new(|| routes(true).layer(Extension(Development)));
+
+/// In the extensions of each request to a development server.
+#[derive(Clone, Copy)]
+struct Development;
+
+/// The OpenAPI document of all routes.
+static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
     // Sorted, so that the output is the same in every build.
-    let document = serde_json::to_value(&document).map(sorted).unwrap_or_default();
-    let text = serde_json::to_string_pretty(&document).unwrap_or_default() + "\n";
-    let routes = routes
-        .route("/api/openapi.json", get(async || ([("content-type", "application/json")], API.1.as_str())))
-        .fallback(async || EarlyExit::from(Refusal::Absent))
-        .method_not_allowed_fallback(async || EarlyExit::from(Refusal::Problem(Problem::METHOD_NOT_ALLOWED)));
-    (routes, text)
+    let document = serde_json::to_value(described(true).split_for_parts().1).map(sorted).unwrap_or_default();
+    serde_json::to_string_pretty(&document).unwrap_or_default() + "\n"
 });
+
+fn described(development: bool) -> OpenApiRouter {
+    OpenApiRouter::with_openapi(Described::openapi()).nest("/api/secrets", secrets::routes(development))
+}
+
+fn routes(development: bool) -> axum::Router {
+    let (routes, _) = described(development).split_for_parts();
+    routes
+        .route("/api/openapi.json", get(async || ([("content-type", "application/json")], DOCUMENT.as_str())))
+        .fallback(async || EarlyExit::from(Refusal::Absent))
+        .method_not_allowed_fallback(async || EarlyExit::from(Refusal::Problem(Problem::METHOD_NOT_ALLOWED)))
+}
 
 #[derive(OpenApi)]
 #[openapi(

@@ -35,7 +35,7 @@ pub(super) async fn dispatch(
     *http.uri_mut() = bare(&line.uri);
     http.headers_mut().clone_from(&request.headers);
     http.extensions_mut().insert(dispatcher);
-    let mut routes = (router.routes)();
+    let mut routes = (router.routes)(worker.app.is_development());
     let mut routed = pin!(routes.call(http));
     let mut is_first = true;
     let mut response = loop {

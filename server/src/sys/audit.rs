@@ -4,6 +4,7 @@
 //! is itself audited, with the reference that was looked up.
 
 mod devices;
+mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,8 @@ use keyward_state::tenant::Tenant;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
+
+pub use self::records::RECORDS;
 
 /// Maximum number of references and tokens per request.
 const NAMES_MAX: usize = 256;

@@ -50,6 +50,7 @@ impl Cell<'_> {
             Check::Write(write) => self.write(write, pool),
             Check::Restore => self.restore(),
             Check::Operator => self.operator(),
+            Check::Development => self.development(),
         };
         let is_valid = self.credential().is_valid();
         let expectation =
@@ -65,6 +66,16 @@ impl Cell<'_> {
             self.fail(Fault::NotRefused, String::new());
         }
         vec![Claim::Refused { one_of: Vec::new() }]
+    }
+
+    fn development(&mut self) -> Vec<Claim> {
+        let target = Target::new(self.mount, "", "");
+        let response = self.send(&(self.route.request)(&target, &target));
+        self.outcome.verdict = Verdict::Refused;
+        if response.status != 404 && status(&response) != Status::Refused {
+            self.fail(Fault::NotRefused, String::new());
+        }
+        Vec::new()
     }
 
     fn secret(&self) -> &Target {

@@ -115,8 +115,10 @@ fn targets_for_cell(
     for mount in route.mounts() {
         let mut stems = match &route.check {
             Check::List(listing) => listing.folders.to_vec(),
-            Check::Operator if !is_broad && caller.kind.credential == Credential::Token => Vec::new(),
-            Check::Restore | Check::Operator => vec![""],
+            Check::Operator | Check::Development if !is_broad && caller.kind.credential == Credential::Token => {
+                Vec::new()
+            }
+            Check::Restore | Check::Operator | Check::Development => vec![""],
             Check::Read(..) | Check::GrantBatch | Check::Write(_) => vec![DEV, PROD],
         };
         if !is_long && !policy.names_folders() {

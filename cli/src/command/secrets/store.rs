@@ -18,6 +18,9 @@ pub(crate) struct StoreFlags {
     /// the server's configuration
     #[arg(long, value_name = "URL")]
     store: Option<String>,
+    /// For `yaml` on a development server: writes and deletes change the file
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    store_writable: Option<bool>,
     /// The path of the KV engine in the store
     #[arg(long, value_name = "MOUNT")]
     store_mount: Option<String>,
@@ -74,6 +77,9 @@ impl StoreFlags {
                 store.insert(name.into(), value.as_str().into());
             }
         }
+        if let Some(writable) = self.store_writable {
+            store.insert("writable".into(), writable.into());
+        }
         if let Some(file) = &self.store_ca_cert {
             store.insert("ca_cert".into(), input::document(file)?.as_str().into());
         }
@@ -120,6 +126,7 @@ pub(super) fn run(session: &mut Session, arguments: &Store) -> Result<(), CliErr
     let rows = [
         ("address", store.address),
         ("path", store.path),
+        ("writable", data["writable"].as_bool().map(|writable| writable.to_string())),
         ("mount", store.mount),
         ("namespace", store.namespace),
         ("KV version", store.version.map(|version| version.to_string())),

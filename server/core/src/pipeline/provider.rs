@@ -35,6 +35,11 @@ pub trait Provider {
         Ok(())
     }
 
+    /// Whether a write gets a new version number. If not, check-and-set does not detect a concurrent write.
+    fn counts_versions(&self) -> bool {
+        true
+    }
+
     /// Changes a secret.
     fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, ChangeResult>;
 

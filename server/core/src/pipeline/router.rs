@@ -22,8 +22,8 @@ use crate::error::{Problem, Refusal};
 pub struct Router {
     /// The path prefix, with slashes at both ends.
     pub prefix: &'static str,
-    /// Returns the routes, which are cheap to clone.
-    pub routes: fn() -> axum::Router,
+    /// Returns the routes of a development server or of any other, which are cheap to clone.
+    pub routes: fn(development: bool) -> axum::Router,
 }
 
 /// A request under `/v1` that a handler dispatches.

@@ -1,7 +1,6 @@
-//! Mounts backed by local files: a YAML file for development, or a directory of files. Each secret is read as version 1
-//! and can only be changed by editing the files.
+//! Mounts backed by local files: a YAML file for development, or a directory of files. Each secret is read as version 1.
+//! Only a development server writes, and only to a YAML file that was made writable.
 
-use std::future::ready;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -43,14 +42,14 @@ static YAML_FILE: ExternalStore = ExternalStore {
     name: "yaml",
     scheme: "yaml",
     provider: |worker, mount| provider(Kind::Yaml, worker, mount),
-    validate: |context, _, store| Box::pin(validate_settings(Kind::Yaml, context, store)),
+    validate: |context, mount, store| Box::pin(validate_settings(Kind::Yaml, context, mount, store)),
     describe: |context, mount| Box::pin(show(Kind::Yaml, context, mount)),
 };
 static FOLDER: ExternalStore = ExternalStore {
     name: "file",
     scheme: "file",
     provider: |worker, mount| provider(Kind::File, worker, mount),
-    validate: |context, _, store| Box::pin(validate_settings(Kind::File, context, store)),
+    validate: |context, mount, store| Box::pin(validate_settings(Kind::File, context, mount, store)),
     describe: |context, mount| Box::pin(show(Kind::File, context, mount)),
 };
 
@@ -73,45 +72,64 @@ impl Kind {
     }
 }
 
-/// The stored settings of a mount: the path of its files, relative to the configured directory.
+/// The stored settings of a mount.
 #[derive(Serialize, Deserialize)]
 struct Settings {
+    /// The path of its files, relative to the configured directory.
     path: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    writable: bool,
+}
+
+impl Settings {
+    /// A backup may bring the setting to a server that is not for development.
+    fn is_writable(&self, worker: &Worker) -> bool {
+        self.writable && worker.app.is_development()
+    }
 }
 
 /// The files of a mount.
 enum Store {
-    Yaml(Yaml),
+    Yaml { yaml: Yaml, writable: bool },
     Files(Files),
 }
 
 impl Store {
-    fn open(kind: Kind, worker: &Worker, path: &str) -> Result<Self, Refusal> {
+    fn open(kind: Kind, worker: &Worker, settings: &Settings) -> Result<Self, Refusal> {
         let folder = kind.base_directory(&worker.app.config.enforcement)?;
         Ok(match kind {
-            Kind::Yaml => Self::Yaml(Yaml::new(folder, path)),
-            Kind::File => Self::Files(Files::new(folder, path)),
+            Kind::Yaml => {
+                Self::Yaml { yaml: Yaml::new(folder, &settings.path), writable: settings.is_writable(worker) }
+            }
+            Kind::File => Self::Files(Files::new(folder, &settings.path)),
         })
     }
 
     async fn read(&self, path: &str, selector: RequestedVersion) -> Result<Value, Fault> {
         match self {
-            Self::Yaml(yaml) => yaml.read(path, selector).await,
+            Self::Yaml { yaml, .. } => yaml.read(path, selector).await,
             Self::Files(files) => files.read(path, selector).await,
         }
     }
 
     async fn metadata(&self, path: &str) -> Result<Metadata, Fault> {
         match self {
-            Self::Yaml(yaml) => yaml.metadata(path).await,
+            Self::Yaml { yaml, .. } => yaml.metadata(path).await,
             Self::Files(files) => files.metadata(path).await,
         }
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, Fault> {
         match self {
-            Self::Yaml(yaml) => yaml.list(folder).await,
+            Self::Yaml { yaml, .. } => yaml.list(folder).await,
             Self::Files(files) => files.list(folder).await,
+        }
+    }
+
+    fn writable(&self) -> Result<&Yaml, Fault> {
+        match self {
+            Self::Yaml { yaml, writable: true } => Ok(yaml),
+            _ => Err(READ_ONLY),
         }
     }
 
@@ -129,7 +147,7 @@ fn provider(kind: Kind, worker: &Worker, mount: &Arc<Mount>) -> Result<Rc<dyn Pr
     let store = worker
         .app
         .state::<ProviderCache>()
-        .get(worker, mount, |settings| Store::open(kind, worker, &decode(&settings)?.path))?;
+        .get(worker, mount, |settings| Store::open(kind, worker, &decode(&settings)?))?;
     Ok(Rc::new(FileProvider(store)))
 }
 
@@ -154,18 +172,27 @@ impl Provider for FileProvider {
     }
 
     fn check_writable(&self) -> Result<(), Fault> {
-        Err(READ_ONLY)
+        self.0.writable().map(drop)
     }
 
-    fn change<'a>(&'a self, _: &'a Worker, _: &'a str, _: Change<'a>) -> Reply<'a, ChangeResult> {
-        Box::pin(ready(Err(READ_ONLY.into())))
+    fn counts_versions(&self) -> bool {
+        false
+    }
+
+    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, ChangeResult> {
+        Box::pin(async move { Ok(self.0.writable()?.change(path, change, worker.app.barrier.now()).await?) })
     }
 }
 
 const READ_ONLY: Fault = Fault::Unsupported("these secrets are files; change them there");
 
 /// Validates the settings in a request by checking that the files can be read.
-async fn validate_settings(kind: Kind, context: &Context<'_>, store: &str) -> Result<ValidatedSettings, Refusal> {
+async fn validate_settings(
+    kind: Kind,
+    context: &Context<'_>,
+    mount: Option<&Arc<Mount>>,
+    store: &str,
+) -> Result<ValidatedSettings, Refusal> {
     let folder = kind.base_directory(&context.worker.app.config.enforcement).map_err(|refusal| match (refusal, kind) {
         (Refusal::Store(_), Kind::Yaml) => Refusal::malformed(
             "YAML files can be used once `enforcement.yaml_vault_path` in the configuration of each node names their directory",
@@ -175,10 +202,17 @@ async fn validate_settings(kind: Kind, context: &Context<'_>, store: &str) -> Re
         ),
         (refusal, _) => refusal,
     })?;
-    let path = path(kind, folder, store)?;
-    let found = Store::open(kind, context.worker, &path)?.check_readable().await;
+    let before = mount.map(|mount| decode(&external::settings(context.worker, mount)?)).transpose()?;
+    let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
+    let writable = writable(kind, context.worker, given.as_ref())?;
+    let path = match (&before, writable) {
+        (Some(before), Some(_)) if given.as_ref().is_some_and(|given| given.len() == 1) => before.path.clone(),
+        _ => path(kind, folder, given.as_ref())?,
+    };
+    let settings = Settings { path, writable: writable.unwrap_or(before.is_some_and(|before| before.writable)) };
+    let found = Store::open(kind, context.worker, &settings)?.check_readable().await;
     found.map_err(|fault| {
-        let rendered = folder.join(&path);
+        let rendered = folder.join(&settings.path);
         Refusal::malformed(match fault {
             Fault::Unavailable(why) | Fault::Forbidden(why) => {
                 format!("nothing was changed: {}: {why}", rendered.display())
@@ -187,19 +221,29 @@ async fn validate_settings(kind: Kind, context: &Context<'_>, store: &str) -> Re
             fault => format!("nothing was changed: {fault}"),
         })
     })?;
-    let settings = serde_json::to_vec(&Settings { path }).map_err(|error| Refusal::internal(error.to_string()))?;
+    let settings = serde_json::to_vec(&settings).map_err(|error| Refusal::internal(error.to_string()))?;
     let name = if kind == Kind::Yaml { YAML.kind } else { FILE.kind };
     Ok(ValidatedSettings { kind: name, version: "2", settings: SecretBytes::new(settings) })
 }
 
+/// Returns the `writable` member of a request's settings.
+fn writable(kind: Kind, worker: &Worker, given: Option<&Object<'_>>) -> Result<Option<bool>, Refusal> {
+    match given.and_then(|given| given.get("writable")).map(|raw| raw.text()) {
+        None => Ok(None),
+        Some("false") => Ok(Some(false)),
+        Some("true") if kind == Kind::Yaml && worker.app.is_development() => Ok(Some(true)),
+        Some("true") => Err(Refusal::malformed("only a YAML file on a development server (--dev) can be writable")),
+        Some(_) => Err(Refusal::malformed("`store.writable` must be true or false")),
+    }
+}
+
 /// Returns the `path` member of a request's settings, relative to the configured directory.
-fn path(kind: Kind, folder: &Path, store: &str) -> Result<String, Refusal> {
-    let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
-    let members = given.iter().flat_map(Object::members);
-    if let Some((name, _)) = members.into_iter().find(|(name, _)| name != "path") {
+fn path(kind: Kind, folder: &Path, given: Option<&Object<'_>>) -> Result<String, Refusal> {
+    let mut members = given.into_iter().flat_map(Object::members);
+    if let Some((name, _)) = members.find(|(name, _)| name != "path" && name != "writable") {
         return Err(Refusal::malformed(format!("`store` has no member `{name}` for files; it has `path`")));
     }
-    let path = match given.as_ref().and_then(|given| given.get("path")) {
+    let path = match given.and_then(|given| given.get("path")) {
         Some(raw) => raw.string().ok_or_else(|| Refusal::malformed("`store.path` must be a string"))?.trim().to_owned(),
         None => String::new(),
     };
@@ -222,8 +266,8 @@ fn path(kind: Kind, folder: &Path, store: &str) -> Result<String, Refusal> {
 /// The settings of a mount, and whether its files can be read now.
 async fn show(kind: Kind, context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::Value, Refusal> {
     let worker = context.worker;
-    let path = decode(&external::settings(worker, mount)?)?.path;
-    let found = match Store::open(kind, worker, &path) {
+    let settings = decode(&external::settings(worker, mount)?)?;
+    let found = match Store::open(kind, worker, &settings) {
         Ok(store) => store.check_readable().await,
         Err(Refusal::Store(fault)) => Err(*fault),
         Err(refusal) => return Err(refusal),
@@ -232,5 +276,9 @@ async fn show(kind: Kind, context: &Context<'_>, mount: &Arc<Mount>) -> Result<s
         Ok(()) => json!({ "ready": true }),
         Err(fault) => json!({ "ready": false, "error": fault.to_string() }),
     };
-    Ok(json!({ "path": path, "state": state }))
+    let mut shown = json!({ "path": settings.path, "state": state });
+    if settings.is_writable(worker) {
+        shown["writable"] = json!(true);
+    }
+    Ok(shown)
 }

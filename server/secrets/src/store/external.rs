@@ -48,6 +48,7 @@ impl SecretStore {
             _ => Vec::new(),
         };
         let change = match authorization.operation() {
+            Change::Write { expires: Some(_), .. } => return Err(super::lifecycle::expiry::not_kept()),
             Change::Write { data, cas: expected, .. } => kv::Change::Write { data, cas: cas(expected)? },
             Change::Patch { data, cas: expected } => kv::Change::Patch { data, cas: cas(&expected.clone()?)? },
             Change::SetKey { key, value, cas: expected } => {
@@ -228,8 +229,12 @@ async fn set_key(
         if expected.is_some() && expected != current {
             return Err(Fault::CasMismatch.into());
         }
-        let data = &with_key(&before, key, value)?;
-        match send(authorization, provider, kv::Change::Write { data, cas: current }).await {
+        // Where check-and-set cannot protect the other keys, the store merges. A null would remove the key there.
+        let is_patch = !provider.counts_versions() && current != Some(0) && value.expose() != b"null";
+        let before = if is_patch { SecretBytes::new(b"{}".to_vec()) } else { before };
+        let (data, cas) = (&with_key(&before, key, value)?, current);
+        let change = if is_patch { kv::Change::Patch { data, cas } } else { kv::Change::Write { data, cas } };
+        match send(authorization, provider, change).await {
             Err(Refusal::Store(fault)) if *fault == Fault::CasMismatch && expected.is_none() && merges < MERGES_MAX => {
                 merges += 1;
             }

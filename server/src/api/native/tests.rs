@@ -2,6 +2,8 @@
 
 mod attributes;
 
+mod plain;
+
 mod uris;
 
 use std::fmt::Write as _;

@@ -4,7 +4,9 @@ mod metadata;
 
 mod bulk;
 
-use http::Method;
+mod development;
+
+use http::{Extensions, Method};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::router::{Dispatcher, EarlyExit, Json, Query, Subrequest, Subresponse};
 use keyward_model::SecretUri;
@@ -15,8 +17,8 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// All routes.
-pub(super) fn routes() -> OpenApiRouter {
+/// The routes of a development server or of any other.
+pub(super) fn routes(is_development: bool) -> OpenApiRouter {
     OpenApiRouter::new()
         .routes(routes!(write, delete, yaml))
         .routes(routes!(value))
@@ -25,6 +27,7 @@ pub(super) fn routes() -> OpenApiRouter {
         .routes(routes!(events))
         .merge(metadata::routes())
         .merge(bulk::routes())
+        .merge(if is_development { development::routes() } else { OpenApiRouter::new() })
 }
 
 /// An error response (RFC 9457).
@@ -163,7 +166,11 @@ struct Written {
         (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
-async fn write(dispatcher: Dispatcher, Json(write): Json<Write>) -> Result<axum::Json<Written>, EarlyExit> {
+async fn write(
+    dispatcher: Dispatcher,
+    extensions: Extensions,
+    Json(write): Json<Write>,
+) -> Result<axum::Json<Written>, EarlyExit> {
     let uri = SecretUri::parse(&write.uri, Form::Secret)?;
     if uri.selector().is_some() {
         return Err(Refusal::explained(
@@ -172,7 +179,7 @@ async fn write(dispatcher: Dispatcher, Json(write): Json<Write>) -> Result<axum:
         )
         .into());
     }
-    let (method, data) = match uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned())) {
+    let (method, data) = match key_of(&uri) {
         Some(key) => (Method::PATCH, json!({ key: write.value })),
         None if write.value.is_object() => (Method::POST, write.value),
         None if write.value.is_string() => (Method::POST, json!({ "value": write.value })),
@@ -188,7 +195,11 @@ async fn write(dispatcher: Dispatcher, Json(write): Json<Write>) -> Result<axum:
     if let Some(version) = write.expected_version {
         body["options"] = json!({ "cas": version });
     }
-    let response = dispatcher.dispatch(Subrequest::secret(method, "data", &uri).with_body(body)).await?.json()?;
+    let response = if development::is_yaml_key(&extensions, &uri) {
+        development::patch_or_create(&dispatcher, &uri, body).await?.json()?
+    } else {
+        dispatcher.dispatch(Subrequest::secret(method, "data", &uri).with_body(body)).await?.json()?
+    };
     let (version, created) = (&response["data"]["version"], &response["data"]["created_time"]);
     Ok(axum::Json(Written {
         uri: uri.to_string(),
@@ -202,7 +213,7 @@ async fn write(dispatcher: Dispatcher, Json(write): Json<Write>) -> Result<axum:
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Delete {
-    /// The URI of the secret, without key and version.
+    /// The URI of the secret, without version. It may name a key only in a writable YAML file.
     uri: String,
     /// Permanently removes the secret and all its versions.
     #[serde(default)]
@@ -219,7 +230,15 @@ struct Delete {
         (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
-async fn delete(dispatcher: Dispatcher, Query(delete): Query<Delete>) -> Result<Subresponse, EarlyExit> {
+async fn delete(
+    dispatcher: Dispatcher,
+    extensions: Extensions,
+    Query(delete): Query<Delete>,
+) -> Result<Subresponse, EarlyExit> {
+    let uri = SecretUri::parse(&delete.uri, Form::Secret)?;
+    if let Some(key) = key_of(&uri).filter(|_| development::is_yaml_key(&extensions, &uri)) {
+        return development::remove_key(&dispatcher, &uri, key).await;
+    }
     let family = if delete.destroy { "metadata" } else { "data" };
     dispatcher.dispatch(Subrequest::secret(Method::DELETE, family, &whole_secret_uri(&delete.uri)?)).await
 }
@@ -301,6 +320,11 @@ async fn events(Query(watch): Query<Watch>) -> EarlyExit {
     let pairs = pairs.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(&value?))));
     let query = pairs.collect::<Vec<_>>().join("&");
     EarlyExit::Stream(Box::new(Subrequest::new(Method::GET, format!("events?{query}").trim_end_matches('?'))))
+}
+
+/// The key that a URI names, without escapes.
+fn key_of(uri: &SecretUri) -> Option<String> {
+    uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned()))
 }
 
 fn encoded(text: &str) -> String {

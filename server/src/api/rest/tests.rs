@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::*;
 
 fn document() -> Value {
-    serde_json::from_str(&API.1).unwrap()
+    serde_json::from_str(&DOCUMENT).unwrap()
 }
 
 /// The checked-in copy serves readers without a running server.
@@ -13,10 +13,10 @@ fn document() -> Value {
 fn checked_in_openapi_document_is_current() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/openapi.json");
     if std::env::var_os("KEYWARD_BLESS").is_some() {
-        std::fs::write(&path, &API.1).unwrap();
+        std::fs::write(&path, &*DOCUMENT).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == API.1, "run this test with KEYWARD_BLESS=1 to regenerate docs/reference/openapi.json");
+    assert!(written == *DOCUMENT, "run this test with KEYWARD_BLESS=1 to regenerate docs/reference/openapi.json");
 }
 
 #[test]
@@ -24,8 +24,13 @@ fn every_route_is_documented() {
     let openapi = document();
     let paths = openapi["paths"].as_object().unwrap();
     let operations: usize = paths.values().map(|path| path.as_object().unwrap().len()).sum();
-    let code =
-        [include_str!("secrets.rs"), include_str!("secrets/metadata.rs"), include_str!("secrets/bulk.rs")].concat();
+    let code = [
+        include_str!("secrets.rs"),
+        include_str!("secrets/metadata.rs"),
+        include_str!("secrets/bulk.rs"),
+        include_str!("secrets/development.rs"),
+    ]
+    .concat();
     assert_eq!(operations, code.matches("#[utoipa::path(").count());
     assert!(!code.contains(".route("), "register routes with their OpenAPI description: `.routes(routes!(…))`");
     let page = include_str!("../../../../docs/reference/api-secrets.md");

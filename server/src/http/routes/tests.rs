@@ -6,7 +6,7 @@ use keyward_core::pipeline::registry::Registry;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::{on_a_node, records, send_request};
+use crate::testing::{on_a_node, on_a_node_with, records, send_request};
 
 /// Sends a request to `/api/secrets` and returns the status and body.
 async fn call(worker: &Rc<Worker>, token: &str, method: &str, target: &str, body: Value) -> (u16, Value) {
@@ -151,4 +151,74 @@ fn bulk_copy_and_move_take_a_purpose() {
             assert_eq!(records(worker).pop().unwrap()["purpose_of_use"], "tidy-up", "{target}");
         }
     });
+}
+
+#[test]
+fn only_a_development_server_writes_yaml_and_shows_its_audit() {
+    const BEFORE: &str = "# ours\napp:\n  user: ann # admin\n";
+    for development in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("s.yaml");
+        std::fs::write(&file, BEFORE).unwrap();
+        let set = |config: &mut keyward_node::config::Config| {
+            config.enforcement.yaml_vault_path = Some(dir.path().to_owned());
+        };
+        on_a_node_with(set, async |worker, _| {
+            worker.app.set_development(development);
+            let post =
+                async |path: &str, body: Value| send_request(worker, "root", "POST", path, &body.to_string()).await;
+            let api = async |method: &str, target: &str, body| call(worker, "root", method, target, body).await;
+            let write = async |uri: &str, value| {
+                api("POST", "", json!({ "uri": format!("yaml://dev/{uri}"), "value": value })).await.0
+            };
+            let text = || std::fs::read_to_string(&file).unwrap();
+            assert_eq!(post("sys/mounts/dev", json!({ "type": "yaml", "store": { "path": "s.yaml" } })).await.0, 204);
+            assert_eq!((write("app#user", json!("x")).await, text().as_str()), (501, BEFORE));
+            let made_writable = post("sys/mounts/dev/store", json!({ "writable": true })).await.0;
+            if !development {
+                assert_eq!(made_writable, 400);
+                assert_eq!(
+                    api("DELETE", "?uri=yaml://dev/app%23user", Value::Null).await.1["code"],
+                    "ILLEGAL_FRAGMENT"
+                );
+                assert_eq!(
+                    (api("GET", "/audit", Value::Null).await.0, api("POST", "/audit", Value::Null).await.0),
+                    (404, 404)
+                );
+                assert_eq!(send_request(worker, "root", "GET", "audit/records", "").await.0, 404);
+                return;
+            }
+            assert_eq!((write("app#user", json!("hunter2")).await, write("new#k", json!("1")).await), (200, 200));
+            assert_eq!((write("app#port", json!(1)).await, write("app", json!({})).await), (400, 400));
+            assert_eq!(post("dev/data/app", json!({ "data": { "a": "b" }, "options": { "cas": 0 } })).await.0, 400);
+            let set_key = async |key: &str| {
+                let operation = json!({ "op": "set", "uri": format!("yaml://dev/new#{key}"), "value": "v", "expected_version": null });
+                post("bulk", json!({ "operations": [operation] })).await
+            };
+            tokio::join!(set_key("a"), set_key("b"));
+            assert_eq!(api("DELETE", "?uri=yaml://dev/new%23k", Value::Null).await.0, 204);
+            assert_eq!(api("GET", "?uri=yaml://dev/new", Value::Null).await.1["data"], json!({ "a": "v", "b": "v" }));
+            assert_eq!(api("DELETE", "?uri=yaml://dev/new", Value::Null).await.0, 204);
+
+            let (status, audit) = api("GET", "/audit?limit=2", Value::Null).await;
+            let shown = audit["records"].as_array().unwrap().iter();
+            let shown: Vec<_> =
+                shown.map(|record| json!([record["action"], record["outcome"], record["provider"]])).collect();
+            assert_eq!(
+                (status, json!(shown)),
+                (200, json!([["delete", "success", "yaml"], ["delete", "intent", "yaml"]]))
+            );
+            assert!(!api("GET", "/audit", Value::Null).await.1.to_string().contains("hunter2"));
+            assert_eq!(api("GET", "/audit?limit=1001", Value::Null).await.0, 400);
+
+            let token =
+                post("auth/token/create", json!({ "policies": ["default"] })).await.1["auth"]["client_token"].take();
+            for (method, target) in
+                [("GET", "/audit"), ("DELETE", "?uri=yaml://dev/app"), ("DELETE", "?uri=yaml://dev/app%23user")]
+            {
+                assert_eq!(call(worker, token.as_str().unwrap(), method, target, Value::Null).await.0, 403, "{target}");
+            }
+            assert_eq!(text(), BEFORE.replace("ann", "hunter2"));
+        });
+    }
 }

@@ -59,6 +59,8 @@ pub(crate) enum Check {
     Restore,
     /// An operator endpoint, which no right to secrets allows.
     Operator,
+    /// A route of development servers, which is 404 for every caller on any other.
+    Development,
 }
 
 /// The additional requests that a read needs.

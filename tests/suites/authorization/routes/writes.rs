@@ -72,6 +72,20 @@ fn native_writes() -> Vec<Route> {
     let promoted = like(Change::alias("current", 1, Some(2)), Setup::Native, &["aliases", "current", "statuses"]);
     let unset = like(Change::alias("stable", 2, Some(2)), Setup::Native, &["aliases"]);
     let staged = like(Change::write("update", NEW, None), Setup::Plain, &["v3"]);
+    let description = Change { body: Some(json!({ "custom_metadata": { "description": "new" } })), ..Change::labels() };
+    let expiring = |status: &str, changes, deletion: fn(&Oracle<'_>, &Target) -> Verdict| {
+        let mut body = json!({ "value": NEW, "status": status, "expiresAt": "2200-01-01T00:00:00Z" });
+        if status == "CURRENT" {
+            body["expected_version"] = Value::Null;
+        }
+        let check = write(Setup::Plain, changes, move |oracle, secret| {
+            oracle.change(secret, &Change::write("update", NEW, None)).and(deletion(oracle, secret))
+        });
+        Route {
+            name: format!("native POST <id>/versions, {status} with expiry"),
+            ..post("/versions", body, "write", check)
+        }
+    };
     let classification = json!({ "classification": 1, "egressOnly": true });
     vec![
         Route::new("native create", OWN_KV2, "write", create, created),
@@ -85,6 +99,18 @@ fn native_writes() -> Vec<Route> {
             name: "native POST <id>/versions, pending".to_owned(),
             ..post("/versions", version("PENDING", None), "write", staged)
         },
+        expiring("CURRENT", UPDATED, bulk_delete),
+        // It needs no right to delete, but may be refused by whatever denies one.
+        expiring("PENDING", &["v3"], |oracle, secret| {
+            oracle.versions_not_denied(secret).optional_if(bulk_delete(oracle, secret) != Verdict::Allowed)
+        }),
+        by_id(
+            "PUT",
+            "/description",
+            Some(json!({ "description": "new" })),
+            "write_metadata",
+            like(description, Setup::Plain, &["labels"]),
+        ),
         post("/aliases/current", promote, "promote", promoted),
         delete("/aliases/stable?expectedVersion=2", "promote", unset),
         post("/versions/1/disable", json!({}), "administer", status_change(Setup::Native)),

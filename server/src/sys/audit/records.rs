@@ -1,0 +1,63 @@
+//! `audit/records`: the newest audit records of a development server.
+
+use std::io;
+use std::path::Path;
+
+use keyward_audit::follow::{Follower, Next};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Handler, SYS_READ};
+use keyward_core::tables::engine::MountPoint;
+use keyward_model::event::EventKind;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+/// Records in a response, unless the request says otherwise.
+const RECORDS_DEFAULT: u64 = 100;
+/// Maximum number of records in a response.
+const RECORDS_MAX: u64 = 1000;
+
+/// The engine that serves `audit/records`.
+pub static RECORDS: Engine = Engine {
+    kind: "audit-records",
+    mount_point: MountPoint::Fixed("audit/records"),
+    endpoints: &[&[Endpoint {
+        name: "audit.records",
+        pattern: "",
+        audit: AuditSpec::new(EventKind::SysRead, "audit_read", "system"),
+        handler: Handler::Async(|context, _| Box::pin(newest(context))),
+        ..SYS_READ
+    }]],
+    ..Engine::SECRETS
+};
+
+async fn newest(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let app = &context.worker.app;
+    if !app.is_development() {
+        return Err(Refusal::Absent);
+    }
+    let limit = context.params.int("limit")?.map_or(Some(RECORDS_DEFAULT), |limit| u64::try_from(limit).ok());
+    let limit = limit.filter(|limit| (1..=RECORDS_MAX).contains(limit));
+    let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be a number from 1 to {RECORDS_MAX}")))?;
+    let (dir, stream, last) =
+        (app.config.data.join("audit"), app.journal().stream().to_owned(), app.journal().head().0);
+    let records = tokio::task::spawn_blocking(move || read(&dir, &stream, last, limit)).await;
+    let records = records.map_err(io::Error::other).and_then(|records| records);
+    let records = records.map_err(|error| Refusal::internal(format!("cannot read the audit files: {error}")))?;
+    Ok(ApiResponse::data(&json!({ "records": records })))
+}
+
+/// Reads up to `limit` records, from `last` backwards.
+fn read(dir: &Path, stream: &str, last: u64, limit: u64) -> io::Result<Vec<Value>> {
+    let (mut follower, mut records) = (Follower::after(dir, stream, last.saturating_sub(limit)), Vec::new());
+    loop {
+        match follower.next(last)? {
+            Next::Record { line, .. } => records.push(serde_json::from_slice(line)?),
+            Next::Missing(..) => {}
+            Next::Damaged(..) => return Err(io::Error::other("a record is damaged")),
+            Next::Nothing => break,
+        }
+    }
+    records.reverse();
+    Ok(records)
+}
