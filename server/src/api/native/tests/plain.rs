@@ -156,13 +156,19 @@ fn description_is_shown_changed_and_copied() {
 }
 
 #[test]
-fn expiring_version_is_not_copied_to_an_external_store() {
+fn expiring_version_is_not_copied_to_a_mount_without_expiries() {
     let server = Server::dev();
     let store = json!({ "address": format!("http://{}", server.address), "mount": "secret", "token": "root" });
     server.expect_status(204, "POST", "sys/mounts/legacy", &json!({ "type": "openbao", "store": store }));
     let secret = server.secret("a");
     let body = json!({ "value": "x", "status": "CURRENT", "expected_version": 0, "expiresAt": "2200-01-01T00:00:00Z" });
     server.expect_status(201, "POST", &format!("{secret}/versions"), &body);
+    server.expect_status(204, "POST", "sys/mounts/flat", &json!({ "type": "kv" }));
+    let copy = json!({ "op": "copy", "from": "keyward+kv2://secret/prod/a", "to": "keyward+kv2://flat/b" });
+    let result = server.root("POST", "bulk", &json!({ "operations": [copy] })).body;
+    assert!(result.to_string().contains("PROVIDER_NOT_SUPPORTED"), "{result}");
+    server.expect_status(404, "GET", "flat/b", &Value::Null);
+
     server.version(&secret, "y", "CURRENT");
     for (selector, all_versions, is_copied) in [("?version=1", false, false), ("", true, false), ("", false, true)] {
         let (from, to) = (format!("keyward+kv2://secret/prod/a{selector}"), "openbao+kv2://legacy/b");
