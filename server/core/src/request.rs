@@ -501,7 +501,7 @@ impl Request {
 /// Whether a native path is that of one property of a secret.
 fn is_property(path: &str) -> bool {
     let below = path.strip_prefix("/v1/secrets/").and_then(|path| path.split_once('/'));
-    matches!(below, Some((_, "owner" | "classification")))
+    matches!(below, Some((_, "owner" | "classification" | "description")))
 }
 
 /// Returns whether a `%` is not followed by two hex digits. Accepting it would give another path a second spelling.
