@@ -20,6 +20,8 @@ pub enum Engine {
 pub struct SecretPath {
     /// The engine at the mount.
     pub engine: Engine,
+    /// Whether a deleted version can be restored. Not so in version 1 and in a YAML file.
+    pub keeps_deleted: bool,
     mount: String,
     path: String,
 }
@@ -107,11 +109,13 @@ pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<Secret
         return Err(Error::Unexpected(format!("the server names no mount for `{lookup_path}`")));
     }
     let engine = if info.options.is_kv2() { Engine::V2 } else { Engine::V1 };
+    let keeps_deleted = engine == Engine::V2 && info.scheme.as_deref() != Some("yaml");
+    let located = |path: &str| SecretPath { keeps_deleted, ..secret_path(engine, found, path) };
     if mount.is_some() {
-        return Ok(secret_path(engine, found, path));
+        return Ok(located(path));
     }
     let rest = path.strip_prefix(found).filter(|rest| rest.is_empty() || rest.starts_with('/'));
-    rest.map(|rest| secret_path(engine, found, trim(rest)))
+    rest.map(|rest| located(trim(rest)))
         .ok_or_else(|| Error::Unexpected(format!("the server says `{lookup_path}` is on `{found}`")))
 }
 
@@ -151,7 +155,7 @@ fn trim(path: &str) -> &str {
 }
 
 fn secret_path(engine: Engine, mount: &str, path: &str) -> SecretPath {
-    SecretPath { engine, mount: mount.to_owned(), path: path.to_owned() }
+    SecretPath { engine, keeps_deleted: engine == Engine::V2, mount: mount.to_owned(), path: path.to_owned() }
 }
 
 fn join(parts: &[&str]) -> String {

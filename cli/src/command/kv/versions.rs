@@ -2,7 +2,6 @@
 
 use clap::Args;
 use keyward_api::kv::SecretVersion;
-use keyward_sdk::kv::Engine;
 use keyward_sdk::{Client, Method};
 use serde_json::json;
 
@@ -50,10 +49,7 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), Cl
         return post(session, &client, &arguments.name, &arguments.versions, "delete", "deleted");
     }
     client.send(Method::Delete, &location.value(), &[], None)?;
-    let undo = match location.engine {
-        Engine::V1 => "",
-        Engine::V2 => " (`keyward kv undelete` brings it back)",
-    };
+    let undo = if location.keeps_deleted { " (`keyward kv undelete` brings it back)" } else { "" };
     session.output.print_status(&format!("deleted {}, if it was there{undo}", location.name()))
 }
 
