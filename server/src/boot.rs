@@ -218,7 +218,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
             clock: Arc::clone(&clock),
             log: log_options(dev),
             log_bytes_max: LOG_BYTES_MAX,
-            timing: Timing::default(),
+            timing: Timing { leader_timeout_ms: config.cluster.leader_timeout_ms, ..Timing::default() },
             dialer: Arc::new(MemberDialer(Arc::clone(&cluster))),
             address: cluster.address().unwrap_or_default(),
         },
@@ -380,7 +380,13 @@ pub(crate) fn open_journal(config: &Config, identity: Identity) -> Result<Journa
     };
     let journal = Journal::open(&config.data.join("audit"), identity.node, identity.incarnation, options)?;
     if let Some(cut) = journal.truncation() {
-        tracing::warn!(?cut, "truncated an incomplete audit record left by the previous shutdown");
+        tracing::warn!(
+            file = %cut.path.display(),
+            offset = cut.at,
+            bytes = cut.bytes,
+            saved_to = cut.saved_to.as_ref().map(|path| path.display().to_string()),
+            "truncated an incomplete audit record left by the previous shutdown"
+        );
     }
     Ok(journal)
 }
