@@ -177,7 +177,8 @@ pub(crate) enum Command {
 }
 
 /// The final subcommand names of read-only commands, and `login`, which checks a token.
-const READS: [&str; 21] = [
+const READS: [&str; 23] = [
+    "backup",
     "capabilities",
     "check",
     "doctor",
@@ -194,6 +195,7 @@ const READS: [&str; 21] = [
     "path-help",
     "read",
     "run",
+    "save",
     "show",
     "status",
     "verify",
@@ -294,6 +296,7 @@ mod tests {
             ("login -", false),
             ("kv put get a=b", true),
             ("operator init", true),
+            ("operator backup a.snap", false),
             ("alias set a current 1", true),
             ("grant list", false),
             ("grant create a/b", true),

@@ -629,7 +629,7 @@ fn a_backup_passes_through_streams() {
         "save -format=json /dev/stderr 2>out",
         "exec 3<>held; save /dev/fd/3; cat <&3 >out",
         "mkfifo fifo; cat fifo >out & save fifo; wait",
-        "ln -s out link; save link; test -L link",
+        "ln -s out link; VAULT_TOKEN=wrong save link || test ! -e out; save link; test -L link",
     ] {
         shell(&format!("rm -f out; {script}")).unwrap();
         let saved = fs::read(dir.path().join("out")).unwrap();
@@ -641,6 +641,7 @@ fn a_backup_passes_through_streams() {
         ("save /dev/ptmx", "terminal"),
         ("k restore - </dev/ptmx", "terminal"),
         ("head -c 500 out | k raft snapshot restore -", "`-`: the backup is cut off"),
+        ("ulimit -f 32768; k restore /dev/zero", "not a backup of Keyward"),
         ("k rehearse -key-file=- /dev/stdin <out", "both the backup and its keys"),
     ] {
         assert_contains(&shell(script).unwrap_err(), &[message]);
@@ -649,6 +650,7 @@ fn a_backup_passes_through_streams() {
     for (script, message) in [
         (r#"echo 'path "a" {capabilities=["read"]}' | "$keyward" policy fmt /dev/stdin"#, r#"capabilities = ["read"]"#),
         ("cat out | k raft snapshot inspect -", "Opened By"),
+        ("save -output-policy unwanted; test ! -e unwanted", r#"path "sys/storage/raft/snapshot""#),
         ("k rehearse -key-file=old/seal/key <(cat out)", "The signed sums match"),
         ("k restore -dry-run -path=secret/kept - <out", "1 to restore"),
         ("cat out | k raft snapshot restore /dev/stdin", "Restored in"),

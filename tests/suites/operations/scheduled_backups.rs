@@ -165,11 +165,12 @@ fn a_backup_goes_to_s3_in_parts_and_is_restored_from_there() {
     assert!(node.refused(&["operator", "backup", "s3://missing"]).contains("create the bucket"));
     assert!(node.refused(&["operator", "backup", "-s3-addressing-style=virtual", backup[2]]).contains("IP address"));
 
-    node.ok(&["operator", "backup", "s3://backups/named/a&b.tar.gz"]);
+    let (object, prefix) = ("s3://backups/named/a&b.tar.gz", "s3://backups/named/vault.snapshot");
+    node.ok(&["operator", "backup", "-s3-object", object]);
     assert_eq!(files(&minio.objects("named")), ["a&b.tar.gz".to_owned()].into());
-    // The same object, as another tool would have named it.
-    fs::rename(minio.objects("named/a&b.tar.gz"), minio.objects("named/a&b")).unwrap();
-    node.ok(&["operator", "rehearse", "-key-file", &node.key_file(), "s3://backups/named/a&b"]);
+    node.ok(&["operator", "rehearse", "-key-file", &node.key_file(), object]);
+    assert!(node.refused(&["operator", "backup", object]).contains("while the object `named/a&b.tar.gz` exists"));
+    assert!(node.ok(&["operator", "backup", prefix]).contains("vault.snapshot/keyward-"));
 
     node.fill(10);
     minio.cut_after(1 << 20);

@@ -47,6 +47,10 @@ pub(crate) struct Inspect {
 /// The request fails or is interrupted, or the destination cannot be written.
 pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliError> {
     let (client, began) = (session.client()?.plain(), Instant::now());
+    // Show the request before a partial file or an upload is begun.
+    if session.global.is_dry_run() {
+        return download(&client, &mut io::sink()).map(drop);
+    }
     // No summary: it would become a part of the backup, even from standard error after `2>&1`.
     if let Some(stream) = file::own_output(Path::new(&arguments.destination))? {
         return file::write_in_place(&client, &stream).map(drop);

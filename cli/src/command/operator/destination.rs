@@ -9,7 +9,7 @@ use std::sync::Arc;
 use clap::Args;
 use keyward_api::status::Health;
 use keyward_backup::destination::{Destination, EXTENSION, Name};
-use keyward_backup::format::Summary;
+use keyward_backup::format::{self, Summary};
 use keyward_model::{Id, SystemClock, Timestamp};
 use keyward_node::config::{AddressingStyle, Config, Location};
 use keyward_sdk::Client;
@@ -23,8 +23,6 @@ use crate::error::CliError;
 const MARGIN_BYTES: u64 = 256 << 20;
 /// Bytes of a stream that are copied between two checks of the free space.
 const COPY_BYTES: u64 = 8 << 20;
-/// A URL with one of these endings names an object. Other names with a dot may be prefixes, like `vault.example.com`.
-const OBJECT_EXTENSIONS: [&str; 4] = [EXTENSION, ".snapshot", ".gz", ".tgz"];
 
 /// The source of the S3 settings.
 #[derive(Args, Debug)]
@@ -36,6 +34,9 @@ pub(crate) struct Settings {
     /// Name the bucket in the `path` of requests, or in the host name (`virtual`) [default: as in -config, or `auto`]
     #[arg(long, value_name = "STYLE", value_parser = addressing_style)]
     s3_addressing_style: Option<AddressingStyle>,
+    /// The S3 URL names one object and not a prefix, even if it does not end in `.snap`
+    #[arg(long)]
+    s3_object: bool,
 }
 
 /// A backup that can be read on this machine.
@@ -62,6 +63,10 @@ impl Fetched {
         let path = folder.path().join("backup");
         let mut copy = File::create(&path).map_err(failed)?;
         while io::copy(&mut (&stream).take(COPY_BYTES), &mut copy).map_err(failed)? > 0 {
+            // A stream that is not a backup may have no end. The caller's check reports what is wrong with it.
+            if format::manifest(File::open(&path).map_err(failed)?).is_err() {
+                break;
+            }
             check_room(folder.path(), 0)?;
         }
         Ok(Self { name, path, _download: Some(folder) })
@@ -82,7 +87,7 @@ impl Settings {
     /// # Errors
     /// The server refuses, or the destination fails.
     pub(crate) fn store(&self, client: &Client, target: &str) -> Result<(String, Summary), CliError> {
-        let Some((location, file)) = parse(target)? else {
+        let Some((location, file)) = parse(target, self.s3_object)? else {
             return Ok((target.to_owned(), backup::file::save(client, Path::new(target))?));
         };
         let destination = self.open(&location)?;
@@ -95,6 +100,12 @@ impl Settings {
             })
         });
         let summary = stored.map_err(|error| refused.unwrap_or_else(|| failed(&location, &error)))?;
+        if let Some(object) = hiding_object(&destination, &file) {
+            return Err(CliError::Local(format!(
+                "{location}{file} was uploaded, but cannot be restored: the store does not list it while the object \
+                 `{object}` exists\nuse another prefix, or rename that object"
+            )));
+        }
         Ok((format!("{location}{file}"), summary))
     }
 
@@ -104,7 +115,7 @@ impl Settings {
     /// # Errors
     /// There is no such backup, or it cannot be downloaded.
     pub(crate) fn fetch(&self, client: &Client, source: &str) -> Result<Fetched, CliError> {
-        let Some((location, file)) = parse(source)? else { return Fetched::local(Path::new(source)) };
+        let Some((location, file)) = parse(source, self.s3_object)? else { return Fetched::local(Path::new(source)) };
         let file = match file {
             Some(file) => file,
             None => {
@@ -179,13 +190,30 @@ fn addressing_style(text: &str) -> Result<AddressingStyle, &'static str> {
     serde_json::from_value(text.into()).map_err(|_| "use `auto`, `path` or `virtual`")
 }
 
+/// The key of the object that keeps `file` out of listings: MinIO lists nothing below the name of an object.
+/// `None` also if the listing fails, because an access key may have only the right to upload.
+fn hiding_object(destination: &Destination, file: &str) -> Option<String> {
+    let Destination::S3(bucket, prefix) = destination else { return None };
+    let is_listed = |key: &str| bucket.list(key).ok().map(|objects| objects.contains_key(key));
+    if prefix.is_empty() || is_listed(&format!("{prefix}{file}"))? {
+        return None;
+    }
+    let mut parents = prefix.match_indices('/').map(|(at, _)| prefix[..at].to_owned());
+    parents.find(|parent| is_listed(parent) == Some(true))
+}
+
 /// A folder or a prefix, with the object in it if one is named. `None` for a local file.
-fn parse(text: &str) -> Result<Option<(Location, Option<String>)>, CliError> {
+///
+/// No ending but `.snap` may imply an object: a job that uses such a URL as a prefix would overwrite its last backup.
+fn parse(text: &str, is_object: bool) -> Result<Option<(Location, Option<String>)>, CliError> {
     if text == "-" || (!text.contains("://") && !text.ends_with('/') && !Path::new(text).is_dir()) {
         return Ok(None);
     }
     let location = Location::try_from(text.to_owned()).map_err(|why| CliError::Usage(why.into()))?;
-    let object = split_object(text).filter(|(_, file)| OBJECT_EXTENSIONS.iter().any(|ending| file.ends_with(ending)));
+    let object = split_object(text).filter(|(_, file)| is_object || file.ends_with(EXTENSION));
+    if is_object && object.is_none() {
+        return Err(CliError::Usage("-s3-object needs a URL like s3://bucket/name, without a final slash".into()));
+    }
     Ok(Some(object.map_or((location, None), |(parent, file)| (parent, Some(file.to_owned())))))
 }
 
@@ -234,13 +262,23 @@ mod tests {
     fn the_ending_tells_an_object_from_a_prefix() {
         for (url, location, file) in [
             ("s3://bucket/a/b.snap", "s3://bucket/a/", Some("b.snap")),
-            ("s3://bucket/b.tar.gz", "s3://bucket/", Some("b.tar.gz")),
+            ("s3://bucket/b.tar.gz", "s3://bucket/b.tar.gz/", None),
+            ("s3://bucket/vault.snapshot", "s3://bucket/vault.snapshot/", None),
             ("s3://bucket/b.snap/", "s3://bucket/b.snap/", None),
             ("s3://bucket/vault.example.com", "s3://bucket/vault.example.com/", None),
             ("s3://bucket.snap", "s3://bucket.snap/", None),
         ] {
-            let (found, object) = parse(url).unwrap().unwrap();
+            let (found, object) = parse(url, false).unwrap().unwrap();
             assert_eq!((found.to_string().as_str(), object.as_deref()), (location, file));
+        }
+    }
+
+    #[test]
+    fn the_flag_names_an_object_with_any_ending() {
+        let (location, object) = parse("s3://bucket/a/b.tgz", true).unwrap().unwrap();
+        assert_eq!((location.to_string().as_str(), object.as_deref()), ("s3://bucket/a/", Some("b.tgz")));
+        for url in ["s3://bucket", "s3://bucket/a/"] {
+            assert!(matches!(parse(url, true), Err(CliError::Usage(_))), "{url}");
         }
     }
 }

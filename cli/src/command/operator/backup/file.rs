@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Write};
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
 use keyward_backup::format::Summary;
@@ -21,12 +21,16 @@ const FLUSH_BYTES: usize = 2 << 20;
 /// As [`download`]. An earlier file of that name is unchanged.
 pub(crate) fn save(client: &Client, path: &Path) -> Result<Summary, CliError> {
     let failed = |error: io::Error| CliError::file(path, "cannot write", &error);
-    // Devices, pipes, symbolic links and the files behind inherited descriptors must not be replaced.
-    if path.metadata().map_or_else(|_| path.is_symlink(), |found| !found.is_file()) || is_descriptor(path) {
-        let file = File::options().write(true).create(!path.exists()).truncate(true).mode(0o600).open(path);
+    // Devices, pipes and the files behind inherited descriptors must not be replaced.
+    if path.metadata().is_ok_and(|found| !found.is_file()) || is_descriptor(path) {
+        let file = File::options().write(true).truncate(true).open(path);
         return write_in_place(client, &file.map_err(failed)?);
     }
-    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    // A symbolic link stays, even if its target does not exist yet.
+    let path = path
+        .canonicalize()
+        .or_else(|_| path.read_link().map(|target| path.with_file_name(target)))
+        .unwrap_or_else(|_| path.to_owned());
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let names = File::open(folder).map_err(failed)?;
     let partial =
