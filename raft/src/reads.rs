@@ -165,7 +165,7 @@ impl Rounds {
 
     /// Gets one read index for all of `waiting`.
     async fn round(self: Arc<Self>, waiting: Vec<ReadRequest>) {
-        let until = Instant::now() + self.wait_max();
+        let began = Instant::now();
         let (mut local, mut remote) = (Vec::new(), Vec::new());
         for request in waiting {
             match request {
@@ -177,18 +177,30 @@ impl Rounds {
         if !remote.is_empty() && !self.roster.is_leader() {
             complete_all(remote.drain(..).map(|waiter| (waiter, Err(ReadError::NoLeader))));
         }
-        let index = timeout_at(until, self.index()).await.unwrap_or(Err(ReadError::NoLeader));
+        let index = self.in_time(began, self.index()).await.unwrap_or(Err(ReadError::NoLeader));
         complete_all(remote.into_iter().map(|waiter| (waiter, index)));
         // The next round need not wait for this round's index to be applied.
         tokio::spawn(async move {
             let reached = match index {
                 Ok(index) => {
-                    timeout_at(until, self.applied_state.wait_applied(index)).await.map_err(|_| ReadError::Timeout)
+                    self.in_time(began, self.applied_state.wait_applied(index)).await.ok_or(ReadError::Timeout)
                 }
                 Err(error) => Err(error),
             };
             complete_all(local.into_iter().map(|waiter| (waiter, reached)));
         });
+    }
+
+    /// Awaits `future` until the round that `began` times out. The timeout grows if a link turns out to be slow meanwhile.
+    async fn in_time<T>(&self, began: Instant, future: impl Future<Output = T>) -> Option<T> {
+        let mut future = std::pin::pin!(future);
+        loop {
+            match timeout_at(began + self.wait_max(), &mut future).await {
+                Ok(value) => return Some(value),
+                Err(_) if began.elapsed() >= self.wait_max() => return None,
+                Err(_) => {}
+            }
+        }
     }
 
     /// A follower's read crosses its link to the leader, and then the leader's links to a quorum.
