@@ -751,7 +751,7 @@ fn restart_during_a_renewal_is_not_taken_for_a_copy() {
             other => panic!("{other:?}"),
         };
         // The later requests arrive while the write of the first is in flight.
-        Ok(tokio::join!(issue(&first), issue(&second), issue(&copy)))
+        Ok(tokio::join!(biased; issue(&first), issue(&second), issue(&copy)))
     });
     assert_eq!(results.unwrap(), ("member", "member", "copy"));
     one.0.stop();
