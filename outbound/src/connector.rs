@@ -15,7 +15,7 @@ use crate::resolver::Resolver;
 use crate::{Outage, happy_eyeballs, tls};
 
 /// Timeout for resolving a name. The system's resolver waits five seconds for each name server that is down.
-const RESOLVE_MAX: Duration = Duration::from_secs(15);
+pub const RESOLVE_MAX: Duration = Duration::from_secs(15);
 /// Timeout for TCP to all addresses of a host, or for a tunnel. Linux repeats a lost SYN three times within it.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// Timeout for the TLS handshake.
@@ -36,29 +36,41 @@ pub(crate) struct Progress(Mutex<Outage>);
 
 /// The way to a host.
 #[derive(Debug)]
-pub(crate) enum Route<'a> {
+pub(crate) enum Route {
     Direct(Vec<SocketAddr>),
     /// The proxy gets addresses that were resolved and checked here.
-    ProxyByAddress(&'a Proxy, Vec<SocketAddr>),
+    ProxyByAddress(ResolvedProxy, Vec<SocketAddr>),
     /// The proxy gets the name.
-    ProxyByName(&'a Proxy),
+    ProxyByName(ResolvedProxy),
+}
+
+/// The proxy with its own addresses.
+#[derive(Debug)]
+pub(crate) struct ResolvedProxy {
+    proxy: Arc<Proxy>,
+    addresses: Vec<SocketAddr>,
 }
 
 impl Connector {
-    /// Connects to an address.
+    /// Connects to an address by its route.
     ///
     /// # Errors
     /// A step fails or times out. No request has been sent.
-    pub(crate) async fn open(&self, address: &Address, progress: &Progress) -> Result<Connection, Outage> {
-        let stream = match progress.step(RESOLVE_MAX, Outage::ResolverTimeout, self.route(address)).await? {
+    pub(crate) async fn open(
+        &self,
+        address: &Address,
+        route: Route,
+        progress: &Progress,
+    ) -> Result<Connection, Outage> {
+        let stream = match route {
             Route::Direct(addresses) => progress.step(CONNECT_MAX, Outage::Unreachable, tcp(&addresses)).await?,
             Route::ProxyByAddress(proxy, addresses) => {
-                let tunnel = |to: SocketAddr| self.tunnel(proxy, to.to_string());
+                let tunnel = |to: SocketAddr| proxy.tunnel(to.to_string());
                 let tunnels = happy_eyeballs::race(&addresses, tunnel);
                 progress.step(CONNECT_MAX, ProxyFault::Timeout.into(), tunnels).await?
             }
             Route::ProxyByName(proxy) => {
-                let tunnel = self.tunnel(proxy, format!("{}:{}", address.host(), address.port()));
+                let tunnel = proxy.tunnel(format!("{}:{}", address.host(), address.port()));
                 progress.step(CONNECT_MAX, ProxyFault::Timeout.into(), tunnel).await?
             }
         };
@@ -69,10 +81,17 @@ impl Connector {
         Connection::over(progress.step(HANDSHAKE_MAX, Outage::HandshakeTimeout, handshake).await?).await
     }
 
-    /// Applies the address rules and chooses between the proxy and a direct connection.
-    pub(crate) async fn route(&self, address: &Address) -> Result<Route<'_>, Outage> {
+    /// Resolves names, applies the address rules, and chooses between the proxy and a direct connection.
+    ///
+    /// # Errors
+    /// A name does not resolve in time, or not to an allowed address.
+    pub(crate) async fn route(&self, address: &Address) -> Result<Route, Outage> {
+        timeout(RESOLVE_MAX, self.find_route(address)).await.unwrap_or(Err(Outage::ResolverTimeout))
+    }
+
+    async fn find_route(&self, address: &Address) -> Result<Route, Outage> {
         let (host, port) = (address.host(), address.port());
-        let Some(proxy) = self.proxy.as_deref().filter(|proxy| proxy.is_used_for(address)) else {
+        let Some(proxy) = self.proxy.as_ref().filter(|proxy| proxy.is_used_for(address)) else {
             return self.resolver.resolve(host, port).await.map(Route::Direct);
         };
         if proxy.resolves(host) {
@@ -83,7 +102,7 @@ impl Connector {
                 return Err(Outage::ForbiddenAddress);
             }
             if !known.iter().any(|ip| is_loopback(*ip)) {
-                return Ok(Route::ProxyByName(proxy));
+                return Ok(Route::ProxyByName(self.resolve_proxy(proxy).await?));
             }
         }
         let addresses = self.resolver.resolve(host, port).await.map_err(|outage| match outage {
@@ -92,13 +111,22 @@ impl Connector {
         })?;
         // To the proxy, a loopback address would mean its own machine.
         let (local, remote): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|to| is_loopback(to.ip()));
-        Ok(if remote.is_empty() { Route::Direct(local) } else { Route::ProxyByAddress(proxy, remote) })
+        if remote.is_empty() {
+            return Ok(Route::Direct(local));
+        }
+        Ok(Route::ProxyByAddress(self.resolve_proxy(proxy).await?, remote))
     }
 
-    async fn tunnel(&self, proxy: &Proxy, destination: String) -> Result<Box<dyn Stream>, Outage> {
-        let addresses = self.resolver.resolve(proxy.host(), proxy.port()).await;
-        let stream = tcp(&addresses.map_err(|_| ProxyFault::UnknownName)?).await;
-        Ok(proxy.tunnel(stream.map_err(|_| ProxyFault::Unreachable)?, &destination).await?)
+    async fn resolve_proxy(&self, proxy: &Arc<Proxy>) -> Result<ResolvedProxy, ProxyFault> {
+        let addresses = self.resolver.resolve(proxy.host(), proxy.port()).await.map_err(|_| ProxyFault::UnknownName)?;
+        Ok(ResolvedProxy { proxy: Arc::clone(proxy), addresses })
+    }
+}
+
+impl ResolvedProxy {
+    async fn tunnel(&self, destination: String) -> Result<Box<dyn Stream>, Outage> {
+        let stream = tcp(&self.addresses).await.map_err(|_| ProxyFault::Unreachable)?;
+        Ok(self.proxy.tunnel(stream, &destination).await?)
     }
 }
 

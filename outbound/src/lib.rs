@@ -22,6 +22,7 @@ mod tls;
 
 pub use address::{Address, may_connect};
 pub use body::into_shared_bytes;
+pub use connector::RESOLVE_MAX;
 pub use outage::Outage;
 pub use proxy::{Proxy, ProxyException, ProxyFault, ProxyUrl};
 pub use service::{Request, Response, Service};

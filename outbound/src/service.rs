@@ -71,7 +71,8 @@ pub struct Response {
 
 impl Request {
     /// Creates a request without a body. `path` is percent-encoded, begins with a slash and may have a query. The
-    /// response must arrive by `deadline` and have at most `response_bytes_max` bytes.
+    /// response must have at most `response_bytes_max` bytes and arrive by `deadline`, which is postponed by the time
+    /// that it takes to resolve names.
     pub fn new(method: Method, path: String, headers: HeaderMap, deadline: Instant, response_bytes_max: usize) -> Self {
         Self { method, path, headers, body: None, deadline, response_bytes_max }
     }
@@ -80,6 +81,13 @@ impl Request {
     #[must_use]
     pub fn with_body(mut self, body: SecretBytes) -> Self {
         self.body = Some(into_shared_bytes(body));
+        self
+    }
+
+    /// Sets another deadline.
+    #[must_use]
+    pub fn with_deadline(mut self, deadline: Instant) -> Self {
+        self.deadline = deadline;
         self
     }
 
@@ -188,7 +196,8 @@ impl Service {
         for nth in 0..self.addresses.len() {
             let at = (first + nth) % self.addresses.len();
             let deadline = probe.deadline.min(Instant::now() + PROBE_MAX);
-            if let Ok(Reply::Response(response)) = self.send_to(at, probe, deadline, deadline).await
+            let mut deadlines = Deadlines { connection: deadline, response: deadline, waits_for_resolver: false };
+            if let Ok(Reply::Response(response)) = self.send_to(at, probe, &mut deadlines).await
                 && response.status == StatusCode::OK
             {
                 self.current.store(at, Ordering::Relaxed);
@@ -202,17 +211,20 @@ impl Service {
     async fn send_with_failover(&self, request: &Request) -> Result<Response, Outage> {
         let mut at = self.current.load(Ordering::Relaxed);
         let mut sent = 0;
+        let mut deadlines =
+            Deadlines { connection: request.deadline, response: request.deadline, waits_for_resolver: true };
         loop {
             sent += 1;
             let untried = self.addresses.len().saturating_sub(sent);
-            match self.send_to(at, request, connect_deadline(request.deadline, untried), request.deadline).await {
+            deadlines.connection = connect_deadline(deadlines.response, untried);
+            match self.send_to(at, request, &mut deadlines).await {
                 Ok(Reply::Response(response)) => {
                     self.current.store(at, Ordering::Relaxed);
                     return Ok(response);
                 }
                 Ok(Reply::Redirect(next)) if next != at && sent <= self.addresses.len() => at = next,
                 Ok(Reply::Redirect(_)) => return Err(Outage::Redirect),
-                Err(outage) if outage.is_before_request() && untried > 0 && Instant::now() < request.deadline => {
+                Err(outage) if outage.is_before_request() && untried > 0 && Instant::now() < deadlines.response => {
                     at = (at + 1) % self.addresses.len();
                 }
                 Err(outage) => return Err(outage),
@@ -220,24 +232,18 @@ impl Service {
         }
     }
 
-    /// Sends a request to one address. A new connection must be open by `connect_by`, and the response read by `deadline`.
-    async fn send_to(
-        &self,
-        at: usize,
-        request: &Request,
-        connect_by: Instant,
-        deadline: Instant,
-    ) -> Result<Reply, Outage> {
+    /// Sends a request to one address.
+    async fn send_to(&self, at: usize, request: &Request, deadlines: &mut Deadlines) -> Result<Reply, Outage> {
         let address = &self.addresses[at];
         let response = loop {
             let pooled = self.pool.take(at);
             let was_pooled = pooled.is_some();
             let mut connection = match pooled {
                 Some(pooled) => pooled,
-                None => self.connect(at, connect_by).await?,
+                None => self.connect(at, deadlines).await?,
             };
             let exchange = connection.send(request.to_http(address)?, request.response_bytes_max);
-            let exchanged = timeout_at(deadline, exchange).await.map_err(|_| Outage::Timeout)?;
+            let exchanged = timeout_at(deadlines.response, exchange).await.map_err(|_| Outage::Timeout)?;
             match exchanged {
                 Ok(response) => {
                     self.pool.put(at, connection);
@@ -257,16 +263,43 @@ impl Service {
         Ok(Reply::Response(Response { status: response.status, headers: response.headers, body: response.body }))
     }
 
-    async fn connect(&self, at: usize, deadline: Instant) -> Result<Connection, Outage> {
+    async fn connect(&self, at: usize, deadlines: &mut Deadlines) -> Result<Connection, Outage> {
         let (connector, address) = (self.connector.clone(), self.addresses[at].clone());
+        let mut route = None;
+        if deadlines.waits_for_resolver {
+            let started = Instant::now();
+            route = Some(connector.route(&address).await?);
+            deadlines.postpone(started.elapsed());
+        }
         let progress = Arc::new(Progress::new());
         let reached = Arc::clone(&progress);
-        let mut opening: BoxFuture<'static, _> = Box::pin(async move { connector.open(&address, &progress).await });
-        if let Ok(opened) = timeout_at(deadline, &mut opening).await {
+        let mut opening: BoxFuture<'static, _> = Box::pin(async move {
+            let route = match route {
+                Some(route) => route,
+                None => connector.route(&address).await?,
+            };
+            connector.open(&address, route, &progress).await
+        });
+        if let Ok(opened) = timeout_at(deadlines.connection, &mut opening).await {
             return opened;
         }
         self.pool.put_when_open(at, opening);
         Err(reached.outage())
+    }
+}
+
+/// The deadlines of an attempt at one address.
+struct Deadlines {
+    connection: Instant,
+    response: Instant,
+    /// Whether resolving names postpones both. One name server that is down would otherwise use up all of the time.
+    waits_for_resolver: bool,
+}
+
+impl Deadlines {
+    fn postpone(&mut self, by: Duration) {
+        self.connection += by;
+        self.response += by;
     }
 }
 

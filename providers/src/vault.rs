@@ -19,14 +19,15 @@ use http::Method;
 use keyward_model::{Clock, SecretBytes, Timestamp};
 use keyward_outbound::{Address, Response, Service};
 use serde::Deserialize;
+use tokio::time::Instant;
 
 pub use self::session::Login;
-use self::session::Sessions;
+use self::session::{LOGIN_WAIT_MAX, Sessions};
 use self::transport::Transport;
 use crate::Fault;
 use crate::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
 
-/// Timeout for one request, including any login, so that callers get a response within five seconds.
+/// Timeout for one request, so that callers learn within five seconds that a store does not respond.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Number of tokens that one request tries before it concludes that the store accepts none.
@@ -284,10 +285,12 @@ impl Vault {
             request = request.with_body(body);
         }
         // Each step enforces the deadline itself. An enclosing timer would add a tenth of the store's response time.
-        let until = request.deadline();
+        let until = Instant::now() + LOGIN_WAIT_MAX;
         let (mut session, mut rejections) = (self.sessions.get(until).await?, 0);
         loop {
-            let response = self.wire.send(request.clone(), Some(&session.token)).await?;
+            // A login may have waited long for the resolver.
+            let attempt = request.clone().with_deadline(Instant::now() + REQUEST_TIMEOUT);
+            let response = self.wire.send(attempt, Some(&session.token)).await?;
             if !response::is_invalid_token(&response) {
                 session.mark_accepted();
                 return Ok(response);

@@ -142,7 +142,7 @@ async fn address_rules_hold_through_the_proxy() {
     for (address, found, by_address, by_name) in cases {
         for (resolves_names, expected) in [(false, by_address), (true, by_name)] {
             let exceptions = vec![ProxyException::parse("internal.test").unwrap()];
-            let proxy = Proxy::new(ProxyUrl::parse("proxy.test:3128").unwrap(), None, exceptions, resolves_names);
+            let proxy = Proxy::new(ProxyUrl::parse("127.0.0.1:3128").unwrap(), None, exceptions, resolves_names);
             let (tls, proxy) = (Arc::new(tls::without_roots().unwrap()), Some(Arc::new(proxy.unwrap())));
             let connector = Connector { tls, resolver: Resolver::fixed(found, 0), proxy };
             let route = match connector.route(&Address::parse(address, false).unwrap()).await {

@@ -155,16 +155,19 @@ fn slowly_resolved(server: &Server, delay_ms: u64) -> Service {
 }
 
 #[tokio::test]
-async fn connecting_may_take_the_whole_time_of_the_request() {
-    let server = Server::start(|_, _| ok("")).await;
-    assert_eq!(get(&slowly_resolved(&server, 1600)).await, Ok("200 ".to_owned()));
+async fn resolving_a_name_postpones_the_deadline() {
+    let server = Server::start(|_, nth| if nth == 0 { ok("") } else { Action::Hang }).await;
+    let write = request_within(Method::POST, Duration::from_secs(1));
+    assert_eq!(slowly_resolved(&server, 1200).send(&write).await.unwrap().status, StatusCode::OK);
+    assert_eq!(get_briefly(&slowly_resolved(&server, 200)).await.unwrap_err(), Outage::Timeout);
 }
 
 #[tokio::test]
 async fn connection_that_opens_too_late_serves_the_next_request() {
     let server = Server::start(|_, _| ok("")).await;
     let service = slowly_resolved(&server, 500);
-    assert_eq!(get_briefly(&service).await.unwrap_err(), Outage::ResolverTimeout);
+    // A probe does not wait for the resolver.
+    service.choose(&request_within(Method::GET, Duration::from_millis(100))).await;
     let deadline = Instant::now() + Duration::from_secs(10);
     while server.connections() == 0 && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(20)).await;

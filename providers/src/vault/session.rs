@@ -7,7 +7,7 @@ use std::time::Duration;
 use http::{HeaderValue, Method, StatusCode};
 use keyward_api::renewal::{Lease, RenewAfter};
 use keyward_model::{Secret, SecretBytes, Timestamp};
-use keyward_outbound::Outage;
+use keyward_outbound::{Outage, RESOLVE_MAX};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -23,6 +23,8 @@ const RENEWAL_RETRY_DELAY: i64 = 10;
 const RENEWED_TTL_MIN: i64 = 3;
 /// Timeout of a login or renewal.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(4);
+/// Maximum time that a caller waits for a session. A login at a store that does not respond fails sooner.
+pub(super) const LOGIN_WAIT_MAX: Duration = LOGIN_TIME_MAX.saturating_add(RESOLVE_MAX);
 
 /// How Keyward authenticates to a store.
 #[derive(Debug)]
@@ -124,7 +126,7 @@ impl Sessions {
                 Ok(())
             }
             None if matches!(self.login, Login::AppRole { .. }) => Ok(()),
-            _ => self.get(Instant::now() + LOGIN_TIME_MAX).await.map(drop),
+            _ => self.get(Instant::now() + LOGIN_WAIT_MAX).await.map(drop),
         }
     }
 
@@ -281,7 +283,7 @@ impl Sessions {
             }
             // The old session stays in use until it expires.
             None if matches!(self.login, Login::AppRole { .. }) => {
-                drop(self.establish(Some(old), Instant::now() + LOGIN_TIME_MAX).await)
+                drop(self.establish(Some(old), Instant::now() + LOGIN_WAIT_MAX).await)
             }
             None => {}
         }

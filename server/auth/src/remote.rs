@@ -14,7 +14,7 @@ use url::{Position, Url};
 use super::text::{self, quoted};
 use keyward_core::runtime::app::App;
 
-/// Timeout of one request.
+/// Timeout of one request, without the time to resolve names.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size in bytes.
 const RESPONSE_BYTES_MAX: usize = 512 << 10;

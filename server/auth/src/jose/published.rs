@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyward_outbound::RESOLVE_MAX;
 use tokio::sync::watch;
 
 use super::{Claims, Jwt, KeySet};
@@ -17,6 +18,8 @@ const FRESH_S: i64 = 300;
 const USABLE_S: i64 = 24 * 3600;
 /// Minimum seconds between fetches, regardless of how many tokens name an unknown key.
 const FETCH_INTERVAL_MIN_S: i64 = 5;
+/// How long a login waits for keys that it needs. A fetch is up to two requests: for discovery, and for the keys.
+const FETCH_WAIT: Duration = remote::TIMEOUT.saturating_add(RESOLVE_MAX).saturating_mul(2);
 /// How long a login waits for fresh keys when stale ones are available.
 const STALE_WAIT: Duration = Duration::from_secs(1);
 
@@ -62,7 +65,7 @@ impl<T: 'static> PublishedKeys<T> {
         }
         self.start_fetch();
         if self.younger_than(USABLE_S).is_none() {
-            self.wait(remote::TIMEOUT).await;
+            self.wait(FETCH_WAIT).await;
         } else if self.failure().is_none() {
             self.wait(STALE_WAIT).await;
         }
@@ -80,7 +83,7 @@ impl<T: 'static> PublishedKeys<T> {
             Err(cause) => cause,
         };
         self.start_fetch();
-        self.wait(remote::TIMEOUT).await;
+        self.wait(FETCH_WAIT).await;
         match (self.younger_than(USABLE_S), self.failure()) {
             (Some(newer), _) if !Arc::ptr_eq(&newer, &cached) => Ok((newer.keys.verify(token)?, newer)),
             (_, Some(why)) => Err(format!("{cause}, and newer keys cannot be fetched: {why}")),

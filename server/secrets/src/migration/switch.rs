@@ -21,7 +21,7 @@ use super::{FORMAT, settings};
 use crate::engines::{kv1, kv2};
 use crate::store::SecretStore;
 
-/// Time allowed for in-flight changes to the store to finish. Longer than one request to the store can take.
+/// Time allowed for in-flight changes to the store to finish. Enough for a request, unless the resolver is slow.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Starts a switch from scratch, even if another node had begun it. Returns `false` if the pass was superseded.
