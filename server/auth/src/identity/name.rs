@@ -5,7 +5,6 @@ use keyward_core::identity::subjects::rows::{self, StateView};
 use keyward_core::pipeline::context::Context;
 use keyward_model::Id;
 use keyward_policy::{AclRequest, Parameters};
-use keyward_wire::gotext;
 use serde_json::Value;
 
 /// Returns the spelling under which `given` is stored in the index `names`, or `given` itself if nothing has that name.
@@ -13,20 +12,29 @@ use serde_json::Value;
 /// The policy is checked again for that spelling: a rule about `Ann` must also apply to a request for `ann`.
 ///
 /// # Errors
-/// [`Refusal::Denied`]: the request would be denied with the stored spelling.
+/// [`Refusal::Denied`]: the request would be denied with the stored spelling. [`Refusal::Malformed`]: nothing has the
+/// name in the path, but something has it without its extra slashes.
 pub(super) fn resolve(context: &Context<'_>, names: Id, given: &str) -> Result<String, Refusal> {
     if given.is_empty() {
-        return Err(Refusal::UnsupportedPath);
+        return Err(Refusal::UnsupportedOperation);
     }
     let keys = context.keys()?;
     let view = &mut StateView { keyring: &keys, reader: context.reader() };
-    let Some(stored) = rows::stored_name(view, names, given)?.filter(|stored| stored != given) else {
+    let request = context.request;
+    let is_in_path = context.permit.route().captured(request) == given;
+    let Some(stored) = rows::stored_name(view, names, given)? else {
+        // The slashes may be a mistake. A delete would then report success, and a write would create a second one.
+        let plain = given.split('/').filter(|segment| !segment.is_empty()).collect::<Vec<_>>().join("/");
+        if is_in_path && plain != given && rows::stored_name(view, names, &plain)?.is_some() {
+            return Err(Refusal::malformed("the name in the path has an extra slash"));
+        }
         return Ok(given.to_owned());
     };
-    let request = context.request;
-    let captured = context.permit.route().captured(request);
+    if stored == given {
+        return Ok(stored);
+    }
     let path = match request.path.strip_suffix(given) {
-        Some(folder) if captured == given => format!("{folder}{stored}"),
+        Some(folder) if is_in_path => format!("{folder}{stored}"),
         _ => request.path.clone(),
     };
     let parameters = WithName { parameters: context.params, name: &stored };
@@ -39,10 +47,10 @@ pub(super) fn resolve(context: &Context<'_>, names: Id, given: &str) -> Result<S
     if context.rights()?.decide(&asked).allowed { Ok(stored) } else { Err(Refusal::Denied) }
 }
 
-/// Rejects a new name that no request path can contain, because it could not be read or deleted by that name.
+/// Rejects a new name with control characters, or one that clients would resolve as a relative path to another name.
 pub(super) fn check_new(name: &str) -> Result<(), Refusal> {
-    if name.split('/').any(|segment| matches!(segment, "." | "..")) || !name.chars().all(gotext::is_printable) {
-        return Err(Refusal::malformed("a name cannot have unprintable characters, or `.` or `..` between slashes"));
+    if name.split('/').any(|segment| matches!(segment, "." | "..")) || name.contains(char::is_control) {
+        return Err(Refusal::malformed("a name cannot have control characters, or `.` or `..` between slashes"));
     }
     Ok(())
 }

@@ -257,6 +257,27 @@ fn every_name_is_reachable_in_any_letter_case() {
 }
 
 #[test]
+fn extra_slash_is_refused_and_unusual_spaces_are_accepted() {
+    on_a_node(async |worker, _| {
+        for kind in ["entity", "group"] {
+            let all = format!("identity/{kind}");
+            root(worker, 200, "POST", &all, json!({ "name": "Ann" })).await;
+            for (method, name) in [("DELETE", "/ann"), ("DELETE", "Ann/"), ("POST", "/Ann")] {
+                root(worker, 400, method, &format!("{all}/name/{name}"), json!({})).await;
+            }
+            for name in ["/Ann", "Ann\u{3000}Lee"] {
+                root(worker, 200, "POST", &all, json!({ "name": name })).await;
+                let found =
+                    root(worker, 200, "POST", &format!("identity/lookup/{kind}"), json!({ "name": name })).await;
+                assert_eq!(found["data"]["name"], name);
+            }
+            root(worker, 204, "DELETE", &format!("{all}/name//ann"), json!({})).await;
+            root(worker, 200, "GET", &format!("{all}/name/ann"), json!({})).await;
+        }
+    });
+}
+
+#[test]
 fn other_letter_case_does_not_avoid_a_rule() {
     on_a_node(async |worker, _| {
         let policy = r#"path "identity/entity/name/*" { capabilities = ["read", "update", "delete"] }
