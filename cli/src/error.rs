@@ -121,9 +121,11 @@ fn unreachable_hints(unreachable: &Unreachable) -> Vec<String> {
         Fault::ConnectionRefused => vec!["is the server running there?".into(), from],
         Fault::UnknownHost | Fault::Timeout | Fault::NoRoute | Fault::Other(_) => vec![from],
         Fault::UnknownAuthority => authority_hints(authority),
-        Fault::WrongName => {
-            vec!["use a name from the certificate, or expect it with --tls-server-name NAME".into(), from]
-        }
+        Fault::WrongName => vec![
+            "use a name from the certificate, or expect it with --tls-server-name NAME".into(),
+            "only its subject alternative names count, not its common name".into(),
+            from,
+        ],
         Fault::Expired => vec!["check this machine's clock, then the certificate's dates".into()],
         Fault::PlainHttpPort => {
             vec![format!("that port speaks plain HTTP; you probably mean --address {}", swapped("http")), from]
