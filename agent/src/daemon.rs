@@ -49,7 +49,10 @@ impl Agent {
         if let Some(path) = config.pid_file {
             let written = fs::write(&path, std::process::id().to_string());
             written.map_err(|error| Error::file(&path, "cannot write", &error))?;
-            cleanup.0.push(path);
+            // A path like `/dev/null` is not removed.
+            if !file::is_special(&path) {
+                cleanup.0.push(path);
+            }
         }
         let mut pending_steps = Vec::new();
         if let Some(auth) = config.auth {

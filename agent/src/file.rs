@@ -39,10 +39,14 @@ impl Destination {
         self.replace(content).map_err(|error| Error::file(&self.path, "cannot write", &error))
     }
 
-    fn replace(&self, content: &[u8]) -> io::Result<bool> {
+    /// Like [`Self::write`], but the error does not name the path.
+    pub(super) fn replace(&self, content: &[u8]) -> io::Result<bool> {
         let stopped = lock(&STOPPED);
         if *stopped {
             return Err(io::ErrorKind::Interrupted.into());
+        }
+        if is_special(&self.path) {
+            return Err(io::Error::other("it is a device, pipe, socket or descriptor, not a regular file"));
         }
         let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         if self.create_dirs {
@@ -88,6 +92,14 @@ impl Destination {
     }
 }
 
+/// Whether a path leads to a device, a pipe, a socket or an open descriptor, which must not be replaced or removed.
+pub(super) fn is_special(path: &Path) -> bool {
+    // `/dev/stdout` is such a link, and leads to a regular file if the output is redirected.
+    let is_descriptor = |target: PathBuf| ["/proc", "/dev/fd"].iter().any(|dir| target.starts_with(dir));
+    fs::read_link(path).is_ok_and(|target| is_descriptor(path.with_file_name(target)))
+        || fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
+}
+
 /// Waits for the write in progress and prevents further writes.
 pub(super) fn stop_writing() {
     *lock(&STOPPED) = true;
@@ -111,5 +123,22 @@ mod tests {
         file.access.mode = Some(0o600);
         assert_eq!((file.write(b"3").unwrap(), mode()), (true, 0o600));
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 2);
+    }
+
+    #[test]
+    fn does_not_replace_special_files_or_links_to_them() {
+        use std::os::fd::AsRawFd as _;
+        use std::os::unix::fs::symlink;
+
+        let dir = tempfile::tempdir().unwrap();
+        let _socket = std::os::unix::net::UnixListener::bind(dir.path().join("socket")).unwrap();
+        let open = fs::File::create(dir.path().join("open")).unwrap();
+        symlink("socket", dir.path().join("link")).unwrap();
+        symlink(format!("/proc/self/fd/{}", open.as_raw_fd()), dir.path().join("descriptor")).unwrap();
+        for name in ["socket", "link", "descriptor"] {
+            let file = Destination { path: dir.path().join(name), access: Access::default(), create_dirs: false };
+            assert!(file.write(b"1").unwrap_err().to_string().contains("not a regular file"), "{name}");
+            assert!(!fs::symlink_metadata(&file.path).unwrap().is_file(), "{name}");
+        }
     }
 }
