@@ -10,6 +10,7 @@ mod context;
 mod evaluate;
 mod format;
 mod functions;
+mod fuzz;
 mod parse;
 mod render;
 mod secrets;
@@ -24,10 +25,11 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use keyward_model::{Clock as _, OsEntropy, SystemClock};
-use keyward_sdk::Error;
 use keyward_sdk::time::{Backoff, now, pause};
+use keyward_sdk::{Error, describe_io};
 
 use self::command::Command;
+pub use self::fuzz::fuzz_parsers;
 use self::render::Rendered;
 use self::secrets::{Call, Secrets};
 use self::settings::Template;
@@ -46,6 +48,12 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const ITERATIONS_MAX: usize = 1_000_000;
 /// Maximum depth of blocks and calls, and of a value.
 const NESTING_MAX: usize = 200;
+/// Maximum size of a list or a map, with everything in it.
+const VALUE_BYTES_MAX: usize = 64 << 20;
+/// Maximum total size of the results of functions per render, which bounds its memory.
+const RESULTS_BYTES_MAX: u64 = 1 << 30;
+/// Maximum total size of the arguments of functions per render, which bounds its time.
+const ARGUMENTS_BYTES_MAX: u64 = 16 << 30;
 
 /// Renders the templates on each notification from `changes` and whenever a refresh is due.
 pub(super) fn run(state: &State, templates: &Templates, changes: &Receiver<()>) {
@@ -125,7 +133,10 @@ fn update<'a>(
 
 /// Returns whether any file had to be replaced.
 fn write(files: &[Rendered]) -> Result<bool, Error> {
-    files.iter().try_fold(false, |is_replaced, file| Ok(file.destination.write(&file.content)? || is_replaced))
+    files.iter().try_fold(false, |is_replaced, file| {
+        let failed = |error| Error::Local(format!("cannot write {}: {}", file.name, describe_io(&error)));
+        Ok(file.destination.replace(&file.content).map_err(failed)? || is_replaced)
+    })
 }
 
 fn check_size(bytes: usize) -> Result<(), String> {

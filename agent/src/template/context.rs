@@ -10,6 +10,7 @@ use super::render::Rendered;
 use super::secrets::{Call, Fetched};
 use super::text::Text;
 use super::value::{Absent, Cause, Kind, Map, Value};
+use super::{ARGUMENTS_BYTES_MAX, RESULTS_BYTES_MAX};
 
 /// Answers the requests of a template.
 pub(super) type Fetch<'a> = &'a dyn Fn(&Call) -> Result<Arc<Fetched>, String>;
@@ -32,6 +33,8 @@ pub(super) struct Context<'a> {
     requested: BTreeSet<Text>,
     /// Each `.Data` that has no `data` but was asked for it, with its error.
     unversioned: Vec<(Rc<Map>, String)>,
+    argument_bytes: u64,
+    result_bytes: u64,
 }
 
 impl<'a> Context<'a> {
@@ -47,7 +50,27 @@ impl<'a> Context<'a> {
             misplaced: Vec::new(),
             requested: BTreeSet::new(),
             unversioned: Vec::new(),
+            argument_bytes: 0,
+            result_bytes: 0,
         }
+    }
+
+    /// Counts data that a function reads.
+    pub(super) fn count_argument(&mut self, bytes: usize) -> Result<(), String> {
+        self.argument_bytes = self.argument_bytes.saturating_add(bytes as u64);
+        if self.argument_bytes > ARGUMENTS_BYTES_MAX {
+            return Err("the template reads more than 16 GiB of values in all".into());
+        }
+        Ok(())
+    }
+
+    /// Counts data that the template may keep.
+    pub(super) fn count_result(&mut self, bytes: usize) -> Result<(), String> {
+        self.result_bytes = self.result_bytes.saturating_add(bytes as u64);
+        if self.result_bytes > RESULTS_BYTES_MAX {
+            return Err("the template computes more than 1 GiB of values in all".into());
+        }
+        Ok(())
     }
 
     /// Whether a missing key is used like Go's nil.
@@ -58,6 +81,15 @@ impl<'a> Context<'a> {
     /// Names a key in a message. One that the template computed may be a secret value.
     pub(super) fn name_of(&self, key: &str) -> String {
         if self.parsed.literals.contains(key) { format!("`{key}`") } else { "a computed key".into() }
+    }
+
+    /// Names a file in a message, by the same rule.
+    pub(super) fn name_of_file(&self, path: &str) -> String {
+        if self.parsed.literals.contains(path) {
+            format!("`{path}`")
+        } else {
+            format!("the computed path in line {}", self.line)
+        }
     }
 
     pub(super) fn absent(&self, name: String, cause: Cause) -> Value {

@@ -123,6 +123,7 @@ impl Evaluator<'_, '_> {
 
     fn write(&mut self, text: &str) -> Result<(), String> {
         check_size(self.output.len() + text.len()).map_err(|why| self.error(&why))?;
+        self.context.count_result(text.len()).map_err(|why| self.error(&why))?;
         self.output.push_str(text);
         Ok(())
     }
@@ -132,7 +133,10 @@ impl Evaluator<'_, '_> {
             _ if value.is_nil() && self.context.is_lenient() => self.write("<no value>"),
             Value::Absent(absent) => Err(absent.error("the template prints")),
             Value::Null => Err(self.error("the template prints `.` or a variable that has no value")),
-            _ => self.write(&format::display(value).map_err(|why| self.error(&why))?),
+            _ => {
+                let text = value.size().and_then(|_| format::display(value));
+                self.write(&text.map_err(|why| self.error(&why))?)
+            }
         }
     }
 

@@ -10,8 +10,8 @@ use super::check_size;
 use super::text::Text;
 use super::value::Value;
 
-/// Go's limit for a width or a precision.
-const WIDTH_MAX: u64 = 1_000_000;
+/// Maximum width or precision. Near 65,535 the library cuts them short or panics.
+const PRINTF_WIDTH_MAX: u64 = 65_000;
 
 /// A verb with its flags, width and precision.
 struct Directive {
@@ -120,7 +120,7 @@ impl<'a> Parser<'a> {
                 digits => digits.parse().unwrap_or(i64::MAX),
             }
         };
-        if number.unsigned_abs() > WIDTH_MAX { Err("a width is too large".into()) } else { Ok(Some(number)) }
+        if number.unsigned_abs() > PRINTF_WIDTH_MAX { Err("a width is too large".into()) } else { Ok(Some(number)) }
     }
 
     fn argument(&mut self) -> Result<&'a Value, String> {
@@ -145,10 +145,18 @@ impl Directive {
             }
             (Value::Text(text) | Value::Number(text), 's' | 'v' | 'q' | 'x' | 'X') => match self.verb {
                 'v' if is_go_syntax => ('s', string(&quote(text))),
-                'q' if !self.options.contains(['#', '.']) => ('s', string(&self.escape_unicode(&quote(text)))),
+                'q' if self.options.contains('.') => {
+                    let (options, precision) = self.options.split_once('.').unwrap_or_default();
+                    let start: String = text.chars().take(precision.parse().unwrap_or_default()).collect();
+                    return Self { options: options.into(), verb: 'q' }.write(output, &Value::text(start));
+                }
+                'q' if !self.options.contains('#') => ('s', string(&self.escape_unicode(&quote(text)))),
                 'x' | 'X' if self.options == " " => {
                     let pairs = text.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ");
                     ('s', string(&if self.verb == 'X' { pairs.to_uppercase() } else { pairs }))
+                }
+                'x' if self.options == "#" && !text.is_empty() => {
+                    ('s', string(&format!("0x{}", hex::encode(text.to_bytes()))))
                 }
                 'x' if is_plain => ('s', string(&hex::encode(text.to_bytes()))),
                 'X' if is_plain => ('s', string(&hex::encode_upper(text.to_bytes()))),
@@ -156,6 +164,9 @@ impl Directive {
                 verb => (verb, string(text)),
             },
             (Value::Absent(_) | Value::Null, 'v') => ('s', string("<nil>")),
+            (Value::Int(code), 'q') if u32::try_from(*code).ok().and_then(char::from_u32).is_none() => {
+                return Err("`%q` cannot format a number that is no character".into());
+            }
             (Value::Int(code), 'c' | 'q' | 'U') => (self.verb, Scalar::Int(*code)),
             (Value::Bool(is), 'v' | 't') => ('t', Scalar::Bool(*is)),
             (Value::Int(_) | Value::Float(_), 'e' | 'E' | 'f' | 'F' | 'g' | 'G') => {
@@ -175,12 +186,21 @@ impl Directive {
         match scalar {
             Scalar::Int(number) if verb == 'd' && self.options.is_empty() => output.push_str(&number.to_string()),
             scalar => {
+                // The library pads only numbers with zeros.
+                let own_spaces = scalar.as_str().filter(|_| self.pads_with_zeros()).map(leading_spaces);
                 let arguments = Scalar::from(vec![string(&format!("%{}{verb}", self.options)), scalar]);
                 let text = gotmpl::execute("{{printf (index . 0) (index . 1)}}", &arguments).map(Zeroizing::new);
-                output.push_str(&text.map_err(|_| format!("`%{verb}` cannot format {}", value.kind()))?);
+                let text = text.map_err(|_| format!("`%{verb}` cannot format {}", value.kind()))?;
+                let zeros = own_spaces.map_or(0, |own| leading_spaces(&text).saturating_sub(own));
+                output.extend(["0".repeat(zeros).as_str(), &text[zeros..]]);
             }
         }
         check_size(output.len())
+    }
+
+    fn pads_with_zeros(&self) -> bool {
+        let flags = self.options.split(|c: char| matches!(c, '1'..='9' | '.')).next().unwrap_or_default();
+        flags.contains('0') && !self.options.contains('-')
     }
 
     /// The directive applies to each item, key and member.
@@ -213,6 +233,10 @@ impl Directive {
         };
         quoted.chars().map(escape).collect()
     }
+}
+
+fn leading_spaces(text: &str) -> usize {
+    text.len() - text.trim_start_matches(' ').len()
 }
 
 fn type_name(value: &Value) -> &'static str {

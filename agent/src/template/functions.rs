@@ -5,6 +5,7 @@ mod encodings;
 mod go;
 mod inputs;
 mod numbers;
+mod parse_yaml;
 mod patterns;
 mod scratch;
 mod strings;
@@ -22,6 +23,19 @@ use super::value::{Cause, Value};
 
 /// No upper limit for the number of arguments.
 const ANY: usize = usize::MAX;
+/// Functions whose work does not grow with the lists and maps that they get. Measuring those would make loops slow.
+const SHALLOW: [&str; 10] = [
+    "not",
+    "len",
+    "index",
+    "sprig_get",
+    "sprig_hasKey",
+    "sprig_dig",
+    "sprig_set",
+    "sprig_unset",
+    "scratch.Get",
+    "scratch.Set",
+];
 
 type Outcome = Result<Value, String>;
 type Run = fn(&mut Context<'_>, &[Value]) -> Outcome;
@@ -79,11 +93,22 @@ pub(super) fn call(context: &mut Context<'_>, name: &str, mut arguments: Vec<Val
         }
         *argument = Value::Null;
     }
-    match run(context, &arguments).map_err(|why| failed(&why))? {
+    let outcome =
+        if SHALLOW.contains(&name) { run(context, &arguments) } else { run_counted(*run, context, &arguments) };
+    match outcome.map_err(|why| failed(&why))? {
         Value::Null => Ok(context.absent(format!("the result of `{name}`"), Cause::Null)),
         Value::Text(text) => check_size(text.len()).map(|()| Value::Text(text)).map_err(|why| failed(&why)),
         other => Ok(other),
     }
+}
+
+fn run_counted(run: Run, context: &mut Context<'_>, arguments: &[Value]) -> Outcome {
+    for argument in arguments {
+        context.count_argument(argument.size()?)?;
+    }
+    let result = run(context, arguments)?;
+    context.count_result(result.size()?)?;
+    Ok(result)
 }
 
 fn string(text: impl Into<String>) -> Outcome {
@@ -100,8 +125,7 @@ fn list(items: impl IntoIterator<Item = Value>) -> Outcome {
     if items.len() > super::ITERATIONS_MAX {
         return Err(format!("a list has more than {} items", super::ITERATIONS_MAX));
     }
-    let list = Value::List(items);
-    list.check_nesting().map(|()| list)
+    Ok(Value::List(items))
 }
 
 #[cfg(test)]

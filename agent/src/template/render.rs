@@ -13,6 +13,8 @@ use crate::file::Destination;
 
 /// A file that is ready to be written.
 pub(super) struct Rendered {
+    /// The path, for messages.
+    pub(super) name: String,
     pub(super) destination: Destination,
     pub(super) content: Zeroizing<Vec<u8>>,
 }
@@ -44,6 +46,7 @@ pub(super) fn render(template: &Template, fetch: Fetch<'_>) -> Result<Vec<Render
     if files.iter().any(|file| file.destination.path == template.destination.path) {
         return Err("`writeToFile` names the template's own destination".into());
     }
-    files.push(Rendered { destination: template.destination.clone(), content });
+    let name = format!("`{}`", template.destination.path.display());
+    files.push(Rendered { name, destination: template.destination.clone(), content });
     Ok(files)
 }

@@ -57,7 +57,7 @@ fn a_missing_key_is_named_wherever_it_goes() {
     assert_fails(r#"{{ sprig_get $d "x" }}"#, "missing: `x`");
     assert_fails(r#"{{ sprig_ternary $d.x "b" true }}"#, "missing: `$d.x`");
     assert_fails(r#"{{ block "t" $d.x }}{{ . }}{{ end }}"#, "missing: `$d.x`");
-    assert_fails("{{ $d.null | sprig_quote }}", "null: `$d.null`");
+    assert_fails("{{ $d.null | base64Encode }}", "null: `$d.null`");
     assert_fails("{{ range $d }}{{ . }}{{ end }}", "null: `null`");
 }
 
@@ -95,6 +95,7 @@ fn optional_keys_can_be_tested() {
             "false true false 1",
         ),
         (r#"{{ $d.null | toJSON }} {{ or .Data.metadata.custom_metadata.owner "a" }}"#, "null a"),
+        ("a={{ $d.null | sprig_quote }}", "a="),
         ("{{ or .Data.password .Data.data.password }}", "hunter2"),
         ("{{ with $one }}{{ if .Data.data }}a{{ else }}{{ .Data.port }}{{ end }}{{ end }}", "5432"),
     ] {
@@ -116,6 +117,7 @@ fn errors_show_no_value() {
         (r#"printf "%s %s" $d.password"#, "more verbs"),
         (r#"printf "%[3]s" $d.password"#, "more verbs"),
         (r#"printf "a" $d.password"#, "more arguments"),
+        (r#"printf "%q" 99999999"#, "no character"),
         (r#"printf "100%""#, "ends without a verb"),
         ("printf $d.odd 1", "verb is unknown"),
         ("printf $d", "expected a string"),
@@ -125,6 +127,10 @@ fn errors_show_no_value() {
         ("sprig_fail $d.password", "computed"),
         ("sprig_int $d.password", "not a whole number"),
         ("parseJSON $d.password", "not JSON"),
+        (r#"parseYAML (print "a: [" $d.password)"#, "not YAML"),
+        (r#"parseYAML (print "a: *" $d.password)"#, "not YAML"),
+        ("file $d.password", "cannot read the computed path"),
+        (r#"file "no/such""#, "cannot read `no/such`"),
         (r#"regexMatch (print $d.password "(") "a""#, "malformed"),
         ("executeTemplate $d.password", "a computed key"),
         ("eq $d.password 1", "cannot compare"),
@@ -138,6 +144,43 @@ fn errors_show_no_value() {
         assert_fails(&format!("{{{{ {action} }}}}"), message);
     }
     assert_eq!(output(r#"{{ printf "%s" $d.odd }} {{ "<no value>" }}"#, None).unwrap(), "hunter%! <no value>");
+}
+
+#[test]
+fn a_computed_path_is_not_shown_if_it_cannot_be_written() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let contents = format!(r#"{{{{ writeToFile (print {:?} "/" $d.password) "" "" "0600" "a" }}}}"#, file.path());
+    let error = super::write(&files(&contents, None).unwrap()[..1]).unwrap_err().to_string();
+    assert!(error.contains("the computed path in line 2") && !error.contains("hunter"), "{error}");
+}
+
+#[test]
+fn work_is_bounded() {
+    let chain = r#"$top := sprig_dict }}{{ $m := $top }}{{ range 20000 }}{{ $inner := sprig_dict }}{{
+        $_ := sprig_set $m "a" $inner }}{{ $m = $inner }}{{ end }}{{"#
+        .replace('\n', "");
+    for (action, message) in [
+        ("$l := $big }}{{ range 60 }}{{ $l = sprig_list $l $l }}{{ end", "64 MiB"),
+        (r#"$m := $big }}{{ range 60 }}{{ $m = sprig_dict "a" $m "b" $m }}{{ end"#, "64 MiB"),
+        ("range 2000 }}{{ $_ := sprig_default 1 $big }}{{ end", "1 GiB"),
+        ("range 20000 }}{{ $_ := sprig_empty $big }}{{ end", "16 GiB"),
+        ("sprig_until 30000 | sprig_uniq", "16 GiB"),
+        (r#"regexReplaceAll "^a{1000}" (sprig_repeat 70000 "$0") (slice $big 0 1000)"#, "16 MiB"),
+        (r#"printf "%.65535e" 1.5"#, "too large"),
+        (format!("{chain} $top").as_str(), "200 levels"),
+        (format!("{chain} toJSON $top").as_str(), "200 levels"),
+    ] {
+        assert_fails(&["{{ $big := sprig_repeat 1000000 `a` }}{{ ", action, " }}"].concat(), message);
+    }
+    assert_eq!(output(r#"{{ printf "%065000d" 1 | len }}"#, None).unwrap(), "65000");
+}
+
+#[test]
+fn yaml_is_bounded() {
+    let start = format!("- &a0 {}\\n", "a".repeat(10_000));
+    let aliases = (1..40).fold(start, |text, n| format!("{text}- &a{n} [*a{0}, *a{0}]\\n", n - 1));
+    assert_fails(&format!(r#"{{{{ parseYAML "{aliases}" }}}}"#), "64 MiB");
+    assert_fails(r#"{{ sprig_repeat 1000 "- " | parseYAML }}"#, "200 levels");
 }
 
 #[test]

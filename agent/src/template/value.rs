@@ -6,8 +6,11 @@ use std::rc::Rc;
 
 use serde_json::Value as Json;
 
-use super::NESTING_MAX;
 use super::text::Text;
+use super::{NESTING_MAX, VALUE_BYTES_MAX};
+
+/// What each value adds to a size, besides its text.
+const ITEM_BYTES: usize = 32;
 
 #[derive(Clone)]
 pub(super) enum Value {
@@ -63,10 +66,6 @@ pub(super) enum Kind {
 impl Value {
     pub(super) fn text(text: impl Into<String>) -> Self {
         Self::Text(Text::new(text.into()))
-    }
-
-    pub(super) fn texts<'a>(texts: impl IntoIterator<Item = &'a str>) -> Self {
-        Self::List(texts.into_iter().map(Self::text).collect())
     }
 
     pub(super) fn map(kind: Kind, members: impl IntoIterator<Item = (Text, Self)>) -> Self {
@@ -181,18 +180,33 @@ impl Value {
         }
     }
 
-    /// Checks that recursion over the value ends in time, which it does not if a map contains itself.
-    pub(super) fn check_nesting(&self) -> Result<(), String> {
-        if self.fits(NESTING_MAX) { Ok(()) } else { Err(format!("a value has more than {NESTING_MAX} levels")) }
+    /// The bytes of the value, where a shared part counts each time. It fails unless recursion over the value ends in
+    /// time, which it does not if a map contains itself.
+    pub(super) fn size(&self) -> Result<usize, String> {
+        let mut total = 0;
+        self.add_size(&mut total, NESTING_MAX).map(|()| total)
     }
 
-    fn fits(&self, levels: usize) -> bool {
+    fn add_size(&self, total: &mut usize, levels: usize) -> Result<(), String> {
+        *total += ITEM_BYTES;
         match self {
-            Self::List(items) => levels > 0 && items.iter().all(|item| item.fits(levels - 1)),
-            Self::Map(map) => levels > 0 && map.members.borrow().values().all(|member| member.fits(levels - 1)),
-            _ => true,
+            Self::List(_) | Self::Map(_) if levels == 0 => {
+                return Err(format!("a value has more than {NESTING_MAX} levels"));
+            }
+            Self::List(items) => items.iter().try_for_each(|item| item.add_size(total, levels - 1))?,
+            Self::Map(map) => map.members.borrow().iter().try_for_each(|(key, member)| {
+                *total += key.len();
+                member.add_size(total, levels - 1)
+            })?,
+            Self::Text(text) | Self::Number(text) => *total += text.len(),
+            _ => {}
         }
+        check_value_size(*total)
     }
+}
+
+pub(super) fn check_value_size(bytes: usize) -> Result<(), String> {
+    if bytes > VALUE_BYTES_MAX { Err("a value is larger than 64 MiB".into()) } else { Ok(()) }
 }
 
 impl Absent {
@@ -233,10 +247,24 @@ impl Map {
 
     pub(super) fn insert(&self, key: &Text, value: &Value) -> Result<(), String> {
         self.members.borrow_mut().insert(key.clone(), value.clone());
-        value.check_nesting().inspect_err(|_| self.remove(key))
+        value.size().map(drop).inspect_err(|_| self.remove(key))
     }
 
     pub(super) fn remove(&self, key: &str) {
         self.members.borrow_mut().remove(key);
+    }
+}
+
+/// Without recursion: a template can nest maps to any depth by changing the innermost one.
+impl Drop for Map {
+    fn drop(&mut self) {
+        let mut pending: Vec<_> = self.members.take().into_values().collect();
+        while let Some(value) = pending.pop() {
+            match &value {
+                Value::Map(map) if Rc::strong_count(map) == 1 => pending.extend(map.members.take().into_values()),
+                Value::List(items) if Rc::strong_count(items) == 1 => pending.extend(items.iter().cloned()),
+                _ => {}
+            }
+        }
     }
 }

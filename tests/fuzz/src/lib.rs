@@ -56,6 +56,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "certificate", run: certificate, corpus: certificate::corpus },
     Target { name: "rules", run: rules, corpus: rule_texts },
     Target { name: "yaml", run: yaml, corpus: yaml_texts },
+    Target { name: "template", run: template, corpus: template_texts },
     Target { name: "vault_snapshot", run: vault_snapshot, corpus: snapshot::corpus },
     Target { name: "long_token", run: long_token, corpus: snapshot::long_tokens },
 ];
@@ -416,6 +417,24 @@ fn uris() -> Vec<Vec<u8>> {
     ]
     .map(|text| text.as_bytes().to_vec())
     .to_vec()
+}
+
+/// Fuzzes the parsers behind the functions of the agent's templates.
+pub fn template(bytes: &[u8]) {
+    keyward_agent::fuzz_parsers(bytes);
+}
+
+fn template_texts() -> Vec<Vec<u8>> {
+    [
+        "a%%%-8.2v",
+        "%+0*d",
+        "%[1]q %#[1]v % [1]x %[1]T é",
+        "%.[1]*[2]e %[2]g %[1]c %#[1]U",
+        r"(?i)^(?P<x>[]\w&~[:alpha:]-]{1,3})\Q.é\E|\x{e9}\b{a}$1${x}",
+        "a: &x {b: [1, 0x_f, 'c', ~]}\nd:\n  <<: *x\n  e: !!str |\n    f\n",
+    ]
+    .map(Vec::from)
+    .into()
 }
 
 /// Fuzzes YAML secret files: every listed secret must exist and be a valid object.

@@ -1,6 +1,7 @@
 //! Functions on lists and maps, and those that choose between values.
 
 use std::rc::Rc;
+use std::slice::Iter;
 
 use super::Takes::{Missing, Null, Values};
 use super::{ANY, Function, Outcome, boolean, list};
@@ -32,10 +33,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function("sprig_kindIs", 2..=2, Missing, |_, a| boolean(a[0].str()? == kind(&a[1]))),
     Function("contains sprig_has", 2..=2, Missing, |_, a| boolean(contains(&a[1], &a[0]))),
     Function("in", 2..=2, Missing, |_, a| boolean(contains(&a[0], &a[1]))),
-    Function("containsAll", 2..=2, Values, |_, a| boolean(a[0].list()?.iter().all(|it| contains(&a[1], it)))),
-    Function("containsAny", 2..=2, Values, |_, a| boolean(a[0].list()?.iter().any(|it| contains(&a[1], it)))),
-    Function("containsNone", 2..=2, Values, |_, a| boolean(!a[0].list()?.iter().any(|it| contains(&a[1], it)))),
-    Function("containsNotAll", 2..=2, Values, |_, a| boolean(!a[0].list()?.iter().all(|it| contains(&a[1], it)))),
+    Function("containsAll", 2..=2, Values, |c, a| boolean(sought(c, &a[0], &a[1])?.all(|it| contains(&a[1], it)))),
+    Function("containsAny", 2..=2, Values, |c, a| boolean(sought(c, &a[0], &a[1])?.any(|it| contains(&a[1], it)))),
+    Function("containsNone", 2..=2, Values, |c, a| boolean(!sought(c, &a[0], &a[1])?.any(|it| contains(&a[1], it)))),
+    Function("containsNotAll", 2..=2, Values, |c, a| boolean(!sought(c, &a[0], &a[1])?.all(|it| contains(&a[1], it)))),
     Function("sprig_list", 0..=ANY, Null, |_, a| list(a.to_vec())),
     Function("sprig_first", 1..=1, Values, |_, a| Ok(a[0].list()?.first().cloned().unwrap_or(Value::Null))),
     Function("sprig_last", 1..=1, Values, |_, a| Ok(a[0].list()?.last().cloned().unwrap_or(Value::Null))),
@@ -51,9 +52,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function("sprig_without", 1..=ANY, Null, |_, a| {
         list(a[0].list()?.iter().filter(|it| !is_among(it, &a[1..])).cloned())
     }),
-    Function("sprig_uniq", 1..=1, Values, |_, a| {
+    Function("sprig_uniq", 1..=1, Values, |context, a| {
         let items = a[0].list()?;
-        list(items.iter().enumerate().filter(|(at, it)| !is_among(it, &items[..*at])).map(|(_, it)| it.clone()))
+        list(
+            sought(context, &a[0], &a[0])?
+                .enumerate()
+                .filter(|(at, it)| !is_among(it, &items[..*at]))
+                .map(|(_, it)| it.clone()),
+        )
     }),
     Function("sprig_dict", 0..=ANY, Null, |_, a| {
         let map = Map::new(Kind::Plain, []);
@@ -109,6 +115,13 @@ fn is_among(value: &Value, items: &[Value]) -> bool {
     items.iter().any(|item| item.equals(value))
 }
 
+/// The items of a list, for each of which `whole` is searched.
+fn sought<'a>(context: &mut Context<'_>, items: &'a Value, whole: &Value) -> Result<Iter<'a, Value>, String> {
+    let items = items.list()?;
+    context.count_argument(items.len().saturating_mul(whole.size()?))?;
+    Ok(items.iter())
+}
+
 fn contains(whole: &Value, part: &Value) -> bool {
     match whole {
         Value::Text(whole) | Value::Number(whole) => part.str().is_ok_and(|part| whole.contains(part)),
@@ -138,7 +151,11 @@ fn select(arguments: &[Value], keeps_named: bool) -> Outcome {
 
 /// Changes the first map, and returns it.
 fn merge_all(maps: &[Value], overwrites: bool) -> Outcome {
-    maps[1..].iter().try_for_each(|source| merge(maps[0].as_map()?, source.as_map()?, overwrites))?;
+    for source in &maps[1..] {
+        // An earlier merge may have changed it.
+        source.size()?;
+        merge(maps[0].as_map()?, source.as_map()?, overwrites)?;
+    }
     Ok(maps[0].clone())
 }
 
@@ -173,6 +190,5 @@ fn explode(_: &mut Context<'_>, arguments: &[Value]) -> Outcome {
         }
         last.filter(|last| !last.is_empty()).map_or(Ok(()), |last| map.insert(&last, &value))?;
     }
-    let top = Value::Map(top);
-    top.check_nesting().map(|()| top)
+    Ok(Value::Map(top))
 }

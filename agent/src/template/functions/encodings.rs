@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256, Sha512};
 use zeroize::Zeroizing;
 
 use super::Takes::{Null, Values};
-use super::{Function, Outcome, string, toml, yaml};
+use super::{Function, Outcome, parse_yaml, string, toml, yaml};
 use crate::template::format;
 use crate::template::text::Text;
 use crate::template::value::{Kind, Value};
@@ -41,6 +41,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         if a[0].str()?.is_empty() { Ok(Value::map(Kind::Plain, [])) } else { parse_json(&a[0]) }
     }),
     Function("sprig_fromJson sprig_mustFromJson", 1..=1, Values, |_, a| parse_json(&a[0])),
+    Function("parseYAML", 1..=1, Values, |_, a| parse_yaml::parse(&a[0].as_text()?.to_unicode()?)),
     Function("toYAML", 1..=1, Null, |_, a| Ok(Value::Text(Text::from_bytes(yaml::encode(&a[0])?.trim())))),
     Function("toTOML", 1..=1, Values, |_, a| Ok(Value::Text(Text::from_bytes(toml::encode(&a[0])?.trim())))),
 ];

@@ -27,7 +27,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let name = context.name_of(a[0].str()?);
         variable(&a[0])?.filter(Value::is_true).ok_or_else(|| format!("the variable is not set: {name}"))
     }),
-    Function("file", 1..=1, Values, |_, a| Ok(Value::Text(Text::from_bytes(read(a[0].str()?)?)))),
+    Function("file", 1..=1, Values, |context, a| Ok(Value::Text(Text::from_bytes(read(context, a[0].str()?)?)))),
     Function("timestamp", 0..=1, Values, |_, a| {
         string(timestamp(SystemClock.now(), a.first().map_or(Ok("2006-01-02T15:04:05Z07:00"), Value::str)?)?)
     }),
@@ -95,11 +95,12 @@ fn variable(name: &Value) -> Result<Option<Value>, String> {
     Ok(std::env::var_os(name.str()?).map(|value| Value::Text(Text::from_bytes(value.as_bytes()))))
 }
 
-pub(super) fn read(path: &str) -> Result<Zeroizing<Vec<u8>>, String> {
-    let unreadable = |error: std::io::Error| format!("cannot read `{path}`: {error}");
+pub(super) fn read(context: &Context<'_>, path: &str) -> Result<Zeroizing<Vec<u8>>, String> {
+    let name = context.name_of_file(path);
+    let unreadable = |error: std::io::Error| format!("cannot read {name}: {error}");
     let found = std::fs::metadata(path).map_err(unreadable)?;
     if !found.is_file() || found.len() > OUTPUT_BYTES_MAX as u64 {
-        return Err(format!("`{path}` is not a regular file of at most 16 MiB"));
+        return Err(format!("{name} is not a regular file of at most 16 MiB"));
     }
     std::fs::read(path).map(Zeroizing::new).map_err(unreadable)
 }

@@ -3,9 +3,9 @@
 use regex::{Captures, Regex};
 
 use super::Takes::Values;
-use super::{Function, Outcome, boolean, string};
-use crate::template::check_size;
-use crate::template::value::Value;
+use super::{Function, Outcome, boolean, list, string};
+use crate::template::value::{Value, check_value_size};
+use crate::template::{OUTPUT_BYTES_MAX, check_size};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function("regexMatch sprig_regexMatch", 2..=2, Values, |_, a| boolean(compile(&a[0])?.is_match(a[1].str()?))),
@@ -19,14 +19,18 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     Function("sprig_regexFindAll", 3..=3, Values, |_, a| {
         let (pattern, count) = (compile(&a[0])?, usize::try_from(a[2].int()?).unwrap_or(usize::MAX));
-        Ok(Value::texts(pattern.find_iter(a[1].str()?).take(count).map(|found| found.as_str())))
+        list(pattern.find_iter(a[1].str()?).take(count).map(|found| Value::text(found.as_str())))
     }),
 ];
 
 fn replace(pattern: &Value, text: &Value, replacement: &str) -> Outcome {
-    let mut size = 0;
+    let (mut size, references) = (0, replacement.matches('$').count());
     let replaced = compile(pattern)?.replace_all(text.str()?, |found: &Captures<'_>| {
         let mut expanded = String::new();
+        // Each reference may repeat the whole match.
+        if check_value_size(references.saturating_mul(found[0].len())).is_err() {
+            size = OUTPUT_BYTES_MAX + 1;
+        }
         if check_size(size).is_ok() {
             found.expand(replacement, &mut expanded);
         }

@@ -1,6 +1,6 @@
 //! Functions on strings.
 
-use super::Takes::Values;
+use super::Takes::{Null, Values};
 use super::{ANY, Function, Outcome, boolean, list, string};
 use crate::template::check_size;
 use crate::template::context::Context;
@@ -17,6 +17,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let pairs = a[0].str()?.chars().zip([' '].into_iter().chain(a[0].str()?.chars()));
         string(pairs.map(|(c, before)| if is_separator(before) { upper(c) } else { c }).collect::<String>())
     }),
+    Function("sprig_snakecase", 1..=1, Values, |_, a| string(lower_words(a[0].str()?, '_'))),
+    Function("sprig_kebabcase", 1..=1, Values, |_, a| string(lower_words(a[0].str()?, '-'))),
     Function("trimSpace sprig_trim", 1..=1, Values, |_, a| string(a[0].str()?.trim())),
     Function("trim sprig_trimAll", 2..=2, Values, |_, a| {
         let set = a[0].str()?;
@@ -42,7 +44,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         count => substring(&a[1], count + a[1].as_text()?.to_bytes().len() as i64, -1),
     }),
     Function("sprig_substr", 3..=3, Values, |_, a| substring(&a[2], a[0].int()?, a[1].int()?)),
-    Function("sprig_quote", 0..=ANY, Values, |_, a| join(a, " ", quote)),
+    Function("sprig_quote", 0..=ANY, Null, |_, a| join(a, " ", quote)),
     Function("sprig_squote", 0..=ANY, Values, |_, a| join(a, " ", |text| format!("'{}'", &**text))),
     Function("sprig_cat", 0..=ANY, Values, |_, a| join(a, " ", |text| text.to_string())),
     Function("sprig_toString", 1..=1, Values, |_, a| display(&a[0]).map(Value::Text)),
@@ -59,12 +61,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function("sprig_join", 2..=2, Values, |_, a| join(items(&a[1]), a[0].str()?, |text| text.to_string())),
     Function("split", 2..=2, Values, |_, a| match a[1].str()?.trim() {
         "" => list([]),
-        whole => Ok(Value::texts(split(whole, a[0].str()?))),
+        whole => list(split(whole, a[0].str()?).map(Value::text)),
     }),
-    Function("sprig_splitList", 2..=2, Values, |_, a| Ok(Value::texts(split(a[1].str()?, a[0].str()?)))),
+    Function("sprig_splitList", 2..=2, Values, |_, a| list(split(a[1].str()?, a[0].str()?).map(Value::text))),
     Function("sprig_split", 2..=2, Values, |_, a| {
-        let parts = split(a[1].str()?, a[0].str()?).enumerate();
-        Ok(Value::map(Kind::Plain, parts.map(|(at, part)| (Text::new(format!("_{at}")), Value::text(part)))))
+        let parts = list(split(a[1].str()?, a[0].str()?).map(Value::text))?;
+        let keys = (0..).map(|at: usize| Text::new(format!("_{at}")));
+        Ok(Value::map(Kind::Plain, keys.zip(parts.list()?.iter().cloned())))
     }),
     Function("splitToMap", 3..=3, Values, |_, a| {
         let between = a[1].str()?;
@@ -94,6 +97,35 @@ fn title(text: &str) -> String {
         converted
     };
     text.chars().map(convert).collect()
+}
+
+/// Writes words in lower case, with `connector` between them. A word starts at a capital, as in `HTTPServer`, or at
+/// digits before a small letter, as in `http2xx`.
+fn lower_words(text: &str, connector: char) -> String {
+    let is_connector = |c: char| c.is_whitespace() || c == '-' || c == '_';
+    let is_break = |c: char| c.is_whitespace() || c.is_ascii_punctuation();
+    let (mut output, mut before) = (String::new(), ' ');
+    let (mut in_number, mut in_punctuation) = (false, false);
+    for (at, c) in text.char_indices() {
+        let rest = &text[at + c.len_utf8()..];
+        let starts_word = if is_break(before) {
+            false
+        } else if c.is_numeric() {
+            !in_number
+                && !before.is_numeric()
+                && rest.trim_start_matches(char::is_numeric).starts_with(char::is_lowercase)
+        } else {
+            c.is_uppercase() && (!before.is_uppercase() || rest.starts_with(char::is_lowercase))
+        };
+        if starts_word || is_break(before) {
+            in_number = c.is_numeric();
+        }
+        in_punctuation = c.is_ascii_punctuation() && (in_punctuation || !is_connector(c));
+        output.extend(starts_word.then_some(connector));
+        output.push(if is_connector(c) && !in_punctuation { connector } else { lower(c) });
+        before = c;
+    }
+    output
 }
 
 fn replace(text: &str, old: &str, new: &str) -> Result<String, String> {

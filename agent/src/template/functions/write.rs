@@ -35,7 +35,7 @@ fn write_to_file(context: &mut Context<'_>, arguments: &[Value]) -> Outcome {
         let exists = std::fs::symlink_metadata(path).is_ok_and(|found| found.is_file());
         let start = match earlier {
             Some(earlier) => earlier,
-            None if exists => inputs::read(path)?,
+            None if exists => inputs::read(context, path)?,
             None => Zeroizing::default(),
         };
         let is_own = context.replaced_files.iter().any(|replaced| replaced == Path::new(path));
@@ -46,6 +46,9 @@ fn write_to_file(context: &mut Context<'_>, arguments: &[Value]) -> Outcome {
         context.replaced_files.push(path.into());
     }
     check_size(content.len())?;
-    context.files.push(Rendered { destination: Destination { path: path.into(), access, create_dirs: true }, content });
+    context.count_result(content.len())?;
+    let (name, destination) =
+        (context.name_of_file(path), Destination { path: path.into(), access, create_dirs: true });
+    context.files.push(Rendered { name, destination, content });
     string("")
 }

@@ -15,6 +15,7 @@ const TEMPLATES: &[&str] = &[
     r#"{{ range $s }}{{ printf "%q %x" . . }} {{ len . }} {{ urlquery . }} {{ html . }} {{ sprig_quote . }} {{ toUpper . }}{{ end }} {{ js "<a'b>" }}"#,
     r#"{{ printf "%q %s %v %q %4s %x" $d.hosts $d.hosts $d.tables $d.pool $d.hosts $d.hosts }} {{ printf "%[2]s %[1]q %%" "a" "b" }}"#,
     r#"{{ printf "%+q %#q % x % X %5q %q %U %+v %#v" "é🔑" "a" "az" "az" "a" 65 65 $d.hosts $d.pool }} {{ printf "%#v" $d.hosts }}"#,
+    r#"{{ printf "%5.1q %#.1q %#x %08s %-04s|%10s" "éa" "éa" "é" " é" "a" $d.port }}"#,
     r#"{{ printf "%05d %+d %x %#o %c %.2f %8.3e %g %v %t %*d|%-*d|%.1s %T %#v" 42 1 255 8 65 2.5 1234.5 0.5 0.00001 true 3 1 3 1 "ab" "a" "b" }} {{ print 1 2 "a" 3 }}{{ println 1 "a" }}"#,
     r#"{{ $d.user | regexReplaceAll "(a)(?P<x>n+)" "${x}-$1$$" }} {{ "é1 _" | regexReplaceAll `\w` "x" }} {{ "a{b}[c]<" | regexReplaceAll `{b}|[[\]]|\<` "" }} {{ "a.b" | regexReplaceAll `\Q.\E|x*` "-" }} {{ regexMatch `^[[:alpha:]\d]{2,3}$` $d.user }}"#,
     r#"{{ sprig_regexReplaceAll "a(.)" "abac" "$1" }} {{ sprig_regexReplaceAllLiteral "a" "ab" "$1" }} {{ sprig_regexFind "[0-9]+" "a12b3" }} {{ sprig_regexFindAll "[0-9]" "123" 2 }}"#,
@@ -31,6 +32,9 @@ const TEMPLATES: &[&str] = &[
     r#"{{ 7 | multiply 2 }} {{ 7 | divide 2 }} {{ 7 | divide 2.0 }} {{ 7 | modulo 4 }} {{ minimum 1 2 }} {{ maximum 1 2.5 }} {{ parseFloat "1.5" | add 1 }} {{ parseUint "3" }} {{ parseInt "" }} {{ range loop 2 4 }}{{ . }}{{ end }} {{ range loop "2" }}{{ . }}{{ end }}"#,
     r#"{{ sprig_add $d.port "1" 2 }} {{ sprig_add1 1 }} {{ sprig_sub 5 2 }} {{ sprig_mul 2 3 }} {{ sprig_div 7 2 }} {{ sprig_mod 7 4 }} {{ sprig_min 3 1 }} {{ sprig_max 3 1 }} {{ sprig_int "0x10" }} {{ sprig_int64 2.7 }} {{ sprig_atoi "010" }} {{ sprig_float64 "1.5" }} {{ sprig_until 3 }}"#,
     r#"{{ range $i, $e := sprig_until 5 }}{{ if eq $i 1 }}{{ continue }}{{ else if gt $e 2 }}{{ break }}{{ end }}{{ $e }}{{ end }} {{ executeTemplate "t" $d.user | toUpper }} {{ $x := 1 }}{{ if true }}{{ $x := 2 }}{{ $x = 3 }}{{ end }}{{ $x }}"#,
+    r#"{{ parseYAML "a: [1, 2.5, yes, 'no', ~, 0x10, 010, 1_000, 2001-01-02, 1e3, !!str 5, y]\nb: &x {c: d}\ne:\n  <<: *x\n  f: |\n    g\n" }} {{ parseYAML "" }} {{ (parseYAML "a: {b: 1}").a.b }} {{ parseYAML "a: {b: 1}" | toYAML }}"#,
+    r#"{{ parseYAML "a: 1\na: 2\nb: {<<: [{c: 1}, {c: 2, d: 2}], d: 3}\ne: {f: 1, <<: {f: 2}}\n---\nz: 1" }} {{ parseYAML "[.5, +1, 08, 0b11, 1:30, inf, Null, OFF, 12345678901234567890]" }} {{ parseYAML "k:" }}"#,
+    r#"{{ range split "|" "dbPassword|DB_PASSWORD|HTTPServer|db-pass word|http2xx|HTTP20xOK|Duration2m3s|Bld4Floor3rd|_a__b|userID|oauth2Token|key1|a/bC|éÉa|A1B2|./-a" }}{{ sprig_snakecase . }} {{ sprig_kebabcase . }} {{ end }}{{ sprig_quote $d.null }}"#,
     r#"{{ $d.user | writeToFile "side/file" "" "" "0710" }}{{ "b" | writeToFile "side/file" "" "" "0710" "append,newline" }}done"#,
 ];
 
