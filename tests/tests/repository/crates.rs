@@ -37,7 +37,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("migrate", &["policy", "providers/snapshot", "sdk"]),
     ("cli", &["agent", "migrate", "server"]),
     ("tests", &["providers/snapshot"]),
-    ("tests/fuzz", &["server", "tests"]),
+    ("tests/fuzz", &["agent", "server", "tests"]),
 ];
 /// A longer file has more than one job.
 const LINES_MAX: usize = 900;
