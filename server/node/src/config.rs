@@ -80,6 +80,18 @@ pub struct Listen {
     pub open_metrics: bool,
     /// Whether the TLS handshake requests a client certificate. One is never required.
     pub client_certificates: bool,
+    /// The oldest version of TLS that the API accepts.
+    pub tls_min_version: TlsVersion,
+}
+
+/// A version of TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TlsVersion {
+    /// TLS 1.2.
+    Tls12,
+    /// TLS 1.3.
+    Tls13,
 }
 
 /// TLS mode of the API listener.
@@ -272,6 +284,7 @@ impl Default for Listen {
             workers: 0,
             open_metrics: false,
             client_certificates: true,
+            tls_min_version: TlsVersion::Tls12,
         }
     }
 }

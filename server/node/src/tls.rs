@@ -34,14 +34,9 @@ pub struct Acceptor {
     loaded: Arc<ArcSwap<CertificatePair>>,
     certificate: PathBuf,
     key: PathBuf,
-    requests_client_certs: bool,
-    /// Settings of the local CA; `None` for an operator-provided certificate.
-    local_ca: Option<Arc<LocalCaSettings>>,
-}
-
-struct LocalCaSettings {
-    listen: Listen,
-    folder: PathBuf,
+    listen: Arc<Listen>,
+    /// The directory of the local CA; `None` for an operator-provided certificate.
+    local_ca: Option<PathBuf>,
 }
 
 /// An error setting up TLS.
@@ -83,14 +78,13 @@ impl Acceptor {
                 (folder.join(LEAF), folder.join(LEAF_KEY))
             }
         };
-        let pair = CertificatePair::read(&certificate, &key, listen.client_certificates)?;
+        let pair = CertificatePair::read(&certificate, &key, listen)?;
         for warning in warnings(&pair, &certificate, &key, now_s) {
             tracing::error!("{warning}");
         }
         let loaded = Arc::new(ArcSwap::from_pointee(pair));
-        let local_ca = (listen.tls == Tls::LocalCa)
-            .then(|| Arc::new(LocalCaSettings { listen: listen.clone(), folder: folder.to_owned() }));
-        Ok(Some(Self { loaded, certificate, key, requests_client_certs: listen.client_certificates, local_ca }))
+        let local_ca = (listen.tls == Tls::LocalCa).then(|| folder.to_owned());
+        Ok(Some(Self { loaded, certificate, key, listen: Arc::new(listen.clone()), local_ca }))
     }
 
     /// Reloads the certificate and key for new connections.
@@ -99,7 +93,7 @@ impl Acceptor {
     /// [`TlsError`], including when the new certificate is outside its validity period and the old one is not. The old
     /// one stays in use.
     pub fn reload(&self, now_s: i64) -> Result<(), TlsError> {
-        let pair = CertificatePair::read(&self.certificate, &self.key, self.requests_client_certs)?;
+        let pair = CertificatePair::read(&self.certificate, &self.key, &self.listen)?;
         if let Some(why) = pair.validity_error(now_s)
             && self.loaded.load().validity_error(now_s).is_none()
         {
@@ -118,8 +112,8 @@ impl Acceptor {
     /// # Errors
     /// [`TlsError`]; the old certificate stays in use.
     pub fn renew_if_due(&self, now_s: i64) -> Result<bool, TlsError> {
-        let Some(local_ca) = &self.local_ca else { return Ok(false) };
-        let issued = issue_if_due(&local_ca.listen, &local_ca.folder, now_s)?;
+        let Some(folder) = &self.local_ca else { return Ok(false) };
+        let issued = issue_if_due(&self.listen, folder, now_s)?;
         if issued {
             self.reload(now_s)?;
         }
@@ -157,7 +151,7 @@ impl std::fmt::Debug for Acceptor {
 /// # Errors
 /// [`TlsError`] if the server could not start with them.
 pub fn inspect(certificate: &Path, key: &Path, now_s: i64) -> Result<Vec<String>, TlsError> {
-    Ok(warnings(&CertificatePair::read(certificate, key, false)?, certificate, key, now_s))
+    Ok(warnings(&CertificatePair::read(certificate, key, &Listen::default())?, certificate, key, now_s))
 }
 
 /// Returns warnings about a usable certificate and key.
@@ -298,6 +292,34 @@ mod tests {
         assert!(Acceptor::from_config(&more, folder.path(), now).unwrap().is_some());
         assert_eq!(fs::read(folder.path().join("ca.pem")).unwrap(), ca);
         assert_ne!(fs::read(folder.path().join("server.pem")).unwrap(), leaf);
+    }
+
+    #[tokio::test]
+    async fn the_minimum_version_holds_after_a_reload() {
+        use rustls::pki_types::pem::PemObject as _;
+        use rustls::pki_types::{CertificateDer, UnixTime};
+        use rustls::version::{TLS12, TLS13};
+
+        let (folder, now) = (tempfile::tempdir().unwrap(), UnixTime::now().as_secs().try_into().unwrap());
+        let listen = Listen { tls_min_version: crate::config::TlsVersion::Tls13, ..Listen::default() };
+        let acceptor = Acceptor::from_config(&listen, folder.path(), now).unwrap().unwrap();
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(folder.path().join("ca.pem")).unwrap()).unwrap();
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (version, is_accepted) in [(&TLS12, false), (&TLS13, true), (&TLS12, false)] {
+            let config = rustls::ClientConfig::builder_with_provider(Arc::clone(&provider))
+                .with_protocol_versions(&[version])
+                .unwrap()
+                .with_root_certificates(roots.clone())
+                .with_no_client_auth();
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let client =
+                tokio_rustls::TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream);
+            let (accepted, _client) = tokio::join!(acceptor.accept(listener.accept().await.unwrap().0), client);
+            assert_eq!(accepted.is_ok(), is_accepted, "{version:?}");
+            acceptor.reload(now).unwrap();
+        }
     }
 
     #[test]

@@ -16,6 +16,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("listen.workers", "a number of threads, like 4; 0 is one per core"),
     ("listen.open_metrics", BOOLEAN),
     ("listen.client_certificates", BOOLEAN),
+    ("listen.tls_min_version", "\"tls12\" or \"tls13\""),
     ("seal.kind", "\"key_file\", \"shamir\" or \"passphrase\""),
     ("seal.key_file", "a file, like \"/mnt/keyward-key/key\""),
     ("seal.peer_unseal", BOOLEAN),

@@ -13,6 +13,7 @@ use x509_parser::prelude::{FromDer as _, GeneralName, Validity, X509Certificate}
 
 use super::TlsError;
 use super::client::AnyIssuer;
+use crate::config::{Listen, TlsVersion};
 use crate::files;
 
 /// A certificate and the key that belongs to it.
@@ -26,11 +27,11 @@ pub(super) struct CertificatePair {
 }
 
 impl CertificatePair {
-    /// Reads both files. `requests_client_certs` is whether the listener requests client certificates.
+    /// Reads both files, for a listener with the settings `listen`.
     ///
     /// # Errors
     /// [`TlsError`] with the file and the cause, including a key that does not match the certificate.
-    pub(super) fn read(certificate: &Path, key: &Path, requests_client_certs: bool) -> Result<Self, TlsError> {
+    pub(super) fn read(certificate: &Path, key: &Path, listen: &Listen) -> Result<Self, TlsError> {
         let content = |path: &Path, why: String| TlsError::Content { path: path.to_owned(), why };
         let text = pem(certificate)?;
         let chain: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
@@ -58,11 +59,15 @@ impl CertificatePair {
             return Err(content(certificate, why));
         }
         let clients = AnyIssuer {
-            request_certificate: requests_client_certs,
+            request_certificate: listen.client_certificates,
             algorithms: provider.signature_verification_algorithms,
         };
+        let versions = match listen.tls_min_version {
+            TlsVersion::Tls12 => vec![&rustls::version::TLS13, &rustls::version::TLS12],
+            TlsVersion::Tls13 => vec![&rustls::version::TLS13],
+        };
         let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(&versions)
             .map_err(|error| content(certificate, error.to_string()))?
             .with_client_cert_verifier(Arc::new(clients))
             .with_single_cert(chain, private)
@@ -167,7 +172,7 @@ mod tests {
         let (certificate_file, key_file) = (folder.path().join("x.pem"), folder.path().join("x.key"));
         fs::write(&certificate_file, certificate).unwrap();
         fs::write(&key_file, key).unwrap();
-        CertificatePair::read(&certificate_file, &key_file, true).map_err(|error| error.to_string())
+        CertificatePair::read(&certificate_file, &key_file, &Listen::default()).map_err(|error| error.to_string())
     }
 
     #[test]
