@@ -64,7 +64,8 @@ pub async fn form_cluster(worker: &Worker) -> Result<(), Refusal> {
     let _guard = cluster.changing.lock().await;
     let keys = app.barrier.keyring()?;
     cluster.open(&app.barrier, &app.store).map_err(|error| {
-        Refusal::Unavailable(format!("the node port cannot be opened: {error}\nchoose another cluster.listen").into())
+        let remedy = "choose another cluster.listen, or `cluster_address` under the name `vault` or `bao`";
+        Refusal::Unavailable(format!("the node port cannot be opened: {error}\n{remedy}").into())
     })?;
     let node_info = cluster.node_info(app.address())?;
     let number = cluster.number();

@@ -408,7 +408,7 @@ impl Cluster {
         if bound.ip().is_unspecified() {
             return Err(StateError::invalid(
                 "the node port listens on all addresses: set the one that other nodes use with \
-                 cluster.advertise = \"host:port\"",
+                 cluster.advertise = \"host:port\", or with `cluster_addr` under the name `vault` or `bao`",
             ));
         }
         Ok(bound.to_string())

@@ -145,10 +145,9 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
     } else if paths.is_empty() {
         return Err(CliError::Usage("name a configuration with -config=FILE, or use -dev".into()));
     } else {
-        ignored::check_lockouts(&mut settings)?;
         translate::config(&mut settings, environment, in_memory)?
     };
-    SystemLeases::set(translate::leases(&mut settings)?);
+    SystemLeases::set(translate::leases(&mut settings));
     ignored::warnings(&settings, environment).iter().for_each(|warning| tracing::warn!("{warning}"));
 
     let dev = is_dev.then(|| Dev { root_token: choose(&arguments.dev_root_token_id, "DEV_ROOT_TOKEN_ID") });

@@ -3,24 +3,15 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use keyward_node::config::{Config, Tls};
+use keyward_node::config::{Config, Tls, TlsVersion};
 
 use super::address;
-use super::settings::{Settings, refuse};
+use super::settings::{Settings, or_ignored, refuse};
 use crate::error::CliError;
 
 /// The values that Keyward's configuration allows.
 const BODY_BYTES: RangeInclusive<u64> = 1024..=256 << 20;
 const TIMEOUT_S: RangeInclusive<u64> = 1..=86_400;
-
-/// Settings that decide who may connect or what a caller reaches, with what ignoring them would do.
-const UNSAFE_TO_IGNORE: [(&str, &str); 3] = [
-    ("x_forwarded_for_authorized_addrs", PROXIED),
-    ("proxy_protocol_behavior", PROXIED),
-    ("chroot_namespace", "Keyward has no namespaces, so callers would reach everything"),
-];
-const PROXIED: &str = "bound addresses and the audit log would see the proxy instead of the caller, and callers could \
-                       go around the proxy\nremove it if that is acceptable";
 
 /// Uses the first TCP listener.
 pub(super) fn translate(settings: &mut Settings, config: &mut Config) -> Result<(), CliError> {
@@ -29,9 +20,6 @@ pub(super) fn translate(settings: &mut Settings, config: &mut Config) -> Result<
     for mut other in blocks {
         let address = other.take(&key("address")).unwrap_or_default();
         tracing::warn!("only the first `listener \"tcp\"` is used, not the one with the `address` \"{address}\"");
-    }
-    if let Some((name, why)) = UNSAFE_TO_IGNORE.into_iter().find(|(name, _)| block.take(&key(name)).is_some()) {
-        return refuse(&format!("`{name}` is not supported: {why}"));
     }
     let mut socket = |name| block.take(&key(name)).map(|text| address::socket(&key(name), &text)).transpose();
     config.listen.address = socket("address")?.unwrap_or(config.listen.address);
@@ -55,7 +43,7 @@ fn limits(block: &mut Settings, config: &mut Config) -> Result<(), CliError> {
         ("http_read_timeout", &mut limits.body_timeout_s),
         ("http_idle_timeout", &mut limits.idle_timeout_s),
     ] {
-        if let Some(seconds) = block.seconds(&key(name))? {
+        if let Some(seconds) = block.seconds(&key(name)) {
             *limit = nearest(name, seconds, &TIMEOUT_S);
         }
     }
@@ -73,11 +61,13 @@ fn tls(block: &mut Settings, config: &mut Config) -> Result<(), CliError> {
             "`tls_require_and_verify_client_cert` is not supported\nlet a proxy in front demand certificates",
         );
     }
-    if block.take(&key("tls_min_version")).as_deref() == Some("tls13") {
-        return refuse("`tls_min_version = \"tls13\"` is not supported: the server accepts TLS 1.2 and 1.3");
+    match block.take(&key("tls_min_version")).as_deref() {
+        None | Some("tls12") => {}
+        Some("tls13") => listen.tls_min_version = TlsVersion::Tls13,
+        Some(_) => tracing::warn!("`tls_min_version` is taken as \"tls12\": Keyward has \"tls12\" and \"tls13\""),
     }
     listen.tls = Tls::Files;
-    listen.client_certificates = !block.flag(&key("tls_disable_client_certs"))?;
+    listen.client_certificates = !or_ignored(block.flag(&key("tls_disable_client_certs")));
     listen.certificate = block.take(&key("tls_cert_file")).map(PathBuf::from);
     listen.key = block.take(&key("tls_key_file")).map(PathBuf::from);
     if listen.certificate.is_none() || listen.key.is_none() {

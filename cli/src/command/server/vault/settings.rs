@@ -37,7 +37,7 @@ impl Settings {
         Ok(all)
     }
 
-    /// Adds the settings of one file. Its `storage` replaces that of earlier files.
+    /// Adds the settings of one file. Its `storage` replaces one of another kind in earlier files.
     pub(super) fn add(&mut self, text: &str) -> Result<(), String> {
         let first = self.0.last().map_or(0, |last| last.block + 1);
         let mut found = settings(text)?;
@@ -57,10 +57,11 @@ impl Settings {
                 setting.name = setting.name.replacen("listener", &format!("listener.{kind}"), 1);
             }
         }
-        if found.iter().any(|setting| is_below(setting, "storage")) {
-            self.0.retain(|setting| !is_below(setting, "storage"));
+        let found = Self(found);
+        if let Some(kind) = found.labels("storage").first() {
+            self.0.retain(|setting| !is_below(setting, "storage") || is_below(setting, &format!("storage.{kind}")));
         }
-        self.0.append(&mut found);
+        self.put_back(found);
         Ok(())
     }
 
@@ -115,25 +116,35 @@ impl Settings {
     }
 
     /// Takes a duration, rounded up to seconds. The longest of several wins, as Vault has it for lease TTLs, and one
-    /// that is not positive counts as unset.
-    pub(super) fn seconds(&mut self, name: &str) -> Result<Option<u64>, CliError> {
+    /// that is not positive or not readable counts as unset.
+    pub(super) fn seconds(&mut self, name: &str) -> Option<u64> {
         let mut longest = None;
         for text in self.take_all(name) {
             // A number with a fraction is seconds, too.
             let Ok(nanos) = duration::parse(text.trim()).or_else(|_| duration::parse(&format!("{text}s"))) else {
-                return refuse(&format!("`{name}` must be a duration, like \"90s\" or \"24h\""));
+                tracing::warn!("`{name}` must be a duration, like \"90s\" or \"24h\"; it is ignored");
+                continue;
             };
             let seconds =
                 u64::try_from(nanos).ok().filter(|nanos| *nanos > 0).map(|nanos| nanos.div_ceil(1_000_000_000));
             longest = longest.max(seconds);
         }
-        Ok(longest)
+        longest
     }
 }
 
 /// The error for a configuration that cannot be honoured.
 pub(super) fn refuse<T>(why: &str) -> Result<T, CliError> {
     Err(CliError::Server(why.to_owned()))
+}
+
+/// Turns the error about a value into a warning, for a setting that the server can run without.
+pub(super) fn or_ignored<T: Default>(read: Result<T, CliError>) -> T {
+    read.unwrap_or_else(|error| {
+        let text = error.explain();
+        tracing::warn!("{}; it is ignored", text.lines().next().unwrap_or_default().trim_start_matches("error: "));
+        T::default()
+    })
 }
 
 fn is_below(setting: &Setting, name: &str) -> bool {

@@ -1,12 +1,12 @@
 //! Translates Vault's server configuration into Keyward's, and Keyward's messages back into Vault's terms.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use keyward_core::tables::mounts::SystemLeases;
 use keyward_node::config::{self, Config, SealKind};
 use reqwest::Url;
 
-use super::settings::{Settings, refuse};
+use super::settings::{Settings, or_ignored, refuse};
 use super::{address, listener};
 use crate::env::Environment;
 use crate::error::CliError;
@@ -41,22 +41,16 @@ pub(super) fn config(
     if let Some((name, text)) =
         first(&["API_ADDR", "REDIRECT_ADDR", "ADVERTISE_ADDR"], &["api_addr", &redirect, &advertise])
     {
-        cluster.api_address = Some(url(&name, &text)?.0);
+        cluster.api_address = or_ignored(url(&name, &text).map(|(url, _)| Some(url)));
     }
     if let Some((name, text)) = first(&["CLUSTER_ADDR"], &["cluster_addr", &cluster_addr]) {
-        cluster.advertise = Some(url(&name, &text)?.1);
+        cluster.advertise = or_ignored(url(&name, &text).map(|(_, host)| Some(host)));
     }
     cluster.node_name = first(&["RAFT_NODE_ID"], &["storage.raft.node_id"]).map(|(name, id)| node_name(&name, &id));
     if let Some((_, name)) = first(&[], &["cluster_name"]) {
         cluster.name = name;
     }
-    let variables: &[&str] = if kind == "raft" { &["RAFT_PATH"] } else { &[] };
-    let path = first(variables, &[&format!("{storage}.path")]);
-    if kind != "raft"
-        && let Some(found) = environment.find("RAFT_PATH")
-    {
-        tracing::warn!("{} is ignored: the storage is `{kind}`", found.origin);
-    }
+    let path = storage_path(kind, first(&[], &[&format!("{storage}.path")]), environment);
     settings.take(&storage);
     config.data = match (kind.as_str(), path) {
         ("inmem" | "inmem_ha" | "inmem_transactional" | "inmem_transactional_ha", _) => in_memory()?,
@@ -69,14 +63,29 @@ pub(super) fn config(
     Ok(config)
 }
 
+/// Chooses between `VAULT_RAFT_PATH` and the `path` of the files. Returns the setting's name with its value.
+fn storage_path(kind: &str, in_files: Option<(String, String)>, environment: &Environment) -> Option<(String, String)> {
+    let Some(found) = environment.find("RAFT_PATH") else { return in_files };
+    // Earlier releases did not read the variable. Following it now would start an empty server beside their data.
+    let has_data = |path: &str| Path::new(path).join("state/state.db").exists();
+    if kind != "raft" {
+        tracing::warn!("{} is ignored: the storage is `{kind}`", found.origin);
+    } else if let Some((name, path)) = in_files.as_ref().filter(|(_, path)| has_data(path) && !has_data(&found.value)) {
+        tracing::warn!(
+            "{} is ignored: the data is in {path}, which `{name}` names; move it or unset the variable",
+            found.origin
+        );
+    } else {
+        return Some((found.origin, found.value));
+    }
+    in_files
+}
+
 /// Takes `default_lease_ttl` and `max_lease_ttl`.
-pub(super) fn leases(settings: &mut Settings) -> Result<SystemLeases, CliError> {
-    let mut take = |name| Ok::<_, CliError>(settings.seconds(name)?.and_then(|seconds| i64::try_from(seconds).ok()));
-    let max_s = take("max_lease_ttl")?.unwrap_or(SystemLeases::DEFAULT.max_s);
-    Ok(SystemLeases {
-        default_s: take("default_lease_ttl")?.unwrap_or(SystemLeases::DEFAULT.default_s).min(max_s),
-        max_s,
-    })
+pub(super) fn leases(settings: &mut Settings) -> SystemLeases {
+    let mut take = |name| settings.seconds(name).and_then(|seconds| i64::try_from(seconds).ok());
+    let max_s = take("max_lease_ttl").unwrap_or(SystemLeases::DEFAULT.max_s);
+    SystemLeases { default_s: take("default_lease_ttl").unwrap_or(SystemLeases::DEFAULT.default_s).min(max_s), max_s }
 }
 
 /// Rewrites an error of the start so that it names the keys of Vault's configuration.
@@ -84,8 +93,7 @@ pub(super) fn explain(config: &Config, is_dev: bool, message: &str) -> String {
     let address = if is_dev { "-dev-listen-address" } else { "`address` in the `listener`" };
     let message = message
         .replace("`--listen=HOST:PORT`, or listen.address in the configuration", address)
-        .replace("cluster.listen", "`cluster_address` in the `listener`")
-        .replace("cluster.advertise = \"host:port\"", "`cluster_addr`");
+        .replace("cluster.listen", "`cluster_address` in the `listener`");
     let files = [
         ("tls_cert_file", config.listen.certificate.as_ref()),
         ("tls_key_file", config.listen.key.as_ref()),
@@ -169,7 +177,6 @@ mod tests {
         let mut settings = Settings::default();
         files.iter().try_for_each(|text| settings.add(text))?;
         let config = config(&mut settings, &environment, || Ok("memory".into())).map_err(|error| error.explain())?;
-        ignored::check_lockouts(&mut settings).map_err(|error| error.explain())?;
         config.check().unwrap();
         Ok((config, ignored::warnings(&settings, &environment).join("\n")))
     }
@@ -225,19 +232,55 @@ mod tests {
     }
 
     #[test]
+    fn starts_without_what_it_cannot_honour() {
+        for (file, warning) in [
+            (listener(r#"x_forwarded_for_authorized_addrs = ["10.0.0.0/8"]"#), "see the proxy"),
+            (listener(r#"proxy_protocol_behavior = "use_always""#), "PROXY header"),
+            (listener(r#"chroot_namespace = "a""#), "no namespaces"),
+            (listener("") + r#" user_lockout "all" { lockout_threshold = "3" }"#, "auth tune"),
+        ] {
+            let (_, warnings) = translated(&[RAFT, &file], &[]).unwrap();
+            assert!(warnings.contains(warning), "{file}: {warnings}");
+        }
+        let files = [RAFT, r#"storage "raft" { node_id = "a" }"#, &listener(r#"http_idle_timeout = "5 m""#)];
+        let (config, _) = translated(&files, &[("VAULT_REDIRECT_ADDR", "unix:///run/vault.sock")]).unwrap();
+        assert_eq!(
+            (config.data, config.cluster.api_address, config.limits.idle_timeout_s),
+            ("/data".into(), None, 300)
+        );
+    }
+
+    #[test]
+    fn takes_the_minimum_version_of_tls() {
+        for (given, expected) in [("tls10", config::TlsVersion::Tls12), ("tls13", config::TlsVersion::Tls13)] {
+            let file = format!(
+                "listener \"tcp\" {{ tls_cert_file = \"c\"\ntls_key_file = \"k\"\ntls_min_version = \"{given}\" }}"
+            );
+            assert_eq!(translated(&[RAFT, &file], &[]).unwrap().0.listen.tls_min_version, expected);
+        }
+    }
+
+    #[test]
+    fn raft_path_does_not_hide_existing_data() {
+        let folder = tempfile::tempdir().unwrap();
+        let [in_file, in_variable] = ["file", "variable"].map(|name| folder.path().join(name));
+        let storage = format!("storage \"raft\" {{ path = \"{}\" }}", in_file.display());
+        for path in [&in_file, &in_variable] {
+            std::fs::create_dir_all(path.join("state")).unwrap();
+            std::fs::write(path.join("state/state.db"), "").unwrap();
+            let variables = [("VAULT_RAFT_PATH", in_variable.to_str().unwrap())];
+            assert_eq!(&translated(&[&storage, &listener("")], &variables).unwrap().0.data, path);
+        }
+    }
+
+    #[test]
     fn refusals_name_the_key() {
         for (file, key) in [
-            (listener(r#"x_forwarded_for_authorized_addrs = ["10.0.0.0/8"]"#), "x_forwarded_for_authorized_addrs"),
-            (listener(r#"proxy_protocol_behavior = "use_always""#), "proxy_protocol_behavior"),
-            (listener(r#"chroot_namespace = "a""#), "chroot_namespace"),
             (listener(r#"max_request_size = "1MB""#), "max_request_size"),
             (listener(r#"address = "8200""#), "listener.tcp.address"),
-            (listener("") + r#" api_addr = "https://{{ Unknown }}:8200""#, "api_addr"),
-            (listener("") + r#" user_lockout "all" { lockout_threshold = "3" }"#, "lockout_threshold"),
         ] {
             let error = translated(&[RAFT, &file], &[]).unwrap_err();
             assert!(error.contains(key), "{file}: {error}");
         }
-        translated(&[RAFT, &listener(""), r#"user_lockout "all" { lockout_threshold = "25" }"#], &[]).unwrap();
     }
 }
