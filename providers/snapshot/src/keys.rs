@@ -81,7 +81,10 @@ enum Label {
 
 /// Splits a line into its key and, if it is one that Vault prints, its label. Drops a comment and any other label.
 fn labelled(line: &str) -> (Option<Label>, &str) {
-    let line = line.split('#').next().unwrap_or_default();
+    let code = line.split('#').next().unwrap_or_default();
+    let ends_in_key = |text: &str| text.rsplit(':').next().is_some_and(|last| decode(unquoted(last)).is_some());
+    // The `#` of a label like `Key #1:` starts no comment.
+    let line = if !unquoted(code).is_empty() && !ends_in_key(code) && ends_in_key(line) { line } else { code };
     let Some((before, key)) = line.rsplit_once(':') else { return (None, unquoted(line)) };
     let mut words = before.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).rev().peekable();
     let is_numbered = words.next_if(|word| word.bytes().all(|byte| byte.is_ascii_digit())).is_some();
@@ -164,6 +167,7 @@ mod tests {
             "\x1b[0mUnseal Key 1: <a>\x1b[0m\r\n\x1b[0mUnseal Key 2: <b>\x1b[0m\r\n\x1b[0m\x1b[0m\r\nInitial Root Token: hvs.x\nVault initialized",
             "^[[0mRecovery Key 1: <a>^[[0m\n^[[0mRecovery Key 2: <b>^[[0m\n\nSuccess! Vault is initialized",
             "\nKey 1: <a>\nKey 2: <b>\n\nOperation nonce: 2dbd10f1-8528-6246-09e7-82b25b8aba63\n\nVault rekeyed with 2 key shares",
+            "# before: <b>\nUnseal Key #1: <a>\nBob (#2): <b>",
             "[vault-0] 12:00:01 | Unseal Key: <a>\nRoot Token: root\n<b>",
             "Defaulted container\n\x1b[0m{\"unseal_keys_b64\": [\"<a>\",\r\n\"<b>\"], \"unseal_keys_hex\": [\"61\"]}\x1b[0m",
             r#"{"unseal_keys_b64": [], "recovery_keys_b64": ["<a>", "<b>"], "recovery_keys_shares": 2}"#,
