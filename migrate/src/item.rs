@@ -54,6 +54,8 @@ impl Category {
     pub(super) fn of(engine: Option<&str>, name: &str) -> Self {
         let fixed = [
             ("sys/policies/acl/", Self::Policy),
+            ("sys/policies/egp/", Self::Policy),
+            ("sys/policies/rgp/", Self::Policy),
             ("sys/policies/password/", Self::PasswordPolicy),
             ("auth/token/accessors/", Self::Token),
             ("auth/token/roles/", Self::TokenRole),

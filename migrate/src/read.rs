@@ -185,6 +185,15 @@ impl<'a> Reader<'a> {
         let (mut texts, mut taken) = (self.policy_texts()?, BTreeSet::new());
         for policy in self.snapshot.policies() {
             let policy = policy?;
+            if policy.kind != PolicyKind::Acl {
+                let kind = if policy.kind == PolicyKind::SentinelRole { "rgp" } else { "egp" };
+                let why = "Keyward has no Sentinel, so requests that it denied are allowed here; write it as a rule";
+                sink(ImportItem::with_state(
+                    format!("sys/policies/{kind}/{}", policy.name),
+                    State::Refused(why.into()),
+                ))?;
+                continue;
+            }
             let here = self.names.policy(&policy.name);
             let name = format!("sys/policies/acl/{here}");
             if !taken.insert(here.to_owned()) {
@@ -195,11 +204,6 @@ impl<'a> Reader<'a> {
                     ImportItem::with_state(name, State::Skipped("the existing policy is used instead".into()))
                 }
                 Some(text) => ImportItem::new(name, &text).with_note(rules::lost_access(&text.text)),
-                None if policy.kind != PolicyKind::Acl => {
-                    let why =
-                        "Keyward has no Sentinel, so requests that it denied are allowed here; write it as a rule";
-                    ImportItem::with_state(name, State::Refused(why.into()))
-                }
                 None if policy.expires.is_some() => ImportItem::with_state(name, State::Expired),
                 None => ImportItem::with_state(name, State::BuiltIn).with_label(policy.name.clone()),
             })?;

@@ -43,6 +43,8 @@ enum Topic {
     Differs,
     Removed,
     Kept,
+    /// A restriction that is left out. Applications lose nothing, and the user has agreed with `-partial`.
+    Unenforced,
     Refused,
     Restricted,
     Outdated,
@@ -60,6 +62,7 @@ impl Topic {
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Skipped => ("stays", "Not imported:"),
+            Self::Unenforced => ("stays", "Not imported, although it restricts access:"),
             Self::Refused => ("refused", "Rejected:"),
             Self::Restricted => ("restricted", "Imported, but its holders have fewer rights:"),
             Self::Differs => ("differs", "Behaves differently:"),
@@ -164,6 +167,9 @@ impl Report {
                 "the snapshot no longer has it; it stays, as a conflict, if it has roles, users or logins from here",
             ),
             Outcome::Removed => remark(Topic::Removed, "the snapshot no longer has it"),
+            Outcome::Refused if matches!(item.state, State::Refused(_)) => {
+                remark(Topic::Unenforced, note.as_deref().unwrap_or_default());
+            }
             Outcome::Refused if outdated => {
                 remark(Topic::Outdated, note.as_deref().unwrap_or_default());
             }
@@ -189,7 +195,11 @@ impl Report {
 
     /// Formats the remarks about rejected items.
     pub(super) fn rejections(&self) -> String {
-        remarks(self.remarks.iter().filter(|((topic, _), _)| matches!(topic, Topic::Refused | Topic::Outdated)))
+        remarks(
+            self.remarks
+                .iter()
+                .filter(|((topic, _), _)| matches!(topic, Topic::Unenforced | Topic::Refused | Topic::Outdated)),
+        )
     }
 
     /// Returns whether any item is added, updated or removed.

@@ -9,6 +9,7 @@ use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::hashicorp::filled::{self, PASSWORD};
+use keyward_tests::hashicorp::forged::Forged;
 use keyward_tests::server::{self, Server};
 use keyward_tests::suite;
 use serde_json::{Value, json};
@@ -331,6 +332,26 @@ fn policies_keep_their_rights_and_removed_mounts_go_as_previewed() {
         [&token, &later_token].map(|token| ours.with_token(token).get("auth/token/lookup-self").status),
         [403, 200]
     );
+}
+
+#[test]
+fn sentinel_policy_stops_the_import_before_the_logins() {
+    let (keyward, directory) = (Server::dev(), tempfile::tempdir().unwrap());
+    let (mut forged, file) = (Forged::new(&[], &["userpass"]), directory.path().join("vault.snap"));
+    forged.json("core/cluster/local/info", &json!({ "name": "vault", "id": "6d2f4c1e-0b7a-4a53-9a55-0c1d2e3f4a5b" }));
+    forged.json("sys/policy/hours", &json!({ "Raw": "# none" }));
+    forged.json("sys/policy-egp/hours", &json!({ "Raw": "main = rule { true }" }));
+    // `$2a$10$` and 53 dots, in base64.
+    let hash = format!("JDJhJDEwJC4u{}", "Li4u".repeat(17));
+    forged.json("auth/userpass/user/ann", &json!({ "PasswordHash": hash }));
+    std::fs::write(&file, forged.file()).unwrap();
+    let run = |flags: &[&str]| open(&keyward.address, &keyward.client(), &file, &Forged::key(), flags);
+
+    let stopped = run(&[]).fails("-partial");
+    assert!(stopped.out.contains("sys/policies/egp/hours: Keyward has no Sentinel"), "{}", stopped.out);
+    keyward.client().get("auth/userpass/users/ann").expect(404);
+    run(&["-partial"]).succeeds();
+    keyward.client().get("auth/userpass/users/ann").expect(200);
 }
 
 #[test]
