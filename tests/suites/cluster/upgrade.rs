@@ -70,6 +70,22 @@ fn upgrade_from(format: u32) {
     };
     let refused = upgrade(&cluster).expect(400).text();
     assert!(refused.contains(&format!("not every member knows: `node{rolled_back}`\\n")), "{refused}");
+    // The older node could not parse these policies, and would deny their holders everything.
+    let write_policy = |cluster: &Cluster, stanza: &str| {
+        let policy = json!({ "policy": format!("path \"a\" {{ {stanza} }}") });
+        cluster.client(cluster.await_leader(&ALL).0).put("sys/policies/acl/newer", &policy)
+    };
+    let stanzas = [
+        r#"capabilities = ["read", "subscribe"]"#,
+        r#"capabilities = ["recover"]"#,
+        r#"capabilities = ["read"] subscribe_event_types = ["*"]"#,
+        r#"capabilities = ["read"] control_group = { factor "f" { identity { approvals = 1 } } }"#,
+    ];
+    for stanza in stanzas {
+        let refused = write_policy(&cluster, stanza).expect(400).text();
+        assert!(refused.contains("needs format 6"), "{stanza}: {refused}");
+    }
+    write_policy(&cluster, r#"capabilities = ["read"]"#).expect(204);
     assert_eq!(reported_formats(&cluster), Some(formats(format, format)));
 
     cluster.stop(rolled_back);
@@ -82,6 +98,7 @@ fn upgrade_from(format: u32) {
     upgrade(&cluster).expect(204);
     upgrade(&cluster).expect(204);
     assert_eq!(reported_formats(&cluster), Some(formats(FORMAT, FORMAT)));
+    write_policy(&cluster, stanzas[0]).expect(204);
 
     // From now on the older release can neither restart as a member nor join.
     cluster.await_applied(&ALL);
