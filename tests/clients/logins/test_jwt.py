@@ -138,6 +138,9 @@ class Jwt(Case):
             self.assertIn(cause, warnings[number])
             self.refused(self.login(headers={"kid": str(number)}), cause)
         self.assertIn("a key that cannot verify tokens", self.node.process.log())
+        self.issuer.pages["/keys"] = {"keys": [key | {"use": "", "key_ops": [], "alg": ""}]}
+        self.assertEqual(self.configure(**settings).status_code, 204)
+        self.token(self.login())
         self.issuer.pages["/keys"] = {"keys": others}
         self.assertIn("every login fails", self.configure(**settings)["warnings"][0])
 

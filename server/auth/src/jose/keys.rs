@@ -161,12 +161,15 @@ fn key_from_pem(pem: &Pem) -> Option<Key> {
 }
 
 fn jwk_verifiers(jwk: &Value) -> Result<Verifiers, String> {
-    let (usage, operations, algorithm) = (&jwk["use"], &jwk["key_ops"], &jwk["alg"]);
-    if !usage.is_null() && !SIGNATURE_USES.iter().any(|known| usage == *known) {
-        return Err(format!("its \"use\" is {}, expected one of {}", quoted(usage), quoted(&SIGNATURE_USES)));
+    // Some serializers write an empty value for a member that is not set.
+    let is_empty = |value: &Value| value.as_str() == Some("") || value.as_array().is_some_and(Vec::is_empty);
+    let [usage, operations, algorithm] =
+        ["use", "key_ops", "alg"].map(|name| if is_empty(&jwk[name]) { Value::Null } else { jwk[name].clone() });
+    if !usage.is_null() && !SIGNATURE_USES.iter().any(|known| usage == **known) {
+        return Err(format!("its \"use\" is {}, expected one of {}", quoted(&usage), quoted(&SIGNATURE_USES)));
     }
     if !operations.is_null() && !operations.as_array().is_some_and(|all| all.iter().any(|one| one == "verify")) {
-        return Err(format!("its \"key_ops\" is {}, expected a list with \"verify\"", quoted(operations)));
+        return Err(format!("its \"key_ops\" is {}, expected a list with \"verify\"", quoted(&operations)));
     }
     let unreadable = || {
         let (kind, curve) = (quoted(&jwk["kty"]), quoted(&jwk["crv"]));
@@ -183,7 +186,7 @@ fn jwk_verifiers(jwk: &Value) -> Result<Verifiers, String> {
         };
     verifiers.retain(|(name, _)| algorithm.as_str().is_none_or(|only| only == *name));
     if verifiers.is_empty() {
-        return Err(format!("its \"alg\" is {}, which is not a signature algorithm for this key", quoted(algorithm)));
+        return Err(format!("its \"alg\" is {}, which is not a signature algorithm for this key", quoted(&algorithm)));
     }
     Ok(verifiers)
 }
