@@ -103,7 +103,8 @@ def moment(seconds):
 
 class Certificate:
     def __init__(self, subject, issuer=None, *extensions, ca=False, life=(-3600, 3600)):
-        self.key, self.name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string(subject)
+        self.key = ec.generate_private_key(ec.SECP256R1())
+        self.name = x509.Name.from_rfc4514_string(subject) if isinstance(subject, str) else subject
         self.serial, signer = x509.random_serial_number(), issuer or self
         builder = x509.CertificateBuilder(signer.name, self.name, self.key.public_key(), self.serial)
         builder = builder.not_valid_before(moment(life[0])).not_valid_after(moment(life[1]))

@@ -9,6 +9,7 @@ import types
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.name import _ASN1Type
 from harness import KEYWARD, Case, Certificate, Node, file, moment, private_pem, program
 
 ROOT = Certificate("CN=root", ca=True)
@@ -112,6 +113,24 @@ class Cert(Case):
         self.token(self.login(Certificate("O=x", ROOT, uri, stage)))
         self.refused(self.login(Certificate("O=x", ROOT, uri)), "required extension")
         self.refused(self.login(WEB), "allowed_uri_sans")
+
+    def test_a_common_name_that_earlier_releases_could_not_read_keeps_its_alias(self):
+        def entity(name, host, encoding=_ASN1Type.BMPString):
+            subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name, encoding)]) if name else "O=x"
+            answer = self.login(Certificate(subject, ROOT, x509.SubjectAlternativeName([x509.DNSName(host)])))
+            self.token(answer)
+            return answer.json()["auth"]["entity_id"]
+
+        self.role(allowed_common_names="")
+        former = entity("", "host.example")
+        self.assertEqual([entity("a", "host.example"), entity("a", "host.example", _ASN1Type.T61String)], [former] * 2)
+        own = entity("b", "host.example", _ASN1Type.UTF8String)
+        self.assertNotEqual(own, former)
+        self.assertEqual(entity("b", "host.example"), own)
+        self.assertEqual(entity("c", "new.example"), entity("c", "other.example", _ASN1Type.UTF8String))
+        # No earlier release let this certificate in.
+        self.role(allowed_common_names="d")
+        self.assertNotEqual(entity("d", "host.example"), former)
 
     def test_renewal_and_revocation(self):
         token = self.token(self.login(WEB))

@@ -134,7 +134,7 @@ impl<'a> Certificate<'a> {
             return Ok(());
         }
         self.refuse(&format!(
-            "is not signed by the key of {}, or that key is not RSA of 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519",
+            "is not signed by the key of {}, or that key is not RSA of 2048 to 8192 bits, P-256, P-384, P-521, Ed25519 or ML-DSA",
             issuer.subject()
         ))
     }

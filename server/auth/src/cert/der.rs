@@ -29,6 +29,19 @@ pub(super) fn context_tag(value: &Any<'_>) -> Option<u32> {
     (value.class() == Class::ContextSpecific).then_some(value.tag().0)
 }
 
+/// Returns the encoded OID and the value of each attribute of a distinguished name. `x509_parser` would stop at an empty
+/// or malformed part without an error, and so report an earlier common name as the last.
+pub(super) fn attributes(name: &[u8]) -> Option<Vec<(&[u8], Any<'_>)>> {
+    let mut attributes = Vec::new();
+    for part in sequence(name)? {
+        for attribute in elements(content(&part, Tag::Set)?)? {
+            let mut fields = elements(content(&attribute, Tag::Sequence)?)?.into_iter();
+            attributes.push((content(&fields.next()?, Tag::Oid)?, fields.next()?));
+        }
+    }
+    Some(attributes)
+}
+
 /// Decodes a string of one of the types that names use.
 pub(super) fn string(value: &Any<'_>) -> Option<String> {
     let bytes = content(value, value.tag())?;

@@ -2,12 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use x509_parser::asn1_rs::Any;
-use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, ParsedExtension};
+use x509_parser::asn1_rs::{Any, Tag};
+use x509_parser::prelude::{FromDer as _, ParsedExtension};
 
 use super::certificate::{Certificate, UNREADABLE};
 use super::der;
 use super::names::Name;
+
+/// The encoded OIDs of the subject's attributes that roles match.
+const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+const ORGANIZATION: &[u8] = &[0x55, 4, 10];
+const UNIT: &[u8] = &[0x55, 4, 11];
 
 /// A client's certificate, parsed. Nothing in it is verified.
 pub struct Leaf<'a> {
@@ -15,6 +20,8 @@ pub struct Leaf<'a> {
     pub certificate: Certificate<'a>,
     /// The last common name of the subject; empty if there is none.
     pub common_name: String,
+    /// The common name is a `BMPString` or a `T61String`, which earlier releases took for an empty name.
+    pub(super) was_nameless: bool,
     pub(super) units: Vec<String>,
     pub(super) organizations: Vec<String>,
     pub(super) dns_names: Vec<String>,
@@ -38,17 +45,41 @@ impl<'a> Leaf<'a> {
                 Name::Ip(_) | Name::Other => {}
             }
         }
-        let subject = certificate.parsed.subject();
-        let common_name = strings(subject.iter_common_name())?.pop().unwrap_or_default();
-        let (units, organizations) =
-            (strings(subject.iter_organizational_unit())?, strings(subject.iter_organization())?);
-        Ok(Self { certificate, common_name, units, organizations, dns_names, emails, uris })
+        let unreadable = || format!("{UNREADABLE}: its subject has a name in an invalid or unsupported encoding");
+        let (mut common_name, mut was_nameless) = (String::new(), false);
+        let (mut units, mut organizations) = (Vec::new(), Vec::new());
+        for (oid, value) in der::attributes(certificate.parsed.subject().as_raw()).ok_or_else(unreadable)? {
+            let text = || der::string(&value).ok_or_else(unreadable);
+            match oid {
+                COMMON_NAME => {
+                    common_name = text()?;
+                    was_nameless = [Tag::BmpString, Tag::T61String].contains(&value.tag());
+                }
+                ORGANIZATION => organizations.push(text()?),
+                UNIT => units.push(text()?),
+                _ => {}
+            }
+        }
+        Ok(Self { certificate, common_name, was_nameless, units, organizations, dns_names, emails, uris })
     }
 
     /// Returns the alias name: the common name, else the first URI (as in a SPIFFE certificate), else the first DNS
     /// name.
     pub(super) fn alias(&self) -> Option<&String> {
-        std::iter::once(&self.common_name).chain(&self.uris).chain(&self.dns_names).find(|name| !name.is_empty())
+        Some(&self.common_name).filter(|name| !name.is_empty()).or_else(|| self.alternative_alias())
+    }
+
+    /// Returns the alias name that the certificate would have without a common name.
+    pub(super) fn alternative_alias(&self) -> Option<&String> {
+        self.uris.iter().chain(&self.dns_names).find(|name| !name.is_empty())
+    }
+
+    /// Whether a token with this metadata was issued for this certificate.
+    pub(super) fn is_described_by(&self, metadata: &BTreeMap<String, String>) -> bool {
+        self.metadata().iter().all(|(key, value)| {
+            let may_be_empty = self.was_nameless && key == "common_name";
+            metadata.get(key).is_some_and(|stored| stored == value || (may_be_empty && stored.is_empty()))
+        })
     }
 
     /// The value of an extension; empty if it is not a string.
@@ -80,7 +111,31 @@ impl<'a> Leaf<'a> {
     }
 }
 
-fn strings<'a>(attributes: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>) -> Result<Vec<String>, String> {
-    let strings: Option<_> = attributes.map(|attribute| der::string(attribute.attr_value())).collect();
-    strings.ok_or_else(|| format!("{UNREADABLE}: its subject has a name in an invalid or unsupported encoding"))
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
+
+    use super::*;
+
+    #[test]
+    fn token_without_a_common_name_matches_only_a_name_that_was_unreadable() {
+        for (name, was_unreadable) in [
+            (DnValue::BmpString("web".try_into().unwrap()), true),
+            (DnValue::TeletexString("web".try_into().unwrap()), true),
+            (DnValue::Utf8String("web".into()), false),
+        ] {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, name);
+            let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+            let leaf = Leaf::parse(certificate.der()).unwrap();
+            let matches = |key: &str, value: &str| {
+                let mut metadata = leaf.metadata();
+                metadata.insert(key.into(), value.into());
+                leaf.is_described_by(&metadata)
+            };
+            assert!(matches("common_name", "web"));
+            assert_eq!(matches("common_name", ""), was_unreadable);
+            assert!(!matches("common_name", "db") && !matches("serial_number", ""));
+        }
+    }
 }

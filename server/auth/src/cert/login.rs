@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::Asserted;
+use keyward_core::identity::subjects::rows::entity_at;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::parsed::Parsed;
@@ -36,6 +37,9 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         .alias()
         .ok_or_else(|| causes::reject(context, INVALID_CERTIFICATE, "the certificate has no name"))?
         .clone();
+    // Earlier releases gave this alias to a certificate whose common name they could not read, if the role let it in.
+    let former_alias =
+        leaf.alternative_alias().filter(|_| leaf.was_nameless && role.permits_as(leaf, "").is_ok()).cloned();
     let mut metadata = leaf.metadata();
     metadata.insert(ROLE_METADATA_KEY.to_owned(), name);
     for oid in role.allowed_metadata_extensions.iter().flatten() {
@@ -51,7 +55,18 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         asserted: Some(Asserted { metadata: alias_metadata, groups: Vec::new() }),
         metadata_on_alias: false,
     };
-    Ok(Claim::new(move |draft| role.confirm(draft).map(|()| who.clone())))
+    let mount = mount.id;
+    Ok(Claim::new(move |draft| {
+        role.confirm(draft)?;
+        let mut who = who.clone();
+        if let Some(former) = &former_alias
+            && entity_at(draft, mount, &who.alias)?.is_none()
+            && entity_at(draft, mount, former)?.is_some()
+        {
+            who.alias.clone_from(former);
+        }
+        Ok(who)
+    }))
 }
 
 /// Selects the role named in the request, or else the first match: roles that pin this certificate first, then in name
@@ -100,7 +115,7 @@ pub(super) fn renew(
     if !config.disable_binding {
         let presented = PresentedChain::new(context.request.certificate.as_deref(), &revoked, draft.now())
             .map_err(|cause| refuse(&cause))?;
-        if presented.leaf.metadata().iter().any(|(key, value)| metadata.get(key) != Some(value)) {
+        if !presented.leaf.is_described_by(&metadata) {
             return Err(refuse("the client certificate is not the one that logged in"));
         }
         presented.check(&role).map_err(|cause| refuse(&cause))?;

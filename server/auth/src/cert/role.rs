@@ -118,7 +118,12 @@ impl Role {
 
     /// Checks names and extensions: each list that is set must match one of the certificate's values.
     pub(super) fn permits(&self, leaf: &Leaf<'_>) -> Result<(), String> {
-        let common = vec![leaf.common_name.clone()];
+        self.permits_as(leaf, &leaf.common_name)
+    }
+
+    /// Like [`Self::permits`], as if the certificate had this common name.
+    pub(super) fn permits_as(&self, leaf: &Leaf<'_>, common_name: &str) -> Result<(), String> {
+        let common = vec![common_name.to_owned()];
         let any = [&common[..], &leaf.dns_names, &leaf.emails].concat();
         for (setting, patterns, values) in [
             ("allowed_names", &self.allowed_names, &any),

@@ -130,6 +130,8 @@ func encodingCases() []namedCase {
 		{"UniversalString", named(28, "\x00\x00\x00w")},
 		{"invalid UTF8String", named(asn1.TagUTF8String, "\xff")},
 		{"two common names", with(attribute(3, asn1.TagBMPString, "\x00w"))},
+		{"common name after an empty part", with(append([]byte{0x31, 0}, attribute(3, asn1.TagUTF8String, "last")...))},
+		{"common name after a malformed part", with(slices.Concat(null, attribute(3, asn1.TagUTF8String, "last")))},
 		{"bit string in the subject", with(attribute(45, asn1.TagBitString, "\x00\x01"))},
 		{"CA named by a BMPString", func(c *chain) { c.cas[1].subject = commonName(asn1.TagBMPString, "\x00c\x00a") }},
 		{"issuer in another encoding", func(c *chain) {
