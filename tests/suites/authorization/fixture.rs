@@ -119,6 +119,11 @@ impl Target {
         format!("{}://{}/{}", self.mount.scheme, self.mount.name, self.path)
     }
 
+    /// The URI for copies and searches, which name a KV version 1 secret as if it were in version 2.
+    pub(crate) fn bulk_uri(&self) -> String {
+        self.uri().replacen("+kv1:", "+kv2:", 1)
+    }
+
     /// Returns the path in Vault's API.
     pub(crate) fn kv(&self, family: &str) -> String {
         format!("{}/{}", self.mount.name, self.mount.below(family, &self.path))

@@ -44,7 +44,9 @@ impl Cell<'_> {
         for (scratch, _, parts) in secrets {
             let changes = scratch.changes(self.root);
             let expected: BTreeSet<_> = match result {
-                Status::Done if !scratch.target.mount.is_versioned() => ["value".to_owned()].into(),
+                Status::Done if !scratch.target.mount.is_versioned() && !parts.is_empty() => {
+                    ["value".to_owned()].into()
+                }
                 Status::Done => {
                     parts.iter().filter(|part| !lacks_pending || **part != "v3").map(|&part| part.into()).collect()
                 }

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::writes::bulk_delete;
-use super::{Bulk, Check, Mounts, OWN_KV2, Other, Route, VERSIONED, WRITABLE_KV2, Write};
-use crate::fixture::{KV2, Target};
+use super::{Bulk, Check, Mounts, OWN_KV2, Other, Route, UNVERSIONED, VERSIONED, WRITABLE_KV2, Write};
+use crate::fixture::{KV1, KV2, Target};
 use crate::http::Request;
 use crate::oracle::{Change, Oracle, Verdict};
 use crate::policy::Selector;
@@ -44,6 +44,18 @@ pub(super) fn routes() -> Vec<Route> {
             routes.push(bulk.route(name, mounts, transfer.actions().0, operation, transfer.check()));
         }
     }
+    // A move from KV version 1 has no other versions and no labels to take along.
+    let unversioned: [(&str, Mounts, Transfer); 4] = [
+        ("copy from KV 1", UNVERSIONED, copy),
+        ("move from KV 1", &[KV1], Transfer { moves: true, ..copy }),
+        ("copy to KV 1", UNVERSIONED, inbound),
+        // The current value of the source would not change the destination.
+        ("copy over KV 1", UNVERSIONED, Transfer { overwrites: true, old_version: true, ..inbound }),
+    ];
+    for (name, mounts, transfer) in unversioned {
+        let operation = move |target: &Target, other: &Target| transfer.operation(target, other);
+        routes.push(Bulk::Plain.route(name, mounts, transfer.actions().0, operation, transfer.check()));
+    }
     for (name, transfer) in [("copy", copy), ("move", moved)] {
         let request = move |from: &Target, to: &Target| {
             Request::post(format!("/api/secrets/{name}"), &json!({ "from": from.uri(), "to": to.uri() }))
@@ -65,17 +77,17 @@ impl Transfer {
 
     fn operation(self, target: &Target, other: &Target) -> Value {
         let (from, to) = self.ordered(target, other);
-        let from = from.uri() + if self.old_version { "?version=1" } else { "" };
+        let from = from.bulk_uri() + if self.old_version { "?version=1" } else { "" };
         if self.moves {
-            return json!({ "op": "move", "from": from, "to": to.uri() });
+            return json!({ "op": "move", "from": from, "to": to.bulk_uri() });
         }
         json!({
             "op": "copy",
             "from": from,
-            "to": to.uri(),
+            "to": to.bulk_uri(),
             "all_versions": self.all_versions,
             "custom_metadata": self.labels,
-            "expected_version": if self.overwrites { 2 } else { 0 },
+            "expected_version": if self.overwrites { to.mount.is_versioned().then_some(2) } else { Some(0) },
         })
     }
 
@@ -118,6 +130,10 @@ impl Transfer {
         } else if self.labels {
             verdict = verdict.and(oracle.labels_of_new_secret(to));
         }
-        if self.moves { verdict.and(bulk_delete(oracle, from)) } else { verdict }
+        match (self.moves, from.mount.is_versioned()) {
+            (true, true) => verdict.and(bulk_delete(oracle, from)),
+            (true, false) => verdict.and(oracle.change(from, &Change::delete())),
+            (false, _) => verdict,
+        }
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn routes() -> Vec<Route> {
     let by_query = |folder: &Target| Request::get(folder.kv("metadata") + "?list=true");
     let native = |folder: &Target| Request::get("secrets").query("prefix", &folder.uri());
     let search = |member: &'static str, wanted: serde_json::Value| {
-        move |folder: &Target| Request::post("secrets/search", &json!({ member: wanted, "prefix": folder.uri() }))
+        move |folder: &Target| Request::post("secrets/search", &json!({ member: wanted, "prefix": folder.bulk_uri() }))
     };
     let by_name = || search("name", json!("marker"));
     let by_label = search("label", json!({ TEAM.0: TEAM.1 }));
@@ -58,7 +58,7 @@ pub(super) fn routes() -> Vec<Route> {
         ),
         route("native list", VERSIONED, native, listing(LEAVES, Scope::Folder, metadata, listed_with_ids))
             .unsupported_on(UNVERSIONED),
-        route("search by name", VERSIONED, by_name(), searching(found)),
+        route("search by name", MOUNTS, by_name(), searching(found)),
         route("search by label", WRITABLE_KV2, by_label, searching(found_by_label)),
         Route { action: "", ..route("search of all mounts", OWN_KV2, everywhere, search_everywhere) },
         route("api search by name", OWN_KV2, api("name", "marker".to_owned()), searching(found)),
@@ -125,7 +125,8 @@ fn searchable(oracle: &Oracle<'_>, top: &Target, secret: &Target) -> Verdict {
         oracle.constraint(&Target::new(secret.mount, folder, ""), "metadata") == Some(Constraint::ListFilter)
             || (secret.mount != KV2 && !oracle.list(secret.mount, folder).authorized)
     };
-    let is_optional = !secret.mount.is_versioned() || above.any(may_hide);
+    // KV version 1 is searched only if the prefix names it.
+    let is_optional = (!secret.mount.is_versioned() && secret.mount != top.mount) || above.any(may_hide);
     Verdict::of(oracle.is_listed(secret)).optional_if(is_optional)
 }
 
