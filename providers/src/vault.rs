@@ -228,11 +228,6 @@ impl Vault {
         self.sessions.expires_at()
     }
 
-    /// Whether the store limits the number of requests with the session's token.
-    pub fn has_use_limit(&self) -> bool {
-        self.sessions.has_use_limit()
-    }
-
     /// Revokes the session's token if Keyward obtained it by login. The next request logs in again.
     pub async fn end_session(&self) {
         self.sessions.end().await;

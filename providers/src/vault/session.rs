@@ -156,11 +156,6 @@ impl Sessions {
         self.current()?.expires_at
     }
 
-    /// Whether the token of the session has a limited number of uses.
-    pub(super) fn has_use_limit(&self) -> bool {
-        self.current().is_some_and(|session| session.uses_max.is_some())
-    }
-
     fn current(&self) -> Option<Arc<Session>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -255,7 +250,7 @@ impl Sessions {
         let request = self.wire.request(Method::GET, "/v1/auth/token/lookup-self".to_owned(), LOGIN_TIME_MAX);
         let response = self.wire.send(request, Some(&header)).await?;
         if response::is_invalid_token(&response) {
-            return Err(Fault::Forbidden("the token has expired or is unknown to the store"));
+            return Err(Fault::Forbidden("the token has expired or is unknown to the store, or it is used up"));
         }
         let info = match response.status {
             StatusCode::OK => response::parse::<Envelope<TokenTtl>>(&response.body)?.data,

@@ -142,7 +142,10 @@ async fn reports_expired_configured_token() {
     let server = Server::start(|_, _| Action::Respond(403, DEAD.to_owned())).await;
     let (store, _) = store_at(server.address(), Login::Token(Secret::new("t".to_owned())));
     for _ in 0..2 {
-        assert_eq!(read(&store).await, Err(Fault::Forbidden("the token has expired or is unknown to the store")));
+        assert_eq!(
+            read(&store).await,
+            Err(Fault::Forbidden("the token has expired or is unknown to the store, or it is used up"))
+        );
     }
     assert_eq!(requested_paths(&server), ["auth/token/lookup-self"]);
 }

@@ -32,7 +32,7 @@ use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
 use row::{Migration, State};
 use serde_json::{Value, json};
-use source::{Source, is_denied};
+use source::Source;
 
 pub use self::workflow::WORKFLOW;
 use crate::engines::{kv1, kv2};
@@ -86,8 +86,9 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
         check_store(mount)?;
     }
     let config = match target {
+        // A failure is left to the step, which retries or reports it.
         State::Verifying | State::Switching => {
-            settings_for(&Source::of(context.worker, mount, &mount.kind)?, target).await?
+            settings::read(&Source::of(context.worker, mount, &mount.kind)?).await.ok().flatten()
         }
         _ => None,
     };
@@ -135,17 +136,6 @@ fn check_store(mount: &Mount) -> Result<(), Refusal> {
         return Err(Refusal::malformed(format!("mount {quoted_path} has no external store")));
     }
     Ok(())
-}
-
-/// Reads the settings that a step reports. A switch that may not read them is refused at once. Any other failure is left
-/// to the step, which retries.
-async fn settings_for(source: &Source<'_>, target: State) -> Result<Option<KvConfig>, Refusal> {
-    match settings::read(source).await {
-        Err(refusal) if target == State::Switching && is_denied(&refusal) => {
-            Err(Refusal::malformed(format!("nothing was changed: {}", settings::UNREADABLE)))
-        }
-        config => Ok(config.ok().flatten()),
-    }
 }
 
 /// Whether this server serves the mount's secrets. It does not need the engine, which a row that was just read lacks.

@@ -79,8 +79,7 @@ async fn copy_changes(
     migration: &Migration,
 ) -> Result<bool, Refusal> {
     let conflicts = if source.has_versions() {
-        let switched = migration.before.as_ref().and_then(|before| before.settings).unwrap_or_default();
-        records::copy_changes(source, audit_context, switched).await?
+        records::copy_changes(source, audit_context, migration).await?
     } else {
         entries::copy_changes(source, audit_context).await?
     };

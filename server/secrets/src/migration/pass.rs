@@ -249,6 +249,7 @@ impl PassStats {
         self.secrets += 1;
         self.versions += versions;
         self.copied += u64::from(is_copied);
+        self.widest = self.widest.max(u32::try_from(versions).unwrap_or(u32::MAX));
     }
 
     fn add(&mut self, other: Self) {
@@ -257,5 +258,6 @@ impl PassStats {
         self.copied += other.copied;
         self.bytes += other.bytes;
         self.removed += other.removed;
+        self.widest = self.widest.max(other.widest);
     }
 }

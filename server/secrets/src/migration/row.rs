@@ -11,6 +11,8 @@ use keyward_state::{Columns, Draft};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::settings;
+
 /// Key prefix of migration rows.
 const PREFIX: &[u8] = b"migration/";
 /// Maximum number of stored notes. Further notes are only counted.
@@ -52,7 +54,7 @@ pub(super) struct PassStats {
     pub bytes: u64,
     /// Secrets removed locally because they no longer exist in the store.
     pub removed: u64,
-    /// Unused. Older releases cannot read the row without it.
+    /// The highest number of versions of a secret.
     pub widest: u32,
 }
 
@@ -63,7 +65,7 @@ pub(super) struct PreviousMount {
     pub kind: String,
     /// Its KV version 2 configuration.
     pub kv: Option<KvConfig>,
-    /// The settings that the store's engine had at the switch, unless they were the defaults.
+    /// The settings that the store's engine had at the switch, unless they were the defaults or could not be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<KvConfig>,
     /// When the mount was switched.
@@ -133,6 +135,16 @@ impl Migration {
         self.noted += 1;
         if self.notes.len() < NOTES_MAX {
             self.notes.push(Note { path: path.to_owned(), what: what.into() });
+        }
+    }
+
+    /// Adds a note on the engine's settings, once and before all others, so that it is always stored.
+    pub(super) fn note_settings(&mut self, what: &str) {
+        let note = Note { path: settings::PATH.to_owned(), what: what.to_owned() };
+        if self.notes.first() != Some(&note) {
+            self.noted += 1;
+            self.notes.insert(0, note);
+            self.notes.truncate(NOTES_MAX);
         }
     }
 

@@ -12,9 +12,8 @@ use super::source::Source;
 /// Number of versions that are kept if `max_versions` is 0.
 const VERSIONS_DEFAULT: u32 = 10;
 
-/// Why a switch cannot begin if the store denies reading its settings.
-pub(super) const UNREADABLE: &str = "the store does not let Keyward read the settings of its engine, such as `cas_required`: \
-                                     allow `read` on the engine's `config` there";
+/// The path by which notes on the settings are reported.
+pub(super) const PATH: &str = "config";
 
 /// The settings that decide how long versions are kept: `max_versions` and `delete_version_after`.
 pub(super) type Retention = (u32, i64);
@@ -31,6 +30,18 @@ pub(super) async fn read(source: &Source<'_>) -> Result<Option<KvConfig>, Refusa
         Err(Refusal::Store(fault)) if matches!(*fault, Fault::Unsupported(_)) => Ok(Some(KvConfig::default())),
         text => Ok(Some(parse(&text?).ok_or_else(|| Fault::Protocol("the engine's settings are invalid".into()))?)),
     }
+}
+
+/// The settings of a mount whose store does not show its own: the defaults, except that every secret keeps as many
+/// versions as it has. `widest` is the highest number of versions of a secret.
+pub(super) fn fallback(widest: u32) -> KvConfig {
+    KvConfig { max_versions: if widest > VERSIONS_DEFAULT { widest } else { 0 }, ..KvConfig::default() }
+}
+
+/// The settings at a switch that recorded none. The local `max_versions` may then be that of [`fallback`], which nobody
+/// chose, so the larger limit stays and is no conflict.
+pub(super) fn assumed_at_switch(local: KvConfig, remote: KvConfig) -> KvConfig {
+    KvConfig { max_versions: local.max_versions.min(remote.max_versions), ..KvConfig::default() }
 }
 
 /// The settings as `config` shows and takes them.
@@ -113,6 +124,16 @@ mod tests {
         assert_eq!(changes(config(5, false), config(3, true)), Some(json!({ "max_versions": 5 })));
         assert_eq!(changes(config(5, true), config(5, true)), Some(json!({})));
         assert_eq!(changes(config(5, false), config(4, false)), None);
+    }
+
+    #[test]
+    fn larger_limit_stays_after_a_switch_without_settings() {
+        let config = |max_versions| KvConfig { max_versions, ..KvConfig::default() };
+        let changes = |local, remote| local_changes(assumed_at_switch(local, remote), local, remote).map(Value::Object);
+        assert_eq!(changes(fallback(12), config(20)), Some(json!({})));
+        assert_eq!(changes(fallback(3), config(20)), Some(json!({})));
+        assert_eq!(changes(config(30), config(20)), Some(json!({ "max_versions": 30 })));
+        assert_eq!(changes(config(5), config(0)), Some(json!({ "max_versions": 5 })));
     }
 
     #[test]

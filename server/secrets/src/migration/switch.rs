@@ -23,6 +23,9 @@ use crate::store::SecretStore;
 
 /// Time allowed for in-flight changes to the store to finish. Enough for a request, unless the resolver is slow.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
+/// The note of a switch that may not read the engine's settings.
+const NOT_CARRIED: &str = "the engine's settings, such as `cas_required` and `max_versions`, were not carried over: the store \
+                           does not let Keyward read them; write them to this mount's `config`";
 
 /// Starts a switch from scratch, even if another node had begun it. Returns `false` if the pass was superseded.
 ///
@@ -102,9 +105,9 @@ async fn catch_up(source: &Source<'_>, audit_context: &RefCell<AuditContext>, pa
     let changed = changed.ok_or(Refusal::Unavailable("too many secrets were changed meanwhile".into()))?;
     // A change of the settings has no path.
     pass.recopy(source, audit_context, changed.into_iter().filter(|path| !path.is_empty()).collect()).await?;
-    let config = match settings::read(source).await {
-        Err(refusal) if is_denied(&refusal) => return Err(Refusal::Unavailable(settings::UNREADABLE.into())),
-        config => config?,
+    let (config, is_unreadable) = match settings::read(source).await {
+        Err(refusal) if is_denied(&refusal) => (None, true),
+        config => (config?, false),
     };
     let number = pass.number;
     let write = |draft: &mut Draft<'_>| {
@@ -113,8 +116,13 @@ async fn catch_up(source: &Source<'_>, audit_context: &RefCell<AuditContext>, pa
             return Err(Refusal::mount_closed());
         }
         let local_kind = if source.has_versions() { kv2::KIND } else { kv1::KIND };
+        let mut local = config;
+        if is_unreadable {
+            local = Some(settings::fallback(migration.seen.widest));
+            migration.note_settings(NOT_CARRIED);
+        }
         let (kind, kv) =
-            (std::mem::replace(&mut mount.kind, local_kind.into()), std::mem::replace(&mut mount.kv, config));
+            (std::mem::replace(&mut mount.kind, local_kind.into()), std::mem::replace(&mut mount.kv, local));
         let settings = config.filter(|config| *config != KvConfig::default());
         if settings.is_some() {
             formats::require(draft, FORMAT)?;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorization, Change, Read, VersionSelector, Versions};
-use keyward_core::error::Refusal;
+use keyward_core::error::{Problem, Refusal};
 use keyward_kv::{Status, from_stored, is_same};
 use keyward_model::SecretBytes;
 use keyward_policy::Operation;
@@ -100,6 +100,11 @@ impl<'a> AuthorizedCopy<'a> {
     fn authorize_write(&self, mut versions: Versions) -> Result<Authorization<'a, Change>, Refusal> {
         if is_kv1(self.write.mount()) {
             let (number, data) = versions.values.pop().ok_or(Fault::Absent)?;
+            // An object with a key has a quotation mark.
+            if !data.expose().contains(&b'"') {
+                let why = "the secret has no keys, which KV version 1 does not allow";
+                return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, why));
+            }
             let expires = versions.expiries.get(&number).copied();
             return self.write.reauthorize(Change::Write { data, cas: None, status: Status::Current, expires });
         }

@@ -214,19 +214,13 @@ async fn validate_settings(
     settings.version = 0;
     let vault = connect(worker, &settings).map_err(|fault| settings_error(&fault))?;
     let found = vault.detect_engine().await;
-    if settings.has_token() && vault.has_use_limit() {
-        return Err(Refusal::malformed(
-            "nothing was changed: the token has a use limit, and Keyward cannot replace it when it is used up; give it a \
-             token without `num_uses`, or an AppRole",
-        ));
-    }
     // Each node logs in by itself, and again after each start.
     vault.end_session().await;
     let engine = found.map_err(|fault| settings_error(&fault))?;
     if vault.detect_engine().await.is_err() {
         return Err(Refusal::malformed(
             "the store accepted these credentials only once: Keyward logs in again after each start, so give it a secret \
-             id without a use limit",
+             id or a token without a use limit",
         ));
     }
     vault.end_session().await;

@@ -145,11 +145,6 @@ impl Settings {
         }
     }
 
-    /// Whether the credential is a token, which no login can replace.
-    pub(super) fn has_token(&self) -> bool {
-        matches!(self.auth, Auth::Token(_))
-    }
-
     /// How the client logs in.
     pub(super) fn login(&self) -> Login {
         let copy = |secret: &Secret<String>| Secret::new(secret.expose().clone());

@@ -11,27 +11,33 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::rows;
 use keyward_core::tables::rules::rows::RulesView;
 use keyward_kv::KvConfig;
+use keyward_state::Draft;
 use serde_json::{Map, Value};
 
 use super::compare::{Comparison, compare_secret};
 use super::copy::copy_secret;
 use super::{CONCURRENCY, Conflicts, SCAN_BATCH, local_mount};
+use crate::migration::row::{Migration, load_for_pass};
 use crate::migration::settings;
-use crate::migration::source::Source;
+use crate::migration::source::{Source, is_denied};
 use crate::store::SecretStore;
 
-/// The path by which a conflict of the settings is reported.
-const SETTINGS_PATH: &str = "config";
+/// The conflict if the store would remove versions because it does not take a setting.
+const LIMITS_DENIED: &str = "the store keeps fewer versions or keeps them for less time, and does not let Keyward change its \
+                             `config`";
+/// The note if the store keeps its own settings.
+const NOT_CARRIED: &str = "the store keeps its own settings, which may differ: it does not let Keyward read or change its \
+                           `config`";
 
-/// Writes all local changes to the store, or none if it returns conflicts. `switched` has the settings at the switch.
-/// Those that keep less than the store's wait until writes are blocked.
+/// Writes all local changes to the store, or none if it returns conflicts.
+/// Settings that keep less than the store's wait until writes are blocked.
 ///
 /// # Errors
 /// The store returns an error, or a row cannot be read.
 pub(super) async fn copy_changes(
     source: &Source<'_>,
     audit_context: &RefCell<AuditContext>,
-    switched: KvConfig,
+    migration: &Migration,
 ) -> Result<Conflicts, Refusal> {
     let removed = SecretStore::removals(source.worker, source.operator)?;
     let rules_read_attributes = rules_read_attributes(source.worker)?;
@@ -52,9 +58,20 @@ pub(super) async fn copy_changes(
     }
     let mount = local_mount(source)?;
     let local = mount.kv.unwrap_or_default();
-    let remote = if local == switched { switched } else { settings::read(source).await?.unwrap_or_default() };
+    let switched = migration.before.as_ref().and_then(|before| before.settings);
+    let remote = if local == switched.unwrap_or_default() {
+        Some(local)
+    } else {
+        match settings::read(source).await {
+            Err(refusal) if is_denied(&refusal) => switched,
+            remote => remote?,
+        }
+    };
+    // Settings that are known neither now nor from the switch are left alone.
+    let (is_known, remote) = (remote.is_some(), remote.unwrap_or(local));
+    let switched = switched.unwrap_or_else(|| settings::assumed_at_switch(local, remote));
     let changes = settings::local_changes(switched, local, remote).unwrap_or_else(|| {
-        conflicts.push((SETTINGS_PATH.to_owned(), "a setting of the engine changed both locally and in the store"));
+        conflicts.push((settings::PATH.to_owned(), "a setting of the engine changed both locally and in the store"));
         Map::new()
     });
     if !conflicts.is_empty() {
@@ -63,21 +80,32 @@ pub(super) async fn copy_changes(
     let retention = |config: KvConfig| (config.max_versions, config.delete_version_after);
     let (first, last): (Map<_, _>, Map<_, _>) =
         changes.into_iter().partition(|(name, _)| settings::keeps_more(name, retention(local), retention(remote)));
-    configure(source, first).await?;
+    if !configure(source, first).await? {
+        return Ok(vec![(settings::PATH.to_owned(), LIMITS_DENIED)]);
+    }
     let written =
         pending.into_iter().map(async |(path, operations)| copy_secret(source, audit_context, &path, operations).await);
     stream::iter(written).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
-    if mount.closed.is_some() {
-        configure(source, last).await?;
+    if mount.closed.is_some() && !(is_known && configure(source, last).await?) {
+        let note = |draft: &mut Draft<'_>| {
+            let Some((mut migration, _)) = load_for_pass(draft, mount.id, migration.pass)? else { return Ok(()) };
+            migration.note_settings(NOT_CARRIED);
+            migration.put(draft, mount.id)
+        };
+        source.worker.write(audit_context, note).await?;
     }
     Ok(conflicts)
 }
 
-async fn configure(source: &Source<'_>, changes: Map<String, Value>) -> Result<(), Refusal> {
+/// Changes settings of the store's engine. Returns `false` if its policies deny that.
+async fn configure(source: &Source<'_>, changes: Map<String, Value>) -> Result<bool, Refusal> {
     if changes.is_empty() {
-        return Ok(());
+        return Ok(true);
     }
-    source.change("", Change::ForwardConfig(Value::Object(changes).to_string())).await
+    match source.change("", Change::ForwardConfig(Value::Object(changes).to_string())).await {
+        Err(refusal) if is_denied(&refusal) => Ok(false),
+        changed => changed.map(|()| true),
+    }
 }
 
 /// Returns the paths of the secrets that differ from the store's copy.

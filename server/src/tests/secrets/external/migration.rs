@@ -1,8 +1,15 @@
 //! Migrations and copies over HTTP, with a second server as the store.
 
+use std::cell::RefCell;
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Refusal;
 use keyward_core::runtime::workflow::Runner;
 use keyward_model::Table;
+use keyward_peers::rows::{self, NodeRow};
 use keyward_secrets::migration::WORKFLOW;
+use keyward_state::tenant::Tenant;
+use keyward_state::{Columns, Draft};
 
 use super::*;
 
@@ -70,11 +77,6 @@ fn pagination_limit_of_the_store_hides_no_secret() {
         assert_eq!(step(worker, "copy").await["secrets"], 7);
         assert_eq!(step(worker, "verify").await["secrets"], 7);
 
-        // The switch would drop settings that it cannot read.
-        let (status, response) = start(worker, "switch").await;
-        assert!(status == 400 && response.to_string().contains("`config`"), "{response}");
-        let policy = format!(r#"{policy} path "secret/config" {{ capabilities = ["read"] }}"#);
-        store.post("sys/policies/acl/keyward", &json!({ "policy": policy }).to_string());
         assert_eq!(step(worker, "switch").await["here"], true);
         for path in paths {
             assert_eq!(call(worker, "GET", &format!("m/data/{path}")).await.1["data"]["k"], path);
@@ -122,6 +124,99 @@ fn settings_follow_the_switch_and_the_way_back() {
         for path in ["a", "own"] {
             assert_eq!(call(worker, "GET", &format!("legacy/data/{path}?version=1")).await.1["data"]["k"], 0, "{path}");
         }
+    });
+}
+
+/// Writes `count` versions of `a` to a store that keeps 20.
+async fn write_versions(worker: &Rc<Worker>, count: u64) {
+    put(worker, "legacy/config", json!({ "max_versions": 20 })).await;
+    for number in 1..=count {
+        put(worker, "legacy/data/a", json!({ "data": { "k": number } })).await;
+    }
+}
+
+#[test]
+fn carried_limits_apply_only_to_later_writes() {
+    with_external_store(async |worker, store| {
+        put(worker, "sys/mounts/m", store.mount_body("secret")).await;
+        write_versions(worker, 4).await;
+        put(worker, "legacy/config", json!({ "max_versions": 2, "delete_version_after": "1s" })).await;
+        step(worker, "copy").await;
+        assert_eq!(step(worker, "switch").await["settings"]["max_versions"], 2);
+        for number in 1..=4 {
+            let found = call(worker, "GET", &format!("m/data/a?version={number}")).await.1;
+            assert_eq!((&found["data"]["k"], &found["metadata"]["deletion_time"]), (&json!(number), &json!("")));
+        }
+    });
+}
+
+#[test]
+fn settings_that_the_store_withholds_are_reported() {
+    with_external_store(async |worker, store| {
+        let policy = r#"path "secret/metadata/*" { capabilities = ["read", "list"] }
+            path "secret/data/*" { capabilities = ["read"] }"#;
+        mount_with_policy(worker, store, policy).await;
+        write_versions(worker, 12).await;
+        let run = async |name: &str| {
+            let state = step(worker, name).await;
+            (state["here"] == true, state["notes"][0]["path"] == "config")
+        };
+        step(worker, "copy").await;
+        assert_eq!(run("switch").await, (true, true));
+        assert_eq!(call(worker, "GET", "m/config").await.1["max_versions"], 12, "the default would remove versions");
+        assert_eq!(run("back").await, (false, true));
+
+        // The limit that the switch chose is no conflict with the store's.
+        assert_eq!(run("switch").await, (true, true));
+        let policy = format!(r#"{policy} path "secret/config" {{ capabilities = ["read"] }}"#);
+        store.post("sys/policies/acl/keyward", &json!({ "policy": policy }).to_string());
+        assert_eq!(run("back").await, (false, false));
+
+        // Without `update`, only a setting that keeps more prevents the way back.
+        assert_eq!(run("switch").await, (true, false));
+        put(worker, "m/config", json!({ "max_versions": 30 })).await;
+        assert_eq!(run("back").await, (true, true));
+        put(worker, "m/config", json!({ "max_versions": 15 })).await;
+        assert_eq!(run("back").await, (false, true));
+        assert_eq!(call(worker, "GET", "legacy/config").await.1["max_versions"], 20);
+    });
+}
+
+/// Puts format 5 in use, with a member that supports `known`.
+async fn set_member_format(worker: &Rc<Worker>, known: u32) {
+    let audit_context = RefCell::new(AuditContext::for_server(&worker.app.barrier));
+    let write = |draft: &mut Draft<'_>| -> Result<(), Refusal> {
+        rows::put_node(draft, 2, &NodeRow { format: Some(known), ..NodeRow::sample(2, "old") })?;
+        let row = br#"{"name":"default","format":5}"#;
+        Ok(draft.put(Table::Tenants, &Tenant::DEFAULT.key(), Columns::default(), row)?)
+    };
+    worker.write(&audit_context, write).await.unwrap();
+}
+
+#[test]
+fn kv1_and_carried_settings_wait_for_format_6() {
+    with_external_store(async |worker, store| {
+        let format = || worker.tables().unwrap().format;
+        let assert_waits = async |name: &str| {
+            set_member_format(worker, 5).await;
+            let (status, response) = start(worker, name).await;
+            assert!(status == 400 && response.to_string().contains("`old`"), "{response}");
+            set_member_format(worker, 6).await;
+            step(worker, name).await;
+            assert_eq!(format(), 6);
+        };
+        put(worker, "sys/mounts/m", store.mount_body("secret")).await;
+        set_member_format(worker, 5).await;
+        for name in ["copy", "switch", "back"] {
+            step(worker, name).await;
+        }
+        assert_eq!(format(), 5, "the default settings need no new format");
+        put(worker, "m/config", json!({ "cas_required": true })).await;
+        assert_waits("switch").await;
+
+        assert_eq!(call(worker, "DELETE", "sys/mounts/m").await.0, 204);
+        mount_kv1(worker, store).await;
+        assert_waits("copy").await;
     });
 }
 
@@ -224,8 +319,11 @@ fn copies_from_and_to_kv1() {
         };
         let policy = r#"path "one/from" { capabilities = ["read"] } path "one/new/*" { capabilities = ["create"] }
             path "one/data/*" { capabilities = ["read", "create"] }
-            path "one/strict" { capabilities = ["create"] denied_parameters = { k = ["second"] } }"#;
+            path "one/strict" { capabilities = ["create"] denied_parameters = { k = ["second"] } }
+            path "one/to/2" { capabilities = ["read"] min_wrapping_ttl = "1s" }
+            path "one/to/3" { capabilities = ["read"] required_parameters = ["k"] }"#;
         let limited = token_with(worker, policy).await;
+        put(worker, "secret/data/empty", json!({ "data": {} })).await;
         let classified = json!({ "classification": 3 });
         let id = call(worker, "GET", "secret/aliases/to/1").await.1["secret_id"].take();
         let path = format!("secrets/{}/classification", id.as_str().unwrap());
@@ -235,8 +333,11 @@ fn copies_from_and_to_kv1() {
             (limited, "copy", "one/to/0", "one/new/b", "ACCESS_DENIED"),
             (limited, "copy", "one/from", "one/other", "ACCESS_DENIED"),
             (limited, "copy", "one/from", "one/strict", "ACCESS_DENIED"),
+            (limited, "copy", "one/to/2", "one/new/b", "ACCESS_DENIED"),
+            (limited, "copy", "one/to/3", "one/new/b", "ACCESS_DENIED"),
             (limited, "move", "one/from", "one/new/b", "ACCESS_DENIED"),
             ("root", "copy", "secret/to/1", "one/x", "ACCESS_DENIED"),
+            ("root", "copy", "secret/empty", "one/x", "PROVIDER_NOT_SUPPORTED"),
             ("root", "copy", "one/none", "one/x", "SECRET_NOT_FOUND"),
             ("root", "copy", "one/from?version=1", "one/x", "PROVIDER_NOT_SUPPORTED"),
             ("root", "move", "secret/from", "one/x", "PROVIDER_NOT_SUPPORTED"),
@@ -255,13 +356,19 @@ fn copies_from_and_to_kv1() {
 }
 
 #[test]
-fn rejects_a_token_with_a_use_limit() {
+fn token_with_a_use_limit_works_until_it_is_used_up() {
     with_external_store(async |worker, store| {
+        put(worker, "legacy/data/a", json!({ "data": { "k": "v" } })).await;
         let policy = json!({ "policy": r#"path "secret/*" { capabilities = ["read"] }"# });
         store.post("sys/policies/acl/keyward", &policy.to_string());
-        store.post("auth/token/create", r#"{"id":"counted","policies":["keyward"],"num_uses":10}"#);
-        let (status, response) = post(worker, "sys/mounts/legacy/store", &json!({ "token": "counted" })).await;
-        assert!(status == 400 && response.to_string().contains("use limit"), "{response}");
+        store.post("auth/token/create", r#"{"id":"counted","policies":["keyward"],"num_uses":20}"#);
+        put(worker, "sys/mounts/legacy/store", json!({ "token": "counted" })).await;
+        assert_eq!(call(worker, "GET", "legacy/data/a").await.0, 200);
+        for _ in 0..20 {
+            call(worker, "GET", "legacy/data/a").await;
+        }
+        let (_, response) = send_request(worker, "root", "GET", "legacy/data/a", "").await;
+        assert!(response.to_string().contains("used up"), "{response}");
     });
 }
 
