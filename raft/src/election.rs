@@ -109,11 +109,15 @@ fn warn(raft: &Raft<Types, Machine>, roster: &Roster) -> bool {
     !reasons.is_empty()
 }
 
-/// Returns whether this node would grant `request` if no leader had a lease.
-pub(crate) fn pre_vote_without_lease(raft: &Raft<Types, Machine>, request: &VoteRequest<Types>) -> VoteResponse<Types> {
+/// Returns the response to a pre-vote, or to a vote that the leader's lease denies. Neither changes this node's vote.
+pub(crate) fn response_without_voting(
+    raft: &Raft<Types, Machine>,
+    request: &VoteRequest<Types>,
+    has_lease: bool,
+) -> VoteResponse<Types> {
     let vote = raft.server_metrics().borrow_watched().vote;
     let last = raft.data_metrics().borrow_watched().last_log;
-    VoteResponse::new(vote, last, request.vote >= vote && request.last_log_id >= last)
+    VoteResponse::new(vote, last, !has_lease && request.vote >= vote && request.last_log_id >= last)
 }
 
 /// Returns why `response` denies `request`, or `None` if it grants it.

@@ -272,9 +272,11 @@ impl Roster {
         contact.at.elapsed() > self.timeouts.silence_max(contact.leader)
     }
 
-    /// Returns whether this node leads or has recently heard a leader, and so supports no other candidate.
-    pub(crate) fn has_lease(&self) -> bool {
-        self.is_leader() || !self.is_silent()
+    /// Returns whether this node leads or has recently heard a leader other than `candidate`, and so denies it its vote.
+    /// A leader that campaigns has stepped down.
+    pub(crate) fn has_lease_against(&self, candidate: u64) -> bool {
+        let follows_another = self.leader_contact().leader.is_some_and(|leader| leader != candidate);
+        self.is_leader() || (follows_another && !self.is_silent())
     }
 
     /// Returns an upper bound on the staleness of this follower's state, given that it has applied all entries before
@@ -363,6 +365,16 @@ impl Drop for ChangeGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lease_holds_against_all_but_the_leader() {
+        let timing = crate::Timing { leader_timeout_ms: Some(10_000), ..crate::Timing::default() };
+        let roster = Roster::new(1, Arc::new(Timeouts::new(timing)));
+        assert!(!roster.has_lease_against(3), "no leader has made contact");
+        roster.record_leader_contact(2, None, 0);
+        assert_eq!([2, 3].map(|candidate| roster.has_lease_against(candidate)), [false, true]);
+        assert!(Roster::leading().has_lease_against(2));
+    }
 
     #[test]
     fn staleness_is_known_once_commit_index_is_applied() {

@@ -177,18 +177,20 @@ impl LinkServer {
             }
             Kind::Vote | Kind::PreVote => {
                 let mut request = decode_vote(&body).ok_or_else(protocol_error)?;
-                // openraft's own lease is far longer than the real one. It ignores it for a leadership transfer.
-                let has_lease = self.roster.has_lease();
-                let early_response = (kind == Kind::PreVote && (!has_lease || self.leader_loss.agrees_with(&request)))
-                    .then(|| election::pre_vote_without_lease(&raft, &request));
-                request.leadership_transfer |= !has_lease;
+                let is_vote = kind == Kind::Vote;
+                let overrides_lease =
+                    if is_vote { request.leadership_transfer } else { self.leader_loss.agrees_with(&request) };
+                // openraft's own lease must decide nothing: it is far too long, and one campaign ends it for the rest
+                // of the term. openraft ignores it for a leadership transfer.
+                let has_lease = !overrides_lease && self.roster.has_lease_against(request.vote.leader_id.node_id);
+                request.leadership_transfer = true;
                 Box::pin(async move {
-                    let response = match early_response {
-                        Some(response) => Ok(response),
-                        None if kind == Kind::Vote => raft.vote(request).await,
-                        None => raft.pre_vote(request).await,
+                    let response = if is_vote && !has_lease {
+                        raft.vote(request).await.map_err(|error| stopped(&error))?
+                    } else {
+                        election::response_without_voting(&raft, &request, has_lease)
                     };
-                    Ok((kind, id, encode_vote_response(&response.map_err(|error| stopped(&error))?)))
+                    Ok((kind, id, encode_vote_response(&response)))
                 })
             }
             Kind::Transfer => {

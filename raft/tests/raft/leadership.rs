@@ -6,7 +6,7 @@ use keyward_model::{Outcome, Table};
 use keyward_raft::{Candidacy, ChangeError, SubmitError};
 
 use crate::common::Leader;
-use crate::common::net::{Cluster, TestObserver, eventually};
+use crate::common::net::{Cluster, TIMING, TestObserver, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_is_fast() {
@@ -274,6 +274,25 @@ async fn leader_resumes_after_brief_quorum_loss() {
     assert_eq!(cluster.node(leader).leadership().borrow().term, term);
     let last = cluster.write().await;
     cluster.assert_converged(last).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_supports_its_leader_after_a_failed_campaign() {
+    let cluster = Cluster::of(3).await;
+    // With equal logs, only the leader's lease denies a vote.
+    cluster.assert_converged(cluster.write().await).await;
+    let leader = cluster.leader().await;
+    let before = *cluster.node(leader).leadership().borrow();
+    for follower in (1..=3).filter(|id| *id != leader) {
+        let node = cluster.node(follower);
+        cluster.net.cut(leader, follower);
+        eventually("the follower loses the leader", || node.status().leader.is_none().then_some(())).await;
+        // A denied pre-vote changes nothing that could be awaited.
+        tokio::time::sleep(Duration::from_millis(TIMING.election_max_ms + 200)).await;
+        cluster.net.heal(leader, follower);
+        eventually("the follower hears a leader", || node.status().leader).await;
+        assert_eq!(*cluster.node(leader).leadership().borrow(), before, "{}", cluster.show());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -203,9 +203,9 @@ fn log_promotion(worker: &Worker, state: &mut JobState) {
 /// Reports to Raft whether this node may stand for election.
 ///
 /// A sealed node must not lead. Nor must a removed node that Raft still counts as a member: only another leader can
-/// complete the removal. A node with a full disk,
-/// a lagging audit log or damaged data defers to others, and hands over if it is the leader. It is still a
-/// candidate if no leader emerges, because reads need a leader even when all disks are full.
+/// complete the removal. A node with a full disk, a lagging audit log or damaged data defers to others, and hands over
+/// if it is the leader. It is still a candidate if no leader emerges, because reads need a leader even when all disks
+/// are full.
 async fn campaign(worker: &Worker, state: &mut JobState, now: Instant) {
     let node = worker.app.barrier.node();
     let leader = node.leadership().borrow().leader;
