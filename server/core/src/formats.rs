@@ -8,7 +8,8 @@
 //! 3. Rules, and the attributes of a secret that they use.
 //! 4. Mounts backed by external stores.
 //! 5. Data imported from a Vault snapshot.
-//! 6. Descriptions of secrets; policies with `subscribe`, `recover` or `control_group`.
+//! 6. Expiry of versions; JSON policies without `id`; ACL policies with `subscribe`, `recover` or `control_group`;
+//!    migrations of KV version 1 or with the engine's settings.
 //!
 //! Each member publishes its supported format next to its version (`peers::rows`). The tenant row holds the format in
 //! use; without that row it is 1. A command that writes newer data calls [`require`] first. After that, no node can be

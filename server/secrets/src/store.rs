@@ -31,6 +31,7 @@ mod watch;
 mod write;
 
 pub use self::copy::{History, is_kv1};
+pub(crate) use self::external::SEND_MAX;
 pub use self::maintenance::{Authors, ImportedRecord, MountWalk, Origin};
 pub use self::migrated::{Baseline, Removed};
 pub use self::path::{canonical, canonical_folder};

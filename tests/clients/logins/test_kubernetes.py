@@ -297,8 +297,9 @@ class Kubernetes(Case):
         self.token(self.login(account()))
         self.configure(kubernetes_ca_cert="", disable_local_ca_jwt=True)
         self.denied(account(), "the caller's token")
-        with self.invalid("no valid certificates"):
-            self.configure(kubernetes_ca_cert="/etc/ca.crt")
+        # A CA that is not PEM is stored, as in OpenBao, and must not select the system's authorities.
+        self.configure(kubernetes_ca_cert="/etc/ca.crt", token_reviewer_jwt=self.reviewer)
+        self.assertFalse(self.login(account()))
 
     def test_the_pods_files_are_read_again(self):
         authority, token, other = POD / "ca.crt", account(), Certificate("CN=other", ca=True).pem

@@ -105,7 +105,9 @@ fn upgrade_from(format: u32) {
     cluster.stop(rolled_back);
     cluster.nodes[rolled_back].binary.clone_from(&older);
     let output = cluster.try_restart(rolled_back).unwrap_err();
-    assert!(output.contains("start the newer keyward that wrote it"), "{output}");
+    // The first release is stopped by the database's schema, later ones by the format in use.
+    let cause = if format == 1 { "start the newer keyward that wrote it" } else { "release of keyward does not know" };
+    assert!(output.contains(cause), "{output}");
     binary().clone_into(&mut cluster.nodes[rolled_back].binary);
     cluster.restart(rolled_back);
     cluster.settle();

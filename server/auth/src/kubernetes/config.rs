@@ -96,9 +96,6 @@ impl Config {
         if public.kubernetes_host.is_empty() {
             return Err("no host provided".into());
         }
-        if !public.kubernetes_ca_cert.trim().is_empty() && !public.kubernetes_ca_cert.contains("-----BEGIN") {
-            return Err("kubernetes_ca_cert contains no valid certificates: give PEM, not base64 or a file name".into());
-        }
         let trust = Trust::new(&context.worker.app, &public.authority(None)?);
         trust.check(&public.url()).map_err(|why| format!("invalid kubernetes_host: {why}"))?;
         KeySet::from_pem(&public.pem_keys)?;

@@ -20,11 +20,11 @@ use super::pass::{Pass, Task};
 use super::row::{self, Migration, State, load_for_pass};
 use super::source::Source;
 use super::{back, forget, operator, switch};
-use crate::store::SecretStore;
+use crate::store::{SEND_MAX, SecretStore};
 
 /// How long a node must have been leader before it switches a mount, so that the previous leader's requests have
 /// reached the store.
-const LEADER_TIME_MIN: Duration = Duration::from_secs(10);
+const LEADER_TIME_MIN: Duration = SEND_MAX.saturating_add(Duration::from_secs(1));
 /// Secrets that one command removes at most.
 const SECRETS_PER_COMMAND: usize = 256;
 

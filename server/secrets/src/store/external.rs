@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use keyward_core::authorization::secret::{Authorization, Change, List, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
@@ -25,6 +25,9 @@ use super::{SecretStore, canonical_folder};
 
 /// Maximum number of times a key is merged again after a concurrent write.
 const MERGES_MAX: usize = 3;
+/// In a cluster, the longest time for a change, including name resolution and login. The next leader waits for longer
+/// than this before it switches a migration, because it cannot see this node's requests.
+pub(crate) const SEND_MAX: Duration = Duration::from_secs(9);
 
 impl SecretStore {
     /// Sends a change to an external store, after auditing the intent. The caller records the outcome.
@@ -202,7 +205,10 @@ async fn send(
     change: kv::Change<'_>,
 ) -> Result<ChangeResult, Refusal> {
     record_intent(authorization).await?;
-    let changed = timed(authorization, provider.change(authorization.worker(), authorization.path(), change)).await?;
+    let worker = authorization.worker();
+    let time_max = if worker.app.barrier.node().is_alone() { Duration::MAX } else { SEND_MAX };
+    let sending = tokio::time::timeout(time_max, provider.change(worker, authorization.path(), change));
+    let changed = timed(authorization, sending).await.map_err(|_| Fault::Unconfirmed("it took too long"))??;
     if changed.version.is_some() {
         authorization.audit().borrow_mut().version = changed.version;
     }
