@@ -11,7 +11,8 @@ use hyper::header::{HeaderMap, HeaderName};
 use hyper::http::request::Parts;
 use keyward_api::mounts::MOUNT_LOOKUP;
 use keyward_api::token::TokenLimits;
-use keyward_model::Secret;
+use keyward_model::{Secret, Timestamp};
+use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use crate::state::Change;
@@ -53,6 +54,8 @@ struct Slot {
     serial: u64,
     /// When the request for this response was sent.
     sent_at: Duration,
+    /// The age from which it is not served.
+    age_max: Duration,
     body: Option<Bytes>,
 }
 
@@ -116,18 +119,21 @@ impl Cache {
                 self.evict();
             }
             self.serial += 1;
-            self.slots.insert(at.clone(), Slot { serial: self.serial, sent_at: now, body: None });
+            self.slots
+                .insert(at.clone(), Slot { serial: self.serial, sent_at: now, age_max: self.max_stale, body: None });
         }
         Some(Reservation { serial: self.slots.get(&at)?.serial, at })
     }
 
-    pub(super) fn put(&mut self, reservation: &Reservation, body: &[u8], sent_at: Duration) {
+    /// Stores a response, for at most `lifetime` from `sent_at`.
+    pub(super) fn put(&mut self, reservation: &Reservation, body: &[u8], sent_at: Duration, lifetime: Duration) {
         let slot = self
             .slots
             .get_mut(&reservation.at)
             .filter(|slot| slot.serial == reservation.serial && slot.sent_at <= sent_at);
         let Some(slot) = slot else { return };
         (slot.body, slot.sent_at) = (Some(Bytes::copy_from_slice(body)), sent_at);
+        slot.age_max = lifetime.min(self.max_stale);
         while self.slots.values().filter_map(|slot| slot.body.as_ref()).map(Bytes::len).sum::<usize>() > BYTES_MAX {
             self.evict();
         }
@@ -137,7 +143,7 @@ impl Cache {
     pub(super) fn get(&self, reservation: &Reservation, now: Duration) -> Option<(Bytes, Duration)> {
         let (entry, slot) = (self.tokens.get(&reservation.at.0)?, self.slots.get(&reservation.at)?);
         let age = now.saturating_sub(slot.sent_at);
-        Some((slot.body.clone()?, age)).filter(|_| now < entry.expires_at && age < self.max_stale)
+        Some((slot.body.clone()?, age)).filter(|_| now < entry.expires_at && age < slot.age_max)
     }
 
     pub(super) fn remove(&mut self, reservation: &Reservation) {
@@ -165,9 +171,9 @@ impl Cache {
 
     /// Drops expired entries. Returns each token that has cached responses, with their paths.
     pub(super) fn sweep(&mut self, now: Duration) -> Vec<(Secret<String>, Vec<String>)> {
-        let Self { tokens, slots, max_stale, .. } = self;
+        let Self { tokens, slots, .. } = self;
         tokens.retain(|_, entry| now < entry.expires_at);
-        slots.retain(|(id, _), slot| tokens.contains_key(id) && now.saturating_sub(slot.sent_at) < *max_stale);
+        slots.retain(|(id, _), slot| tokens.contains_key(id) && now.saturating_sub(slot.sent_at) < slot.age_max);
         let mut paths = BTreeMap::<_, Vec<_>>::new();
         slots.keys().for_each(|(id, key)| paths.entry(id).or_default().push(key.path.clone()));
         paths
@@ -183,6 +189,12 @@ impl Cache {
     }
 }
 
+/// How long the version in a KV version 2 response stays readable.
+pub(super) fn lifetime(response: &Value, now: Timestamp) -> Duration {
+    let end = response["data"]["metadata"]["deletion_time"].as_str().and_then(Timestamp::parse_rfc3339);
+    end.map_or(Duration::MAX, |end| Duration::from_nanos(u64::try_from(end.0.saturating_sub(now.0)).unwrap_or(0)))
+}
+
 fn id(token: &Secret<String>) -> TokenId {
     Sha256::digest(token.expose()).into()
 }
@@ -192,7 +204,7 @@ mod tests {
     use keyward_api::auth::Auth;
     use keyward_api::decode;
     use keyward_api::token::TokenInfo;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -223,12 +235,27 @@ mod tests {
         ] {
             let (mut cache, token) = cache_with(&about);
             let reservation = cache.reserve(&token, key("a/b"), at(0)).unwrap();
-            cache.put(&reservation, b"x", at(0));
+            cache.put(&reservation, b"x", at(0), Duration::MAX);
             assert!(
                 cache.get(&reservation, at(last)).is_some() && cache.get(&reservation, at(last + 1)).is_none(),
                 "{about}"
             );
             assert!(cache.sweep(at(last + 1)).is_empty() && cache.slots.is_empty());
+        }
+    }
+
+    #[test]
+    fn response_expires_with_its_version() {
+        let now = Timestamp::parse_rfc3339("2030-01-01T00:00:00Z").unwrap();
+        for (deletion_time, end) in
+            [("", 300), ("2030-01-01T00:00:20Z", 20), ("2030-01-02T00:00:00Z", 300), ("2029-01-01T00:00:00Z", 0)]
+        {
+            let (mut cache, token) = cache_with(&json!({ "lease_duration": 0, "num_uses": 0 }));
+            let reservation = cache.reserve(&token, key("a/b"), at(0)).unwrap();
+            let response = json!({ "data": { "metadata": { "deletion_time": deletion_time } } });
+            cache.put(&reservation, b"x", at(0), lifetime(&response, now));
+            assert_eq!((0..).find(|age| cache.get(&reservation, at(*age)).is_none()), Some(end), "{deletion_time}");
+            assert!(cache.sweep(at(end)).is_empty());
         }
     }
 
@@ -246,7 +273,7 @@ mod tests {
         let slow = cache.reserve(&token, key("a/b"), at(0)).unwrap();
         cache.invalidate_responses(&token);
         let later = cache.reserve(&token, key("a/b"), at(0)).unwrap();
-        cache.put(&slow, b"x", at(0));
+        cache.put(&slow, b"x", at(0), Duration::MAX);
         assert!(cache.get(&later, at(1)).is_none());
     }
 
@@ -255,7 +282,7 @@ mod tests {
         let (mut cache, token) = cache_with(&json!({ "lease_duration": 0, "num_uses": 0 }));
         for n in 0..40 {
             let reservation = cache.reserve(&token, key(&format!("a/{n}")), at(n)).unwrap();
-            cache.put(&reservation, &vec![0; RESPONSE_BYTES_MAX], at(n));
+            cache.put(&reservation, &vec![0; RESPONSE_BYTES_MAX], at(n), Duration::MAX);
         }
         assert_eq!(cache.slots.values().map(|slot| slot.sent_at).min(), Some(at(8)));
         (0..=RESPONSES_MAX - 32).for_each(|n| drop(cache.reserve(&token, key(&format!("b/{n}")), at(50))));

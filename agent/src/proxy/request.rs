@@ -18,12 +18,12 @@ use keyward_api::auth::Auth;
 use keyward_api::error::ErrorBody;
 use keyward_api::token::TokenInfo;
 use keyward_api::{Envelope, decode};
-use keyward_model::Secret;
+use keyward_model::{Clock as _, Secret, SystemClock};
 use keyward_sdk::time::now;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
-use super::cache::{Key, RESPONSE_BYTES_MAX, Reservation};
+use super::cache::{Key, RESPONSE_BYTES_MAX, Reservation, lifetime};
 use super::{AutoAuthTokenUse, Proxy, redact};
 use crate::state::{Change, lock};
 
@@ -243,7 +243,7 @@ impl Exchange<'_> {
                 let is_static =
                     lease_id.as_deref() == Some("") && json["auth"].is_null() && json["wrap_info"].is_null();
                 if status == 200 && is_static {
-                    cache.put(reservation, body, self.sent_at)
+                    cache.put(reservation, body, self.sent_at, lifetime(json, SystemClock.now()))
                 } else {
                     cache.remove(reservation)
                 }
