@@ -69,23 +69,23 @@ pub(super) async fn compare_secret(
         return Ok(Comparison::Conflict("has versions in the store that do not exist locally"));
     }
     let now = source.worker.app.barrier.effective_now();
-    if local.versions.iter().any(|it| it.expires.is_some() && it.status != Status::Destroyed && !it.is_expired(now)) {
+    if local.versions.iter().any(|it| it.expires.is_some() && !has_ended(it, now)) {
         return Ok(Comparison::Conflict("has a version with an expiry, which the store cannot keep"));
     }
     let (mut delete, mut destroy) = (Vec::new(), Vec::new());
     for remote_version in remote.iter().flat_map(|remote| &remote.versions) {
         let Some(local_version) = local.version(remote_version.number) else { continue };
         if local_version.created != remote_version.created
-            && !is_same_value(source, path, local_version, remote_version).await?
+            && !is_same_value(source, path, local_version, remote_version, now).await?
         {
             return Ok(Comparison::Conflict(
                 "has a version in the store that differs from the local version with the same number",
             ));
         }
         let remote_deleted = remote_version.destroyed || remote_version.deletion.is_some_and(|at| at <= now);
-        match local_version.status {
-            Status::Destroyed if !remote_deleted => destroy.push(remote_version.number),
-            Status::Destroyed => {}
+        match has_ended(local_version, now) {
+            true if !remote_deleted => destroy.push(remote_version.number),
+            true => {}
             _ if is_unreadable(local_version, now) && !remote_deleted => delete.push(remote_version.number),
             _ if !is_unreadable(local_version, now) && remote_deleted => {
                 return Ok(Comparison::Conflict("was deleted in the store, but not locally"));
@@ -99,7 +99,7 @@ pub(super) async fn compare_secret(
         .partition(|(name, _)| keeps_more(name, (local.max_versions, local.delete_version_after), present));
     operations.extend((!first.is_empty()).then_some(StoreOperation::UpdateSettings(first)));
     for number in remote.as_ref().map_or(0, |remote| remote.current) + 1..=local.newest {
-        match local.version(number).filter(|version| version.status != Status::Destroyed) {
+        match local.version(number).filter(|version| !has_ended(version, now)) {
             None => {
                 operations.push(StoreOperation::WritePlaceholder(number));
                 destroy.push(number);
@@ -116,6 +116,11 @@ pub(super) async fn compare_secret(
     Ok(Comparison::Operations(operations))
 }
 
+/// Whether a version can never be read again. The store would let an expired one be undeleted, so it is destroyed there.
+fn has_ended(version: &Version, now: Timestamp) -> bool {
+    version.status == Status::Destroyed || version.is_expired(now)
+}
+
 /// Whether a version is deleted or disabled. The external store represents both as deleted.
 fn is_unreadable(version: &Version, now: Timestamp) -> bool {
     version.is_deleted(now) || version.status_at(now) == Status::Disabled
@@ -126,8 +131,9 @@ async fn is_same_value(
     path: &str,
     local_version: &Version,
     remote_version: &RemoteVersion,
+    now: Timestamp,
 ) -> Result<bool, Refusal> {
-    if local_version.status == Status::Destroyed {
+    if has_ended(local_version, now) {
         // An interrupted attempt may have left its placeholder.
         let is_placeholder = |value: SecretBytes| value.expose() == b"{}";
         return Ok(

@@ -221,6 +221,31 @@ fn kv1_and_carried_settings_wait_for_format_6() {
 }
 
 #[test]
+fn version_with_an_expiry_never_reaches_the_store() {
+    let store = Store::start();
+    on_a_node(async |worker, clock| {
+        put(worker, "sys/mounts/m", store.mount_body("secret")).await;
+        put(worker, "m/data/a", json!({ "data": { "k": "first" } })).await;
+        step(worker, "copy").await;
+        step(worker, "switch").await;
+        let id = call(worker, "GET", "m/aliases/a").await.1["secret_id"].take();
+        let expires = worker.app.barrier.effective_now().plus_seconds(100).rfc3339();
+        let version = json!({ "value": "x", "status": "PENDING", "expiresAt": expires });
+        put(worker, &format!("secrets/{}/versions", id.as_str().unwrap()), version).await;
+        put(worker, "m/data/a", json!({ "data": { "k": "third" } })).await;
+        let refused = step(worker, "back").await;
+        assert_eq!((&refused["here"], &refused["notes"][0]["path"]), (&json!(true), &json!("a")), "{refused}");
+        assert!(refused["notes"][0].to_string().contains("expiry"), "{refused}");
+
+        clock.advance(101);
+        assert_eq!(step(worker, "back").await["here"], false);
+        put(worker, "m/undelete/a", json!({ "versions": [2] })).await;
+        assert_eq!(call(worker, "GET", "m/data/a?version=2").await.0, 404);
+        assert_eq!(call(worker, "GET", "m/data/a?version=3").await.1["data"]["k"], "third");
+    });
+}
+
+#[test]
 fn kv1_mount_migrates_and_returns() {
     with_external_store(async |worker, store| {
         mount_kv1(worker, store).await;
