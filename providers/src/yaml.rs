@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use keyward_model::{SecretBytes, Timestamp};
 
+pub use self::edit::{Entries, with_secret};
 pub use self::tree::{Tree, YamlError};
 use crate::Fault;
 use crate::folder::{FileStamp, Folder, ReadAttempt, content};

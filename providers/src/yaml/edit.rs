@@ -12,7 +12,7 @@ use super::{Tree, quote};
 use crate::{Fault, text};
 
 /// The keys and values of a secret.
-pub(super) type Entries = BTreeMap<String, Hidden>;
+pub type Entries = BTreeMap<String, Hidden>;
 
 const UNSAFE: Fault =
     Fault::Unsupported("the YAML file cannot be changed safely at this place, so nothing was changed: edit it by hand");
@@ -24,7 +24,7 @@ const STEP_DEFAULT: usize = 2;
 ///
 /// # Errors
 /// The file is invalid, or the result would not read back as exactly this change.
-pub(super) fn with_secret(bytes: &[u8], path: &str, entries: &Entries) -> Result<SecretBytes, Fault> {
+pub fn with_secret(bytes: &[u8], path: &str, entries: &Entries) -> Result<SecretBytes, Fault> {
     let mut before = Tree::parse(bytes).map_err(|error| Fault::Protocol(error.to_string().into()))?;
     let decoded = Secret::new(text::decode(bytes).map(Cow::into_owned).map_err(|_| UNSAFE)?);
     let changed = change_text(decoded.expose(), path, entries)?;
@@ -173,9 +173,26 @@ impl<'t> Editor<'t> {
             let comments: Vec<_> = self.comments(member, lines.clone()).into_iter().map(line).collect();
             self.splices.push((lines, join(&comments, "")));
         }
-        let end = map.members.last().map_or(text.len(), |last| next_line(text, last.end()));
+        let end = map.members.last().map_or(text.len(), |last| self.after_deeper_comments(last, indentation.len()));
         self.splices.extend(added.iter().map(|member| (end..end, line(member.expose()))));
         Ok(())
+    }
+
+    /// The line after a member and after the comments below it that are indented deeper, which belong to it.
+    fn after_deeper_comments(&self, member: &Member<'_>, indentation: usize) -> usize {
+        let mut end = next_line(self.text, member.end());
+        let mut at = end;
+        while at < self.text.len() {
+            let line = &self.text[at..line_end(self.text, at)];
+            let content = line.trim_start_matches(' ');
+            at = next_line(self.text, at);
+            if content.starts_with('#') && line.len() - content.len() > indentation {
+                end = at;
+            } else if !content.is_empty() {
+                break;
+            }
+        }
+        end
     }
 
     fn rearrange_in_braces(

@@ -8,6 +8,7 @@ mod certificate;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod yaml;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
@@ -25,10 +26,10 @@ use keyward_model::secret_uri::{Form, SecretUri, URI_BYTES_MAX, escape, unescape
 use keyward_model::{Id, Row, SeededEntropy, Table, Timestamp, command};
 use keyward_node::config::Location;
 use keyward_policy::{Acl, AclRequest, Operation, Subject};
-use keyward_providers::yaml::Tree;
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
 pub use snapshot::{long_token, vault_snapshot};
+pub use yaml::{yaml, yaml_edit};
 
 /// A fuzz target with its seed corpus.
 pub struct Target {
@@ -55,8 +56,9 @@ pub const TARGETS: &[Target] = &[
     Target { name: "jwt", run: jwt, corpus: jwts },
     Target { name: "certificate", run: certificate, corpus: certificate::corpus },
     Target { name: "rules", run: rules, corpus: rule_texts },
-    Target { name: "yaml", run: yaml, corpus: yaml_texts },
     Target { name: "template", run: template, corpus: template_texts },
+    Target { name: "yaml", run: yaml, corpus: yaml::corpus },
+    Target { name: "yaml_edit", run: yaml_edit, corpus: yaml::corpus },
     Target { name: "vault_snapshot", run: vault_snapshot, corpus: snapshot::corpus },
     Target { name: "long_token", run: long_token, corpus: snapshot::long_tokens },
 ];
@@ -435,34 +437,4 @@ fn template_texts() -> Vec<Vec<u8>> {
     ]
     .map(Vec::from)
     .into()
-}
-
-/// Fuzzes YAML secret files: every listed secret must exist and be a valid object.
-pub fn yaml(bytes: &[u8]) {
-    let Ok(tree) = Tree::parse(bytes) else { return };
-    let mut folders = vec![String::new()];
-    while let Some(folder) = folders.pop() {
-        let names = tree.list(&folder);
-        assert!(folder.is_empty() || !names.is_empty(), "an empty folder is listed");
-        for name in names {
-            let path = format!("{folder}{name}");
-            if path.ends_with('/') {
-                folders.push(path);
-                continue;
-            }
-            let entries = tree.entries(&path).map(|entries| Object::parse(entries.expose(), &Limits::DEFAULT));
-            assert!(matches!(entries, Some(Ok(Some(_)))), "a listed path is not a secret");
-        }
-    }
-}
-
-fn yaml_texts() -> Vec<Vec<u8>> {
-    let texts = [
-        "prod:\n  app/db:\n    password: hunter2 # old\n    port: 5432\n  app:\n    cache: {host: \"c\\x41\", 'it''s': }\n",
-        "---\r\na/b:\r\n  key: |-\r\n    one\r\n    two\r\n  text: >+\r\n    one\r\n\r\n...\r\n",
-        "%YAML 1.2\n--- {? a : {x: &b 1}, c: *b, d: !!str [1, 2]}\n",
-    ];
-    let mut all: Vec<Vec<u8>> = texts.iter().map(|text| text.as_bytes().to_vec()).collect();
-    all.push("\u{feff}a:\n  x: ä".encode_utf16().flat_map(u16::to_le_bytes).collect());
-    all
 }

@@ -49,6 +49,7 @@ const CASES: &[Case] = &[
         "p:\n    a:\n        k: v\n    b/c:\n        k: v\nq: {k: v}\n",
     ),
     ("a:\n  k: v\n...\n", "a/b", &[("k", "v")], "a:\n  k: v\na/b:\n  k: v\n...\n"),
+    ("a:\n  k: v\n\n  # l: w\n\n# end\n", "b", &[("k", "v")], "a:\n  k: v\n\n  # l: w\nb:\n  k: v\n\n# end\n"),
     ("# none\n", "a", &[("k", "v")], "# none\na:\n  k: v\n"),
     ("a: # soon\n", "a", &[("k", "v")], "# soon\na:\n  k: v\n"),
     ("p:\n  a:\n    b: {k: v}\n", "p/a", &[("k", "v")], "p:\n  a:\n    b: {k: v}\np/a:\n  k: v\n"),
