@@ -78,6 +78,19 @@ impl SecretStore {
         send(authorization, &*provider, change).await
     }
 
+    /// Checks ahead of a copy that the store would not lose earlier versions or labels that are written to it.
+    ///
+    /// # Errors
+    /// It keeps only the last value.
+    pub fn check_keeps_history(write: &Authorization<'_, Change>) -> Result<(), Refusal> {
+        let provider = provider(write)?;
+        // A store that takes no writes has a reason of its own.
+        if provider.counts_versions() || provider.check_writable().is_err() {
+            return Ok(());
+        }
+        Err(Fault::Unsupported("it keeps no versions and no metadata: copy only the current version").into())
+    }
+
     /// Sets the source's labels on a secret in an external store, as part of a copy.
     ///
     /// # Errors

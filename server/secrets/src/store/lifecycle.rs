@@ -30,7 +30,7 @@ impl Writer<'_> {
         record: &mut SecretRecord,
         change: &Lifecycle,
     ) -> Result<(), ChangeError> {
-        let (now, config) = (draft.now(), &self.config);
+        let (now, config, current) = (draft.now(), &self.config, record.current_number());
         match *change {
             Lifecycle::SetAlias { version, expected, demote: Some(demote), .. } => {
                 record.promote(version, expected, demote, now)?;
@@ -73,6 +73,9 @@ impl Writer<'_> {
                 let attributes = Attributes { classification, egress_only, ..record.attributes.clone() };
                 set_attributes(draft, record, attributes)?;
             }
+        }
+        if record.current_number() != current {
+            self.authorize_promoted(record)?;
         }
         Ok(())
     }

@@ -207,11 +207,14 @@ impl Restore<'_> {
             }
             _ => None,
         };
-        if expires.is_some()
-            && earlier.is_some_and(|(_, source)| source.becomes_current())
-            && self.unless_denied(&audit_context, write.reauthorize(Change::DeleteAll)).await?.is_none()
-        {
-            return Ok(Outcome::Denied("its version expires, and the token may not delete it"));
+        if let Some((_, source)) = earlier.filter(|_| expires.is_some()) {
+            let deletion = match source.becomes_current() {
+                true => write.reauthorize(Change::DeleteAll).map(drop),
+                false => write.check_not_denied(&Change::DeleteAll),
+            };
+            if self.unless_denied(&audit_context, deletion).await?.is_none() {
+                return Ok(Outcome::Denied("its version expires, and the token may not delete it"));
+            }
         }
         let decide = |draft: &mut Draft<'_>| {
             check_mount(draft, &write)?;

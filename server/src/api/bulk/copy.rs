@@ -151,6 +151,9 @@ impl<'a> AuthorizedCopy<'a> {
     /// newest version becomes current there, so pending versions are skipped.
     async fn export(&self) -> Result<OperationResult, Failed> {
         let (history, last, earlier) = record_failure(&self.read, self.source().await).await?;
+        if !earlier.is_empty() || (self.copy.custom_metadata && !history.labels.is_empty()) {
+            record_failure(&self.write, SecretStore::check_keeps_history(&self.write)).await?;
+        }
         self.check_values(&earlier, &last).await?;
         // The reads must be audited before any value is sent.
         self.read.record(Ok(())).await?;
@@ -259,7 +262,7 @@ impl<'a> AuthorizedCopy<'a> {
         let Some(compare) = &self.compare else { return Ok(false) };
         let Some(destination) = recorded_read(compare).await else { return Ok(false) };
         let Some(source) = recorded_read(&self.read).await else { return Ok(false) };
-        if !is_same(destination.data.expose(), source.data.expose()) {
+        if !is_same(destination.data.expose(), source.data.expose()) || self.outlives_source(&destination)? {
             return Ok(false);
         }
         let Some(metadata) = &self.metadata else { return Ok(true) };
@@ -285,6 +288,16 @@ impl<'a> AuthorizedCopy<'a> {
         let sent = SecretStore::send_labels(&self.write, &history.labels, false).await;
         let recorded = SecretStore::record_sent(&self.write, sent).await;
         recorded.map(|_| true).map_err(|refusal| Failed { refusal, stage: Some("copied_in_part") })
+    }
+
+    /// Whether the source has an expiry, and `destination` stays readable beyond it.
+    fn outlives_source(&self, destination: &Value) -> Result<bool, Refusal> {
+        if !self.read.mount().is_local() || is_kv1(self.read.mount()) {
+            return Ok(false);
+        }
+        let end = destination.version.as_ref().and_then(|version| version.deletion);
+        let expires = SecretStore::read_version(&self.read)?.version.expires;
+        Ok(expires.is_some_and(|expires| end.is_none_or(|end| end > expires)))
     }
 
     /// Deletes all versions of the source of a move.

@@ -211,6 +211,18 @@ fn only_a_development_server_writes_yaml_and_shows_its_audit() {
             assert!(!api("GET", "/audit", Value::Null).await.1.to_string().contains("hunter2"));
             assert_eq!(api("GET", "/audit?limit=1001", Value::Null).await.0, 400);
 
+            // The file would keep neither earlier versions nor labels.
+            for path in ["versions", "versions", "labels"] {
+                post(&format!("secret/data/{path}"), json!({ "data": { "k": "v" } })).await;
+            }
+            post("secret/metadata/labels", json!({ "custom_metadata": { "a": "b" } })).await;
+            for path in ["versions", "labels"] {
+                let from = format!("keyward+kv2://secret/{path}");
+                let operation = json!({ "op": "move", "from": from, "to": "yaml://dev/moved" });
+                let response = post("bulk", json!({ "operations": [operation] })).await.1;
+                assert!(response.to_string().contains("keeps no versions"), "{response}");
+            }
+
             let token =
                 post("auth/token/create", json!({ "policies": ["default"] })).await.1["auth"]["client_token"].take();
             for (method, target) in

@@ -24,11 +24,10 @@ impl Writer<'_> {
         number: u64,
         at: Timestamp,
     ) -> Result<(), Refusal> {
-        let deletion = Change::DeleteVersions(i64::try_from(number).into_iter().collect());
         if number == record.current_number() {
-            self.authorization.reauthorize(deletion)?;
+            self.authorization.reauthorize(deletion(number))?;
         } else {
-            self.authorization.check_not_denied(&deletion)?;
+            self.authorization.check_not_denied(&deletion(number))?;
         }
         if at <= draft.now() {
             return Err(Refusal::explained(Problem::INVALID_FIELD, "`expiresAt` must be in the future"));
@@ -37,6 +36,22 @@ impl Writer<'_> {
         record.expire(number, at);
         Ok(())
     }
+
+    /// Making a version with an expiry the current one needs the same right as writing it as the current one.
+    pub(super) fn authorize_promoted(&self, record: &SecretRecord) -> Result<(), Refusal> {
+        let number = record.current_number();
+        if record.version(number).is_none_or(|version| version.expires.is_none()) {
+            return Ok(());
+        }
+        self.authorization.reauthorize(deletion(number)).map(drop).map_err(|refusal| {
+            let why = "the version has an expiry: making it the current one also needs the right to delete it";
+            if refusal.is_denial() { Refusal::explained(Problem::ACCESS_DENIED, why) } else { refusal }
+        })
+    }
+}
+
+fn deletion(number: u64) -> Change {
+    Change::DeleteVersions(i64::try_from(number).into_iter().collect())
 }
 
 /// The error for a copy that would outlive its source.

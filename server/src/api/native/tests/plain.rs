@@ -81,6 +81,12 @@ fn expiry_ends_a_version_and_its_copies_on_every_route() {
         root(204, &format!("DELETE {secret}"), Value::Null).await;
         root(204, &format!("POST {secret}/undelete"), Value::Null).await;
         root(200, "POST bulk", transfer("copy", "a", "b")).await;
+        // The same value without the expiry is not an earlier copy.
+        root(200, "POST secret/data/prod/lasting", json!({ "data": { "value": "x" } })).await;
+        for (to, is_unchanged) in [("b", true), ("lasting", false)] {
+            let response = root(200, "POST bulk", transfer("copy", "a", to)).await;
+            assert_eq!(response["results"][0]["unchanged"] == true, is_unchanged, "{response}");
+        }
         root(200, "POST bulk", transfer("move", "b", "c")).await;
         for path in ["a", "c"] {
             assert_eq!(root(200, &format!("GET secrets/prod/{path}"), Value::Null).await["expiresAt"], SOON);
@@ -102,13 +108,15 @@ fn expiry_ends_a_version_and_its_copies_on_every_route() {
 #[test]
 fn expiry_is_authorized_as_a_deletion() {
     on_a_node(async |worker, _| {
-        let versions = format!("POST {}/versions", create(worker, new_secret("a")).await);
+        let secret = create(worker, new_secret("a")).await;
+        let (versions, promote) = (format!("POST {secret}/versions"), format!("POST {secret}/aliases/current"));
         for (on_data, on_delete, pending, current) in [
             (json!(["update"]), "read", 201, 403),
             (json!(["update", "delete"]), "read", 201, 201),
             (json!(["update", "delete"]), "deny", 403, 403),
         ] {
-            let paths = json!({ "secret/data/*": { "capabilities": on_data }, "secret/delete/*": { "capabilities": [on_delete] } });
+            let paths = json!({ "secret/data/*": { "capabilities": on_data }, "secret/delete/*": { "capabilities": [on_delete] },
+                "secret/aliases/*": { "capabilities": ["update"] } });
             send(
                 worker,
                 "root",
@@ -121,6 +129,14 @@ fn expiry_is_authorized_as_a_deletion() {
             for (status, expected) in [("PENDING", pending), ("CURRENT", current)] {
                 let body = json!({ "value": "x", "status": status, "expected_version": null, "expiresAt": SOON });
                 send(worker, token["auth"]["client_token"].as_str().unwrap(), expected, &versions, body).await;
+            }
+            // A promotion is no way around that.
+            for (expires, expected) in [(json!(SOON), if current == 201 { 200 } else { 403 }), (Value::Null, 200)] {
+                let write = async |body| send(worker, "root", 201, &versions, body).await["version"].take();
+                let before = write(json!({ "value": "x", "status": "CURRENT", "expected_version": null })).await;
+                let version = write(json!({ "value": "x", "status": "PENDING", "expiresAt": expires })).await;
+                let body = json!({ "version": version, "expectedPreviousVersion": before });
+                send(worker, token["auth"]["client_token"].as_str().unwrap(), expected, &promote, body).await;
             }
         }
     });
