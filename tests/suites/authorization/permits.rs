@@ -12,6 +12,7 @@
 //! | scan | show names below a folder without `list` on each subfolder | [`Oracle::enumerated_name`] |
 //! | detailed metadata | show labels by an ACL path that names `detailed-metadata/` | [`Oracle::detailed_labels`] |
 //! | labels of a copy | copy labels to a new secret without the right to `POST metadata/` | [`Oracle::labels_of_new_secret`] |
+//! | expiry | give a new pending version an expiry without the right to delete | [`Oracle::versions_not_denied`] |
 //!
 //! An ACL `deny` on the route's own path and a forbidding rule override each of them.
 
