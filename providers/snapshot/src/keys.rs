@@ -44,12 +44,16 @@ impl Keys {
     }
 
     fn of_lines(text: &str) -> Self {
-        let lines = || text.split(['\n', '\r']).map(labelled).filter(|(_, key)| !key.is_empty());
+        let lines = || text.split(['\n', '\r']).map(labelled).filter(|line| !line.key.is_empty());
         // Among labelled keys, the other lines are the rest of a command's output.
-        let is_output = lines().any(|(label, _)| label.is_some());
+        let is_output = lines().any(|line| line.label.is_some());
         let mut keys = Self::default();
-        for (label, key) in lines().filter(|(label, key)| !is_output || label.is_some() || decode(key).is_some()) {
-            let list = if label == Some(Label::Recovery) { &mut keys.recovery } else { &mut keys.unseal };
+        let mut lines =
+            lines().filter(|line| !is_output || line.label.is_some() || decode(line.key).is_some()).peekable();
+        while let Some(line) = lines.next() {
+            let twin = lines.next_if(|next| line.is_same_key(next));
+            let key = twin.filter(|_| decode(line.key).is_none()).map_or(line.key, |twin| twin.key);
+            let list = if line.label == Some(Label::Recovery) { &mut keys.recovery } else { &mut keys.unseal };
             list.push(Secret::new(key.to_owned()));
         }
         keys
@@ -79,23 +83,43 @@ enum Label {
     Recovery,
 }
 
+struct Line<'a> {
+    label: Option<Label>,
+    number: Option<&'a str>,
+    /// `hex` or `base64`: old Vaults print each key in both, as in `Unseal Key 1 (hex)   : …`.
+    encoding: Option<&'a str>,
+    key: &'a str,
+}
+
+impl Line<'_> {
+    /// Whether `other` is this key in the other encoding. One of the two may be damaged.
+    fn is_same_key(&self, other: &Self) -> bool {
+        self.encoding.zip(other.encoding).is_some_and(|(own, other)| own != other)
+            && (self.label, self.number) == (other.label, other.number)
+            && decode(self.key).zip(decode(other.key)).is_none_or(|(own, other)| own.expose() == other.expose())
+    }
+}
+
 /// Splits a line into its key and, if it is one that Vault prints, its label. Drops a comment and any other label.
-fn labelled(line: &str) -> (Option<Label>, &str) {
+fn labelled(line: &str) -> Line<'_> {
     let code = line.split('#').next().unwrap_or_default();
     let ends_in_key = |text: &str| text.rsplit(':').next().is_some_and(|last| decode(unquoted(last)).is_some());
     // The `#` of a label like `Key #1:` starts no comment.
     let line = if !unquoted(code).is_empty() && !ends_in_key(code) && ends_in_key(line) { line } else { code };
-    let Some((before, key)) = line.rsplit_once(':') else { return (None, unquoted(line)) };
+    let Some((before, key)) = line.rsplit_once(':') else {
+        return Line { label: None, number: None, encoding: None, key: unquoted(line) };
+    };
     let mut words = before.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).rev().peekable();
-    let is_numbered = words.next_if(|word| word.bytes().all(|byte| byte.is_ascii_digit())).is_some();
+    let encoding = words.next_if(|word| matches!(*word, "hex" | "base64"));
+    let number = words.next_if(|word| word.bytes().all(|byte| byte.is_ascii_digit()));
     let is_key = words.next().is_some_and(|word| word.eq_ignore_ascii_case("key"));
     let kind = words.next().unwrap_or_default();
     let label = if kind.eq_ignore_ascii_case("recovery") {
         Some(Label::Recovery)
     } else {
-        (is_numbered || kind.eq_ignore_ascii_case("unseal")).then_some(Label::Unseal)
+        (number.is_some() || kind.eq_ignore_ascii_case("unseal")).then_some(Label::Unseal)
     };
-    (label.filter(|_| is_key), unquoted(key))
+    Line { label: label.filter(|_| is_key), number, encoding, key: unquoted(key) }
 }
 
 /// Trims quotes and the punctuation of lists.
@@ -180,6 +204,23 @@ mod tests {
         for text in ["Unseal Key 1: <a>\nRecovery Key 1: <b>", r#"{"recovery_keys": ["<b>"], "keys": ["<a>"]}"#] {
             assert_eq!([found(text, false), found(text, true)], ["<a>", "<b>"], "{text}");
         }
+    }
+
+    #[test]
+    fn the_two_lines_of_old_vaults_are_one_key() {
+        let a_in_hex = hex::encode(decode(A).unwrap().expose());
+        let b_in_base64 = STANDARD_NO_PAD.encode(decode(B).unwrap().expose());
+        let pair = |number: u8, hex: &str, base64: &str| {
+            format!("Unseal Key {number} (hex)   : {hex}\r\nUnseal Key {number} (base64): {base64}\r\n")
+        };
+        let output =
+            format!("{}{}Initial Root Token: x\n\nVault initialized", pair(1, &a_in_hex, A), pair(2, B, &b_in_base64));
+        assert_eq!(found(&output, false), format!("{a_in_hex} <b>"));
+        assert!(single(&pair(1, &a_in_hex, A)).is_some());
+        assert_eq!(found(&(pair(1, "cut", A) + pair(2, B, "cut").as_str()), false), "<a> <b>");
+        assert_eq!(found(&pair(1, B, A), false), "<b> <a>", "different keys are both kept");
+        assert_eq!(found("Key 1 (hex): cut\nKey 2 (base64): <a>", false), "cut <a>");
+        assert_eq!(found("Unseal Key 1 (base64): <a>\nRecovery Key 1 (hex)   : <b>", true), "<b>");
     }
 
     #[test]
