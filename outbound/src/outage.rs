@@ -2,6 +2,7 @@
 
 use std::io;
 
+use keyward_trust::Defect;
 use rustls::CertificateError;
 
 use crate::ProxyFault;
@@ -25,6 +26,8 @@ pub enum Outage {
     ForbiddenAddress,
     /// The certificate is not signed by a trusted authority.
     Untrusted,
+    /// The certificate cannot be a server's.
+    Unsuitable(Defect),
     /// The certificate is for another name.
     WrongName,
     /// The certificate has no subject alternative name.
@@ -57,6 +60,7 @@ impl Outage {
             Self::HandshakeClosed => "it closed the connection during the TLS handshake",
             Self::ForbiddenAddress => "its host name resolves to a forbidden address",
             Self::Untrusted => "its certificate is not trusted",
+            Self::Unsuitable(defect) => defect.text(),
             Self::WrongName => "its certificate is for another name",
             Self::NoName => "its certificate has no subject alternative name; a common name is not enough",
             Self::Expired => "its certificate is not valid now",
@@ -119,7 +123,7 @@ fn from_tls_error(error: &rustls::Error) -> Outage {
         rustls::Error::InvalidCertificate(
             Bad::Expired | Bad::ExpiredContext { .. } | Bad::NotValidYet | Bad::NotValidYetContext { .. },
         ) => Outage::Expired,
-        rustls::Error::InvalidCertificate(_) => Outage::Untrusted,
+        rustls::Error::InvalidCertificate(bad) => Defect::of(bad).map_or(Outage::Untrusted, Outage::Unsuitable),
         _ => Outage::NoTls,
     }
 }

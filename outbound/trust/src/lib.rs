@@ -2,6 +2,7 @@
 //!
 //! A certificate is accepted if it has a chain to one of the [`Authorities`], or, as in Go, if it is one of them.
 
+mod defect;
 #[cfg(test)]
 mod tests;
 mod verifier;
@@ -13,6 +14,8 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+
+pub use self::defect::Defect;
 
 /// The certificates that a client trusts.
 #[derive(Debug)]

@@ -103,6 +103,39 @@ fn issued_certificate_is_trusted_by_its_issuer_or_by_itself() {
 }
 
 #[test]
+fn defects_of_an_issued_certificate_are_named() {
+    type Change = fn(&mut CertificateParams);
+    let cases: [(Change, Option<Defect>); 4] = [
+        (|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained), Some(Defect::Authority)),
+        (|params| params.extended_key_usages = vec![Usage::Any], Some(Defect::Usage)),
+        (
+            |params| {
+                // Certificate policies with the one policy 1.2.3.4.
+                let policies = vec![0x30, 7, 0x30, 5, 6, 3, 42, 3, 4];
+                params.custom_extensions.push(CustomExtension::from_oid_content(&[2, 5, 29, 32], policies));
+                params.custom_extensions[0].set_criticality(true);
+            },
+            Some(Defect::CriticalExtension),
+        ),
+        (|params| params.not_after = date_time_ymd(2020, 1, 1), None),
+    ];
+    let (issuer_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let authority = openssl_params().self_signed(&issuer_key).unwrap().pem();
+    let verifier = Authorities::from_pem(authority.as_bytes()).unwrap().into_verifier(&default_provider());
+    let issuer = Issuer::new(openssl_params(), issuer_key);
+    for (change, expected) in cases {
+        let mut params = CertificateParams::new(["bao.example".to_owned()]).unwrap();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "server");
+        change(&mut params);
+        let (issued, name) = (params.signed_by(&key, &issuer).unwrap(), "bao.example".try_into().unwrap());
+        let now = rustls::pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_700_000_000));
+        let verified = verifier.verify_server_cert(issued.der(), &[], &name, &[], now);
+        let Err(rustls::Error::InvalidCertificate(error)) = verified else { panic!("{expected:?}: {verified:?}") };
+        assert_eq!(Defect::of(&error), expected, "{error:?}");
+    }
+}
+
+#[test]
 fn pem_is_read_as_people_paste_it() {
     let pem = openssl_params().self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
     let indented: String = pem.lines().map(|line| format!("  {line} \r\n")).collect();

@@ -3,6 +3,8 @@
 use std::error::Error as _;
 use std::io;
 
+use keyward_trust::Defect;
+
 use crate::error::Fault;
 
 /// Returns whether `body` is Go's response to plain HTTP on a TLS port.
@@ -59,7 +61,8 @@ fn from_tls(error: &rustls::Error) -> Option<Fault> {
             Bad::Expired | Bad::ExpiredContext { .. } | Bad::NotValidYet | Bad::NotValidYetContext { .. } => {
                 Fault::Expired
             }
-            other => Fault::Other(other.to_string()),
+            other => Defect::of(other)
+                .map_or_else(|| Fault::Other(other.to_string()), |defect| Fault::UnsuitableCertificate(defect.text())),
         }),
         rustls::Error::InvalidMessage(_) => Some(Fault::PlainHttpPort),
         _ => None,

@@ -45,6 +45,8 @@ pub enum Fault {
     WrongName,
     /// The certificate has expired or is not yet valid.
     Expired,
+    /// The certificate cannot be a server's, for this reason.
+    UnsuitableCertificate(&'static str),
     /// TLS was used on a port that does not support it.
     PlainHttpPort,
     /// Plain HTTP was used on a port that speaks another protocol, most likely TLS.
@@ -78,6 +80,7 @@ impl fmt::Display for Unreachable {
             }
             Fault::WrongName => write!(f, "the certificate of {address} is for another name"),
             Fault::Expired => write!(f, "the certificate of {address} is not valid at this time"),
+            Fault::UnsuitableCertificate(why) => write!(f, "cannot trust {address}: {why}"),
             Fault::PlainHttpPort => write!(f, "{address} does not speak TLS"),
             Fault::NotHttp => write!(f, "{address} does not speak plain HTTP"),
             Fault::Other(text) => write!(f, "no response from {address}: {text}"),
