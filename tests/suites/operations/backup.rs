@@ -609,6 +609,35 @@ fn restores_the_newest_readable_version_and_undoes_no_deletion() {
 }
 
 #[test]
+fn a_pending_version_with_an_expiry_is_not_restored_if_deleting_it_is_denied() {
+    let dir = TempDir::new().unwrap();
+    let (mut node, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));
+    let mut client = node.client();
+    client.post("secret/metadata/prod/ending/a", &json!({ "max_versions": 5 })).expect(204);
+    let id = client.get("secret/aliases/prod/ending/a").expect(200).json()["data"]["secret_id"].take();
+    let pending = json!({ "value": "one", "status": "PENDING", "expiresAt": "2200-01-01T00:00:00Z" });
+    client.post(&format!("secrets/{}/versions", id.as_str().unwrap()), &pending).expect(201);
+    put(&mut client, "prod/ending/b", "one");
+    node.keyward("operator backup a.snap").unwrap();
+    for name in ["a", "b"] {
+        client.delete(&format!("secret/metadata/prod/ending/{name}")).expect(204);
+    }
+    let acl = r#"path "sys/restore/secrets" { capabilities = ["update"] }
+        path "secret/data/prod/*" { capabilities = ["create", "read", "update"] }"#;
+    let denying = format!("{acl}\npath \"secret/delete/prod/*\" {{ capabilities = [\"deny\"] }}");
+    let restore = "operator restore -path=secret/prod/ending a.snap";
+
+    node.token = token(&mut client, "denying", &denying, "service");
+    assert_contains(&node.keyward(restore).unwrap_err(), &["denied: its version expires", "1 restored, 1 denied"]);
+    client.get("secret/metadata/prod/ending/a").expect(404);
+    assert_eq!(get(&mut client, "prod/ending/b"), "one");
+
+    node.token = token(&mut client, "not-denying", acl, "service");
+    assert_contains(&node.keyward(restore).unwrap(), &["1 restored, 1 unchanged"]);
+    assert_eq!(get(&mut client, "prod/ending/a?version=1"), "one");
+}
+
+#[test]
 fn a_backup_passes_through_streams() {
     let dir = TempDir::new().unwrap();
     let (node, _) = Node::with_secret(&dir, "old", "key_file", &json!({}));

@@ -169,6 +169,7 @@ fn a_backup_goes_to_s3_in_parts_and_is_restored_from_there() {
     node.ok(&["operator", "backup", "-s3-object", object]);
     assert_eq!(files(&minio.objects("named")), ["a&b.tar.gz".to_owned()].into());
     node.ok(&["operator", "rehearse", "-key-file", &node.key_file(), object]);
+    assert!(node.ok(&["operator", "raft", "snapshot", "inspect", object]).contains(object));
     assert!(node.refused(&["operator", "backup", object]).contains("while the object `named/a&b.tar.gz` exists"));
     assert!(node.ok(&["operator", "backup", prefix]).contains("vault.snapshot/keyward-"));
 

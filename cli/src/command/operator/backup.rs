@@ -14,7 +14,7 @@ use keyward_model::text::printable;
 use keyward_sdk::Client;
 use serde_json::{Value, json};
 
-use super::destination::Settings;
+use super::destination::{Settings, is_location};
 use crate::command::Session;
 use crate::error::CliError;
 
@@ -34,11 +34,13 @@ pub(crate) struct Backup {
 /// Arguments of `operator raft snapshot inspect`.
 #[derive(Args, Debug)]
 pub(crate) struct Inspect {
-    /// The backup, or `-` for standard input
+    /// The backup, `-` for standard input, or a directory or s3://bucket/prefix for its newest backup
     file: PathBuf,
     /// Also check that this key file decrypts it
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
+    #[command(flatten)]
+    settings: Settings,
 }
 
 /// Makes a backup.
@@ -63,11 +65,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliEr
 /// Checks a backup without a server, and shows its summary.
 ///
 /// # Errors
-/// The backup is invalid, or the key file does not open it.
+/// The backup cannot be fetched or is invalid, or the key file does not open it.
 pub(crate) fn inspect(session: &mut Session, arguments: &Inspect) -> Result<(), CliError> {
     file::check_one_reader(&arguments.file, arguments.key_file.as_deref())?;
-    let name = arguments.file.to_string_lossy();
-    let summary = check(&arguments.file, &name)?;
+    // A stream is read only once here, so it needs no temporary copy.
+    let fetched = match arguments.file.to_str().filter(|source| is_location(source)) {
+        Some(source) => Some(arguments.settings.fetch(&session.client_with(None)?.plain(), source)?),
+        None => None,
+    };
+    let name = fetched.as_ref().map_or_else(|| arguments.file.display().to_string(), |fetched| fetched.name.clone());
+    let summary = check(fetched.as_ref().map_or(&arguments.file, |fetched| &fetched.path), &name)?;
     show(session, &name, &summary)?;
     let Some(key_file) = &arguments.key_file else { return Ok(()) };
     keys::read_keys(&summary.manifest, Some(key_file))?;

@@ -1,4 +1,4 @@
-//! Directories and S3 buckets as destinations of `backup` and as sources of `restore` and `rehearse`.
+//! Directories and S3 buckets as destinations of `backup` and as sources of `restore`, `rehearse` and `inspect`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -202,11 +202,16 @@ fn hiding_object(destination: &Destination, file: &str) -> Option<String> {
     parents.find(|parent| is_listed(parent) == Some(true))
 }
 
+/// Whether `text` names a directory or a URL, and not a local file or a stream.
+pub(super) fn is_location(text: &str) -> bool {
+    text != "-" && (text.contains("://") || text.ends_with('/') || Path::new(text).is_dir())
+}
+
 /// A folder or a prefix, with the object in it if one is named. `None` for a local file.
 ///
 /// No ending but `.snap` may imply an object: a job that uses such a URL as a prefix would overwrite its last backup.
 fn parse(text: &str, is_object: bool) -> Result<Option<(Location, Option<String>)>, CliError> {
-    if text == "-" || (!text.contains("://") && !text.ends_with('/') && !Path::new(text).is_dir()) {
+    if !is_location(text) {
         return Ok(None);
     }
     let location = Location::try_from(text.to_owned()).map_err(|why| CliError::Usage(why.into()))?;
