@@ -11,6 +11,9 @@ use crate::{SecretData, lenient};
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct SecretVersion {
+    /// Whether the version is past its expiry, so that it cannot be undeleted. Only Keyward sets it.
+    #[serde(deserialize_with = "lenient")]
+    pub expired: bool,
     /// The value; `None` if the version is deleted or destroyed.
     #[serde(deserialize_with = "lenient")]
     pub data: Option<SecretData>,

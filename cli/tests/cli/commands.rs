@@ -871,3 +871,15 @@ fn permission_error_shows_the_server_hint() {
         "may not read `secret/data/app/db`\n  needs the purpose `charge`\n  why: `keyward authz explain ev_1`\n";
     assert!(run.err.contains(startup), "{}", run.err);
 }
+
+#[test]
+fn undelete_is_not_suggested_for_an_expired_version() {
+    let metadata = json!({"version": 1, "deletion_time": "2020-01-01T00:00:00Z"});
+    let server = Responder::start().on("GET /v1/sys/internal/ui/mounts/secret/a", 200, preflight("secret/", "2")).on(
+        "GET /v1/secret/data/a",
+        404,
+        json!({"data": {"data": null, "expired": true, "metadata": metadata}}),
+    );
+    let run = server.run(&["kv", "get", "secret/a"], "");
+    assert!(run.err.contains("an expired version cannot") && !run.err.contains("undelete"), "{}", run.err);
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use keyward_model::Timestamp;
 
-use super::{Deletion, LifecycleError, SecretRecord, Version};
+use super::{Deletion, LifecycleError, SecretRecord, Status, Version};
 
 impl SecretRecord {
     /// Ends a new version at `at`, or when `delete_version_after` deletes it if that is earlier.
@@ -28,6 +28,15 @@ impl SecretRecord {
         let mut versions = numbers.iter().filter_map(|number| self.version(u64::try_from(*number).ok()?));
         versions.find(|version| version.is_expired(now)).map_or(Ok(()), |it| Err(LifecycleError::Expired(it.number)))
     }
+
+    /// Returns the expired version that keeps an undelete from making the secret readable: the current one, or the
+    /// newest if no other kind is left. Other expired versions must not block the undelete for good.
+    pub(super) fn expired_as_a_whole(&self, now: Timestamp) -> Option<u64> {
+        let kept = || self.versions.iter().filter(|version| version.status != Status::Destroyed);
+        let are_all_expired = kept().all(|version| version.is_expired(now));
+        let expired = kept().filter(|version| version.is_expired(now)).map(|version| version.number);
+        expired.filter(|number| are_all_expired || *number == self.current_number()).max()
+    }
 }
 
 impl Version {
@@ -49,7 +58,7 @@ mod tests {
     use keyward_model::Id;
 
     use super::*;
-    use crate::{Demote, Expected, KvConfig, NewVersion, Resolution, Scope, Selector, Status};
+    use crate::{Demote, Expected, KvConfig, NewVersion, Resolution, Scope, Selector};
 
     fn at(seconds: i64) -> Timestamp {
         Timestamp(0).plus_seconds(seconds)
@@ -74,6 +83,26 @@ mod tests {
     }
 
     #[test]
+    fn undelete_of_a_secret_fails_only_if_its_current_version_has_expired() {
+        let config = KvConfig::default();
+        let mut record = expiring(&config);
+        record.write(&config, None, NewVersion { status: Status::Current, blob: 2, created_by: None }, at(0)).unwrap();
+        record.expire(2, at(200));
+        record.soft_delete(Scope::Secret, at(10)).unwrap();
+        record.soft_undelete(Scope::Secret, &config, at(100)).unwrap();
+        assert!(matches!(record.resolve(Selector::Current, at(100)), Resolution::Live(_)));
+        assert!(matches!(record.resolve(Selector::Version(1), at(100)), Resolution::Deleted(_)));
+
+        record
+            .write(&config, None, NewVersion { status: Status::Pending, blob: 3, created_by: None }, at(100))
+            .unwrap();
+        record.soft_delete(Scope::Secret, at(110)).unwrap();
+        let before = record.clone();
+        assert_eq!(record.soft_undelete(Scope::Secret, &config, at(200)), Err(LifecycleError::Expired(2)));
+        assert_eq!(record, before);
+    }
+
+    #[test]
     fn nothing_postpones_or_reverts_an_expiry() {
         let config = KvConfig::default();
         let mut record = expiring(&config);
@@ -84,7 +113,7 @@ mod tests {
         let (before, expired) = (record.clone(), Err(LifecycleError::Expired(1)));
         let expected = Expected { version: None, revision: None };
         assert!(!record.undelete(&config, &[1], at(100)));
-        assert_eq!(record.soft_undelete(Scope::Secret, &config, at(100)), Ok(()));
+        assert_eq!(record.soft_undelete(Scope::Secret, &config, at(100)), expired);
         assert_eq!(record.soft_undelete(Scope::Version(1), &config, at(100)), expired);
         assert_eq!(record.promote(1, expected, Demote::Previous(None), at(100)), expired);
         assert_eq!(record.set_alias("next", 1, expected, at(100)), expired);

@@ -282,6 +282,9 @@ impl SecretRecord {
                 return Err(LifecycleError::Expired(number));
             }
         }
+        if let Some(number) = self.expired_as_a_whole(now).filter(|_| scope == Scope::Secret) {
+            return Err(LifecycleError::Expired(number));
+        }
         let numbers = self.numbers(scope);
         self.undelete(config, &numbers, now);
         Ok(())

@@ -34,6 +34,13 @@ pub fn read(out: &mut Vec<u8>, value: Option<&[u8]>, of: &Version, record: &Secr
     out.push(b'}');
 }
 
+/// Writes the response to a read of an expired version, which tells a client that no undelete brings it back.
+pub fn expired(out: &mut Vec<u8>, of: &Version, record: &SecretRecord) {
+    out.extend_from_slice(b"{\"data\":null,\"expired\":true,\"metadata\":");
+    version(out, of, record);
+    out.push(b'}');
+}
+
 /// Writes the response to a subkeys read. `tree` is from [`super::subkeys::of`], or `None` if the version is deleted or
 /// destroyed.
 pub fn subkeys(out: &mut Vec<u8>, tree: Option<&[u8]>, of: &Version, record: &SecretRecord) {

@@ -224,6 +224,7 @@ fn describe(session: &mut Session, location: &SecretPath, data: &SecretVersion) 
     // A version stays readable until its deletion time.
     let end = match deleted {
         "" => String::new(),
+        time if data.expired => format!(", expired and deleted as of {time}"),
         time if is_gone => format!(", deleted as of {time}"),
         time => format!(", to be deleted at {time}"),
     };
@@ -236,7 +237,11 @@ fn describe(session: &mut Session, location: &SecretPath, data: &SecretVersion) 
             .collect();
         session.output.print_status(&labels.join(" "))?;
     }
-    if is_gone {
+    if data.expired {
+        session
+            .output
+            .hint(&format!("an expired version cannot be brought back; write a new one: keyward kv put {name}"));
+    } else if is_gone {
         session.output.hint(&format!("bring it back: keyward kv undelete -versions={version} {name}"));
     }
     Ok(())

@@ -107,6 +107,9 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     if old.metadata.destroyed {
         return Err(gone("was destroyed", None));
     }
+    if old.expired {
+        return Err(gone("has expired", None));
+    }
     // Check the value, not the deletion time, which may be in the future.
     let Some(data) = old.data else {
         let undo = format!("first: `keyward kv undelete -versions={wanted} {}`", location.name());

@@ -291,7 +291,11 @@ fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
         ApiResponse::json(out)
     } else {
         let mut out = Vec::with_capacity(192);
-        render::read(&mut out, None, &version, &record);
+        if version.is_expired(context.worker.app.barrier.effective_now()) {
+            render::expired(&mut out, &version, &record);
+        } else {
+            render::read(&mut out, None, &version, &record);
+        }
         ApiResponse::raw(404, out)
     };
     Ok(context.with_parameter_warnings(response, &DATA_READ))

@@ -92,8 +92,11 @@ fn expiry_ends_a_version_and_its_copies_on_every_route() {
             assert_eq!(root(200, &format!("GET secrets/prod/{path}"), Value::Null).await["expiresAt"], SOON);
         }
 
+        assert_eq!(root(404, "GET secret/data/prod/b", Value::Null).await["data"].get("expired"), None);
+
         clock.advance(100);
-        root(204, &format!("POST {secret}/undelete"), Value::Null).await;
+        assert_eq!(root(404, "GET secret/data/prod/a", Value::Null).await["data"]["expired"], true);
+        root(409, &format!("POST {secret}/undelete"), Value::Null).await;
         root(409, &format!("POST {secret}/versions/1/undelete"), Value::Null).await;
         root(400, "POST secret/undelete/prod/a", json!({ "versions": [1] })).await;
         for target in ["a", "a?version=1", "a?alias=blue", "c"] {
