@@ -57,12 +57,21 @@ pub struct ItemError {
     /// The stable code.
     #[serde(deserialize_with = "lenient")]
     pub code: Option<String>,
+    /// What is wrong with it.
+    #[serde(deserialize_with = "lenient")]
+    pub detail: Option<String>,
 }
 
 impl Problem {
     /// Reads a body; `None` if it is not a problem document of Keyward.
     pub fn from_body(body: &Value) -> Option<Self> {
         Some(decode::<Self>(body)).filter(|problem| problem.kind.starts_with(PROBLEM_TYPE_PREFIX))
+    }
+
+    /// The most specific text. A batch has its detail in the item that gave it its code.
+    fn into_message(self) -> Option<String> {
+        let item = self.errors.into_iter().find(|item| item.code == self.code);
+        self.detail.or(item.and_then(|item| item.detail)).or(self.title)
     }
 }
 
@@ -72,7 +81,7 @@ pub fn messages(body: &Value) -> Vec<String> {
     if !errors.is_empty() {
         return errors;
     }
-    warnings.extend(Problem::from_body(body).and_then(|problem| problem.detail.or(problem.title)));
+    warnings.extend(Problem::from_body(body).and_then(Problem::into_message));
     warnings
 }
 

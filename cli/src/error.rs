@@ -8,7 +8,7 @@ use std::path::Path;
 
 use keyward_sdk::{Authority, Fault, Refusal, Unreachable, describe_io, is_loopback};
 
-pub(crate) use self::refusal::{lower, server_hints};
+pub(crate) use self::refusal::{lacks_mount, lower, server_hints};
 
 /// The failure of a command.
 #[derive(Debug)]
@@ -127,6 +127,7 @@ fn unreachable_hints(unreachable: &Unreachable) -> Vec<String> {
             from,
         ],
         Fault::Expired => vec!["check this machine's clock, then the certificate's dates".into()],
+        Fault::UnsuitableCertificate(_) => vec!["have a new certificate issued for the server".into()],
         Fault::PlainHttpPort => {
             vec![format!("that port speaks plain HTTP; you probably mean --address {}", swapped("http")), from]
         }
@@ -158,6 +159,7 @@ mod tests {
             ("https://host:8200", Fault::ConnectionRefused, "is the server running there?"),
             ("https://host:8200", Fault::UnknownAuthority, "--ca-cert"),
             ("https://host:8200", Fault::PlainHttpPort, "--address http://host:8200"),
+            ("https://host:8200", Fault::UnsuitableCertificate("why"), "a new certificate"),
             ("https://host:8200", Fault::Timeout, "KEYWARD_ADDR"),
         ] {
             let unreachable = Unreachable {

@@ -6,7 +6,7 @@ use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, escape};
 use keyward_model::text::printable;
-use keyward_sdk::Client;
+use keyward_sdk::{Client, Error};
 
 use super::trim;
 use crate::error::CliError;
@@ -74,10 +74,10 @@ impl Parts {
     /// Like [`Parts::uri`], but looks up the scheme of the mount.
     ///
     /// # Errors
-    /// As [`Parts::uri`].
+    /// As [`Parts::uri`] and [`with_mount_scheme`].
     pub(crate) fn uri_at(&self, client: &Client, name: &str) -> Result<SecretUri, CliError> {
         let uri = self.uri(name)?;
-        Ok(read(&with_mount_scheme(client, name, uri.to_string())).unwrap_or(uri))
+        Ok(read(&with_mount_scheme(client, name, uri.to_string())?).unwrap_or(uri))
     }
 
     /// The text of the URI, without the key and version flags.
@@ -112,13 +112,37 @@ impl Parts {
 
 /// Gives a URI built from `name` the scheme of its mount, which differs for external stores. An explicit URI is
 /// unchanged.
-pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> String {
-    let Some(rest) = uri.strip_prefix(OWN).filter(|_| !name.contains("://")) else { return uri };
-    let mount = rest.split('/').next().unwrap_or_default();
-    // Ignore errors: the actual request reports a missing permission.
-    let response = client.plain().get(&format!("{MOUNT_LOOKUP}{mount}"), &[]).ok().flatten();
-    let scheme = response.and_then(|response| response.data::<MountInfo>()?.scheme);
-    scheme.map_or_else(|| uri.clone(), |scheme| format!("{scheme}://{rest}"))
+///
+/// # Errors
+/// The name is in a mount that no URI can name, and the token may know of that mount.
+pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> Result<String, CliError> {
+    let Some(rest) = uri.strip_prefix(OWN).filter(|_| !name.contains("://")) else { return Ok(uri) };
+    let look_up = |path: &str| {
+        let response = client.plain().get(&format!("{MOUNT_LOOKUP}{path}"), &[]);
+        response.map(|response| response.and_then(|response| response.data::<MountInfo>()))
+    };
+    // Errors are ignored: the actual request reports a missing permission or mount.
+    match look_up(rest.split('/').next().unwrap_or_default()) {
+        Ok(Some(MountInfo { scheme: Some(scheme), .. })) => return Ok(format!("{scheme}://{rest}")),
+        Err(Error::Refused(refusal)) if refusal.status == 403 => {
+            let path = plain(rest.split(['#', '?']).next().unwrap_or_default());
+            if let Ok(Some(mount)) = look_up(trim(&path))
+                && trim(&mount.path).contains('/')
+            {
+                return Err(slash_in_mount(trim(&mount.path)));
+            }
+        }
+        _ => {}
+    }
+    Ok(uri)
+}
+
+fn slash_in_mount(mount: &str) -> CliError {
+    let mount = printable(mount);
+    CliError::Absent(
+        format!("the mount `{mount}/` has a slash in its name, so its secrets have no URI, which this command needs"),
+        Some(format!("`keyward kv get` and `put` work there; to rename it: `keyward secrets move {mount} NAME`")),
+    )
 }
 
 /// Escapes `text` for a URI.
@@ -171,9 +195,9 @@ pub(crate) fn folder_or_one(name: &str) -> Result<String, CliError> {
 /// Like [`folder_or_one`], but looks up the scheme of the mount.
 ///
 /// # Errors
-/// As [`folder_or_one`].
+/// As [`folder_or_one`] and [`with_mount_scheme`].
 pub(crate) fn folder_or_one_at(client: &Client, name: &str) -> Result<String, CliError> {
-    Ok(with_mount_scheme(client, name, folder_or_one(name)?))
+    with_mount_scheme(client, name, folder_or_one(name)?)
 }
 
 /// The resource of an action: a folder for `list`, otherwise one secret.

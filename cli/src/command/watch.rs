@@ -41,8 +41,7 @@ pub(crate) struct Arguments {
 /// The first connection fails, the server rejects the request, or the output cannot be written.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let client = session.client()?;
-    let to_location = |name| secret::folder_or_one(name).map(|uri| secret::with_mount_scheme(&client, name, uri));
-    let prefix = arguments.name.as_deref().map(to_location).transpose()?;
+    let prefix = arguments.name.as_deref().map(|name| secret::folder_or_one_at(&client, name)).transpose()?;
     let client = client.plain();
     let mut query: Vec<(&str, &str)> = prefix.iter().map(|prefix| ("prefix", prefix.as_str())).collect();
     query.extend(arguments.types.as_deref().map(|types| ("types", types)));

@@ -6,7 +6,7 @@ use keyward_api::mounts::MOUNT_LOOKUP;
 use keyward_sdk::{Refusal, TokenSent};
 
 use self::details::explain_problem;
-pub(crate) use self::details::{lower, server_hints};
+pub(crate) use self::details::{lacks_mount, lower, server_hints};
 use crate::rule;
 
 /// The hint for keys that may belong to another seal than the one that was tried.

@@ -185,4 +185,28 @@ fn secrets_are_found_copied_and_moved() {
     assert!(over.contains("3 whose current version is deleted"), "{over}");
     let inside = run(&["kv", "copy", "-r", "team/app", "team/app/new"]).expect(1).err;
     assert!(inside.contains("choose another destination"), "{inside}");
+
+    run(&["secrets", "enable", "-path=x/y", "-version=2", "kv"]).expect(0);
+    let (no_mount, slash) = ("there is no mount of this name", "the mount `x/y/` has a slash in its name");
+    for (line, cause) in [
+        ("kv copy team/db none/db", no_mount),
+        ("kv move none/db team/new", no_mount),
+        ("kv copy -r team none", no_mount),
+        ("kv copy team/db x/y/db", slash),
+        ("kv move -r x/y team/new", slash),
+        ("kv search db x/y", slash),
+        ("grant create x/y/db", slash),
+        ("kv copy team/db team/db", "are the same secret"),
+        ("kv move team/db team/db", "are the same secret"),
+    ] {
+        let refused = run(&line.split(' ').collect::<Vec<_>>()).expect(2).err;
+        assert!(refused.contains(cause), "{line}: {refused}");
+    }
+    let nobody = run(&["token", "create", "-policy=default", "-field=token"]).expect(0).out;
+    for mount in ["team", "none", "x/y"] {
+        let (from, to) = (format!("{mount}/db"), format!("{mount}/new"));
+        let variables = [("KEYWARD_ADDR", address.as_str()), ("KEYWARD_TOKEN", nobody.trim())];
+        let refused = Run::of(home, &["kv", "copy", &from, &to], "", &variables).expect(2).err;
+        assert!(refused.starts_with("error: the token may not do this") && !refused.contains("mount"), "{refused}");
+    }
 }

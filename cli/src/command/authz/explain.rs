@@ -42,7 +42,7 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
         json!({"decision_id": arguments.name})
     } else {
         let uri = secret::target(&arguments.parts, &arguments.name, &arguments.action)?;
-        let uri = secret::with_mount_scheme(&session.client()?, &arguments.name, uri);
+        let uri = secret::with_mount_scheme(&session.client()?, &arguments.name, uri)?;
         let mut body = json!({"uri": uri, "action": arguments.action});
         for (name, value) in [("subject", &arguments.subject), ("purpose", &arguments.purpose)] {
             if let Some(value) = value {

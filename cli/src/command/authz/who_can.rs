@@ -30,7 +30,7 @@ pub(crate) struct WhoCan {
 pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliError> {
     let uri = secret::target(&arguments.parts, &arguments.name, &arguments.action)?;
     let client = session.client()?.plain();
-    let uri = secret::with_mount_scheme(&client, &arguments.name, uri);
+    let uri = secret::with_mount_scheme(&client, &arguments.name, uri)?;
     let mut body = json!({"uri": uri, "action": arguments.action});
     if let Some(purpose) = &arguments.purpose {
         body["purpose"] = json!(purpose);

@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use super::store::{GrantStore, StoredGrant};
 use super::{Purpose, display, now, seconds, secret};
 use crate::command::Session;
-use crate::error::{CliError, server_hints};
+use crate::error::{CliError, lacks_mount, server_hints};
 use crate::output::{Format, Sink, cell, duration, text_cell};
 
 /// Arguments of `grant create`.
@@ -87,11 +87,10 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
     let handles = Handles::of(session, arguments.show_handle)?;
     let sender = arguments.bind.then(DpopSigner::generate).transpose()?.map(Arc::new);
     let client = session.client()?.plain().with_dpop(sender.clone());
-    let uris = uris
-        .into_iter()
-        .zip(&arguments.names)
-        .map(|(uri, name)| secret::read(&secret::with_mount_scheme(&client, name, uri.to_string())).unwrap_or(uri));
-    let uris: Vec<_> = uris.collect();
+    let uris = uris.into_iter().zip(&arguments.names).map(|(uri, name)| {
+        Ok(secret::read(&secret::with_mount_scheme(&client, name, uri.to_string())?).unwrap_or(uri))
+    });
+    let uris = uris.collect::<Result<Vec<_>, CliError>>()?;
     for uri in uris.iter().filter(|uri| uri.path().starts_with("data/")) {
         let hint = "is taken literally; secret names omit the `data/` of Vault's API paths";
         session.output.hint(&format!("note: `{}` {hint}", secret::name(uri)));
@@ -290,7 +289,7 @@ fn refused(error: CliError, uris: &[SecretUri], action: &str) -> CliError {
     let denied: Vec<_> = refusal.details.items.iter().filter_map(|(at, _)| uris.get(*at)).collect();
     let denied = if denied.is_empty() { uris.iter().collect() } else { denied };
     let is_denial = refusal.is("ACCESS_DENIED") || !refusal.details.items.is_empty();
-    if refusal.status != 403 || !is_denial {
+    if refusal.status != 403 || !is_denial || lacks_mount(&refusal) {
         return CliError::Refused(refusal);
     }
     let names: Vec<_> = denied.iter().map(|uri| format!("`{}`", secret::name(uri))).collect();

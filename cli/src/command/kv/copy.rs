@@ -101,7 +101,9 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
     if !result.is_done() {
         let hint = match result.code.as_deref() {
             Some("SECRET_NOT_FOUND") => Some(format!("for a folder: keyward kv {} -r {from} {to}", action.to_do)),
-            Some("SECRET_VERSION_DELETED") => Some(format!("keyward kv undelete brings versions of {from} back")),
+            Some("SECRET_VERSION_DELETED") => {
+                Some(format!("keyward kv undelete brings versions of {from} back, unless they have expired"))
+            }
             _ => None,
         };
         return Err(CliError::Absent(format!("{from} was not {}: {}", action.did, why(result)), hint));
@@ -126,6 +128,11 @@ fn why(result: &OperationResult) -> String {
     }
     if result.code.as_deref() == Some("PROVIDER_NOT_SUPPORTED") && !result.detail.is_empty() {
         return format!("{}{stage}", result.detail);
+    }
+    if result.code.as_deref() == Some("TENANT_MOUNT_MISMATCH") {
+        return format!(
+            "there is no mount of this name whose secrets you can use here; see `keyward secrets list`{stage}"
+        );
     }
     format!("{}{detail}{stage}", result.title)
 }

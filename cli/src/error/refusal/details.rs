@@ -13,9 +13,16 @@ pub(crate) fn server_hints(refusal: &Refusal) -> Vec<String> {
     refusal.details.hint.iter().map(|hint| printable(hint)).chain(decision).collect()
 }
 
+/// Whether each rejected item of a batch names no usable mount. The batch as a whole then says `ACCESS_DENIED`.
+pub(crate) fn lacks_mount(refusal: &Refusal) -> bool {
+    let items = &refusal.details.items;
+    !items.is_empty() && items.iter().all(|(_, code)| code == "TENANT_MOUNT_MISMATCH")
+}
+
 /// Explains a problem document whose code is more specific than its status.
 pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)> {
     let code = refusal.details.code.as_deref().filter(|_| refusal.details.is_problem)?;
+    let code = if lacks_mount(refusal) { "TENANT_MOUNT_MISMATCH" } else { code };
     let server_message = refusal.errors.join("; ");
     Some(match (code, &refusal.token) {
         ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::Yes(origin)) => {
