@@ -29,8 +29,8 @@ pub(super) fn context_tag(value: &Any<'_>) -> Option<u32> {
     (value.class() == Class::ContextSpecific).then_some(value.tag().0)
 }
 
-/// Returns the encoded OID and the value of each attribute of a distinguished name. `x509_parser` would stop at an empty
-/// or malformed part without an error, and so report an earlier common name as the last.
+/// Returns the encoded OID and the value of each attribute of a distinguished name. `x509_parser` stops at an empty or
+/// malformed part without an error, and so reports an earlier common name as the last. Such a name gives `None` here.
 pub(super) fn attributes(name: &[u8]) -> Option<Vec<(&[u8], Any<'_>)>> {
     let mut attributes = Vec::new();
     for part in sequence(name)? {

@@ -12,11 +12,12 @@ use serde::Deserialize;
 use super::*;
 
 /// The cases whose verdict is deliberately not that of Go. docs/reference/logins.md lists them for users.
-const DIFFERENCES: [(&str, &str); 9] = [
+const DIFFERENCES: [(&str, &str); 10] = [
     ("CA with RSA of 1024 bits", "the key is too weak"),
     ("CA with P-224", "the key is too weak"),
     ("intermediate with an empty key usage", "it lacks keyCertSign"),
     ("root of version 1", "it cannot be told from a client's certificate of version 1"),
+    ("common name after an empty part", "RFC 5280 allows no empty part, and parsers disagree about the rest"),
     ("600 names under 600 constraints", "NAME_COMPARISONS_MAX"),
     ("negative serial number", "earlier releases accept it, and it is harmless"),
     ("PrintableString with an underscore", "earlier releases accept it, and it is harmless"),
