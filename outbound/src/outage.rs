@@ -84,8 +84,15 @@ impl Outage {
         match self {
             Self::Unreachable | Self::UnknownName | Self::ResolverTimeout => true,
             Self::HandshakeTimeout | Self::HandshakeClosed | Self::Closed => true,
-            Self::Proxy(Proxy::UnknownName | Proxy::UnresolvedDestination | Proxy::Unreachable) => true,
-            Self::Proxy(Proxy::Timeout | Proxy::NotHttp | Proxy::Gateway) => true,
+            Self::Proxy(fault) => matches!(
+                fault,
+                Proxy::UnknownName
+                    | Proxy::UnresolvedDestination
+                    | Proxy::Unreachable
+                    | Proxy::Timeout
+                    | Proxy::NotHttp
+                    | Proxy::Gateway
+            ),
             _ => false,
         }
     }

@@ -118,7 +118,7 @@ impl<'t> Editor<'t> {
             let Some((map, member)) = chain.iter().find(|(map, _)| map.members.len() > 1).or(chain.last()) else {
                 return Ok(());
             };
-            return self.rearrange(map, |other| other.name != member.name, Vec::new());
+            return self.rearrange(map, |other| other.name != member.name, &[]);
         }
         if let Some((_, Member { value: Node::Map(secret), .. })) = chain.first() {
             return self.update(secret, entries);
@@ -132,7 +132,7 @@ impl<'t> Editor<'t> {
             concat(&[key.expose(), ":", &separator, join(&members, &separator).expose()])
         };
         // A member of this name is an empty placeholder.
-        self.rearrange(folder, |member| member.name != name, vec![secret])
+        self.rearrange(folder, |member| member.name != name, &[secret])
     }
 
     fn update(&mut self, secret: &Map<'_>, entries: &Entries) -> Result<(), Fault> {
@@ -144,8 +144,8 @@ impl<'t> Editor<'t> {
             }
         }
         let known: BTreeSet<&str> = secret.members.iter().map(|member| &*member.name).collect();
-        let added = entries.iter().filter(|(name, _)| !known.contains(name.as_str())).map(entry).collect();
-        self.rearrange(secret, |member| entries.contains_key(&*member.name), added)
+        let added: Vec<_> = entries.iter().filter(|(name, _)| !known.contains(name.as_str())).map(entry).collect();
+        self.rearrange(secret, |member| entries.contains_key(&*member.name), &added)
     }
 
     fn replace(&mut self, old: &Scalar<'_>, new: &str) {
@@ -160,10 +160,10 @@ impl<'t> Editor<'t> {
         &mut self,
         map: &Map<'_>,
         keep: impl Fn(&Member<'_>) -> bool,
-        added: Vec<Secret<String>>,
+        added: &[Secret<String>],
     ) -> Result<(), Fault> {
         if let Some(inside) = &map.inside {
-            return self.rearrange_in_braces(map, inside.start, keep, &added);
+            return self.rearrange_in_braces(map, inside.start, keep, added);
         }
         let (text, indentation) = (self.text, self.indentation(map));
         let line = |content: &str| concat(&[indentation, content, self.line_break]);

@@ -58,11 +58,14 @@ impl Map<'_> {
     }
 }
 
+/// A member's name and where it is written, while its value is being read.
+type Name<'a> = (Cow<'a, str>, Range<usize>);
+
 /// Returns the top map of a text that [`Tree`](super::Tree) accepts and that ends with a line break. It has no members
 /// if the text has none. `None` for rare forms, such as `? name`.
 pub(super) fn read(text: &str) -> Option<Map<'_>> {
     let mut offsets = Offsets { text, at: 0, line: 1, column: 0 };
-    let mut open: Vec<(Map<'_>, Option<(Cow<'_, str>, Range<usize>)>)> = Vec::new();
+    let mut open: Vec<(Map<'_>, Option<Name<'_>>)> = Vec::new();
     for event in Parser::new_from_str(text) {
         let (event, span) = event.ok()?;
         let value = match event {

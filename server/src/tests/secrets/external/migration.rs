@@ -186,7 +186,8 @@ fn settings_that_the_store_withholds_are_reported() {
 async fn set_member_format(worker: &Rc<Worker>, known: u32) {
     let audit_context = RefCell::new(AuditContext::for_server(&worker.app.barrier));
     let write = |draft: &mut Draft<'_>| -> Result<(), Refusal> {
-        rows::put_node(draft, 2, &NodeRow { format: Some(known), ..NodeRow::sample(2, "old") })?;
+        let member = NodeRow { name: "old".into(), format: Some(known), ..NodeRow::sample(2, "old:8201") };
+        rows::put_node(draft, 2, &member)?;
         let row = br#"{"name":"default","format":5}"#;
         Ok(draft.put(Table::Tenants, &Tenant::DEFAULT.key(), Columns::default(), row)?)
     };
