@@ -634,7 +634,8 @@ fn a_pending_version_with_an_expiry_is_not_restored_if_deleting_it_is_denied() {
 
     node.token = token(&mut client, "not-denying", acl, "service");
     assert_contains(&node.keyward(restore).unwrap(), &["1 restored, 1 unchanged"]);
-    assert_eq!(get(&mut client, "prod/ending/a?version=1"), "one");
+    let restored = client.get("secret/data/prod/ending/a?version=1").expect(200).json();
+    assert_eq!(restored["data"]["data"]["value"], "one");
 }
 
 #[test]
