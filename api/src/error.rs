@@ -57,7 +57,7 @@ pub struct ItemError {
     /// The stable code.
     #[serde(deserialize_with = "lenient")]
     pub code: Option<String>,
-    /// What is wrong with it.
+    /// The defect, in words.
     #[serde(deserialize_with = "lenient")]
     pub detail: Option<String>,
 }

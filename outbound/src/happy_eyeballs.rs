@@ -15,7 +15,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Returns the result of the first attempt that succeeds, and cancels the others.
 ///
 /// # Errors
-/// That of the last attempt, if all fail.
+/// The error of the last attempt, if all fail.
 pub(crate) async fn race<T, F: Future<Output = Result<T, Outage>>>(
     addresses: &[SocketAddr],
     attempt: impl Fn(SocketAddr) -> F,

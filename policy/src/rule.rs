@@ -24,7 +24,7 @@ pub struct Policy {
     pub expires: Option<Timestamp>,
     /// Whether the text could not be parsed. Its denials are unknown, so a token with this policy is denied everything.
     pub unreadable: bool,
-    /// What the text uses of the features that Keyward lacks.
+    /// The features in the text that Keyward lacks.
     pub foreign: ForeignFeatures,
 }
 

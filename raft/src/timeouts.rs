@@ -50,7 +50,7 @@ struct Peer {
     denial: Option<&'static str>,
 }
 
-/// What a node knows about its link to a member.
+/// The status of this node's link to a member.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LinkStatus {
     /// The round trip, or `None` while the member is unreachable.

@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use super::text::Text;
 use super::{NESTING_MAX, VALUE_BYTES_MAX};
 
-/// What each value adds to a size, besides its text.
+/// The size of a value without its text.
 const ITEM_BYTES: usize = 32;
 
 #[derive(Clone)]

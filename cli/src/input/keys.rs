@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 use super::Text;
 use crate::error::CliError;
 
-/// What a seal is opened with.
+/// The kind of secret that opens a seal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     /// Unseal shares, or the key of a key file.

@@ -12,7 +12,7 @@ use super::{Bucket, Element};
 /// Maximum number of pages in a listing, with up to 1,000 objects each.
 const PAGES_MAX: usize = 100;
 
-/// What a listing says about an object.
+/// An object in a listing.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Object {
     /// Its size.
@@ -21,7 +21,7 @@ pub struct Object {
     pub(super) etag: Option<String>,
 }
 
-/// Where a page begins.
+/// The start of a page.
 #[derive(PartialEq, Eq)]
 enum Cursor {
     Start,

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerCon
 
 use super::*;
 
-/// What `openssl req -x509 -addext subjectAltName=DNS:bao.example` makes.
+/// The certificate of `openssl req -x509 -addext subjectAltName=DNS:bao.example`.
 fn openssl_params() -> CertificateParams {
     let mut params = CertificateParams::new(["bao.example".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

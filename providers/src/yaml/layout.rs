@@ -1,4 +1,4 @@
-//! Where the names and values of a YAML text are, in bytes.
+//! The byte positions of the names and values in a YAML text.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -33,7 +33,7 @@ pub(super) struct Map<'t> {
 }
 
 impl Member<'_> {
-    /// Where its value ends.
+    /// The end of its value.
     pub(super) fn end(&self) -> usize {
         match &self.value {
             Node::Scalar(scalar) => scalar.written.end,

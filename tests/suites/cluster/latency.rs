@@ -5,15 +5,13 @@ use std::time::{Duration, Instant};
 use keyward_tests::cluster::Cluster;
 use keyward_tests::history::Operation;
 use keyward_tests::load::{self, Load, LoadHandle, Run, Targets};
-use keyward_tests::suite::SeededRng;
+use keyward_tests::suite::{self, SeededRng};
 use serde_json::Value;
 
 const ALL: [usize; 3] = [0, 1, 2];
 const SPIKE: Duration = Duration::from_secs(1);
 /// Operations that must succeed in each phase.
 const OPERATIONS_MIN: u64 = 30;
-/// The length of each measurement.
-const MEASURED: Duration = Duration::from_secs(30);
 
 #[test]
 fn cluster_forms_and_serves_at_300_ms() {
@@ -70,23 +68,25 @@ fn delay_that_sets_in_fails_no_request() {
     run.check_history("onset", OPERATIONS_MIN as usize);
 }
 
-/// Prints elections, reads, writes and the failover at each round trip. Slow links get a spike every ten seconds.
+/// Prints elections, reads, writes and the failover at each round trip. Slow links get a spike in each period.
 #[test]
-#[ignore = "a measurement of three minutes, for a quiet machine"]
-fn measure_round_trips() {
-    for round_trip_ms in [0, 80, 300] {
+fn slow_links_cause_no_election_and_a_silent_leader_is_replaced() {
+    let (round_trips_ms, periods, period): (&[u64], u32, _) =
+        if suite::long() { (&[0, 80, 300], 3, Duration::from_secs(10)) } else { (&[80], 1, Duration::from_secs(3)) };
+    let measured = period * periods;
+    for &round_trip_ms in round_trips_ms {
         let mut cluster = Cluster::behind_proxies(3, Duration::from_millis(round_trip_ms));
         let before = term(&cluster);
         let load = Load { clients: 16, ..Load::new("measure", &mut SeededRng::from_env("cluster, measure")) };
         let (run, spikes) = load::run(&Targets::new(&cluster, &ALL), &load, |watch| {
-            (0..3).filter(|_| run_a_third(&cluster, watch, round_trip_ms > 0)).count()
+            (0..periods).filter(|_| run_for(period, &cluster, watch, round_trip_ms > 0)).count()
         });
         let elections = term(&cluster) - before;
         let (leader, _) = cluster.await_leader(&ALL);
         cluster.pause(leader);
         let (_, failover) = cluster.await_leader(&cluster.others(&[leader]));
         eprintln!(
-            "cluster: {round_trip_ms} ms for {MEASURED:?}, {spikes} spikes: {elections} elections, {} failures; \
+            "cluster: {round_trip_ms} ms for {measured:?}, {spikes} spikes: {elections} elections, {} failures; \
              reads: {}; writes: {}; a silent leader is replaced after {failover:.2?}",
             run.failure_count(),
             describe(&run, |operation| !operation.is_write()),
@@ -97,13 +97,13 @@ fn measure_round_trips() {
     }
 }
 
-/// Lets the load run for a third of [`MEASURED`], after a spike if `spikes`. Returns `spikes`.
-fn run_a_third(cluster: &Cluster, watch: &LoadHandle, spikes: bool) -> bool {
+/// Lets the load run for `period`, after a spike if `spikes`. Returns `spikes`.
+fn run_for(period: Duration, cluster: &Cluster, watch: &LoadHandle, spikes: bool) -> bool {
     let began = Instant::now();
     if spikes {
         cluster.proxies().spike(SPIKE);
     }
-    while began.elapsed() < MEASURED / 3 {
+    while began.elapsed() < period {
         watch.progress(1);
     }
     spikes

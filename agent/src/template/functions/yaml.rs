@@ -31,7 +31,7 @@ pub(super) fn encode(value: &Value) -> Result<Zeroizing<String>, String> {
     Ok(writer.output)
 }
 
-/// What is before a node.
+/// The context in which a node is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Top,

@@ -52,7 +52,7 @@ pub(crate) struct Settings {
 pub(crate) struct Change {
     #[command(flatten)]
     settings: Settings,
-    /// What the secret is for: the custom metadata key `description`. An empty text removes it
+    /// The secret's description: the custom metadata key `description`. An empty text removes it
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
     /// Custom metadata key to remove; may be repeated

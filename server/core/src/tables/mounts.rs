@@ -39,7 +39,7 @@ pub struct SystemLeases {
 static SYSTEM_LEASES: OnceLock<SystemLeases> = OnceLock::new();
 
 impl SystemLeases {
-    /// What applies without [`SystemLeases::set`].
+    /// The TTLs without [`SystemLeases::set`].
     pub const DEFAULT: Self = Self { default_s: SYSTEM_LEASE_S, max_s: SYSTEM_LEASE_S };
 
     /// Sets them, before the server starts. Later calls have no effect.

@@ -73,7 +73,7 @@ pub(super) fn response(
     if reading.uri.is_some() {
         write_decision(&mut out, context, reading.to_read_target(&call.location).alias);
     } else {
-        // What follows `scheme://mount/environment/`, or the only segment.
+        // The path after `scheme://mount/environment/`, or the only segment.
         out.extend_from_slice(b",\"path\":");
         write_string(&mut out, uri.splitn(5, '/').last().unwrap_or_default());
     }

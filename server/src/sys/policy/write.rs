@@ -27,7 +27,7 @@ struct PolicyParams<'a> {
     /// If set, omitted fields are unchanged; otherwise they are reset.
     patch: bool,
     text: Option<String>,
-    /// What `text` uses of the features that Keyward lacks.
+    /// The features in `text` that Keyward lacks.
     foreign: ForeignFeatures,
     /// The expected current version.
     cas: Option<i64>,

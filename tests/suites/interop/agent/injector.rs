@@ -1,4 +1,4 @@
-//! What Vault's Kubernetes injector writes.
+//! Configurations as Vault's Kubernetes injector writes them.
 
 use keyward_tests::client::Client;
 

@@ -3,7 +3,7 @@
 use super::settings::Settings;
 use crate::env::Environment;
 
-/// What to know about an ignored setting, by the start of its name.
+/// Hints for ignored settings, by the start of their name.
 const HINTS: [(&str, &str); 13] = [
     ("storage.raft.retry_join", "nodes join with `keyward server -join`"),
     ("ha_storage", "this node forms no cluster; nodes join with `keyward server -join`"),

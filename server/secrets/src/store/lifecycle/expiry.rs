@@ -15,7 +15,7 @@ const FORMAT: u32 = 6;
 impl Writer<'_> {
     /// Gives the version that was just added an expiry.
     ///
-    /// That is a deletion. Ending the current version makes the secret unreadable, so it needs the right to delete.
+    /// An expiry is a deletion. Ending the current version makes the secret unreadable, so it needs the right to delete.
     /// Ending a pending one takes nothing from others, so it is enough that no policy or rule denies the deletion.
     pub(in crate::store) fn expire(
         &self,

@@ -1,4 +1,4 @@
-//! What only a development server offers: its audit records, and single keys of YAML files.
+//! Routes of a development server only: its audit records, and single keys of YAML files.
 
 use http::{Extensions, Method, StatusCode};
 use keyward_core::pipeline::router::{Dispatcher, EarlyExit, Query, Subrequest, Subresponse};
