@@ -36,7 +36,7 @@ impl<'a> Source<'a> {
     /// The store behind a mount, as a mount of `kind`.
     ///
     /// # Errors
-    /// That kind has no external store.
+    /// The engine `kind` has no external store.
     pub(super) fn of(worker: &'a Worker, mount: &Mount, kind: &str) -> Result<Self, Refusal> {
         let engine = Registry::of(&worker.app).engine(kind);
         let engine = engine.filter(|engine| engine.provider.is_some() || engine.external_store.is_some());
