@@ -1,0 +1,1 @@
+//! Vault's database secrets engine: connections, roles, static roles and their credentials.

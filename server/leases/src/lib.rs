@@ -1,0 +1,1 @@
+//! Leases of dynamic credentials: issue, renewal, expiry and the queue of revocations.

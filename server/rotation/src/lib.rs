@@ -1,0 +1,1 @@
+//! Rotations of secrets, their schedules and deadlines, and hooks.
