@@ -10,8 +10,8 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::bench;
 use crate::command::{
-    agent, alias, audit, auth, authz, completion, doctor, generic, grant, kv, lease, login, migrate, operator,
-    path_help, policy, print, run, secrets, server, status, token, watch,
+    agent, alias, audit, auth, authz, completion, database, doctor, generic, grant, kv, lease, login, migrate,
+    operator, path_help, policy, print, run, secrets, server, status, token, watch,
 };
 use crate::output::Format;
 
@@ -151,6 +151,9 @@ pub(crate) enum Command {
     /// Secrets engines: list, enable, disable, move, tune
     #[command(subcommand)]
     Secrets(secrets::Command),
+    /// Database accounts: connect to PostgreSQL, MySQL or MariaDB, and define roles
+    #[command(subcommand)]
+    Database(database::Command),
     /// Migrate secrets from an external store: plan, copy, verify, switch, roll back
     #[command(subcommand)]
     Migrate(migrate::Command),

@@ -1,0 +1,167 @@
+//! `database`: connections and roles of the database secrets engine, without SQL.
+
+mod connect;
+mod list;
+mod role;
+mod url;
+
+use clap::{Args, Subcommand};
+use keyward_sdk::{Client, Error, Method, Refusal};
+use serde_json::{Value, json};
+
+use super::{Session, trim};
+use crate::error::CliError;
+use crate::input;
+
+const DEFAULT_MOUNT: &str = "database";
+
+/// The `database` subcommands.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Connect to a PostgreSQL, MySQL or MariaDB server, or change a connection
+    Connect(connect::Connect),
+    /// Create or change a role: two alternating users, one existing user, or an account per lease
+    Role(role::Role),
+    /// List the connections and the roles
+    List(Mount),
+    /// Delete a role, and the users that were created for it
+    DeleteRole(Removal),
+    /// Delete a connection that no role uses
+    Disconnect(Removal),
+}
+
+/// The mount of the engine.
+#[derive(Args, Debug)]
+pub(crate) struct Mount {
+    /// The mount of the database engine
+    #[arg(long, value_name = "PATH", default_value = DEFAULT_MOUNT)]
+    mount: String,
+}
+
+/// Arguments of `database delete-role` and `database disconnect`.
+#[derive(Args, Debug)]
+pub(crate) struct Removal {
+    #[command(flatten)]
+    mount: Mount,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// The name
+    #[arg(value_parser = parse_name)]
+    name: String,
+}
+
+/// Runs a `database` subcommand.
+///
+/// # Errors
+/// The arguments are invalid, or a request fails.
+pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
+    let client = session.client()?.plain();
+    match command {
+        Command::Connect(arguments) => connect::run(session, &client, arguments),
+        Command::Role(arguments) => role::run(session, &client, arguments),
+        Command::List(mount) => list::run(session, &client, mount),
+        Command::DeleteRole(arguments) => delete_role(session, &client, arguments),
+        Command::Disconnect(arguments) => disconnect(session, &client, arguments),
+    }
+}
+
+impl Mount {
+    fn name(&self) -> &str {
+        trim(&self.mount)
+    }
+
+    fn path(&self, folder: &str, name: &str) -> String {
+        format!("{}/{folder}/{name}", self.name())
+    }
+
+    /// The flag that a suggested command needs for this mount, with a leading space.
+    fn flag(&self) -> String {
+        if self.name() == DEFAULT_MOUNT { String::new() } else { format!(" -mount={}", self.name()) }
+    }
+
+    /// Reads an entry; `None` if it or the mount does not exist.
+    fn read(&self, client: &Client, folder: &str, name: &str) -> Result<Option<Value>, CliError> {
+        data(client, Method::Get, &self.path(folder, name))
+    }
+
+    /// The names in a folder; none if the mount does not exist.
+    fn names(&self, client: &Client, folder: &str) -> Result<Vec<String>, CliError> {
+        let listed = data(client, Method::List, &format!("{}/{folder}", self.name()))?.unwrap_or_default();
+        Ok(listed["keys"].as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect())
+    }
+
+    fn absent(&self, what: &str, name: &str) -> CliError {
+        let hint = format!("list them: `keyward database list{}`", self.flag());
+        CliError::Absent(format!("{}/ has no {what} `{name}`", self.name()), Some(hint))
+    }
+}
+
+fn data(client: &Client, method: Method, path: &str) -> Result<Option<Value>, CliError> {
+    match client.send(method, path, &[], None) {
+        Ok(response) => Ok(response.map(|response| response.body["data"].clone())),
+        Err(Error::Refused(Refusal { status: 404, .. })) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn delete_role(session: &mut Session, client: &Client, arguments: &Removal) -> Result<(), CliError> {
+    let Removal { mount, name, .. } = arguments;
+    let (folder, consequence) = if let Some(role) = mount.read(client, "static-roles", name)? {
+        let users = list::users(&role);
+        let consequence = if role["member_of"].is_array() {
+            format!("{users} are dropped")
+        } else {
+            format!("the password of {users} stays valid, and can no longer be read")
+        };
+        ("static-roles", consequence)
+    } else if mount.read(client, "roles", name)?.is_some() {
+        ("roles", "its accounts remain until their leases end".to_owned())
+    } else {
+        return Err(mount.absent("role", name));
+    };
+    confirm(session, arguments, &format!("If the role is deleted, {consequence}"))?;
+    delete(session, client, &mount.path(folder, name))?;
+    session.output.print_status(&format!("deleted role {name}: {consequence}"))
+}
+
+fn disconnect(session: &mut Session, client: &Client, arguments: &Removal) -> Result<(), CliError> {
+    let Removal { mount, name, .. } = arguments;
+    mount.read(client, "config", name)?.ok_or_else(|| mount.absent("connection", name))?;
+    let roles = list::roles(client, mount)?;
+    let users: Vec<_> =
+        roles.iter().filter(|role| role.data["db_name"] == json!(name)).map(|role| &*role.name).collect();
+    if !users.is_empty() {
+        return Err(CliError::Absent(
+            format!("connection `{name}` was not deleted, because roles use it: {}", users.join(", ")),
+            Some(format!("delete them first: `keyward database delete-role{} NAME`", mount.flag())),
+        ));
+    }
+    confirm(session, arguments, "The stored password of the administrator is deleted with the connection")?;
+    delete(session, client, &mount.path("config", name))?;
+    session.output.print_status(&format!("deleted connection {name}"))
+}
+
+fn delete(session: &mut Session, client: &Client, path: &str) -> Result<(), CliError> {
+    if let Some(response) = client.send(Method::Delete, path, &[], None)? {
+        session.output.warnings(&response.body);
+    }
+    Ok(())
+}
+
+/// Asks on a terminal; scripts are not asked.
+fn confirm(session: &Session, Removal { yes, name, .. }: &Removal, loss: &str) -> Result<(), CliError> {
+    let asks = !yes && !session.global.is_dry_run() && input::is_interactive();
+    if !asks || input::agreed(&format!("{loss}. To continue, type `{name}`"), name)? {
+        return Ok(());
+    }
+    Err(CliError::Usage(format!("nothing was deleted: `{name}` was not typed; --yes deletes without asking")))
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
+    if text.is_empty() || !text.chars().all(is_valid) {
+        return Err("a name consists of letters, digits, `_`, `-` and `.`".into());
+    }
+    Ok(text.to_owned())
+}
