@@ -64,6 +64,20 @@ impl Address {
         })
     }
 
+    /// Splits the URL of one resource into its origin, and its path with the query.
+    ///
+    /// # Errors
+    /// The URL is malformed or not allowed.
+    pub fn parse_resource(text: &str, strict: bool) -> Result<(Self, String), &'static str> {
+        let host = text.find("://").ok_or("an address must begin with https://")? + "://".len();
+        let (origin, path) = text.split_at(text[host..].find(['/', '?']).map_or(text.len(), |end| host + end));
+        let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+        if !path.is_ascii() || path.contains(['#', '\\']) || path.parse::<http::uri::PathAndQuery>().is_err() {
+            return Err("the path of an address must be percent-encoded, without a fragment");
+        }
+        Ok((Self::parse(origin, strict)?, path))
+    }
+
     /// Parses the comma-separated addresses of one service.
     ///
     /// # Errors
@@ -135,7 +149,7 @@ pub fn may_connect(ip: IpAddr) -> Result<(), &'static str> {
 }
 
 /// Extracts the IPv4 address from an IPv4-mapped or NAT64 (RFC 6052) address. Other addresses are unchanged.
-fn embedded_ipv4(ip: IpAddr) -> IpAddr {
+pub(crate) fn embedded_ipv4(ip: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = ip else { return ip };
     let [a, b, c, d, e, f, high, low] = v6.segments();
     if [a, b, c, d, e, f] == [0x64, 0xff9b, 0, 0, 0, 0] {

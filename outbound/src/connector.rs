@@ -12,7 +12,7 @@ use crate::address::{Address, is_loopback, may_connect};
 use crate::connection::{Connection, Stream};
 use crate::proxy::{Proxy, ProxyFault};
 use crate::resolver::Resolver;
-use crate::{Outage, happy_eyeballs, tls};
+use crate::{Destinations, Outage, happy_eyeballs, tls};
 
 /// Timeout for resolving a name. The system's resolver waits five seconds for each name server that is down.
 pub const RESOLVE_MAX: Duration = Duration::from_secs(15);
@@ -29,6 +29,8 @@ pub(crate) struct Connector {
     pub(crate) tls: Arc<ClientConfig>,
     pub(crate) resolver: Resolver,
     pub(crate) proxy: Option<Arc<Proxy>>,
+    /// If set, nothing else is connected to.
+    pub(crate) destinations: Option<Arc<Destinations>>,
 }
 
 /// The step that an attempt to connect has reached, as the error to report if the caller stops waiting.
@@ -92,9 +94,10 @@ impl Connector {
     async fn find_route(&self, address: &Address) -> Result<Route, Outage> {
         let (host, port) = (address.host(), address.port());
         let Some(proxy) = self.proxy.as_ref().filter(|proxy| proxy.is_used_for(address)) else {
-            return self.resolver.resolve(host, port).await.map(Route::Direct);
+            return self.resolve(host, port).await.map(Route::Direct);
         };
-        if proxy.resolves(host) {
+        // The addresses that a proxy finds could not be compared with the destinations.
+        if proxy.resolves(host) && self.destinations.is_none() {
             let known = timeout(NAME_CHECK_MAX, self.resolver.lookup(host)).await;
             let known = known.ok().and_then(Result::ok).unwrap_or_default();
             // The proxy may choose any of them.
@@ -105,7 +108,7 @@ impl Connector {
                 return Ok(Route::ProxyByName(self.resolve_proxy(proxy).await?));
             }
         }
-        let addresses = self.resolver.resolve(host, port).await.map_err(|outage| match outage {
+        let addresses = self.resolve(host, port).await.map_err(|outage| match outage {
             Outage::UnknownName => ProxyFault::UnresolvedDestination.into(),
             outage => outage,
         })?;
@@ -115,6 +118,12 @@ impl Connector {
             return Ok(Route::Direct(local));
         }
         Ok(Route::ProxyByAddress(self.resolve_proxy(proxy).await?, remote))
+    }
+
+    async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Outage> {
+        let addresses = self.resolver.resolve(host, port).await?;
+        let is_allowed = |only: &Arc<Destinations>| addresses.iter().all(|to| only.allows(host, *to));
+        if self.destinations.as_ref().is_none_or(is_allowed) { Ok(addresses) } else { Err(Outage::ForbiddenAddress) }
     }
 
     async fn resolve_proxy(&self, proxy: &Arc<Proxy>) -> Result<ResolvedProxy, ProxyFault> {

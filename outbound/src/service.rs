@@ -25,6 +25,7 @@ use crate::body::into_shared_bytes;
 use crate::breaker::Breaker;
 use crate::connection::Connection;
 use crate::connector::{Connector, Progress};
+use crate::destinations::Destinations;
 use crate::outage::Outage;
 use crate::pool::Pool;
 use crate::proxy::Proxy;
@@ -146,8 +147,20 @@ impl Service {
         Ok(Self::with_tls(vec![address], tls::pinned(authorities)?, clock))
     }
 
+    /// Connects only if all addresses of a host are among `destinations`.
+    #[must_use]
+    pub fn restricted_to(mut self, destinations: Destinations) -> Self {
+        self.connector.destinations = Some(Arc::new(destinations));
+        self
+    }
+
     fn with_tls(addresses: Vec<Address>, tls: ClientConfig, clock: Arc<dyn Clock>) -> Self {
-        let connector = Connector { tls: Arc::new(tls), resolver: Resolver::system(), proxy: Proxy::installed() };
+        let connector = Connector {
+            tls: Arc::new(tls),
+            resolver: Resolver::system(),
+            proxy: Proxy::installed(),
+            destinations: None,
+        };
         Self::with_connector(addresses, connector, clock)
     }
 

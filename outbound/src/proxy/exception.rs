@@ -44,8 +44,13 @@ impl ProxyException {
         Some(Self { hosts, port })
     }
 
+    /// Whether it is a network or an IP address, and not a name or `*`.
+    pub(crate) fn is_network(&self) -> bool {
+        matches!(self.hosts, Hosts::Network(_))
+    }
+
     /// `host` is in lower case and has no brackets.
-    pub(super) fn matches(&self, host: &str, port: u16) -> bool {
+    pub(crate) fn matches(&self, host: &str, port: u16) -> bool {
         let host = host.trim_end_matches('.');
         let is_below = |name: &str| host.strip_suffix(name).is_some_and(|rest| rest.ends_with('.'));
         self.port.is_none_or(|own| own == port)

@@ -12,10 +12,12 @@ pub use self::location::Location;
 
 mod backup;
 mod outbound;
+mod rotation;
 mod settings;
 
 pub use self::backup::{AddressingStyle, Backup};
 pub use self::outbound::Outbound;
+pub use self::rotation::Rotation;
 
 /// Default validity of a node certificate, in seconds.
 pub const CERTIFICATE_S_DEFAULT: i64 = 86_400;
@@ -51,6 +53,8 @@ pub struct Config {
     pub outbound: Outbound,
     /// Secret version lifecycle.
     pub lifecycle: Lifecycle,
+    /// Scheduled rotations and hooks.
+    pub rotation: Rotation,
     /// Request and connection limits.
     pub limits: Limits,
     /// Access controls on secrets in addition to ACL policies.
@@ -266,6 +270,7 @@ impl Default for Config {
             backup: Backup::default(),
             outbound: Outbound::default(),
             lifecycle: Lifecycle::default(),
+            rotation: Rotation::default(),
             limits: Limits::default(),
             enforcement: Enforcement::default(),
             cluster: Cluster::default(),
@@ -424,6 +429,7 @@ impl Config {
         }
         self.backup.check(&self.data).map_err(ConfigError::Value)?;
         self.outbound.check().map_err(ConfigError::Value)?;
+        self.rotation.check().map_err(ConfigError::Value)?;
         self.enforcement.check().map_err(ConfigError::Value)?;
         if let Some(folder) = &self.enforcement.file_mount_path {
             let inside = |path: &Path| path::absolute(path).ok().zip(path::absolute(folder).ok());

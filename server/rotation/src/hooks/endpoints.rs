@@ -1,0 +1,224 @@
+//! `sys/hooks`: defines, lists, tests and deletes hooks, and replaces their signing keys.
+
+use std::cell::RefCell;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, RunsOn};
+use keyward_core::pipeline::listing;
+use keyward_model::event::EventKind;
+use keyward_model::{Id, SecretBytes, Timestamp};
+use keyward_policy::Operation;
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Map, Value, json};
+
+use super::client;
+use super::rows::{self, Hook};
+use super::signature::SigningKey;
+
+/// Maximum length of a name, in bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// Maximum length of a URL or of a path in `secrets`, in bytes.
+const TEXT_BYTES_MAX: usize = 1024;
+/// Maximum size of `ca_cert`, in bytes.
+const CA_BYTES_MAX: usize = 64 << 10;
+/// Maximum number of paths in `secrets`.
+const SECRETS_MAX: usize = 64;
+/// Maximum number of replaced keys that still sign.
+const PREVIOUS_KEYS_MAX: usize = 3;
+/// Seconds for which a replaced key still signs, by default.
+const OVERLAP_DEFAULT_S: i64 = 7 * 86_400;
+
+/// The endpoints below `sys/`.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.hooks.list",
+        pattern: "hooks/",
+        verbs: &[Operation::List],
+        handler: Handler::Sync(list),
+        ..READ
+    },
+    Endpoint { name: "sys.hooks.read", handler: Handler::Sync(read), ..READ },
+    Endpoint {
+        name: "sys.hooks.write",
+        handler: Handler::Async(|context, name| Box::pin(write(context, name))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.hooks.delete",
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.hooks.rotate-key",
+        pattern: "hooks/*/rotate-key",
+        handler: Handler::Async(|context, name| Box::pin(rotate_key(context, name))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.hooks.test",
+        pattern: "hooks/*/test",
+        handler: Handler::Async(|context, name| Box::pin(test(context, name))),
+        ..WRITE
+    },
+];
+
+// Only the leader knows how the last call ended.
+const READ: Endpoint =
+    Endpoint { pattern: "hooks/*", runs_on: RunsOn::Leader, audit: AuditSpec::system("hook"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { pattern: READ.pattern, audit: AuditSpec::config("hook"), ..Endpoint::WRITE };
+
+fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    listing::response(context, rows::all(context.worker)?.into_iter().map(|hook| hook.name).collect())
+}
+
+fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let hook = rows::load(context.worker, name)?.ok_or(Refusal::Absent)?;
+    Ok(ApiResponse::data(&describe(context, &hook).into()))
+}
+
+/// Creates a hook, or changes the given settings of one. Only the creation returns the signing key.
+async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    check_parameters(context, &["url", "ca_cert", "secrets", "signing_key"])?;
+    let is_name = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    if name.len() > NAME_BYTES_MAX || !name.bytes().all(is_name) {
+        return Err(Refusal::malformed(format!("the name of a hook is 1 to {NAME_BYTES_MAX} of a-z, 0-9, - and _")));
+    }
+    let (url, ca_cert) = (text(context, "url", TEXT_BYTES_MAX)?, text(context, "ca_cert", CA_BYTES_MAX)?);
+    let secrets = context.params.strings("secrets")?.map(|paths| patterns(&paths)).transpose()?;
+    // Loading the authorities takes too long for the lock of a write.
+    let known = rows::load(context.worker, name)?;
+    let url = url.or_else(|| Some(known.as_ref()?.url.clone())).ok_or(Refusal::malformed("`url` is missing"))?;
+    let ca_cert = ca_cert.or_else(|| known?.ca_cert).filter(|pem| !pem.is_empty());
+    client::connect(&context.worker.app, &url, ca_cert.as_deref())?;
+    let decide = |draft: &mut Draft<'_>| {
+        let (url, ca_cert, known) = (url.clone(), ca_cert.clone(), rows::get(draft, name)?);
+        let is_new = known.is_none();
+        let hook = match known {
+            Some(_) if context.params.get("signing_key").is_some() => {
+                return Err(Refusal::malformed(
+                    "the hook exists: change its key with `keyward rotate hook rotate-key`",
+                ));
+            }
+            Some(known) => Hook { url, ca_cert, secrets: secrets.clone().unwrap_or(known.secrets), ..known },
+            None => {
+                let missing = Refusal::malformed("`secrets` is missing: name the secrets that may use the hook");
+                let (secrets, key) = (secrets.clone().ok_or(missing)?, new_key(context, draft)?);
+                Hook { name: name.to_owned(), url, ca_cert, secrets, key, previous_keys: Vec::new() }
+            }
+        };
+        rows::put(draft, &hook).map(|()| (hook, is_new))
+    };
+    let (hook, is_new) = context.write(decide).await?;
+    Ok(if is_new { with_key(context, &hook) } else { ApiResponse::data(&describe(context, &hook).into()) })
+}
+
+async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let response = context.write_with_response(|draft| rows::remove(draft, name), |()| Ok(ApiResponse::no_content()));
+    response.await.inspect(|_| client::forget(&context.worker.app, name))
+}
+
+/// Replaces the signing key. No earlier key signs for longer than `overlap`.
+async fn rotate_key(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    check_parameters(context, &["signing_key", "overlap"])?;
+    let overlap_s = context.params.duration("overlap")?.unwrap_or(OVERLAP_DEFAULT_S);
+    let decide = |draft: &mut Draft<'_>| {
+        let mut hook = rows::get(draft, name)?.ok_or_else(no_such_hook)?;
+        let replaced = std::mem::replace(&mut hook.key, new_key(context, draft)?);
+        hook.previous_keys.push((replaced, Timestamp::MAX));
+        hook.previous_keys.retain_mut(|(_, until)| {
+            *until = draft.now().plus_seconds(overlap_s).min(*until);
+            draft.now() < *until
+        });
+        if hook.previous_keys.len() > PREVIOUS_KEYS_MAX {
+            let text = format!("{PREVIOUS_KEYS_MAX} earlier keys still sign: wait, or end them with an `overlap` of 0");
+            return Err(Refusal::malformed(text));
+        }
+        rows::put(draft, &hook).map(|()| hook)
+    };
+    Ok(with_key(context, &context.write(decide).await?))
+}
+
+/// Sends a signed event without a secret. A failure of the receiver is a result, not an error.
+async fn test(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    check_parameters(context, &[])?;
+    let hook = rows::load(context.worker, name)?.ok_or_else(no_such_hook)?;
+    let barrier = &context.worker.app.barrier;
+    let id = format!("test_{}", Id::random(barrier.entropy()).to_uuid());
+    let body = json!({ "type": "hook.test", "timestamp": barrier.now().rounded_to_second().rfc3339(), "data": {} });
+    let audit = RefCell::new(context.audit().borrow().clone());
+    audit.borrow_mut().kind = EventKind::EgressIntent;
+    let result =
+        client::deliver(context.worker, &hook, &id, SecretBytes::new(body.to_string().into_bytes()), &audit).await;
+    Ok(ApiResponse::data(&match result {
+        Ok(status) => json!({ "ok": true, "status": status }),
+        Err(error) => json!({ "ok": false, "error": error.to_string() }),
+    }))
+}
+
+fn describe(context: &Context<'_>, hook: &Hook) -> Map<String, Value> {
+    let app = &context.worker.app;
+    let until = hook.previous_keys.iter().map(|(_, until)| *until).filter(|until| app.barrier.now() < *until).max();
+    let members = [
+        ("name", json!(hook.name)),
+        ("url", json!(hook.url)),
+        ("ca_cert", json!(hook.ca_cert)),
+        ("secrets", json!(hook.secrets)),
+        ("previous_key_until", json!(until.map(|until| until.rounded_to_second().rfc3339()))),
+        ("last_error", json!(client::last_error(app, &hook.name))),
+    ];
+    members.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+fn with_key(context: &Context<'_>, hook: &Hook) -> ApiResponse {
+    let rest = Value::from(describe(context, hook)).to_string();
+    let key = hook.key.to_text();
+    ApiResponse::json(["{\"signing_key\":\"", key.expose().as_str(), "\",", &rest[1..]].concat().into_bytes())
+}
+
+fn new_key(context: &Context<'_>, draft: &Draft<'_>) -> Result<SigningKey, Refusal> {
+    let given = context.params.string("signing_key")?;
+    given.map_or_else(|| Ok(SigningKey::generate(draft.entropy())), |text| SigningKey::parse(&text))
+}
+
+fn patterns(paths: &[String]) -> Result<Vec<String>, Refusal> {
+    if !(1..=SECRETS_MAX).contains(&paths.len()) {
+        return Err(Refusal::malformed(format!("`secrets` must have 1 to {SECRETS_MAX} paths")));
+    }
+    let pattern = |path: &String| {
+        let path = path.trim().trim_start_matches('/');
+        let fixed = path.strip_suffix('*').unwrap_or(path);
+        if path.len() > TEXT_BYTES_MAX
+            || fixed.contains('*')
+            || path.contains("//")
+            || (path != "*" && !path.contains('/'))
+        {
+            return Err(Refusal::malformed(
+                "each of `secrets` is a path with its mount, like `secret/prod/db`, or a prefix like `secret/prod/*`",
+            ));
+        }
+        Ok(if path.ends_with('/') { format!("{path}*") } else { path.to_owned() })
+    };
+    paths.iter().map(pattern).collect()
+}
+
+fn text(context: &Context<'_>, name: &str, bytes_max: usize) -> Result<Option<String>, Refusal> {
+    let Some(text) = context.params.string(name)? else { return Ok(None) };
+    if text.len() > bytes_max {
+        return Err(Refusal::malformed(format!("`{name}` must be at most {bytes_max} bytes")));
+    }
+    Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned()))
+}
+
+fn check_parameters(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
+    if context.params.names().iter().all(|name| known.contains(&name.as_ref())) {
+        return Ok(());
+    }
+    Err(Refusal::malformed(format!("unknown parameter: this endpoint takes [{}]", known.join(", "))))
+}
+
+fn no_such_hook() -> Refusal {
+    Refusal::AbsentBecause("there is no hook of this name".into())
+}
