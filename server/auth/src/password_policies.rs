@@ -8,8 +8,8 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::pipeline::import::{Importer, Prepared};
 use keyward_core::pipeline::listing;
-use keyward_core::runtime::worker::Worker;
-use keyward_model::{Id, SecretBytes, Table};
+use keyward_core::tables::password_policies::{self, FOLDER, key};
+use keyward_model::{SecretBytes, Table};
 use keyward_policy::Operation;
 use keyward_policy::text::PasswordPolicy;
 use keyward_state::error::{integrity, storage};
@@ -19,10 +19,6 @@ use serde_json::json;
 
 /// Maximum number of password policies.
 const POLICIES_MAX: usize = 1024;
-/// Maximum name length in bytes.
-const NAME_BYTES_MAX: usize = 128;
-/// Folder ID under which policy names are encrypted. The rows are in [`Table::Tenants`] and hold the policy text.
-const FOLDER: Id = Id(*b"password-policy/");
 /// The data format version that password policies require.
 const FORMAT: u32 = 4;
 
@@ -81,17 +77,9 @@ pub const IMPORTER: Importer = Importer {
     audit: None,
 };
 
-fn key(worker: &Worker, name: &str) -> Result<Vec<u8>, Refusal> {
-    if name.len() > NAME_BYTES_MAX {
-        return Err(Refusal::malformed(format!("the name is longer than {NAME_BYTES_MAX} bytes")));
-    }
-    Ok(worker.app.barrier.keyring()?.names().key(FOLDER, name.as_bytes()))
-}
-
 fn text(context: &Context<'_>, name: &str) -> Result<String, Refusal> {
-    let row = context.worker.app.barrier.read(context.reader(), Table::Tenants, &key(context.worker, name)?)?;
-    let row = row.ok_or_else(|| Refusal::AbsentBecause(multierror("policy does not exist").into()))?;
-    Ok(String::from_utf8_lossy(row.body.expose()).into_owned())
+    let text = password_policies::text(context.worker, name)?;
+    text.ok_or_else(|| Refusal::AbsentBecause(multierror("policy does not exist").into()))
 }
 
 fn generate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {

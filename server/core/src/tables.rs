@@ -4,6 +4,7 @@ pub mod engine;
 pub mod ledger;
 pub mod lockout;
 pub mod mounts;
+pub mod password_policies;
 pub mod policies;
 pub mod quotas;
 pub mod rules;
