@@ -12,6 +12,7 @@ mod daemon;
 mod describe;
 mod events;
 mod file;
+mod lease;
 mod log;
 mod method;
 mod proxy;

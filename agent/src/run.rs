@@ -1,26 +1,29 @@
 //! Starts a program with secrets in its environment or in files.
 //!
-//! `mapping` selects the secrets, `values` reads them, `files` holds them in memory, `changes` watches for new
-//! versions, `signals` catches signals, and `supervisor` manages the child process.
+//! `mapping` selects the secrets, `source` reads them and holds their leases, `values` names them, `files` holds them in
+//! memory, `changes` watches for new versions, `signals` catches signals, and `supervisor` manages the child process.
 
 mod changes;
 mod files;
 mod mapping;
 mod signals;
+mod source;
 mod supervisor;
 mod values;
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use keyward_sdk::{Client, Error};
 use rustix::process::Signal;
 
 pub use self::mapping::{Mapping, without_overridden};
+use self::source::Source;
 use self::values::Values;
+use crate::state::lock;
 
 /// Variables that the program does not inherit, because the token may give access to more than the mapped secrets.
 pub(crate) const TOKEN_VARIABLES: [&str; 3] = ["KEYWARD_TOKEN", "BAO_TOKEN", "VAULT_TOKEN"];
@@ -39,6 +42,8 @@ pub struct Options {
     pub kill_after: Duration,
     /// Whether the program inherits the variables that hold the token.
     pub keep_token: bool,
+    /// Whether to revoke the leases when the program has ended.
+    pub revoke: bool,
 }
 
 /// How the program ended.
@@ -59,7 +64,8 @@ pub trait Reporter {
     fn describe(&self, error: &Error) -> String;
 }
 
-/// Reads all secrets, then runs the program until it ends. Without `watch` and files, the program replaces this process.
+/// Reads all secrets, then runs the program until it ends. Without `watch`, files and leases, the program replaces this
+/// process.
 ///
 /// # Errors
 /// A secret cannot be read, so the program is not started; or it cannot be supervised.
@@ -69,16 +75,32 @@ pub fn run(
     options: &Options,
     reporter: &mut dyn Reporter,
 ) -> Result<Exit, Error> {
-    let values = Values::read(&client, &mappings)?;
-    if !options.watch && !mappings.iter().any(Mapping::is_file) {
-        return Ok(Exit::NotStarted(options.command(&values).exec()));
+    let secrets = mappings.iter().map(|mapping| mapping.secret.clone()).collect();
+    let has_files = mappings.iter().any(Mapping::is_file);
+    let source = Arc::new(Mutex::new(Source::new(client.plain(), mappings)));
+    let values = lock(&source).read();
+    let exit = values.and_then(|values| {
+        let has_leases = lock(&source).has_leases();
+        if !options.watch && !has_files && !has_leases {
+            return Ok(Exit::NotStarted(options.command(&values).exec()));
+        }
+        let (sender, events) = mpsc::sync_channel(supervisor::EVENTS_MAX);
+        signals::catch(sender.clone()).map_err(|error| Error::Local(format!("cannot handle signals: {error}")))?;
+        if options.watch {
+            changes::watch(client, secrets, Arc::clone(&source), sender);
+        } else if has_leases {
+            changes::keep_leases(client, Arc::clone(&source), sender);
+        }
+        supervisor::run(reporter, options, values, &events)
+    });
+    // A program that did not start uses no lease.
+    if options.revoke || !matches!(exit, Ok(Exit::Code(_))) {
+        for (secret, error) in lock(&source).revoke() {
+            let cause = reporter.describe(&error);
+            reporter.report(&format!("the lease of `{secret}` stays until it expires: {cause}"));
+        }
     }
-    let (sender, events) = mpsc::sync_channel(supervisor::EVENTS_MAX);
-    signals::catch(sender.clone()).map_err(|error| Error::Local(format!("cannot handle signals: {error}")))?;
-    if options.watch {
-        changes::watch(client, mappings, sender);
-    }
-    supervisor::run(reporter, options, values, &events)
+    exit
 }
 
 impl Options {

@@ -15,6 +15,9 @@ pub struct MountInfo {
     /// The path of the mount, with a trailing slash.
     #[serde(deserialize_with = "lenient")]
     pub path: String,
+    /// The type of the engine.
+    #[serde(rename = "type", deserialize_with = "lenient")]
+    pub kind: String,
     /// The options of the engine.
     #[serde(deserialize_with = "lenient")]
     pub options: MountOptions,

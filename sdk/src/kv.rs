@@ -22,6 +22,7 @@ pub struct SecretPath {
     pub engine: Engine,
     /// Whether a deleted version can be restored. Not so in version 1 and in a YAML file.
     pub keeps_deleted: bool,
+    is_database: bool,
     mount: String,
     path: String,
 }
@@ -30,6 +31,11 @@ impl SecretPath {
     /// Returns whether this is the mount's root rather than a secret.
     pub fn is_mount(&self) -> bool {
         self.path.is_empty()
+    }
+
+    /// Returns whether these are the credentials of a static role, which have versions outside a KV mount.
+    pub fn is_static_role(&self) -> bool {
+        self.is_database && self.path.starts_with("static-creds/")
     }
 
     /// The path of a version 1 secret.
@@ -110,7 +116,11 @@ pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<Secret
     }
     let engine = if info.options.is_kv2() { Engine::V2 } else { Engine::V1 };
     let keeps_deleted = engine == Engine::V2 && info.scheme.as_deref() != Some("yaml");
-    let located = |path: &str| SecretPath { keeps_deleted, ..secret_path(engine, found, path) };
+    let located = |path: &str| SecretPath {
+        keeps_deleted,
+        is_database: info.kind == "database",
+        ..secret_path(engine, found, path)
+    };
     if mount.is_some() {
         return Ok(located(path));
     }
@@ -155,7 +165,13 @@ fn trim(path: &str) -> &str {
 }
 
 fn secret_path(engine: Engine, mount: &str, path: &str) -> SecretPath {
-    SecretPath { engine, keeps_deleted: engine == Engine::V2, mount: mount.to_owned(), path: path.to_owned() }
+    SecretPath {
+        engine,
+        keeps_deleted: engine == Engine::V2,
+        is_database: false,
+        mount: mount.to_owned(),
+        path: path.to_owned(),
+    }
 }
 
 fn join(parts: &[&str]) -> String {

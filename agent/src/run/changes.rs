@@ -1,19 +1,21 @@
 //! Threads that keep the values current: one reads them, one listens for events, one renews the token.
+//! Leases are renewed by the thread that reads.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use keyward_api::events::{ChangeEvent, EventKind};
 use keyward_api::renewal::{Lease, RenewAfter};
 use keyward_sdk::renewal::Renewer;
-use keyward_sdk::time::{Backoff, pause};
+use keyward_sdk::time::{Backoff, now, pause};
 use keyward_sdk::{Client, Error};
 
-use super::mapping::Mapping;
+use super::source::Source;
 use super::supervisor::Event;
-use super::values::Values;
+use crate::state::lock;
 
 /// Polling interval. Other servers, and changes made directly in external stores, produce no events.
 const POLL_EVERY: Duration = Duration::from_secs(60);
@@ -23,25 +25,52 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 const DEBOUNCE: Duration = Duration::from_millis(250);
 
 /// Sends the values to the supervisor whenever they may have changed.
-pub(super) fn watch(client: Client, mappings: Vec<Mapping>, supervisor: SyncSender<Event>) {
+pub(super) fn watch(
+    client: Client,
+    secrets: BTreeSet<String>,
+    source: Arc<Mutex<Source>>,
+    supervisor: SyncSender<Event>,
+) {
     let (wake, woken) = sync_channel(1);
-    let secrets = mappings.iter().map(|mapping| mapping.secret.clone()).collect();
-    let (listener, renewer) = (client.plain(), client.plain());
-    thread::spawn(move || listen(&listener, &secrets, &wake));
+    let renewer = client.plain();
+    thread::spawn(move || listen(&client, &secrets, &wake));
     thread::spawn(move || renew(&renewer));
     thread::spawn(move || {
-        let mut wait = POLL_EVERY;
+        let mut wait = until_due(&source);
         loop {
             woken.recv_timeout(wait).ok();
             pause(DEBOUNCE);
             woken.try_recv().ok();
-            let values = Values::read(&client, &mappings);
-            wait = if values.as_ref().is_err_and(Error::is_transient) { RETRY_AFTER } else { POLL_EVERY };
+            let values = lock(&source).read();
+            wait = match &values {
+                Ok(_) => until_due(&source),
+                Err(error) if error.is_transient() => RETRY_AFTER,
+                Err(_) => until_due(&source).max(RETRY_AFTER * 5),
+            };
             if supervisor.send(Event::Read(values)).is_err() {
                 return;
             }
         }
     });
+}
+
+/// Renews the leases, and the token with which they would end, for a program that is never restarted.
+pub(super) fn keep_leases(client: Client, source: Arc<Mutex<Source>>, supervisor: SyncSender<Event>) {
+    thread::spawn(move || renew(&client));
+    thread::spawn(move || {
+        while lock(&source).has_leases() {
+            pause(until_due(&source));
+            let warnings = lock(&source).renew();
+            for warning in warnings {
+                supervisor.send(Event::Warning(warning)).ok();
+            }
+        }
+    });
+}
+
+/// A wait does not count the time of a suspended machine, so none is longer than the polling interval.
+fn until_due(source: &Mutex<Source>) -> Duration {
+    lock(source).due().saturating_sub(now()).min(POLL_EVERY)
 }
 
 fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {

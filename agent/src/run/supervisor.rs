@@ -38,6 +38,8 @@ pub(super) enum Event {
     Child,
     /// The values were read again.
     Read(Result<Values, Error>),
+    /// A line for the user.
+    Warning(String),
 }
 
 /// Runs the program until it exits, by itself or after we receive a terminating signal.
@@ -118,6 +120,7 @@ impl Supervisor<'_> {
                 Ok(Event::Read(Ok(values))) if terminating || stopping.is_some() => self.values = values,
                 Ok(Event::Read(Ok(values))) => stopping = self.update(program, values)?.then(Instant::now),
                 Ok(Event::Read(Err(error))) => self.warn(&error),
+                Ok(Event::Warning(text)) => self.reporter.report(&text),
                 Ok(Event::Child) | Err(_) => {}
             }
         }

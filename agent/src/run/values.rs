@@ -1,11 +1,10 @@
 //! Resolves mappings to values.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_api::SecretData;
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Error, kv};
+use keyward_sdk::Error;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -38,19 +37,9 @@ pub(super) struct Values {
 }
 
 impl Values {
-    /// Reads each secret once, so that its keys come from the same version.
-    pub(super) fn read(client: &Client, mappings: &[Mapping]) -> Result<Self, Error> {
-        let (mut values, mut secrets) = (Self::default(), BTreeMap::new());
-        for mapping in mappings {
-            let data = match secrets.entry((&mapping.secret, &mapping.selector)) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(unknown) => unknown.insert(secret(client, mapping)?),
-            };
-            for (name, value) in select(mapping, data.expose())? {
-                values.set(name, value, mapping.in_file)?;
-            }
-        }
-        Ok(values)
+    /// Adds the values that a mapping selects from its secret.
+    pub(super) fn add(&mut self, mapping: &Mapping, data: &SecretData) -> Result<(), Error> {
+        select(mapping, data.expose())?.into_iter().try_for_each(|(name, value)| self.set(name, value, mapping.in_file))
     }
 
     /// The names whose values differ in `other`.
@@ -77,14 +66,6 @@ impl Values {
         }
         Ok(())
     }
-}
-
-fn secret(client: &Client, mapping: &Mapping) -> Result<SecretData, Error> {
-    let location = kv::locate(client, None, &mapping.secret)?;
-    let location = if mapping.selector.is_some() { location.versioned()? } else { location };
-    let selector = mapping.selector.as_ref().map(|(name, value)| (*name, value.as_str()));
-    let data = kv::read(client, &location, selector.as_slice())?;
-    data.ok_or_else(|| location.absent(selector.map(|(name, value)| format!("{name} {value}")).as_deref()))
 }
 
 /// Returns the values of `data` that the mapping selects, keyed by variable name.

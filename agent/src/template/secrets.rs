@@ -16,6 +16,7 @@ use serde_json::{Map, Value};
 use url::Url;
 
 use crate::describe::{self, Explain};
+use crate::lease::{HeldLease, until_rotation};
 use crate::state::{Change, Token};
 
 /// Maximum distinct requests across all templates.
@@ -46,6 +47,7 @@ struct CachedResponse {
     path: String,
     fetched: Arc<Fetched>,
     due: Duration,
+    lease: Option<HeldLease>,
     /// Whether repeating the request would issue a new secret.
     is_issued: bool,
     is_used: bool,
@@ -70,12 +72,17 @@ impl Secrets {
         Self { token, interval, explain, cached, failed, outage: None, token_rejected: false, versions }
     }
 
-    /// Starts a round of rendering all templates.
+    /// Starts a round of rendering all templates, and renews the leases that are due.
     pub(super) fn begin(&mut self, token: Arc<Token>, changes: &BTreeSet<Change>, now: Duration) {
         // Leases expire with the token that created them.
         let is_same = self.token.secret.expose() == token.secret.expose();
         self.cached.retain(|_, cached| {
             cached.is_used = false;
+            if let Some(lease) = cached.lease.as_mut().filter(|_| is_same) {
+                let is_kept = lease.keep(&token.client);
+                cached.due = lease.due();
+                return is_kept;
+            }
             is_same
                 && cached.due > now
                 && (cached.is_issued || !changes.iter().any(|change| change.affects(&cached.path)))
@@ -111,13 +118,15 @@ impl Secrets {
         let sent_at = now();
         match self.fetch(call) {
             Ok((path, fetched)) => {
-                let lifetime = fetched.lifetime();
-                let due =
-                    sent_at.saturating_add(jitter(lifetime.map_or(self.interval, |time| time / 3 * 2), &OsEntropy));
+                let (lease, lifetime) = (HeldLease::new(&fetched.envelope, sent_at), fetched.lifetime());
+                let wait = jitter(lifetime.map_or(self.interval, |time| time / 3 * 2), &OsEntropy);
+                let rotation = fetched.envelope.data.as_ref().and_then(|data| until_rotation(data.expose()));
+                let wait = wait.min(rotation.unwrap_or(Duration::MAX));
+                let due = lease.as_ref().map_or(sent_at.saturating_add(wait), HeldLease::due);
                 let is_issued = lifetime.is_some() || matches!(call, Call::Write(..));
                 self.cached.insert(
                     call.clone(),
-                    CachedResponse { path, fetched: Arc::new(fetched), due, is_issued, is_used: true },
+                    CachedResponse { path, fetched: Arc::new(fetched), due, lease, is_issued, is_used: true },
                 );
                 self.get(call)
             }
@@ -177,13 +186,12 @@ impl Fetched {
         }
     }
 
-    /// Returns the TTL of a secret issued for this request: a lease, a token or a certificate.
+    /// Returns the TTL of a token or a certificate that was issued for this request.
     fn lifetime(&self) -> Option<Duration> {
         let Self { envelope, certificate, .. } = self;
-        let leased = envelope.lease_duration.filter(|_| envelope.lease_id.as_ref().is_some_and(|id| !id.is_empty()));
         let expiration = certificate.expiration.filter(|_| certificate.serial_number.is_some());
         let certified = expiration.and_then(|end| u64::try_from(end.saturating_sub(SystemClock.now().seconds())).ok());
-        let seconds = leased.or(envelope.auth.as_ref().and_then(|auth| auth.lease_duration)).or(certified);
+        let seconds = envelope.auth.as_ref().and_then(|auth| auth.lease_duration).or(certified);
         seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs)
     }
 }

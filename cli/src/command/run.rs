@@ -42,6 +42,9 @@ pub(crate) struct Arguments {
     /// Leave KEYWARD_TOKEN, BAO_TOKEN and VAULT_TOKEN in the program's environment
     #[arg(long)]
     keep_token: bool,
+    /// Revoke the leases of dynamic credentials when the program has ended
+    #[arg(long)]
+    revoke: bool,
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
@@ -67,6 +70,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         signal: arguments.signal,
         kill_after: arguments.kill_after,
         keep_token: arguments.keep_token,
+        revoke: arguments.revoke,
     };
     match keyward_agent::run::run(client, mappings, &options, session)? {
         Exit::Code(code) => Err(CliError::Quiet(code)),

@@ -1,0 +1,138 @@
+//! Keeps the lease of a dynamic secret alive, and says when the secret must be replaced.
+
+use std::time::Duration;
+
+use keyward_api::Envelope;
+use keyward_model::OsEntropy;
+use keyward_sdk::time::{Backoff, jitter, now};
+use keyward_sdk::{Client, Error};
+use serde_json::{Map, Value, json};
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
+
+/// The lease of a secret that this process holds. Times are those of [`now`].
+pub(crate) struct HeldLease {
+    id: String,
+    /// The first TTL, which every renewal asks for.
+    ttl: Duration,
+    expires_at: Duration,
+    /// When to renew the lease or, if it is not renewable, to replace the secret.
+    due: Duration,
+    renewable: bool,
+    backoff: Backoff,
+}
+
+impl HeldLease {
+    /// The lease in the response to a request sent at `sent_at`, if there is one.
+    pub(crate) fn new<T>(envelope: &Envelope<T>, sent_at: Duration) -> Option<Self> {
+        let id = envelope.lease_id.clone().filter(|id| !id.is_empty())?;
+        let ttl = Duration::from_secs(envelope.lease_duration.filter(|seconds| *seconds > 0)?);
+        let mut lease = Self { id, ttl, expires_at: sent_at, due: sent_at, renewable: false, backoff: BACKOFF };
+        lease.extend(envelope, sent_at);
+        Some(lease)
+    }
+
+    /// When [`HeldLease::keep`] has something to do.
+    pub(crate) const fn due(&self) -> Duration {
+        self.due
+    }
+
+    /// The time until the lease expires.
+    pub(crate) fn remaining(&self) -> Duration {
+        self.expires_at.saturating_sub(now())
+    }
+
+    /// Renews the lease if that is due. Returns false once the secret should be replaced; it still works until then.
+    pub(crate) fn keep(&mut self, client: &Client) -> bool {
+        let sent_at = now();
+        if sent_at >= self.due && self.renewable {
+            match self.renew(client, self.ttl) {
+                Ok(envelope) => self.extend(&envelope, sent_at),
+                Err(error) => self.fail(error.is_transient(), now()),
+            }
+        }
+        self.renewable || now() < self.due
+    }
+
+    /// Revokes the lease. The default policy allows only renewals, so without the right the lease is cut to a second.
+    pub(crate) fn revoke(&self, client: &Client) -> Result<(), Error> {
+        match client.put("sys/leases/revoke", &json!({ "lease_id": self.id })) {
+            Err(Error::Refused(refusal)) if refusal.status == 403 => {
+                self.renew(client, Duration::from_secs(1)).map(drop)
+            }
+            other => other.map(drop),
+        }
+    }
+
+    fn renew(&self, client: &Client, increment: Duration) -> Result<Envelope<Value>, Error> {
+        Ok(client.put("sys/leases/renew", &json!({ "lease_id": self.id, "increment": increment.as_secs() }))?.decode())
+    }
+
+    /// Takes a new TTL. A third of the first one is always left to move to a new secret.
+    fn extend<T>(&mut self, envelope: &Envelope<T>, sent_at: Duration) {
+        let ttl = Duration::from_secs(envelope.lease_duration.unwrap_or(0));
+        self.expires_at = sent_at.saturating_add(ttl);
+        self.due = sent_at.saturating_add(jitter(ttl.saturating_sub(self.ttl / 3), &OsEntropy));
+        // A shorter TTL means that the maximum is reached.
+        self.renewable = envelope.renewable == Some(true) && ttl >= self.ttl;
+        self.backoff.reset();
+    }
+
+    /// Retries a transient failure until half of the time to move is used up.
+    fn fail(&mut self, is_transient: bool, now: Duration) {
+        let give_up_at = self.expires_at.saturating_sub(self.ttl / 6);
+        self.renewable = is_transient && now < give_up_at;
+        self.due = if self.renewable { give_up_at.min(now + self.backoff.fail(&OsEntropy)) } else { now };
+    }
+}
+
+/// Returns when to read the credentials of a static role again: just after their next rotation.
+pub(crate) fn until_rotation(data: &Map<String, Value>) -> Option<Duration> {
+    data.get("last_vault_rotation")?;
+    // A rotation that is late has the TTL 0.
+    let seconds = data.get("ttl")?.as_u64().map(|ttl| if ttl == 0 { 5 } else { ttl.saturating_add(1) });
+    seconds.map(Duration::from_secs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn response(minutes: u64, renewable: bool) -> Envelope<Value> {
+        keyward_api::decode(
+            &json!({ "lease_id": "db/creds/a/1", "lease_duration": minutes * 60, "renewable": renewable }),
+        )
+    }
+
+    #[test]
+    fn a_third_of_the_ttl_is_left_for_the_replacement() {
+        let mut lease = HeldLease::new(&response(60, true), Duration::ZERO).unwrap();
+        assert!(lease.renewable && (MINUTE * 30..=MINUTE * 40).contains(&lease.due));
+        lease.extend(&response(60, true), MINUTE * 40);
+        assert!(lease.renewable && (MINUTE * 70..=MINUTE * 80).contains(&lease.due));
+        lease.extend(&response(28, true), MINUTE * 80);
+        assert!(!lease.renewable && (MINUTE * 86..=MINUTE * 88).contains(&lease.due));
+        lease.extend(&response(5, true), MINUTE * 80);
+        assert_eq!(lease.due, MINUTE * 80);
+    }
+
+    #[test]
+    fn only_transient_failures_are_retried_and_not_until_expiry() {
+        for (is_transient, at, retried) in [(true, 40, true), (true, 50, false), (false, 40, false)] {
+            let mut lease = HeldLease::new(&response(60, true), Duration::ZERO).unwrap();
+            lease.fail(is_transient, MINUTE * at);
+            assert_eq!((lease.renewable, lease.due > MINUTE * at), (retried, retried));
+        }
+    }
+
+    #[test]
+    fn static_secrets_have_no_lease() {
+        let kv1: Envelope<Value> = keyward_api::decode(&json!({ "lease_id": "", "lease_duration": 2_764_800 }));
+        assert!(HeldLease::new(&kv1, Duration::ZERO).is_none());
+        let due = |data: Value| until_rotation(data.as_object().unwrap());
+        assert_eq!(due(json!({ "ttl": 59, "last_vault_rotation": "2026-01-01T00:00:00Z" })), Some(MINUTE));
+        assert_eq!(due(json!({ "ttl": 59 })), None);
+    }
+}
