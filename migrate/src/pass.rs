@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use keyward_api::import::{ItemResult, Outcome};
+use keyward_snapshot::Mount;
 
 use super::item::{Category, ImportItem, State};
 use super::names::NameConflict;
@@ -54,9 +55,9 @@ impl Plan {
         let mut pass = Pass::new(reporter, sender, &mut report, &mut outcomes);
         pass.send_all(reader)?;
         let mut fixed = sender.names(None)?.names;
-        // The contents of a mount that was being moved are unknown.
-        for mount in reader.snapshot.mounts().iter().chain(reader.snapshot.auth_mounts()).filter(|mount| mount.tainted)
-        {
+        // The contents of a mount that was being moved are unknown, and a mount that is left out was not removed.
+        let is_kept = |mount: &&Mount| mount.tainted || (mount.kind == "database" && reader.options.without_databases);
+        for mount in reader.snapshot.mounts().iter().chain(reader.snapshot.auth_mounts()).filter(is_kept) {
             fixed.retain(|name| name.strip_prefix("sys/mounts/") != Some(&mount.uuid));
         }
         let mut removed = Vec::new();
@@ -167,6 +168,7 @@ impl<'a, 'b> Pass<'a, 'b> {
         self.send_items(&fixed, |sink| items.into_iter().try_for_each(sink))?;
         self.restrictions(reader, &fixed, |sink| reader.policies(sink).and_then(|()| reader.identity(sink)))?;
         self.send_items(&fixed, |sink| reader.settings(sink))?;
+        let mut databases = Vec::new();
         for mount in &mounts {
             let (outcome, content) = (self.outcome(None, &mount.item().name), &mount.content);
             if matches!(outcome, Some(Outcome::Refused | Outcome::Taken)) {
@@ -177,8 +179,13 @@ impl<'a, 'b> Pass<'a, 'b> {
             let scope = Scope { uuid, path: content.path.clone(), engine, planned };
             self.restrictions(reader, &scope, |sink| reader.revocations(mount.source, sink))?;
             self.send_items(&scope, |sink| reader.contents(mount, sink))?;
+            if content.kind == "database" {
+                databases.push((scope, mount.source));
+            }
         }
-        self.send_items(&fixed, |sink| reader.token_roles(sink).and_then(|()| reader.tokens(sink)))
+        self.send_items(&fixed, |sink| reader.token_roles(sink).and_then(|()| reader.tokens(sink)))?;
+        // Last, because a lease belongs to a token.
+        databases.iter().try_for_each(|(scope, mount)| self.send_items(scope, |sink| reader.leases(mount, sink)))
     }
 
     fn remove(&mut self, removed: &[(Scope, Vec<String>)], is_due: impl Fn(Category) -> bool) -> Result<(), Error> {

@@ -8,6 +8,8 @@ mod tokens;
 
 mod identity;
 
+mod database;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,12 +70,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns a mount's engine in Keyward, or `None` if the mount is not imported.
-    pub(super) fn engine(mount: &Mount, is_method: bool) -> Option<&str> {
+    pub(super) fn engine<'m>(&self, mount: &'m Mount, is_method: bool) -> Option<&'m str> {
         let engine = match mount.kv_version() {
             _ if is_method => METHODS.contains(&mount.kind.as_str()).then_some(mount.kind.as_str()),
             Some(2) => Some("kv2"),
             Some(_) => Some(if mount.kind == "generic" { "generic" } else { "kv1" }),
-            None => None,
+            None => (mount.kind == "database" && !self.options.without_databases).then_some("database"),
         };
         engine.filter(|_| !mount.tainted)
     }
@@ -86,7 +88,7 @@ impl<'a> Reader<'a> {
         let engines = self.snapshot.mounts().iter().map(|mount| (mount, ""));
         let mut all: Vec<ImportedMount<'a>> = Vec::new();
         for (source, prefix) in engines.chain(self.snapshot.auth_mounts().iter().map(|mount| (mount, "auth/"))) {
-            let Some(engine) = Self::engine(source, !prefix.is_empty()) else { continue };
+            let Some(engine) = self.engine(source, !prefix.is_empty()) else { continue };
             let path = format!("{prefix}{}", source.path);
             let content = self.mount(source, engine, self.names.path(&path))?;
             let nests = |other: &&ImportedMount<'_>| {
@@ -148,7 +150,11 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// `sink` fails, or an entry that restricts access cannot be read.
     pub(super) fn contents(&self, mount: &ImportedMount<'_>, sink: Sink<'_>) -> Result<(), Error> {
-        if mount.path.starts_with("auth/") { self.method(mount.source, sink) } else { self.secrets(mount.source, sink) }
+        match mount.content.kind.as_str() {
+            _ if mount.path.starts_with("auth/") => self.method(mount.source, sink),
+            "database" => self.database(mount.source, sink),
+            _ => self.secrets(mount.source, sink),
+        }
     }
 
     /// Returns the ACL policies to import, by source name, with their text rewritten for the target.

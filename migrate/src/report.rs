@@ -140,14 +140,14 @@ impl Report {
         match outcome {
             Outcome::Same if is_gone => return,
             // An application that migrated early renews its token on the target while it expires at the source.
-            Outcome::Conflict if is_gone && sort == Category::Token => {
+            Outcome::Conflict if is_gone && matches!(sort, Category::Token | Category::Lease) => {
                 outcome = Outcome::Kept;
                 remark(
                     Topic::Kept,
                     "no longer valid at the source, but renewed or used here; revoke it if it was revoked at the source",
                 );
             }
-            Outcome::Conflict if !is_gone && matches!(sort, Category::Token | Category::SecretId) => {
+            Outcome::Conflict if !is_gone && matches!(sort, Category::Token | Category::SecretId | Category::Lease) => {
                 outcome = Outcome::Kept;
                 remark(Topic::Kept, "revoked or used up here");
             }

@@ -13,19 +13,31 @@ use crate::error::Error;
 pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Error> {
     let snapshot = reader.snapshot;
     for (mounts, prefix) in [(snapshot.mounts(), ""), (snapshot.auth_mounts(), "auth/")] {
-        let is_unsupported =
-            |mount: &&Mount| !mount.is_builtin() && Reader::engine(mount, !prefix.is_empty()).is_none();
+        let is_unsupported = |mount: &&Mount| !mount.is_builtin() && reader.engine(mount, !prefix.is_empty()).is_none();
         for mount in mounts.iter().filter(is_unsupported) {
             let why = match (mount.tainted, prefix, &mount.kind) {
                 (true, ..) => "it was being removed or moved; take a later snapshot if it is needed".into(),
+                (_, "", kind) if kind == "database" => "left out by -without-databases".into(),
                 (_, "", kind) => format!("Keyward has no {kind} engine; keep a Vault or OpenBao for it"),
                 (_, _, kind) => format!("Keyward has no {kind} auth method; give its users another method"),
             };
             report.unsupported(&format!("{prefix}{}", mount.path), why);
         }
     }
+    for mount in snapshot.mounts().iter().filter(|mount| reader.engine(mount, false) == Some("database")) {
+        let why = "Keyward will drop its expired accounts and rotate its static roles; stop Vault first, or give -without-databases for a trial";
+        report.warn(&mount.path, why.into());
+        if snapshot.is_rotating(mount)? {
+            let why = "Vault was changing a password, so the database may have another one; take a later snapshot";
+            report.warn(&mount.path, why.into());
+        }
+    }
+    let is_imported = reader.imports_lease();
     for lease in snapshot.leases() {
         let lease = lease?;
+        if is_imported(&lease) {
+            continue;
+        }
         let (path, _) = lease.id.rsplit_once('/').unwrap_or((&lease.id, ""));
         let why = format!(
             "leases of {path}: their accounts will not be revoked; run `vault lease revoke -prefix {path}` before Vault stops, or remove them"

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use keyward_api::events::{ChangeEvent, EventKind};
 use keyward_api::renewal::{Lease, RenewAfter};
+use keyward_sdk::Client;
 use keyward_sdk::renewal::Renewer;
 use keyward_sdk::time::{Backoff, now, pause};
-use keyward_sdk::{Client, Error};
 
 use super::source::Source;
 use super::supervisor::Event;

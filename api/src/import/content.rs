@@ -14,7 +14,8 @@
 //! | in a KV 1 mount | the value, as JSON text in a string |
 //! | `secret-id/<role>/<accessor>` in an AppRole mount | [`SecretId`] |
 //! | `crls/<name>` in a certificate mount | its serial numbers in decimal, separated by spaces |
-//! | `auth/token/roles/<name>`, and other paths of auth methods | the parameters of a write to that path |
+//! | `static-roles/<name>`, `creds/<role>/<id>` in a database mount | [`StaticRole`], [`DatabaseLease`] |
+//! | `auth/token/roles/<name>`, and other paths of auth methods and database mounts | the parameters of a write to that path |
 //!
 //! An AppRole role has one extra parameter, [`ROLE_KEY`].
 
@@ -265,4 +266,38 @@ pub struct Group {
     pub alias: Option<(String, Alias)>,
     /// Creation time.
     pub created: Timestamp,
+}
+
+/// A static role of a database mount.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StaticRole {
+    /// The parameters of a write to the role.
+    pub settings: serde_json::Value,
+    /// The password of its user, if the source has set one.
+    pub password: Option<Hidden>,
+    /// When it was set.
+    pub rotated: Option<Timestamp>,
+}
+
+/// The lease of a database account.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DatabaseLease {
+    /// The name of the connection.
+    pub connection: String,
+    /// The account.
+    pub username: String,
+    /// The role's statements when the lease was issued.
+    pub revocation_statements: Vec<String>,
+    /// The accessor of the service token with which it ends.
+    pub token: Option<String>,
+    /// Issue time.
+    pub issued: Timestamp,
+    /// Time of the last renewal.
+    pub renewed: Option<Timestamp>,
+    /// Expiry time.
+    pub expires: Timestamp,
+    /// The TTL of the issue or the last renewal, in seconds.
+    pub ttl_s: i64,
+    /// Whether it may be renewed.
+    pub renewable: bool,
 }

@@ -78,7 +78,7 @@ impl Reader<'_> {
     fn alias(&self, owner: &str, alias: &Alias) -> Option<content::Alias> {
         let method = self.snapshot.auth_mounts().iter().find(|mount| mount.accessor == alias.mount_accessor)?;
         let mount =
-            if method.kind == "token" { TOKEN_STORE } else { Self::engine(method, true).and(Some(&*method.uuid))? };
+            if method.kind == "token" { TOKEN_STORE } else { self.engine(method, true).and(Some(&*method.uuid))? };
         Some(content::Alias {
             owner: owner.to_owned(),
             mount: mount.to_owned(),

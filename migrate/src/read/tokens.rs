@@ -85,7 +85,7 @@ impl Reader<'_> {
             };
         let is_login = !token.path.starts_with("auth/token/");
         let method = self.snapshot.auth_mounts().iter().find(issued_by).filter(|_| is_login);
-        let login = method.filter(|mount| Self::engine(mount, true).is_some()).map(|mount| {
+        let login = method.filter(|mount| self.engine(mount, true).is_some()).map(|mount| {
             let alias = lease.map(|lease| lease.alias_name.clone()).unwrap_or_default();
             (mount.uuid.clone(), if mount.kind == "userpass" { alias.to_lowercase() } else { alias })
         });

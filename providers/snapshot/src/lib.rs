@@ -23,7 +23,7 @@
 //! Modules: `error`; `archive` and `folder` (the two containers), `spool` (temporary storage), `shares` and
 //! `sealed` (from unseal keys to the root key), `barrier` (from an entry to its plaintext), `proto` and `json` (the two
 //! encodings), `snapshot`; then the stored data: `mounts`, `kv`, `system`, `tokens`, `definitions` and `logins`,
-//! `identity`.
+//! `identity`, `database`.
 
 mod error;
 
@@ -61,6 +61,9 @@ mod logins;
 
 mod identity;
 
+mod database;
+
+pub use database::StaticRole;
 pub use definitions::Definition;
 pub use error::{Error, UnsupportedInput};
 pub use identity::{Alias, Entity, Group};

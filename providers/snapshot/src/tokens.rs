@@ -83,7 +83,7 @@ pub struct TokenLease {
 }
 
 /// The lease of a dynamic secret. The leased credential outlives the old server.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Debug)]
 pub struct Lease {
     /// Begins with the path that was read, such as `database/creds/app/`.
     pub id: String,
@@ -91,6 +91,20 @@ pub struct Lease {
     pub expires: Option<Timestamp>,
     /// The account created for it, if the lease records one.
     pub account: Option<String>,
+    /// Issue time.
+    pub issued: Option<Timestamp>,
+    /// Last renewal time.
+    pub last_renewal: Option<Timestamp>,
+    /// The TTL of the issue or the last renewal, in seconds.
+    pub ttl: u64,
+    /// Whether it may be renewed.
+    pub renewable: bool,
+    /// The token that requested it, in its stored form.
+    pub token: Option<Secret<String>>,
+    /// The connection of a database account, or empty.
+    pub connection: String,
+    /// The statements that drop a database account.
+    pub revocation_statements: Vec<String>,
 }
 
 impl Snapshot {
@@ -111,10 +125,22 @@ impl Snapshot {
     pub fn leases(&self) -> Items<'_, Lease> {
         present(self.store.objects("sys/expire/id/", |id, mut stored| {
             let Some(mut secret) = stored.take_object("secret")? else { return Ok(None) };
-            let sources = [secret.take_object("internal_data")?, stored.take_object("data")?];
-            let account =
-                sources.iter().flatten().find_map(|source| first_text(source, &["username", "service_account_name"]));
-            Ok(Some(Lease { id: id.to_owned(), expires: stored.time("expire_time")?, account }))
+            let internal = secret.take_object("internal_data")?.unwrap_or_default();
+            let data = stored.take_object("data")?.unwrap_or_default();
+            let account = |source| first_text(source, &["username", "service_account_name"]);
+            Ok(Some(Lease {
+                id: id.to_owned(),
+                expires: stored.time("expire_time")?,
+                account: account(&internal).or_else(|| account(&data)),
+                issued: stored.time("issue_time")?,
+                last_renewal: stored.time("last_renewal_time")?,
+                ttl: secret.seconds("lease")?,
+                renewable: secret.flag("renewable")?,
+                token: stored.secret("client_token")?,
+                // Other engines may have fields of these names and other types.
+                connection: internal.text("db_name").unwrap_or_default(),
+                revocation_statements: internal.texts("revocation_statements").unwrap_or_default(),
+            }))
         }))
     }
 

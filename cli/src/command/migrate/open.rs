@@ -53,6 +53,9 @@ pub(crate) struct Open {
     /// Continue even if logins or policies required MFA in Vault; they will not require it in Keyward
     #[arg(long)]
     without_mfa: bool,
+    /// Leave out database mounts, whose accounts Keyward would drop and rotate; for a trial while Vault still runs
+    #[arg(long)]
+    without_databases: bool,
     /// Continue even if some policies, entities, groups or revocation lists cannot be imported
     #[arg(long)]
     partial: bool,
@@ -90,6 +93,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         replace: open.replace.clone(),
         root_tokens: open.root_tokens,
         without_mfa: open.without_mfa,
+        without_databases: open.without_databases,
         partial: open.partial,
         older: open.older,
     };
