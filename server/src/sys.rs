@@ -56,6 +56,7 @@ pub static ENGINE: Engine = Engine {
         keyward_auth::leases::ENDPOINTS,
         keyward_auth::password_policies::ENDPOINTS,
         quotas::ENDPOINTS,
+        keyward_rotation::hooks::ENDPOINTS,
         catalog::ENDPOINTS,
         openapi::ENDPOINTS,
         keyward_auth::locked_users::ENDPOINTS,

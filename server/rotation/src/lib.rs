@@ -1,1 +1,3 @@
 //! Rotations of secrets, their schedules and deadlines, and hooks.
+
+pub mod hooks;
