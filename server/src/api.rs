@@ -1,6 +1,6 @@
 //! Keyward's own APIs, served alongside the Vault-compatible API.
 
-mod input;
+pub(crate) mod input;
 
 pub mod rest;
 

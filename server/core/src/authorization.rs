@@ -1,5 +1,7 @@
 //! Authorization: ACL policies, Cedar rules, and the authorization for one operation on one secret.
 
+pub mod database;
 pub mod decision;
+pub mod lease;
 pub mod rights;
 pub mod secret;

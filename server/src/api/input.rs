@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use keyward_model::SecretBytes;
+use keyward_model::{SecretBytes, SecretUri};
 use keyward_wire::json::{Kind, Object, Raw};
 use percent_encoding::percent_decode_str;
 
@@ -16,6 +16,21 @@ const VERSION_MAX: u64 = 4_294_967_295;
 /// An `INVALID_FIELD` error with a message that names the field.
 pub(super) fn invalid(text: &'static str) -> Refusal {
     Refusal::explained(Problem::INVALID_FIELD, text)
+}
+
+/// Rejects the URI of a database role, for an endpoint that serves only KV secrets.
+///
+/// # Errors
+/// `UNSUPPORTED_ENGINE`.
+pub(crate) fn require_kv(uri: &SecretUri) -> Result<(), Refusal> {
+    const MESSAGE: &str = "this endpoint serves KV secrets: for a database role, use `POST /v1/leases`, or \
+                           `POST /v1/secrets/read` if the role is static";
+    if is_role(uri) { Err(Refusal::explained(Problem::UNSUPPORTED_ENGINE, MESSAGE)) } else { Ok(()) }
+}
+
+/// Whether a URI names a database role.
+pub(crate) fn is_role(uri: &SecretUri) -> bool {
+    uri.engine() == Some(keyward_core::authorization::database::URI_ENGINE)
 }
 
 /// A JSON object that has been checked for unknown members.

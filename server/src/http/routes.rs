@@ -109,6 +109,7 @@ async fn run_subrequest(
 /// Whether a URI's mount exists and has its scheme. `/v1` paths have no scheme, so the enforcement point cannot check
 /// this.
 async fn mount_matches(worker: &Worker, uri: &SecretUri) -> Result<bool, Refusal> {
+    crate::api::input::require_kv(uri)?;
     let is_known = || {
         let (tables, scheme) = (worker.tables()?, uri.scheme());
         Ok(tables

@@ -26,6 +26,7 @@ use keyward_policy::{Acl, AclRequest, Operation, Verdict};
 pub(crate) use principal::principal;
 
 use crate::audit::denial::Outcome;
+use crate::authorization::database;
 use crate::error::Refusal;
 use crate::identity::token::Session;
 use crate::request::access::AccessRequest;
@@ -51,7 +52,8 @@ impl AccessRequest<'static> {
     /// Builds the question for the secret that a URI names.
     pub fn from_uri(uri: &SecretUri, action: Action) -> Self {
         let (mount, path) = (uri.mount().to_owned(), uri.stored_path());
-        let acl = equivalent_kv_route(action, &mount, &path);
+        let of_role = (uri.engine() == Some(database::URI_ENGINE)).then(|| database::acl_route(action, &mount, &path));
+        let acl = of_role.flatten().unwrap_or_else(|| equivalent_kv_route(action, &mount, &path));
         Self {
             action,
             scheme: Some(uri.scheme().into()),
@@ -71,7 +73,11 @@ impl<'a> AccessRequest<'a> {
     pub fn from_path(mounts: &MountTable, operation: Operation, path: &'a str) -> Option<Self> {
         let (mount, relative_path) = mounts.resolve(path)?;
         let verb = if operation == Operation::Create { Operation::Update } else { operation };
-        let (action, captured) = mount.engine?.secret_action(relative_path, verb)?;
+        let (action, captured) = if mount.is_database() {
+            database::action_of(relative_path, verb)?
+        } else {
+            mount.engine?.secret_action(relative_path, verb)?
+        };
         Some(Self {
             action,
             scheme: None,
@@ -268,6 +274,14 @@ impl RuleEvaluator<'_> {
     /// Returns the path on which an ACL policy denies the secret's values or metadata, regardless of the request's
     /// route.
     pub fn denied_route(&self, question: &AccessRequest<'_>) -> Option<String> {
+        let mount = self.mounts.get(&format!("{}/", question.mount));
+        let is_denied = |operation, path: &str| {
+            self.acl.decide(&AclRequest { operation, path, parameters: None, wrap_ttl: None }).denied
+        };
+        if mount.is_some_and(|mount| mount.is_database()) {
+            let (operation, path) = database::acl_route(question.action, &question.mount, &question.path)?;
+            return is_denied(operation, &path).then_some(path);
+        }
         let families: &[&str] = match question.action {
             _ if question.path.is_empty() && question.action != Action::List => &[],
             Action::ReadMetadata | Action::List | Action::OwnerUpdate => &["metadata"],
@@ -277,11 +291,9 @@ impl RuleEvaluator<'_> {
             _ => &["data"],
         };
         let operation = if question.action == Action::List { Operation::List } else { Operation::Read };
-        let is_versioned = self.mounts.get(&format!("{}/", question.mount)).is_none_or(|mount| mount.has_uris());
+        let is_versioned = mount.is_none_or(|mount| mount.has_uris());
         let paths = families.iter().map(|family| format!("{}/{family}/{}", question.mount, question.path));
-        paths
-            .filter(|_| is_versioned)
-            .find(|path| self.acl.decide(&AclRequest { operation, path, parameters: None, wrap_ttl: None }).denied)
+        paths.filter(|_| is_versioned).find(|path| is_denied(operation, path))
     }
 
     /// Combines the verdict of the ACL policies with the decision of the rules.

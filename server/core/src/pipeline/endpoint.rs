@@ -16,6 +16,7 @@ use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
 
 use crate::audit::record::AuditContext;
+use crate::authorization::lease::LeaseAccess;
 use crate::authorization::secret;
 use crate::error::Refusal;
 use crate::identity::token::{Session, Token};
@@ -51,6 +52,8 @@ pub struct Endpoint {
     pub pre_auth_check: Option<PreAuthCheck>,
     /// Names the secret in the audit record of a caller who is rejected before the handler reads the body.
     pub first_secret: Option<FirstSecret>,
+    /// For an endpoint that renews or revokes one lease: finds it, so that rules about its role apply.
+    pub lease: Option<FindLease>,
     /// Returns whether a request is exempt from consuming a use of a limited-use token.
     pub skips_token_use: Option<fn(&Request, &Params<'_>, &Token) -> bool>,
     /// The existence check: the first write to a path needs `create`, later ones need `update`.
@@ -66,6 +69,9 @@ pub struct Endpoint {
 pub type PreAuthCheck = fn(&Worker, &Request, &Params<'_>) -> Result<(), Refusal>;
 /// Returns the first secret or folder that a body names, and the action on it.
 pub type FirstSecret = fn(&Params<'_>) -> Option<(SecretUri, Action)>;
+/// Returns the lease that the parameters or the captured path name, exactly as the handler finds it; `None` if there is
+/// none, or the request is malformed.
+pub type FindLease = fn(&Worker, &Params<'_>, &str) -> Result<Option<LeaseAccess>, Refusal>;
 /// Returns whether something exists at a path relative to a mount.
 pub type ExistenceCheck = fn(&Worker, &Session, &Mount, &str) -> Result<bool, Refusal>;
 
@@ -180,6 +186,7 @@ impl Endpoint {
         audit: AuditSpec::new(EventKind::SysRead, "", ""),
         pre_auth_check: None,
         first_secret: None,
+        lease: None,
         skips_token_use: None,
         existence_check: None,
         handler_checks_existence: false,

@@ -44,7 +44,7 @@ pub use self::lifecycle::{
 pub use self::verdict::acl_verdict;
 use crate::audit::record::AuditContext;
 use crate::audit::recorder::Receipt;
-use crate::authorization::secret::VersionSelector;
+use crate::authorization::secret::{Authorizer, VersionSelector};
 use crate::error::{Problem, Refusal};
 use crate::identity::sender;
 use crate::identity::token::Session;
@@ -60,8 +60,7 @@ use crate::request::{Reply, Request};
 use crate::runtime::worker::Worker;
 
 /// Error message for a request that presents a grant to an endpoint that accepts none.
-const GRANT_NOT_ACCEPTED: &str =
-    "Keyward-Grant is accepted only for reading a value under `/v1/secrets`: nothing was done";
+const GRANT_NOT_ACCEPTED: &str = "Keyward-Grant is accepted only for reading a value under `/v1/secrets` and for `POST /v1/leases`: nothing was done";
 
 /// The proof of step 1: the authenticated caller.
 #[derive(Debug, Default)]
@@ -276,7 +275,15 @@ fn decide(
     let verdict::AclResult { verdict, replay_only, only_operation } =
         verdict::check_acl(worker, request, params, &target, session, &rights)?;
     let sender = caller.sender.proof();
-    let by_rule = verdict::apply_rules(&rights, &verdict, request, params, &target, sender, &mut audit.borrow_mut())?;
+    let lease = route.endpoint.lease.filter(|_| !route.wrong_verb);
+    let by_rule = match lease.map(|find| find(worker, params, route.captured(request))).transpose()?.flatten() {
+        Some(access) => {
+            let authorizer = Authorizer::new(worker, session, request, sender, audit);
+            authorizer.authorize_lease_route(&access, (&request.path, &verdict), &caller.sender)?;
+            false
+        }
+        None => verdict::apply_rules(&rights, &verdict, request, params, &target, sender, &mut audit.borrow_mut())?,
+    };
     let only_operation = only_operation.filter(|_| !by_rule);
     let (sudo, pagination_limit) = (verdict.sudo, verdict.pagination_limit);
     let keys_filter = verdict.keys_filter.cloned().map(Box::new);

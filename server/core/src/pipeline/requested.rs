@@ -99,8 +99,9 @@ impl Requested for Read {
         if let Some(call) = context.permit.call() {
             return call.read().ok_or_else(|| Refusal::internal("the call reads no value"));
         }
+        let has_versions = is_kv2(context) || context.permit.mount().is_some_and(|mount| mount.is_database());
         let version =
-            if is_kv2(context) { VersionSelector::from_params(context.params)? } else { VersionSelector::Current };
+            if has_versions { VersionSelector::from_params(context.params)? } else { VersionSelector::Current };
         Ok(Self::new(version, Reason::Disclose))
     }
 }

@@ -43,6 +43,8 @@ impl Parameters for AccessRequest<'_> {
 /// The value that a request reads. Rules evaluate it, and a grant must match it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadTarget<'a> {
+    /// `read`, or `issue_lease` for new credentials.
+    pub action: Action,
     /// Its canonical URI, with key and selector.
     pub uri: Cow<'a, str>,
     /// The stated purpose, if any.

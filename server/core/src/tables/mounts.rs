@@ -59,6 +59,12 @@ pub const IDENTITY: &str = "identity";
 /// The URI scheme of secrets created by this server, in any engine.
 pub const OWN_SCHEME: &str = "keyward+kv2";
 
+/// The kind of a mount of the database engine. The kinds of mounts in front of an external one end with it.
+pub const DATABASE: &str = "database";
+
+/// The URI scheme of the roles of this server's database engine.
+pub const OWN_DATABASE_SCHEME: &str = "keyward+db";
+
 /// Most remounts retained per mount, so that any node can report their status.
 pub const MOVES_MAX: usize = 8;
 
@@ -197,13 +203,24 @@ impl Mount {
     /// Returns the URI scheme of its secrets, without `://`. KV v1 has no scheme of its own, so audit references
     /// survive an upgrade.
     pub fn scheme(&self) -> &str {
-        self.scheme.as_deref().unwrap_or(OWN_SCHEME)
+        self.scheme.as_deref().unwrap_or(if self.kind == DATABASE { OWN_DATABASE_SCHEME } else { OWN_SCHEME })
+    }
+
+    /// Whether it serves database credentials, its own or those of an external store.
+    pub fn is_database(&self) -> bool {
+        self.kind.ends_with(DATABASE)
+    }
+
+    /// Whether a URI with this scheme names its secrets or roles.
+    pub fn accepts_scheme(&self, scheme: &str) -> bool {
+        (self.has_uris() || self.is_database()) && scheme == self.scheme()
     }
 
     /// The type name as the API shows it.
     pub fn type_name(&self) -> &str {
         match &*self.kind {
             "kv1" | "kv2" => "kv",
+            _ if self.is_database() => DATABASE,
             // Clients look for mounts of this type, and what they do there works.
             _ if self.external_store().is_some() => "kv",
             kind => kind,
@@ -218,7 +235,7 @@ impl Mount {
         if self.closed == Some(Closed::Moving) { Ok(()) } else { self.ensure_open() }
     }
 
-    /// Whether its secrets have URIs.
+    /// Whether it has KV secrets with URIs.
     pub fn has_uris(&self) -> bool {
         self.kind == "kv2" || self.engine.is_some_and(|engine| engine.has_provider())
     }
@@ -228,9 +245,10 @@ impl Mount {
         self.engine.is_none_or(|engine| !engine.has_provider() && engine.external_store().is_none())
     }
 
-    /// Whether there are secrets in it, which rules can be about.
+    /// Whether there are KV secrets in it.
     pub fn has_secrets(&self) -> bool {
-        self.engine.is_some_and(|engine| engine.names().is_some() || engine.external_store().is_some())
+        !self.is_database()
+            && self.engine.is_some_and(|engine| engine.names().is_some() || engine.external_store().is_some())
     }
 
     /// Returns the provider name for audit records.
@@ -397,8 +415,8 @@ impl MountTable {
 
     /// Returns whether a URI with this scheme can refer to the mount `name`, regardless of what exists there.
     pub fn accepts_scheme(&self, scheme: &str, name: &str) -> bool {
-        let has_uris = self.0.get(&format!("{name}/")).is_none_or(|mount| mount.has_uris());
-        has_uris && scheme == self.scheme_of(name)
+        let is_own = || [OWN_SCHEME, OWN_DATABASE_SCHEME].contains(&scheme);
+        self.0.get(&format!("{name}/")).map_or_else(is_own, |mount| mount.accepts_scheme(scheme))
     }
 
     /// Returns a mount at, below or above `path` (with trailing slash), which prevents mounting there.

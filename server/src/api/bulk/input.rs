@@ -205,7 +205,8 @@ impl Copy {
 fn uri(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
     const MESSAGE: &str = "the secret must be given by its URI, like keyward+kv2://secret/prod/app/db, in `uri`; for copy and move in \
                        `from` and `to`";
-    Ok(SecretUri::parse(&item.text(name, MESSAGE)?.ok_or_else(|| invalid(MESSAGE))?, Form::Secret)?)
+    let uri = SecretUri::parse(&item.text(name, MESSAGE)?.ok_or_else(|| invalid(MESSAGE))?, Form::Secret)?;
+    crate::api::input::require_kv(&uri).map(|()| uri)
 }
 
 /// Parses a secret URI that must have no key or version.

@@ -62,7 +62,14 @@ impl ReadParams {
             VersionSelector::Alias(name) => (None, Some(name.as_str())),
         };
         let uri = self.uri.as_deref().map_or_else(|| Cow::Owned(self.canonical_uri(location)), Cow::Borrowed);
-        ReadTarget { uri, purpose: self.purpose.as_deref(), key: self.key.as_deref(), version, alias }
+        ReadTarget {
+            action: keyward_cedar::Action::Read,
+            uri,
+            purpose: self.purpose.as_deref(),
+            key: self.key.as_deref(),
+            version,
+            alias,
+        }
     }
 
     /// The canonical URI of this read at `location`.

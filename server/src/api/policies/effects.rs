@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use tokio::task::yield_now;
 
 use super::{read, subject};
+use crate::api::input::is_role;
 
 /// The actions evaluated for each resource.
 const ACTIONS: [Action; 3] = [Action::Read, Action::Write, Action::ReadMetadata];
@@ -99,14 +100,18 @@ async fn compare(
     let worker = context.worker;
     let (rights, principal, tables) = (worker.rights(session)?, worker.principal(session)?, worker.tables()?);
     for resource in resources {
-        for action in actions.iter().copied() {
+        let secret = secret(resource);
+        // A role is not written: its credentials are read, or issued with a lease.
+        let of_role = secret.as_ref().is_some_and(is_role);
+        let actions = actions.iter().copied().filter(|action| !of_role || *action != Action::Write);
+        for action in actions.chain(of_role.then_some(Action::IssueLease)) {
             yield_now().await;
             if Instant::now() >= deadline {
                 effects.incomplete = true;
                 return Ok(());
             }
-            let Some(secret) = secret(resource) else { continue };
-            let question = AccessRequest::from_uri(&secret, action);
+            let Some(secret) = &secret else { continue };
+            let question = AccessRequest::from_uri(secret, action);
             let request =
                 AclRequest { operation: question.acl.0, path: &question.acl.1, parameters: None, wrap_ttl: None };
             let acl = rights.acl(&request);
@@ -142,13 +147,14 @@ async fn resource_uris(
     texts: &[&str],
 ) -> Result<BTreeSet<String>, Refusal> {
     let (tables, keys) = (context.worker.tables()?, context.keys()?);
-    let mounts = tables.mounts.iter().filter(|mount| mount.has_secrets());
+    let mounts = tables.mounts.iter().filter(|mount| mount.has_secrets() || mount.is_database());
     let mut resources = BTreeSet::new();
     for mount in mounts {
         let root = format!("{}://{}", mount.scheme(), mount.path);
         // Rules may refer to environments, which are the top-level folders. Include them only if the caller may list
         // them.
         if mount.is_local()
+            && mount.has_secrets()
             && let Some(listing) = context.authorizer()?.try_authorize(mount, "", List::Folder)?
         {
             let names = SecretStore::list(&listing).await?;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use keyward_cedar::{Action, NearMiss};
 use keyward_core::audit::denial::{Denial, DenialDetails, Outcome};
 use keyward_core::audit::references;
+use keyward_core::authorization::database;
 use keyward_core::authorization::decision::denials::RecentDenials;
 use keyward_core::authorization::decision::explain::ExplainDepth;
 use keyward_core::error::{Problem, Refusal};
@@ -43,6 +44,7 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::Denied);
     }
     let (uri, action, purpose) = (uri(context, body)?, action(body)?, input::purpose(body)?);
+    check_action(&uri, action)?;
     let changes = changes(body)?;
     let subject_session = subject::resolve(context, &subject_name)?;
     let question = AccessRequest { purpose: purpose.as_deref(), ..question(&uri, action) };
@@ -104,7 +106,7 @@ pub(super) fn uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri,
     let uri = SecretUri::parse(&text, if text.ends_with('/') { Form::Prefix } else { Form::Secret })?;
     let tables = context.worker.tables()?;
     let mount = tables.mounts.get(&format!("{}/", uri.mount()));
-    if mount.is_none_or(|mount| !mount.has_uris() || mount.scheme() != uri.scheme()) {
+    if mount.is_none_or(|mount| !mount.accepts_scheme(&uri.scheme())) {
         return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
     }
     let reference = references::of_uri(&*context.keys()?, &uri.to_string()).resource;
@@ -118,6 +120,17 @@ pub(super) fn action(body: Members<'_>) -> Result<Action, Refusal> {
     let Some(name) = body.text("action", MESSAGE)? else { return Ok(Action::Read) };
     let action = Action::named(&name).filter(|action| !action.is_about_rules());
     action.filter(|action| !matches!(action, Action::AuditRead | Action::AuditResolve)).ok_or_else(|| invalid(MESSAGE))
+}
+
+/// Rejects an action that a database role does not have.
+pub(super) fn check_action(uri: &SecretUri, action: Action) -> Result<(), Refusal> {
+    if uri.engine() == Some(database::URI_ENGINE) && !database::applies_to_role(action) {
+        return Err(invalid(
+            "the actions on a database role are issue_lease, renew_lease, revoke_lease, read, read_metadata, rotate, \
+             promote and administer",
+        ));
+    }
+    Ok(())
 }
 
 /// Builds the authorization query for a URI. Folder paths get a trailing slash.

@@ -68,6 +68,7 @@ impl Search {
         const AFTER: &str = "`after` must be the `next` value of the previous page";
         let prefix = body.text("prefix", PREFIX)?;
         let prefix = prefix.map(|text| SecretUri::parse(&text, Form::Prefix)).transpose()?;
+        prefix.iter().try_for_each(crate::api::input::require_kv)?;
         let limit = |raw: Raw<'_>| raw.text().parse().ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
         let after = body.text("after", AFTER)?;
         let after = after.map(|text| open(keyring, &text).ok_or_else(|| invalid(AFTER))).transpose()?;

@@ -160,6 +160,12 @@ impl Worker {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn may_read_metadata(&self, session: &Session, question: &AccessRequest<'_>) -> Result<bool, Refusal> {
+        let (mount, role) = (&question.mount, &question.path);
+        if self.tables()?.mounts.get(&format!("{mount}/")).is_some_and(|mount| mount.is_database()) {
+            let rights = self.rights(session)?;
+            let may_read = |family: &str| rights.allows(Operation::Read, &format!("{mount}/{family}/{role}"));
+            return Ok(may_read("roles") || may_read("static-roles"));
+        }
         let path = format!("{}/metadata/{}", question.mount, question.path);
         let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
         Ok(self.rights(session)?.allows(operation, &path))

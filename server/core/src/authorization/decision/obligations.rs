@@ -28,6 +28,10 @@ pub(super) fn can_be_met(obligations: &[Obligation], question: &AccessRequest<'_
             "audit_full" => true,
             // These actions disclose the value to the caller.
             "egress_only" => !matches!(question.action, Action::Read | Action::IssueLease | Action::RenewLease),
+            // A lease discloses both keys.
+            "keys" if question.action == Action::IssueLease => {
+                ["username", "password"].iter().all(|key| custom.keys.iter().any(|known| known == key))
+            }
             "keys" => {
                 let is_listed = |key: &Cow<'_, str>| custom.keys.iter().any(|known| known == key);
                 question.action != Action::Read || question.key.as_ref().is_some_and(is_listed)

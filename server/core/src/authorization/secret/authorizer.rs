@@ -13,8 +13,8 @@ use super::{Authorization, Change, KvRequest, KvRoute, Read, Reason, SecretOpera
 use crate::audit::denial::Outcome;
 use crate::audit::record::AuditContext;
 use crate::audit::references;
-use crate::authorization::decision;
 use crate::authorization::rights::Rights;
+use crate::authorization::{database, decision};
 use crate::error::{Problem, Refusal};
 use crate::identity::token::Session;
 use crate::request::access::AccessRequest;
@@ -39,6 +39,8 @@ struct Resource<'r> {
     /// The mount path, without a trailing slash.
     mount: &'r str,
     versioned: bool,
+    /// Whether it is a role of a database mount.
+    is_role: bool,
     path: &'r str,
 }
 
@@ -55,7 +57,12 @@ struct AccessDecision {
 
 impl<'r> Resource<'r> {
     fn new(mount: &'r Mount, path: &'r str) -> Self {
-        Self { mount: mount.path.trim_end_matches('/'), versioned: mount.has_uris(), path }
+        let is_role = mount.is_database();
+        Self { mount: mount.path.trim_end_matches('/'), versioned: is_role || mount.has_uris(), is_role, path }
+    }
+
+    fn routes(self, operation: &impl SecretOperation) -> &'static [KvRoute] {
+        if self.is_role { database::routes(operation.action()) } else { operation.routes() }
     }
 
     fn acl_path(self, route: KvRoute) -> String {
@@ -165,7 +172,8 @@ impl<'a> Authorizer<'a> {
         if !tables.mounts.accepts_scheme(&uri.scheme(), uri.mount()) {
             return Err(no_mount);
         }
-        let terms = self.require(Resource { mount: uri.mount(), versioned: true, path: &path }, &operation)?;
+        let is_role = uri.engine() == Some(database::URI_ENGINE);
+        let terms = self.require(Resource { mount: uri.mount(), versioned: true, is_role, path: &path }, &operation)?;
         Ok(self.authorization(mount.ok_or(no_mount)?, path, operation, terms))
     }
 
@@ -211,6 +219,42 @@ impl<'a> Authorizer<'a> {
         operation: &impl SecretOperation,
     ) -> Result<bool, Refusal> {
         Ok(self.decide(Resource::new(mount, path), operation, None)?.explicitly_denied)
+    }
+
+    /// The API of the request.
+    pub(crate) fn api(self) -> Api {
+        self.request.api
+    }
+
+    /// Combines an ACL verdict with the rules about `question`, and adds the decision to the audit record.
+    pub(crate) fn require_question(
+        self,
+        verdict: &Verdict<'_>,
+        question: AccessRequest<'static>,
+        purpose: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let (rights, question) = (self.rights()?, AccessRequest { sender: self.sender, ..question });
+        let (outcome, rules) = match rights.rule_evaluator() {
+            Some(evaluator) => {
+                evaluator.evaluate(verdict, Some(self.request), &AccessRequest { purpose, ..question.clone() })?
+            }
+            None => (if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted }, None),
+        };
+        let (tables, keys) = (self.worker.tables()?, self.worker.app.barrier.keyring()?);
+        let mut audit = self.audit.borrow_mut();
+        if let Some(mount) = tables.mounts.get(&format!("{}/", question.mount)) {
+            audit.set_secret(mount.references(&keys, &question.path, None));
+            audit.provider = mount.provider_name();
+        }
+        if let Some(purpose) = purpose {
+            audit.set_purpose(purpose);
+        }
+        if let Some(rules) = &rules {
+            audit.set_decision(rules, tables.rules.version, decision::id(self.request.id, self.request.received));
+        }
+        let Some(refusal) = outcome.refusal(self.request.api) else { return Ok(()) };
+        audit.denied_access = Some(Arc::new(question));
+        Err(refusal)
     }
 
     fn authorization<O>(self, mount: &Arc<Mount>, path: String, operation: O, terms: Terms) -> Authorization<'a, O> {
@@ -272,14 +316,17 @@ impl<'a> Authorizer<'a> {
         operation: &O,
         by_rule: Option<bool>,
     ) -> Result<AccessDecision, Refusal> {
-        let rights = self.rights()?;
-        let verdicts = operation.routes().iter().map(|route| (*route, self.acl(&rights, resource, operation, *route)));
+        let (rights, routes) = (self.rights()?, resource.routes(operation));
+        if routes.is_empty() && resource.is_role {
+            return Err(Refusal::explained(Problem::UNSUPPORTED_ENGINE, "a database role has no such operation"));
+        }
+        let verdicts = routes.iter().map(|route| (*route, self.acl(&rights, resource, operation, *route)));
         let mut verdicts: Vec<_> = verdicts.collect();
         let may = |verdicts: &[(KvRoute, Verdict<'_>)], verb| {
             verdicts.iter().any(|(route, it)| route.verb == verb && it.allowed)
         };
         // Without `patch`, keeping the other keys equals a read and a write.
-        let needs_read = operation.keeps_other_keys() && !may(&verdicts, Operation::Patch);
+        let needs_read = !resource.is_role && operation.keeps_other_keys() && !may(&verdicts, Operation::Patch);
         if needs_read && may(&verdicts, Operation::Update) {
             let read = self.decide(resource, &Read::new(VersionSelector::Current, Reason::Disclose), None)?;
             verdicts.retain(|(route, _)| route.verb != Operation::Update || read.outcome == Outcome::Allowed);
@@ -306,14 +353,12 @@ impl<'a> Authorizer<'a> {
         let is_limited = |route: &KvRoute| rights.grants_or_denies(route.verb, &resource.acl_path(*route));
         let explicitly_denied = match outcome {
             Outcome::Allowed => veto.is_some(),
-            Outcome::NotPermitted => operation.routes().iter().any(is_limited),
+            Outcome::NotPermitted => routes.iter().any(is_limited),
             Outcome::Forbidden | Outcome::Unfulfillable | Outcome::OtherMount => true,
         };
         let (creates, updates) =
             (may(&verdicts, Operation::Create), may(&verdicts, Operation::Update) || may(&verdicts, Operation::Patch));
-        let has_choice = !by_rule
-            && operation.routes().len() > 1
-            && operation.routes().iter().any(|route| route.verb == Operation::Create);
+        let has_choice = !by_rule && routes.len() > 1 && routes.iter().any(|route| route.verb == Operation::Create);
         let terms = Terms {
             by_rule: Some(by_rule),
             by_acl: verdict.allowed,
@@ -367,7 +412,7 @@ impl<'a> Authorizer<'a> {
         operation.implied_route().filter(|route| {
             let verdict = self.acl(rights, resource, operation, *route);
             let is_limited = || !by_rule && rights.grants_or_denies(route.verb, &resource.acl_path(*route));
-            resource.versioned && !verdict.allowed && (verdict.denied || is_limited())
+            resource.versioned && !resource.is_role && !verdict.allowed && (verdict.denied || is_limited())
         })
     }
 
@@ -465,7 +510,7 @@ impl Authorization<'_, Read> {
         let rejects = |route: &KvRoute| {
             rights.policies().rejects_parameter(route.verb, &self.resource().acl_path(*route), "version", &value)
         };
-        if pinned.routes().iter().any(rejects) { self.reauthorize(pinned).map(drop) } else { Ok(()) }
+        if self.resource().routes(&pinned).iter().any(rejects) { self.reauthorize(pinned).map(drop) } else { Ok(()) }
     }
 }
 

@@ -19,7 +19,8 @@ pub struct KvRoute {
 }
 
 impl KvRoute {
-    pub(super) const fn new(verb: Operation, family: &'static str) -> Self {
+    /// Creates a route.
+    pub const fn new(verb: Operation, family: &'static str) -> Self {
         Self { verb, family }
     }
 }

@@ -89,14 +89,14 @@ impl CachedDecision {
     pub(super) fn new(
         worker: &Worker,
         session: &Session,
-        uri: &SecretUri,
+        (uri, action): (&SecretUri, Action),
         key: CacheKey,
         at: Timestamp,
         previous: Option<&Self>,
     ) -> Result<Self, Refusal> {
         let depends_on_time = match previous.filter(|previous| previous.key.has_same_policies(&key)) {
             Some(previous) => previous.depends_on_time,
-            None => depends_on_time(worker, session, uri, at)?,
+            None => depends_on_time(worker, session, (uri, action), at)?,
         };
         Ok(Self { at, key, depends_on_time })
     }
@@ -121,8 +121,13 @@ fn attributes(worker: &Worker, grant: &Grant) -> Result<Option<Attributes>, Refu
     of.map(|(mount, of)| of(worker, mount, &uri.stored_path())).transpose()
 }
 
-/// Whether a rule about reads of `uri` by this caller has a condition on the time.
-fn depends_on_time(worker: &Worker, session: &Session, uri: &SecretUri, now: Timestamp) -> Result<bool, Refusal> {
+/// Whether a rule about the action on `uri` by this caller has a condition on the time.
+fn depends_on_time(
+    worker: &Worker,
+    session: &Session,
+    (uri, action): (&SecretUri, Action),
+    now: Timestamp,
+) -> Result<bool, Refusal> {
     let rights = worker.rights(session)?;
     let Some(evaluator) = rights.rule_evaluator() else { return Ok(false) };
     let Some(rules) = &evaluator.rules.set else { return Ok(true) };
@@ -130,7 +135,7 @@ fn depends_on_time(worker: &Worker, session: &Session, uri: &SecretUri, now: Tim
     // Attributes and context do not affect which rules are in scope.
     Ok(rules.depends_on_time(&RuleRequest {
         principal: evaluator.principal,
-        action: Action::Read,
+        action,
         resource: Resource::Secret(location, &Attributes::DEFAULT),
         context: &RuleContext::at(now),
     }))

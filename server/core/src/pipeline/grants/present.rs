@@ -87,7 +87,7 @@ impl Worker {
         }
         let purpose = wanted.purpose.is_none_or(|purpose| grant.purpose.as_deref() == Some(purpose));
         let audience = grant.audience == self.app.config.enforcement.secrets_audience;
-        if grant.uri != *wanted.uri || grant.action != Action::Read.name() || !purpose || !audience {
+        if grant.uri != *wanted.uri || grant.action != wanted.action.name() || !purpose || !audience {
             return reject(Problem::GRANT_MISMATCH);
         }
         let mismatches = |bound: &Option<String>, name| bound.as_ref().is_some_and(|bound| header(name) != Some(bound));
@@ -99,7 +99,7 @@ impl Worker {
         let mut bounds = None;
         if !cached.as_ref().is_some_and(|cached| cached.covers(&key, now, grant.revalidate)) {
             let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
-            let ruling = self.decide_use(request, session, sender, grant, &uri)?;
+            let ruling = self.decide_use(request, session, sender, grant, (&uri, wanted.action))?;
             if !ruling.is_allowed() && session.key != grant.made_with {
                 return Err(Refusal::Denied); // the grant stays valid for the entity's other tokens
             }
@@ -110,7 +110,7 @@ impl Worker {
             bounds = Some(found).filter(|bounds| grant.exceeds(bounds));
             // A cache hit would skip new bounds that are not written yet, and a counted use drops the cache with its row.
             if bounds.is_none() && grant.max_uses.is_none() {
-                let decision = CachedDecision::new(self, session, &uri, key, now, cached.as_deref())?;
+                let decision = CachedDecision::new(self, session, (&uri, wanted.action), key, now, cached.as_deref())?;
                 opened.cached_decision.store(Some(Arc::new(decision)));
             }
         }
@@ -140,21 +140,21 @@ impl Worker {
         found.is_some_and(|found| found.grant.max_uses.is_some())
     }
 
-    /// Decides one use of `grant` in the same way as a plain read of its secret.
+    /// Decides one use of `grant` in the same way as a request without it.
     fn decide_use(
         &self,
         request: &Request,
         session: &Session,
         sender: &Sender,
         grant: &Grant,
-        uri: &SecretUri,
+        (uri, action): (&SecretUri, Action),
     ) -> Result<Ruling, Refusal> {
         let decide = |sender: &Sender| {
             let (purpose, sender) = (grant.purpose.as_deref(), sender.proof());
             self.decide_secret(
                 session,
                 request,
-                &AccessRequest { purpose, sender, ..AccessRequest::from_uri(uri, Action::Read) },
+                &AccessRequest { purpose, sender, ..AccessRequest::from_uri(uri, action) },
             )
         };
         let ruling = decide(sender)?;

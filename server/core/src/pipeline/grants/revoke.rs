@@ -9,6 +9,7 @@ use keyward_state::error::storage;
 
 use super::{audit, rows};
 use crate::audit::record::AuditContext;
+use crate::authorization::lease::Requester;
 use crate::error::Refusal;
 use crate::pipeline::context::Context;
 use crate::runtime::worker::Worker;
@@ -34,12 +35,26 @@ pub struct Selector {
 impl Selector {
     /// Whether a grant matches.
     pub fn matches(&self, grant: &Grant) -> bool {
-        let field_matches = |wanted: &Option<String>, has: &Option<String>| wanted.is_none() || wanted == has;
-        self.holder.is_none_or(|holder| holder == grant.holder)
-            && self.prefix.as_ref().is_none_or(|prefix| grant.uri.starts_with(prefix))
-            && field_matches(&self.jkt, &grant.jkt)
-            && field_matches(&self.workflow_run, &grant.workflow_run)
-            && self.policy_version_before.is_none_or(|version| grant.policy_version < version)
+        self.matches_holder(grant.holder, grant.jkt.as_deref())
+            && self.matches_terms(&grant.uri, grant.workflow_run.as_deref(), grant.policy_version)
+    }
+
+    /// Whether a lease was issued with a grant that matches.
+    pub fn matches_lease(&self, requester: &Requester) -> bool {
+        self.matches_holder(requester.holder, requester.jkt.as_deref())
+            && requester.grant.as_ref().is_some_and(|grant| {
+                self.matches_terms(&grant.uri, grant.workflow_run.as_deref(), grant.policy_version)
+            })
+    }
+
+    fn matches_holder(&self, holder: Holder, jkt: Option<&str>) -> bool {
+        self.holder.is_none_or(|wanted| wanted == holder) && (self.jkt.is_none() || self.jkt.as_deref() == jkt)
+    }
+
+    fn matches_terms(&self, uri: &str, workflow_run: Option<&str>, policy_version: u64) -> bool {
+        self.prefix.as_ref().is_none_or(|prefix| uri.starts_with(prefix))
+            && (self.workflow_run.is_none() || self.workflow_run.as_deref() == workflow_run)
+            && self.policy_version_before.is_none_or(|version| policy_version < version)
     }
 }
 

@@ -12,6 +12,7 @@ use keyward_state::{Columns, Draft};
 
 use super::cache::CachedDecision;
 use super::handle;
+use crate::authorization::lease::holder_of;
 use crate::error::Refusal;
 use crate::identity::token::Session;
 use crate::pipeline::grants::GrantState;
@@ -36,7 +37,7 @@ pub type Page = (Vec<([u8; 32], Grant)>, Option<Vec<u8>>);
 
 /// The holder of the grants that a session requests.
 pub fn holder(session: &Session) -> Holder {
-    session.token.entity.map_or(Holder::Token(session.key), Holder::Entity)
+    holder_of(session)
 }
 
 /// Reads the grant with this row key, including the effects of all earlier commands.

@@ -62,15 +62,15 @@ pub(super) fn question<'a>(
     let Some(call) = &target.call else {
         let question = AccessRequest::from_path(mounts, request.operation, &request.path)?;
         // KV version 1 ignores these parameters, and the handler refuses malformed ones.
-        let selects =
-            question.action == Action::Read && target.route.mount.as_ref().is_some_and(|mount| mount.has_uris());
+        let selects = question.action == Action::Read
+            && target.route.mount.as_ref().is_some_and(|mount| mount.has_uris() || mount.is_database());
         let selector = selects.then(|| VersionSelector::from_params(params).ok()?.for_rules()).flatten();
         return Some(AccessRequest { selector, ..question });
     };
     let question = AccessRequest::from_path(mounts, call.operation(), call.path())?;
     let question = AccessRequest { action: call.action(), ..question };
-    let (Some(wanted), Some(read)) = (call.read_target(), call.read()) else { return Some(question) };
-    let selector = read.version.for_rules();
+    let Some(wanted) = call.read_target() else { return Some(question) };
+    let selector = call.read().and_then(|read| read.version.for_rules());
     Some(AccessRequest { key: wanted.key.map(Cow::Borrowed), selector, purpose: wanted.purpose, ..question })
 }
 

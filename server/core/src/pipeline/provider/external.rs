@@ -24,6 +24,8 @@ use crate::tables::mounts::Mount;
 
 /// The first data format that supports such mounts.
 const FORMAT: u32 = 4;
+/// The first data format that supports mounts in front of a database engine.
+const DATABASE_FORMAT: u32 = 7;
 
 /// The part of an engine's declaration that describes its external store.
 pub struct ExternalStore {
@@ -52,8 +54,10 @@ pub type Describe = for<'a> fn(&'a Context<'a>, &'a Arc<Mount>) -> Reply<'a, Val
 pub struct ValidatedSettings {
     /// The type name of the engine that serves the mount.
     pub kind: &'static str,
-    /// The KV version that clients see.
-    pub version: &'static str,
+    /// The KV version that clients see; `None` for a database engine.
+    pub version: Option<&'static str>,
+    /// The URI scheme, if it is not the [usual one](ExternalStore::scheme) of the store.
+    pub scheme: Option<&'static str>,
     /// The serialized settings, which the engine reads back with [`settings`].
     pub settings: SecretBytes,
 }
@@ -64,9 +68,11 @@ impl ValidatedSettings {
     /// # Errors
     /// A member runs a release that does not support such mounts, or a row cannot be read.
     pub fn put(&self, draft: &mut Draft<'_>, mount: &mut Mount) -> Result<(), Refusal> {
-        formats::require(draft, FORMAT)?;
         mount.kind = self.kind.into();
-        mount.options.get_or_insert_default().insert("version".into(), self.version.into());
+        formats::require(draft, if mount.is_database() { DATABASE_FORMAT } else { FORMAT })?;
+        if let Some(version) = self.version {
+            mount.options.get_or_insert_default().insert("version".into(), version.into());
+        }
         mount.store_revision += 1;
         Ok(draft.put(Table::Entries, &key(draft.keyring(), mount.id), Columns::default(), self.settings.expose())?)
     }

@@ -229,7 +229,7 @@ async fn validate_settings(
         return Err(Refusal::malformed("that is another version of KV than the mount has; enable it as another mount"));
     }
     let (kind, version) = if engine == Engine::V1 { (kinds[0], "1") } else { (kinds[1], "2") };
-    Ok(ValidatedSettings { kind, version, settings: settings.encode()? })
+    Ok(ValidatedSettings { kind, version: Some(version), scheme: None, settings: settings.encode()? })
 }
 
 /// Converts a fault into the error for settings that do not work. It does not use the error codes of reads, since

@@ -122,7 +122,14 @@ fn a_decision_for_one_channel_does_not_cover_another() {
         let grant = unlimited(worker, &token).await;
         let session = worker.session(&token).unwrap().unwrap();
         let uri = grant["uri"].as_str().unwrap().into();
-        let wanted = ReadTarget { uri, purpose: None, key: None, version: None, alias: Some("current") };
+        let wanted = ReadTarget {
+            action: keyward_cedar::Action::Read,
+            uri,
+            purpose: None,
+            key: None,
+            version: None,
+            alias: Some("current"),
+        };
         for (face, owed) in [(Api::Native, PendingWrite::None), (Api::Vault, PendingWrite::Revocation)] {
             let mut request = use_request(worker, &token, &grant);
             request.api = face;
