@@ -20,6 +20,7 @@ pub mod kv;
 pub mod migration;
 pub mod mounts;
 pub mod policies;
+pub mod readers;
 pub mod renewal;
 pub mod seals;
 pub mod status;

@@ -261,6 +261,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let app = App::new(barrier, cluster, observed, config, store);
     plugins::REGISTRY.install(&app);
     app.set_development(dev.is_some());
+    keyward_usage::start(&app).map_err(|source| BootError::File { path: app.config.data.join("usage"), source })?;
     let app = Arc::new(app.with_tls(tls.clone()).with_audit_stream(audit_stream));
     let made = with_local_worker(&app, async |worker| {
         audit_startup(&worker).await;
@@ -336,6 +337,7 @@ impl Running {
                 tracing::warn!(error = %error, "could not publish the final audit stream head");
             }
         }
+        keyward_usage::stop(&self.app);
         self.app.seal();
         let runtime = Builder::new_current_thread().build();
         let stopped = runtime.and_then(|runtime| runtime.block_on(self.app.barrier.node().shutdown()));

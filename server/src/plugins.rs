@@ -37,9 +37,15 @@ pub static REGISTRY: Registry = Registry {
     ],
     native: &[&native::API, &bulk::API, &grants::API, &policies::API, &events::API],
     routers: &[&rest::ROUTER],
-    jobs: &[keyward_cluster::jobs::JOBS, keyward_core::jobs::JOBS, keyward_secrets::JOBS, keyward_backup::JOBS],
+    jobs: &[
+        keyward_cluster::jobs::JOBS,
+        keyward_core::jobs::JOBS,
+        keyward_secrets::JOBS,
+        keyward_backup::JOBS,
+        keyward_usage::JOBS,
+    ],
     workflows: &[&sys::mounts::closing::WORKFLOW, &keyward_secrets::migration::WORKFLOW],
-    calls: &[audit_heads::SUBMIT, key_files::ENROL, status::REPORT_BACKUP],
+    calls: &[audit_heads::SUBMIT, key_files::ENROL, status::REPORT_BACKUP, keyward_usage::READERS],
 };
 
 #[cfg(test)]

@@ -22,6 +22,8 @@ pub mod policy;
 
 pub mod quotas;
 
+pub mod readers;
+
 pub mod status;
 
 pub mod tools;
@@ -61,6 +63,7 @@ pub static ENGINE: Engine = Engine {
         openapi::ENDPOINTS,
         keyward_auth::locked_users::ENDPOINTS,
         tools::ENDPOINTS,
+        readers::ENDPOINTS,
         audit::ENDPOINTS,
     ],
     importers: &[

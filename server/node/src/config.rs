@@ -55,6 +55,8 @@ pub struct Config {
     pub lifecycle: Lifecycle,
     /// Scheduled rotations and hooks.
     pub rotation: Rotation,
+    /// Read counts.
+    pub usage: Usage,
     /// Request and connection limits.
     pub limits: Limits,
     /// Access controls on secrets in addition to ACL policies.
@@ -178,6 +180,14 @@ pub struct Lifecycle {
     pub retention_min_s: u32,
 }
 
+/// Read counts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Usage {
+    /// Whether this node counts the reads of each secret by version and subject.
+    pub enabled: bool,
+}
+
 /// Request and connection limits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -271,6 +281,7 @@ impl Default for Config {
             outbound: Outbound::default(),
             lifecycle: Lifecycle::default(),
             rotation: Rotation::default(),
+            usage: Usage::default(),
             limits: Limits::default(),
             enforcement: Enforcement::default(),
             cluster: Cluster::default(),
@@ -309,6 +320,12 @@ impl Default for Audit {
 impl Default for Lifecycle {
     fn default() -> Self {
         Self { retention_min_s: 7 * 86_400 }
+    }
+}
+
+impl Default for Usage {
+    fn default() -> Self {
+        Self { enabled: true }
     }
 }
 

@@ -163,6 +163,25 @@ pub fn nodes(reader: &Reader) -> Result<Vec<(u64, NodeRow)>, StateError> {
     rows.iter().map(|row| Ok((number_of(&row.key)?, decode(&row.body)?))).collect()
 }
 
+/// The time at which a member was last removed.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn last_removal(reader: &Reader) -> Result<Option<Timestamp>, StateError> {
+    let (mut last, mut after) = (None, None);
+    loop {
+        let mut rows =
+            reader.children(Table::Config, REMOVED.as_bytes(), after.as_deref(), ROWS_MAX).map_err(storage)?;
+        for row in &rows {
+            last = last.max(Some(decode::<RemovedRow>(&row.body)?.removed));
+        }
+        after = rows.pop().map(|row| row.key);
+        if after.is_none() {
+            return Ok(last);
+        }
+    }
+}
+
 /// Whether the node with this Raft ID is a removed member.
 ///
 /// # Errors

@@ -5,7 +5,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `read`, `list`, `search`, `watch` | values, metadata and names |
+//! | `read`, `readers`, `list`, `search`, `watch` | values, metadata, read counts and names |
 //! | `write`, `lifecycle`, `copy`, `restore` | changes |
 //! | `external` | the same for mounts of external stores and files |
 //! | `maintenance`, `migrated` | an operator's work on a whole mount |
@@ -24,6 +24,7 @@ mod maintenance;
 mod migrated;
 mod path;
 mod read;
+mod readers;
 mod restore;
 mod rows;
 mod search;

@@ -1,6 +1,8 @@
-//! Small RPCs from a node to the leader, on the link that also forwards requests.
+//! Small RPCs between nodes, on the kind of link that also forwards requests to the leader.
 
 use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +10,7 @@ use http::{Method, Request, Uri};
 use http_body_util::{BodyExt as _, Limited};
 use keyward_peers::leader_link::Sender;
 use keyward_peers::rows;
+use keyward_peers::tls::Trust;
 use keyward_wire::response::Body;
 use tokio::time::timeout;
 
@@ -15,7 +18,7 @@ use crate::runtime::worker::Worker;
 
 /// Round-trip timeout of a call on a fast network.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Size limit of a request or response.
+/// Size limit of a request, and of the leader's response.
 pub const BYTES_MAX: usize = 4096;
 
 /// The status returned by a node that is not the leader.
@@ -25,7 +28,7 @@ pub const NOT_LEADER: u16 = 421;
 pub struct NodeCall {
     /// Its path on the node port. Members use it across releases.
     pub path: &'static str,
-    /// Handles a call from the member with this number, if this node is the leader.
+    /// Handles a call from the member with this number.
     pub handler: for<'a> fn(&'a Worker, u64, Bytes) -> NodeResponseFuture<'a>,
 }
 
@@ -50,27 +53,53 @@ impl NodeResponse {
 
 /// Calls the leader. Returns `None` if it is unreachable or times out.
 pub async fn call_leader(worker: &Worker, leader: u64, call: &NodeCall, body: Bytes) -> Option<NodeResponse> {
-    let mut sender = link(worker, leader).await?;
-    let mut request = Request::new(Body::new(body));
-    *request.method_mut() = Method::POST;
-    *request.uri_mut() = Uri::builder().scheme("https").authority("leader").path_and_query(call.path).build().ok()?;
-    let exchange = async {
-        let response = sender.send_request(request).await.ok()?;
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), BYTES_MAX).collect().await.ok()?.to_bytes();
-        Some(NodeResponse { status, body })
-    };
+    let exchange = exchange(link(worker, leader).await?, call, body, BYTES_MAX);
     timeout(CALL_TIMEOUT + worker.app.barrier.node().margin(), exchange).await.ok().flatten()
+}
+
+/// Calls another member. Returns `None` if it is unreachable, its response is longer than `bytes_max`, or connecting
+/// and calling take longer than `time_max` on a fast network. A release without the call responds with [`NOT_LEADER`].
+pub async fn call_member(
+    worker: &Worker,
+    member: u64,
+    call: &NodeCall,
+    body: Bytes,
+    (time_max, bytes_max): (Duration, usize),
+) -> Option<NodeResponse> {
+    let margin = worker.app.barrier.node().margin();
+    let link = {
+        let mut links = worker.member_links.borrow_mut();
+        if !links.contains_key(&member) {
+            links.retain(|number, _| matches!(rows::node(worker.reader(), *number), Ok(Some(_))));
+        }
+        Rc::clone(links.entry(member).or_default())
+    };
+    let exchange = async {
+        let sender = link.sender_for(member, margin, || true, || endpoint(worker, member)).await?;
+        exchange(sender, call, body, bytes_max).await
+    };
+    timeout(time_max + margin, exchange).await.ok().flatten()
 }
 
 /// Returns this thread's link to the leader.
 pub async fn link(worker: &Worker, leader: u64) -> Option<Sender> {
     let is_leader = || worker.app.barrier.node().leadership().borrow().leader == Some(leader);
-    let endpoint = || {
-        let trust = worker.app.cluster.trust()?;
-        Some((trust, rows::node(worker.reader(), leader).ok().flatten()?.node_address))
-    };
-    worker.leader_link.sender_for(leader, worker.app.barrier.node().margin(), is_leader, endpoint).await
+    let margin = worker.app.barrier.node().margin();
+    worker.leader_link.sender_for(leader, margin, is_leader, || endpoint(worker, leader)).await
+}
+
+fn endpoint(worker: &Worker, member: u64) -> Option<(Arc<Trust>, String)> {
+    Some((worker.app.cluster.trust()?, rows::node(worker.reader(), member).ok().flatten()?.node_address))
+}
+
+async fn exchange(mut sender: Sender, call: &NodeCall, body: Bytes, bytes_max: usize) -> Option<NodeResponse> {
+    let mut request = Request::new(Body::new(body));
+    *request.method_mut() = Method::POST;
+    *request.uri_mut() = Uri::builder().scheme("https").authority("leader").path_and_query(call.path).build().ok()?;
+    let response = sender.send_request(request).await.ok()?;
+    let status = response.status().as_u16();
+    let body = Limited::new(response.into_body(), bytes_max).collect().await.ok()?.to_bytes();
+    Some(NodeResponse { status, body })
 }
 
 impl std::fmt::Debug for NodeCall {

@@ -1,6 +1,7 @@
 //! The state of one API thread, and the single path by which it writes.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
@@ -25,6 +26,8 @@ pub struct Worker {
     pub tasks: Rc<TaskTracker>,
     /// Its link to the leader, where that is another node.
     pub leader_link: LeaderLink,
+    /// Its links for calls to any member, by number.
+    pub(super) member_links: RefCell<BTreeMap<u64, Rc<LeaderLink>>>,
     recorder: Rc<Recorder>,
     /// A handle to this worker, for tasks that outlive a request.
     weak_self: Weak<Self>,
@@ -43,6 +46,7 @@ impl Worker {
             reader,
             tasks: Rc::default(),
             leader_link: LeaderLink::default(),
+            member_links: RefCell::default(),
             recorder,
             weak_self: Weak::new(),
         })

@@ -7,6 +7,7 @@ use keyward_kv::{Resolution, SecretRecord, Selector, Status, Version, from_store
 use keyward_model::{SecretBytes, Table};
 use keyward_providers::Fault;
 use keyward_providers::kv::{self, Metadata, Value};
+use keyward_usage::SecretKey;
 use keyward_wire::json::Raw;
 
 use super::lifecycle::expiry;
@@ -41,6 +42,18 @@ impl SecretStore {
     /// The problems `SECRET_NOT_FOUND`, `SECRET_VERSION_NOT_FOUND`, `SECRET_VERSION_DISABLED` and `SECRET_KEY_NOT_FOUND`; the
     /// secret's attributes forbid the reason.
     pub fn read_version(authorization: &Authorization<'_, Read>) -> Result<FoundVersion, Refusal> {
+        let found = Self::inspect_version(authorization)?;
+        if matches!(found.value, VersionValue::Live(_)) {
+            count_read(authorization, SecretKey::of_id(found.record.id), found.version.number.into());
+        }
+        Ok(found)
+    }
+
+    /// Like [`SecretStore::read_version`], but not counted as a read: the caller must not disclose the value.
+    ///
+    /// # Errors
+    /// As [`SecretStore::read_version`].
+    pub fn inspect_version(authorization: &Authorization<'_, Read>) -> Result<FoundVersion, Refusal> {
         let (worker, read) = (authorization.worker(), authorization.operation());
         let keys = worker.app.barrier.keyring()?;
         let mount = versioned_mount(authorization)?;
@@ -79,7 +92,12 @@ impl SecretStore {
         let barrier = &worker.app.barrier;
         let key = rows::tree(authorization)?.key(&*barrier.keyring()?, path);
         let opened = barrier.read(worker.reader(), Table::Entries, &key)?.ok_or(Refusal::Absent)?;
-        only_key(authorization.operation(), from_stored(opened.body))
+        let value = only_key(authorization.operation(), from_stored(opened.body))?;
+        // A cubbyhole has only one reader.
+        if !authorization.mount().is_fixed() {
+            count_read(authorization, SecretKey::of_path(authorization.mount().id, path), 0.into());
+        }
+        Ok(value)
     }
 
     /// Reads a value from an external store or from a KV version 2 mount of this server.
@@ -89,7 +107,10 @@ impl SecretStore {
     pub async fn read(authorization: &Authorization<'_, Read>) -> Result<Value, Refusal> {
         if !authorization.mount().is_local() {
             let value = external::read(authorization).await?;
-            return Ok(Value { data: only_key(authorization.operation(), value.data)?, ..value });
+            let data = only_key(authorization.operation(), value.data)?;
+            let version = value.version.as_ref().map_or(0.into(), counted_version);
+            count_read(authorization, SecretKey::of_path(authorization.mount().id, authorization.path()), version);
+            return Ok(Value { data, ..value });
         }
         let FoundVersion { record, version, value } =
             Self::read_version(authorization).map_err(|refusal| match refusal {
@@ -138,6 +159,20 @@ impl SecretStore {
             custom: record.custom_metadata,
         })
     }
+}
+
+/// Counts a read whose value the caller receives or uses. Copies and the server's own reads are not counted.
+fn count_read(authorization: &Authorization<'_, Read>, secret: SecretKey, version: keyward_usage::Version) {
+    if let (Some(session), Reason::Disclose | Reason::Egress) =
+        (authorization.session(), authorization.operation().reason)
+    {
+        keyward_usage::count(authorization.worker(), session, secret, version);
+    }
+}
+
+/// A version in an external store, where a secret has no id.
+pub(super) fn counted_version(version: &kv::Version) -> keyward_usage::Version {
+    keyward_usage::Version { number: version.number, created: Some(version.created) }
 }
 
 /// The id of the mount, which must be an open KV version 2 mount of this server.

@@ -23,7 +23,8 @@ use crate::api::native::route::View;
 /// # Errors
 /// No such secret, version or key; the version is deleted, disabled or destroyed.
 pub(super) fn value(context: &Context<'_>, call: &NativeRequest, reading: &ReadParams) -> Result<ApiResponse, Refusal> {
-    let (record, version, stored) = resolve(context, reading)?;
+    let found = SecretStore::read_version(&context.authorization::<Read>()?)?;
+    let (record, version, stored) = resolve(context, reading, found)?;
     let stored = std::str::from_utf8(stored.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
     let (number, status, created) = (version.number, version.status.name(), format_time(version.created));
     let details = format!(",\"version\":{number},\"status\":\"{status}\",\"created\":\"{created}\"");
@@ -143,7 +144,7 @@ fn details(grant: &Grant) -> Value {
 /// # Errors
 /// See [`value`].
 pub(super) fn check_readable(context: &Context<'_>, reading: &ReadParams) -> Result<(), Refusal> {
-    resolve(context, reading).map(drop)
+    resolve(context, reading, SecretStore::inspect_version(&context.authorization::<Read>()?)?).map(drop)
 }
 
 /// A secret, its versions or its aliases, without any value.
@@ -234,8 +235,12 @@ pub(super) fn format_time(at: Timestamp) -> String {
 }
 
 /// Resolves the requested version and its value. A pinned read never falls back to another version.
-fn resolve(context: &Context<'_>, reading: &ReadParams) -> Result<(SecretRecord, Version, SecretBytes), Refusal> {
-    let FoundVersion { record, version, value } = SecretStore::read_version(&context.authorization::<Read>()?)?;
+fn resolve(
+    context: &Context<'_>,
+    reading: &ReadParams,
+    found: FoundVersion,
+) -> Result<(SecretRecord, Version, SecretBytes), Refusal> {
+    let FoundVersion { record, version, value } = found;
     let now = context.worker.app.barrier.effective_now();
     context.update_audit(|audit_context| audit_context.version_status = Some(version.status_at(now).name()));
     let may_be_pending = match &reading.version {

@@ -1,0 +1,124 @@
+//! `sys/readers/<mount>/<path>`: who has read which version of a secret. Policies and rules see it as a read of the
+//! secret's metadata.
+
+use std::sync::Arc;
+
+use keyward_api::readers::{SecretReaders, VersionReader};
+use keyward_cedar::Action;
+use keyward_core::audit::record::AuditContext;
+use keyward_core::authorization::secret::{Change, Read, ReadMetadata};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Call, Endpoint, Handler};
+use keyward_core::request::{Reply, Request};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::event::EventKind;
+use keyward_model::{Id, Timestamp};
+use keyward_policy::{Operation, Parameters};
+use keyward_secrets::store::{SecretStore, canonical};
+use keyward_usage::Readers;
+use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
+use serde_json::Value;
+
+/// The endpoint.
+pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
+    name: "sys.readers",
+    pattern: "readers/**",
+    audit: AuditSpec::new(EventKind::MetadataRead, "read_metadata", "kv2"),
+    handler: Handler::Call(parse),
+    ..Endpoint::READ
+}];
+
+struct ReadersCall {
+    mount: Arc<Mount>,
+    path: String,
+    acl_path: String,
+}
+
+/// The equivalent request has no parameters, so a policy that requires one denies it.
+struct NoParameters;
+
+fn parse(
+    worker: &Worker,
+    request: &Request,
+    _: &Params<'_>,
+    audit: &mut AuditContext,
+) -> Result<Box<dyn Call>, Refusal> {
+    let tables = worker.tables()?;
+    let named = request.path.strip_prefix("sys/readers/").and_then(|name| tables.mounts.resolve(name));
+    // No policy has been checked yet, so the error must not tell which mounts exist.
+    let named = named.filter(|(mount, path)| mount.has_uris() && !path.is_empty() && canonical(path).is_ok());
+    let (mount, path) = named.ok_or(Refusal::Denied)?;
+    audit.set_secret(mount.references(&*worker.app.barrier.keyring()?, path, None));
+    audit.provider = mount.provider_name();
+    let acl_path = format!("{}metadata/{path}", mount.path);
+    Ok(Box::new(ReadersCall { mount: Arc::clone(mount), path: path.to_owned(), acl_path }))
+}
+
+async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let readers = SecretStore::readers(&context.authorization::<ReadMetadata>()?).await?;
+    let body = serde_json::to_vec(&render(readers, context.worker.app.barrier.now()));
+    Ok(ApiResponse::json(body.map_err(|error| Refusal::internal(error.to_string()))?))
+}
+
+fn render(found: Readers, now: Timestamp) -> SecretReaders {
+    let gaps = found.gaps_since(Timestamp(0));
+    let readers = found.readers.into_iter().map(|reader| VersionReader {
+        version: reader.version.number,
+        subject: reader.subject,
+        reads: reader.reads,
+        last_read: reader.last_read.rfc3339(),
+        seconds_ago: u64::try_from(now.seconds() - reader.last_read.seconds()).unwrap_or(0),
+    });
+    SecretReaders {
+        readers: readers.collect(),
+        incomplete: !gaps.is_empty(),
+        gaps,
+        missing_nodes: found.missing.into_iter().map(|node| node.name).collect(),
+        lost_until: found.lost_until.map(Timestamp::rfc3339),
+    }
+}
+
+impl Call for ReadersCall {
+    fn path(&self) -> &str {
+        &self.acl_path
+    }
+
+    fn operation(&self) -> Operation {
+        Operation::Read
+    }
+
+    fn action(&self) -> Action {
+        Action::ReadMetadata
+    }
+
+    fn secret(&self) -> (&str, Option<Id>) {
+        (&self.path, None)
+    }
+
+    fn read(&self) -> Option<Read> {
+        None
+    }
+
+    fn change(&self, _: &Params<'_>) -> Option<Change> {
+        None
+    }
+
+    fn mount(&self) -> Option<&Arc<Mount>> {
+        Some(&self.mount)
+    }
+
+    fn parameters<'a>(&'a self, _: &'a Params<'a>) -> Box<dyn Parameters + 'a> {
+        Box::new(NoParameters)
+    }
+
+    fn execute<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a> {
+        Box::pin(read(context))
+    }
+}
+
+impl Parameters for NoParameters {
+    fn each(&self, _: &mut dyn FnMut(&str, &Value) -> bool) {}
+}

@@ -1,0 +1,111 @@
+//! The readers of a secret in the whole cluster.
+
+use keyward_model::Timestamp;
+
+use crate::key::Version;
+
+/// The merged counts of all members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Readers {
+    /// One entry for each version and subject, the latest read first.
+    pub readers: Vec<Reader>,
+    /// The members whose counts are not included.
+    pub missing: Vec<MissingNode>,
+    /// Reads up to this time may be missing: a node crashed, was removed, did not count yet, or reached a limit.
+    pub lost_until: Option<Timestamp>,
+}
+
+/// The reads of one version by one subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reader {
+    /// The version.
+    pub version: Version,
+    /// The subject's name, such as `approle role web`.
+    pub subject: String,
+    /// The number of reads.
+    pub reads: u64,
+    /// The time of the last one.
+    pub last_read: Timestamp,
+}
+
+/// A member whose counts are not included.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingNode {
+    /// The node's name.
+    pub name: String,
+    /// The reason.
+    pub cause: Cause,
+}
+
+/// The reason why a member gave no counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// It is unreachable or too slow.
+    NoAnswer,
+    /// It is sealed.
+    Sealed,
+    /// Its configuration turns counting off.
+    Disabled,
+    /// Its release does not count reads.
+    OlderRelease,
+}
+
+impl Cause {
+    /// A phrase that follows the node's name.
+    pub const fn phrase(self) -> &'static str {
+        match self {
+            Self::NoAnswer => "did not answer",
+            Self::Sealed => "is sealed",
+            Self::Disabled => "does not count reads (`usage.enabled` is false)",
+            Self::OlderRelease => "runs a release that does not count reads",
+        }
+    }
+}
+
+impl Readers {
+    /// The readers of a version whose last read was at or after `since`.
+    pub fn since(&self, version: u64, since: Timestamp) -> impl Iterator<Item = &Reader> {
+        self.readers.iter().filter(move |reader| reader.version.number == version && reader.last_read >= since)
+    }
+
+    /// Whether every read at or after `since` is included.
+    pub fn is_complete_since(&self, since: Timestamp) -> bool {
+        self.missing.is_empty() && self.lost_until < Some(since)
+    }
+
+    /// Whether it is certain that nobody has read a version at or after `since`.
+    pub fn is_unread_since(&self, version: u64, since: Timestamp) -> bool {
+        self.is_complete_since(since) && self.since(version, since).next().is_none()
+    }
+
+    /// The reasons why reads at or after `since` may be missing, as sentences for a person. Empty if there are none.
+    pub fn gaps_since(&self, since: Timestamp) -> Vec<String> {
+        let nodes = self.missing.iter().map(|node| format!("node `{}` {}", node.name, node.cause.phrase()));
+        let lost = self.lost_until.filter(|until| *until >= since).map(|until| {
+            let until = Timestamp(0).plus_seconds(until.seconds() + 1);
+            format!("some reads before {} may not have been counted", until.rfc3339())
+        });
+        nodes.chain(lost).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_is_unread_only_if_nothing_is_missing() {
+        let reader = Reader { version: 7.into(), subject: "web".into(), reads: 1, last_read: Timestamp(10) };
+        let all = Readers { readers: vec![reader], ..Readers::default() };
+        assert!(!all.is_unread_since(7, Timestamp(10)));
+        assert!(all.is_unread_since(7, Timestamp(11)) && all.is_unread_since(8, Timestamp(0)));
+
+        let lost = Readers { lost_until: Some(Timestamp(20)), ..all.clone() };
+        assert!(!lost.is_unread_since(7, Timestamp(20)) && lost.is_unread_since(7, Timestamp(21)));
+        assert_eq!((lost.gaps_since(Timestamp(20)).len(), lost.gaps_since(Timestamp(21)).len()), (1, 0));
+
+        let silent = Readers { missing: vec![MissingNode { name: "b".into(), cause: Cause::NoAnswer }], ..all };
+        assert!(!silent.is_unread_since(8, Timestamp(99)));
+        assert_eq!(silent.gaps_since(Timestamp(99)), ["node `b` did not answer"]);
+    }
+}
