@@ -1,4 +1,4 @@
-//! Auth methods, identity, leases, locked users and password policies.
+//! Auth methods, identity, locked users and password policies.
 //!
 //! Each auth method has its own module. Those that trust an external issuer share `entries`, `import`, `text`, `remote`
 //! and [`jose`].

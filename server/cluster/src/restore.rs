@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
+use keyward_core::identity::lease_orders::{self, Selector};
 use keyward_core::identity::token;
 use keyward_core::identity::token::reaper::REAP_ROWS_MAX;
 use keyward_core::runtime::pause::Restored;
@@ -69,6 +70,8 @@ async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) 
         seal::rename_cluster(draft, recovery.cluster)?;
         if restore.revoke_tokens {
             formats::require(draft, REVOKED_FORMAT)?;
+            // This includes the leases of batch tokens, which have no rows whose removal would order it.
+            lease_orders::revoke_selected(draft, Selector::All)?;
         }
         restored.put(draft)
     };

@@ -1,6 +1,8 @@
 //! Caller identity: tokens, entities and groups, login credentials, and proof of possession.
 
 pub mod credentials;
+pub mod grant_selector;
+pub mod lease_orders;
 pub mod sender;
 pub mod subjects;
 pub mod token;

@@ -94,6 +94,7 @@ fn to_json(change: &Change, uri: Option<&str>) -> Value {
     add("version", change.version.map(|version| json!(version)));
     add("alias", change.alias.as_ref().map(|alias| json!(alias)));
     add("grant_id", change.grant.map(|id| json!(format!("gr_{}", String::from_utf8_lossy(&id.text())))));
+    add("lease_id", change.lease.as_ref().map(|id| json!(id)));
     add("policy_version", change.policy_version.as_ref().map(|version| json!(version)));
     Value::Object(rendered)
 }

@@ -7,6 +7,8 @@ mod backups;
 
 mod json;
 
+mod leases;
+
 mod plain;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -109,6 +111,7 @@ fn text(worker: &Worker) -> Result<String, Refusal> {
     collector.backups(worker);
     collector.proofs(app);
     collector.grants(app);
+    collector.leases(worker);
     collector.decisions(worker);
     let failing = app.state::<ProviderCache>().failing.load(Ordering::Relaxed);
     collector.gauge("stores_unavailable", "Mounts whose external store failed its last request", failing);

@@ -24,6 +24,8 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler};
 use keyward_core::tables::mounts::{Closed, Mount, current_at, put};
+use keyward_leases::{Mode, Selector};
+use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_secrets::engines::kv2;
 use keyward_state::Draft;
@@ -291,17 +293,37 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
     if ["sys/", "cubbyhole/", "identity/", "auth/token/"].contains(&mount_path) {
         return Err(Refusal::malformed(format!("cannot unmount \"{mount_path}\"")));
     }
+    // The mount stays open if a revocation fails, so that an operator can repair its connection.
+    let open =
+        context.worker.tables()?.mounts.get(mount_path).filter(|mount| mount.closed.is_none()).map(|mount| mount.id);
+    if let Some(id) = open {
+        revoke_leases(context, id).await?;
+    }
     // Close the mount first to block writes, then delete its data in bounded commands.
     let mut found = None;
     let close = |draft: &mut Draft<'_>| {
         found = current_at(draft, mount_path)?;
         let Some(mount) = &mut found else { return Ok(()) };
         mount.closed = Some(Closed::Removing);
-        put(draft, mount)
+        put(draft, mount)?;
+        keyward_leases::revoke_with_mount(draft, mount.id)
     };
     let response = context.write_with_response(close, |()| Ok(ApiResponse::no_content())).await?;
     if let Some(mount) = found {
+        // Some may have been issued before the mount was closed.
+        revoke_leases(context, mount.id).await?;
+        if keyward_leases::in_mount(context.worker, mount.id)? {
+            return Err(Refusal::Unavailable(
+                "the mount is closed, and is removed once its last leases are revoked: see `keyward lease queue`"
+                    .into(),
+            ));
+        }
         Closing::of(&mount).finish(context.worker, context.audit()).await?;
     }
     Ok(response)
+}
+
+async fn revoke_leases(context: &Context<'_>, mount: Id) -> Result<(), Refusal> {
+    let left = keyward_leases::revoke_all(context, &Selector::Mount(mount), Mode::Sync).await?;
+    left.map_or(Ok(()), |left| Err(left.for_vault()))
 }

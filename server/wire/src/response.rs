@@ -54,6 +54,8 @@ pub struct Envelope {
     pub wrap_info: Option<Box<Value>>,
     /// `warnings`; empty is `null`.
     pub warnings: Vec<String>,
+    /// `lease_id` and `renewable`. Boxed like `wrap_info`.
+    pub lease: Option<Box<(String, bool)>>,
     /// `lease_duration` in seconds.
     pub lease_duration: i64,
     /// Whether the members of `data` are repeated at the top level (pre-0.10 clients read them there).
@@ -126,6 +128,16 @@ impl ApiResponse {
     /// A raw response: an envelope with a custom status, such as 404 with the metadata of a deleted version.
     pub fn raw(status: u16, data: Vec<u8>) -> Self {
         Self::new(status, ResponseBody::Envelope(Envelope { data: Some(data), raw: true, ..Envelope::default() }))
+    }
+
+    /// Sets `lease_id`, `renewable` and `lease_duration`. Does nothing unless the response is an envelope.
+    #[must_use]
+    pub fn with_lease(mut self, id: &str, renewable: bool, duration_s: i64) -> Self {
+        if let ResponseBody::Envelope(envelope) = &mut self.form {
+            envelope.lease = Some(Box::new((id.to_owned(), renewable)));
+            envelope.lease_duration = duration_s;
+        }
+        self
     }
 
     /// Adds a warning. Does nothing unless the response is a non-raw envelope.
@@ -213,7 +225,14 @@ impl Envelope {
         if self.wrap_info.is_none() {
             request.write_uuid(&mut out);
         }
-        out.extend_from_slice(b"\",\"lease_id\":\"\",\"renewable\":false,\"lease_duration\":");
+        match self.lease.as_deref() {
+            None => out.extend_from_slice(b"\",\"lease_id\":\"\",\"renewable\":false,\"lease_duration\":"),
+            Some((id, renewable)) => {
+                out.extend_from_slice(b"\",\"lease_id\":");
+                out.extend_from_slice(&go_json::to_vec(&Value::from(id.as_str())));
+                out.extend_from_slice(format!(",\"renewable\":{renewable},\"lease_duration\":").as_bytes());
+            }
+        }
         out.extend_from_slice(self.lease_duration.to_string().as_bytes());
         out.extend_from_slice(b",\"data\":");
         out.extend_from_slice(data);

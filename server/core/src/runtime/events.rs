@@ -17,7 +17,7 @@ use keyward_storage::Position;
 use tokio::sync::watch;
 
 use self::change::{BufferedChange, Rows};
-pub use self::position::{LogPosition, mark_secret_path};
+pub use self::position::{LogPosition, mark_lease_holder, mark_secret_path};
 
 /// Size of the buffer in bytes: roughly ten thousand changes.
 const BYTES_MAX: usize = 8 << 20;

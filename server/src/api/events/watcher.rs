@@ -226,6 +226,10 @@ impl Watcher {
     ) -> Result<Option<Option<String>>, Refusal> {
         let uri = match (details.kind, details.grant) {
             (Kind::PolicyActivated, _) => return Ok(Some(None)),
+            (Kind::LeaseRevoked, _) => {
+                let is_own = change.is_lease_of(holder(authorizer.session()).group());
+                return Ok((is_own && self.params.uri.is_none()).then_some(None));
+            }
             (_, Some(id)) => {
                 let grant = self.worker.grant_by_id(id)?;
                 let Some(own) = grant.filter(|found| is_holder(authorizer.session(), &found.grant.holder)) else {

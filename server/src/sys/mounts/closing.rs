@@ -141,6 +141,10 @@ impl Closing {
         let (left, _) = worker
             .write(audit_context, |draft| {
                 let Some(mount) = self.mount_if_closed(draft, Closed::Removing)? else { return Ok(StepResult::Idle) };
+                // Their revocation needs the mount's configuration.
+                if keyward_leases::has_leases(draft, self.mount)? {
+                    return Ok(StepResult::Idle);
+                }
                 let mut left = LEAVES_PER_COMMAND;
                 if !token::revoke_by_auth_mount(draft, self.mount, &mut left)?
                     || !subjects::change::remove_aliases_of_method(draft, self.mount, &mut left)?

@@ -65,7 +65,9 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
                 check_mount_path(to.starts_with("auth/"), &to, mount.type_name())?;
                 check_reachable(&to, &mount.kind)?;
                 mount.move_to(&to, id);
-                put(draft, &mount)
+                put(draft, &mount)?;
+                // As in Vault, since their ids have the old path.
+                keyward_leases::revoke_with_mount(draft, mount.id)
             },
             |()| Ok(context.with_parameter_warnings(moved(id), &FIELDS)),
         )

@@ -9,6 +9,7 @@ use super::rows::{self, AliasKind, Rows as _};
 use super::{FORMAT, ancestors, asserted, merge, validation};
 use crate::error::Refusal;
 use crate::formats;
+use crate::identity::lease_orders::{self, Selector};
 
 /// Creates or updates an entity.
 ///
@@ -19,17 +20,32 @@ pub fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> Result<(), Refusal>
     validation::name(&entity.name)?;
     validation::metadata(&entity.metadata)?;
     let name = |draft: &Draft<'_>, name: &str| rows::name_key(draft.keyring(), rows::ENTITY_NAMES, name);
-    let before = rows::entity(draft, entity.id)?.map(|before| name(draft, &before.name));
+    let before = rows::entity(draft, entity.id)?;
+    if entity.disabled && before.as_ref().is_some_and(|before| !before.disabled || before.merged != entity.merged) {
+        revoke_leases(draft, entity)?;
+    }
+    let before = before.map(|before| name(draft, &before.name));
     let now = name(draft, &entity.name);
     update_name_index(draft, before, &now, &[entity.id], "entity name is already in use")?;
     put(draft, rows::ENTITIES, entity.id, Id::ZERO, entity)
 }
 
-/// Removes an entity with its aliases and memberships, which invalidates its tokens. Succeeds if it does not exist.
+/// Removes an entity with its aliases and memberships, which invalidates its tokens and ends its leases. Succeeds if it
+/// does not exist.
 ///
 /// # Errors
 /// A row cannot be read.
 pub fn remove_entity(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
+    let Some(entity) = rows::entity(draft, id)? else { return Ok(()) };
+    revoke_leases(draft, &entity)?;
+    remove_entity_rows(draft, id)
+}
+
+fn revoke_leases(draft: &mut Draft<'_>, entity: &Entity) -> Result<(), Refusal> {
+    lease_orders::revoke_selected(draft, Selector::Entities([&[entity.id], entity.merged.as_slice()].concat()))
+}
+
+fn remove_entity_rows(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
     let Some(entity) = rows::entity(draft, id)? else { return Ok(()) };
     let belongings = rows::relations(draft, id)?;
     for alias in belongings.aliases {
@@ -253,7 +269,7 @@ pub fn merge_entities(draft: &mut Draft<'_>, mut to: Entity, from: &[Entity], ke
         put_alias(draft, alias)?;
     }
     for entity in from {
-        remove_entity(draft, entity.id)?;
+        remove_entity_rows(draft, entity.id)?;
         to.merged.push(entity.id);
         to.merged.extend(&entity.merged);
     }

@@ -10,6 +10,7 @@ use keyward_state::tree::Tree;
 
 use super::{Token, get, imported, put};
 use crate::error::Refusal;
+use crate::identity::lease_orders;
 
 /// Most tokens and cubbyhole rows that one revocation removes, or children that it changes, in its own command.
 const REVOKE_ROWS_MAX: usize = 256;
@@ -62,6 +63,8 @@ pub fn revoke_by_auth_mount(draft: &mut Draft<'_>, mount: Id, left: &mut usize) 
     loop {
         let tokens = draft.keys_in_group(Table::Tokens, &mount.0, (*left).max(1))?;
         if tokens.is_empty() {
+            // Its batch tokens have no rows, so the mount owns their leases.
+            lease_orders::revoke_owned_by(draft, &mount.0)?;
             return Ok(true);
         }
         for key in tokens {
@@ -114,6 +117,7 @@ fn remove(draft: &mut Draft<'_>, key: &[u8], expired: bool, left: &mut usize) ->
     draft.remove(Table::Accessors, &accessor)?;
     draft.remove(Table::Tokens, key)?;
     draft.remove(Table::Wrapped, key)?;
+    lease_orders::revoke_owned_by(draft, key)?;
     *left -= 1;
     Ok(true)
 }

@@ -11,26 +11,12 @@ use super::{audit, rows};
 use crate::audit::record::AuditContext;
 use crate::authorization::lease::Requester;
 use crate::error::Refusal;
+pub use crate::identity::grant_selector::Selector;
 use crate::pipeline::context::Context;
 use crate::runtime::worker::Worker;
 
 /// Maximum number of rows that one command removes or changes.
 pub const ROWS_MAX: usize = 256;
-
-/// Selects grants. Every field that is set must match, and at least one is set.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Selector {
-    /// The holder.
-    pub holder: Option<Holder>,
-    /// A prefix of the URI.
-    pub prefix: Option<String>,
-    /// The thumbprint of the key that the grant is bound to.
-    pub jkt: Option<String>,
-    /// The workflow run.
-    pub workflow_run: Option<String>,
-    /// Matches grants decided by a rule set older than this version.
-    pub policy_version_before: Option<u64>,
-}
 
 impl Selector {
     /// Whether a grant matches.

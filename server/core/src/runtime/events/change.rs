@@ -7,7 +7,7 @@ use keyward_model::event::Ulid;
 use keyward_model::{Change, Command, Id, Row, Table};
 use serde::Deserialize;
 
-use super::position::LogPosition;
+use super::position::{LEASE_MARKER, LogPosition};
 use crate::error::Refusal;
 
 /// Most rows of one command that are resolved to paths. Above this, changes are reported without paths.
@@ -56,6 +56,8 @@ kinds! {
     SecretDestroyed = "secret_destroyed";
     /// A grant of the watcher's was revoked.
     GrantRevoked = "grant_revoked";
+    /// A lease of the watcher's was revoked.
+    LeaseRevoked = "lease_revoked";
     /// A new version of the rules was activated.
     PolicyActivated = "policy_activated";
 }
@@ -71,6 +73,7 @@ pub(super) fn is_watched(event: &[u8]) -> bool {
             | b"SECRET_UNDELETED"
             | b"VERSION_DESTROYED"
             | b"GRANT_REVOKED"
+            | b"LEASE_REVOKED"
             | b"POLICY_ACTIVATED"
             | b"POLICY_ROLLED_BACK"
     )
@@ -92,6 +95,8 @@ pub(super) struct Rows {
     secrets: Vec<Vec<u8>>,
     /// Rows that map a secret id to its path.
     id_rows: Vec<Row>,
+    /// The id and holder of each removed lease.
+    leases: Vec<Vec<u8>>,
     /// Whether a secret was removed.
     removes: bool,
     found: OnceLock<Vec<ChangedSecret>>,
@@ -123,6 +128,8 @@ pub struct ChangeEvent {
     pub alias: Option<String>,
     /// The grant.
     pub grant: Option<Ulid>,
+    /// The lease: `ls_…`.
+    pub lease: Option<String>,
     /// The version of the rules: `pv_…`.
     pub policy_version: Option<String>,
 }
@@ -137,11 +144,12 @@ struct Record {
     version_status: Option<String>,
     resource_ref: Option<String>,
     policy_version: Option<String>,
-    grant: Option<Grant>,
+    grant: Option<Named>,
+    lease: Option<Named>,
 }
 
 #[derive(Deserialize)]
-struct Grant {
+struct Named {
     id: String,
 }
 
@@ -173,6 +181,12 @@ impl BufferedChange {
         Ok(self.rows.found.get_or_init(|| found))
     }
 
+    /// Whether the change is about a lease whose holder has this row group.
+    pub fn is_lease_of(&self, holder: &[u8]) -> bool {
+        let id = self.event().and_then(|event| Ulid::parse(event.lease.as_deref()?.strip_prefix("ls_")?));
+        id.is_some_and(|id| self.rows.leases.contains(&[&id.0.to_be_bytes(), holder].concat()))
+    }
+
     /// Decodes the change, without the secret's path; `None` if it is not a watchable event.
     pub fn event(&self) -> Option<&ChangeEvent> {
         self.decoded.get_or_init(|| self.read()).as_ref()
@@ -190,11 +204,13 @@ impl BufferedChange {
             "VERSION_DESTROYED" if self.rows.removes => Kind::SecretDestroyed,
             "VERSION_DESTROYED" => Kind::VersionDestroyed,
             "GRANT_REVOKED" => Kind::GrantRevoked,
+            "LEASE_REVOKED" => Kind::LeaseRevoked,
             _ => Kind::PolicyActivated,
         };
         let grant = record.grant.and_then(|grant| Ulid::parse(grant.id.strip_prefix("gr_")?));
         let is_watchable = match kind {
             Kind::GrantRevoked => grant.is_some(),
+            Kind::LeaseRevoked => record.lease.is_some(),
             Kind::PolicyActivated => true,
             // Cubbyhole entries have no reference in audit records.
             _ => record.resource_ref.is_some(),
@@ -206,6 +222,7 @@ impl BufferedChange {
             version: record.kv_version,
             alias: record.alias,
             grant,
+            lease: record.lease.map(|lease| lease.id),
             policy_version: record.policy_version,
         })
     }
@@ -219,6 +236,9 @@ impl Rows {
                 Change::Put { table: Table::Secrets, row } => rows.secrets.push(row.key.clone()),
                 Change::Put { table: Table::SecretIds, row } => rows.id_rows.push(row.clone()),
                 Change::Remove { table: Table::Secrets, .. } => rows.removes = true,
+                Change::Remove { table: Table::Leases, key, .. } => {
+                    rows.leases.extend(key.strip_prefix(LEASE_MARKER).map(<[u8]>::to_vec));
+                }
                 _ => {}
             }
             if rows.secrets.len() + rows.id_rows.len() > ROWS_MAX {

@@ -1,7 +1,8 @@
-//! The log position of a change, and the marker row that gives a command's secret path.
+//! The log position of a change, and the marker rows that give a command's secret path or the holder of its lease.
 
 use std::fmt;
 
+use keyward_model::event::Ulid;
 use keyward_model::{Id, Table};
 use keyward_state::{Columns, Draft};
 
@@ -47,4 +48,17 @@ const KEY: Id = Id::ZERO;
 pub fn mark_secret_path(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
     draft.put(Table::SecretIds, &KEY.0, Columns::default(), &[&mount.0[..], path.as_bytes()].concat())?;
     Ok(draft.remove(Table::SecretIds, &KEY.0)?)
+}
+
+/// Key prefix of the marker rows of leases.
+pub(super) const LEASE_MARKER: &[u8] = b"e";
+
+/// Records the holder of a lease in the command that removes it, like [`mark_secret_path`].
+///
+/// # Errors
+/// The command would be too large.
+pub fn mark_lease_holder(draft: &mut Draft<'_>, lease: Ulid, holder: &[u8]) -> Result<(), Refusal> {
+    let key = [LEASE_MARKER, &lease.0.to_be_bytes(), holder].concat();
+    draft.put_new(Table::Leases, &key, Columns::default(), b"")?;
+    Ok(draft.remove(Table::Leases, &key)?)
 }

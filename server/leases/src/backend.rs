@@ -1,0 +1,111 @@
+//! The interface to the systems in which leased credentials exist.
+
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::ttl::{self, SECOND, TtlLimits};
+use keyward_core::request::Reply;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Timestamp;
+
+use crate::lease::Lease;
+
+/// The functions of one kind of credential. They run on the leader, on any API thread, and never during the pause
+/// after a restore. The lease's mount exists, but may be closed or have another path by now.
+#[derive(Debug)]
+pub struct Backend {
+    /// The name in lease rows, audit records and the `provider` label of metrics.
+    pub name: &'static str,
+    /// Returns the TTLs that hold for a renewal now. An error, such as for a deleted role, refuses the renewal.
+    pub limits: fn(&Worker, &Lease) -> Result<Limits, Refusal>,
+    /// Extends the credential until the given time. Returns that time, or an earlier one if the system grants less.
+    pub renew: for<'a> fn(&'a Worker, &'a Lease, Timestamp) -> Reply<'a, Timestamp>,
+    /// Removes the credential. Must succeed if it does not exist, or never did.
+    pub revoke: for<'a> fn(&'a Worker, &'a Lease) -> Revocation<'a>,
+}
+
+/// The future of [`Backend::revoke`].
+pub type Revocation<'a> = Pin<Box<dyn Future<Output = Result<(), RevokeError>> + 'a>>;
+
+/// The cause of a failed revocation. The text is shown to operators, and must contain no secret.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RevokeError {
+    /// The system cannot be reached or refuses the login. All its leases wait for one backoff.
+    Unreachable(String),
+    /// The system refused to remove this credential. Only this lease waits.
+    Refused(String),
+}
+
+impl RevokeError {
+    /// The text.
+    pub fn cause(&self) -> &str {
+        match self {
+            Self::Unreachable(cause) | Self::Refused(cause) => cause,
+        }
+    }
+}
+
+/// The default and maximum TTL of a lease, in seconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    /// The TTL if none is requested.
+    pub default_s: i64,
+    /// The longest life, counted from the issue time.
+    pub max_s: i64,
+}
+
+impl Limits {
+    /// Combines a role's TTLs, where 0 means unset, with those of its mount.
+    pub fn of(mount: &Mount, default_s: i64, max_s: i64) -> Self {
+        Self {
+            default_s: if default_s > 0 { default_s } else { mount.default_lease() },
+            max_s: if max_s > 0 { max_s.min(mount.max_lease()) } else { mount.max_lease() },
+        }
+    }
+
+    /// Returns the expiry for `requested_s` seconds from `now` (0: the default), and Vault's warning if it was capped.
+    /// `None` if no time is left.
+    pub(crate) fn grant(
+        self,
+        requested_s: i64,
+        issued: Timestamp,
+        now: Timestamp,
+    ) -> Option<(Timestamp, Option<String>)> {
+        let nanos = |seconds: i64| seconds.saturating_mul(SECOND);
+        let limits = TtlLimits { default: nanos(self.default_s), max: nanos(self.max_s), explicit_max: 0, period: 0 };
+        let granted = ttl::grant(&limits, nanos(requested_s), issued, now)?;
+        Some((ttl::end(granted.ttl, 0, issued, now), granted.warning))
+    }
+}
+
+/// The backends of a node.
+struct Backends(Mutex<Vec<&'static Backend>>);
+
+impl NodeState for Backends {
+    fn new(_: &App) -> Self {
+        Self(Mutex::default())
+    }
+}
+
+/// Adds backends to a node, before it serves.
+pub fn install(app: &App, backends: &[&'static Backend]) {
+    app.state::<Backends>().0.lock().unwrap_or_else(PoisonError::into_inner).extend(backends);
+}
+
+/// Returns the backend of a lease.
+pub(crate) fn of(worker: &Worker, lease: &Lease) -> Result<&'static Backend, Refusal> {
+    let backends = worker.app.state::<Backends>().0.lock().unwrap_or_else(PoisonError::into_inner);
+    let found = backends.iter().copied().find(|backend| backend.name == lease.backend);
+    found
+        .ok_or_else(|| Refusal::Unavailable(format!("this release knows no leases of kind `{}`", lease.backend).into()))
+}
+
+/// The names of the node's backends.
+pub(crate) fn names(app: &App) -> Vec<&'static str> {
+    let backends = app.state::<Backends>().0.lock().unwrap_or_else(PoisonError::into_inner);
+    backends.iter().map(|backend| backend.name).collect()
+}

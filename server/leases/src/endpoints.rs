@@ -1,0 +1,228 @@
+//! `sys/leases`: the leases of credentials and of tokens.
+
+mod queue;
+mod tokens;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keyward_cedar::Action;
+use keyward_core::authorization::lease::LeaseAccess;
+use keyward_core::error::Refusal;
+use keyward_core::identity::lease_orders::Selector;
+use keyward_core::identity::token::{self, Session};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, SYS_QUERY, SYS_READ};
+use keyward_core::pipeline::listing;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
+use keyward_policy::{AclRequest, Operation};
+use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use crate::lease::{Lease, State};
+use crate::renew::RenewError;
+use crate::revoke::{Mode, revoke_all};
+use crate::rows::{self, Pages};
+use crate::status::Entry;
+
+/// The lease endpoints. Those without `leases/` are Vault's older paths.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "sys.leases.lookup", pattern: "leases/lookup", handler: Handler::Sync(lookup), ..QUERY },
+    Endpoint {
+        name: "sys.leases.list",
+        pattern: "leases/lookup/**",
+        verbs: &[Operation::List],
+        handler: Handler::Async(|context, prefix| Box::pin(list(context, prefix))),
+        ..QUERY
+    },
+    Endpoint { name: "sys.leases.renew", pattern: "leases/renew", ..RENEW },
+    Endpoint { name: "sys.leases.renew.id", pattern: "leases/renew/**", ..RENEW },
+    Endpoint { name: "sys.leases.revoke", pattern: "leases/revoke", ..REVOKE },
+    Endpoint { name: "sys.leases.revoke.id", pattern: "leases/revoke/**", ..REVOKE },
+    Endpoint { name: "sys.leases.revoke-prefix", pattern: "leases/revoke-prefix/**", ..REVOKE_PREFIX },
+    Endpoint { name: "sys.leases.revoke-force", pattern: "leases/revoke-force/**", ..REVOKE_FORCE },
+    Endpoint { name: "sys.renew", pattern: "renew", ..RENEW },
+    Endpoint { name: "sys.renew.id", pattern: "renew/**", ..RENEW },
+    Endpoint { name: "sys.revoke", pattern: "revoke", ..REVOKE },
+    Endpoint { name: "sys.revoke.id", pattern: "revoke/**", ..REVOKE },
+    Endpoint { name: "sys.revoke-prefix", pattern: "revoke-prefix/**", ..REVOKE_PREFIX },
+    Endpoint { name: "sys.revoke-force", pattern: "revoke-force/**", ..REVOKE_FORCE },
+    Endpoint {
+        name: "sys.leases.count",
+        pattern: "leases/count",
+        handler: Handler::Async(|context, _| Box::pin(queue::count(context))),
+        ..SYS_READ
+    },
+    Endpoint {
+        name: "sys.leases",
+        pattern: "leases",
+        handler: Handler::Async(|context, _| Box::pin(queue::list(context))),
+        ..SYS_READ
+    },
+];
+
+const QUERY: Endpoint = Endpoint { audit: AuditSpec::system("lease"), ..SYS_QUERY };
+const RENEW: Endpoint = Endpoint {
+    audit: AuditSpec::system("lease"),
+    lease: Some(|worker, params, id| access(worker, params, id, Action::RenewLease)),
+    handler: Handler::Async(|context, id| Box::pin(renew(context, id))),
+    ..Endpoint::WRITE
+};
+const REVOKE: Endpoint = Endpoint {
+    audit: AuditSpec { object: Some("lease"), ..AuditSpec::new(EventKind::TokenRevoked, "revoke", "token") },
+    lease: Some(|worker, params, id| access(worker, params, id, Action::RevokeLease)),
+    handler: Handler::Async(|context, id| Box::pin(revoke(context, id))),
+    ..Endpoint::WRITE
+};
+const REVOKE_PREFIX: Endpoint = Endpoint {
+    lease: None,
+    handler: Handler::Async(|context, prefix| {
+        Box::pin(async move { revoke_prefix(context, prefix, mode(context)?).await })
+    }),
+    ..REVOKE
+};
+const REVOKE_FORCE: Endpoint = Endpoint {
+    handler: Handler::Async(|context, prefix| Box::pin(revoke_prefix(context, prefix, Mode::Force))),
+    ..REVOKE_PREFIX
+};
+
+/// The lease that a request names.
+enum Found {
+    Credential(Box<Lease>),
+    Token(String, Arc<Session>),
+}
+
+/// An ID in the path takes precedence, because the policy check applied to it.
+fn requested_id(params: &Params<'_>, in_path: &str) -> Result<String, Refusal> {
+    let id = if in_path.is_empty() { params.string("lease_id")?.unwrap_or_default() } else { in_path.into() };
+    if id.is_empty() { Err(Refusal::malformed("lease_id must be specified")) } else { Ok(id.into_owned()) }
+}
+
+fn is_native(id: &str) -> bool {
+    id.starts_with("ls_") && !id.contains('/')
+}
+
+fn find_credential(worker: &Worker, id: &str) -> Result<Option<Lease>, Refusal> {
+    if is_native(id) { rows::find_native(worker, id) } else { rows::find(worker, id) }
+}
+
+/// Finds the lease for the enforcement point, which applies the rules about its role.
+fn access(worker: &Worker, params: &Params<'_>, in_path: &str, action: Action) -> Result<Option<LeaseAccess>, Refusal> {
+    let Ok(id) = requested_id(params, in_path) else { return Ok(None) };
+    find_credential(worker, &id)?.map(|lease| lease.access(worker, action)).transpose()
+}
+
+fn find(context: &Context<'_>, in_path: &str) -> Result<Option<Found>, Refusal> {
+    let id = requested_id(context.params, in_path)?;
+    if let Some(session) = tokens::find(context, &id)? {
+        return Ok(Some(Found::Token(id, session)));
+    }
+    let (lease, session) = (find_credential(context.worker, &id)?, context.session()?);
+    // A native ID is no secret, so it works only for the holder, and for callers who could list the other ID.
+    if let Some(lease) = lease.as_ref().filter(|lease| is_native(&id) && !lease.is_held_by(session)) {
+        let path = format!("sys/leases/lookup/{}/", lease.path());
+        let request = AclRequest { operation: Operation::List, path: &path, parameters: None, wrap_ttl: None };
+        let rights = context.rights()?;
+        let verdict = rights.decide(&request);
+        if !(verdict.allowed && verdict.sudo) {
+            return Err(Refusal::Denied);
+        }
+    }
+    Ok(lease.map(|lease| Found::Credential(Box::new(lease))))
+}
+
+fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    let now = context.worker.app.barrier.effective_now();
+    let lease = match find(context, "")?.ok_or(Refusal::malformed("invalid lease"))? {
+        Found::Token(id, session) => return Ok(ApiResponse::data(&tokens::describe(&id, &session.token, now))),
+        Found::Credential(lease) => lease,
+    };
+    let mut data = json!({
+        "expire_time": lease.expires.rfc3339(),
+        "id": lease.id,
+        "issue_time": lease.issued.rfc3339(),
+        "last_renewal": lease.renewed.map(Timestamp::rfc3339),
+        "path": lease.path(),
+        "renewable": lease.renewable && lease.is_live(now) && lease.token_expires.is_none(),
+        "ttl": lease.ttl_s(now),
+    });
+    if let Some(error) = Entry::of(context.worker, &lease)?.and_then(|entry| entry.error) {
+        data["revoke_error"] = error.into();
+    }
+    Ok(ApiResponse::data(&data))
+}
+
+/// Any token may call this endpoint, so, as in Vault, it does not renew tokens.
+async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    let increment_s = context.params.duration("increment")?.unwrap_or(0);
+    let lease = match find(context, id)? {
+        None => return Err(RenewError::NotFound.for_vault()),
+        Some(Found::Token(_, session)) if !session.token.renewable => return Err(RenewError::NotRenewable.for_vault()),
+        Some(Found::Token(..)) => return Err(Refusal::malformed("tokens cannot be renewed through this endpoint")),
+        Some(Found::Credential(lease)) => lease,
+    };
+    let terms = crate::renew(context, &lease, increment_s).await.map_err(RenewError::for_vault)?;
+    Ok(terms.add_to(ApiResponse::ok_empty()))
+}
+
+async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    let mode = mode(context)?;
+    match find(context, id)? {
+        None => Ok(revoked(mode)),
+        Some(Found::Token(_, session)) => {
+            context.write_with_response(|draft| token::revoke_tree(draft, &session.key), |()| Ok(revoked(mode))).await
+        }
+        Some(Found::Credential(lease)) => {
+            crate::revoke(context, &lease, mode).await?.map_or(Ok(revoked(mode)), |left| Err(left.for_vault()))
+        }
+    }
+}
+
+async fn revoke_prefix(context: &Context<'_>, prefix: &str, mode: Mode) -> Result<ApiResponse, Refusal> {
+    tokens::revoke_prefix(context, prefix).await?;
+    // No credential has a lease below an auth method.
+    if prefix.split('/').next() == Some("auth") {
+        return Ok(revoked(mode));
+    }
+    context.update_audit(|audit| audit.set(EventKind::SysConfig, "revoke_lease", "system"));
+    match revoke_all(context, &Selector::Prefix(prefix.to_owned()), mode).await? {
+        Some(left) if mode != Mode::Force => Err(left.for_vault()),
+        Some(left) => {
+            tracing::warn!(
+                leases = left.count,
+                error = left.cause,
+                "leases were removed by force; their credentials may remain"
+            );
+            Ok(revoked(mode))
+        }
+        None => Ok(revoked(mode)),
+    }
+}
+
+fn mode(context: &Context<'_>) -> Result<Mode, Refusal> {
+    Ok(if context.params.bool("sync")? == Some(false) { Mode::Queue } else { Mode::Sync })
+}
+
+fn revoked(mode: Mode) -> ApiResponse {
+    ApiResponse::empty(if mode == Mode::Queue { 202 } else { 204 })
+}
+
+async fn list(context: &Context<'_>, folder: &str) -> Result<ApiResponse, Refusal> {
+    let mut names = BTreeSet::new();
+    let mut add = |id: &str| {
+        names.extend(id.strip_prefix(folder).and_then(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
+    };
+    let (mut after, mut pages) = (None, Pages::default());
+    while let Some(leases) = tokens::next_page(context, &mut after).await? {
+        leases.iter().for_each(|lease| add(&lease.id));
+    }
+    while !folder.starts_with("auth/")
+        && let Some(leases) = pages.next(context.worker).await?
+    {
+        leases.iter().filter(|lease| !matches!(lease.state, State::Pending { .. })).for_each(|lease| add(&lease.id));
+    }
+    listing::response(context, names.into_iter().collect())
+}

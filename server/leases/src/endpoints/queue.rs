@@ -1,0 +1,121 @@
+//! `sys/leases` and `sys/leases/count`: the leases that have ended and are not revoked.
+
+use std::collections::BTreeMap;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::pause;
+use keyward_core::tables::mounts::MountTable;
+use keyward_model::{Id, Timestamp};
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use crate::status::{self, Entry};
+
+/// The failures after which Vault gives a lease up. Here it is listed as irrevocable then, and still retried.
+const IRREVOCABLE_ATTEMPTS: u32 = 6;
+/// The most leases in a response without `limit`.
+const DEFAULT_LIMIT: usize = 10_000;
+
+/// The parameter `type`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Irrevocable,
+    Revoking,
+}
+
+impl Kind {
+    fn of(context: &Context<'_>) -> Result<Self, Refusal> {
+        match context.params.string("type")?.unwrap_or_default().to_ascii_lowercase().as_str() {
+            "irrevocable" => Ok(Self::Irrevocable),
+            "revoking" => Ok(Self::Revoking),
+            _ => Err(Refusal::Absent),
+        }
+    }
+
+    fn includes(self, entry: &Entry) -> bool {
+        self == Self::Revoking || entry.attempts >= IRREVOCABLE_ATTEMPTS
+    }
+}
+
+/// Counts by mount. It needs no `sudo`, so it names no lease.
+pub(super) async fn count(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let (kind, worker) = (Kind::of(context)?, context.worker);
+    let (tables, now) = (worker.tables()?, worker.app.barrier.effective_now());
+    let (mut counts, mut oldest_s) = (BTreeMap::<&str, u64>::new(), 0);
+    if kind == Kind::Revoking {
+        for (_, system) in status::backlogs(worker)? {
+            *counts.entry(accessor(&tables.mounts, system.mount)).or_default() += system.revoking();
+            oldest_s = oldest_s.max(system.oldest_s(now));
+        }
+    } else {
+        status::each_entry(worker, |entry| {
+            if kind.includes(&entry) {
+                *counts.entry(accessor(&tables.mounts, entry.lease.mount)).or_default() += 1;
+            }
+            true
+        })
+        .await?;
+    }
+    let mut data = json!({ "counts": counts, "lease_count": counts.values().sum::<u64>() });
+    if kind == Kind::Revoking {
+        data["oldest_seconds"] = oldest_s.into();
+    }
+    Ok(ApiResponse::data(&data))
+}
+
+/// Lists the leases, those that ended first at the top.
+pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let (kind, limit, worker) = (Kind::of(context)?, limit(context)?, context.worker);
+    let (tables, mut leases, mut has_more) = (worker.tables()?, Vec::new(), false);
+    status::each_entry(worker, |entry| {
+        if !kind.includes(&entry) {
+            return true;
+        }
+        has_more = leases.len() == limit;
+        if !has_more {
+            let Entry { lease, attempts, error, next_try } = entry;
+            let mut data = json!({
+                "lease_id": lease.id,
+                "mount_id": accessor(&tables.mounts, lease.mount),
+                "error": error.unwrap_or_default(),
+            });
+            if kind == Kind::Revoking {
+                data["id"] = lease.name().into();
+                data["system"] = lease.system.as_str().into();
+                data["ended"] = lease.expires.rfc3339().into();
+                data["attempts"] = attempts.into();
+                data["next_try"] = next_try.map(Timestamp::rfc3339).into();
+            }
+            leases.push((lease.expires, data));
+        }
+        !has_more
+    })
+    .await?;
+    leases.sort_by_key(|(ended, _)| *ended);
+    let leases: Vec<_> = leases.into_iter().map(|(_, data)| data).collect();
+    let mut response = ApiResponse::data(&json!({ "lease_count": leases.len(), "leases": leases }));
+    if has_more {
+        response.warn(format!("there are more than {limit} such leases; `limit=none` lists all"));
+    }
+    if kind == Kind::Revoking && pause::is_paused(worker)? {
+        response
+            .warn("this cluster was restored from a backup and revokes nothing until `keyward operator resume`".into());
+    }
+    Ok(response)
+}
+
+fn limit(context: &Context<'_>) -> Result<usize, Refusal> {
+    match context.params.string("limit")?.as_deref() {
+        None | Some("") => Ok(DEFAULT_LIMIT),
+        Some("none") => Ok(usize::MAX),
+        Some(text) => {
+            let limit = text.parse().ok().filter(|limit| *limit > 0);
+            limit.ok_or(Refusal::malformed("limit must be 'none' or a positive integer"))
+        }
+    }
+}
+
+fn accessor(mounts: &MountTable, id: Id) -> &str {
+    mounts.iter().find(|mount| mount.id == id).map_or("", |mount| mount.accessor.as_str())
+}

@@ -1,0 +1,127 @@
+//! The leader's work on leases: it ends those that are due or ordered, and revokes those in the queues.
+//!
+//! Each system's queue and the scan for orders have a task of their own, so a slow one delays no other.
+
+mod ending;
+mod queue;
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::lease_orders::SCAN_ORDERS;
+use keyward_core::runtime::job::{JOB_INTERVAL, Job, Stop};
+use keyward_core::runtime::pause;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Table;
+use keyward_state::error::storage;
+use tokio::task::JoinSet;
+
+use crate::node::{Node, RowLock};
+
+/// The rest after each turn of the job and each batch of a queue, which bounds their pace.
+const REST: Duration = Duration::from_millis(50);
+
+/// The job of leases.
+pub const JOBS: &[Job] = &[Job { name: "leases", run: |worker, stop| Box::pin(run(worker, stop)) }];
+
+async fn run(worker: Rc<Worker>, mut stop: Stop) {
+    let mut runner = Runner::default();
+    loop {
+        let has_more = runner.turn(&worker).await.unwrap_or_else(|refusal| {
+            report(&worker, &refusal);
+            false
+        });
+        let wait = async {
+            tokio::time::sleep(REST).await;
+            if !has_more {
+                tokio::time::timeout(JOB_INTERVAL - REST, Node::of(&worker).wake.notified()).await.ok();
+            }
+        };
+        tokio::select! {
+            () = wait => {}
+            _ = stop.wait_for(|stop| *stop) => return,
+        }
+    }
+}
+
+/// The state of the job. Dropping it ends its tasks, whose work is found again.
+#[derive(Debug, Default)]
+pub struct Runner {
+    /// The term in which the pending leases of earlier leaders were ended.
+    swept_term: Option<u64>,
+    tasks: JoinSet<()>,
+}
+
+impl Runner {
+    /// Ends a bounded number of leases, and starts the tasks that have work. Returns whether more leases are to end.
+    ///
+    /// # Errors
+    /// A row cannot be read, or a write fails.
+    pub async fn turn(&mut self, worker: &Rc<Worker>) -> Result<bool, Refusal> {
+        while self.tasks.try_join_next().is_some() {}
+        let node = Node::of(worker);
+        if !node.may_have_rows.load(Ordering::SeqCst) {
+            return Ok(false);
+        }
+        let Some(term) = working_term(worker)? else { return Ok(false) };
+        // Cleared before the read, so that a row written in between sets it again.
+        node.may_have_rows.store(false, Ordering::SeqCst);
+        if worker.reader().scan(Table::Leases, None, 1).is_ok_and(|rows| rows.is_empty()) {
+            return Ok(false);
+        }
+        node.may_have_rows.store(true, Ordering::SeqCst);
+
+        if self.swept_term != Some(term) {
+            ending::end_interrupted(worker, term).await?;
+            self.swept_term = Some(term);
+        }
+        let ended = async { Ok::<_, Refusal>(ending::end_owned(worker).await? | ending::end_due(worker).await?) }.await;
+        if worker.reader().has_child(Table::Leases, SCAN_ORDERS).map_err(storage)? {
+            self.spawn(worker, SCAN_ORDERS, async |worker| ending::end_selected(worker).await);
+        }
+        for system in queue::ready(worker)? {
+            self.spawn(worker, &system.clone(), async move |worker| queue::drain(worker, &system).await);
+        }
+        ended
+    }
+
+    /// Waits for the running tasks. Returns whether there were any.
+    pub async fn join(&mut self) -> bool {
+        let had_tasks = !self.tasks.is_empty();
+        while self.tasks.join_next().await.is_some() {}
+        had_tasks
+    }
+
+    /// Starts `work` unless a task with this key is running.
+    fn spawn(
+        &mut self,
+        worker: &Rc<Worker>,
+        key: &[u8],
+        work: impl AsyncFnOnce(&Worker) -> Result<(), Refusal> + 'static,
+    ) {
+        let Some(lock) = RowLock::try_acquire(worker, key) else { return };
+        let worker = Rc::clone(worker);
+        self.tasks.spawn_local(async move {
+            let _lock = lock;
+            if let Err(refusal) = work(&worker).await {
+                report(&worker, &refusal);
+            }
+        });
+    }
+}
+
+/// The term, if this node is the unsealed leader of a cluster that is not paused.
+fn working_term(worker: &Worker) -> Result<Option<u64>, Refusal> {
+    let barrier = &worker.app.barrier;
+    if barrier.is_sealed() || !barrier.node().is_leader() || pause::is_paused(worker)? {
+        return Ok(None);
+    }
+    Ok(barrier.node().settled_term())
+}
+
+fn report(worker: &Worker, refusal: &Refusal) {
+    tracing::warn!(job = "leases", error = %refusal, "a job failed and will be retried");
+    worker.app.note_damage(refusal);
+}
