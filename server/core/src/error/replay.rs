@@ -63,6 +63,7 @@ impl StoredResponse {
                 data,
                 auth: None,
                 wrap_info: None,
+                lease: None,
                 warnings,
                 lease_duration: 0,
                 accessor: None,
