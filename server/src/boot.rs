@@ -260,6 +260,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     }
     let app = App::new(barrier, cluster, observed, config, store);
     plugins::REGISTRY.install(&app);
+    keyward_leases::install(&app, plugins::LEASE_BACKENDS);
     app.set_development(dev.is_some());
     keyward_usage::start(&app).map_err(|source| BootError::File { path: app.config.data.join("usage"), source })?;
     let app = Arc::new(app.with_tls(tls.clone()).with_audit_stream(audit_stream));

@@ -40,6 +40,7 @@ pub static REGISTRY: Registry = Registry {
     jobs: &[
         keyward_cluster::jobs::JOBS,
         keyward_core::jobs::JOBS,
+        keyward_leases::jobs::JOBS,
         keyward_secrets::JOBS,
         keyward_backup::JOBS,
         keyward_usage::JOBS,
@@ -47,6 +48,9 @@ pub static REGISTRY: Registry = Registry {
     workflows: &[&sys::mounts::closing::WORKFLOW, &keyward_secrets::migration::WORKFLOW],
     calls: &[audit_heads::SUBMIT, key_files::ENROL, status::REPORT_BACKUP, keyward_usage::READERS],
 };
+
+/// The backends that renew and revoke leased credentials.
+pub static LEASE_BACKENDS: &[&keyward_leases::Backend] = &[];
 
 #[cfg(test)]
 mod tests;

@@ -55,6 +55,7 @@ pub static ENGINE: Engine = Engine {
         keyward_cluster::endpoints::ENDPOINTS,
         keyward_cluster::keyring::ENDPOINTS,
         keyward_cluster::endpoints::raft::ENDPOINTS,
+        keyward_leases::endpoints::ENDPOINTS,
         keyward_auth::leases::ENDPOINTS,
         keyward_auth::password_policies::ENDPOINTS,
         quotas::ENDPOINTS,
