@@ -501,7 +501,8 @@ impl Request {
 /// Whether a native path is that of one property of a secret.
 fn is_property(path: &str) -> bool {
     let below = path.strip_prefix("/v1/secrets/").and_then(|path| path.split_once('/'));
-    matches!(below, Some((_, "owner" | "classification" | "description")))
+    matches!(below, Some((_, "owner" | "classification" | "description" | "schedule")))
+        || path == "/v1/rotations/schedule"
 }
 
 /// Returns whether a `%` is not followed by two hex digits. Accepting it would give another path a second spelling.

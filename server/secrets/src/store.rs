@@ -28,6 +28,7 @@ mod readers;
 mod restore;
 mod rows;
 mod search;
+mod walk;
 mod watch;
 mod write;
 
