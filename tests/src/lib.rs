@@ -5,7 +5,7 @@
 //! - Clusters: [`cluster`] runs several nodes and injects faults, [`network`] partitions them and [`proxy`] delays their
 //!   links. [`load`] runs clients and records a [`history`], which [`order`] and [`linearizable`] check with the help of
 //!   [`owners`]. [`uses`] is a load on grants.
-//! - Other programs: [`hashicorp`] and [`minio`].
+//! - Other programs: [`hashicorp`], [`minio`] and [`database`].
 //! - Checks: [`replay`] compares responses with recorded ones, and [`disguise`] searches for leaked secrets.
 //! - Environment: [`suite`] has directories, waiting and seeds, [`prerequisite`] finds programs and records skips, and
 //!   [`reservation`] keeps concurrent tests off each other's ports and addresses.
@@ -28,6 +28,8 @@ pub mod client;
 pub mod hashicorp;
 
 pub mod minio;
+
+pub mod database;
 
 pub mod network;
 
