@@ -1,1 +1,36 @@
 //! Clients for PostgreSQL, MySQL and MariaDB that create, change and drop accounts. It keeps no stored state.
+//!
+//! A [`Database`] is made from [`Settings`], and has a pool of connections to the writable host. Each of its calls has a
+//! timeout, and its [`Error`] says whether the call may have taken effect.
+
+mod account;
+mod call;
+mod connection;
+mod database;
+mod error;
+mod hash;
+mod mysql;
+mod pool;
+mod postgres;
+mod settings;
+mod statements;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod url;
+
+pub use account::{Creation, NewAccount, PASSWORD_BYTES_MAX, clean_name};
+pub use database::{CALL_MAX, Database, OUTCOME_MAX, ServerInfo};
+pub use error::{Error, ErrorKind};
+pub use settings::{CONNECTIONS_MAX, Kind, PasswordAuthentication, Settings, Tls};
+pub use statements::STATEMENTS_BYTES_MAX;
+pub use url::{HOSTS_MAX, URL_BYTES_MAX, addresses, mask_password};
+
+/// Runs the parsers of connection URLs and statements on arbitrary text, and asserts their invariants.
+#[doc(hidden)]
+pub fn fuzz_parsers(text: &str) {
+    for kind in [Kind::Postgres, Kind::MySql] {
+        url::fuzz(kind, text);
+        statements::fuzz(kind, text);
+    }
+}

@@ -27,4 +27,5 @@ pub use connector::RESOLVE_MAX;
 pub use destinations::Destinations;
 pub use outage::Outage;
 pub use proxy::{Proxy, ProxyException, ProxyFault, ProxyUrl};
+pub use resolver::resolve;
 pub use service::{Request, Response, Service};

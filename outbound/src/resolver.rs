@@ -11,6 +11,14 @@ use crate::address::{is_local_name, is_loopback, may_connect};
 
 type Lookup = dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> + Send + Sync;
 
+/// Resolves a host to its allowed addresses, for a client of another protocol than HTTP. It has no timeout.
+///
+/// # Errors
+/// The name does not resolve, or no address is allowed.
+pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, Outage> {
+    Resolver::system().resolve(host, port).await
+}
+
 /// A source of IP addresses for host names.
 #[derive(Clone)]
 pub(crate) struct Resolver(pub(crate) Arc<Lookup>);

@@ -77,6 +77,11 @@ impl Authorities {
         Ok(self)
     }
 
+    /// The trusted certificates, for a client that takes no verifier.
+    pub fn certificates(&self) -> &[CertificateDer<'static>] {
+        &self.certificates
+    }
+
     /// Returns a verifier that uses the signature algorithms of `provider`.
     pub fn into_verifier(self, provider: &CryptoProvider) -> Arc<dyn ServerCertVerifier> {
         Arc::new(verifier::Verifier { authorities: self, algorithms: provider.signature_verification_algorithms })

@@ -52,6 +52,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "backup", run: backup, corpus: backups },
     Target { name: "secret_uri", run: secret_uri, corpus: uris },
     Target { name: "destination", run: destination, corpus: destination_texts },
+    Target { name: "database", run: database, corpus: database_texts },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },
     Target { name: "certificate", run: certificate, corpus: certificate::corpus },
@@ -143,6 +144,24 @@ fn destination_texts() -> Vec<Vec<u8>> {
     let credentials = "[default]\naws_access_key_id = a\naws_secret_access_key = 'b'\n";
     let listing = "<?xml version='1.0'?><L xmlns='x'><C><Key>a&amp;&#34;<![CDATA[b]]></Key><Size/></C></L>";
     ["s3://bucket/a/b", "/var/backups", &name, credentials, listing].map(Vec::from).into()
+}
+
+/// Fuzzes the parsers for the connection URLs and statements of databases.
+pub fn database(bytes: &[u8]) {
+    keyward_database::fuzz_parsers(&String::from_utf8_lossy(bytes));
+}
+
+fn database_texts() -> Vec<Vec<u8>> {
+    [
+        "postgresql://{{username}}:p%40w@a:1,[::1]/app?sslmode=require&password=q&search_path=s",
+        r"host=a,b port=1,2 password='p \' q' user = u connect_timeout=5",
+        "u:p:/@w@tcp(a:1,[::1])/app?tls=true&timeout=5s&time_zone=%27UTC%27",
+        r#"CREATE ROLE "{{name}}" /* a /* b */ */ E'{{password}}'; DO $x$ 'a ''{{name}}'' b'; $x$ -- c"#,
+        r#"CREATE USER `{{name}}` BY '{{password}}'; SET @a = "b\" '{{password}}'"; /*! "{{password}}" */ # c"#,
+        r#"["A '{{password}}'; B", "C"]"#,
+    ]
+    .map(Vec::from)
+    .into()
 }
 
 /// Fuzzes JSON and form bodies, and the coercion of their fields.

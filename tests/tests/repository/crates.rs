@@ -58,8 +58,9 @@ fn crates_use_only_what_they_may() {
             let names = manifest.get(section).and_then(toml::Value::as_table).into_iter().flat_map(toml::Table::keys);
             for name in names.filter(|name| name.starts_with("keyward-")) {
                 let used = workspace["workspace"]["dependencies"][name]["path"].as_str().unwrap();
-                // The black-box suites are test targets of the package that has the binary.
-                let is_harness = (member, section, used) == ("cli", "dev-dependencies", "tests");
+                // The black-box suites are test targets of the package that has the binary. The database clients are
+                // tested against real servers.
+                let is_harness = matches!((member, section, used), ("cli" | "database", "dev-dependencies", "tests"));
                 assert!(allowed.contains(used) || is_harness, "{member} may not use {used} ({section})");
             }
         }

@@ -1,0 +1,256 @@
+//! The operations on the accounts of one database.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyward_model::{Entropy, Secret, Timestamp};
+
+use crate::account::{check_password, expiration_text};
+use crate::call::Call;
+use crate::pool::Pool;
+use crate::statements::{self, Values};
+use crate::{Creation, Error, Kind, NewAccount, PasswordAuthentication, Settings, hash, mysql, postgres};
+
+/// The timeout of a call, including the wait for a connection.
+pub const CALL_MAX: Duration = Duration::from_secs(15);
+/// A call has no effect later than this after its start, even if its node died: the server gives up on a statement that
+/// arrives late or waits for a lock. It is three times the call's timeout.
+pub const OUTCOME_MAX: Duration = Duration::from_secs(3 * CALL_MAX.as_secs());
+
+/// A database, as its admin sees it. Clones share one pool, whose connections close when the last clone is dropped.
+///
+/// Calls need a Tokio runtime. `statements` are an operator's, in Vault's forms and with Vault's placeholders; if there
+/// are none, Keyward's own are used. A call that is dropped has an unknown outcome.
+#[derive(Clone)]
+pub struct Database {
+    pool: Arc<Pool>,
+    entropy: Arc<dyn Entropy>,
+    password_authentication: PasswordAuthentication,
+    timeout: Duration,
+}
+
+/// The result of [`Database::verify`].
+#[derive(Clone, Debug)]
+pub struct ServerInfo {
+    /// The product and its version, such as `PostgreSQL 15.4`.
+    pub version: String,
+    /// Privileges that the admin lacks, each with its consequence.
+    pub warnings: Vec<String>,
+}
+
+impl Database {
+    /// Checks the settings, without connecting. `entropy` gives the salts of password hashes.
+    ///
+    /// # Errors
+    /// The URL or a TLS field is malformed or not allowed.
+    pub fn new(settings: &Settings, entropy: Arc<dyn Entropy>) -> Result<Self, Error> {
+        let pool = Arc::new(Pool::new(settings)?);
+        Ok(Self { pool, entropy, password_authentication: settings.password_authentication, timeout: CALL_MAX })
+    }
+
+    /// Returns a clone whose calls have a shorter timeout than [`CALL_MAX`].
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout: timeout.min(CALL_MAX), ..self.clone() }
+    }
+
+    /// The protocol.
+    pub fn kind(&self) -> Kind {
+        self.pool.connector.url.kind
+    }
+
+    /// The admin's name, from the settings or from the URL.
+    pub fn admin(&self) -> &str {
+        &self.pool.admin
+    }
+
+    /// Connects to the writable host as the admin.
+    ///
+    /// # Errors
+    /// No such host answers, or it refuses the login.
+    pub async fn verify(&self) -> Result<ServerInfo, Error> {
+        let call = self.call();
+        match self.kind() {
+            Kind::Postgres => call.run(&[], || postgres::verify(&call)).await,
+            Kind::MySql => call.run(&[], || mysql::verify(&call)).await,
+        }
+    }
+
+    /// Creates an account.
+    ///
+    /// # Errors
+    /// See [`ErrorKind`](crate::ErrorKind). Unless the error [is definite](Error::is_definite), revoke the account.
+    pub async fn create(&self, account: &NewAccount<'_>) -> Result<(), Error> {
+        let NewAccount { name, password, expiration, creation } = *account;
+        self.kind().check_new_name(name)?;
+        check_password(password)?;
+        let (call, expiration) = (self.call(), expiration_text(expiration));
+        match creation {
+            Creation::Statements(statements) => {
+                let password = self.password_for_statements(password);
+                let values = Values { name, password: Some(password.expose()), expiration: Some(&expiration) };
+                let script = statements::render(self.kind(), statements, &values)?;
+                if script.is_empty() {
+                    return Err(Error::invalid("empty creation statements"));
+                }
+                let secrets = [&password];
+                match self.kind() {
+                    Kind::Postgres => call.run(&secrets, || postgres::create(&call, name, &script)).await,
+                    Kind::MySql => call.run(&secrets, || mysql::create(&call, name, &script)).await,
+                }
+            }
+            Creation::MemberOf(role) => {
+                self.kind().check_name(role)?;
+                match self.kind() {
+                    Kind::Postgres => {
+                        let verifier = hash::scram_sha_256(password, &*self.entropy);
+                        let create = || postgres::create_member(&call, name, &verifier, &expiration, role);
+                        call.run(&[&verifier], create).await
+                    }
+                    Kind::MySql => {
+                        let hashes = mysql::Hashes::new(password, &*self.entropy);
+                        call.run(&hashes.all(), || mysql::create_member(&call, name, &hashes, role)).await
+                    }
+                }
+            }
+        }
+    }
+
+    /// Sets the password of an account, which may be the admin. Open sessions stay.
+    ///
+    /// After the admin's password has changed, make a new [`Database`].
+    ///
+    /// # Errors
+    /// See [`ErrorKind`](crate::ErrorKind). An absent account is a rejection.
+    pub async fn set_password(
+        &self,
+        name: &str,
+        password: &Secret<String>,
+        statements: &[String],
+    ) -> Result<(), Error> {
+        self.kind().check_name(name)?;
+        check_password(password)?;
+        let call = self.call();
+        if !statements.is_empty() {
+            let password = self.password_for_statements(password);
+            let values = Values { name, password: Some(password.expose()), expiration: None };
+            let script = statements::render(self.kind(), statements, &values)?;
+            if !script.is_empty() {
+                return call.run(&[&password], || call.script(&script)).await;
+            }
+        }
+        match self.kind() {
+            Kind::Postgres => {
+                let verifier = hash::scram_sha_256(password, &*self.entropy);
+                call.run(&[&verifier], || postgres::set_password(&call, name, &verifier)).await
+            }
+            Kind::MySql => {
+                let hashes = mysql::Hashes::new(password, &*self.entropy);
+                call.run(&hashes.all(), || mysql::set_password(&call, name, &hashes)).await
+            }
+        }
+    }
+
+    /// Moves the expiration of an account. For MySQL and MariaDB this does nothing, as in Vault.
+    ///
+    /// # Errors
+    /// See [`ErrorKind`](crate::ErrorKind).
+    pub async fn renew(&self, name: &str, expiration: Timestamp, statements: &[String]) -> Result<(), Error> {
+        self.kind().check_name(name)?;
+        if self.kind() == Kind::MySql {
+            return Ok(());
+        }
+        let (call, expiration) = (self.call(), expiration_text(Some(expiration)));
+        let values = Values { name, password: None, expiration: Some(&expiration) };
+        let script = statements::render(self.kind(), statements, &values)?;
+        call.run(&[], || postgres::renew(&call, name, &expiration, &script)).await
+    }
+
+    /// Forbids an account to log in and ends its sessions. Then runs `statements`, or else hands its objects to another
+    /// role and drops it. An absent account counts as revoked.
+    ///
+    /// # Errors
+    /// See [`ErrorKind`](crate::ErrorKind). The call can be repeated after any of them. The admin is never revoked.
+    pub async fn revoke(&self, name: &str, statements: &[String]) -> Result<(), Error> {
+        self.check_other_account(name)?;
+        let script = statements::render(self.kind(), statements, &Values { name, password: None, expiration: None })?;
+        let call = self.call();
+        match self.kind() {
+            Kind::Postgres => call.run(&[], || postgres::revoke(&call, name, &script)).await,
+            Kind::MySql => call.run(&[], || mysql::revoke(&call, name, &script)).await,
+        }
+    }
+
+    /// Logs in to the writable host as an account, on a new connection. It does not need the admin's password.
+    ///
+    /// # Errors
+    /// [`ErrorKind::LoginRefused`](crate::ErrorKind::LoginRefused) if the server refuses the account or password.
+    pub async fn login(&self, name: &str, password: &Secret<String>) -> Result<(), Error> {
+        self.kind().check_name(name)?;
+        let call = self.call();
+        call.run(&[], || call.login(name, password)).await
+    }
+
+    /// Whether an account exists.
+    ///
+    /// # Errors
+    /// See [`ErrorKind`](crate::ErrorKind). In MySQL the admin needs `SELECT` on `mysql.user`.
+    pub async fn exists(&self, name: &str) -> Result<bool, Error> {
+        self.kind().check_name(name)?;
+        let call = self.call();
+        match self.kind() {
+            Kind::Postgres => call.run(&[], || postgres::exists(&call, name)).await,
+            Kind::MySql => call.run(&[], || mysql::exists(&call, name)).await,
+        }
+    }
+
+    /// Counts the open sessions of an account on the writable host.
+    ///
+    /// # Errors
+    /// See [`ErrorKind`](crate::ErrorKind). It is a rejection, and never zero, if the admin cannot see them.
+    pub async fn sessions(&self, name: &str) -> Result<u64, Error> {
+        self.kind().check_name(name)?;
+        let call = self.call();
+        match self.kind() {
+            Kind::Postgres => call.run(&[], || postgres::sessions(&call, name)).await,
+            Kind::MySql => call.run(&[], || mysql::sessions(&call, name)).await,
+        }
+    }
+
+    /// Ends the open sessions of an account on the writable host.
+    ///
+    /// # Errors
+    /// See [`ErrorKind`](crate::ErrorKind).
+    pub async fn end_sessions(&self, name: &str) -> Result<(), Error> {
+        self.check_other_account(name)?;
+        let call = self.call();
+        match self.kind() {
+            Kind::Postgres => call.run(&[], || postgres::end_sessions(&call, name)).await,
+            Kind::MySql => call.run(&[], || mysql::end_sessions(&call, name)).await,
+        }
+    }
+
+    fn call(&self) -> Call<'_> {
+        Call::new(&self.pool, self.timeout)
+    }
+
+    fn check_other_account(&self, name: &str) -> Result<(), Error> {
+        if name == self.admin() {
+            return Err(Error::invalid("the account is the admin of this connection"));
+        }
+        self.kind().check_name(name)
+    }
+
+    fn password_for_statements(&self, password: &Secret<String>) -> Secret<String> {
+        match (self.kind(), self.password_authentication) {
+            (Kind::Postgres, PasswordAuthentication::ScramSha256) => hash::scram_sha_256(password, &*self.entropy),
+            _ => Secret::new(password.expose().clone()),
+        }
+    }
+}
+
+impl fmt::Debug for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Database").field("kind", &self.kind()).finish_non_exhaustive()
+    }
+}

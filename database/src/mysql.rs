@@ -1,0 +1,201 @@
+//! The operations for MySQL and MariaDB. An account is a name with a host, and one name may have several.
+
+mod connection;
+
+use keyward_model::{Entropy, Secret};
+
+pub(crate) use self::connection::Connection;
+use crate::call::Call;
+use crate::error::{Failure, unless_rejected};
+use crate::statements::Script;
+use crate::{ErrorKind, ServerInfo, hash};
+
+const ANY_HOST: &str = "%";
+const NATIVE: &str = "mysql_native_password";
+const CANNOT_USER: &str = "1396";
+/// The errors of `DROP USER` and `REVOKE` for an absent account.
+const ABSENT: [&str; 4] = [CANNOT_USER, "1141", "1269", "3162"];
+const NO_SUCH_SESSION: &str = "1094";
+const UNLISTED: &str = "the admin lacks SELECT on mysql.user, so only accounts with the host % are changed and dropped";
+const UNSEEN: &str = "the admin lacks PROCESS, so the sessions of an account are neither counted nor ended";
+
+/// The hashes of one password, since the server is not known beforehand.
+pub(crate) struct Hashes {
+    native: Secret<String>,
+    caching_sha2: Secret<String>,
+}
+
+impl Hashes {
+    pub(crate) fn new(password: &Secret<String>, entropy: &dyn Entropy) -> Self {
+        Self { native: hash::native_password(password), caching_sha2: hash::caching_sha2_password(password, entropy) }
+    }
+
+    pub(crate) fn all(&self) -> [&Secret<String>; 2] {
+        [&self.native, &self.caching_sha2]
+    }
+
+    /// The clause that sets the password. An account that has `plugin` keeps the old method, for its old clients.
+    fn clause(&self, version: &str, plugin: &str) -> String {
+        if is_mariadb(version) {
+            format!("IDENTIFIED BY PASSWORD '{}'", self.native.expose())
+        } else if plugin == NATIVE || version.starts_with("5.") {
+            format!("IDENTIFIED WITH {NATIVE} AS '{}'", self.native.expose())
+        } else {
+            format!("IDENTIFIED WITH caching_sha2_password AS '{}'", self.caching_sha2.expose())
+        }
+    }
+}
+
+/// A row of `mysql.user`.
+struct Account {
+    host: String,
+    plugin: String,
+}
+
+pub(crate) async fn verify(call: &Call<'_>) -> Result<ServerInfo, Failure> {
+    let unlisted = unless_rejected(accounts(call, &call.pool.admin).await)?.is_none();
+    let unseen = unless_rejected(session_ids(call, &call.pool.admin).await)?.is_none();
+    let warnings = [unlisted.then_some(UNLISTED), unseen.then_some(UNSEEN)];
+    let version = version(call).await?;
+    let product = if is_mariadb(&version) { "MariaDB" } else { "MySQL" };
+    Ok(ServerInfo {
+        version: format!("{product} {}", version.split('-').next().unwrap_or_default()),
+        warnings: warnings.into_iter().flatten().map(str::to_owned).collect(),
+    })
+}
+
+pub(crate) async fn create(call: &Call<'_>, name: &str, script: &Script) -> Result<(), Failure> {
+    call.script(script).await.map_err(|mut failure| {
+        let message = &failure.error.message;
+        if failure.has_code(&[CANNOT_USER]) && message.contains("CREATE USER") && message.contains(name) {
+            failure.error.kind = ErrorKind::Exists;
+        }
+        failure
+    })
+}
+
+pub(crate) async fn create_member(call: &Call<'_>, name: &str, hashes: &Hashes, role: &str) -> Result<(), Failure> {
+    let (version, account, role) = (version(call).await?, account(name, ANY_HOST), literal(role));
+    let create_user = format!("CREATE USER {account} {}", hashes.clause(&version, ""));
+    let script = if is_mariadb(&version) {
+        Script::own([
+            create_user,
+            format!("GRANT {role} TO {account}"),
+            format!("SET DEFAULT ROLE {role} FOR {account}"),
+        ])
+    } else {
+        // This also grants the role, and does all or nothing.
+        Script::own([format!("{create_user} DEFAULT ROLE {role}")])
+    };
+    create(call, name, &script).await
+}
+
+/// Changes the admin's own account, or else the one with the host `%` as Vault does, or else all of that name.
+pub(crate) async fn set_password(call: &Call<'_>, name: &str, hashes: &Hashes) -> Result<(), Failure> {
+    let mut accounts = unless_rejected(accounts(call, name).await)?.unwrap_or_default();
+    let own = if name == call.pool.admin { call.column("SELECT CURRENT_USER()").await?.pop() } else { None };
+    let host = own.as_deref().and_then(|own| own.rsplit_once('@')).map_or(ANY_HOST, |(_, host)| host);
+    if accounts.iter().any(|account| account.host == host) {
+        accounts.retain(|account| account.host == host);
+    } else if accounts.is_empty() {
+        accounts.push(Account { host: host.to_owned(), plugin: String::new() });
+    }
+    let version = version(call).await?;
+    let change = |found: &Account| {
+        format!("ALTER USER {} {}", account(name, &found.host), hashes.clause(&version, &found.plugin))
+    };
+    let script = Script::own(accounts.iter().map(change));
+    call.script(&script).await
+}
+
+pub(crate) async fn revoke(call: &Call<'_>, name: &str, script: &Script) -> Result<(), Failure> {
+    let listed = unless_rejected(accounts(call, name).await)?;
+    let targets: Vec<String> = match &listed {
+        Some(accounts) => accounts.iter().map(|found| account(name, &found.host)).collect(),
+        None => vec![account(name, ANY_HOST)],
+    };
+    let targets = targets.join(", ");
+    if !targets.is_empty() {
+        // The account stays locked if dropping it fails. Old servers cannot lock.
+        unless_rejected(call.script(&Script::own([format!("ALTER USER {targets} ACCOUNT LOCK")])).await)?;
+    }
+    // Sessions outlive their account, and could hold a lock that dropping it needs.
+    if unless_rejected(end_sessions(call, name).await)?.is_none() {
+        tracing::warn!("the admin of a database may not end the sessions of a revoked account");
+    }
+    if script.is_empty() {
+        if targets.is_empty() {
+            return Ok(());
+        }
+        return call.script(&Script::own([format!("DROP USER IF EXISTS {targets}")])).await;
+    }
+    match call.script(script).await {
+        Err(failure) if failure.is_rejection() => {
+            let is_absent = if listed.is_some() { !exists(call, name).await? } else { failure.has_code(&ABSENT) };
+            if is_absent { Ok(()) } else { Err(failure) }
+        }
+        result => result,
+    }
+}
+
+pub(crate) async fn exists(call: &Call<'_>, name: &str) -> Result<bool, Failure> {
+    Ok(!accounts(call, name).await?.is_empty())
+}
+
+pub(crate) async fn sessions(call: &Call<'_>, name: &str) -> Result<u64, Failure> {
+    Ok(session_ids(call, name).await?.len() as u64)
+}
+
+pub(crate) async fn end_sessions(call: &Call<'_>, name: &str) -> Result<(), Failure> {
+    for id in session_ids(call, name).await? {
+        match call.query(&format!("KILL CONNECTION {id}")).await {
+            Err(failure) if !failure.has_code(&[NO_SUCH_SESSION]) => return Err(failure),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Whether a statement may leave state in its session, such as `USE` or a variable.
+pub(crate) fn changes_session(statement: &str) -> bool {
+    let stateless =
+        ["CREATE USER", "ALTER USER", "DROP USER", "GRANT", "REVOKE", "SET DEFAULT ROLE", "FLUSH PRIVILEGES"];
+    !stateless.iter().any(|words| statement.get(..words.len()).is_some_and(|start| start.eq_ignore_ascii_case(words)))
+}
+
+async fn session_ids(call: &Call<'_>, name: &str) -> Result<Vec<u64>, Failure> {
+    // Without PROCESS, this fails, while the list would silently lack the sessions of others.
+    call.query("SHOW ENGINE INNODB MUTEX").await?;
+    let query = format!(
+        "SELECT ID FROM information_schema.PROCESSLIST WHERE CAST(USER AS BINARY) = {} AND COMMAND <> 'Killed'",
+        literal(name)
+    );
+    Ok(call.column(&query).await?.iter().filter_map(|id| id.parse().ok()).collect())
+}
+
+async fn accounts(call: &Call<'_>, name: &str) -> Result<Vec<Account>, Failure> {
+    let rows = call.query(&format!("SELECT Host, plugin FROM mysql.user WHERE User = {}", literal(name))).await?;
+    let rows = rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok());
+    Ok(rows.map(|[host, plugin]| Account { host, plugin }).collect())
+}
+
+async fn version(call: &Call<'_>) -> Result<String, Failure> {
+    if let Some(version) = call.pool.version() {
+        return Ok(version);
+    }
+    let version = call.column("SELECT VERSION()").await?.concat();
+    call.pool.set_version(&version);
+    Ok(version)
+}
+
+fn is_mariadb(version: &str) -> bool {
+    version.contains("MariaDB")
+}
+
+fn account(name: &str, host: &str) -> String {
+    format!("{}@{}", literal(name), literal(host))
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}

@@ -1,0 +1,122 @@
+//! The admin's connections to one database. Nothing runs between calls.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use keyward_model::Secret;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
+
+use crate::connection::{Connection, Connector, Login};
+use crate::error::Failure;
+use crate::url::{PASSWORD, USERNAME, Url};
+use crate::{Error, Kind, Settings, tls};
+
+/// The time for an idle connection to answer. A host that has vanished never does, and another may have taken over.
+const REUSE_MAX: Duration = Duration::from_secs(3);
+
+pub(crate) struct Pool {
+    pub(crate) connector: Connector,
+    pub(crate) admin: String,
+    pub(crate) database: String,
+    /// Held by transactions that would otherwise update the same rows of PostgreSQL's catalog.
+    pub(crate) serial: tokio::sync::Mutex<()>,
+    /// Whether transactions have done so.
+    pub(crate) has_conflicts: AtomicBool,
+    password: Secret<String>,
+    permits: Semaphore,
+    idle_max: usize,
+    lifetime: Duration,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Each with the time when it was opened.
+    idle: Vec<(Connection, Instant)>,
+    /// The server's version, until a new connection may have reached another server.
+    version: Option<String>,
+}
+
+/// A connection with an open transaction. Dropping it closes the connection, which rolls the transaction back.
+pub(crate) struct Transaction<'a> {
+    pub(crate) connection: Connection,
+    /// `None` if the connection is not for the pool.
+    opened: Option<Instant>,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl Pool {
+    pub(crate) fn new(settings: &Settings) -> Result<Self, Error> {
+        let url = Url::parse(settings.kind, settings.connection_url.expose())?;
+        let is_templated = url.user.is_empty() || url.user.contains(USERNAME);
+        let admin = if is_templated { settings.username.clone() } else { url.user.clone() };
+        let password = Secret::new(match url.password.expose().as_str() {
+            "" => settings.password.expose().clone(),
+            template => template.replace(PASSWORD, settings.password.expose()),
+        });
+        let database = match url.database.as_str() {
+            "" if url.kind == Kind::Postgres => admin.clone(),
+            template => template.replace(USERNAME, &admin),
+        };
+        let tls = tls::Config::new(settings, &url)?;
+        Ok(Self {
+            connector: Connector { url, tls, preferred: AtomicUsize::new(0) },
+            admin,
+            database,
+            serial: tokio::sync::Mutex::new(()),
+            has_conflicts: AtomicBool::new(false),
+            password,
+            permits: Semaphore::new(settings.open_max()),
+            idle_max: settings.idle_max(),
+            lifetime: settings.max_connection_lifetime,
+            state: Mutex::default(),
+        })
+    }
+
+    /// Begins a transaction on the writable host, in `database` or else in the configured one.
+    pub(crate) async fn begin(&self, database: Option<&str>, deadline: Instant) -> Result<Transaction<'_>, Failure> {
+        let permit = self.permits.acquire().await.map_err(|_| Failure::unreachable("the pool is closed"))?;
+        if database.is_none()
+            && let Some((mut connection, opened)) = self.take_idle()
+        {
+            if matches!(timeout(REUSE_MAX, connection.begin(deadline)).await, Ok(Ok(()))) {
+                return Ok(Transaction { connection, opened: Some(opened), _permit: permit });
+            }
+            // The others lead to the same host.
+            self.state().idle.clear();
+        }
+        let user = self.connector.url.login_name(&self.admin);
+        let login = Login { user: &user, password: &self.password, database: database.unwrap_or(&self.database) };
+        let connection = self.connector.open(&login, deadline).await?;
+        self.state().version = None;
+        Ok(Transaction { connection, opened: database.is_none().then(Instant::now), _permit: permit })
+    }
+
+    /// Keeps the connection of a transaction that has ended.
+    pub(crate) fn give_back(&self, transaction: Transaction<'_>) {
+        let mut state = self.state();
+        if let Some(opened) = transaction.opened.filter(|_| state.idle.len() < self.idle_max) {
+            state.idle.push((transaction.connection, opened));
+        }
+    }
+
+    pub(crate) fn version(&self) -> Option<String> {
+        self.state().version.clone()
+    }
+
+    pub(crate) fn set_version(&self, version: &str) {
+        self.state().version = Some(version.to_owned());
+    }
+
+    fn take_idle(&self) -> Option<(Connection, Instant)> {
+        let mut state = self.state();
+        state.idle.retain(|(_, opened)| self.lifetime.is_zero() || opened.elapsed() < self.lifetime);
+        state.idle.pop()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,88 @@
+//! The operations for PostgreSQL. They read only catalogs that everybody may read.
+
+mod connection;
+mod revocation;
+
+use keyward_model::Secret;
+use postgres_protocol::escape::{escape_identifier as identifier, escape_literal as literal};
+
+pub(crate) use self::connection::Connection;
+pub(crate) use self::revocation::{end_sessions, revoke};
+use crate::call::Call;
+use crate::error::Failure;
+use crate::statements::Script;
+use crate::{ErrorKind, ServerInfo};
+
+pub(crate) const NO_PRIVILEGE: &str = "42501";
+pub(crate) const NOT_AUTHORIZED: &str = "28000";
+const DUPLICATE_OBJECT: &str = "42710";
+
+pub(crate) async fn verify(call: &Call<'_>) -> Result<ServerInfo, Failure> {
+    let query = "SELECT current_setting('server_version'), rolsuper OR rolcreaterole \
+                 FROM pg_catalog.pg_roles WHERE rolname = current_user";
+    let row = call.query(query).await?.concat();
+    let version = row.first().and_then(|version| version.split(' ').next()).unwrap_or_default();
+    let warning = "the admin lacks CREATEROLE, so it cannot create, change or drop accounts";
+    let warnings = row.get(1).filter(|may| *may != "t").map(|_| warning.to_owned());
+    Ok(ServerInfo { version: format!("PostgreSQL {version}"), warnings: warnings.into_iter().collect() })
+}
+
+pub(crate) async fn create(call: &Call<'_>, name: &str, script: &Script) -> Result<(), Failure> {
+    call.script(script).await.map_err(|mut failure| {
+        if failure.has_code(&[DUPLICATE_OBJECT]) && failure.error.message.contains(name) {
+            failure.error.kind = ErrorKind::Exists;
+        }
+        failure
+    })
+}
+
+pub(crate) async fn create_member(
+    call: &Call<'_>,
+    name: &str,
+    verifier: &Secret<String>,
+    expiration: &str,
+    role: &str,
+) -> Result<(), Failure> {
+    let (account, verifier, expiration) = (identifier(name), literal(verifier.expose()), literal(expiration));
+    let statements = format!(
+        "CREATE ROLE {account} LOGIN PASSWORD {verifier} VALID UNTIL {expiration} IN ROLE {}; \
+         ALTER ROLE {account} SET role = {}",
+        identifier(role),
+        literal(role)
+    );
+    create(call, name, &Script::own([statements])).await
+}
+
+pub(crate) async fn set_password(call: &Call<'_>, name: &str, verifier: &Secret<String>) -> Result<(), Failure> {
+    call.script(&Script::own([format!("ALTER ROLE {} PASSWORD {}", identifier(name), literal(verifier.expose()))]))
+        .await
+}
+
+pub(crate) async fn renew(call: &Call<'_>, name: &str, expiration: &str, script: &Script) -> Result<(), Failure> {
+    let own = Script::own([format!("ALTER ROLE {} VALID UNTIL {}", identifier(name), literal(expiration))]);
+    call.script(if script.is_empty() { &own } else { script }).await
+}
+
+pub(crate) async fn exists(call: &Call<'_>, name: &str) -> Result<bool, Failure> {
+    Ok(!call.query(&format!("SELECT 1 FROM pg_catalog.pg_roles WHERE rolname = {}", literal(name))).await?.is_empty())
+}
+
+pub(crate) async fn sessions(call: &Call<'_>, name: &str) -> Result<u64, Failure> {
+    let query = format!("SELECT pid FROM pg_catalog.pg_stat_activity WHERE usename = {}", literal(name));
+    Ok(call.query(&query).await?.len() as u64)
+}
+
+/// Whether a transaction failed only because of a concurrent one. Catalog rows are updated without locks.
+pub(crate) fn is_conflict(failure: &Failure) -> bool {
+    failure.has_code(&["40001", "40P01"])
+        || (failure.has_code(&["XX000"]) && failure.error.message.contains("tuple concurrently"))
+}
+
+/// Whether an operator's statements may end the transaction. `END` does so only at the start of a statement.
+pub(crate) fn may_commit(statements: &str) -> bool {
+    let starts_with = |statement: &str, word: &str| {
+        statement.trim_start().get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
+    };
+    let words = ["COMMIT", "END", "ROLLBACK", "ABORT"];
+    statements.split([';', '\n', '/']).any(|statement| words.iter().any(|word| starts_with(statement, word)))
+}

@@ -1,0 +1,74 @@
+use super::*;
+use crate::PasswordAuthentication;
+
+const CREATION: &str = r#"
+    CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';
+    DO $$ BEGIN GRANT SELECT ON items TO "{{name}}"; END $$;"#;
+
+#[test]
+fn postgresql() {
+    let Some(mut fixture) = Fixture::start(Product::Postgres) else { return };
+    check_owned_objects(&fixture);
+    check_options(&fixture);
+    fixture.check_common(CREATION);
+    fixture.check_deadline("BEGIN; LOCK items", r#"CREATE ROLE "{{name}}"; SELECT * FROM items"#);
+    fixture.check_outage();
+}
+
+/// Objects survive their account, in every database, and do not become the admin's.
+fn check_owned_objects(fixture: &Fixture) {
+    let (server, database) = (&fixture.server, fixture.connect(LIMITED_ADMIN));
+    server.sql("GRANT CREATE ON SCHEMA public TO PUBLIC");
+    fixture.create(&database, "v-member", "password", Creation::MemberOf(ROLE)).unwrap();
+    let mut member = server.login("v-member", "password").unwrap();
+    member.query("CREATE TABLE a (); SET ROLE NONE; CREATE TABLE b (); CREATE TEMP TABLE t ()").unwrap();
+    let owners = || {
+        server.sql("SELECT tableowner FROM pg_tables WHERE tablename IN ('a', 'b', 'c') ORDER BY tablename").concat()
+    };
+    assert_eq!(owners(), [ROLE, "v-member"]);
+
+    fixture.create(&database, "v-alone", "password", Creation::Statements(&[CREATION.to_owned()])).unwrap();
+    server.login("v-alone", "password").unwrap().query("CREATE TABLE c ()").unwrap();
+    let mut other = server.client();
+    other.database = "postgres".to_owned();
+    other.login("v-alone", "password").unwrap().query("SELECT lo_create(7)").unwrap();
+
+    for name in ["v-member", "v-alone"] {
+        fixture.run(database.revoke(name, &[])).unwrap();
+    }
+    assert_eq!(owners(), [ROLE, ROLE, "keyward_orphaned"]);
+    assert_eq!(server.accounts(), ["keyward_orphaned"]);
+    assert_eq!(server.sql("SELECT pg_has_role('limited_admin', 'keyward_orphaned', 'USAGE')"), [["f"]]);
+    other.login(ADMIN, PASSWORD).unwrap().query("SELECT lo_unlink(7)").unwrap();
+    server.sql("DROP TABLE a, b, c; DROP ROLE keyward_orphaned");
+}
+
+fn check_options(fixture: &Fixture) {
+    let (server, mut settings) = (&fixture.server, fixture.settings(ADMIN));
+    let url = format!(
+        "host=localhost port={} dbname=app user={ADMIN} sslmode=verify-ca channel_binding=require timezone=Asia/Tokyo",
+        server.port()
+    );
+    settings.connection_url = secret(&url);
+    settings.tls.server_name = "other.example".to_owned();
+    let (certificate, key) = server.client_certificate();
+    (settings.tls.certificate, settings.tls.private_key) = (certificate, Some(secret(&key)));
+    settings.password_authentication = PasswordAuthentication::ScramSha256;
+    settings.max_open_connections = 1;
+    let database = open(&settings);
+
+    let statements = [CREATION.to_owned(), format!("SET ROLE {ROLE}")];
+    fixture.create(&database, "v-scram", "own-Secret-0", Creation::Statements(&statements)).unwrap();
+    server.login("v-scram", "own-Secret-0").unwrap();
+    assert_eq!(server.sql("SELECT 1 FROM pg_stat_ssl WHERE client_dn = '/CN=admin'").len(), 1);
+    // This would be refused if the connection still had the role.
+    fixture.run(database.renew("v-scram", Timestamp(1_500_000_000), &[])).unwrap();
+    let until = server.sql("SELECT extract(epoch FROM rolvaliduntil)::int FROM pg_roles WHERE rolname = 'v-scram'");
+    assert_eq!(until, [["1"]]);
+    fixture.run(database.revoke("v-scram", &[])).unwrap();
+
+    let partial = [r#"CREATE ROLE "{{name}}"; COMMIT; SELECT 1/0"#.to_owned()];
+    let error = fixture.create(&database, "v-partial", "password", Creation::Statements(&partial)).unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Unknown);
+    fixture.run(database.revoke("v-partial", &[])).unwrap();
+}

@@ -1,0 +1,184 @@
+//! Combines the URL's TLS mode with Vault's TLS fields, and configures both drivers.
+
+use std::sync::Arc;
+
+use keyward_model::Secret;
+use keyward_trust::Authorities;
+use mysql_async::{ClientIdentity, SslOpts};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, SignatureScheme};
+
+use crate::url::Url;
+use crate::{Error, Kind, Settings, Tls};
+
+/// libpq's `sslmode`, from the weakest to the strongest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Mode {
+    Disable,
+    /// TLS without verification if it works, or else plain text.
+    Prefer,
+    /// TLS without verification.
+    Require,
+    /// Any name is accepted in a certificate of a trusted authority.
+    VerifyCa,
+    VerifyFull,
+}
+
+/// The TLS configuration of one database.
+pub(crate) struct Config {
+    pub(crate) mode: Mode,
+    /// The name to expect in place of the host's.
+    pub(crate) server_name: Option<String>,
+    pub(crate) postgres: ClientConfig,
+    pub(crate) mysql: SslOpts,
+}
+
+impl Config {
+    pub(crate) fn new(settings: &Settings, url: &Url) -> Result<Self, Error> {
+        let (tls, identity) = (&settings.tls, identity(&settings.tls)?);
+        let has_ca = !tls.ca.trim().is_empty();
+        let mode = mode(url, has_ca, identity.is_some(), tls.skip_verify);
+        if settings.strict && mode < Mode::VerifyCa {
+            return Err(Error::invalid(
+                "`strict` allows only verified TLS; set tls_ca, sslmode=verify-full or tls=true",
+            ));
+        }
+        let authorities = match (has_ca, mode >= Mode::VerifyCa) {
+            (true, _) => Authorities::from_pem(tls.ca.as_bytes()).map_err(|error| format!("tls_ca {error}")),
+            (false, true) => Authorities::none().with_system().map_err(|error| format!("{error}; set tls_ca")),
+            (false, false) => Ok(Authorities::none()),
+        };
+        let authorities = authorities.map_err(Error::invalid)?;
+        let server_name = Some(tls.server_name.trim().to_owned()).filter(|name| !name.is_empty());
+        if server_name.as_deref().is_some_and(|name| ServerName::try_from(name).is_err()) {
+            return Err(Error::invalid("tls_server_name is not a host name"));
+        }
+
+        let roots = authorities.certificates().iter().map(|certificate| certificate.to_vec().into()).collect();
+        let mysql = SslOpts::default()
+            .with_root_certs(roots)
+            // The driver needs some authority even where it verifies nothing.
+            .with_disable_built_in_roots(mode >= Mode::VerifyCa)
+            .with_danger_accept_invalid_certs(mode < Mode::VerifyCa)
+            .with_danger_tls_hostname_override(server_name.clone())
+            .with_client_identity(identity.as_ref().map(|pem| {
+                let copy = || pem.expose().clone().into_bytes().into();
+                ClientIdentity::new(copy(), copy())
+            }));
+
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let check_signatures = mode >= Mode::VerifyCa || url.channel_binding == Some(true);
+        let verifier = Verifier { full: authorities.into_verifier(&provider), mode, check_signatures };
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|_| Error::invalid("TLS cannot be set up"))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let postgres = match &identity {
+            None => builder.with_no_client_auth(),
+            Some(pem) => {
+                let pem = pem.expose().as_bytes();
+                let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>().ok();
+                let (Some(chain), Ok(key)) = (chain.filter(|c| !c.is_empty()), PrivateKeyDer::from_pem_slice(pem))
+                else {
+                    return Err(Error::invalid("the client certificate and its unencrypted key must both be PEM"));
+                };
+                let config = builder.with_client_auth_cert(chain, key);
+                config.map_err(|error| Error::invalid(format!("the client certificate cannot be used: {error}")))?
+            }
+        };
+        Ok(Self { mode, server_name, postgres, mysql })
+    }
+}
+
+/// The TLS fields turn TLS on, and an authority turns verification on.
+fn mode(url: &Url, has_ca: bool, has_identity: bool, skip_verify: bool) -> Mode {
+    let mode = match (url.kind, url.tls) {
+        // In Vault the fields replace the DSN's `tls`.
+        (Kind::MySql, _) if has_ca || has_identity => Mode::VerifyFull,
+        (_, None) if has_ca => Mode::VerifyFull,
+        (_, Some(Mode::Prefer | Mode::Require)) if has_ca => Mode::VerifyCa,
+        (_, None | Some(Mode::Prefer)) if has_identity => Mode::Require,
+        (_, mode) => mode.unwrap_or(Mode::Prefer),
+    };
+    if skip_verify { mode.min(Mode::Require) } else { mode }
+}
+
+/// Returns the client's certificates and key in one PEM text, without indentation and byte-order marks.
+fn identity(tls: &Tls) -> Result<Option<Secret<String>>, Error> {
+    let [both, key] =
+        [&tls.certificate_key, &tls.private_key].map(|field| field.as_ref().map_or("", |s| s.expose().trim()));
+    let parts = match (both, tls.certificate.trim(), key) {
+        ("", "", "") => return Ok(None),
+        (both, "", "") => [both, ""],
+        ("", certificate, key) if !certificate.is_empty() && !key.is_empty() => [certificate, key],
+        _ => return Err(Error::invalid("give either tls_certificate and private_key, or tls_certificate_key")),
+    };
+    let mut pem = Secret::new(String::with_capacity(parts[0].len() + parts[1].len() + 2));
+    for line in parts.iter().flat_map(|part| part.lines()) {
+        pem.expose_mut().extend([line.trim_start_matches('\u{feff}').trim(), "\n"]);
+    }
+    Ok(Some(pem))
+}
+
+/// Verifies as much as the mode asks for.
+#[derive(Debug)]
+struct Verifier {
+    full: Arc<dyn ServerCertVerifier>,
+    mode: Mode,
+    /// A signature by an unverified key proves nothing, and checking it would refuse X.509 version 1, which libpq accepts.
+    check_signatures: bool,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.mode < Mode::VerifyCa {
+            return Ok(ServerCertVerified::assertion());
+        }
+        match self.full.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
+            // The name is checked last, so the chain is valid.
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if self.mode == Mode::VerifyCa => Ok(ServerCertVerified::assertion()),
+            result => result,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        if !self.check_signatures {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        self.full.verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        if !self.check_signatures {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        self.full.verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.full.supported_verify_schemes()
+    }
+}
