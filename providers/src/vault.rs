@@ -1,8 +1,9 @@
-//! Client for the KV engines (versions 1 and 2) of OpenBao and HashiCorp Vault.
+//! Client for the KV engines (versions 1 and 2) and the database engine of OpenBao and HashiCorp Vault.
 //!
 //! This file builds the requests, `transport` sends them, `response` parses the responses, `listing` joins
 //! pages, and `session` logs in.
 
+pub mod database;
 mod listing;
 mod path;
 mod response;
@@ -59,7 +60,16 @@ pub enum Engine {
     V2,
 }
 
-/// A KV engine on another server, with Keyward's session there. Clones share all state, across threads.
+/// The type of a mount in the store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MountType {
+    /// A KV engine.
+    Kv(Engine),
+    /// A database engine.
+    Database,
+}
+
+/// An engine on another server, with Keyward's session there. Clones share all state, across threads.
 #[derive(Clone)]
 pub struct Vault {
     wire: Arc<Transport>,
@@ -89,11 +99,24 @@ impl Vault {
         Ok(Self { wire, sessions, engine: Arc::new(engine), base: base.into(), mount: mount.into() })
     }
 
-    /// Queries the engine's version. This also checks that the store is reachable and accepts Keyward's credentials.
+    /// Queries the version of the KV engine.
+    ///
+    /// # Errors
+    /// As [`Vault::mount_type`], or the mount has no KV engine.
+    pub async fn detect_engine(&self) -> Result<Engine, Fault> {
+        match self.mount_type().await? {
+            MountType::Kv(engine) => Ok(engine),
+            MountType::Database => {
+                Err(Fault::Invalid(format!("the mount `{}` has type `database`, not KV", self.mount).into()))
+            }
+        }
+    }
+
+    /// Queries the type of the mount. This also checks that the store is reachable and accepts Keyward's credentials.
     ///
     /// # Errors
     /// The store is unavailable, the mount does not exist, or Keyward has no access to it.
-    pub async fn detect_engine(&self) -> Result<Engine, Fault> {
+    pub async fn mount_type(&self) -> Result<MountType, Fault> {
         #[derive(Deserialize)]
         struct Mount {
             path: String,
@@ -119,9 +142,12 @@ impl Vault {
         }
         let version = mount.options.map_or(serde_json::Value::Null, |options| options.version);
         match (&*mount.r#type, version.as_str().unwrap_or_default()) {
-            ("kv", "2") => Ok(Engine::V2),
-            ("kv", "" | "1") | ("generic", _) => Ok(Engine::V1),
-            (other, _) => Err(Fault::Invalid(format!("the mount `{}` has type `{other}`, not KV", self.mount).into())),
+            ("kv", "2") => Ok(MountType::Kv(Engine::V2)),
+            ("kv", "" | "1") | ("generic", _) => Ok(MountType::Kv(Engine::V1)),
+            ("database", _) => Ok(MountType::Database),
+            (other, _) => {
+                Err(Fault::Invalid(format!("the mount `{}` has type `{other}`, not KV or database", self.mount).into()))
+            }
         }
     }
 

@@ -361,7 +361,7 @@ fn use_limit(num_uses: i64) -> Option<u64> {
 }
 
 /// Builds a sensitive header value that is zeroed when its last clone is dropped.
-fn header(token: SecretBytes) -> Result<HeaderValue, Fault> {
+pub(super) fn header(token: SecretBytes) -> Result<HeaderValue, Fault> {
     let mut header = HeaderValue::from_maybe_shared(keyward_outbound::into_shared_bytes(token))
         .map_err(|_| Fault::Forbidden("the token is not a valid header value"))?;
     header.set_sensitive(true);
