@@ -90,9 +90,12 @@ pub struct Revoked {
     /// The number of revoked grants.
     #[serde(deserialize_with = "lenient")]
     pub revoked: u64,
+    /// The number of leases that were ended with them.
+    #[serde(deserialize_with = "lenient")]
+    pub leases: u64,
 }
 
-/// The response to `POST secrets/read`.
+/// The response to `POST secrets/read` or `POST leases`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct GrantedRead {
@@ -105,6 +108,12 @@ pub struct GrantedRead {
     /// When the version was written, in RFC 3339.
     #[serde(deserialize_with = "lenient")]
     pub created: Option<String>,
+    /// The id of a new lease.
+    #[serde(deserialize_with = "lenient")]
+    pub lease_id: Option<String>,
+    /// The TTL of that lease in seconds.
+    #[serde(deserialize_with = "lenient")]
+    pub ttl_seconds: u64,
     /// The grant after this use.
     #[serde(deserialize_with = "lenient")]
     pub grant: Grant,

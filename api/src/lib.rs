@@ -17,6 +17,7 @@ pub mod grants;
 pub mod help;
 pub mod import;
 pub mod kv;
+pub mod leases;
 pub mod migration;
 pub mod mounts;
 pub mod policies;

@@ -41,13 +41,21 @@ pub(crate) fn native(method: &str, path: &str, body: Option<&Value>) -> Option<S
     const POLICIES: &str = "sys/authz/policies";
     let secret = |body: &Value| {
         let uri = SecretUri::parse(body["uri"].as_str()?, Form::Secret).ok()?;
-        Some(block("GET", &format!("{}/data/{}", uri.mount(), uri.stored_path())))
+        let family = match uri.engine() {
+            Some("db") if path == "secrets/read" || body["action"] == "read" => "static-creds",
+            Some("db") => "creds",
+            _ => "data",
+        };
+        Some(block("GET", &format!("{}/{family}/{}", uri.mount(), uri.stored_path())))
     };
     let body = body.unwrap_or(&Value::Null);
     match path {
-        "grants" if method == "POST" => secret(body),
+        "grants" | "leases" if method == "POST" => secret(body),
         "secrets/read" => secret(body),
         "grants/batch" => body["items"].as_array()?.iter().map(secret).collect(),
+        _ if path == "leases" || path.starts_with("leases/") => {
+            Some("# leases of one's own need no rule but that for their role\n".to_owned())
+        }
         "events" => Some("# events for readable secrets need no rule\n".to_owned()),
         _ if path == "grants" || path.starts_with("grants/") => Some("# grants of one's own need no rule\n".to_owned()),
         "policies/explain" | "policies/who-can" | "policies/validate" => Some(block("GET", POLICIES)),

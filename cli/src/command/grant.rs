@@ -23,7 +23,7 @@ use crate::error::CliError;
 pub(crate) enum Command {
     /// Request a grant, limited by purpose, uses and time
     Create(create::Create),
-    /// Read a secret with a grant, consuming one use
+    /// Read a secret or get a database account with a grant, consuming one use
     Read(read::Read),
     /// List your grants
     List(manage::List),

@@ -15,6 +15,11 @@ use crate::output::quoted;
 /// The URI prefix of secrets in the server's own KV mounts.
 const OWN: &str = "keyward+kv2://";
 
+/// The scheme of the roles in the server's own database mounts.
+const OWN_DATABASE: &str = "keyward+db";
+/// The action that gets a new database account.
+pub(crate) const ISSUE_LEASE: &str = "issue_lease";
+
 /// Parts of a secret's name that are given as flags.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Parts {
@@ -123,18 +128,41 @@ pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> Res
     };
     // Errors are ignored: the actual request reports a missing permission or mount.
     match look_up(rest.split('/').next().unwrap_or_default()) {
-        Ok(Some(MountInfo { scheme: Some(scheme), .. })) => return Ok(format!("{scheme}://{rest}")),
+        Ok(Some(MountInfo { scheme: Some(scheme), .. })) => return Ok(with_scheme(&scheme, rest)),
+        Ok(Some(mount)) if mount.kind == "database" => return Ok(with_scheme(OWN_DATABASE, rest)),
         Err(Error::Refused(refusal)) if refusal.status == 403 => {
             let path = plain(rest.split(['#', '?']).next().unwrap_or_default());
-            if let Ok(Some(mount)) = look_up(trim(&path))
-                && trim(&mount.path).contains('/')
-            {
-                return Err(slash_in_mount(trim(&mount.path)));
+            if let Ok(Some(mount)) = look_up(trim(&path)) {
+                if trim(&mount.path).contains('/') {
+                    return Err(slash_in_mount(trim(&mount.path)));
+                }
+                // A token whose rights come from a rule may look up only the path of its role.
+                if mount.kind == "database" {
+                    return Ok(with_scheme(mount.scheme.as_deref().unwrap_or(OWN_DATABASE), rest));
+                }
             }
         }
         _ => {}
     }
     Ok(uri)
+}
+
+/// Builds the URI of `mount/path`. A database role may be written as on Vault's paths: `database/creds/app`.
+pub(crate) fn with_scheme(scheme: &str, name: &str) -> String {
+    match name.splitn(3, '/').collect::<Vec<_>>()[..] {
+        [mount, "creds" | "roles" | "static-creds" | "static-roles", role] if scheme.ends_with("+db") => {
+            format!("{scheme}://{mount}/{role}")
+        }
+        _ => format!("{scheme}://{name}"),
+    }
+}
+
+/// The action that gets the value at `uri`: `read`, but `issue_lease` for a database role that `name` does not show to
+/// be static.
+pub(crate) fn default_action(uri: &str, name: &str) -> &'static str {
+    let is_role = uri.split_once("://").is_some_and(|(scheme, _)| scheme.ends_with("+db"));
+    let is_static = ["static-creds/", "static-roles/"].iter().any(|family| name.contains(family));
+    if is_role && !is_static { ISSUE_LEASE } else { "read" }
 }
 
 fn slash_in_mount(mount: &str) -> CliError {
@@ -263,6 +291,18 @@ mod tests {
         ] {
             let read = parts(flags).uri(name).unwrap();
             assert_eq!((read.to_string().as_str(), self::words(&read).as_str()), (uri, words), "{name} {flags:?}");
+        }
+    }
+
+    #[test]
+    fn a_role_may_be_named_by_its_vault_path() {
+        for (scheme, name, uri, action) in [
+            ("keyward+db", "db/app", "keyward+db://db/app", ISSUE_LEASE),
+            ("openbao+db", "db/creds/app", "openbao+db://db/app", ISSUE_LEASE),
+            ("keyward+db", "db/static-creds/app", "keyward+db://db/app", "read"),
+            ("openbao+kv2", "kv/creds/app", "openbao+kv2://kv/creds/app", "read"),
+        ] {
+            assert_eq!((with_scheme(scheme, name).as_str(), default_action(uri, name)), (uri, action));
         }
     }
 

@@ -24,9 +24,9 @@ pub(crate) struct Explain {
     /// The subject: `policy:NAME`, `entity:NAME`, `user:NAME`, `group:NAME`, `token:ACCESSOR` [default: your token]
     #[arg(long = "for", value_name = "SUBJECT")]
     subject: Option<String>,
-    /// The action to check
-    #[arg(long, value_name = "ACTION", default_value = "read")]
-    action: String,
+    /// The action to check [default: read; for a dynamic database role, issue_lease]
+    #[arg(long, value_name = "ACTION")]
+    action: Option<String>,
     /// The declared purpose
     #[arg(long, value_name = "WORD")]
     purpose: Option<String>,
@@ -41,9 +41,10 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
     let body = if is_decision {
         json!({"decision_id": arguments.name})
     } else {
-        let uri = secret::target(&arguments.parts, &arguments.name, &arguments.action)?;
+        let uri = secret::target(&arguments.parts, &arguments.name, arguments.action.as_deref().unwrap_or_default())?;
         let uri = secret::with_mount_scheme(&session.client()?, &arguments.name, uri)?;
-        let mut body = json!({"uri": uri, "action": arguments.action});
+        let action = arguments.action.as_deref().unwrap_or(secret::default_action(&uri, &arguments.name));
+        let mut body = json!({"uri": uri, "action": action});
         for (name, value) in [("subject", &arguments.subject), ("purpose", &arguments.purpose)] {
             if let Some(value) = value {
                 body[name] = value.as_str().into();

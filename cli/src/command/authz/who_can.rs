@@ -16,9 +16,9 @@ use crate::output::Format;
 pub(crate) struct WhoCan {
     #[command(flatten)]
     parts: secret::Parts,
-    /// The action to check
-    #[arg(long, value_name = "ACTION", default_value = "read")]
-    action: String,
+    /// The action to check [default: read; for a dynamic database role, issue_lease]
+    #[arg(long, value_name = "ACTION")]
+    action: Option<String>,
     /// The declared purpose
     #[arg(long, value_name = "PURPOSE")]
     purpose: Option<String>,
@@ -28,10 +28,11 @@ pub(crate) struct WhoCan {
 
 /// Fetches all pages and prints one line per subject.
 pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliError> {
-    let uri = secret::target(&arguments.parts, &arguments.name, &arguments.action)?;
+    let uri = secret::target(&arguments.parts, &arguments.name, arguments.action.as_deref().unwrap_or_default())?;
     let client = session.client()?.plain();
     let uri = secret::with_mount_scheme(&client, &arguments.name, uri)?;
-    let mut body = json!({"uri": uri, "action": arguments.action});
+    let action = arguments.action.as_deref().unwrap_or(secret::default_action(&uri, &arguments.name));
+    let mut body = json!({"uri": uri, "action": action});
     if let Some(purpose) = &arguments.purpose {
         body["purpose"] = json!(purpose);
     }
@@ -48,11 +49,7 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
         return session.output.document(&json!({ "who": who }));
     }
     if who.is_empty() {
-        return session.output.print_status(&format!(
-            "nobody may {} {}",
-            arguments.action,
-            secret::format_server_uri(&uri)
-        ));
+        return session.output.print_status(&format!("nobody may {action} {}", secret::format_server_uri(&uri)));
     }
     session.output.text(&table(&who))
 }

@@ -21,7 +21,7 @@ use crate::output::{Format, Sink, cell, duration, text_cell};
 /// Arguments of `grant create`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward grant create secret/app/db -purpose=migration -uses=2\n  keyward grant create secret/app/db secret/app/mail -purpose=deploy -ttl=10m\n  keyward grant create secret/app/db -field=handle |\n    ssh host keyward grant read secret/app/db -grant=-"
+    after_help = "Examples:\n  keyward grant create secret/app/db -purpose=migration -uses=2\n  keyward grant create secret/app/db secret/app/mail -purpose=deploy -ttl=10m\n  keyward grant create database/creds/app -purpose=report\n  keyward grant create secret/app/db -field=handle |\n    ssh host keyward grant read secret/app/db -grant=-"
 )]
 pub(crate) struct Create {
     #[command(flatten)]
@@ -34,9 +34,9 @@ pub(crate) struct Create {
     /// TTL of the grant [default: set by the server, usually 5m]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     ttl: Option<u64>,
-    /// The action to permit
-    #[arg(long, value_name = "ACTION", default_value = "read")]
-    action: String,
+    /// The action to permit: `read`, or `issue_lease` [default: read; for a dynamic database role, issue_lease]
+    #[arg(long, value_name = "ACTION")]
+    action: Option<String>,
     /// Bind the grant to a new key stored for this user on this machine; each use proves possession of it
     #[arg(long)]
     bind: bool,
@@ -97,16 +97,20 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
     }
     let requested_at = now();
     let mut body = arguments.common_params();
+    let action_of = |(uri, name): (&SecretUri, &String)| {
+        arguments.action.as_deref().unwrap_or(secret::default_action(&uri.base(), name))
+    };
+    let actions: Vec<&str> = uris.iter().zip(&arguments.names).map(action_of).collect();
+    let action = actions.first().copied().unwrap_or_default();
     let response = if let [uri] = uris.as_slice() {
         body.insert("uri".into(), uri.to_string().into());
-        body.insert("action".into(), arguments.action.as_str().into());
-        client.post("grants", &Value::Object(body)).map_err(|error| refused(error.into(), &uris, &arguments.action))?
+        body.insert("action".into(), action.into());
+        client.post("grants", &Value::Object(body)).map_err(|error| refused(error.into(), &uris, action))?
     } else {
-        let item = |uri: &SecretUri| json!({"uri": uri.to_string(), "action": arguments.action, "required": true});
-        body.insert("items".into(), uris.iter().map(item).collect());
-        client
-            .post("grants/batch", &Value::Object(body))
-            .map_err(|error| refused(error.into(), &uris, &arguments.action))?
+        let item =
+            |(uri, action): (&SecretUri, &&str)| json!({"uri": uri.to_string(), "action": action, "required": true});
+        body.insert("items".into(), uris.iter().zip(&actions).map(item).collect());
+        client.post("grants/batch", &Value::Object(body)).map_err(|error| refused(error.into(), &uris, action))?
     };
     let grants = response.decode::<GrantBatch>().grants.unwrap_or_else(|| vec![response.decode()]);
     let keep = |grant| keep(grant, client.base().as_str(), arguments.ttl, requested_at, sender.as_deref());
@@ -211,7 +215,7 @@ pub(super) fn show(
         grant_details.push(("handle", handle.expose().to_owned()));
     }
     session.output.print_details(&without_handles(handles, response), &grant_details)?;
-    if is_table_output(session) && grant.action.as_deref() == Some("read") {
+    if is_table_output(session) {
         let name = secret::format_server_uri(grant.uri.as_deref().unwrap_or_default());
         session.output.hint(&format!("use it: `keyward grant read {name}`"));
     }

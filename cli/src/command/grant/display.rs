@@ -40,6 +40,9 @@ pub(super) fn remaining(left: Option<u64>, max: Option<u64>, seconds: u64) -> St
 /// The command that asks for the same grant again.
 pub(super) fn again(stored: &StoredGrant, uri: &SecretUri) -> String {
     let mut command = format!("keyward grant create {}", secret::words(uri));
+    if stored.action != secret::default_action(&stored.uri, "") {
+        command.push_str(&format!(" -action={}", stored.action));
+    }
     if let Some(purpose) = &stored.purpose {
         command.push_str(&format!(" -purpose={}", quoted(purpose)));
     }

@@ -68,6 +68,9 @@ pub(crate) struct Revoke {
     /// Revoke the grants of all subjects
     #[arg(long, conflicts_with = "grant")]
     everybody: bool,
+    /// Also revoke the leases issued with these grants [default: true for -subject, -all and -everybody]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    cascade: Option<bool>,
     /// Reason to record in the audit log
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -169,11 +172,20 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     let selector = arguments.selector(&client)?;
     if let Some(grant) = &arguments.grant {
         let is_id = grant.starts_with(ID);
-        let ids =
-            if is_id { vec![grant.clone()] } else { own_grant_ids(&client, &arguments.parts.uri_at(&client, grant)?)? };
+        let cascade = arguments.cascade == Some(true);
+        let uri = (!is_id).then(|| arguments.parts.uri_at(&client, grant)).transpose()?;
+        let mut ids = uri.as_ref().map_or_else(|| Ok(vec![grant.clone()]), |uri| own_grant_ids(&client, uri))?;
+        if let Some(uri) = uri.filter(|_| cascade).map(|uri| uri.to_string()) {
+            // A lease may outlive its grant.
+            let leases = client.leases()?.into_iter().filter(|lease| lease.uri.as_ref() == Some(&uri));
+            ids.extend(leases.filter_map(|lease| lease.grant?.grant_id));
+            ids.sort_unstable();
+            ids.dedup();
+        }
+        let query: &[(&str, &str)] = if cascade { &[("cascade", "true")] } else { &[] };
         for id in &ids {
             let path = format!("grants/{id}");
-            client.send(Method::Delete, &path, &[], None).map_err(|error| unknown(error.into(), id))?;
+            client.send(Method::Delete, &path, query, None).map_err(|error| unknown(error.into(), id))?;
         }
         forget(session, |stored| ids.contains(&stored.grant_id));
         return print_revoked_count(session, ids.len() as u64);
@@ -186,11 +198,20 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     if let Some(reason) = &arguments.reason {
         body["reason"] = reason.as_str().into();
     }
+    if let Some(cascade) = arguments.cascade {
+        body["cascade"] = cascade.into();
+    }
     let response = client.post("grants/revoke", &body)?;
     if arguments.all {
         forget(session, |stored| stored.address == client.base().as_str());
     }
-    print_revoked_count(session, response.decode::<Revoked>().revoked)
+    let Revoked { revoked, leases } = response.decode();
+    print_revoked_count(session, revoked)?;
+    match leases {
+        0 => Ok(()),
+        1 => session.output.print_status("ended 1 lease"),
+        count => session.output.print_status(&format!("ended {count} leases")),
+    }
 }
 
 impl Revoke {

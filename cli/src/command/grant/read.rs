@@ -12,7 +12,7 @@ use super::{Purpose, display, now, secret};
 use crate::command::Session;
 use crate::error::{CliError, lower, server_hints};
 use crate::input;
-use crate::output::{Format, quoted};
+use crate::output::{Format, duration, quoted};
 
 /// Arguments of `grant read`.
 #[derive(Args, Debug)]
@@ -57,7 +57,10 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
         body["purpose"] = purpose.as_str().into();
     }
     let sender = permit.stored_grant.as_ref().map_or(Ok(None), StoredGrant::sender)?;
-    let response = client.with_dpop(sender).with_grant(&permit.handle)?.post("secrets/read", &body);
+    let action = permit.stored_grant.as_ref().map(|stored_grant| stored_grant.action.as_str());
+    let action = action.unwrap_or(secret::default_action(&uri.base(), &arguments.name));
+    let path = if action == secret::ISSUE_LEASE { "leases" } else { "secrets/read" };
+    let response = client.with_dpop(sender).with_grant(&permit.handle)?.post(path, &body);
     let response = response.map_err(CliError::from).and_then(|response| match response.decode::<GrantedRead>() {
         read if read.data.is_some() => Ok((read, response.body)),
         _ => Err(CliError::Unexpected("it has no value".into())),
@@ -83,13 +86,14 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
 /// The URI of the secret with the scheme of its stored grants, since a plain name does not identify the store. The
 /// server is not queried, so that the use is the only request.
 fn as_granted(session: &Session, uri: SecretUri, name: &str) -> SecretUri {
-    let below = |uri: &SecretUri| uri.base().split_once("://").map(|(_, below)| below.to_owned());
+    let text = uri.to_string();
+    let Some((_, rest)) = text.split_once("://").filter(|_| !name.contains("://")) else { return uri };
     let grants = GrantStore::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
     let mut granted = grants.iter().rev().filter_map(|stored_grant| secret::read(&stored_grant.uri));
-    let found = granted.find(|granted| !name.contains("://") && below(granted) == below(&uri));
-    let text = uri.to_string();
-    let located = found.zip(text.split_once("://")).map(|(found, (_, rest))| format!("{}://{rest}", found.scheme()));
-    located.and_then(|text| secret::read(&text)).unwrap_or(uri)
+    let like = |granted: SecretUri| {
+        secret::read(&secret::with_scheme(&granted.scheme(), rest)).filter(|named| named.base() == granted.base())
+    };
+    granted.find_map(like).unwrap_or(uri)
 }
 
 /// Finds the grant to use.
@@ -105,14 +109,14 @@ fn permit(session: &mut Session, arguments: &Read, uri: &SecretUri, address: &st
         return Ok(Permit { handle: Secret::new(handle), stored_grant });
     }
     let (wanted, purpose) = (uri.to_string(), arguments.purpose.purpose.as_deref());
-    let is_read = |stored_grant: &StoredGrant| stored_grant.address == address && stored_grant.action == "read";
+    let is_here = |stored_grant: &StoredGrant| stored_grant.address == address;
     let is_for = |stored_grant: &StoredGrant| purpose.is_none() || purpose == stored_grant.purpose.as_deref();
     let grants = grants?;
-    if !grants.iter().any(|stored_grant| is_read(stored_grant) && is_for(stored_grant) && stored_grant.uri == wanted) {
-        return Err(none(&grants, uri, purpose, is_read));
+    if !grants.iter().any(|stored_grant| is_here(stored_grant) && is_for(stored_grant) && stored_grant.uri == wanted) {
+        return Err(none(&grants, uri, purpose, is_here));
     }
     let stored_grant = newest(grants, now(), |stored_grant| {
-        is_read(stored_grant) && is_for(stored_grant) && stored_grant.uri == wanted
+        is_here(stored_grant) && is_for(stored_grant) && stored_grant.uri == wanted
     });
     let handle = stored_grant.as_ref().map(|stored_grant| Secret::new(stored_grant.handle.expose().clone()));
     Ok(Permit { handle: handle.unwrap_or_else(|| Secret::new(String::new())), stored_grant })
@@ -123,11 +127,11 @@ fn none(
     grants: &[StoredGrant],
     uri: &SecretUri,
     purpose: Option<&str>,
-    is_read: impl Fn(&StoredGrant) -> bool,
+    is_here: impl Fn(&StoredGrant) -> bool,
 ) -> CliError {
     let same_secret =
         |stored_grant: &&StoredGrant| secret::read(&stored_grant.uri).is_some_and(|known| known.base() == uri.base());
-    let near = grants.iter().rev().find(|stored_grant| is_read(stored_grant) && same_secret(stored_grant));
+    let near = grants.iter().rev().find(|stored_grant| is_here(stored_grant) && same_secret(stored_grant));
     let other_server_grant = grants.iter().rev().find(|stored_grant| stored_grant.uri == uri.to_string());
     let mut hints = Vec::new();
     if let Some(near) = near {
@@ -163,6 +167,13 @@ fn show(session: &mut Session, read: &GrantedRead, response: &Value, uri: &Secre
         return session.output.document(response);
     }
     session.output.document(data)?;
+    if let Some(id) = &read.lease_id {
+        let ttl = duration(read.ttl_seconds);
+        return session.output.print_status(&format!("\nlease {} of {}, for {ttl}", printable(id), secret::name(uri)));
+    }
+    if read.version.is_null() {
+        return Ok(());
+    }
     let created = read.created.as_ref().map(|created| format!(", written {created}")).unwrap_or_default();
     session.output.print_status(&format!("\nversion {} of {}{created}", read.version, secret::name(uri)))
 }
@@ -252,7 +263,7 @@ fn explain(error: CliError, uri: &SecretUri, stored_grant: Option<&StoredGrant>)
         "USE_ALREADY_CONSUMED" | "ALREADY_DONE" => lost(),
         "ACCESS_DENIED" => denied(&refusal, &name, uri),
         "UNAVAILABLE" if refusal.errors.iter().any(|text| text.starts_with("it is not known")) => lost(),
-        code if code.starts_with("SECRET_") => {
+        code if code.starts_with("SECRET_") && uri.engine() != Some("db") => {
             let what = lower(&refusal.errors.join("; "));
             let hint = match uri.stored_path().strip_prefix("data/") {
                 Some(path) => format!("the name is without `data/`: `{}/{path}`", uri.mount()),

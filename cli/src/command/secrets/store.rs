@@ -21,7 +21,7 @@ pub(crate) struct StoreFlags {
     /// For `yaml` on a development server: writes and deletes change the file
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     store_writable: Option<bool>,
-    /// The path of the KV engine in the store
+    /// The path of the KV or database engine in the store
     #[arg(long, value_name = "MOUNT")]
     store_mount: Option<String>,
     /// The namespace in the store

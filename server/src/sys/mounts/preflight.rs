@@ -29,8 +29,15 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
     let (mount, rest) = tables.mounts.resolve(&path).ok_or_else(refused)?;
     let rights = context.worker.rights(session)?;
     // Rules can grant access where no ACL policy does.
-    let is_permitted =
-        || rights.rule_evaluator().is_some() && rights.allows(Operation::Read, &format!("{}data/{rest}", mount.path));
+    let may_read = |below: &str| rights.allows(Operation::Read, &format!("{}{below}", mount.path));
+    let is_permitted = || match rights.rule_evaluator() {
+        None => false,
+        Some(_) if mount.is_database() => {
+            let role = rest.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+            may_read(&format!("creds/{role}")) || may_read(&format!("static-creds/{role}"))
+        }
+        Some(_) => may_read(&format!("data/{rest}")),
+    };
     if !rights.has_access_under(&mount.path) && !is_permitted() {
         return Err(refused());
     }
