@@ -81,17 +81,12 @@ impl Vault {
         Ok(Credentials { data, lease_id: leased.lease_id, ttl_s, renewable: leased.renewable })
     }
 
-    /// Renews a lease, by the role's TTL unless `increment_s` is given. Returns the seconds until it ends.
+    /// Renews a lease for `increment_s` seconds from now. Returns the seconds until it ends.
     ///
     /// # Errors
     /// [`Fault::Absent`] if the lease has ended in the store; or a request fails.
-    pub async fn renew_lease(
-        &self,
-        token: &Secret<String>,
-        lease_id: &str,
-        increment_s: Option<u64>,
-    ) -> Result<u64, Fault> {
-        let settings = json!({ "lease_id": lease_id, "increment": increment_s.unwrap_or(0) });
+    pub async fn renew_lease(&self, token: &Secret<String>, lease_id: &str, increment_s: u64) -> Result<u64, Fault> {
+        let settings = json!({ "lease_id": lease_id, "increment": increment_s });
         let response = self.post_as(token, "/v1/sys/leases/renew", &settings).await?;
         if response::is_invalid_token(&response) {
             return Err(Fault::Absent);
@@ -112,19 +107,17 @@ impl Vault {
     /// # Errors
     /// The store cannot remove the account, or a request fails.
     pub async fn revoke_lease(&self, token: &Secret<String>, lease_id: Option<&str>) -> Result<(), Fault> {
-        if let Some(lease_id) = lease_id {
-            // The id is in the path, so that Keyward's policy can be limited to the leases of this mount.
-            let mut url = "/v1/sys/leases/revoke/".to_owned();
-            path::push(&mut url, lease_id)?;
-            let response = self.call(Method::PUT, url, Some(body(&json!({ "sync": true })))).await;
-            let response = response.map_err(without_effect)?;
-            if !response.status.is_success() {
-                return Err(response::to_fault(&response));
-            }
+        let confirmed = match lease_id {
+            Some(lease_id) => self.revoke_by_id(lease_id).await,
+            None => Ok(()),
+        };
+        // The token ends its lease even if the store refuses Keyward's session, but without a confirmation.
+        if !matches!(confirmed, Ok(()) | Err(Fault::Forbidden(_))) {
+            return confirmed;
         }
         let response = self.post_as(token, "/v1/auth/token/revoke-self", &json!({})).await?;
         match response.status {
-            status if status.is_success() || response::is_invalid_token(&response) => Ok(()),
+            status if status.is_success() || response::is_invalid_token(&response) => confirmed,
             StatusCode::FORBIDDEN => Err(TOKEN_DENIED),
             _ => Err(response::to_fault(&response)),
         }
@@ -136,6 +129,19 @@ impl Vault {
     /// The store has no such role, or the request fails.
     pub async fn static_credentials(&self, role: &str) -> Result<SecretBytes, Fault> {
         Ok(response::plain_value(&self.call(Method::GET, self.url("static-creds/", role)?, None).await?)?.data)
+    }
+
+    async fn revoke_by_id(&self, lease_id: &str) -> Result<(), Fault> {
+        // The id is in the path, so that Keyward's policy can be limited to the leases of this mount.
+        let mut url = "/v1/sys/leases/revoke/".to_owned();
+        path::push(&mut url, lease_id)?;
+        let response =
+            self.call(Method::PUT, url, Some(body(&json!({ "sync": true })))).await.map_err(without_effect)?;
+        match response.status {
+            status if status.is_success() => Ok(()),
+            StatusCode::FORBIDDEN => Err(Fault::Forbidden("it needs `update` on sys/leases/revoke/<mount>/creds/*")),
+            _ => Err(response::to_fault(&response)),
+        }
     }
 
     /// Makes a token outlive its lease. Returns `ttl_s`, or less if the token cannot live that long.

@@ -129,6 +129,9 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
 /// Checks that a mount's secrets are in an external store that supports migration.
 fn check_store(mount: &Mount) -> Result<(), Refusal> {
     let quoted_path = quote(&mount.path);
+    if mount.is_database() {
+        return Err(Refusal::malformed(format!("mount {quoted_path} has database roles, and only KV secrets migrate")));
+    }
     if mount.has_secrets() && mount.is_local() {
         return Err(Refusal::malformed(format!("the secrets of {quoted_path} are already stored locally")));
     }

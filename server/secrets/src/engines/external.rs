@@ -1,6 +1,8 @@
 //! Mounts backed by an external store, served at the paths that Vault clients use. Requests go through the
 //! [`Provider`](keyward_core::pipeline::provider::Provider) trait, and no secrets are stored locally.
 
+pub mod database;
+
 pub mod kv1;
 
 pub mod kv2;
@@ -38,6 +40,17 @@ pub static HASHICORP: Engine = Engine { kind: "hashicorp", external_store: Some(
 /// KV version 1 in HashiCorp Vault.
 pub static HASHICORP_KV1: Engine =
     Engine { kind: "hashicorp-kv1", external_store: Some(&remote::HASHICORP), ..OPENBAO_KV1 };
+
+/// A database engine in OpenBao.
+pub static OPENBAO_DATABASE: Engine = Engine {
+    kind: "openbao-database",
+    endpoints: &[database::ENDPOINTS],
+    external_store: Some(&remote::OPENBAO),
+    ..Engine::SECRETS
+};
+/// A database engine in HashiCorp Vault.
+pub static HASHICORP_DATABASE: Engine =
+    Engine { kind: "hashicorp-database", external_store: Some(&remote::HASHICORP), ..OPENBAO_DATABASE };
 
 /// Builds the response to a change, including the store's warnings.
 fn change_response(changed: ChangeResult) -> ApiResponse {

@@ -39,9 +39,10 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
     mount.accessor = generate_accessor(&format!("{prefix}{}", mount.type_name()), entropy);
     let settled = match Registry::of(&context.worker.app).engine(&mount.kind).and_then(|engine| engine.external_store) {
         Some(external) => {
-            mount.scheme = Some(external.scheme.into());
             let store = context.params.map("store")?.unwrap_or_default();
-            Some((external.validate)(context, None, &store).await?)
+            let settings = (external.validate)(context, None, &store).await?;
+            mount.scheme = Some(settings.scheme.unwrap_or(external.scheme).into());
+            Some(settings)
         }
         None if context.params.get("store").is_some() => {
             return Err(Refusal::malformed(format!("mount type \"{}\" has no external store", mount.type_name())));

@@ -15,7 +15,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_model::Timestamp;
 use keyward_providers::Fault;
 use keyward_providers::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
-use keyward_providers::vault::{Engine, Vault};
+use keyward_providers::vault::{Engine, MountType, Vault};
 use serde_json::json;
 
 use super::settings::Settings;
@@ -28,18 +28,29 @@ pub(super) static OPENBAO: ExternalStore = ExternalStore {
     name: NAMES[0],
     scheme: "openbao+kv2",
     provider,
-    validate: |context, mount, store| Box::pin(validate_settings(context, mount, store, ["openbao-kv1", "openbao"])),
+    validate: |context, mount, store| Box::pin(validate_settings(context, mount, store, &OPENBAO_KINDS)),
     describe: |context, mount| Box::pin(show(context, mount)),
 };
 /// HashiCorp Vault.
 pub(super) static HASHICORP: ExternalStore = ExternalStore {
     name: NAMES[1],
     scheme: "hashicorp+kv2",
-    validate: |context, mount, store| {
-        Box::pin(validate_settings(context, mount, store, ["hashicorp-kv1", "hashicorp"]))
-    },
+    validate: |context, mount, store| Box::pin(validate_settings(context, mount, store, &HASHICORP_KINDS)),
     ..OPENBAO
 };
+
+/// The engines for the types of mounts in one kind of store.
+struct Kinds {
+    kv1: &'static str,
+    kv2: &'static str,
+    database: &'static str,
+    database_scheme: &'static str,
+}
+
+const OPENBAO_KINDS: Kinds =
+    Kinds { kv1: "openbao-kv1", kv2: "openbao", database: "openbao-database", database_scheme: "openbao+db" };
+const HASHICORP_KINDS: Kinds =
+    Kinds { kv1: "hashicorp-kv1", kv2: "hashicorp", database: "hashicorp-database", database_scheme: "hashicorp+db" };
 
 /// The store of a mount, for all threads of this node.
 struct Remote {
@@ -61,14 +72,19 @@ impl Drop for Remote {
 }
 
 /// The store of a mount, for one request.
-struct Store {
+pub(super) struct Store {
     remote: Arc<Remote>,
     mount: Arc<Mount>,
 }
 
 /// Returns the provider of a mount.
 pub(super) fn provider(worker: &Worker, mount: &Arc<Mount>) -> Result<Rc<dyn Provider>, Refusal> {
-    Ok(Rc::new(Store { remote: remote(worker, mount)?, mount: Arc::clone(mount) }))
+    Ok(Rc::new(store(worker, mount)?))
+}
+
+/// Returns the store of a mount.
+pub(super) fn store(worker: &Worker, mount: &Arc<Mount>) -> Result<Store, Refusal> {
+    Ok(Store { remote: remote(worker, mount)?, mount: Arc::clone(mount) })
 }
 
 fn remote(worker: &Worker, mount: &Mount) -> Result<Arc<Remote>, Refusal> {
@@ -89,8 +105,13 @@ fn connect(worker: &Worker, settings: &Settings) -> Result<Vault, Fault> {
 }
 
 impl Store {
+    /// The client.
+    pub(super) fn vault(&self) -> &Vault {
+        &self.remote.vault
+    }
+
     /// Runs a request and records whether the store responded.
-    fn track<'a, T>(
+    pub(super) fn track<'a, T>(
         &'a self,
         worker: &'a Worker,
         request: impl Future<Output = Result<T, Fault>> + 'a,
@@ -204,7 +225,7 @@ async fn validate_settings(
     context: &Context<'_>,
     mount: Option<&Arc<Mount>>,
     store: &str,
-    kinds: [&'static str; 2],
+    kinds: &Kinds,
 ) -> Result<ValidatedSettings, Refusal> {
     let worker = context.worker;
     pause::ensure_resumed(worker)?;
@@ -213,23 +234,30 @@ async fn validate_settings(
     let mut settings = Settings::read(store, before)?;
     settings.version = 0;
     let vault = connect(worker, &settings).map_err(|fault| settings_error(&fault))?;
-    let found = vault.detect_engine().await;
+    let found = vault.mount_type().await;
     // Each node logs in by itself, and again after each start.
     vault.end_session().await;
-    let engine = found.map_err(|fault| settings_error(&fault))?;
-    if vault.detect_engine().await.is_err() {
+    let found = found.map_err(|fault| settings_error(&fault))?;
+    if vault.mount_type().await.is_err() {
         return Err(Refusal::malformed(
             "the store accepted these credentials only once: Keyward logs in again after each start, so give it a secret \
              id or a token without a use limit",
         ));
     }
     vault.end_session().await;
-    settings.version = if engine == Engine::V1 { 1 } else { 2 };
+    let (number, kind, shown, scheme) = match found {
+        MountType::Database => (0, kinds.database, None, Some(kinds.database_scheme)),
+        MountType::Kv(Engine::V1) => (1, kinds.kv1, Some("1"), None),
+        MountType::Kv(Engine::V2) => (2, kinds.kv2, Some("2"), None),
+    };
+    settings.version = number;
+    if mount.is_some_and(|mount| mount.is_database() != (found == MountType::Database)) {
+        return Err(Refusal::malformed("that is another engine than the mount has; enable it as another mount"));
+    }
     if version.is_some_and(|version| version != settings.version) {
         return Err(Refusal::malformed("that is another version of KV than the mount has; enable it as another mount"));
     }
-    let (kind, version) = if engine == Engine::V1 { (kinds[0], "1") } else { (kinds[1], "2") };
-    Ok(ValidatedSettings { kind, version: Some(version), scheme: None, settings: settings.encode()? })
+    Ok(ValidatedSettings { kind, version: shown, scheme, settings: settings.encode()? })
 }
 
 /// Converts a fault into the error for settings that do not work. It does not use the error codes of reads, since
@@ -255,7 +283,7 @@ async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::V
         return Ok(rendered);
     }
     let remote = remote(worker, mount)?;
-    let found = remote.vault.detect_engine().await;
+    let found = remote.vault.mount_type().await;
     remote.record_outcome(mount, worker.app.barrier.now(), found.as_ref().err());
     let failure = remote.failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
     rendered["state"] = match (found, failure) {

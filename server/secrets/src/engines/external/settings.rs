@@ -18,14 +18,14 @@ const AUTH_MOUNT: &str = "approle";
 pub(super) struct Settings {
     /// The store's address, or a comma-separated list of addresses that serve the same data.
     address: String,
-    /// The path of its KV engine.
+    /// The path of its engine.
     mount: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     namespace: Option<String>,
     /// Its CA certificates, as PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca_cert: Option<String>,
-    /// The version of its KV engine, once it is known.
+    /// The version of its KV engine, once it is known; 0 for a database engine.
     pub(super) version: u8,
     /// How Keyward logs in there.
     auth: Auth,
@@ -81,8 +81,8 @@ impl Settings {
         let Some(before) = before else {
             let address = address.ok_or_else(|| Refusal::malformed("`store.address` must be the URL of the store"))?;
             let mount = params.text("mount")?;
-            let mount =
-                mount.ok_or_else(|| Refusal::malformed("`store.mount` must be the path of a KV engine there"))?;
+            let mount = mount
+                .ok_or_else(|| Refusal::malformed("`store.mount` must be the path of a KV or database engine there"))?;
             let auth = auth.ok_or_else(|| {
                 Refusal::malformed("`store` must have `role_id` and `secret_id` of an AppRole there, or a `token`")
             })?;
@@ -169,7 +169,7 @@ impl Settings {
             "mount": self.mount,
             "namespace": self.namespace,
             "ca_cert": self.ca_cert,
-            "version": self.version,
+            "version": (self.version > 0).then_some(self.version),
             "auth": auth,
         })
     }
