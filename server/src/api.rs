@@ -10,6 +10,8 @@ pub mod events;
 
 pub mod grants;
 
+pub mod leases;
+
 pub mod native;
 
 pub mod policies;

@@ -7,7 +7,7 @@ use keyward_cluster::{audit_heads, key_files};
 use keyward_core::pipeline::registry::Registry;
 use keyward_secrets::engines::{cubbyhole, external, folder, kv1, kv2};
 
-use crate::api::{bulk, events, grants, native, policies, rest};
+use crate::api::{bulk, events, grants, leases, native, policies, rest};
 use crate::sys;
 
 /// All plugins available to the request pipeline.
@@ -20,6 +20,8 @@ pub static REGISTRY: Registry = Registry {
         &external::OPENBAO_KV1,
         &external::HASHICORP,
         &external::HASHICORP_KV1,
+        &external::OPENBAO_DATABASE,
+        &external::HASHICORP_DATABASE,
         &folder::YAML,
         &folder::FILE,
         &cubbyhole::ENGINE,
@@ -35,7 +37,7 @@ pub static REGISTRY: Registry = Registry {
         &kubernetes::ENGINE,
         &cert::ENGINE,
     ],
-    native: &[&native::API, &bulk::API, &grants::API, &policies::API, &events::API],
+    native: &[&native::API, &bulk::API, &grants::API, &leases::API, &policies::API, &events::API],
     routers: &[&rest::ROUTER],
     jobs: &[
         keyward_cluster::jobs::JOBS,
@@ -50,7 +52,7 @@ pub static REGISTRY: Registry = Registry {
 };
 
 /// The backends that renew and revoke leased credentials.
-pub static LEASE_BACKENDS: &[&keyward_leases::Backend] = &[];
+pub static LEASE_BACKENDS: &[&keyward_leases::Backend] = &[&external::database::BACKEND];
 
 #[cfg(test)]
 mod tests;

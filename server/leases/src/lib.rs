@@ -26,4 +26,4 @@ pub use keyward_core::identity::lease_orders::{Selector, revoke_selected};
 pub use lease::{Lease, State, Terms};
 pub use renew::{RenewError, renew};
 pub use revoke::{Mode, Unrevoked, revoke, revoke_all, revoke_with_mount};
-pub use rows::{Scope, count, find, find_native, has_leases, in_mount, unrevoked};
+pub use rows::{Scope, count, find, find_native, has_leases, in_mount, select, unrevoked};

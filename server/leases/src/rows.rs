@@ -31,6 +31,9 @@ use crate::lease::{Lease, State};
 /// The number of rows that a scan reads before it yields, and of leases that one command changes.
 pub(crate) const PAGE_ROWS: usize = 128;
 
+/// The most rows that one call of [`select`] reads.
+const SELECT_ROWS_MAX: usize = 10_000;
+
 pub(crate) const SYSTEMS: &[u8] = b"y";
 const ROLES: &[u8] = b"r";
 pub(crate) const PENDING: &[u8] = b"pending";
@@ -138,6 +141,31 @@ pub fn find(worker: &Worker, id: &str) -> Result<Option<Lease>, Refusal> {
 pub fn find_native(worker: &Worker, name: &str) -> Result<Option<Lease>, Refusal> {
     let Some(id) = name.strip_prefix("ls_").and_then(Ulid::parse) else { return Ok(None) };
     Ok(load(worker, id)?.filter(|lease| !matches!(lease.state, State::Pending { .. })))
+}
+
+/// Returns up to `limit` leases that `is_selected` accepts, in the order of their native ids and after `after`. Reads a
+/// bounded number of rows, and also returns the id after which to continue, if there may be more.
+///
+/// # Errors
+/// The node is sealed, or a row cannot be read.
+pub async fn select(
+    worker: &Worker,
+    after: Option<Ulid>,
+    limit: usize,
+    is_selected: impl Fn(&Lease) -> bool,
+) -> Result<(Vec<Lease>, Option<Ulid>), Refusal> {
+    let (mut pages, mut found, mut read) = (Pages { group: None, after: after.map(key) }, Vec::new(), 0);
+    while let Some(page) = pages.next(worker).await? {
+        for lease in page {
+            let id = lease.native_id;
+            found.extend(Some(lease).filter(&is_selected));
+            read += 1;
+            if found.len() >= limit || read >= SELECT_ROWS_MAX {
+                return Ok((found, Some(id)));
+            }
+        }
+    }
+    Ok((found, None))
 }
 
 pub(crate) fn native_id(keyring: &Keyring, id: &str) -> Ulid {

@@ -3,16 +3,18 @@
 
 mod input;
 
-mod output;
+pub(super) mod output;
 
 use std::borrow::Cow;
 
+use keyward_core::authorization::lease::Requester;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::pipeline::grants::issue::{GrantParams, Uses};
 use keyward_core::pipeline::grants::{OpenedGrant, audit, issue, revoke, rows};
 use keyward_core::tables::engine::MountPoint;
+use keyward_leases::Selector;
 use keyward_model::event::{EventKind, EventOutcome, Ulid};
 use keyward_policy::grant::{Grant, GrantStatus};
 use keyward_policy::{AclRequest, Operation};
@@ -20,6 +22,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use crate::api::input::{Members, Query, invalid, purpose};
+use crate::api::leases::cascade;
 
 /// The ACL path that allows reading and revoking other callers' grants. Requires `sudo`.
 const ADMIN_PATH: &str = "sys/authz/grants";
@@ -199,17 +202,42 @@ fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
 }
 
 async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    Query::read(&context.request.query, &[])?;
-    let found = find_grant(context, id)?;
-    revoke::revoke_rows(context, &[found.key]).await?;
-    Ok(ApiResponse::no_content())
+    let cascades = match Query::read(&context.request.query, &["cascade"])?.get("cascade") {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(invalid(input::INVALID_CASCADE)),
+    };
+    let found = find_grant(context, id);
+    if let Ok(found) = &found {
+        revoke::revoke_rows(context, &[found.key]).await?;
+    }
+    if let Some(id) = parse_id(id)
+        && cascades
+        && matches!(found, Ok(_) | Err(Refusal::Problem(Problem::GRANT_NOT_FOUND)))
+    {
+        let (session, is_admin) = (context.session()?, is_grant_admin(context)?);
+        let is_selected = |requester: &Requester| {
+            requester.grant.as_ref().is_some_and(|grant| grant.id == id) && (is_admin || requester.is(session))
+        };
+        // A lease may outlive the row of its grant.
+        if cascade::end_leases(context, &Selector::Grant(id), is_selected).await? > 0 {
+            return Ok(ApiResponse::no_content());
+        }
+    }
+    found.map(|_| ApiResponse::no_content())
 }
 
 async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let own = rows::holder(context.session()?);
-    let body = Members::of(context.params.body(), &["selector", "reason"])?;
+    let body = Members::of(context.params.body(), &["selector", "reason", "cascade"])?;
     let is_admin = is_grant_admin(context)?;
     let (mut selector, all) = input::selector(context, body, is_admin)?;
+    let cascades = match body.get("cascade").map(|raw| raw.text()) {
+        None => all || selector.holder.is_some(),
+        Some("true") => true,
+        Some("false") => false,
+        Some(_) => return Err(invalid(input::INVALID_CASCADE)),
+    };
     if !is_admin {
         if all || selector.holder.is_some_and(|holder| holder != own) {
             return Err(Refusal::Denied);
@@ -217,7 +245,17 @@ async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         selector.holder = Some(own);
     }
     let revoked = revoke::revoke(context, &selector).await?;
-    Ok(ApiResponse::bare(200, &json!({ "revoked": revoked })))
+    let mut response = json!({ "revoked": revoked });
+    let leases = if cascades {
+        cascade::end_leases(context, &Selector::Grants(selector.clone()), |requester| selector.matches_lease(requester))
+            .await?
+    } else {
+        0
+    };
+    if leases > 0 {
+        response["leases"] = json!(leases);
+    }
+    Ok(ApiResponse::bare(200, &response))
 }
 
 /// Replaces a renewable grant with a new one, authorized from scratch and within the old grant's limits.
@@ -249,8 +287,7 @@ async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> 
 /// get "not found".
 fn find_grant(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGrant>, Refusal> {
     let session = context.session()?;
-    let id = id.strip_prefix("gr_").and_then(Ulid::parse);
-    let found = id.map(|id| context.worker.grant_by_id(id)).transpose()?.flatten();
+    let found = parse_id(id).map(|id| context.worker.grant_by_id(id)).transpose()?.flatten();
     let found = match found {
         Some(found) if rows::is_holder(session, &found.grant.holder) || is_grant_admin(context)? => found,
         _ => return Err(Refusal::Problem(Problem::GRANT_NOT_FOUND)),
@@ -258,6 +295,10 @@ fn find_grant(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGr
     let keys = context.keys()?;
     context.update_audit(|audit_context| audit::add_grant(audit_context, &keys, &found.grant));
     Ok(found)
+}
+
+fn parse_id(id: &str) -> Option<Ulid> {
+    id.strip_prefix("gr_").and_then(Ulid::parse)
 }
 
 /// Whether the caller may see and revoke the grants of others.

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use keyward_cedar::Action;
 use keyward_model::{SecretBytes, SecretUri};
 use keyward_wire::json::{Kind, Object, Raw};
 use percent_encoding::percent_decode_str;
@@ -31,6 +32,11 @@ pub(crate) fn require_kv(uri: &SecretUri) -> Result<(), Refusal> {
 /// Whether a URI names a database role.
 pub(crate) fn is_role(uri: &SecretUri) -> bool {
     uri.engine() == Some(keyward_core::authorization::database::URI_ENGINE)
+}
+
+/// The action that a request means if it names none: the one that gets a value.
+pub(super) fn default_action(uri: &SecretUri) -> Action {
+    if is_role(uri) { Action::IssueLease } else { Action::Read }
 }
 
 /// A JSON object that has been checked for unknown members.

@@ -79,6 +79,10 @@ problems! {
     GRANT_NOT_RENEWABLE, "GRANT_NOT_RENEWABLE", 409, false, "The grant cannot be renewed";
     USE_ALREADY_CONSUMED, "USE_ALREADY_CONSUMED", 409, false, "This request already consumed a use of the grant, and its response was not stored";
     JTI_REPLAYED, "JTI_REPLAYED", 409, false, "This id was used before";
+    LEASE_NOT_FOUND, "LEASE_NOT_FOUND", 404, false, "There is no such lease";
+    LEASE_NOT_RENEWABLE, "LEASE_NOT_RENEWABLE", 409, false, "The lease cannot be renewed";
+    LEASE_EXPIRED, "LEASE_EXPIRED", 410, false, "The lease has expired";
+    LEASE_MAX_TTL, "LEASE_MAX_TTL", 409, false, "The lease has reached its maximum TTL";
     SECRET_NOT_FOUND, "SECRET_NOT_FOUND", 404, false, "There is no such secret";
     SECRET_VERSION_NOT_FOUND, "SECRET_VERSION_NOT_FOUND", 404, false, "The secret has no such version";
     SECRET_KEY_NOT_FOUND, "SECRET_KEY_NOT_FOUND", 404, false, "The version has no such key";
@@ -149,10 +153,6 @@ problems! {
     EGRESS_PROTOCOL_ERROR, "EGRESS_PROTOCOL_ERROR", 502, false, "The destination sent an invalid response";
     EGRESS_ECHO_BLOCKED, "EGRESS_ECHO_BLOCKED", 502, false, "The response contained the secret";
     EGRESS_TIMEOUT, "EGRESS_TIMEOUT", 504, false, "The destination timed out";
-    LEASE_NOT_FOUND, "LEASE_NOT_FOUND", 404, false, "There is no such lease";
-    LEASE_NOT_RENEWABLE, "LEASE_NOT_RENEWABLE", 409, false, "The lease cannot be renewed";
-    LEASE_EXPIRED, "LEASE_EXPIRED", 410, false, "The lease has expired";
-    LEASE_MAX_TTL, "LEASE_MAX_TTL", 409, false, "The lease has reached its maximum TTL";
     BREAK_GLASS_NOT_ACTIVE, "BREAK_GLASS_NOT_ACTIVE", 403, false, "The emergency access is not active";
     BREAK_GLASS_APPROVAL_REQUIRED, "BREAK_GLASS_APPROVAL_REQUIRED", 403, false, "The emergency access needs an approval";
     BREAK_GLASS_SELF_APPROVAL, "BREAK_GLASS_SELF_APPROVAL", 403, false, "Callers cannot approve their own emergency access";

@@ -14,7 +14,8 @@ use keyward_wire::fields::Params;
 use keyward_wire::gotext::is_printable;
 use keyward_wire::json::{Kind, Raw};
 
-use crate::api::input::{Members, invalid, purpose};
+use crate::api::input::{Members, default_action, invalid, purpose};
+use crate::api::leases::role;
 use crate::api::policies::subject;
 
 /// Members of a request for one grant.
@@ -23,6 +24,10 @@ pub(super) const CREATE: [&str; 10] =
 /// Members of a batch request.
 pub(super) const BATCH: [&str; 9] =
     ["items", "purpose", "ttl_seconds", "max_uses", "aud", "jti", "workflow_run_id", "node_id", "cnf"];
+/// The message for a malformed `cascade`.
+pub(super) const INVALID_CASCADE: &str = "`cascade` must be true or false";
+/// The message for an action that no grant has.
+const INVALID_ACTION: &str = "`action` must be \"read\", or \"issue_lease\" for a database role";
 /// Maximum grants per request.
 const ITEMS_MAX: usize = 100;
 /// Maximum length of a caller-supplied id, in bytes.
@@ -37,14 +42,17 @@ pub(super) fn uri(text: &str) -> Result<SecretUri, Refusal> {
 pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
     let body = params.body()?.raw();
     let item = body.get("items").map_or(Some(body), |items| items.elements().next())?;
-    Some((uri(&item.get("uri")?.string()?).ok()?, Action::Read))
+    let uri = uri(&item.get("uri")?.string()?).ok()?;
+    let named = item.get("action").and_then(Raw::string).and_then(|name| action(&name).ok());
+    let action = named.unwrap_or(default_action(&uri));
+    Some((uri, action))
 }
 
-/// Parses a grant's action. Only `read` is supported.
+/// Parses a grant's action.
 pub(super) fn action(name: &str) -> Result<Action, Refusal> {
     match Action::named(name) {
-        Some(Action::Read) => Ok(Action::Read),
-        _ => Err(invalid("`action` must be \"read\"")),
+        Some(action @ (Action::Read | Action::IssueLease)) => Ok(action),
+        _ => Err(invalid(INVALID_ACTION)),
     }
 }
 
@@ -57,16 +65,19 @@ pub(super) fn grant_params(
     let text = item.text("uri", "`uri` must be the URI of a secret")?;
     let text =
         text.ok_or_else(|| invalid("`uri` must be given: the URI of a secret, like keyward+kv2://secret/prod/app/db"))?;
-    let named = item.text("action", "`action` must be \"read\"")?;
+    let named = item.text("action", INVALID_ACTION)?;
     let audience = body.text("aud", "`aud` must be a string")?;
     if audience.is_some_and(|audience| audience != context.worker.app.config.enforcement.secrets_audience) {
         return Err(invalid(
             "`aud` must be the audience of this server: `enforcement.secrets_audience` in its configuration",
         ));
     }
+    let uri = uri(&text)?;
+    let action = named.map_or(Ok(default_action(&uri)), |name| action(&name))?;
+    role::check_uri(&uri, action)?;
     Ok(GrantParams {
-        uri: uri(&text)?,
-        action: named.map_or(Ok(Action::Read), |name| action(&name))?,
+        uri,
+        action,
         purpose: purpose(body)?,
         ttl_s: body
             .get("ttl_seconds")

@@ -27,7 +27,7 @@ pub(super) fn issued(keys: &Keys, issued: &Issued) -> Value {
         "action": grant.action,
         "purpose": grant.purpose,
         "aud": grant.audience,
-        "cnf": bound_to(grant),
+        "cnf": bound_to(grant.jkt.as_deref(), grant.x5t.as_deref()),
         "issued_at": format_time(grant.issued),
         "expires_at": format_time(grant.expires),
         "ttl_seconds": grant.ttl_s(),
@@ -51,7 +51,7 @@ pub(super) fn to_json(grant: &Grant, now: Timestamp) -> Value {
         "action": grant.action,
         "purpose": grant.purpose,
         "state": grant.status(now).name(),
-        "cnf": bound_to(grant),
+        "cnf": bound_to(grant.jkt.as_deref(), grant.x5t.as_deref()),
         "issued_at": format_time(grant.issued),
         "expires_at": format_time(grant.expires),
         "max_uses": grant.max_uses,
@@ -74,8 +74,19 @@ fn subject(holder: &Holder) -> String {
     }
 }
 
-fn bound_to(grant: &Grant) -> Value {
-    match (&grant.jkt, &grant.x5t) {
+/// The grant status returned to its holder after a use.
+pub(crate) fn after_use(grant: &Grant) -> Value {
+    json!({
+        "grant_id": grant.name(),
+        "max_uses": grant.max_uses,
+        "uses_remaining": grant.uses_left(),
+        "expires_at": format_time(grant.expires),
+    })
+}
+
+/// The `cnf` member for the thumbprint of a key or a certificate.
+pub(crate) fn bound_to(jkt: Option<&str>, x5t: Option<&str>) -> Value {
+    match (jkt, x5t) {
         (Some(jkt), _) => json!({ "jkt": jkt }),
         (None, Some(x5t)) => json!({ "x5t#S256": x5t }),
         (None, None) => Value::Null,
@@ -83,7 +94,7 @@ fn bound_to(grant: &Grant) -> Value {
 }
 
 /// Formats a timestamp as UTC with milliseconds.
-fn format_time(at: Timestamp) -> String {
+pub(crate) fn format_time(at: Timestamp) -> String {
     let mut out = Vec::with_capacity(24);
     at.write_rfc3339(&mut out, Fraction::Millis);
     String::from_utf8_lossy(&out).into_owned()

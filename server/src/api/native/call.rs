@@ -25,6 +25,8 @@ use keyward_secrets::store::{KV2, lookup};
 use keyward_wire::fields::Params;
 use serde_json::Value;
 
+use crate::api::input;
+use crate::api::leases::role;
 use crate::api::native::read_params::ReadParams;
 use crate::api::native::route::{Action, Target};
 use crate::api::native::{external, read, route, write};
@@ -79,7 +81,7 @@ impl NativeRequest {
         self.location.mount.as_ref().is_some_and(|mount| mount.external_store().is_some())
     }
 
-    /// Parses a request, then resolves its mount and, for an id, its path. Fills in the audit context as each detail
+    /// Resolves the mount of a request and, for an id, its path. Fills in the audit context as each detail
     /// becomes known.
     ///
     /// # Errors
@@ -88,10 +90,9 @@ impl NativeRequest {
         worker: &Worker,
         request: &Request,
         params: &Params<'_>,
+        (action, named): (Action, Target),
         audit_context: &mut AuditContext,
     ) -> Result<Self, Refusal> {
-        audit_context.kind = EventKind::UriRejected;
-        let (action, named) = route::read(request, params)?;
         let (route, rule_action) = route_of(&action, params)?;
         describe(&action, rule_action, audit_context);
         let tables = worker.tables()?;
@@ -160,7 +161,18 @@ pub(super) fn read(
     params: &Params<'_>,
     audit_context: &mut AuditContext,
 ) -> Result<Box<dyn Call>, Refusal> {
-    Ok(Box::new(NativeRequest::parse(worker, request, params, audit_context)?))
+    audit_context.kind = EventKind::UriRejected;
+    match route::read(request, params)? {
+        (Action::Read(reading), Target::Uri(uri)) if input::is_role(&uri) => {
+            role::static_read(worker, &uri, reading.purpose, audit_context)
+        }
+        parsed => {
+            if let Target::Uri(uri) = &parsed.1 {
+                input::require_kv(uri)?;
+            }
+            Ok(Box::new(NativeRequest::parse(worker, request, params, parsed, audit_context)?))
+        }
+    }
 }
 
 impl Call for NativeRequest {

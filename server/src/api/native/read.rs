@@ -8,7 +8,6 @@ use keyward_core::pipeline::context::Context;
 use keyward_kv::{Attribution, Client, DESCRIPTION, SecretRecord, Status, Version};
 use keyward_model::event::Ulid;
 use keyward_model::{Id, SecretBytes, Timestamp};
-use keyward_policy::grant::Grant;
 use keyward_secrets::store::{FoundVersion, SecretStore, VersionValue};
 use keyward_wire::json::{Raw, write_string};
 use keyward_wire::response::{ApiResponse, ResponseBody};
@@ -93,7 +92,7 @@ pub(super) fn response(
         }
     }
     if let Some(grant) = context.grant() {
-        member(&mut out, "grant", &details(grant).to_string());
+        member(&mut out, "grant", &crate::api::grants::output::after_use(grant).to_string());
     }
     out.extend_from_slice(b"}\n");
     ApiResponse::new(200, ResponseBody::Bare(out))
@@ -127,16 +126,6 @@ fn member(out: &mut Vec<u8>, name: &str, json: &str) {
     for part in [",\"", name, "\":", json] {
         out.extend_from_slice(part.as_bytes());
     }
-}
-
-/// The grant status returned to its holder after a use.
-fn details(grant: &Grant) -> Value {
-    json!({
-        "grant_id": grant.name(),
-        "max_uses": grant.max_uses,
-        "uses_remaining": grant.uses_left(),
-        "expires_at": format_time(grant.expires),
-    })
 }
 
 /// Checks that the value is readable, before a grant use is consumed.

@@ -43,8 +43,8 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if !is_own && !can_read_rules {
         return Err(Refusal::Denied);
     }
-    let (uri, action, purpose) = (uri(context, body)?, action(body)?, input::purpose(body)?);
-    check_action(&uri, action)?;
+    let uri = uri(context, body)?;
+    let (action, purpose) = (action(body, &uri)?, input::purpose(body)?);
     let changes = changes(body)?;
     let subject_session = subject::resolve(context, &subject_name)?;
     let question = AccessRequest { purpose: purpose.as_deref(), ..question(&uri, action) };
@@ -114,23 +114,20 @@ pub(super) fn uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri,
     Ok(uri)
 }
 
-/// Parses `action`, which defaults to `read`.
-pub(super) fn action(body: Members<'_>) -> Result<Action, Refusal> {
+/// Parses `action`, which defaults to the one that gets the value.
+pub(super) fn action(body: Members<'_>, uri: &SecretUri) -> Result<Action, Refusal> {
     const MESSAGE: &str = "`action` must be a rule action, such as \"read\", \"write\" or \"list\"";
-    let Some(name) = body.text("action", MESSAGE)? else { return Ok(Action::Read) };
+    let Some(name) = body.text("action", MESSAGE)? else { return Ok(input::default_action(uri)) };
     let action = Action::named(&name).filter(|action| !action.is_about_rules());
-    action.filter(|action| !matches!(action, Action::AuditRead | Action::AuditResolve)).ok_or_else(|| invalid(MESSAGE))
-}
-
-/// Rejects an action that a database role does not have.
-pub(super) fn check_action(uri: &SecretUri, action: Action) -> Result<(), Refusal> {
-    if uri.engine() == Some(database::URI_ENGINE) && !database::applies_to_role(action) {
+    let action = action.filter(|action| !matches!(action, Action::AuditRead | Action::AuditResolve));
+    let action = action.ok_or_else(|| invalid(MESSAGE))?;
+    if input::is_role(uri) && !database::applies_to_role(action) {
         return Err(invalid(
             "the actions on a database role are issue_lease, renew_lease, revoke_lease, read, read_metadata, rotate, \
              promote and administer",
         ));
     }
-    Ok(())
+    Ok(action)
 }
 
 /// Builds the authorization query for a URI. Folder paths get a trailing slash.

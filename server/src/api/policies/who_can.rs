@@ -25,7 +25,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
 
-use super::explain::{action, check_action, question, uri};
+use super::explain::{action, question, uri};
 use super::{require_read, subject};
 use crate::api::input;
 use crate::api::input::Members;
@@ -75,8 +75,8 @@ struct Search<'a> {
 pub(super) async fn who_can(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_read(context)?;
     let body = Members::of(context.params.body(), &["action", "uri", "resource", "purpose", "after"])?;
-    let (uri, action, purpose) = (uri(context, body)?, action(body)?, input::purpose(body)?);
-    check_action(&uri, action)?;
+    let uri = uri(context, body)?;
+    let (action, purpose) = (action(body, &uri)?, input::purpose(body)?);
     let after = body.text("after", "`after` must be the `next` value of the previous page")?.map(Cow::into_owned);
     let mut search = Search {
         context,

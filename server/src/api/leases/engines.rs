@@ -1,0 +1,56 @@
+//! Calls the engine of a permitted request's database mount: this server's own, or that of an external store.
+
+use keyward_core::authorization::lease::Requester;
+use keyward_core::authorization::secret::Read;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::pause;
+use keyward_leases::Terms;
+use keyward_model::SecretBytes;
+use keyward_providers::Fault;
+use keyward_secrets::engines::external::database as external;
+
+const NO_DYNAMIC_ROLE: &str =
+    "the mount has no dynamic role of this name; a static role is read with `POST /v1/secrets/read`";
+const NO_STATIC_ROLE: &str = "the mount has no static role of this name; a dynamic role needs `POST /v1/leases`";
+
+/// The credentials of a static role.
+pub(super) struct StaticCredentials {
+    /// The JSON object that `static-creds/<role>` returns.
+    pub(super) data: SecretBytes,
+    /// The version; `None` in an external store.
+    pub(super) version: Option<u64>,
+}
+
+/// Checks what is known without calling another system, so that a request that must fail costs no use of a grant.
+pub(super) fn check_issue(context: &Context<'_>, _role: &str) -> Result<(), Refusal> {
+    pause::ensure_resumed(context.worker)
+}
+
+/// Gets a new account: its lease, and a JSON object with its name and password.
+pub(super) async fn issue(
+    context: &Context<'_>,
+    role: &str,
+    ttl_s: i64,
+    requester: Requester,
+) -> Result<(Terms, SecretBytes), Refusal> {
+    external::issue(context, role, ttl_s, Some(requester)).await.map_err(|it| unknown_role(it, NO_DYNAMIC_ROLE))
+}
+
+/// Reads the current credentials of the request's static role.
+pub(super) async fn static_credentials(context: &Context<'_>) -> Result<StaticCredentials, Refusal> {
+    let authorization = context.authorization::<Read>()?;
+    let data = external::static_credentials(&authorization).await.map_err(|it| unknown_role(it, NO_STATIC_ROLE))?;
+    Ok(StaticCredentials { data, version: None })
+}
+
+/// Gives the native code to the error that Vault's API has for a missing role.
+fn unknown_role(refusal: Refusal, hint: &'static str) -> Refusal {
+    let is_unknown = |text: &str| text.contains("unknown role");
+    match &refusal {
+        Refusal::Store(fault) if matches!(&**fault, Fault::Invalid(text) if is_unknown(text)) => {}
+        Refusal::Malformed(text) if is_unknown(text) => {}
+        _ => return refusal,
+    }
+    Refusal::explained(Problem::SECRET_NOT_FOUND, hint)
+}
