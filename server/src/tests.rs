@@ -4,4 +4,5 @@ mod auth;
 mod backup;
 pub(crate) mod cluster;
 mod core;
+mod leases;
 mod secrets;

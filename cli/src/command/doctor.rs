@@ -1,6 +1,7 @@
 //! `doctor`: checks this machine, the server and its cluster. It only reads.
 //!
-//! `survey` queries the nodes. `node`, `cluster` and `backups` check the responses, `machine` the local files; `report` prints.
+//! `survey` queries the nodes. `node`, `cluster`, `backups` and `leases` check the responses, `machine` the local files;
+//! `report` prints.
 
 mod report;
 
@@ -11,6 +12,8 @@ mod node;
 mod cluster;
 
 mod backups;
+
+mod leases;
 
 mod machine;
 
@@ -85,4 +88,5 @@ fn check_survey(survey: &Survey, report: &mut Report) {
     if let Some(status) = &survey.backups {
         backups::check(status, report);
     }
+    leases::check(survey, report);
 }

@@ -1,27 +1,47 @@
-//! `lease`: look-up, renewal and revocation of leases.
+//! `lease`: listing, look-up, renewal and revocation of leases, and the queue of revocations.
 
 use clap::{Args, Subcommand};
-use keyward_sdk::{Error, Refusal};
+use keyward_sdk::{Error, Method, Refusal};
 use serde_json::{Value, json};
 
 use super::{Session, trim};
 use crate::error::CliError;
+use crate::output::{Format, cell};
 
 /// The `lease` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
+    /// List the IDs of all leases below a prefix
+    List(List),
     /// Show the details of a lease
     Lookup(Which),
     /// Renew a lease
     Renew(Renew),
     /// Revoke a lease, or all leases below a prefix, with their tokens or secrets
     Revoke(Revoke),
+    /// Show the leases that have ended and are not revoked yet, with the cause and the next try
+    Queue(Queue),
+}
+
+/// Arguments of `lease list`.
+#[derive(Args, Debug)]
+pub(crate) struct List {
+    /// A path such as database/creds/app; all leases if omitted
+    prefix: Option<String>,
+}
+
+/// Arguments of `lease queue`.
+#[derive(Args, Debug)]
+pub(crate) struct Queue {
+    /// The most leases to show, or `none`
+    #[arg(long, value_name = "NUMBER", default_value = "100")]
+    limit: String,
 }
 
 /// A lease.
 #[derive(Args, Debug)]
 pub(crate) struct Which {
-    /// The lease ID: PREFIX followed by a key from `keyward list sys/leases/lookup/PREFIX`
+    /// The lease ID, from `keyward lease list`
     id: String,
 }
 
@@ -31,7 +51,7 @@ pub(crate) struct Renew {
     /// Requested TTL, counted from now
     #[arg(long, short, value_name = "DURATION")]
     increment: Option<String>,
-    /// The lease ID: PREFIX followed by a key from `keyward list sys/leases/lookup/PREFIX`
+    /// The lease ID, from `keyward lease list`
     id: String,
 }
 
@@ -57,6 +77,8 @@ pub(crate) struct Revoke {
 /// The request fails, or the server has no leases.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
+        Command::List(List { prefix }) => list(session, trim(prefix.as_deref().unwrap_or_default())),
+        Command::Queue(Queue { limit }) => queue(session, limit.trim()),
         Command::Lookup(Which { id }) => {
             let body = put(session, "sys/leases/lookup", &json!({"lease_id": id.trim()}))?;
             session.output.envelope(&body, &body["data"])
@@ -87,9 +109,67 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             };
             let response = put(session, &path, &body)?;
             session.output.warnings(&response);
-            session.output.print_status(&format!("{what} {id} (if there was any)"))
+            // Tokens are always revoked before the response.
+            if *sync || *force || id.split('/').next() == Some("auth") {
+                return session.output.print_status(&format!("{what} {id} (if there was any)"));
+            }
+            session.output.print_status(&format!("queued the revocation of {id}; -sync waits for it"))
         }
     }
+}
+
+/// Prints the whole ID of each lease in a folder and its subfolders.
+fn list(session: &mut Session, prefix: &str) -> Result<(), CliError> {
+    let (client, mut ids) = (session.client()?, Vec::new());
+    let mut folders = vec![if prefix.is_empty() { String::new() } else { format!("{prefix}/") }];
+    while let Some(folder) = folders.pop() {
+        let response = client.send(Method::List, &format!("sys/leases/lookup/{folder}"), &[], None)?;
+        let body = response.map_or(Value::Null, |response| response.body);
+        if session.output.wrapped(&body)? {
+            return Ok(());
+        }
+        for key in body["data"]["keys"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            if key.ends_with('/') { &mut folders } else { &mut ids }.push(format!("{folder}{key}"));
+        }
+    }
+    ids.sort();
+    let rows: Vec<_> = ids.iter().map(|id| vec![id.clone()]).collect();
+    print_rows(session, &json!(ids), &["Lease ID"], &rows, "there are no such leases")
+}
+
+fn queue(session: &mut Session, limit: &str) -> Result<(), CliError> {
+    let Some(response) = session.client()?.get("sys/leases", &[("type", "revoking"), ("limit", limit)])? else {
+        let hint = "Vault and OpenBao list only those that they gave up: `keyward read sys/leases type=irrevocable`";
+        return Err(CliError::Absent("this server shows no queue of revocations".into(), Some(hint.into())));
+    };
+    if session.output.wrapped(&response.body)? {
+        return Ok(());
+    }
+    session.output.warnings(&response.body);
+    let leases = &response.body["data"]["leases"];
+    let row = |lease: &Value| {
+        let time = |name: &str| lease[name].as_str().map(|time| format!("{}Z", time.get(..19).unwrap_or(time)));
+        let (ended, next_try) = (time("ended").unwrap_or_default(), time("next_try").unwrap_or_else(|| "now".into()));
+        vec![cell(&lease["lease_id"]), ended, cell(&lease["attempts"]), next_try, cell(&lease["error"])]
+    };
+    let rows: Vec<_> = leases.as_array().into_iter().flatten().map(row).collect();
+    let headers = ["Lease ID", "Ended", "Attempts", "Next Try", "Cause"];
+    print_rows(session, leases, &headers, &rows, "no lease waits for its revocation")
+}
+
+/// Prints a table, or `none` instead of an empty one.
+fn print_rows(
+    session: &mut Session,
+    document: &Value,
+    headers: &[&str],
+    rows: &[Vec<String>],
+    none: &str,
+) -> Result<(), CliError> {
+    if rows.is_empty() && session.output.format() == Format::Table {
+        session.output.hint(none);
+        return Ok(());
+    }
+    session.output.rows(document, headers, rows)
 }
 
 /// Sends a lease request. A 404 means that the server does not support leases.

@@ -26,6 +26,7 @@ pub(super) enum Check {
     Versions,
     Backups,
     Rehearsal,
+    Leases,
     Config,
     Permissions,
 }

@@ -51,6 +51,18 @@ fn free_space_thresholds_depend_on_disk_size() {
 }
 
 #[test]
+fn an_old_unrevoked_lease_is_a_failure() {
+    for (oldest_s, status) in [(120, Status::Ok), (121, Status::Warn), (901, Status::Fail)] {
+        let gauges = json!([
+            {"Name": "keyward_leases_revoking", "Value": 2, "Labels": {"provider": "a"}},
+            {"Name": "keyward_lease_revoking_oldest_seconds", "Value": oldest_s, "Labels": {"provider": "a"}},
+            {"Name": "keyward_lease_revoking_oldest_seconds", "Value": 0, "Labels": {"provider": "b"}},
+        ]);
+        assert_eq!(verdict(&with_gauges(&gauges), Check::Leases), status, "{oldest_s}");
+    }
+}
+
+#[test]
 fn backups_and_rehearsals_age() {
     let (week, weekly) = (7 * 86_400, json!({"destination": "/b"}));
     for (backups, check, status) in [

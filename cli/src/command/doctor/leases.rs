@@ -1,0 +1,33 @@
+//! The check of leases that have ended and are not revoked, from the metrics.
+
+use super::report::{Check, Report, span};
+use super::survey::Survey;
+
+/// The metrics overstate an age by up to a minute, so a younger lease may just have ended.
+const LATE_S: u64 = 2 * 60;
+/// The age at which the alert fires.
+const STUCK_S: u64 = 15 * 60;
+
+/// Reports nothing if there are no leases of credentials.
+pub(super) fn check(survey: &Survey, report: &mut Report) {
+    // All unsealed nodes report the same state.
+    let Some(metrics) = survey.nodes.iter().filter(|node| node.is_unsealed()).find_map(|node| node.metrics.as_ref())
+    else {
+        return;
+    };
+    let values = |name: &'static str| {
+        metrics.gauges.iter().filter(move |gauge| gauge.name == name).filter_map(|gauge| Some(gauge.value? as u64))
+    };
+    let (active, revoking): (u64, u64) =
+        (values("keyward_leases_active").sum(), values("keyward_leases_revoking").sum());
+    let oldest_s = values("keyward_lease_revoking_oldest_seconds").max().unwrap_or(0);
+    let what = format!("ended leases that are not revoked: {revoking}, the oldest for {}", span(oldest_s));
+    let (why, fix) = ("their accounts may still work", "keyward lease queue    # shows the cause and the next try");
+    if oldest_s > STUCK_S {
+        report.fail(Check::Leases, &what, why, fix);
+    } else if oldest_s > LATE_S {
+        report.warn(Check::Leases, &what, why, fix);
+    } else if active + revoking > 0 {
+        report.ok(Check::Leases, &format!("{active} active, and no revocation is stuck"));
+    }
+}
