@@ -239,3 +239,16 @@ tests:
             exp_annotations:
               summary: no restore of keyward was rehearsed for 35 days
               runbook: docs/operate/scheduled-backups.md#rehearse-a-restore
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_lease_revoking_oldest_seconds{job="keyward", instance="node1", provider="database"}', values: 0+60x20}
+    alert_rule_test:
+      - {alertname: KeywardLeaseRevokeFailing, eval_time: 15m, exp_alerts: []}
+      - alertname: KeywardLeaseRevokeFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: keyward has not revoked a lease that ended over 15 minutes ago
+              runbook: docs/reference/leases.md#the-queue-of-revocations

@@ -142,3 +142,11 @@ groups:
         annotations:
           summary: "no restore of {{ $labels.job }} was rehearsed for 35 days"
           runbook: docs/operate/scheduled-backups.md#rehearse-a-restore
+
+      - alert: KeywardLeaseRevokeFailing
+        expr: max by (job) (keyward_lease_revoking_oldest_seconds) > 15 * 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has not revoked a lease that ended over 15 minutes ago"
+          runbook: docs/reference/leases.md#the-queue-of-revocations

@@ -146,7 +146,7 @@ fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
         "issue_time": lease.issued.rfc3339(),
         "last_renewal": lease.renewed.map(Timestamp::rfc3339),
         "path": lease.path(),
-        "renewable": lease.renewable && lease.is_live(now) && lease.token_expires.is_none(),
+        "renewable": lease.renewable && lease.is_live(now),
         "ttl": lease.ttl_s(now),
     });
     if let Some(error) = Entry::of(context.worker, &lease)?.and_then(|entry| entry.error) {

@@ -15,6 +15,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Endpoint, Engine, Handler};
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::{self, Mount};
 use keyward_leases::jobs::Runner;
 use keyward_leases::{Backend, Created, Imported, Lease, Limits, NewLease, RevokeError};
 use keyward_model::{Id, ManualClock, Table};
@@ -139,7 +140,10 @@ fn with_engine(test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
         |_| {},
         async |worker, clock| {
             keyward_leases::install(&worker.app, &[&BACKEND]);
-            root(worker, "POST", "sys/mounts/db", json!({ "type": "accounts" })).await;
+            root(worker, "POST", "sys/mounts/db", json!({ "type": "kv" })).await;
+            let mut mount = Mount::clone(worker.tables().unwrap().mounts.get("db/").unwrap());
+            mount.kind = ENGINE.kind.into();
+            write(worker, |draft| mounts::put(draft, &mount)).await;
             let policy = r#"path "db/creds/*" { capabilities = ["read"] }
                             path "auth/token/create" { capabilities = ["update"] }"#;
             root(worker, "PUT", "sys/policies/acl/app", json!({ "policy": policy })).await;
