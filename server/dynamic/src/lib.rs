@@ -1,1 +1,35 @@
 //! Vault's database secrets engine: connections, roles, static roles and their credentials.
+//!
+//! [`connection`] and [`role`] are the stored settings, [`pool`] opens a connection, [`issue`] creates an account, and
+//! [`lease`] renews and revokes it.
+
+pub mod connection;
+pub mod endpoints;
+pub mod issue;
+pub mod lease;
+pub mod params;
+pub mod password;
+pub mod pool;
+pub mod role;
+mod rotate_root;
+pub mod rows;
+mod username;
+
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::login::is_valid_name;
+use keyward_core::runtime::job::Job;
+
+/// The engine's type in the mount table.
+pub const KIND: &str = "database";
+
+/// The database secrets engine.
+pub static ENGINE: Engine = Engine {
+    kind: KIND,
+    endpoints: &[endpoints::ENDPOINTS],
+    excludes_path: Some(|path, _| path.split_once('/').is_some_and(|(_, name)| !is_valid_name(name))),
+    min_format: rows::FORMAT,
+    ..Engine::SECRETS
+};
+
+/// Background jobs of this crate.
+pub const JOBS: &[Job] = &[connection::delete::JOB];

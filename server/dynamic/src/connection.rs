@@ -1,0 +1,166 @@
+//! The record of a connection: `config/<name>`.
+
+pub(crate) mod delete;
+pub(crate) mod manage;
+mod settings;
+mod update;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::runtime::worker::Worker;
+use keyward_database::{Kind, mask_password};
+use keyward_model::{Id, Secret, Timestamp};
+use keyward_peers::secret_text;
+use keyward_state::Draft;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+pub use self::update::FIELDS;
+use crate::rows::{self, Row};
+
+/// The names of Vault's plugins that this engine replaces.
+pub const PLUGINS: [&str; 5] = [
+    "mysql-aurora-database-plugin",
+    "mysql-database-plugin",
+    "mysql-legacy-database-plugin",
+    "mysql-rds-database-plugin",
+    "postgresql-database-plugin",
+];
+
+const URL: &str = "connection_url";
+const PASSWORD: &str = "password";
+
+/// A connection to a database. Fields are named after Vault's parameters.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Connection {
+    /// One of [`PLUGINS`].
+    pub plugin_name: String,
+    /// The password policy of roles that name none; empty for none.
+    pub password_policy: String,
+    /// The default of a static role's `skip_import_rotation`.
+    pub skip_static_role_import_rotation: bool,
+    /// It was deleted, and is kept only for the leases and static roles that it still has.
+    pub is_deleted: bool,
+    plugin_version: String,
+    allowed_roles: Vec<String>,
+    pub(crate) root_rotation_statements: Vec<String>,
+    pub(crate) verify_connection: bool,
+    disable_automated_rotation: bool,
+    /// The plugin's parameters as they were given, except for those in `secrets`.
+    details: Map<String, Value>,
+    secrets: BTreeMap<String, Stored>,
+    /// Other passwords that the admin may have, oldest first.
+    pub(crate) candidates: Vec<Candidate>,
+}
+
+/// A password that `rotate-root` sent, or was about to send, and that no login has confirmed.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Candidate {
+    #[serde(with = "secret_text")]
+    pub(crate) password: Secret<String>,
+    pub(crate) stored: Timestamp,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored(#[serde(with = "secret_text")] Secret<String>);
+
+impl Row for Connection {
+    const FOLDER: &'static str = "config";
+}
+
+impl Connection {
+    /// Returns a connection that is not deleted, from the applied state.
+    ///
+    /// # Errors
+    /// The server is sealed, or the row cannot be read.
+    pub fn find(worker: &Worker, mount: Id, name: &str) -> Result<Option<Arc<Parsed<Self>>>, Refusal> {
+        Ok(rows::find::<Self>(worker, mount, name)?.filter(|connection| !connection.is_deleted))
+    }
+
+    /// Returns a connection that is not deleted, as the draft sees it.
+    ///
+    /// # Errors
+    /// There is none, or the row cannot be read.
+    pub fn require(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Self, Refusal> {
+        rows::get::<Self>(draft, mount, name)?.filter(|found| !found.is_deleted).ok_or_else(|| Self::missing(name))
+    }
+
+    /// Vault's error for a connection that does not exist.
+    pub fn missing(name: &str) -> Refusal {
+        Refusal::MalformedAs500(format!("failed to find entry for connection with name: {name:?}").into())
+    }
+
+    /// The protocol of its database.
+    pub fn kind(&self) -> Kind {
+        Kind::from_plugin(&self.plugin_name).unwrap_or(Kind::Postgres)
+    }
+
+    /// Checks that `allowed_roles` has a role. In its patterns, `*` is any text.
+    ///
+    /// # Errors
+    /// Vault's error if it has not.
+    pub fn check_allows(&self, role: &str) -> Result<(), Refusal> {
+        if self.allowed_roles.iter().any(|pattern| matches(pattern, role)) {
+            return Ok(());
+        }
+        Err(Refusal::MalformedAs500(format!("{role:?} is not an allowed role").into()))
+    }
+
+    /// The admin's password; empty if there is none, or the URL has it.
+    pub(crate) fn password(&self) -> &str {
+        self.secret(PASSWORD)
+    }
+
+    pub(crate) fn set_password(&mut self, password: &str) {
+        self.secrets.insert(PASSWORD.to_owned(), Stored(Secret::new(password.to_owned())));
+    }
+
+    /// Whether `connection_url` has a password in place of `{{password}}`.
+    pub(crate) fn has_password_in_url(&self) -> bool {
+        mask_password(self.kind(), self.secret(URL)) != self.secret(URL)
+    }
+
+    /// The data of a read. It has no password and no key.
+    fn to_response(&self) -> Value {
+        let mut details = self.details.clone();
+        details.insert(URL.to_owned(), mask_password(self.kind(), self.secret(URL)).into());
+        json!({
+            "allowed_roles": self.allowed_roles,
+            "connection_details": details,
+            "disable_automated_rotation": self.disable_automated_rotation,
+            "password_policy": self.password_policy,
+            "plugin_name": self.plugin_name,
+            "plugin_version": self.plugin_version,
+            "root_credentials_rotate_statements": self.root_rotation_statements,
+            "rotation_period": 0,
+            "rotation_policy": "",
+            "rotation_schedule": "",
+            "rotation_window": 0,
+            "skip_static_role_import_rotation": self.skip_static_role_import_rotation,
+            "verify_connection": self.verify_connection,
+        })
+    }
+
+    fn secret(&self, name: &str) -> &str {
+        self.secrets.get(name).map_or("", |stored| stored.0.expose())
+    }
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection").field("plugin_name", &self.plugin_name).finish_non_exhaustive()
+    }
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let between = name.strip_prefix(start).and_then(|name| name.strip_suffix(end));
+    between.and_then(|name| middle.split('*').try_fold(name, |name, part| Some(name.split_once(part)?.1))).is_some()
+}
+
+#[cfg(test)]
+mod tests;

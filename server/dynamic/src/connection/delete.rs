@@ -1,0 +1,82 @@
+//! Deletes connections.
+//!
+//! A connection that has leases or static roles is only hidden, and removed after the last of them. A refusal would
+//! stop `terraform destroy`, which deletes the connection before the mount whose removal revokes the leases.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::job::{Job, RunsOn, repeat};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::background_audit_context;
+use keyward_leases::Scope;
+use keyward_model::Id;
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use serde::Deserialize;
+
+use super::Connection;
+use crate::{KIND, rows};
+
+const NAME: &str = "deleted database connections";
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// Removes deleted connections that are no longer needed.
+pub(crate) const JOB: Job = Job {
+    name: NAME,
+    run: |worker, stop| Box::pin(repeat(worker, stop, NAME, (RunsOn::Leader, INTERVAL), remove_unused)),
+};
+
+/// The part of a static role's row that names its connection.
+#[derive(Deserialize)]
+struct StaticRole {
+    db_name: String,
+}
+
+pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    let decide = |draft: &mut Draft<'_>| {
+        let Some(connection) = rows::get::<Connection>(draft, mount, name)? else { return Ok(Vec::new()) };
+        let (leases, static_roles) = dependents(draft, mount, name)?;
+        if (leases, static_roles) == (0, 0) {
+            return rows::remove::<Connection>(draft, mount, name).map(|()| Vec::new());
+        }
+        rows::put(draft, mount, name, &Connection { is_deleted: true, ..connection })?;
+        Ok(vec![format!(
+            "the connection is deleted, but stays in use for its unrevoked leases ({leases}) and static roles \
+             ({static_roles}) until they are gone"
+        )])
+    };
+    context.write_with_response(decide, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
+}
+
+async fn remove_unused(worker: &Worker) -> Result<(), Refusal> {
+    let tables = worker.tables()?;
+    for mount in tables.mounts.iter().filter(|mount| mount.kind == KIND).map(|mount| mount.id) {
+        for name in rows::names::<Connection>(worker, mount)? {
+            if Connection::find(worker, mount, &name)?.is_some() {
+                continue;
+            }
+            let decide = |draft: &mut Draft<'_>| {
+                let is_deleted = rows::get::<Connection>(draft, mount, &name)?.is_some_and(|found| found.is_deleted);
+                if is_deleted && dependents(draft, mount, &name)? == (0, 0) {
+                    rows::remove::<Connection>(draft, mount, &name)?;
+                }
+                Ok(())
+            };
+            let mut audit = background_audit_context(worker);
+            audit.object = Some("database connection");
+            worker.write(&RefCell::new(audit), decide).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Counts the unrevoked leases and the static roles of a connection.
+fn dependents(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(u64, usize), Refusal> {
+    let static_roles = rows::all::<StaticRole>(draft, mount, rows::STATIC_ROLES)?;
+    let static_roles = static_roles.iter().filter(|role| role.db_name == name).count();
+    Ok((keyward_leases::count(draft, mount, Scope::System(name))?, static_roles))
+}

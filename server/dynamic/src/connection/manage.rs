@@ -1,0 +1,102 @@
+//! Reads, lists, writes and resets connections.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
+use keyward_core::runtime::pause;
+use keyward_leases::Scope;
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use super::update::invalid;
+use super::{Connection, FIELDS};
+use crate::{pool, rows};
+
+/// Vault's warning.
+const PASSWORD_IN_URL: &str = "Password found in connection_url, use a templated url to enable root rotation and \
+                               prevent read access to password information.";
+
+pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&listing::FIELDS)?;
+    let response = listing::response(context, names(context, |_| true)?)?;
+    Ok(context.with_parameter_warnings(response, &listing::FIELDS))
+}
+
+pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let connection = Connection::find(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&connection.to_response()), &FIELDS))
+}
+
+pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&FIELDS)?;
+    let (worker, mount) = (context.worker, context.mount()?.id);
+    let (proposed, _) = context.write_step(|draft| merge(context, draft, name)).await?;
+    let mut privileges = Vec::new();
+    if proposed.verify_connection {
+        pause::ensure_resumed(worker)?;
+        let unverified = |error: keyward_database::Error| invalid(format!("error verifying connection: {error}"));
+        privileges = pool::log_in(worker, &proposed).await.map_err(unverified)?.server.warnings;
+    }
+    // Merged again, since a rotation may have changed the password during the login.
+    let decide = |draft: &mut Draft<'_>| {
+        let (connection, warnings) = merge(context, draft, name)?;
+        rows::put(draft, mount, name, &connection).map(|()| [warnings, privileges.clone()].concat())
+    };
+    context.write_with_response(decide, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
+}
+
+/// Closes the connection's pool, and logs in again if it is to be verified.
+pub(crate) async fn reset(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (worker, mount) = (context.worker, context.mount()?.id);
+    let connection = Connection::find(worker, mount, name)?.ok_or_else(|| Connection::missing(name))?;
+    pool::close(worker, mount, name)?;
+    if connection.verify_connection {
+        pool::open(worker, mount, name).await?.database.verify().await.map_err(pool::refusal)?;
+    }
+    Ok(ApiResponse::no_content())
+}
+
+/// Closes the pools of all connections of a plugin.
+pub(crate) fn reload(context: &Context<'_>, plugin: &str) -> Result<ApiResponse, Refusal> {
+    let (mount, names) = (context.mount()?.id, names(context, |connection| connection.plugin_name == plugin)?);
+    names.iter().try_for_each(|name| pool::close(context.worker, mount, name))?;
+    Ok(ApiResponse::data(&json!({ "connections": names, "count": names.len() })))
+}
+
+/// Returns the connection as the request would leave it, and warnings.
+fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Connection, Vec<String>), Refusal> {
+    let (mount, strict) = (context.mount()?.id, context.worker.app.config.enforcement.strict);
+    let (mut connection, deleted) = match rows::get::<Connection>(draft, mount, name)? {
+        Some(connection) if !connection.is_deleted => (connection, None),
+        deleted => (Connection::new(), deleted),
+    };
+    let has_moved = connection.update(context.params, strict, draft.entropy())?;
+    let leases = keyward_leases::count(draft, mount, Scope::System(name))?;
+    // The new database would report the accounts as absent, and so they would stay in the old one.
+    let is_elsewhere = |old: &Connection| !old.addresses().iter().any(|old| connection.addresses().contains(old));
+    if leases > 0 && deleted.as_ref().is_some_and(is_elsewhere) {
+        return Err(Refusal::malformed(format!(
+            "the deleted connection {name:?} has another address and unrevoked accounts ({leases}): \
+             revoke their leases first, or choose another name"
+        )));
+    }
+    let mut warnings = Vec::new();
+    if connection.has_password_in_url() {
+        warnings.push(PASSWORD_IN_URL.to_owned());
+    }
+    if has_moved && leases > 0 {
+        warnings.push(format!("the unrevoked accounts of this connection ({leases}) will be revoked at the new address"));
+    }
+    Ok((connection, warnings))
+}
+
+fn names(context: &Context<'_>, is_wanted: impl Fn(&Connection) -> bool) -> Result<Vec<String>, Refusal> {
+    let (mount, mut names) = (context.mount()?.id, Vec::new());
+    for name in rows::names::<Connection>(context.worker, mount)? {
+        if Connection::find(context.worker, mount, &name)?.is_some_and(|connection| is_wanted(&connection)) {
+            names.push(name);
+        }
+    }
+    Ok(names)
+}

@@ -1,0 +1,80 @@
+use keyward_model::SeededEntropy;
+use keyward_wire::fields::{Check, Params};
+use keyward_wire::json::{Limits, Object};
+
+use super::*;
+
+const ADMIN_PASSWORD: &str = "admin-Pw7";
+
+fn update(connection: &mut Connection, body: &Value) -> Result<bool, Refusal> {
+    let body = body.to_string();
+    let params = Params::from_body(Object::parse(body.as_bytes(), &Limits::DEFAULT).unwrap(), Check::Handler);
+    connection.update(&params, false, &SeededEntropy::new(1))
+}
+
+fn url(rest: &str) -> String {
+    ["postgresql://{{username}}:{{password}}@", rest].concat()
+}
+
+fn stored() -> Connection {
+    let mut connection = Connection::new();
+    let body = json!({
+        "plugin_name": "postgresql-database-plugin", "connection_url": url("one.invalid,two.invalid/app"),
+        "username": "admin", "password": ADMIN_PASSWORD,
+    });
+    assert_eq!(update(&mut connection, &body), Ok(false));
+    connection.candidates.push(Candidate { password: Secret::new("next".into()), stored: Timestamp::default() });
+    connection
+}
+
+#[test]
+fn stored_passwords_stay_with_their_addresses() {
+    for same in ["two.invalid/other?connect_timeout=3", "two.invalid:5432,one.invalid/app"] {
+        let mut connection = stored();
+        assert_eq!(update(&mut connection, &json!({ "connection_url": url(same) })), Ok(false), "{same}");
+        assert_eq!((connection.password(), connection.candidates.len()), (ADMIN_PASSWORD, 1));
+    }
+    for mut body in [
+        json!({ "connection_url": url("three.invalid/app") }),
+        json!({ "connection_url": url("one.invalid:5433/app"), "verify_connection": false }),
+        json!({ "Connection_URL": url("one.invalid,three.invalid/app") }),
+        json!({ "connection_url": url("one.invalid/app?host=three.invalid") }),
+        json!({ "connection_url": "host=three.invalid user={{username}} password={{password}}" }),
+        json!({ "connection_url": "{{username}}:{{password}}@tcp(one.invalid:5432)/", "plugin_name": PLUGINS[1] }),
+    ] {
+        let refusal = update(&mut stored(), &body).unwrap_err().to_string();
+        assert!(refusal.contains("give `password` again"), "{body}: {refusal}");
+        let mut connection = stored();
+        body["password"] = "other".into();
+        assert_eq!(update(&mut connection, &body), Ok(true));
+        assert_eq!((connection.password(), connection.candidates.len()), ("other", 0));
+    }
+    let mut connection = stored();
+    update(&mut connection, &json!({ "connection_url": "postgresql://admin:own@three.invalid/app" })).unwrap();
+    assert_eq!((connection.password(), connection.candidates.len()), ("", 0));
+}
+
+#[test]
+fn a_read_shows_no_password() {
+    for body in [
+        json!({ "Password": ADMIN_PASSWORD, "service_account_json": ADMIN_PASSWORD }),
+        json!({ "connection_url": format!("postgresql://admin:{ADMIN_PASSWORD}@one.invalid/app") }),
+        json!({ "connection_url": format!("postgresql://one.invalid/app?password={ADMIN_PASSWORD}") }),
+        json!({ "connection_url": format!("host=one.invalid password='{ADMIN_PASSWORD}'") }),
+        json!({ "connection_url": format!("admin:{ADMIN_PASSWORD}@tcp(one.invalid)/"), "plugin_name": PLUGINS[1] }),
+    ] {
+        let mut connection = stored();
+        update(&mut connection, &body).unwrap();
+        let shown = format!("{} {connection:?}", connection.to_response());
+        assert!(!shown.contains(ADMIN_PASSWORD) && !shown.contains("next"), "{shown}");
+    }
+}
+
+#[test]
+fn allowed_roles_are_patterns() {
+    for (pattern, is_match) in
+        [("*", true), ("app-ro", true), ("app*", true), ("*-ro", true), ("a*p*o", true), ("app", false), ("app-r*ro", false), ("", false)]
+    {
+        assert_eq!(matches(pattern, "app-ro"), is_match, "{pattern}");
+    }
+}

@@ -1,0 +1,130 @@
+//! Merges the parameters of a write into a connection.
+
+use keyward_core::error::Refusal;
+use keyward_database::Kind;
+use keyward_model::{Entropy, Secret, Timestamp};
+use keyward_node::build::PLUGIN_VERSION;
+use keyward_wire::fields::{Field, Params};
+
+use super::{Connection, PASSWORD, PLUGINS, Stored, URL};
+use crate::params::{self, set};
+use crate::username::{self, Fields};
+
+/// The parameters of the engine. All others belong to the plugin.
+pub const FIELDS: [Field; 13] = [
+    Field::captured("name"),
+    Field::texts("allowed_roles"),
+    Field::bool("disable_automated_rotation"),
+    Field::text("password_policy"),
+    Field::text("plugin_name"),
+    Field::text("plugin_version"),
+    Field::texts("root_rotation_statements"),
+    Field::duration("rotation_period"),
+    Field::text("rotation_policy"),
+    Field::text("rotation_schedule"),
+    Field::duration("rotation_window"),
+    Field::bool("skip_static_role_import_rotation"),
+    Field::bool("verify_connection"),
+];
+
+/// The parameters of a plugin that may hold a password or a key.
+const SECRETS: [&str; 5] = [URL, PASSWORD, "private_key", "service_account_json", "tls_certificate_key"];
+
+impl Connection {
+    /// Returns a connection with the defaults of a first write.
+    pub fn new() -> Self {
+        Self { verify_connection: true, ..Self::default() }
+    }
+
+    /// Applies the parameters of a write, and checks the result without connecting. `strict` is the node's setting.
+    /// Returns whether the connection had an address, and now has one that it did not have.
+    ///
+    /// # Errors
+    /// A parameter is invalid, or the stored password would go to another address.
+    pub fn update(&mut self, params: &Params<'_>, strict: bool, entropy: &dyn Entropy) -> Result<bool, Refusal> {
+        let (is_new, before) = (self.plugin_name.is_empty(), self.addresses());
+        self.update_engine_fields(params)?;
+        let mut has_password = false;
+        for name in params.names().iter().filter(|name| FIELDS.iter().all(|field| field.name() != *name)) {
+            // Vault's plugins ignore the case of these names.
+            match SECRETS.into_iter().find(|secret| secret.eq_ignore_ascii_case(name.trim())) {
+                Some(secret) => {
+                    let value = Secret::new(params.string(name)?.unwrap_or_default().into_owned());
+                    self.secrets.insert(secret.to_owned(), Stored(value));
+                    has_password |= secret == PASSWORD;
+                }
+                None => drop(self.details.insert(name.to_string(), params::value(params, name))),
+            }
+        }
+        self.client(self.password(), strict).map_err(invalid)?;
+        let fields = Fields { display_name: "token", role: "role", now: Timestamp::default() };
+        let example = username::generate(self.username_template(), fields, self.kind().name_max(), entropy);
+        example
+            .and_then(|name| self.kind().check_new_name(&name.text).map_err(|error| error.message))
+            .map_err(|why| invalid(format!("invalid username template: {why}")))?;
+
+        let has_moved = !is_new && !self.addresses().iter().all(|address| before.contains(address));
+        if has_moved {
+            self.forget_passwords(has_password)?;
+        }
+        Ok(has_moved)
+    }
+
+    fn update_engine_fields(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
+        let text = |name: &str| params.string(name).map(|text| text.map(|text| text.trim().to_owned()));
+        set(&mut self.plugin_name, text("plugin_name")?);
+        set(&mut self.plugin_version, text("plugin_version")?);
+        set(&mut self.password_policy, text("password_policy")?);
+        set(&mut self.allowed_roles, params.strings("allowed_roles")?);
+        set(&mut self.root_rotation_statements, params::statements(params, "root_rotation_statements")?);
+        set(&mut self.verify_connection, params.bool("verify_connection")?);
+        set(&mut self.disable_automated_rotation, params.bool("disable_automated_rotation")?);
+        set(&mut self.skip_static_role_import_rotation, params.bool("skip_static_role_import_rotation")?);
+        let (name, version) = (&self.plugin_name, &self.plugin_version);
+        if name.is_empty() {
+            return Err(Refusal::malformed("empty plugin name"));
+        }
+        if Kind::from_plugin(name).is_none() {
+            let known = PLUGINS.join(", ");
+            return Err(invalid(format!("plugin not found in the catalog: {name}: Keyward has only {known}")));
+        }
+        if !version.is_empty() && version != PLUGIN_VERSION && !version.contains("+builtin") {
+            return Err(invalid(format!("plugin not found in the catalog: {name}, version={version}")));
+        }
+        let is_set = |name: &str| Ok::<_, Refusal>(text(name)?.is_some_and(|text| !text.is_empty()));
+        if params.duration("rotation_period")? > Some(0) || is_set("rotation_schedule")? || is_set("rotation_policy")? {
+            return Err(Refusal::malformed(
+                "error registering rotation job: the admin's password is not rotated on a schedule; call rotate-root",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Keeps stored passwords from a new address. Otherwise the right to edit a connection would be the right to read
+    /// its password.
+    fn forget_passwords(&mut self, has_new_password: bool) -> Result<(), Refusal> {
+        if !has_new_password {
+            if !self.password().is_empty() && !self.has_password_in_url() {
+                return Err(Refusal::malformed(
+                    "connection_url names another host or port, to which the stored password is not sent: \
+                     give `password` again",
+                ));
+            }
+            self.secrets.remove(PASSWORD);
+        }
+        self.candidates.clear();
+        Ok(())
+    }
+
+    /// The protocol, host and port of each server that gets the password; none if the settings are invalid.
+    pub(crate) fn addresses(&self) -> Vec<(Kind, String)> {
+        let addresses = keyward_database::addresses(self.kind(), self.secret(URL)).unwrap_or_default();
+        addresses.into_iter().map(|address| (self.kind(), address)).collect()
+    }
+}
+
+/// Vault's error for a connection that its plugin refuses.
+#[expect(clippy::needless_pass_by_value, reason = "used as a function in map_err")]
+pub(super) fn invalid(why: String) -> Refusal {
+    Refusal::malformed(format!("error creating database object: {why}"))
+}

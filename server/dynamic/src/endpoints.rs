@@ -1,0 +1,102 @@
+//! The endpoints of connections, roles and dynamic credentials.
+
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+
+use crate::connection::{self, Connection};
+use crate::role::{self, Role};
+use crate::{KIND, issue, rotate_root, rows};
+
+const CONNECTION: &str = "database connection";
+const ROLE: &str = "database role";
+
+/// An endpoint that reads an `object` of the engine.
+pub const fn reads(object: &'static str) -> Endpoint {
+    Endpoint { audit: AuditSpec { engine: KIND, ..AuditSpec::system(object) }, ..Endpoint::READ }
+}
+
+/// An endpoint that changes an `object` of the engine.
+pub const fn writes(object: &'static str) -> Endpoint {
+    Endpoint { audit: AuditSpec { engine: KIND, ..AuditSpec::config(object) }, ..Endpoint::WRITE }
+}
+
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "database.creds",
+        pattern: "creds/*",
+        verbs: &[Operation::Read],
+        audit: AuditSpec::secret(EventKind::LeaseIssued, "issue_lease", KIND),
+        handler: Handler::Async(|context, role| Box::pin(issue::creds(context, role))),
+        ..Endpoint::WRITE
+    },
+    Endpoint { name: "database.config", pattern: "config", verbs: &[], ..reads(CONNECTION) },
+    Endpoint {
+        name: "database.config.list",
+        pattern: "config/",
+        verbs: &[Operation::List],
+        handler: Handler::Sync(connection::manage::list),
+        ..reads(CONNECTION)
+    },
+    Endpoint {
+        name: "database.config.read",
+        pattern: "config/*",
+        handler: Handler::Sync(connection::manage::read),
+        ..reads(CONNECTION)
+    },
+    Endpoint {
+        name: "database.config.write",
+        pattern: "config/*",
+        existence_check: Some(|worker, _, mount, name| Ok(Connection::find(worker, mount.id, name)?.is_some())),
+        handler: Handler::Async(|context, name| Box::pin(connection::manage::write(context, name))),
+        ..writes(CONNECTION)
+    },
+    Endpoint {
+        name: "database.config.delete",
+        pattern: "config/*",
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, name| Box::pin(connection::delete::delete(context, name))),
+        ..writes(CONNECTION)
+    },
+    Endpoint {
+        name: "database.reset",
+        pattern: "reset/*",
+        handler: Handler::Async(|context, name| Box::pin(connection::manage::reset(context, name))),
+        ..writes(CONNECTION)
+    },
+    Endpoint {
+        name: "database.reload",
+        pattern: "reload/*",
+        handler: Handler::Sync(connection::manage::reload),
+        ..writes(CONNECTION)
+    },
+    Endpoint {
+        name: "database.rotate-root",
+        pattern: "rotate-root/*",
+        handler: Handler::Async(|context, name| Box::pin(rotate_root::rotate(context, name))),
+        ..writes(rotate_root::OBJECT)
+    },
+    Endpoint { name: "database.roles", pattern: "roles", verbs: &[], ..reads(ROLE) },
+    Endpoint {
+        name: "database.roles.list",
+        pattern: "roles/",
+        verbs: &[Operation::List],
+        handler: Handler::Sync(rows::list::<Role>),
+        ..reads(ROLE)
+    },
+    Endpoint { name: "database.role.read", pattern: "roles/*", handler: Handler::Sync(role::read), ..reads(ROLE) },
+    Endpoint {
+        name: "database.role.write",
+        pattern: "roles/*",
+        existence_check: Some(|worker, _, mount, name| Ok(rows::find::<Role>(worker, mount.id, name)?.is_some())),
+        handler: Handler::Async(|context, name| Box::pin(role::write(context, name))),
+        ..writes(ROLE)
+    },
+    Endpoint {
+        name: "database.role.delete",
+        pattern: "roles/*",
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, name| Box::pin(role::delete(context, name))),
+        ..writes(ROLE)
+    },
+];

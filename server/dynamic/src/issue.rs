@@ -1,0 +1,183 @@
+//! Creates dynamic accounts.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::is_valid_name;
+use keyward_core::tables::mounts::Mount;
+use keyward_database::{CALL_MAX, Database, ErrorKind, NewAccount, OUTCOME_MAX};
+use keyward_leases::{Created, NewLease, Pending, Scope, Terms};
+use keyward_model::Secret;
+use keyward_state::Draft;
+use keyward_wire::fields::Field;
+use keyward_wire::go_json;
+use keyward_wire::response::ApiResponse;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::connection::Connection;
+use crate::lease::{Account, BACKEND, EXPIRATION_MARGIN_S};
+use crate::role::Role;
+use crate::username::{self, Fields};
+use crate::{password, pool, rows};
+
+/// The TTL of the account of a trial, in seconds.
+const TRIAL_TTL_S: i64 = 60;
+
+/// A new account with its active lease.
+#[derive(Debug)]
+pub struct Issued {
+    /// The name of the account.
+    pub username: String,
+    /// Its password, which is stored nowhere.
+    pub password: Secret<String>,
+    /// The lease.
+    pub terms: Terms,
+}
+
+/// An account that exists, and whose lease is pending.
+struct Made {
+    database: Database,
+    username: String,
+    password: Secret<String>,
+    pending: Pending,
+}
+
+/// Creates an account of a role for the caller, who must be authorized for it. `ttl_s` is 0 for the role's default.
+/// The request's audit record is written with the lease.
+///
+/// # Errors
+/// [`unknown_role`]; the connection is missing or does not allow the role; the role has its most accounts; the cluster
+/// is paused; the database or a write fails. No account is left behind.
+pub async fn issue(context: &Context<'_>, mount: &Mount, name: &str, ttl_s: i64) -> Result<Issued, Refusal> {
+    let role = if is_valid_name(name) { rows::find::<Role>(context.worker, mount.id, name)? } else { None };
+    let role = role.ok_or_else(|| unknown_role(name))?;
+    let check = |draft: &mut Draft<'_>| {
+        let max = role.accounts_max();
+        if keyward_leases::count(draft, mount.id, Scope::Role(name))? >= max {
+            let text = format!("role {name:?} has {max} unrevoked accounts: revoke leases, or raise its max_accounts");
+            return Err(Refusal::Unavailable(text.into()));
+        }
+        Ok(())
+    };
+    let made = create(context, mount, (name, &role), ttl_s, &role.revocation_statements, check).await?;
+    let terms = keyward_leases::activate(context, made.pending).await?;
+    Ok(Issued { username: made.username, password: made.password, terms })
+}
+
+/// Vault's error for a role that does not exist.
+pub fn unknown_role(name: &str) -> Refusal {
+    Refusal::malformed(format!("unknown role: {name}"))
+}
+
+/// The handler of `creds/<role>`.
+pub(crate) async fn creds(context: &Context<'_>, role: &str) -> Result<ApiResponse, Refusal> {
+    #[derive(Serialize)]
+    struct Data<'a> {
+        password: &'a str,
+        username: &'a str,
+    }
+    let Issued { username, password, terms } = issue(context, context.mount()?, role, 0).await?;
+    let data = go_json::ordered_to_vec(&Data { password: password.expose(), username: &username }, 256);
+    Ok(terms.add_to(context.with_parameter_warnings(ApiResponse::json(data), &[Field::captured("name")])))
+}
+
+/// Creates and revokes an account of a role that is not stored yet. Returns a warning if it could not log in, which
+/// may be right: an account can be limited to other addresses.
+pub(crate) async fn try_role(
+    context: &Context<'_>,
+    mount: &Mount,
+    name: &str,
+    role: &Role,
+) -> Result<Option<String>, Refusal> {
+    let failed = |step: &str, refusal: Refusal| match refusal {
+        Refusal::MalformedAs500(why) => Refusal::malformed(format!("the role was not saved: a trial {step} failed: {why}")),
+        other => other,
+    };
+    // The lease gets none of the role's revocation statements, since they are on trial.
+    let made = create(context, mount, (name, role), TRIAL_TTL_S, &[], |_| Ok(())).await;
+    let Made { database, username, password, pending } = made.map_err(|refusal| failed("creation", refusal))?;
+    let login = database.login(&username, &password).await;
+    let revoked = database.revoke(&username, &role.revocation_statements).await;
+    let is_gone = match role.revocation_statements[..] {
+        [] => revoked.is_ok(),
+        _ => database.revoke(&username, &[]).await.is_ok(),
+    };
+    keyward_leases::abandon(context, pending, if is_gone { Created::No } else { Created::Yes }).await;
+    revoked.map_err(|error| failed("revocation", pool::refusal(error)))?;
+    Ok(login.err().map(|error| format!("a trial account of this role could not log in from this server: {error}")))
+}
+
+/// Commits a pending lease, in whose command `check` runs, and then creates its account.
+async fn create(
+    context: &Context<'_>,
+    mount: &Mount,
+    (name, role): (&str, &Role),
+    ttl_s: i64,
+    revocation_statements: &[String],
+    check: impl Fn(&mut Draft<'_>) -> Result<(), Refusal>,
+) -> Result<Made, Refusal> {
+    let (worker, system) = (context.worker, &*role.db_name);
+    Connection::find(worker, mount.id, system)?.ok_or_else(|| Connection::missing(system))?.check_allows(name)?;
+    let pool::Connected { config, database, .. } = pool::open(worker, mount.id, system).await?;
+    let username = new_name(context, &config, &database, name).await?;
+    let policy = if role.password_policy.is_empty() { &config.password_policy } else { &role.password_policy };
+    let password = password::generate(worker, policy)?;
+    let account = Account { username, revocation_statements: revocation_statements.to_vec() };
+    let lease = NewLease {
+        backend: &BACKEND,
+        mount,
+        path: &format!("creds/{name}"),
+        system,
+        role: name,
+        limits: role.limits(mount),
+        ttl_s,
+        renewable: true,
+        // The call starts only after the commit, which gets the time of one more call.
+        timeout: OUTCOME_MAX + CALL_MAX,
+        data: json!(account),
+    };
+    let check = |draft: &mut Draft<'_>| {
+        // A rotation of the admin's password is no reason to fail.
+        if config.is_deleted || config.confirm(draft).is_err() {
+            let current = Connection::require(draft, mount.id, system)?;
+            current.check_allows(name)?;
+            if current.addresses() != config.addresses() {
+                return Err(Refusal::Unavailable("the connection changed during this request; try again".into()));
+            }
+        }
+        check(draft)
+    };
+    let pending = keyward_leases::begin(context, lease, check).await?;
+    let expiration = Some(pending.lease().expires.plus_seconds(EXPIRATION_MARGIN_S));
+    let new = NewAccount { name: &account.username, password: &password, expiration, creation: role.creation() };
+    if let Err(error) = database.create(&new).await {
+        let created = if error.is_definite() { Created::No } else { Created::Unknown };
+        keyward_leases::abandon(context, pending, created).await;
+        return Err(pool::refusal(error));
+    }
+    Ok(Made { database, username: account.username, password, pending })
+}
+
+/// Returns a name that no account has. The pending lease of a taken name could revoke somebody else's account.
+async fn new_name(
+    context: &Context<'_>,
+    config: &Connection,
+    database: &Database,
+    role: &str,
+) -> Result<String, Refusal> {
+    let barrier = &context.worker.app.barrier;
+    let failed = |why: &str| Refusal::MalformedAs500(format!("failed to generate a username: {why}").into());
+    let fields = Fields { display_name: &context.session()?.token.display_name, role, now: barrier.now() };
+    let name = username::generate(config.username_template(), fields, config.kind().name_max(), barrier.entropy());
+    let name = name.map_err(|why| failed(&why))?;
+    config.kind().check_new_name(&name.text).map_err(|error| failed(&error.message))?;
+    if !name.is_unique {
+        match database.exists(&name.text).await {
+            Ok(true) => return Err(failed("the account exists already; add `random 8` to username_template")),
+            Err(error) if error.kind != ErrorKind::Rejected => return Err(pool::refusal(error)),
+            // The admin may be unable to list accounts. The creation then reports a taken name.
+            Ok(false) | Err(_) => {}
+        }
+    }
+    Ok(name.text)
+}

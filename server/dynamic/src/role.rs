@@ -1,0 +1,177 @@
+//! Roles for dynamic accounts: `roles/<name>`.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::mounts::Mount;
+use keyward_database::{Creation, STATEMENTS_BYTES_MAX};
+use keyward_leases::Limits;
+use keyward_model::Id;
+use keyward_state::Draft;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::issue;
+use crate::params::{self, set};
+use crate::rows::{self, Row};
+
+/// The most unrevoked accounts of a role that sets no `max_accounts`.
+pub const ACCOUNTS_DEFAULT: u64 = 100_000;
+/// The most bytes of `revocation_statements`, which every lease has a copy of.
+const REVOCATION_BYTES_MAX: usize = 16 * 1024;
+
+/// The parameters of a write.
+pub const FIELDS: [Field; 13] = [
+    Field::captured("name"),
+    Field::texts("creation_statements"),
+    Field::pairs("credential_config"),
+    Field::text("credential_type"),
+    Field::text("db_name"),
+    Field::duration("default_ttl"),
+    Field::int("max_accounts"),
+    Field::duration("max_ttl"),
+    Field::text("member_of"),
+    Field::texts("renew_statements"),
+    Field::texts("revocation_statements"),
+    Field::texts("rollback_statements"),
+    Field::bool("verify"),
+];
+
+/// A role. Fields are named after its parameters; zero and empty mean unset.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Role {
+    /// The name of its connection.
+    pub db_name: String,
+    default_ttl: i64,
+    max_ttl: i64,
+    creation_statements: Vec<String>,
+    pub(crate) revocation_statements: Vec<String>,
+    /// Only stored and reported, as with Vault's plugins for these databases.
+    rollback_statements: Vec<String>,
+    pub(crate) renew_statements: Vec<String>,
+    pub(crate) password_policy: String,
+    member_of: String,
+    max_accounts: u64,
+}
+
+impl Row for Role {
+    const FOLDER: &'static str = "roles";
+}
+
+impl Role {
+    /// Applies the parameters of a write.
+    ///
+    /// # Errors
+    /// A parameter is invalid, or contradicts another.
+    pub fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
+        let text = |name: &str| params.string(name).map(|text| text.map(|text| text.trim().to_owned()));
+        set(&mut self.db_name, text("db_name")?);
+        if self.db_name.is_empty() {
+            return Err(Refusal::malformed("database name is required"));
+        }
+        set(&mut self.password_policy, params::password_policy(params)?);
+        set(&mut self.default_ttl, params.duration("default_ttl")?);
+        set(&mut self.max_ttl, params.duration("max_ttl")?);
+        set(&mut self.member_of, text("member_of")?);
+        let max_accounts = params.int("max_accounts")?.map(u64::try_from).transpose();
+        set(&mut self.max_accounts, max_accounts.map_err(|_| Refusal::malformed("max_accounts cannot be negative"))?);
+        for (name, statements, bytes_max) in [
+            ("creation_statements", &mut self.creation_statements, STATEMENTS_BYTES_MAX),
+            ("revocation_statements", &mut self.revocation_statements, REVOCATION_BYTES_MAX),
+            ("rollback_statements", &mut self.rollback_statements, STATEMENTS_BYTES_MAX),
+            ("renew_statements", &mut self.renew_statements, STATEMENTS_BYTES_MAX),
+        ] {
+            set(statements, params::statements(params, name)?);
+            if statements.iter().map(String::len).sum::<usize>() > bytes_max {
+                return Err(Refusal::malformed(format!("{name} may have at most {bytes_max} bytes")));
+            }
+        }
+        if !self.member_of.is_empty() && !self.creation_statements.is_empty() {
+            return Err(Refusal::malformed("a role has either member_of or creation_statements: set the other to \"\""));
+        }
+        Ok(())
+    }
+
+    /// Stores it.
+    ///
+    /// # Errors
+    /// A static role has the name, or the row cannot be written.
+    pub fn put(&self, draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
+        check_name_is_free(draft, mount, name)?;
+        rows::put(draft, mount, name, self)
+    }
+
+    /// The TTLs of its leases.
+    pub fn limits(&self, mount: &Mount) -> Limits {
+        Limits::of(mount, self.default_ttl, self.max_ttl)
+    }
+
+    pub(crate) fn creation(&self) -> Creation<'_> {
+        match &*self.member_of {
+            "" => Creation::Statements(&self.creation_statements),
+            role => Creation::MemberOf(role),
+        }
+    }
+
+    pub(crate) fn accounts_max(&self) -> u64 {
+        if self.max_accounts == 0 { ACCOUNTS_DEFAULT } else { self.max_accounts }
+    }
+
+    fn to_response(&self) -> Value {
+        let mut data = json!({
+            "creation_statements": self.creation_statements,
+            "credential_type": "password",
+            "db_name": self.db_name,
+            "default_ttl": self.default_ttl,
+            "max_ttl": self.max_ttl,
+            "renew_statements": self.renew_statements,
+            "revocation_statements": self.revocation_statements,
+            "rollback_statements": self.rollback_statements,
+        });
+        if !self.password_policy.is_empty() {
+            data["credential_config"] = json!({ "password_policy": self.password_policy });
+        }
+        if !self.member_of.is_empty() {
+            data["member_of"] = json!(self.member_of);
+        }
+        if self.max_accounts > 0 {
+            data["max_accounts"] = json!(self.max_accounts);
+        }
+        data
+    }
+}
+
+pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let role = rows::find::<Role>(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&role.to_response()), &FIELDS))
+}
+
+pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&FIELDS)?;
+    let mount = context.mount()?;
+    let merge = |draft: &mut Draft<'_>| {
+        check_name_is_free(draft, mount.id, name)?;
+        let mut role = rows::get::<Role>(draft, mount.id, name)?.unwrap_or_default();
+        role.update(context.params).map(|()| role)
+    };
+    let mut warnings = Vec::new();
+    if context.params.bool("verify")? == Some(true) {
+        warnings.extend(issue::try_role(context, mount, name, &context.write_step(merge).await?).await?);
+    }
+    let render = |()| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings.clone()), &FIELDS));
+    context.write_with_response(|draft| merge(draft)?.put(draft, mount.id, name), render).await
+}
+
+/// Deletes a role. Its leases run until they expire, and cannot be renewed.
+pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    context.write_with_response(|draft| rows::remove::<Role>(draft, mount, name), |()| Ok(ApiResponse::no_content())).await
+}
+
+fn check_name_is_free(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
+    if rows::exists(draft, mount, rows::STATIC_ROLES, name)? {
+        return Err(Refusal::malformed("Role and Static Role names must be unique"));
+    }
+    Ok(())
+}
