@@ -1,5 +1,6 @@
 //! Creates dynamic accounts.
 
+use keyward_core::authorization::lease::Requester;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::is_valid_name;
@@ -23,6 +24,15 @@ use crate::{password, pool, rows};
 /// The TTL of the account of a trial, in seconds.
 const TRIAL_TTL_S: i64 = 60;
 
+/// The caller's terms for a lease.
+#[derive(Debug, Default)]
+pub struct Wanted {
+    /// The TTL in seconds; 0 for the role's default.
+    pub ttl_s: i64,
+    /// The subject that the lease is bound to, on the native API.
+    pub requester: Option<Requester>,
+}
+
 /// A new account with its active lease.
 #[derive(Debug)]
 pub struct Issued {
@@ -42,13 +52,13 @@ struct Made {
     pending: Pending,
 }
 
-/// Creates an account of a role for the caller, who must be authorized for it. `ttl_s` is 0 for the role's default.
-/// The request's audit record is written with the lease.
+/// Creates an account of a role for the caller, who must be authorized for it. The request's audit record is
+/// written with the lease.
 ///
 /// # Errors
 /// [`unknown_role`]; the connection is missing or does not allow the role; the role has its most accounts; the cluster
 /// is paused; the database or a write fails. No account is left behind.
-pub async fn issue(context: &Context<'_>, mount: &Mount, name: &str, ttl_s: i64) -> Result<Issued, Refusal> {
+pub async fn issue(context: &Context<'_>, mount: &Mount, name: &str, wanted: Wanted) -> Result<Issued, Refusal> {
     let role = if is_valid_name(name) { rows::find::<Role>(context.worker, mount.id, name)? } else { None };
     let role = role.ok_or_else(|| unknown_role(name))?;
     let check = |draft: &mut Draft<'_>| {
@@ -59,7 +69,7 @@ pub async fn issue(context: &Context<'_>, mount: &Mount, name: &str, ttl_s: i64)
         }
         Ok(())
     };
-    let made = create(context, mount, (name, &role), ttl_s, &role.revocation_statements, check).await?;
+    let made = create(context, mount, (name, &role), wanted, &role.revocation_statements, check).await?;
     let terms = keyward_leases::activate(context, made.pending).await?;
     Ok(Issued { username: made.username, password: made.password, terms })
 }
@@ -76,7 +86,7 @@ pub(crate) async fn creds(context: &Context<'_>, role: &str) -> Result<ApiRespon
         password: &'a str,
         username: &'a str,
     }
-    let Issued { username, password, terms } = issue(context, context.mount()?, role, 0).await?;
+    let Issued { username, password, terms } = issue(context, context.mount()?, role, Wanted::default()).await?;
     let data = go_json::ordered_to_vec(&Data { password: password.expose(), username: &username }, 256);
     Ok(terms.add_to(context.with_parameter_warnings(ApiResponse::json(data), &[Field::captured("name")])))
 }
@@ -90,11 +100,14 @@ pub(crate) async fn try_role(
     role: &Role,
 ) -> Result<Option<String>, Refusal> {
     let failed = |step: &str, refusal: Refusal| match refusal {
-        Refusal::MalformedAs500(why) => Refusal::malformed(format!("the role was not saved: a trial {step} failed: {why}")),
+        Refusal::MalformedAs500(why) => {
+            Refusal::malformed(format!("the role was not saved: a trial {step} failed: {why}"))
+        }
         other => other,
     };
     // The lease gets none of the role's revocation statements, since they are on trial.
-    let made = create(context, mount, (name, role), TRIAL_TTL_S, &[], |_| Ok(())).await;
+    let made =
+        create(context, mount, (name, role), Wanted { ttl_s: TRIAL_TTL_S, requester: None }, &[], |_| Ok(())).await;
     let Made { database, username, password, pending } = made.map_err(|refusal| failed("creation", refusal))?;
     let login = database.login(&username, &password).await;
     let revoked = database.revoke(&username, &role.revocation_statements).await;
@@ -112,7 +125,7 @@ async fn create(
     context: &Context<'_>,
     mount: &Mount,
     (name, role): (&str, &Role),
-    ttl_s: i64,
+    Wanted { ttl_s, requester }: Wanted,
     revocation_statements: &[String],
     check: impl Fn(&mut Draft<'_>) -> Result<(), Refusal>,
 ) -> Result<Made, Refusal> {
@@ -129,6 +142,7 @@ async fn create(
         path: &format!("creds/{name}"),
         system,
         role: name,
+        requester,
         limits: role.limits(mount),
         ttl_s,
         renewable: true,

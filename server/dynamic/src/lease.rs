@@ -17,7 +17,6 @@ pub(crate) const EXPIRATION_MARGIN_S: i64 = 5;
 /// The backend of the leases of database accounts.
 pub static BACKEND: Backend = Backend {
     name: KIND,
-    authorize: |_, _, _| Ok(()),
     limits,
     renew: |worker, lease, until| Box::pin(renew(worker, lease, until)),
     revoke: |worker, lease| Box::pin(revoke(worker, lease)),

@@ -20,7 +20,7 @@ use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::runtime::job::Job;
 
 /// The engine's type in the mount table.
-pub const KIND: &str = "database";
+pub const KIND: &str = keyward_core::tables::mounts::DATABASE;
 
 /// The database secrets engine.
 pub static ENGINE: Engine = Engine {

@@ -88,7 +88,9 @@ impl Role {
             }
         }
         if !self.member_of.is_empty() && !self.creation_statements.is_empty() {
-            return Err(Refusal::malformed("a role has either member_of or creation_statements: set the other to \"\""));
+            return Err(Refusal::malformed(
+                "a role has either member_of or creation_statements: set the other to \"\"",
+            ));
         }
         Ok(())
     }
@@ -166,7 +168,9 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
 /// Deletes a role. Its leases run until they expire, and cannot be renewed.
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    context.write_with_response(|draft| rows::remove::<Role>(draft, mount, name), |()| Ok(ApiResponse::no_content())).await
+    context
+        .write_with_response(|draft| rows::remove::<Role>(draft, mount, name), |()| Ok(ApiResponse::no_content()))
+        .await
 }
 
 fn check_name_is_free(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {

@@ -54,7 +54,8 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
     if let Err(error) = database.login(database.admin(), &new).await {
         let cause = changed.err().unwrap_or(error);
         return Err(Refusal::Unavailable(
-            format!("the new password is not confirmed, so both are kept and the one that works is used: {cause}").into(),
+            format!("the new password is not confirmed, so both are kept and the one that works is used: {cause}")
+                .into(),
         ));
     }
     let decide = |draft: &mut Draft<'_>| confirm(draft, mount, name, &before, new.expose());

@@ -206,7 +206,8 @@ fn timestamp(mut layout: &str, now: Timestamp) -> String {
     let mut format = String::new();
     while let Some(first) = layout.chars().next() {
         let literal = &layout[..first.len_utf8()];
-        let (part, directive) = PARTS.into_iter().find(|(part, _)| layout.starts_with(part)).unwrap_or((literal, literal));
+        let (part, directive) =
+            PARTS.into_iter().find(|(part, _)| layout.starts_with(part)).unwrap_or((literal, literal));
         format.push_str(directive);
         layout = &layout[part.len()..];
     }

@@ -5,6 +5,7 @@
 
 mod agent;
 mod clients;
+mod database;
 mod migrate;
 mod migrate_open;
 mod providers;

@@ -86,7 +86,8 @@ fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Co
         warnings.push(PASSWORD_IN_URL.to_owned());
     }
     if has_moved && leases > 0 {
-        warnings.push(format!("the unrevoked accounts of this connection ({leases}) will be revoked at the new address"));
+        warnings
+            .push(format!("the unrevoked accounts of this connection ({leases}) will be revoked at the new address"));
     }
     Ok((connection, warnings))
 }

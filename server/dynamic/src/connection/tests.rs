@@ -72,9 +72,16 @@ fn a_read_shows_no_password() {
 
 #[test]
 fn allowed_roles_are_patterns() {
-    for (pattern, is_match) in
-        [("*", true), ("app-ro", true), ("app*", true), ("*-ro", true), ("a*p*o", true), ("app", false), ("app-r*ro", false), ("", false)]
-    {
+    for (pattern, is_match) in [
+        ("*", true),
+        ("app-ro", true),
+        ("app*", true),
+        ("*-ro", true),
+        ("a*p*o", true),
+        ("app", false),
+        ("app-r*ro", false),
+        ("", false),
+    ] {
         assert_eq!(matches(pattern, "app-ro"), is_match, "{pattern}");
     }
 }
