@@ -39,6 +39,21 @@ pub struct ServerInfo {
     pub warnings: Vec<String>,
 }
 
+/// The result of [`Database::prepare`].
+pub struct PreparedPassword(Form);
+
+enum Form {
+    ForStatements(Secret<String>),
+    Scram(Secret<String>),
+    MySql(mysql::Hashes),
+}
+
+impl fmt::Debug for PreparedPassword {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PreparedPassword").finish_non_exhaustive()
+    }
+}
+
 impl Database {
     /// Checks the settings, without connecting. `entropy` gives the salts of password hashes.
     ///
@@ -81,38 +96,49 @@ impl Database {
     /// # Errors
     /// See [`ErrorKind`](crate::ErrorKind). Unless the error [is definite](Error::is_definite), revoke the account.
     pub async fn create(&self, account: &NewAccount<'_>) -> Result<(), Error> {
+        self.create_prepared(account, &self.prepare(account.password, account.creation)).await
+    }
+
+    /// Computes the form in which a creation sends a password. A hash takes about a millisecond, which a caller can
+    /// spend while it waits for something else.
+    pub fn prepare(&self, password: &Secret<String>, creation: Creation<'_>) -> PreparedPassword {
+        PreparedPassword(match (creation, self.kind()) {
+            (Creation::Statements(_), _) => Form::ForStatements(self.password_for_statements(password)),
+            (Creation::MemberOf(_), Kind::Postgres) => Form::Scram(hash::scram_sha_256(password, &*self.entropy)),
+            (Creation::MemberOf(_), Kind::MySql) => Form::MySql(mysql::Hashes::new(password, &*self.entropy)),
+        })
+    }
+
+    /// Like [`Database::create`], with the result of [`Database::prepare`] for the account's password and creation.
+    ///
+    /// # Errors
+    /// As [`Database::create`].
+    pub async fn create_prepared(&self, account: &NewAccount<'_>, prepared: &PreparedPassword) -> Result<(), Error> {
         let NewAccount { name, password, expiration, creation } = *account;
         self.kind().check_new_name(name)?;
         check_password(password)?;
         let (call, expiration) = (self.call(), expiration_text(expiration));
-        match creation {
-            Creation::Statements(statements) => {
-                let password = self.password_for_statements(password);
+        match (creation, &prepared.0) {
+            (Creation::Statements(statements), Form::ForStatements(password)) => {
                 let values = Values { name, password: Some(password.expose()), expiration: Some(&expiration) };
                 let script = statements::render(self.kind(), statements, &values)?;
                 if script.is_empty() {
                     return Err(Error::invalid("empty creation statements"));
                 }
-                let secrets = [&password];
                 match self.kind() {
-                    Kind::Postgres => call.run(&secrets, || postgres::create(&call, name, &script)).await,
-                    Kind::MySql => call.run(&secrets, || mysql::create(&call, name, &script)).await,
+                    Kind::Postgres => call.run(&[password], || postgres::create(&call, name, &script)).await,
+                    Kind::MySql => call.run(&[password], || mysql::create(&call, name, &script)).await,
                 }
             }
-            Creation::MemberOf(role) => {
+            (Creation::MemberOf(role), Form::Scram(verifier)) => {
                 self.kind().check_name(role)?;
-                match self.kind() {
-                    Kind::Postgres => {
-                        let verifier = hash::scram_sha_256(password, &*self.entropy);
-                        let create = || postgres::create_member(&call, name, &verifier, &expiration, role);
-                        call.run(&[&verifier], create).await
-                    }
-                    Kind::MySql => {
-                        let hashes = mysql::Hashes::new(password, &*self.entropy);
-                        call.run(&hashes.all(), || mysql::create_member(&call, name, &hashes, role)).await
-                    }
-                }
+                call.run(&[verifier], || postgres::create_member(&call, name, verifier, &expiration, role)).await
             }
+            (Creation::MemberOf(role), Form::MySql(hashes)) => {
+                self.kind().check_name(role)?;
+                call.run(&hashes.all(), || mysql::create_member(&call, name, hashes, role)).await
+            }
+            _ => Err(Error::invalid("the password was prepared for another creation")),
         }
     }
 

@@ -20,7 +20,7 @@ mod tls;
 mod url;
 
 pub use account::{Creation, NewAccount, PASSWORD_BYTES_MAX, clean_name};
-pub use database::{CALL_MAX, Database, OUTCOME_MAX, ServerInfo};
+pub use database::{CALL_MAX, Database, OUTCOME_MAX, PreparedPassword, ServerInfo};
 pub use error::{Error, ErrorKind};
 pub use settings::{CONNECTIONS_MAX, Kind, PasswordAuthentication, Settings, Tls};
 pub use statements::STATEMENTS_BYTES_MAX;

@@ -24,6 +24,7 @@ pub static REGISTRY: Registry = Registry {
         &external::HASHICORP_DATABASE,
         &folder::YAML,
         &folder::FILE,
+        &keyward_dynamic::ENGINE,
         &cubbyhole::ENGINE,
         &identity::ENGINE,
         &sys::ENGINE,
@@ -43,6 +44,7 @@ pub static REGISTRY: Registry = Registry {
         keyward_cluster::jobs::JOBS,
         keyward_core::jobs::JOBS,
         keyward_leases::jobs::JOBS,
+        keyward_dynamic::JOBS,
         keyward_secrets::JOBS,
         keyward_backup::JOBS,
         keyward_usage::JOBS,
@@ -52,7 +54,8 @@ pub static REGISTRY: Registry = Registry {
 };
 
 /// The backends that renew and revoke leased credentials.
-pub static LEASE_BACKENDS: &[&keyward_leases::Backend] = &[&external::database::BACKEND];
+pub static LEASE_BACKENDS: &[&keyward_leases::Backend] =
+    &[&keyward_dynamic::lease::BACKEND, &external::database::BACKEND];
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! Creates dynamic accounts.
 
+use futures_util::future::join;
 use keyward_core::authorization::lease::Requester;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -161,10 +162,13 @@ async fn create(
         }
         check(draft)
     };
-    let pending = keyward_leases::begin(context, lease, check).await?;
+    // The hash is computed while the lease is committed.
+    let prepare = async { database.prepare(&password, role.creation()) };
+    let (pending, prepared) = join(keyward_leases::begin(context, lease, check), prepare).await;
+    let pending = pending?;
     let expiration = Some(pending.lease().expires.plus_seconds(EXPIRATION_MARGIN_S));
     let new = NewAccount { name: &account.username, password: &password, expiration, creation: role.creation() };
-    if let Err(error) = database.create(&new).await {
+    if let Err(error) = database.create_prepared(&new, &prepared).await {
         let created = if error.is_definite() { Created::No } else { Created::Unknown };
         keyward_leases::abandon(context, pending, created).await;
         return Err(pool::refusal(error));

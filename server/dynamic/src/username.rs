@@ -13,7 +13,7 @@ use keyward_model::{Entropy, Id, Timestamp};
 use sha2::{Digest as _, Sha256};
 
 /// Most bytes of a template, and of any text that it computes.
-pub const TEMPLATE_BYTES_MAX: usize = 1024;
+pub(crate) const TEMPLATE_BYTES_MAX: usize = 1024;
 /// With this many random characters, a name is taken to be new.
 const UNIQUE_RANDOM_CHARS: usize = 8;
 /// The random characters drawn for one name; more than any database allows in it.
@@ -25,22 +25,22 @@ const FIELD_LENGTHS: [usize; 8] = [128, 24, 16, 12, 8, 4, 2, 0];
 
 /// The input of a template.
 #[derive(Clone, Copy, Debug)]
-pub struct Fields<'a> {
+pub(crate) struct Fields<'a> {
     /// The display name of the caller's token.
-    pub display_name: &'a str,
+    pub(crate) display_name: &'a str,
     /// The name of the role.
-    pub role: &'a str,
+    pub(crate) role: &'a str,
     /// The current time.
-    pub now: Timestamp,
+    pub(crate) now: Timestamp,
 }
 
 /// A generated account name.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Username {
+pub(crate) struct Username {
     /// The name.
-    pub text: String,
+    pub(crate) text: String,
     /// Whether it is so random that no account can have it already.
-    pub is_unique: bool,
+    pub(crate) is_unique: bool,
 }
 
 /// Generates a name of at most `bytes_max` bytes. To make it fit, the fields are shortened first, and the end is cut
@@ -48,7 +48,7 @@ pub struct Username {
 ///
 /// # Errors
 /// The template is invalid, or gives no name that fits.
-pub fn generate(
+pub(crate) fn generate(
     template: &str,
     fields: Fields<'_>,
     bytes_max: usize,

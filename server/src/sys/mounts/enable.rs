@@ -60,8 +60,8 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
                 {
                     return Err(Refusal::malformed(format!("path is already in use at {}", api_mount_path(taken))));
                 }
-                if let Some(method) = Registry::of(&context.worker.app).engine(&mount.kind).filter(|_| auth) {
-                    formats::require(draft, method.min_format)?;
+                if let Some(engine) = Registry::of(&context.worker.app).engine(&mount.kind) {
+                    formats::require(draft, engine.min_format)?;
                 }
                 let mut mount = mount.clone();
                 if let Some(settled) = &settled {
@@ -200,6 +200,7 @@ fn engine(registry: &Registry, auth: bool, name: &str, version: &str) -> Result<
         (false, "kv", "2") => Ok(kv2::KIND),
         (false, "kv", _) => Err(Refusal::malformed("nil backend of type \"kv\" returned from factory")),
         (false, "generic", _) => Ok(kv1::GENERIC.kind),
+        (false, keyward_dynamic::KIND, _) => Ok(keyward_dynamic::KIND),
         (true, name, _) => {
             let engine = registry.engine(name).filter(|engine| engine.mount_point == MountPoint::Auth);
             engine.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, name))

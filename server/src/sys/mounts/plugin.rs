@@ -9,13 +9,12 @@ const UNSUPPORTED_AUTH_METHODS: [&str; 11] =
     ["alicloud", "aws", "azure", "cf", "gcp", "github", "kerberos", "ldap", "oci", "okta", "radius"];
 
 /// Secrets engines that are built into Vault or OpenBao but not into Keyward.
-const UNSUPPORTED_ENGINES: [&str; 21] = [
+const UNSUPPORTED_ENGINES: [&str; 20] = [
     "ad",
     "alicloud",
     "aws",
     "azure",
     "consul",
-    "database",
     "gcp",
     "gcpkms",
     "kubernetes",
@@ -41,7 +40,7 @@ pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
             ": Keyward does not offer this login method, there is nothing to install; use `approle`, `cert`, `jwt`, `kubernetes`, `oidc`, `userpass` or tokens"
         }
         false if UNSUPPORTED_ENGINES.contains(&name) => {
-            ": Keyward does not offer this secrets engine, there is nothing to install; use `kv`"
+            ": Keyward does not offer this secrets engine, there is nothing to install; use `kv` or `database`"
         }
         _ => "",
     };
