@@ -173,6 +173,9 @@ impl Database {
         let mut database = Self::new(installation.clone());
         installation.initialize(database.folder.path());
         database.launch(true);
+        if installation.product != Product::Postgres {
+            database.sql(&installation.setup());
+        }
         database.stop(Signal::TERM);
         database
     }

@@ -53,9 +53,13 @@ impl Installation {
         template
     }
 
-    /// Makes `folder/data`. MySQL and MariaDB get their accounts at the first start.
+    /// Makes `folder/data`. MySQL and MariaDB get the harness's account at the first start.
     pub(super) fn initialize(&self, folder: &Path) {
-        fs::write(folder.join("setup.sql"), self.setup()).unwrap();
+        let first = format!(
+            "CREATE DATABASE {DATABASE};\nCREATE USER {HARNESS} IDENTIFIED BY '{PASSWORD}';\n\
+             GRANT ALL ON *.* TO {HARNESS} WITH GRANT OPTION;\n"
+        );
+        fs::write(folder.join("setup.sql"), first).unwrap();
         fs::write(folder.join("password"), PASSWORD).unwrap();
         let data = format!("--datadir={}/data", folder.display());
         match self.product {
@@ -131,7 +135,7 @@ impl Installation {
     }
 
     /// The statements that make the accounts, one on each line.
-    fn setup(&self) -> String {
+    pub(super) fn setup(&self) -> String {
         if self.product == Product::Postgres {
             return format!(
                 "CREATE ROLE {ADMIN} LOGIN SUPERUSER PASSWORD '{PASSWORD}';\n\
@@ -146,10 +150,9 @@ impl Installation {
             _ => &format!("CONNECTION ADMIN ON *.* TO {LIMITED_ADMIN};\nGRANT UPDATE ON mysql.*"),
         };
         format!(
-            "CREATE DATABASE {DATABASE};\n\
-             CREATE TABLE {DATABASE}.items (id int);\n\
-             CREATE USER {HARNESS} IDENTIFIED BY '{PASSWORD}', {ADMIN} IDENTIFIED BY '{PASSWORD}';\n\
-             GRANT ALL ON *.* TO {HARNESS}, {ADMIN} WITH GRANT OPTION;\n\
+            "CREATE TABLE {DATABASE}.items (id int);\n\
+             CREATE USER {ADMIN} IDENTIFIED BY '{PASSWORD}';\n\
+             GRANT ALL ON *.* TO {ADMIN} WITH GRANT OPTION;\n\
              CREATE USER {LIMITED_ADMIN} IDENTIFIED BY '{PASSWORD}';\n\
              GRANT CREATE USER, PROCESS ON *.* TO {LIMITED_ADMIN};\n\
              GRANT {privileges} TO {LIMITED_ADMIN};\n\
@@ -157,8 +160,8 @@ impl Installation {
              GRANT ALL ON {DATABASE}.* TO {LIMITED_ADMIN} WITH GRANT OPTION;\n\
              CREATE ROLE {ROLE};\n\
              GRANT ALL ON {DATABASE}.* TO {ROLE};\n\
-             GRANT {ROLE} TO {HARNESS}, {ADMIN}, {LIMITED_ADMIN} WITH ADMIN OPTION;\n\
-             DROP USER root@localhost;\n"
+             GRANT {ROLE} TO {ADMIN}, {LIMITED_ADMIN} WITH ADMIN OPTION;\n\
+             DROP USER IF EXISTS root@localhost, root@'127.0.0.1'"
         )
     }
 
