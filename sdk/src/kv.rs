@@ -22,6 +22,8 @@ pub struct SecretPath {
     pub engine: Engine,
     /// Whether a deleted version can be restored. Not so in version 1 and in a YAML file.
     pub keeps_deleted: bool,
+    /// Whether the mount has a URI scheme of its own, as an external store behind Keyward has.
+    pub has_scheme: bool,
     is_database: bool,
     mount: String,
     path: String,
@@ -118,6 +120,7 @@ pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<Secret
     let keeps_deleted = engine == Engine::V2 && info.scheme.as_deref() != Some("yaml");
     let located = |path: &str| SecretPath {
         keeps_deleted,
+        has_scheme: info.scheme.is_some(),
         is_database: info.kind == "database",
         ..secret_path(engine, found, path)
     };
@@ -168,6 +171,7 @@ fn secret_path(engine: Engine, mount: &str, path: &str) -> SecretPath {
     SecretPath {
         engine,
         keeps_deleted: engine == Engine::V2,
+        has_scheme: false,
         is_database: false,
         mount: mount.to_owned(),
         path: path.to_owned(),

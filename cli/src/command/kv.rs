@@ -6,6 +6,8 @@ mod versions;
 
 mod metadata;
 
+mod readers;
+
 mod copy;
 
 mod search;

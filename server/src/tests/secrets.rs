@@ -5,4 +5,5 @@ mod external;
 mod folder;
 mod kv;
 mod migration;
+mod readers;
 pub(super) mod rewrap;

@@ -14,6 +14,7 @@ mod kubernetes;
 mod latency;
 mod linearizable;
 mod logins;
+mod readers;
 mod recover;
 mod repeats;
 mod replace;

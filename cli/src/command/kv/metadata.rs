@@ -6,7 +6,7 @@ use keyward_api::kv::{Attribution, SecretMetadata, VersionMetadata};
 use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
 
-use super::Name;
+use super::{Name, readers};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
@@ -18,7 +18,7 @@ const DESTROYED_BY: &str = "destroyed_by";
 /// The `kv metadata` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Show settings and versions
+    /// Show settings, versions and their readers
     Get(Name),
     /// Set the given settings; custom metadata is replaced as a whole
     Put(Settings),
@@ -78,7 +78,8 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
         return Err(CliError::Absent(format!("no metadata found at `{path}`"), None));
     };
     let mut body = response.body;
-    forget_warning(&mut body);
+    // OpenBao and Vault have no readers to show, and would record the request for them as a denial.
+    let is_keyward = !forget_warning(&mut body) || location.has_scheme;
     if session.output.wrapped(&body)? {
         return Ok(());
     }
@@ -129,7 +130,8 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
         })
         .collect();
     let headers: Vec<_> = columns.into_iter().filter(|(_, shown)| *shown).map(|(header, _)| header).collect();
-    session.output.rows(&body, &headers, &rows)
+    session.output.rows(&body, &headers, &rows)?;
+    if is_keyward { readers::print(session, &client.plain(), &location) } else { Ok(()) }
 }
 
 /// The display names of the users who created, deleted and destroyed a version.
@@ -138,13 +140,16 @@ fn actors(version: &VersionMetadata) -> [Option<&str>; 3] {
 }
 
 /// Removes the warning of OpenBao and Vault about the unknown parameter, which the user did not pass.
-fn forget_warning(body: &mut Value) {
-    if let Some(warnings) = body["warnings"].as_array_mut() {
-        warnings.retain(|warning| !warning.as_str().is_some_and(|text| text.ends_with(&format!("[{DESTROYED_BY}]"))));
-        if warnings.is_empty() {
-            body["warnings"] = Value::Null;
-        }
+/// Returns whether there was one.
+fn forget_warning(body: &mut Value) -> bool {
+    let Some(warnings) = body["warnings"].as_array_mut() else { return false };
+    let before = warnings.len();
+    warnings.retain(|warning| !warning.as_str().is_some_and(|text| text.ends_with(&format!("[{DESTROYED_BY}]"))));
+    let was_warned = warnings.len() < before;
+    if warnings.is_empty() {
+        body["warnings"] = Value::Null;
     }
+    was_warned
 }
 
 fn put(session: &mut Session, settings: &Settings) -> Result<(), CliError> {

@@ -100,6 +100,20 @@ fn normalize(mut response: Value) -> Value {
 }
 
 #[test]
+fn reads_are_counted_until_the_store_has_another_secret_at_the_path() {
+    with_external_store(async |worker, _| {
+        for _ in 0..2 {
+            post(worker, "legacy/data/a", &json!({ "data": { "a": "b" } })).await;
+            assert_eq!(super::readers::readers(worker, "legacy/a").await, [""; 0]);
+            assert_eq!(send_request(worker, "root", "GET", "legacy/data/a", "").await.0, 200);
+            assert_eq!(post(worker, "secrets/read", &json!({ "uri": "openbao+kv2://legacy/a" })).await.0, 200);
+            assert_eq!(super::readers::readers(worker, "legacy/a").await, ["1 root 2"]);
+            assert_eq!(send_request(worker, "root", "DELETE", "legacy/metadata/a", "").await.0, 204);
+        }
+    });
+}
+
+#[test]
 fn external_kv2_mount_responds_like_local_mount() {
     with_external_store(async |worker, _| {
         for (method, path, body) in [

@@ -173,7 +173,10 @@ fn metadata_reads() -> Vec<Route> {
         )
     };
     let operation = |secret: &Target, _: &Target| json!({ "op": "read_metadata", "uri": secret.uri() });
+    let readers =
+        |secret: &Target, _: &Target| Request::get(format!("sys/readers/{}/{}", secret.mount.name, secret.path));
     vec![
+        Route::new("GET sys/readers", VERSIONED, "read_metadata", readers, known("")).unsupported_on(UNVERSIONED),
         plain("metadata", VERSIONED, "label"),
         plain("aliases", OWN_KV2, "alias"),
         native("", "label"),

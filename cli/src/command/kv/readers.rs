@@ -1,0 +1,41 @@
+//! The readers of a secret, below the table of `kv metadata get`.
+
+use std::cmp::Reverse;
+
+use keyward_api::readers::SecretReaders;
+use keyward_model::text::printable;
+use keyward_sdk::kv::SecretPath;
+use keyward_sdk::{Client, Error};
+
+use crate::command::Session;
+use crate::error::CliError;
+use crate::output::ago;
+
+/// Prints the readers of each version, if the server counts them. The metadata is already shown, so a failure here is
+/// only a note.
+pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPath) -> Result<(), CliError> {
+    let response = match client.get(&format!("sys/readers/{}", location.name()), &[]) {
+        Ok(Some(response)) => response,
+        // Servers without the route deny it, or do not find it.
+        Ok(None) => return Ok(()),
+        Err(Error::Refused(refusal)) if (400..=405).contains(&refusal.status) => return Ok(()),
+        Err(error) => {
+            session.output.hint(&format!("note: cannot show the readers: {}", printable(&error.to_string())));
+            return Ok(());
+        }
+    };
+    let Some(SecretReaders { mut readers, gaps, .. }) = response.data() else { return Ok(()) };
+    readers.sort_by_key(|reader| Reverse(reader.version));
+    let rows: Vec<_> = readers
+        .iter()
+        .map(|of| vec![of.version.to_string(), printable(&of.subject), of.reads.to_string(), ago(of.seconds_ago)])
+        .collect();
+    if !rows.is_empty() {
+        session.output.print_status("")?;
+        session.output.rows(&response.body, &["Version", "Read by", "Reads", "Last read"], &rows)?;
+    }
+    for gap in gaps {
+        session.output.hint(&format!("note: readers may be missing: {}", printable(&gap)));
+    }
+    Ok(())
+}
