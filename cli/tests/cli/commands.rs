@@ -137,24 +137,6 @@ fn version_is_readable_until_its_deletion_time() {
 }
 
 #[test]
-fn metadata_shows_the_readers_if_the_server_counts_them() {
-    let run = |status: u16, readers: Value| {
-        let metadata = envelope(&json!({"versions": {"1": version(1)}}));
-        let server = kv().on("GET /v1/secret/metadata/app/db?destroyed_by=true", 200, metadata);
-        let server = server.on("GET /v1/sys/readers/secret/app/db", status, readers);
-        server.run(&["kv", "metadata", "get", "secret/app/db"], "").expect(0)
-    };
-    let reader = json!({"version": 1, "subject": "approle role web", "reads": 3, "seconds_ago": 300});
-    let counted = run(200, envelope(&json!({"readers": [reader], "gaps": ["node `b` is sealed"]})));
-    assert!(counted.out.ends_with("1          approle role web    3        5 min ago\n"), "{}", counted.out);
-    assert_eq!(counted.err, "note: readers may be missing: node `b` is sealed\n");
-    for status in [403, 404] {
-        let older = run(status, json!({"errors": ["no"]}));
-        assert!(older.err.is_empty() && !older.out.contains("Read by"), "{}{}", older.out, older.err);
-    }
-}
-
-#[test]
 fn metadata_shows_attribution_when_the_server_reports_it() {
     const METADATA_REQUEST: &str = "GET /v1/secret/metadata/app/db?destroyed_by=true";
     let by = |actor: &str| json!({"actor": actor, "client_id": "c1", "operation": "update"});

@@ -7,6 +7,7 @@ mod commands;
 mod grants;
 mod habits;
 mod logins;
+mod readers;
 mod responder;
 mod served;
 mod server;

@@ -1,7 +1,6 @@
 //! Counts a read in a buffer of its thread. Buffers are moved into the shared table when they are full, and before the
 //! table is read.
 
-use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +9,7 @@ use keyward_model::Timestamp;
 
 use crate::key::{SecretKey, Version};
 use crate::subject::Subject;
-use crate::table::{Count, Table};
+use crate::table::{Count, HashMap, Table};
 
 /// Most counts in the buffer of one thread.
 const BUFFERED_MAX: usize = 1024;

@@ -1,10 +1,9 @@
 //! The counts of one node. When a limit is reached, the counts with the oldest last read are dropped, and the table
 //! remembers until when it may therefore miss reads.
 
-use std::collections::HashMap;
-
 use keyward_model::Timestamp;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::key::{SecretKey, Version};
 use crate::subject::Subject;
@@ -15,6 +14,14 @@ pub(crate) const COUNTS_MAX: usize = 100_000;
 pub(crate) const COUNTS_PER_SECRET_MAX: usize = 256;
 /// Most watched versions.
 const WATCHES_MAX: usize = 50_000;
+/// The number of counts from which the age of the oldest quarter is estimated.
+const SAMPLE: usize = 2048;
+
+/// A map with a fast, seeded hash function.
+pub(crate) type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
+
+/// Most secrets have one count, which then needs no allocation and no second cache miss.
+type Counts = SmallVec<[Count; 1]>;
 
 /// The reads of one version by one subject.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -27,7 +34,8 @@ pub(crate) struct Count {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct SecretCounts {
-    counts: Vec<Count>,
+    #[serde(with = "as_list")]
+    counts: Counts,
     /// The latest read of this secret that may have been dropped.
     dropped_until: Option<Timestamp>,
 }
@@ -67,8 +75,7 @@ impl Table {
     pub(crate) fn add(&mut self, key: SecretKey, new: Count) {
         self.is_changed = true;
         let dropped_until = self.dropped_until;
-        let secret =
-            self.secrets.entry(key).or_insert_with(|| SecretCounts { counts: Vec::with_capacity(1), dropped_until });
+        let secret = self.secrets.entry(key).or_insert_with(|| SecretCounts { counts: Counts::new(), dropped_until });
         let is_same = |count: &&mut Count| count.subject.id == new.subject.id && count.version == new.version;
         if let Some(count) = secret.counts.iter_mut().find(is_same) {
             count.reads = count.reads.saturating_add(new.reads);
@@ -107,7 +114,7 @@ impl Table {
 
     /// The counts of a secret, and the time until which reads of it may be missing.
     pub(crate) fn of_secret(&self, key: SecretKey) -> (Vec<Count>, Option<Timestamp>) {
-        let counts = self.secrets.get(&key).map(|secret| secret.counts.clone()).unwrap_or_default();
+        let counts = self.secrets.get(&key).map(|secret| secret.counts.to_vec()).unwrap_or_default();
         (counts, self.dropped_until(key).max(self.gap_until))
     }
 
@@ -129,17 +136,19 @@ impl Table {
         self.secrets.get(&key).map_or(self.dropped_until, |secret| secret.dropped_until)
     }
 
-    /// Drops a quarter of the counts at once, so that the search for the oldest is rare.
+    /// Drops about a quarter of the counts at once, so that the search for the oldest is rare.
     fn drop_oldest(&mut self) {
         let counts = self.secrets.values().flat_map(|secret| &secret.counts);
-        let cutoff = first_quartile(counts.map(|count| count.last_read).collect());
+        let cutoff = first_quartile(counts.take(SAMPLE).map(|count| count.last_read).collect());
         self.secrets.retain(|key, secret| {
             self.len -= secret.drop_until(cutoff, *key, &mut self.watches);
             if secret.counts.is_empty() {
                 self.dropped_until = self.dropped_until.max(secret.dropped_until);
                 return false;
             }
-            secret.counts.shrink_to(2 * secret.counts.len());
+            if secret.counts.capacity() > 2 * secret.counts.len() {
+                secret.counts.shrink_to_fit();
+            }
             true
         });
     }
@@ -167,6 +176,20 @@ impl SecretCounts {
 fn first_quartile(mut times: Vec<Timestamp>) -> Option<Timestamp> {
     let index = times.len() / 4;
     (!times.is_empty()).then(|| *times.select_nth_unstable(index).1)
+}
+
+mod as_list {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    use super::{Count, Counts};
+
+    pub(super) fn serialize<S: Serializer>(counts: &Counts, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(counts)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Counts, D::Error> {
+        Vec::<Count>::deserialize(deserializer).map(Counts::from_iter)
+    }
 }
 
 #[cfg(test)]

@@ -107,7 +107,7 @@ fn reads_are_counted_until_the_store_has_another_secret_at_the_path() {
             assert_eq!(super::readers::readers(worker, "legacy/a").await, [""; 0]);
             assert_eq!(send_request(worker, "root", "GET", "legacy/data/a", "").await.0, 200);
             assert_eq!(post(worker, "secrets/read", &json!({ "uri": "openbao+kv2://legacy/a" })).await.0, 200);
-            assert_eq!(super::readers::readers(worker, "legacy/a").await, ["1 root 2"]);
+            assert_eq!(super::readers::readers(worker, "legacy/a").await, ["1 token 2"]);
             assert_eq!(send_request(worker, "root", "DELETE", "legacy/metadata/a", "").await.0, 204);
         }
     });

@@ -44,7 +44,7 @@ fn every_way_to_a_value_is_counted_once() {
         let grant = call(worker, "root", "POST", "grants", URI).await;
         let granted = [("x-vault-token", "root"), ("keyward-grant", grant["handle"].as_str().unwrap())];
         assert_eq!(execute_request(worker, request_with(worker, &granted, "POST", "secrets/read", URI)).await.0, 200);
-        assert_eq!(readers(worker, "secret/prod/db").await, ["1 root 1", "2 root 5"]);
+        assert_eq!(readers(worker, "secret/prod/db").await, ["1 token 1", "2 token 5"]);
 
         call(worker, "root", "DELETE", "secret/metadata/prod/db", "").await;
         assert_eq!(send_request(worker, "root", "GET", "sys/readers/secret/prod/db", "").await.0, 404);
