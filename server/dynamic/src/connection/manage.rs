@@ -41,6 +41,8 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     // Merged again, since a rotation may have changed the password during the login.
     let decide = |draft: &mut Draft<'_>| {
         let (connection, warnings) = merge(context, draft, name)?;
+        // The write may have repaired the cause of failing revocations.
+        keyward_leases::retry_system(draft, mount, name)?;
         rows::put(draft, mount, name, &connection).map(|()| [warnings, privileges.clone()].concat())
     };
     context.write_with_response(decide, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
