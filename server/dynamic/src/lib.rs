@@ -5,6 +5,7 @@
 
 pub mod connection;
 pub mod endpoints;
+mod import;
 pub mod issue;
 pub mod lease;
 pub mod params;
@@ -27,6 +28,7 @@ pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[endpoints::ENDPOINTS],
     excludes_path: Some(|path, _| path.split_once('/').is_some_and(|(_, name)| !is_valid_name(name))),
+    importers: &[import::CONNECTION, import::ROLE, import::LEASE],
     min_format: rows::FORMAT,
     ..Engine::SECRETS
 };

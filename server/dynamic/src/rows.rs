@@ -102,7 +102,8 @@ pub fn put<T: Row>(draft: &mut Draft<'_>, mount: Id, name: &str, value: &T) -> R
 /// The row cannot be read.
 pub fn remove<T: Row>(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
     let key = key(draft, mount, T::FOLDER, name);
-    Ok(draft.remove(Table::Entries, &key)?)
+    draft.remove(Table::Entries, &key)?;
+    Ok(tree(mount).remove_empty_folders(draft, &path(T::FOLDER, name))?)
 }
 
 /// Returns the key of a row, as [`keyward_core::runtime::state::NodeState::on_row_change`] reports it.

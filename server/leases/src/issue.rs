@@ -289,6 +289,30 @@ pub fn import(draft: &mut Draft<'_>, imported: Imported<'_>) -> Result<(), Refus
     insert(draft, &lease)
 }
 
+/// Returns the expiry of the lease with this id on Vault's API, if it is active.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn active_until(draft: &mut Draft<'_>, id: &str) -> Result<Option<Timestamp>, Refusal> {
+    Ok(active(draft, id)?.map(|lease| lease.expires))
+}
+
+/// Puts the lease with this id on Vault's API into the queue of revocations, if it is active.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn end(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
+    let Some(mut lease) = active(draft, id)? else { return Ok(()) };
+    let mut changes = Changes::default();
+    changes.enqueue(draft, &mut lease)?;
+    changes.finish(draft)
+}
+
+fn active(draft: &mut Draft<'_>, id: &str) -> Result<Option<Lease>, Refusal> {
+    let key = rows::key(rows::native_id(draft.keyring(), id));
+    Ok(rows::get::<Lease>(draft, &key)?.filter(|lease| lease.state == State::Active))
+}
+
 fn insert(draft: &mut Draft<'_>, lease: &Lease) -> Result<(), Refusal> {
     formats::require(draft, FORMAT)?;
     let mut changes = Changes::default();

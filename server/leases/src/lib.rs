@@ -21,7 +21,7 @@ pub mod status;
 
 pub use backend::{Backend, Limits, Revocation, RevokeError, install};
 pub use changes::retry_system;
-pub use issue::{Created, Imported, NewLease, Pending, abandon, activate, begin, import};
+pub use issue::{Created, Imported, NewLease, Pending, abandon, activate, active_until, begin, end, import};
 pub use keyward_core::identity::lease_orders::{Selector, revoke_selected};
 pub use lease::{Lease, State, Terms};
 pub use renew::{RenewError, renew};

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
+use keyward_tests::database::{Database, Product};
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::hashicorp::filled::{self, PASSWORD};
 use keyward_tests::hashicorp::forged::Forged;
@@ -139,6 +140,44 @@ fn new_server_replaces_vault_and_clients_continue_working() {
     assert!(again["counts"].as_object().unwrap().values().all(|row| row["new"] == 0 && row["updated"] == 0), "{again}");
     assert_eq!(again["counts"]["userpass_users"]["same"], 2);
     assert_eq!([&fixture.token, &fixture.counted].map(|token| reads(token)), [403; 2]);
+}
+
+#[test]
+fn database_accounts_of_vault_are_renewed_and_revoked() {
+    let (Some(vault), Some(database)) = (Vault::raft(), Database::start(Product::Postgres)) else { return };
+    let (mut theirs, keyward) = (vault.client(), Server::dev());
+    let create = r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"#;
+    for (path, body) in [
+        ("sys/mounts/db", json!({ "type": "database" })),
+        ("db/config/main", database.config()),
+        ("db/rotate-root/main", json!({})),
+        ("db/roles/app", json!({ "db_name": "main", "creation_statements": create, "default_ttl": "1h" })),
+    ] {
+        theirs.post(path, &body).expect(204);
+    }
+    let token = theirs.post("auth/token/create", &json!({ "policies": ["issuer"] })).expect(200).json();
+    let token = token["auth"]["client_token"].as_str().unwrap();
+    let policy = json!({ "policy": r#"path "db/creds/app" { capabilities = ["read"] }"# });
+    theirs.put("sys/policies/acl/issuer", &policy).expect(204);
+    let [kept, ended] = [(); 2].map(|()| theirs.with_token(token).get("db/creds/app").expect(200).json());
+    let (mut root, keys) = (keyward.client(), vault.keys[1..].join("\n"));
+    let import = |root: &Client| {
+        let report = open(&keyward.address, root, &vault.snapshot(), &keys, &["-format=json"]).succeeds().json();
+        assert_eq!(remarks(&report, "refused"), [""; 0], "{report}");
+    };
+    import(&root);
+    for path in ["db/config/main", "db/roles/app"] {
+        assert_eq!(root.get(path).expect(200).json()["data"], theirs.get(path).json()["data"]);
+    }
+    let lease = |issued: &Value| json!({ "lease_id": issued["lease_id"], "sync": true });
+    assert_eq!(root.put("sys/leases/renew", &lease(&kept)).expect(200).json()["lease_duration"], 3600);
+
+    theirs.put("sys/leases/revoke", &lease(&ended)).expect(204);
+    import(&root);
+    root.put("sys/leases/renew", &lease(&ended)).expect(400);
+    assert_eq!(database.accounts(), [kept["data"]["username"].as_str().unwrap()]);
+    root.post("auth/token/revoke", &json!({ "token": token })).expect(204);
+    suite::wait_for("the account to be dropped", WAIT_MAX, || database.accounts().is_empty().then_some(()));
 }
 
 #[test]

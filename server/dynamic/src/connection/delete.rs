@@ -37,19 +37,22 @@ struct StaticRole {
 
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    let decide = |draft: &mut Draft<'_>| {
-        let Some(connection) = rows::get::<Connection>(draft, mount, name)? else { return Ok(Vec::new()) };
-        let (leases, static_roles) = dependents(draft, mount, name)?;
-        if (leases, static_roles) == (0, 0) {
-            return rows::remove::<Connection>(draft, mount, name).map(|()| Vec::new());
-        }
-        rows::put(draft, mount, name, &Connection { is_deleted: true, ..connection })?;
-        Ok(vec![format!(
-            "the connection is deleted, but stays in use for its unrevoked leases ({leases}) and static roles \
-             ({static_roles}) until they are gone"
-        )])
-    };
-    context.write_with_response(decide, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
+    let render = |warning: Option<String>| Ok(ApiResponse::with_warnings(Vec::from_iter(warning)));
+    context.write_with_response(|draft| remove(draft, mount, name), render).await
+}
+
+/// Removes a connection, or hides it and returns a warning.
+pub(crate) fn remove(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Option<String>, Refusal> {
+    let Some(connection) = rows::get::<Connection>(draft, mount, name)? else { return Ok(None) };
+    let (leases, static_roles) = dependents(draft, mount, name)?;
+    if (leases, static_roles) == (0, 0) {
+        return rows::remove::<Connection>(draft, mount, name).map(|()| None);
+    }
+    rows::put(draft, mount, name, &Connection { is_deleted: true, ..connection })?;
+    Ok(Some(format!(
+        "the connection is deleted, but stays in use for its unrevoked leases ({leases}) and static roles \
+         ({static_roles}) until they are gone"
+    )))
 }
 
 async fn remove_unused(worker: &Worker) -> Result<(), Refusal> {

@@ -1,0 +1,121 @@
+//! Imports the connections, roles and leases of a Vault snapshot, without calling a database.
+
+use keyward_api::import::content::DatabaseLease;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::import::{
+    ImportInput, ImportTarget, Importer, Prepared, missing_dependency, state_of, unknown_format,
+};
+use keyward_core::pipeline::login::is_valid_name;
+use keyward_leases::{Imported, Limits};
+use keyward_model::Table;
+use keyward_state::Draft;
+use serde_json::json;
+
+use crate::connection::{self, Connection};
+use crate::lease::{Account, BACKEND};
+use crate::role::{self, Role};
+use crate::rows;
+
+/// A connection, from the parameters of a write.
+pub(crate) const CONNECTION: Importer = Importer {
+    prefix: "config/",
+    object: "imported database connections",
+    read_state: |draft, at| {
+        let found = rows::get::<Connection>(draft, at.mount.id, at.name)?;
+        found.filter(|found| !found.is_deleted).as_ref().map(state_of).transpose()
+    },
+    prepare: prepare_connection,
+    remove: |draft, at| connection::delete::remove(draft, at.mount.id, at.name).map(drop),
+    keeps_removals: false,
+    audit: None,
+};
+
+/// A role, from the parameters of a write.
+pub(crate) const ROLE: Importer = Importer {
+    prefix: "roles/",
+    object: "imported database roles",
+    read_state: |draft, at| rows::get::<Role>(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
+    prepare: prepare_role,
+    remove: |draft, at| rows::remove::<Role>(draft, at.mount.id, at.name),
+    keeps_removals: false,
+    audit: None,
+};
+
+/// A lease, named `creds/<role>/<id>`. If both servers renewed it, the later expiry holds.
+pub(crate) const LEASE: Importer = Importer {
+    prefix: "creds/",
+    object: "imported leases",
+    read_state: |draft, at| keyward_leases::active_until(draft, &lease_id(at))?.as_ref().map(state_of).transpose(),
+    prepare: prepare_lease,
+    remove: |draft, at| keyward_leases::end(draft, &lease_id(at)),
+    keeps_removals: true,
+    audit: None,
+};
+
+fn prepare_connection<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    check_name(at.name)?;
+    // No note, since every other parameter belongs to the plugin.
+    let (params, _) = given.params(&connection::FIELDS)?;
+    let (app, mut connection) = (&at.worker.app, Connection::new());
+    connection.update(&params, app.config.enforcement.strict, app.barrier.entropy())?;
+    let state = Some(state_of(&connection)?);
+    Ok(Prepared { state, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, at.name, &connection)) })
+}
+
+fn prepare_role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    check_name(at.name)?;
+    let ((params, note), mut role) = (given.params(&role::FIELDS)?, Role::default());
+    role.update(&params)?;
+    let state = Some(state_of(&role)?);
+    Ok(Prepared { state, note, ..Prepared::new(move |draft| role.put(draft, at.mount.id, at.name)) })
+}
+
+fn prepare_lease<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let lease: DatabaseLease = given.parse()?;
+    let (role, _) = at.name.split_once('/').ok_or_else(unknown_format)?;
+    check_name(role)?;
+    check_name(&lease.connection)?;
+    let reference = at.mount.references(&*at.worker.app.barrier.keyring()?, role, None).resource;
+    Ok(Prepared { merges: true, ..Prepared::new(move |draft| put_lease(draft, at, role, &lease, &reference)) })
+}
+
+fn put_lease(
+    draft: &mut Draft<'_>,
+    at: ImportTarget<'_>,
+    role: &str,
+    lease: &DatabaseLease,
+    reference: &str,
+) -> Result<(), Refusal> {
+    let mount = at.mount;
+    if rows::get::<Connection>(draft, mount.id, &lease.connection)?.is_none() {
+        return Err(missing_dependency("its connection has not been imported"));
+    }
+    let limits = rows::get::<Role>(draft, mount.id, role)?.map_or(Limits::of(mount, 0, 0), |role| role.limits(mount));
+    let accessor = lease.token.as_ref().map(|accessor| draft.keyring().accessor_hash(accessor.as_bytes()));
+    let token = accessor.map(|hash| draft.get(Table::Accessors, &hash)).transpose()?.flatten();
+    let (username, revocation_statements) = (lease.username.clone(), lease.revocation_statements.clone());
+    let imported = Imported {
+        id: &lease_id(at),
+        backend: &BACKEND,
+        mount: mount.id,
+        system: &lease.connection,
+        role,
+        token: token.and_then(|row| row.body.expose().as_slice().try_into().ok()),
+        reference: Some(reference.to_owned()),
+        issued: lease.issued,
+        renewed: lease.renewed,
+        expires: lease.expires,
+        max_ttl_s: limits.max_s,
+        renewable: lease.renewable,
+        data: json!(Account { username, revocation_statements }),
+    };
+    keyward_leases::import(draft, imported)
+}
+
+fn lease_id(at: ImportTarget<'_>) -> String {
+    format!("{}{}", at.mount.path, at.path)
+}
+
+fn check_name(name: &str) -> Result<(), Refusal> {
+    if is_valid_name(name) { Ok(()) } else { Err(Refusal::malformed("the name is too long or has invalid characters")) }
+}
