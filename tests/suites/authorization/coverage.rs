@@ -7,7 +7,8 @@ use keyward_server::plugins::REGISTRY;
 use keyward_tests::suite;
 use serde_json::{Value, json};
 
-use crate::fixture::{DEV, Mount, Target};
+use crate::database;
+use crate::fixture::{DEV, Target};
 use crate::http::Request;
 use crate::routes::{self, Check, Steps};
 
@@ -73,16 +74,20 @@ fn exercised() -> Names {
         };
         for mount in route.mounts() {
             let target = Target::new(mount, DEV, "");
-            let name = endpoint_of(&(route.request)(&target, &target), mount);
+            let mounted = (mount.name, mount.engine);
+            let name = endpoint_of(&(route.request)(&target, &target), mounted);
             assert!(name.is_some() || !route.supported.contains(&mount), "{} reaches no endpoint", route.name);
             names.extend(name);
-            names.extend(following.and_then(|path| endpoint_of(&Request::post(path, &json!({})), mount)));
+            names.extend(following.and_then(|path| endpoint_of(&Request::post(path, &json!({})), mounted)));
         }
+    }
+    for mount in &database::MOUNTS {
+        names.extend(mount.requests().iter().filter_map(|request| endpoint_of(request, (mount.name, mount.engine))));
     }
     names
 }
 
-fn endpoint_of(request: &Request, mount: &Mount) -> Option<String> {
+fn endpoint_of(request: &Request, (mount, engine): (&str, &str)) -> Option<String> {
     let Some(path) = request.path().strip_prefix("/v1/") else {
         return Some(format!("{} {}", request.verb, request.path()));
     };
@@ -94,7 +99,7 @@ fn endpoint_of(request: &Request, mount: &Mount) -> Option<String> {
         "DELETE" => Operation::Delete,
         _ => Operation::Update,
     };
-    let mounted = || Some((REGISTRY.engine(mount.engine)?, path.strip_prefix(mount.name)?.strip_prefix('/')?));
+    let mounted = || Some((REGISTRY.engine(engine)?, path.strip_prefix(mount)?.strip_prefix('/')?));
     let (engine, below) = REGISTRY.native(path).or_else(|| REGISTRY.fixed(path)).or_else(mounted)?;
     let mut endpoints = engine.endpoints.iter().copied().flatten();
     let endpoint =

@@ -31,6 +31,8 @@ mod report;
 
 mod coverage;
 
+mod database;
+
 use keyward_tests::suite::{self, SeededRng};
 
 use crate::fixture::{KV2, MOUNTS};

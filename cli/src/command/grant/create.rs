@@ -86,11 +86,13 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
     let uris = arguments.names.iter().map(|name| arguments.parts.uri(name)).collect::<Result<Vec<_>, _>>()?;
     let handles = Handles::of(session, arguments.show_handle)?;
     let sender = arguments.bind.then(DpopSigner::generate).transpose()?.map(Arc::new);
-    let client = session.client()?.plain().with_dpop(sender.clone());
+    let client = session.client()?.plain();
     let uris = uris.into_iter().zip(&arguments.names).map(|(uri, name)| {
         Ok(secret::read(&secret::with_mount_scheme(&client, name, uri.to_string())?).unwrap_or(uri))
     });
     let uris = uris.collect::<Result<Vec<_>, CliError>>()?;
+    // Only the request for the grants has a proof: the lookup of a mount would not be repeated with a nonce.
+    let client = client.with_dpop(sender.clone());
     for uri in uris.iter().filter(|uri| uri.path().starts_with("data/")) {
         let hint = "is taken literally; secret names omit the `data/` of Vault's API paths";
         session.output.hint(&format!("note: `{}` {hint}", secret::name(uri)));
