@@ -45,6 +45,18 @@ pub struct Issued {
     pub terms: Terms,
 }
 
+impl Issued {
+    /// The `data` of a response: the name and the password.
+    pub fn to_json(&self) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct Data<'a> {
+            password: &'a str,
+            username: &'a str,
+        }
+        go_json::ordered_to_vec(&Data { password: self.password.expose(), username: &self.username }, 256)
+    }
+}
+
 /// An account that exists, and whose lease is pending.
 struct Made {
     database: Database,
@@ -82,14 +94,10 @@ pub fn unknown_role(name: &str) -> Refusal {
 
 /// The handler of `creds/<role>`.
 pub(crate) async fn creds(context: &Context<'_>, role: &str) -> Result<ApiResponse, Refusal> {
-    #[derive(Serialize)]
-    struct Data<'a> {
-        password: &'a str,
-        username: &'a str,
-    }
-    let Issued { username, password, terms } = issue(context, context.mount()?, role, Wanted::default()).await?;
-    let data = go_json::ordered_to_vec(&Data { password: password.expose(), username: &username }, 256);
-    Ok(terms.add_to(context.with_parameter_warnings(ApiResponse::json(data), &[Field::captured("name")])))
+    let issued = issue(context, context.mount()?, role, Wanted::default()).await?;
+    Ok(issued
+        .terms
+        .add_to(context.with_parameter_warnings(ApiResponse::json(issued.to_json()), &[Field::captured("name")])))
 }
 
 /// Creates and revokes an account of a role that is not stored yet. Returns a warning if it could not log in, which

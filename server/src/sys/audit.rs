@@ -18,8 +18,10 @@ use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Handler, SYS_QUERY, SYS_READ};
 use keyward_core::tables::engine::MountPoint;
-use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::mounts::{Mount, OWN_SCHEME};
 use keyward_crypto::References;
+use keyward_dynamic::role::Role;
+use keyward_dynamic::rows;
 use keyward_model::Table;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_policy::Operation;
@@ -161,10 +163,11 @@ fn hash(context: &Context<'_>, device: &str) -> Result<ApiResponse, Refusal> {
 fn references_of(context: &Context<'_>, uri: &str) -> Result<Vec<String>, Refusal> {
     let (keys, tables) = (context.keys()?, context.worker.tables()?);
     let name = uri.trim_start_matches('/');
-    let (now, before) = match tables.mounts.resolve(name).and_then(|(mount, _)| mount.scheme.as_ref()) {
-        Some(scheme) if !uri.contains("://") => references::forms(&format!("{scheme}://"), "", name),
-        _ => references::forms_of(uri),
-    };
+    let (now, before) =
+        match tables.mounts.resolve(name).map(|(mount, _)| mount.scheme()).filter(|it| *it != OWN_SCHEME) {
+            Some(scheme) if !uri.contains("://") => references::forms(&format!("{scheme}://"), "", name),
+            _ => references::forms_of(uri),
+        };
     let forms: Vec<String> = std::iter::once(now).chain(before).collect();
     let epochs =
         (1..=keys.reference_epoch()).rev().filter_map(|epoch| keys.references_of(Tenant::DEFAULT.name(), epoch));
@@ -205,6 +208,10 @@ async fn resolve_uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<B
     for mount in tables.mounts.iter() {
         if mount.has_secrets() && mount.is_local() {
             search_mount(context, mount, &mut search).await?;
+        } else if mount.is_database() && mount.is_local() {
+            let scheme = format!("{}://", mount.scheme());
+            let roles = rows::names::<Role>(context.worker, mount.id)?;
+            roles.iter().for_each(|role| search.check_path(&scheme, &mount.path, role));
         }
     }
     Ok(search.found)

@@ -41,7 +41,7 @@ impl SecretStore {
 }
 
 fn may_know(authorizer: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Result<bool, Refusal> {
-    if mount.has_uris() && authorizer.try_authorize(mount, path, ReadMetadata)?.is_some() {
+    if (mount.has_uris() || mount.is_database()) && authorizer.try_authorize(mount, path, ReadMetadata)?.is_some() {
         return Ok(true);
     }
     if authorizer.try_authorize(mount, path, Read::new(VersionSelector::Current, Reason::Disclose))?.is_none() {

@@ -5,6 +5,9 @@ use keyward_core::authorization::secret::Read;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::pause;
+use keyward_dynamic::issue::{self, Wanted};
+use keyward_dynamic::role::Role;
+use keyward_dynamic::rows;
 use keyward_leases::Terms;
 use keyward_model::SecretBytes;
 use keyward_providers::Fault;
@@ -23,7 +26,11 @@ pub(super) struct StaticCredentials {
 }
 
 /// Checks what is known without calling another system, so that a request that must fail costs no use of a grant.
-pub(super) fn check_issue(context: &Context<'_>, _role: &str) -> Result<(), Refusal> {
+pub(super) fn check_issue(context: &Context<'_>, role: &str) -> Result<(), Refusal> {
+    let mount = context.mount()?;
+    if mount.is_local() && rows::find::<Role>(context.worker, mount.id, role)?.is_none() {
+        return Err(Refusal::explained(Problem::SECRET_NOT_FOUND, NO_DYNAMIC_ROLE));
+    }
     pause::ensure_resumed(context.worker)
 }
 
@@ -34,7 +41,17 @@ pub(super) async fn issue(
     ttl_s: i64,
     requester: Requester,
 ) -> Result<(Terms, SecretBytes), Refusal> {
-    external::issue(context, role, ttl_s, Some(requester)).await.map_err(|it| unknown_role(it, NO_DYNAMIC_ROLE))
+    let (mount, requester) = (context.mount()?, Some(requester));
+    let issued = if mount.is_local() {
+        let issued = issue::issue(context, mount, role, Wanted { ttl_s, requester }).await;
+        issued.map(|issued| {
+            let data = SecretBytes::new(issued.to_json());
+            (issued.terms, data)
+        })
+    } else {
+        external::issue(context, role, ttl_s, requester).await
+    };
+    issued.map_err(|it| unknown_role(it, NO_DYNAMIC_ROLE))
 }
 
 /// Reads the current credentials of the request's static role.
