@@ -111,7 +111,9 @@ fn leases_of_a_vault_pass_through() {
     run(&format!("grant revoke {URI} -cascade"));
     suite::wait_for("the granted account is removed", WAIT_MAX, || (database.accounts() == kept).then_some(()));
 
-    keyward.client().with_token(&root).with_timeout(WAIT_MAX).delete("sys/mounts/legacy").expect(204);
+    // The mount may stay until the lease of the interrupted request has had its second revocation.
+    let removed = keyward.client().with_token(&root).with_timeout(WAIT_MAX).delete("sys/mounts/legacy");
+    assert!(removed.status == 204 || removed.text().contains("is removed once"), "{}", removed.text());
     assert_eq!(database.accounts(), ["fixed", text(&other["data"]["username"])]);
     let audit: String = std::fs::read_dir(data.join("audit"))
         .unwrap()
