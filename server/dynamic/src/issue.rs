@@ -5,6 +5,7 @@ use keyward_core::authorization::lease::Requester;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::is_valid_name;
+use keyward_core::runtime::pause;
 use keyward_core::tables::mounts::Mount;
 use keyward_database::{CALL_MAX, Database, ErrorKind, NewAccount, OUTCOME_MAX};
 use keyward_leases::{Created, NewLease, Pending, Scope, Terms};
@@ -108,8 +109,9 @@ pub(crate) async fn try_role(
     name: &str,
     role: &Role,
 ) -> Result<Option<String>, Refusal> {
+    pause::ensure_resumed(context.worker)?;
     let failed = |step: &str, refusal: Refusal| match refusal {
-        Refusal::MalformedAs500(why) => {
+        Refusal::MalformedAs500(why) | Refusal::Unavailable(why) => {
             Refusal::malformed(format!("the role was not saved: a trial {step} failed: {why}"))
         }
         other => other,

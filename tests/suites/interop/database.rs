@@ -140,6 +140,10 @@ fn a_crash_during_rotate_root_loses_no_password() {
     let mut server = Server::durable(folder.path());
     let token = server.initialise();
     set_up(&mut server.client().with_token(&token), &database);
+    let half = "CREATE USER '{{name}}'@'%' IDENTIFIED BY '{{password}}'; GRANT missing TO '{{name}}'@'%'";
+    let role = json!({ "db_name": "main", "creation_statements": half, "verify": true });
+    assert_says(server.client().with_token(&token).post("db/roles/half", &role), 400, "trial creation");
+    suite::wait_for("the trial's account to be dropped", WAIT_MAX, || database.accounts().is_empty().then_some(()));
     let alter = "ALTER USER '{{username}}'@'%' IDENTIFIED BY '{{password}}'";
     for (statements, is_changed) in [(["DO SLEEP(9.1)", alter], false), ([alter, "DO SLEEP(9.2)"], true)] {
         let mut root = server.client().with_token(&token);

@@ -72,6 +72,10 @@ fn without_random_parts(mut body: Value) -> Value {
         }
     }
     if let Some(envelope) = body.as_object_mut() {
+        // With any other warning, Vault also lists the parameters that its plugin has used as ignored.
+        if let Some(Value::Array(warnings)) = envelope.get_mut("warnings") {
+            warnings.retain(|warning| warning != "Endpoint ignored these unrecognized parameters: [tls_ca]");
+        }
         envelope.retain(|name, _| !["request_id", "mount_type"].contains(&name.as_str()));
     }
     body
@@ -87,8 +91,12 @@ fn merged(base: &Value, more: Value) -> Value {
 fn responses_equal_those_of_vault() {
     let Some(vault) = Vault::start() else { return };
     let server = Server::dev();
-    let mut pair =
-        Pair { clients: [server.client(), vault.client()], differences: Vec::new(), last: Default::default() };
+    // Account names have the display name, which differs between the two root tokens.
+    let clients = [server.client(), vault.client()].map(|mut root| {
+        let child = root.post("auth/token/create", &json!({})).expect(200).json();
+        root.with_token(child["auth"]["client_token"].as_str().unwrap())
+    });
+    let mut pair = Pair { clients, differences: Vec::new(), last: Default::default() };
     pair.same("POST", "sys/mounts/db", json!({ "type": "database" }));
     paths(&mut pair);
     if let Some(database) = Database::start(Product::Postgres) {
@@ -120,12 +128,12 @@ fn connections(pair: &mut Pair, database: &Database) {
         json!({ "password_authentication": "x" }),
         json!({ "max_connection_lifetime": "x" }),
         json!({ "auth_type": "x" }),
-        json!({ "verify_connection": "x" }),
     ] {
         pair.same("POST", "db/config/main", merged(&config, more));
     }
     for (more, start) in [
         (json!({ "password": "wrong" }), "error creating database object: error verifying connection: "),
+        (json!({ "verify_connection": "x" }), "error converting input for field \"verify_connection\": "),
         (json!({ "plugin_name": "x" }), invalid),
         (json!({ "plugin_version": "v1.0.0" }), invalid),
         (json!({ "username_template": "{{" }), invalid),
