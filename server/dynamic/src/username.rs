@@ -62,7 +62,13 @@ pub(crate) fn generate(
         return Err("it cannot call other templates".into());
     }
     let random = random_text(RANDOM_CHARS, entropy).expose().clone();
+    let first_random = random[..UNIQUE_RANDOM_CHARS].to_ascii_lowercase();
     let real = Renderer::new(template, fields, random, Id::random(entropy))?;
+    // The usual case needs no comparison: the name fits, and has its random part.
+    let text = real.render(FIELD_LENGTHS[0])?;
+    if text.len() <= bytes_max && text.to_ascii_lowercase().contains(&first_random) {
+        return Ok(Username { text, is_unique: true });
+    }
     // The places in which these two differ are the random ones.
     let [one, other] = [("a", 0x11), ("b", 0xee)]
         .map(|(letter, byte)| Renderer::new(template, fields, letter.repeat(RANDOM_CHARS), Id([byte; 16])));
