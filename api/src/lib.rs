@@ -23,6 +23,7 @@ pub mod mounts;
 pub mod policies;
 pub mod readers;
 pub mod renewal;
+pub mod rotations;
 pub mod seals;
 pub mod status;
 pub mod token;

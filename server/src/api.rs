@@ -16,4 +16,6 @@ pub mod native;
 
 pub mod policies;
 
+pub mod rotations;
+
 pub mod search;

@@ -7,7 +7,7 @@ use keyward_cluster::{audit_heads, key_files};
 use keyward_core::pipeline::registry::Registry;
 use keyward_secrets::engines::{cubbyhole, external, folder, kv1, kv2};
 
-use crate::api::{bulk, events, grants, leases, native, policies, rest};
+use crate::api::{bulk, events, grants, leases, native, policies, rest, rotations};
 use crate::sys;
 
 /// All plugins available to the request pipeline.
@@ -38,7 +38,7 @@ pub static REGISTRY: Registry = Registry {
         &kubernetes::ENGINE,
         &cert::ENGINE,
     ],
-    native: &[&native::API, &bulk::API, &grants::API, &leases::API, &policies::API, &events::API],
+    native: &[&native::API, &bulk::API, &grants::API, &leases::API, &policies::API, &events::API, &rotations::API],
     routers: &[&rest::ROUTER],
     jobs: &[
         keyward_cluster::jobs::JOBS,
@@ -47,6 +47,7 @@ pub static REGISTRY: Registry = Registry {
         keyward_dynamic::JOBS,
         keyward_secrets::JOBS,
         keyward_backup::JOBS,
+        keyward_rotation::JOBS,
         keyward_usage::JOBS,
     ],
     workflows: &[&sys::mounts::closing::WORKFLOW, &keyward_secrets::migration::WORKFLOW],

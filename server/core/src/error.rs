@@ -10,7 +10,7 @@ pub mod replay;
 use std::borrow::Cow;
 
 use keyward_kv::KvError;
-use keyward_model::UriError;
+use keyward_model::{Ulid, UriError};
 use keyward_providers::Fault;
 use keyward_state::StateError;
 use keyward_wire::fields::FieldError;
@@ -113,6 +113,8 @@ pub enum Detail {
     Text(&'static str),
     /// Where the alias points, for a caller who may read the secret's metadata.
     Actual(Option<u64>),
+    /// The rotation that holds the secret.
+    Rotation(Ulid),
 }
 
 /// An error as it appears in the response and in the audit record.
@@ -141,6 +143,16 @@ pub(crate) const OUTCOME_UNKNOWN: &str = "it is not known whether this was done:
 /// Renders one error as Vault renders an error of a handler.
 pub fn multierror(text: &str) -> String {
     format!("1 error occurred:\n\t* {text}\n\n")
+}
+
+/// The id of a rotation as the API shows it.
+pub fn rotation_id(id: Ulid) -> String {
+    format!("rot_{}", String::from_utf8_lossy(&id.text()))
+}
+
+/// The message for a change that a rotation does not allow.
+pub fn rotation_active(id: Ulid) -> String {
+    format!("rotation {} is under way: complete it, roll it back or abort it first", rotation_id(id))
 }
 
 impl From<StateError> for Refusal {
@@ -275,6 +287,7 @@ impl Refusal {
                 code: problem.code,
                 retry_after: None,
             },
+            Self::Explained(problem, Detail::Rotation(id)) => errors(problem.status, problem.code, vec![rotation_active(*id)]),
             Self::Explained(problem, _) | Self::Items(problem, _) => Self::Problem(*problem).parts(),
         }
     }

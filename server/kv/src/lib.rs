@@ -19,6 +19,8 @@ mod metadata;
 
 mod lifecycle;
 
+mod rotation;
+
 mod config;
 
 mod import;
@@ -38,6 +40,7 @@ pub use import::{Imported, ImportedVersion};
 pub use lifecycle::{ALIASES_MAX, Demote, Disable, Expected, LifecycleError, Scope, is_alias};
 pub use metadata::{CustomMetadata, DESCRIPTION, MetadataChange, Verb, is_label_value};
 pub use record::{Aliases, Deletion, Pointer, RecordError, Resolution, SecretRecord, Selector, Status, Version};
+pub use rotation::{RotationChange, RotationLock};
 pub use value::{from_stored, is_same, to_stored, with_entry};
 pub use versions::{NewVersion, Written, cas_parameter};
 

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::Attributes;
 use super::attribution::{self, Attribution, StoredAttributions};
+use super::{Attributes, RotationLock};
 
 /// The first byte of an encoded record, which identifies the layout.
 ///
-/// In this layout the record is followed by its attributes, the expiries of its versions, and its attributions.
-const FORMAT: u8 = 5;
+/// In this layout the record is followed by its attributes, the expiries of its versions, its rotation, and its
+/// attributions.
+const FORMAT: u8 = 6;
+/// The fifth layout: the same without a rotation.
+const FORMAT_WITHOUT_ROTATION: u8 = 5;
 /// The fourth layout: the record is followed by its attributes, then by its attributions.
 const FORMAT_WITHOUT_EXPIRIES: u8 = 4;
 /// The third layout: the record is followed by its attributions.
@@ -57,6 +60,9 @@ pub struct SecretRecord {
     /// The attributes that policy rules can test.
     #[serde(skip, default = "unset")]
     pub attributes: Attributes,
+    /// The rotation that holds it.
+    #[serde(skip)]
+    pub rotation: Option<RotationLock>,
 }
 
 /// One version. Its value is immutable and stored in a blob.
@@ -199,6 +205,7 @@ impl SecretRecord {
             custom_metadata: BTreeMap::new(),
             last_updated_by: None,
             attributes: Attributes::UNSET,
+            rotation: None,
         }
     }
 
@@ -212,9 +219,11 @@ impl SecretRecord {
         // Use the oldest layout that can represent the record, so that nodes not yet upgraded can read it.
         let done = self.versions.iter().any(|version| matches!(version.deletion, Deletion::Done(_)));
         let expiries = self.expiries();
-        let has_attributes = self.attributes != Attributes::UNSET || !expiries.is_empty();
+        let has_expiries = !expiries.is_empty() || self.rotation.is_some();
+        let has_attributes = self.attributes != Attributes::UNSET || has_expiries;
         out.push(match (has_attributes, &stored, done) {
-            (true, _, _) if expiries.is_empty() => FORMAT_WITHOUT_EXPIRIES,
+            (true, _, _) if !has_expiries => FORMAT_WITHOUT_EXPIRIES,
+            (true, _, _) if self.rotation.is_none() => FORMAT_WITHOUT_ROTATION,
             (true, _, _) => FORMAT,
             (false, Some(_), _) => FORMAT_WITHOUT_ATTRIBUTES,
             (false, None, true) => FORMAT_UNATTRIBUTED,
@@ -224,8 +233,11 @@ impl SecretRecord {
         if has_attributes {
             out = postcard::to_extend(&self.attributes, out).map_err(|_| RecordError::Malformed)?;
         }
-        if !expiries.is_empty() {
+        if has_expiries {
             out = postcard::to_extend(&expiries, out).map_err(|_| RecordError::Malformed)?;
+        }
+        if let Some(rotation) = &self.rotation {
+            out = postcard::to_extend(rotation, out).map_err(|_| RecordError::Malformed)?;
         }
         if let Some(stored) = stored {
             out = postcard::to_extend(&stored, out).map_err(|_| RecordError::Malformed)?;
@@ -268,16 +280,21 @@ impl SecretRecord {
         if format >= FORMAT_WITHOUT_EXPIRIES {
             (record.attributes, rest) = postcard::take_from_bytes(rest).map_err(|_| RecordError::Malformed)?;
         }
-        if format == FORMAT {
+        if format >= FORMAT_WITHOUT_ROTATION {
             let expiries: BTreeMap<u64, Timestamp>;
             (expiries, rest) = postcard::take_from_bytes(rest).map_err(|_| RecordError::Malformed)?;
             for (number, at) in expiries {
                 record.version_mut(number).ok_or(RecordError::Malformed)?.expires = Some(at);
             }
         }
+        if format == FORMAT {
+            let rotation;
+            (rotation, rest) = postcard::take_from_bytes(rest).map_err(|_| RecordError::Malformed)?;
+            record.rotation = Some(rotation);
+        }
         match format {
             FORMAT_WITHOUT_ATTRIBUTES => Ok((record, Some(rest))),
-            FORMAT_WITHOUT_EXPIRIES | FORMAT => Ok((record, Some(rest).filter(|rest| !rest.is_empty()))),
+            FORMAT_WITHOUT_EXPIRIES..=FORMAT => Ok((record, Some(rest).filter(|rest| !rest.is_empty()))),
             _ if rest.is_empty() => Ok((record, None)),
             _ => Err(RecordError::Malformed),
         }
@@ -519,13 +536,17 @@ mod tests {
     }
 
     #[test]
-    fn expiries_use_newest_layout() {
+    fn expiries_and_a_rotation_use_the_newest_layouts() {
         let mut record = record();
         record.expire(6, Timestamp(1_800_000_000_000_000_000));
         for by in [None, Some(Arc::new(Attribution::new("ann", Client::Entity(Id::ZERO), Operation::Update)))] {
             record.last_updated_by = by;
             let encoded = record.encode().unwrap();
-            assert_eq!(encoded[0], FORMAT);
+            assert_eq!(encoded[0], FORMAT_WITHOUT_ROTATION);
+            let rotation = Some(RotationLock { id: keyward_model::Ulid(9), from: 5, to: 6 });
+            let held = SecretRecord { rotation, ..record.clone() };
+            assert_eq!(held.encode().unwrap()[0], FORMAT);
+            assert_eq!(SecretRecord::decode(&held.encode().unwrap()), Ok(held));
             assert_eq!(SecretRecord::decode(&encoded).as_ref(), Ok(&record));
             assert_eq!(SecretRecord::decode_unattributed(&encoded).unwrap().expiries(), record.expiries());
         }

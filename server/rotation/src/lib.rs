@@ -1,3 +1,34 @@
 //! Rotations of secrets, their schedules and deadlines, and hooks.
+//!
+//! | module | content |
+//! |---|---|
+//! | [`rotation`], [`machine`], [`rows`] | the object, its transitions without I/O, its stored form |
+//! | [`start`](mod@start), [`steps`], [`transition`] | requests, and the commands that they become |
+//! | [`controller`], `calls`, [`usage`] | the steps that the leader takes |
+//! | [`scope`], [`target`], [`generator`] | the things that are rotated, and their new values |
+//! | [`hooks`] | calls to other systems |
 
+mod calls;
+pub mod controller;
+pub mod generator;
 pub mod hooks;
+pub mod machine;
+pub mod rotation;
+pub mod rows;
+pub mod scope;
+pub mod start;
+pub mod steps;
+pub mod target;
+pub mod transition;
+pub mod usage;
+pub mod view;
+
+use keyward_core::runtime::job::Job;
+
+pub use self::rotation::{Rotation, RotationId, State};
+pub use self::scope::Scope;
+pub use self::start::{Start, start};
+pub use self::transition::committed;
+
+/// The jobs of this crate.
+pub const JOBS: &[Job] = &[Job { name: "rotations", run: |worker, stop| Box::pin(controller::run(worker, stop)) }];

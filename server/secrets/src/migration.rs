@@ -19,7 +19,7 @@ mod workflow;
 use std::sync::Arc;
 
 use keyward_core::authorization::secret::OperatorAuthorization;
-use keyward_core::error::Refusal;
+use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::provider::external;
@@ -106,6 +106,11 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
                 let mut migration = row::current(draft, mount.id)?.unwrap_or_default();
                 if migration.state != target {
                     check_transition(&mount, &migration, target)?;
+                    if matches!(target, State::Switching | State::Returning)
+                        && let Some(id) = SecretStore::any_rotation(draft, operator(mount.id))?
+                    {
+                        return Err(Refusal::Explained(Problem::ROTATION_ACTIVE, Detail::Rotation(id)));
+                    }
                     if needs_format {
                         formats::require(draft, FORMAT)?;
                     }
@@ -157,6 +162,12 @@ pub fn previous_mounts(worker: &Worker) -> Result<Vec<Arc<Mount>>, Refusal> {
         Some(Source::of(worker, mount, &before.kind).ok()?.mount)
     });
     Ok(previous.collect())
+}
+
+/// Whether the mount is about to be served by another store.
+pub(crate) fn is_changing_stores(draft: &mut Draft<'_>, mount: Id) -> Result<bool, Refusal> {
+    Ok(row::current(draft, mount)?
+        .is_some_and(|migration| matches!(migration.state, State::Switching | State::Returning)))
 }
 
 /// Checks that the step is allowed in the current state.

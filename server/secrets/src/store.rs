@@ -6,7 +6,7 @@
 //! | module | content |
 //! |---|---|
 //! | `read`, `readers`, `list`, `search`, `watch` | values, metadata, read counts and names |
-//! | `write`, `lifecycle`, `copy`, `restore` | changes |
+//! | `write`, `lifecycle`, `copy`, `restore`, `rotation` | changes |
 //! | `external` | the same for mounts of external stores and files |
 //! | `maintenance`, `migrated` | an operator's work on a whole mount |
 //! | [`lookup`] | facts about a secret that a decision needs |
@@ -26,6 +26,7 @@ mod path;
 mod read;
 mod readers;
 mod restore;
+mod rotation;
 mod rows;
 mod search;
 mod walk;
@@ -34,11 +35,13 @@ mod write;
 
 pub use self::copy::{History, is_kv1};
 pub(crate) use self::external::SEND_MAX;
+pub use self::lifecycle::require_format;
 pub use self::maintenance::{Authors, ImportedRecord, MountWalk, Origin};
 pub use self::migrated::{Baseline, Removed};
 pub use self::path::{canonical, canonical_folder};
 pub use self::read::{FoundVersion, VersionValue};
 pub use self::restore::{BackupMount, RestoreReport};
+pub use self::rotation::{ExternalValues, NewKey, Rotate, StagedVersion, Written};
 pub use self::search::{SearchPage, SearchPosition, SearchQuery};
 pub use self::write::{ChangeError, ChangeOutcome};
 

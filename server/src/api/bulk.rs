@@ -7,11 +7,13 @@ mod decide;
 
 mod input;
 
+mod rotate;
+
 mod run;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
-use keyward_core::error::{Detail, Problem, Refusal};
+use keyward_core::error::{Detail, Problem, Refusal, rotation_active, rotation_id};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::runtime::idempotency::RequestFingerprint;
@@ -133,17 +135,33 @@ async fn run_atomically(
     let audit_contexts = |proof: &Authorized<'_>| match proof {
         Authorized::Metadata(metadata) => vec![metadata.audit().borrow().clone()],
         Authorized::Change(change) => vec![change.audit().borrow().clone()],
+        Authorized::Rotate(start) => vec![start.scope().audit.borrow().clone()],
         Authorized::Copy(proof) => {
             let write = proof.write.audit().borrow().clone();
             std::iter::once(write).chain(proof.records().map(|audit_context| audit_context.borrow().clone())).collect()
         }
     };
+    let mut starts = Vec::with_capacity(proofs.len());
+    for proof in proofs {
+        starts.push(if let Authorized::Rotate(start) = proof { Some(start.prepare().await) } else { None });
+    }
+    let rotations = RefCell::new(Vec::new());
     let written = context.write_with_response(
         |draft| {
             let mut results = Vec::with_capacity(operations.len());
-            for (index, (operation, proof)) in operations.iter().zip(proofs).enumerate() {
+            rotations.borrow_mut().clear();
+            for (index, ((operation, proof), start)) in operations.iter().zip(proofs).zip(&starts).enumerate() {
                 at.set(index);
-                results.push(labeled(index, operation, success(run::apply_to_draft(draft, proof)?)));
+                let result = match start {
+                    Some(start) => {
+                        let rotation = start.as_ref().map_err(Refusal::clone)?.decide_within(draft, context.audit())?;
+                        let result = rotate::result(&rotation);
+                        rotations.borrow_mut().push(rotation);
+                        result
+                    }
+                    None => run::apply_to_draft(draft, proof)?,
+                };
+                results.push(labeled(index, operation, success(result)));
                 for audit_context in audit_contexts(proof) {
                     context.add_audit_record(draft, audit_context)?;
                 }
@@ -159,6 +177,9 @@ async fn run_atomically(
             refusal
         }
     });
+    for rotation in rotations.take().iter().filter(|_| written.is_ok()) {
+        keyward_rotation::committed(context.worker, rotation, 0);
+    }
     // If nothing changed, no command carried the audit records, so they are written here.
     let (outcome, code) = match &written {
         Ok(_) => (EventOutcome::Success, None),
@@ -190,7 +211,9 @@ fn is_operation_error(refusal: &Refusal) -> bool {
 }
 
 fn success(mut done: Value) -> Value {
-    done["status"] = json!("done");
+    if done["status"].is_null() {
+        done["status"] = json!("done");
+    }
     done
 }
 
@@ -199,6 +222,10 @@ fn failure(status: &str, failed: &Failed) -> Value {
     let mut labeled = json!({ "status": status, "code": problem.code, "title": problem.title });
     let text = match &failed.refusal {
         Refusal::Explained(_, Detail::Text(text)) => Some((*text).to_owned()),
+        Refusal::Explained(_, Detail::Rotation(id)) => {
+            labeled["rotation_id"] = json!(rotation_id(*id));
+            Some(rotation_active(*id))
+        }
         Refusal::Store(fault) => Some(fault.to_string()),
         Refusal::Unavailable(text) => Some(text.to_string()),
         Refusal::OutcomeUnknown => Some("it is not known whether this was done: read before you try again".to_owned()),

@@ -96,6 +96,9 @@ fn to_json(change: &Change, uri: Option<&str>) -> Value {
     add("grant_id", change.grant.map(|id| json!(format!("gr_{}", String::from_utf8_lossy(&id.text())))));
     add("lease_id", change.lease.as_ref().map(|id| json!(id)));
     add("policy_version", change.policy_version.as_ref().map(|version| json!(version)));
+    add("rotation_id", change.rotation.as_ref().map(|rotation| json!(rotation.id)));
+    let entered = change.rotation.as_ref().filter(|_| change.kind == Kind::RotationState);
+    add("state", entered.map(|rotation| json!(rotation.step)));
     Value::Object(rendered)
 }
 

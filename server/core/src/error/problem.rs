@@ -97,6 +97,10 @@ problems! {
     CAS_MISMATCH, "CAS_MISMATCH", 409, true, "The secret changed since it was read";
     ALIAS_CAS_MISMATCH, "ALIAS_CAS_MISMATCH", 409, true, "The alias points to another version than expected";
     VERSION_STATE_CONFLICT, "VERSION_STATE_CONFLICT", 409, true, "The version's status does not allow this";
+    ROTATION_ACTIVE, "ROTATION_ACTIVE", 409, true, "A rotation of the secret is under way";
+    ROTATION_STATE_CONFLICT, "ROTATION_STATE_CONFLICT", 409, true, "The rotation is in a state that does not allow this";
+    REASON_REQUIRED, "REASON_REQUIRED", 400, false, "This needs a reason";
+    ROTATION_NOT_FOUND, "ROTATION_NOT_FOUND", 404, false, "There is no such rotation";
     ALREADY_DONE, "ALREADY_DONE", 409, false, "The request was taken before, and its response was not stored";
     ID_REUSED, "IDEMPOTENCY_KEY_REUSED", 422, false, "The caller already used this Idempotency-Key for another request";
     POLICY_INVALID, "POLICY_INVALID", 422, false, "The policy is not valid";
@@ -132,8 +136,6 @@ problems! {
     PDP_UNAVAILABLE, "PDP_UNAVAILABLE", 503, true, "No decision could be made";
     PDP_BAD_RESPONSE, "PDP_BAD_RESPONSE", 503, true, "The decision could not be read";
     NO_QUORUM, "NO_QUORUM", 503, true, "The cluster has no quorum";
-    ROTATION_ACTIVE, "ROTATION_ACTIVE", 409, true, "A rotation of the secret is under way";
-    ROTATION_STATE_CONFLICT, "ROTATION_STATE_CONFLICT", 409, true, "The rotation is in a state that does not allow this";
     POLICY_TESTS_FAILED, "POLICY_TESTS_FAILED", 422, false, "The policy fails its tests";
     SELF_APPROVAL, "SELF_APPROVAL", 403, false, "Callers cannot approve their own requests";
     APPROVAL_STALE, "APPROVAL_STALE", 409, false, "The request has changed since it was approved";
@@ -158,7 +160,6 @@ problems! {
     BREAK_GLASS_SELF_APPROVAL, "BREAK_GLASS_SELF_APPROVAL", 403, false, "Callers cannot approve their own emergency access";
     TICKET_UNVERIFIED, "TICKET_UNVERIFIED", 403, false, "The ticket could not be verified";
     REVIEW_OVERDUE, "REVIEW_OVERDUE", 403, false, "An earlier emergency access waits for its review";
-    REASON_REQUIRED, "REASON_REQUIRED", 400, false, "This needs a reason";
 }
 
 impl Problem {

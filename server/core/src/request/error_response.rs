@@ -6,7 +6,7 @@ use keyward_model::Id;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
-use crate::error::{Detail, ErrorParts, ItemError, OUTCOME_UNKNOWN, Problem, Refusal};
+use crate::error::{Detail, ErrorParts, ItemError, OUTCOME_UNKNOWN, Problem, Refusal, rotation_active, rotation_id};
 use crate::request::{Api, Request};
 
 /// The `Retry-After` seconds for errors that do not specify any.
@@ -49,6 +49,10 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
         Refusal::Explained(_, Detail::Text(text)) => body["detail"] = json!(text),
         Refusal::Store(fault) => body["detail"] = json!(fault.to_string()),
         Refusal::Explained(_, Detail::Actual(actual)) => body["actual"] = json!(actual),
+        Refusal::Explained(_, Detail::Rotation(id)) => {
+            body["detail"] = json!(rotation_active(*id));
+            body["rotation_id"] = json!(rotation_id(*id));
+        }
         Refusal::Items(_, items) => {
             let error = |ItemError { index, problem, text }: &ItemError| {
                 let mut error = json!({ "index": index, "code": problem.code, "status": problem.status });

@@ -150,6 +150,14 @@ pub(super) async fn read(authorization: &Authorization<'_, Read>) -> Result<Valu
     Ok(value)
 }
 
+/// Reads a value that does not leave the secret store.
+pub(super) async fn read_internally<O>(
+    authorization: &Authorization<'_, O>,
+    version: RequestedVersion,
+) -> Result<Value, Refusal> {
+    timed(authorization, provider(authorization)?.read(authorization.worker(), authorization.path(), version)).await
+}
+
 pub(super) async fn metadata(authorization: &Authorization<'_, ReadMetadata>) -> Result<Metadata, Refusal> {
     timed(authorization, provider(authorization)?.metadata(authorization.worker(), authorization.path())).await
 }
@@ -187,12 +195,13 @@ fn numbers(given: &[i64]) -> Vec<u64> {
     given.iter().filter_map(|number| u64::try_from(*number).ok()).filter(|number| *number > 0).collect()
 }
 
-/// Counts a caller's change as in flight, so that the switch of a migration waits for it.
+/// Counts a caller's change as in flight, so that the switch of a migration waits for it. Fails if a rotation forbids it.
 fn register<'a>(authorization: &Authorization<'a, Change>) -> Result<Option<WriteGuard<'a>>, Refusal> {
     let (worker, mount) = (authorization.worker(), authorization.mount());
     if authorization.session().is_none() {
         return Ok(None);
     }
+    super::rotation::lock::check_external(authorization)?;
     // Counted before the mount is checked: a switch closes the mount and then waits, so it misses none.
     let in_flight = worker.app.state::<Outgoing>().begin(mount.id, authorization.path());
     let tables = worker.tables()?;

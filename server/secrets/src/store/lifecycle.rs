@@ -90,7 +90,10 @@ fn set_attributes(draft: &mut Draft<'_>, record: &mut SecretRecord, attributes: 
 }
 
 /// Makes sure that every member can read `format`, with the native API's message.
-pub(super) fn require_format(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
+///
+/// # Errors
+/// A member cannot.
+pub fn require_format(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
     formats::require(draft, format).map_err(|refusal| match refusal {
         Refusal::Malformed(_) => Refusal::explained(
             Problem::INVALID_FIELD,

@@ -26,7 +26,11 @@ pub fn exists(worker: &Worker, session: &Session, mount: &Mount, path: &str) -> 
 /// Sealed, or the row cannot be read.
 pub fn attributes(worker: &Worker, mount: &Mount, path: &str) -> Result<Attributes, Refusal> {
     let record = rows::record(worker, mount.id, path, SecretRecord::decode_unattributed)?;
-    Ok(record.map_or(Attributes::ABSENT, |record| rows::for_rules(&record.attributes)))
+    let attributes = |record: SecretRecord| Attributes {
+        rotation_active: record.rotation.is_some(),
+        ..rows::for_rules(&record.attributes)
+    };
+    Ok(record.map_or(Attributes::ABSENT, attributes))
 }
 
 /// The mount id and the path of the secret with this id. Policies decide about the path.

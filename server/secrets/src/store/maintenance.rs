@@ -15,6 +15,7 @@ use keyward_state::error::integrity;
 use keyward_state::tree::Walk;
 use keyward_state::{Draft, Opened};
 
+use super::rotation::lock;
 use super::write::{self, append_version};
 use super::{KV2, SecretStore, migrated, rows};
 
@@ -68,6 +69,7 @@ impl SecretStore {
         let ImportedRecord { mut metadata, values, origin } = imported;
         let found = rows::current(draft, operator.mount(), path)?;
         let known = found.as_ref().map(|(_, record)| record);
+        known.map_or(Ok(()), lock::ensure_unlocked)?;
         let id = known.map_or_else(|| Id::random(draft.entropy()), |known| known.id);
         for mut version in std::mem::take(&mut metadata.versions) {
             version.blob = version.blob_in(known).filter(|_| !version.destroyed);
@@ -193,6 +195,9 @@ impl SecretStore {
     /// # Errors
     /// A row cannot be read.
     pub fn clear(draft: &mut Draft<'_>, operator: OperatorAuthorization, left: &mut usize) -> Result<bool, Refusal> {
+        if !lock::clear(draft, operator.mount(), left)? {
+            return Ok(false);
+        }
         rows::entries(operator.mount()).clear(draft, left, |draft, table, key| match table {
             Table::Secrets => rows::erase_blobs(draft, key),
             _ => Ok(()),

@@ -263,6 +263,9 @@ impl Restore<'_> {
                 ));
             }
         }
+        if found.as_ref().is_some_and(|(_, present)| present.rotation.is_some()) {
+            return Ok(Outcome::Failed("it is being rotated: end the rotation first"));
+        }
         if self.dry_run {
             return Ok(Outcome::Restored(None));
         }

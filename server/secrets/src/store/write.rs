@@ -20,6 +20,7 @@ use keyward_state::{Draft, StateError};
 
 use super::attribution::Caller;
 use super::read::{is_named, version_metadata};
+use super::rotation::lock;
 use super::{SecretStore, canonical, migrated, rows};
 
 /// The result of a change.
@@ -143,6 +144,7 @@ pub(super) fn append_version(
     (status, created_by): (Status, Option<Arc<Attribution>>),
     value: &[u8],
 ) -> Result<u64, ChangeError> {
+    lock::ensure_unlocked(record)?;
     let blob = draft.reserve_blob();
     let written = record.write(config, cas, NewVersion { status, blob, created_by }, draft.now())?;
     rows::seal(draft, blob, record.id, written.number, value)?;
@@ -345,6 +347,9 @@ impl Writer<'_> {
         let Some((key, mut record)) = self.current(draft)? else { return Ok(ChangeOutcome::default()) };
         let before = record.clone();
         change(draft, &mut record)?;
+        if let Some(held) = record.rotation.filter(|held| record.disturbs(&before, *held)) {
+            return Err(lock::active(held.id).into());
+        }
         if record != before {
             record.attribute(&before, self.caller.attribution(operation));
             rows::put_record(draft, &key, &record)?;
@@ -388,9 +393,8 @@ pub(super) fn with_key(object: &SecretBytes, key: &str, value: &SecretBytes) -> 
 
 /// Removes a KV version 2 secret, notifies watchers, and tracks the removal in case a migration is switched back.
 pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
-    if !rows::exists_in(draft, rows::records(mount), path)? {
-        return Ok(());
-    }
+    let Some((_, record)) = rows::current(draft, mount, path)? else { return Ok(()) };
+    lock::ensure_unlocked(&record)?;
     mark_secret_path(draft, mount, path)?;
     migrated::remember_removal(draft, mount, path)?;
     rows::erase(draft, rows::records(mount), path)

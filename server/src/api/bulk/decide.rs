@@ -15,6 +15,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_kv::to_stored;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::{SecretBytes, SecretUri};
+use keyward_rotation::{Scope, Start};
 use keyward_secrets::store::{SecretStore, is_kv1};
 
 use super::input::{Copy, Operation, key};
@@ -29,6 +30,8 @@ pub(super) enum Authorized<'a> {
     Metadata(Authorization<'a, ReadMetadata>),
     /// A change to one secret.
     Change(Authorization<'a, Change>),
+    /// `rotate`.
+    Rotate(Box<Start<'a>>),
     /// `copy` and `move`.
     Copy(Box<AuthorizedCopy<'a>>),
 }
@@ -69,6 +72,7 @@ impl Authorized<'_> {
         match self {
             Self::Metadata(metadata) => metadata.mount().is_local(),
             Self::Change(change) => change.mount().is_local(),
+            Self::Rotate(start) => start.scope().mount.is_local(),
             Self::Copy(copy) => copy.read.mount().is_local() && copy.write.mount().is_local(),
         }
     }
@@ -114,6 +118,14 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
         let numbers = |numbers: &[u64]| numbers.iter().copied().map(signed).collect();
         let (kind, uri, change) = match operation {
             Operation::Copy(copy) => return Ok(Authorized::Copy(Box::new(self.copy(copy, records).await?))),
+            Operation::Rotate { uri, request } => {
+                audit_context.borrow_mut().set(EventKind::RotationStarted, "rotate", "rotations");
+                let scope = Scope::of_uri(self.authorizer.with_record(audit_context), uri);
+                return match scope.and_then(|scope| Start::authorize(scope, request)) {
+                    Err(refusal) if refusal.is_item_error() => Err(self.reject(audit_context, refusal).await),
+                    start => Ok(Authorized::Rotate(Box::new(start?))),
+                };
+            }
             Operation::ReadMetadata { uri } => {
                 return self
                     .authorize(EventKind::MetadataRead, uri, ReadMetadata, audit_context)

@@ -1,14 +1,16 @@
 //! Parsing and validation of bulk requests.
 
+use keyward_api::rotations::StartRequest;
 use keyward_cedar::Action;
 use keyward_core::authorization::secret::{ReadMetadata, SecretOperation, VersionSelector};
-use keyward_core::error::{Problem, Refusal};
+use keyward_core::error::Refusal;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, unescape};
 use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Raw};
 
 use crate::api::input::{Members, invalid, purpose};
+use crate::api::rotations::input::{self as rotations, Named};
 
 /// Maximum operations per request.
 const OPERATIONS_MAX: usize = 200;
@@ -39,6 +41,8 @@ pub(super) enum Operation<'a> {
     Destroy { uri: SecretUri, versions: Vec<u64> },
     /// Reads the metadata.
     ReadMetadata { uri: SecretUri },
+    /// Starts a rotation.
+    Rotate { uri: SecretUri, request: Box<StartRequest> },
     /// Copies or moves a secret.
     Copy(Copy),
 }
@@ -102,6 +106,7 @@ pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
         Operation::Undelete { uri, .. } => (uri, Action::Undelete),
         Operation::Destroy { uri, .. } => (uri, Action::Destroy),
         Operation::ReadMetadata { uri } => (uri, ReadMetadata.action()),
+        Operation::Rotate { uri, .. } => (uri, Action::Rotate),
         Operation::Copy(copy) => (copy.from, Action::Read),
     })
 }
@@ -115,13 +120,14 @@ impl<'a> Operation<'a> {
             Self::Undelete { .. } => "undelete",
             Self::Destroy { .. } => "destroy",
             Self::ReadMetadata { .. } => "read_metadata",
+            Self::Rotate { .. } => "rotate",
             Self::Copy(copy) if copy.is_move => "move",
             Self::Copy(_) => "copy",
         }
     }
 
     fn read(item: Raw<'a>) -> Result<Self, Refusal> {
-        const MESSAGE: &str = "`op` must be set, delete, undelete, destroy, read_metadata, copy or move";
+        const MESSAGE: &str = "`op` must be set, delete, undelete, destroy, rotate, read_metadata, copy or move";
         let name = item.get("op").and_then(Raw::string).ok_or_else(|| invalid(MESSAGE))?;
         let members = |known: &[&str]| Members::within(item, known);
         Ok(match name.as_ref() {
@@ -153,7 +159,17 @@ impl<'a> Operation<'a> {
                 Self::Copy(Copy::read(members(&["op", "from", "to", "custom_metadata", "expected_version"])?, true)?)
             }
             "rotate" => {
-                return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, "this server does not rotate secrets"));
+                let (Named::Uri(uri), mut request) = rotations::start(item, &["op"])? else {
+                    return Err(invalid("the secret must be given by its URI, in `uri`"));
+                };
+                if request.purpose.is_some() {
+                    return Err(invalid("`purpose` belongs to the batch, not to one operation"));
+                }
+                if request.value.is_none() && request.generator.is_none() {
+                    return Err(invalid("`rotate` needs a `value` or a `generator`, which may be `{}`"));
+                }
+                request.auto_promote.get_or_insert(request.canary.is_none_or(|canary| !canary.enabled));
+                Self::Rotate { uri, request: Box::new(request) }
             }
             _ => return Err(invalid(MESSAGE)),
         })

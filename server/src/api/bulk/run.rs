@@ -43,6 +43,7 @@ pub(super) async fn run_one(
 ) -> Result<OperationResult, Failed> {
     match authorized {
         Authorized::Copy(copy) => copy.run().await,
+        Authorized::Rotate(start) => Ok(Box::pin(super::rotate::run(start, fingerprint)).await?),
         Authorized::Change(authorization) => Ok(change(authorization, fingerprint).await?),
         Authorized::Metadata(authorization) => {
             let metadata = SecretStore::metadata(authorization).await.and_then(|metadata| {
@@ -109,6 +110,7 @@ pub(super) fn apply_to_draft(draft: &mut Draft<'_>, authorized: &Authorized<'_>)
     match authorized {
         Authorized::Copy(copy) => copy.apply_to_draft(draft),
         Authorized::Change(authorization) => apply(draft, authorization),
+        Authorized::Rotate(_) => Err(Refusal::internal("a rotation was applied before it was prepared")),
         Authorized::Metadata(_) => Err(Refusal::explained(
             Problem::INVALID_FIELD,
             "`atomic` is for changes only: read the metadata in a separate request",

@@ -267,7 +267,7 @@ fn rejects_malformed_operations_by_index() {
         };
         for (bad, status, code) in [
             (one("op", json!("get")), 400, "INVALID_FIELD"),
-            (one("op", json!("rotate")), 501, "PROVIDER_NOT_SUPPORTED"),
+            (one("op", json!("renew")), 400, "INVALID_FIELD"),
             (one("uri", json!("secret/a")), 400, "MALFORMED_URI"),
             (one("uri", json!("keyward+kv2://secret/a?version=1")), 400, "INVALID_FIELD"),
             (one("uri", json!(1)), 400, "INVALID_FIELD"),

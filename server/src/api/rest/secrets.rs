@@ -6,6 +6,8 @@ mod bulk;
 
 mod development;
 
+mod rotate;
+
 use http::{Extensions, Method};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::router::{Dispatcher, EarlyExit, Json, Query, Subrequest, Subresponse};
@@ -27,6 +29,7 @@ pub(super) fn routes(is_development: bool) -> OpenApiRouter {
         .routes(routes!(events))
         .merge(metadata::routes())
         .merge(bulk::routes())
+        .merge(rotate::routes())
         .merge(if is_development { development::routes() } else { OpenApiRouter::new() })
 }
 

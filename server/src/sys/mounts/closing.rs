@@ -151,6 +151,9 @@ impl Closing {
                 {
                     return Ok(StepResult::Continue);
                 }
+                if !keyward_rotation::rows::forget_mount(draft, self.mount, &mut left)? {
+                    return Ok(StepResult::Continue);
+                }
                 if !SecretStore::clear(draft, self.operator, &mut left)? {
                     return Ok(StepResult::Continue);
                 }

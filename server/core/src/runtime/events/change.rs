@@ -54,6 +54,8 @@ kinds! {
     VersionDestroyed = "version_destroyed";
     /// A secret was removed with all its versions.
     SecretDestroyed = "secret_destroyed";
+    /// A rotation entered another state.
+    RotationState = "rotation_state";
     /// A grant of the watcher's was revoked.
     GrantRevoked = "grant_revoked";
     /// A lease of the watcher's was revoked.
@@ -64,19 +66,20 @@ kinds! {
 
 /// Returns whether changes with this audit event name are buffered.
 pub(super) fn is_watched(event: &[u8]) -> bool {
-    matches!(
-        event,
-        b"VERSION_CREATED"
-            | b"ALIAS_MOVED"
-            | b"VERSION_STATUS_CHANGED"
-            | b"SECRET_DELETED"
-            | b"SECRET_UNDELETED"
-            | b"VERSION_DESTROYED"
-            | b"GRANT_REVOKED"
-            | b"LEASE_REVOKED"
-            | b"POLICY_ACTIVATED"
-            | b"POLICY_ROLLED_BACK"
-    )
+    event.starts_with(b"ROTATION_")
+        || matches!(
+            event,
+            b"VERSION_CREATED"
+                | b"ALIAS_MOVED"
+                | b"VERSION_STATUS_CHANGED"
+                | b"SECRET_DELETED"
+                | b"SECRET_UNDELETED"
+                | b"VERSION_DESTROYED"
+                | b"GRANT_REVOKED"
+                | b"LEASE_REVOKED"
+                | b"POLICY_ACTIVATED"
+                | b"POLICY_ROLLED_BACK"
+        )
 }
 
 /// A buffered change: its audit record, and the rows that identify its secret.
@@ -132,6 +135,17 @@ pub struct ChangeEvent {
     pub lease: Option<String>,
     /// The version of the rules: `pv_…`.
     pub policy_version: Option<String>,
+    /// The rotation that made the change.
+    pub rotation: Option<RotationStep>,
+}
+
+/// A rotation and its state.
+#[derive(Debug, Deserialize)]
+pub struct RotationStep {
+    /// `rot_…`
+    pub id: String,
+    /// The name of its state.
+    pub step: String,
 }
 
 /// The audit record fields that are needed here.
@@ -146,6 +160,7 @@ struct Record {
     policy_version: Option<String>,
     grant: Option<Named>,
     lease: Option<Named>,
+    rotation: Option<RotationStep>,
 }
 
 #[derive(Deserialize)]
@@ -205,6 +220,7 @@ impl BufferedChange {
             "VERSION_DESTROYED" => Kind::VersionDestroyed,
             "GRANT_REVOKED" => Kind::GrantRevoked,
             "LEASE_REVOKED" => Kind::LeaseRevoked,
+            name if name.starts_with("ROTATION_") => Kind::RotationState,
             _ => Kind::PolicyActivated,
         };
         let grant = record.grant.and_then(|grant| Ulid::parse(grant.id.strip_prefix("gr_")?));
@@ -224,6 +240,7 @@ impl BufferedChange {
             grant,
             lease: record.lease.map(|lease| lease.id),
             policy_version: record.policy_version,
+            rotation: record.rotation,
         })
     }
 }

@@ -1,0 +1,505 @@
+//! Rotations: `/v1/rotations`. The server reads and writes these same types.
+//!
+//! | request | body or query | response |
+//! |---|---|---|
+//! | `POST rotations` | [`StartRequest`] | 201, [`Rotation`] |
+//! | `GET rotations` | `prefix` (a URI) or `path`, `state`, `active`, `after`, `limit` | [`RotationPage`], newest first |
+//! | `GET rotations/<id>` | | [`Rotation`], with its [`Usage`] |
+//! | `GET rotations/latest` | `uri` or `path` | the same for the newest rotation of a secret |
+//! | `POST rotations/<id>/<step>` | [`StepRequest`] | [`Rotation`] |
+//! | `POST rotations/latest/<step>` | [`StepRequest`] with `uri` or `path` | [`Rotation`] |
+//!
+//! A request waits a few seconds for hooks and other systems. If [`Rotation::pending`] is set in its response, the step is
+//! accepted but not done, and the server continues it. A step can also end in [`State::Failed`].
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Hidden, SecretData, lenient};
+
+/// Stands in a request path in place of an id, for the newest rotation of a secret.
+pub const LATEST: &str = "latest";
+
+/// Starts a rotation. Without `value` and `generator`, the default generator makes the value.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StartRequest {
+    /// The URI of the secret; `#key` names the key to change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uri: Option<String>,
+    /// Instead of `uri`: the path with its mount, such as `secret/prod/app/db` or `database/static-roles/app`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The keys to change. A secret with one key needs none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
+    /// The new value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<NewValue>,
+    /// Generates a value for each key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generator: Option<Generator>,
+    /// How the credential changes in the system that accepts it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strategy: Option<Strategy>,
+    /// Serves the new version under the alias `next` before it is promoted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canary: Option<Canary>,
+    /// How long the old version stays readable after the promotion, at least.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap_seconds: Option<u32>,
+    /// How long after the promotion a rollback is accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback_seconds: Option<u32>,
+    /// The names of hooks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hooks: Option<Hooks>,
+    /// Promotes as soon as the canary allows it. Needs the right to promote. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_promote: Option<bool>,
+    /// Completes once the overlap is over and the old version is unused. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_complete: Option<bool>,
+    /// Starts only if this is the current version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_version: Option<u64>,
+    /// The rotation fails if it is not promoted by this time (RFC 3339).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<String>,
+    /// Why the secret is rotated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The change ticket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ticket: Option<Ticket>,
+    /// The purpose, for rules and the audit log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purpose: Option<String>,
+}
+
+/// A given value.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum NewValue {
+    /// The value of the one key that changes.
+    Text(Hidden),
+    /// The keys that change, with their values. Other keys stay.
+    Keys(SecretData),
+}
+
+/// Generates random text: from a password policy, or from a length and an alphabet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Generator {
+    /// `password`, the only type.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// The number of characters. Default: 40.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub length: Option<u32>,
+    /// Default: [`Alphabet::Alphanumeric`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alphabet: Option<Alphabet>,
+    /// The name of a password policy, instead of `length` and `alphabet`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
+}
+
+/// The characters of a generated value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Alphabet {
+    /// `A-Z a-z 0-9`
+    #[default]
+    Alphanumeric,
+    /// `A-Z a-z 0-9 - _`
+    UrlSafe,
+    /// `0-9 a-f`
+    Hex,
+    /// `0-9`
+    Digits,
+    /// ASCII from `!` to `~`.
+    Printable,
+}
+
+/// How the credential changes in the system that accepts it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Strategy {
+    /// An operator changes it.
+    ManualOverlap,
+    /// A second credential is created, and the old one is revoked later.
+    DualCredential,
+    /// The one credential is replaced, so there can be no canary.
+    SingleCredential,
+    /// An external store or a database holds it.
+    ProviderManaged,
+    /// Only the secret changes.
+    #[default]
+    GenerateOnly,
+}
+
+/// The conditions of a canary.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Canary {
+    /// False is the same as no canary.
+    pub enabled: bool,
+    /// How long it lasts, at least.
+    pub min_seconds: u32,
+    /// A higher share of errors in the reports rolls the rotation back.
+    pub max_error_rate: f64,
+    /// The number of subjects that must report before a promotion.
+    pub reports_required: u32,
+}
+
+impl Default for Canary {
+    fn default() -> Self {
+        Self { enabled: true, min_seconds: 600, max_error_rate: 0.01, reports_required: 0 }
+    }
+}
+
+/// The hooks of a rotation, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Hooks {
+    /// Makes the new credential valid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub apply: Option<String>,
+    /// Revokes the old credential on completion, and otherwise the new one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revoke: Option<String>,
+}
+
+/// A ticket in a change management system.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Ticket {
+    /// Its id.
+    pub id: String,
+}
+
+/// A step that a caller requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Points `next` to the new version.
+    Canary,
+    /// Reports how the new version works.
+    Report,
+    /// Points `current` to the new version.
+    Promote,
+    /// Retires the old version.
+    Complete,
+    /// Returns to the old version.
+    Rollback,
+    /// Ends a rotation that is not promoted.
+    Abort,
+}
+
+impl Step {
+    /// The last segment of its request path.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Canary => "canary",
+            Self::Report => "report",
+            Self::Promote => "promote",
+            Self::Complete => "complete",
+            Self::Rollback => "rollback",
+            Self::Abort => "abort",
+        }
+    }
+}
+
+/// The body of a [`Step`]. A member that the step does not use is an error.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StepRequest {
+    /// With [`LATEST`]: the URI of the secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uri: Option<String>,
+    /// With [`LATEST`]: its path, instead of `uri`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// `canary`: its conditions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canary: Option<Canary>,
+    /// `report`: successful uses since the caller's last report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ok: Option<u32>,
+    /// `report`: failed uses since the caller's last report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub errors: Option<u32>,
+    /// `complete`: does not wait for the overlap and for readers. Repeated on `complete`, `rollback` or `abort`, it gives up
+    /// a pending call that has failed. Needs `reason`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// Why the step is taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The purpose, for rules and the audit log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purpose: Option<String>,
+}
+
+/// The state of a rotation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// The new version is pending, and its credential is being applied.
+    #[default]
+    Preparing,
+    /// The new version can be promoted.
+    Ready,
+    /// `next` points to the new version.
+    Canary,
+    /// `current` points to the new version, and the old one is still readable.
+    Promoted,
+    /// The old version can be retired once it is unused.
+    OverlapDone,
+    /// The old credential is being revoked.
+    Completing,
+    /// The old version is retired.
+    Completed,
+    /// The old version is being restored, or the new credential revoked.
+    RollingBack,
+    /// The old version is current again.
+    RolledBack,
+    /// A caller ended it before the promotion.
+    Aborted,
+    /// The server ended it.
+    Failed,
+}
+
+impl State {
+    /// All states.
+    pub const ALL: [Self; 11] = [
+        Self::Preparing,
+        Self::Ready,
+        Self::Canary,
+        Self::Promoted,
+        Self::OverlapDone,
+        Self::Completing,
+        Self::Completed,
+        Self::RollingBack,
+        Self::RolledBack,
+        Self::Aborted,
+        Self::Failed,
+    ];
+
+    /// Its name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Preparing => "preparing",
+            Self::Ready => "ready",
+            Self::Canary => "canary",
+            Self::Promoted => "promoted",
+            Self::OverlapDone => "overlap_done",
+            Self::Completing => "completing",
+            Self::Completed => "completed",
+            Self::RollingBack => "rolling_back",
+            Self::RolledBack => "rolled_back",
+            Self::Aborted => "aborted",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// Whether no other state follows.
+    pub const fn is_final(self) -> bool {
+        matches!(self, Self::Completed | Self::RolledBack | Self::Aborted | Self::Failed)
+    }
+}
+
+/// A rotation. It never contains a value. Times are RFC 3339.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rotation {
+    /// `rot_…`
+    #[serde(deserialize_with = "lenient")]
+    pub id: String,
+    /// The URI of the secret, unless a URI cannot express its name.
+    #[serde(deserialize_with = "lenient")]
+    pub uri: Option<String>,
+    /// The path of the secret, with its mount.
+    #[serde(deserialize_with = "lenient")]
+    pub path: String,
+    /// Its state. An unknown one is not guessed, so the response does not decode.
+    pub state: State,
+    /// Its strategy.
+    #[serde(deserialize_with = "lenient")]
+    pub strategy: Strategy,
+    /// The version that is replaced.
+    #[serde(deserialize_with = "lenient")]
+    pub from_version: u64,
+    /// The new version. An external store numbers it at the promotion.
+    #[serde(deserialize_with = "lenient")]
+    pub to_version: Option<u64>,
+    /// The states that it has entered, oldest first.
+    #[serde(deserialize_with = "lenient")]
+    pub history: Vec<Transition>,
+    /// Its canary, if it has one.
+    #[serde(deserialize_with = "lenient")]
+    pub canary: Option<CanaryStatus>,
+    /// See [`StartRequest::overlap_seconds`].
+    #[serde(deserialize_with = "lenient")]
+    pub overlap_seconds: u32,
+    /// See [`StartRequest::rollback_seconds`].
+    #[serde(deserialize_with = "lenient")]
+    pub rollback_seconds: u32,
+    /// The end of the overlap, once it is promoted.
+    #[serde(deserialize_with = "lenient")]
+    pub overlap_until: Option<String>,
+    /// The last time for a rollback, once it is promoted.
+    #[serde(deserialize_with = "lenient")]
+    pub rollback_until: Option<String>,
+    /// Its hooks.
+    #[serde(deserialize_with = "lenient")]
+    pub hooks: Hooks,
+    /// See [`StartRequest::auto_promote`].
+    #[serde(deserialize_with = "lenient")]
+    pub auto_promote: bool,
+    /// See [`StartRequest::auto_complete`].
+    #[serde(deserialize_with = "lenient")]
+    pub auto_complete: bool,
+    /// Its deadline.
+    #[serde(deserialize_with = "lenient")]
+    pub deadline: Option<String>,
+    /// Whether it is unfinished after its deadline.
+    #[serde(deserialize_with = "lenient")]
+    pub overdue: bool,
+    /// Its ticket.
+    #[serde(deserialize_with = "lenient")]
+    pub ticket: Option<Ticket>,
+    /// The call to another system that is not done yet.
+    #[serde(deserialize_with = "lenient")]
+    pub pending: Option<Pending>,
+    /// Why it failed, or why the server rolled it back.
+    #[serde(deserialize_with = "lenient")]
+    pub error: Option<String>,
+    /// The users of the old version. Only in a status between promotion and completion, and only for a caller who may read
+    /// the secret's metadata.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub usage: Option<Usage>,
+    /// All warnings so far, oldest first. In the response to a step, only the new ones.
+    #[serde(deserialize_with = "lenient")]
+    pub warnings: Vec<String>,
+}
+
+impl Rotation {
+    /// When it entered `state`, if it did.
+    pub fn entered(&self, state: State) -> Option<&str> {
+        self.history.iter().find(|transition| transition.state == state).map(|transition| transition.time.as_str())
+    }
+}
+
+/// The entry into a state.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Transition {
+    /// The state.
+    pub state: State,
+    /// When.
+    #[serde(deserialize_with = "lenient")]
+    pub time: String,
+    /// The display name of the caller; `None` for the server.
+    #[serde(deserialize_with = "lenient")]
+    pub actor: Option<String>,
+    /// The reason that was given.
+    #[serde(deserialize_with = "lenient")]
+    pub reason: Option<String>,
+}
+
+/// The conditions and the reports of a canary.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CanaryStatus {
+    /// See [`Canary::min_seconds`].
+    #[serde(deserialize_with = "lenient")]
+    pub min_seconds: u32,
+    /// See [`Canary::max_error_rate`].
+    #[serde(deserialize_with = "lenient")]
+    pub max_error_rate: f64,
+    /// See [`Canary::reports_required`].
+    #[serde(deserialize_with = "lenient")]
+    pub reports_required: u32,
+    /// Its earliest end, once it has begun.
+    #[serde(deserialize_with = "lenient")]
+    pub until: Option<String>,
+    /// The number of subjects that have reported.
+    #[serde(deserialize_with = "lenient")]
+    pub reports: u32,
+    /// The sum of their successes.
+    #[serde(deserialize_with = "lenient")]
+    pub ok: u64,
+    /// The sum of their errors.
+    #[serde(deserialize_with = "lenient")]
+    pub errors: u64,
+}
+
+/// A call to a hook, a database or an external store that is not done yet.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pending {
+    /// `apply`, `promote`, `restore`, `revoke_new` or `revoke_old`.
+    #[serde(deserialize_with = "lenient")]
+    pub call: String,
+    /// The number of failed attempts.
+    #[serde(deserialize_with = "lenient")]
+    pub failures: u32,
+    /// The time of the next attempt.
+    #[serde(deserialize_with = "lenient")]
+    pub next_attempt: String,
+    /// Why the last attempt did not succeed.
+    #[serde(deserialize_with = "lenient")]
+    pub cause: Option<String>,
+}
+
+/// The remaining users of the old version, for which `complete` waits.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Usage {
+    /// The subjects that read it in the last ten minutes, the latest first.
+    #[serde(deserialize_with = "lenient")]
+    pub readers: Vec<Reader>,
+    /// Open connections of the old database account.
+    #[serde(deserialize_with = "lenient")]
+    pub connections: u64,
+    /// Why there may be more users, such as a node that did not answer.
+    #[serde(deserialize_with = "lenient")]
+    pub incomplete: Vec<String>,
+}
+
+impl Usage {
+    /// Whether the old version is known to be unused.
+    pub fn is_unused(&self) -> bool {
+        self.readers.is_empty() && self.connections == 0 && self.incomplete.is_empty()
+    }
+}
+
+/// A subject that read a version.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Reader {
+    /// Such as `approle role web`.
+    #[serde(deserialize_with = "lenient")]
+    pub subject: String,
+    /// The number of its reads.
+    #[serde(deserialize_with = "lenient")]
+    pub reads: u64,
+    /// The time of the last one.
+    #[serde(deserialize_with = "lenient")]
+    pub last_read: String,
+    /// Its age by the server's clock.
+    #[serde(deserialize_with = "lenient")]
+    pub seconds_ago: u64,
+}
+
+/// The response to `GET rotations`. A page may be short or empty although another follows.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RotationPage {
+    /// The rotations, newest first.
+    #[serde(deserialize_with = "lenient")]
+    pub rotations: Vec<Rotation>,
+    /// The `after` of the next page.
+    #[serde(deserialize_with = "lenient")]
+    pub next: Option<String>,
+}

@@ -1,0 +1,224 @@
+//! The replicated object. [`machine`](crate::machine) has its transitions.
+
+use std::fmt;
+
+pub use keyward_api::rotations::State;
+use keyward_api::rotations::{Canary, Hooks, Strategy, Ticket};
+use keyward_model::event::Ulid;
+use keyward_model::{Id, Timestamp};
+use keyward_usage::SecretKey;
+use serde::{Deserialize, Serialize};
+
+/// The id of a rotation: `rot_<ULID>`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct RotationId(pub Ulid);
+
+/// A rotation. It contains no value.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Rotation {
+    /// Its id.
+    pub id: RotationId,
+    /// The mount of its target.
+    pub mount: Id,
+    /// See [`Scope::path`](crate::Scope::path).
+    pub path: String,
+    /// The keys that change.
+    pub keys: Vec<String>,
+    /// The key under which the target's reads are counted.
+    pub usage_key: SecretKey,
+    /// The version that is replaced.
+    pub from: u64,
+    /// The new version, once it has a number.
+    pub to: Option<u64>,
+    /// Its settings.
+    pub plan: Plan,
+    /// The calls that the target needs, apart from hooks.
+    pub calls: Calls,
+    /// Its state.
+    pub state: State,
+    /// The states that it has entered, each at most once.
+    pub history: Vec<Entered>,
+    /// The call that is not done yet. A final state can have one too.
+    pub pending: Option<Pending>,
+    /// The reports of its canary.
+    pub reports: Reports,
+    /// Whether its deadline has been noticed.
+    pub is_overdue: bool,
+    /// Why it failed, or why the server rolled it back.
+    pub error: Option<String>,
+    /// Its warnings.
+    pub warnings: Vec<String>,
+}
+
+/// The settings of a rotation.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Plan {
+    /// Its strategy.
+    pub strategy: Strategy,
+    /// Its canary.
+    pub canary: Option<Canary>,
+    /// The least time from the promotion to the completion.
+    pub overlap_s: u32,
+    /// The longest time from the promotion to a rollback.
+    pub rollback_s: u32,
+    /// Its hooks.
+    pub hooks: Hooks,
+    /// Whether the server promotes it.
+    pub auto_promote: bool,
+    /// Whether the server completes it.
+    pub auto_complete: bool,
+    /// Its deadline.
+    pub deadline: Option<Timestamp>,
+    /// Its ticket.
+    pub ticket: Option<Ticket>,
+}
+
+/// The calls that a target needs.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Calls {
+    /// [`Call::Apply`]
+    pub apply: bool,
+    /// [`Call::Promote`] and [`Call::Restore`]
+    pub promote: bool,
+    /// [`Call::RevokeNew`] and [`Call::RevokeOld`]
+    pub revoke: bool,
+}
+
+/// An action on another system.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Call {
+    /// Makes the new credential valid beside the old one.
+    Apply,
+    /// Replaces the old value with the new one, in a system that has only one at a time.
+    Promote,
+    /// Undoes [`Call::Promote`], which may or may not have taken effect.
+    Restore,
+    /// Revokes the new credential, which may never have been applied.
+    RevokeNew,
+    /// Revokes the old credential.
+    RevokeOld,
+}
+
+/// A change to the rows of a target.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Effect {
+    /// `next` points to the new version.
+    Canary,
+    /// `current` points to the new version, `previous` to the old one, and `next` is removed.
+    Promote,
+    /// `current` points to the old version, `next` is removed, and the new version is disabled.
+    Discard,
+    /// The old version is disabled.
+    Retire,
+    /// The rotation no longer holds the target. It is the last effect, and no call follows.
+    Release,
+}
+
+/// The entry into a state.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Entered {
+    /// The state.
+    pub state: State,
+    /// When.
+    pub at: Timestamp,
+    /// The display name of the caller; `None` for the server.
+    pub actor: Option<String>,
+    /// The reason that was given.
+    pub reason: Option<String>,
+}
+
+/// A call that is not done yet.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Pending {
+    /// The call.
+    pub call: Call,
+    /// The number of failed attempts.
+    pub failures: u32,
+    /// The time of the next attempt.
+    pub at: Timestamp,
+    /// Why the last attempt did not succeed.
+    pub cause: Option<String>,
+}
+
+/// The sum of the reports of a canary.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Reports {
+    /// The first subjects that reported, as many as can be required.
+    pub subjects: Vec<String>,
+    /// Successful uses.
+    pub ok: u64,
+    /// Failed uses.
+    pub errors: u64,
+}
+
+impl RotationId {
+    /// Reads what `Display` writes.
+    pub fn parse(text: &str) -> Option<Self> {
+        Ulid::parse(text.strip_prefix("rot_")?).map(Self)
+    }
+}
+
+impl fmt::Display for RotationId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&keyward_core::error::rotation_id(self.0))
+    }
+}
+
+impl Call {
+    /// Its name in the API and in the idempotency key of a hook.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Apply => "apply",
+            Self::Promote => "promote",
+            Self::Restore => "restore",
+            Self::RevokeNew => "revoke_new",
+            Self::RevokeOld => "revoke_old",
+        }
+    }
+}
+
+impl Rotation {
+    /// When it entered `state`, if it did.
+    pub fn entered(&self, state: State) -> Option<Timestamp> {
+        self.history.iter().find(|entered| entered.state == state).map(|entered| entered.at)
+    }
+
+    /// Whether it holds its target: it is not final, or has a call left.
+    pub fn is_active(&self) -> bool {
+        !self.state.is_final() || self.pending.is_some()
+    }
+
+    /// The earliest end of its canary, once that has begun.
+    pub fn canary_until(&self) -> Option<Timestamp> {
+        Some(self.entered(State::Canary)?.plus_seconds(self.plan.canary?.min_seconds.into()))
+    }
+
+    /// The end of the overlap, once it is promoted.
+    pub fn overlap_until(&self) -> Option<Timestamp> {
+        Some(self.entered(State::Promoted)?.plus_seconds(self.plan.overlap_s.into()))
+    }
+
+    /// The last time for a rollback, once it is promoted.
+    pub fn rollback_until(&self) -> Option<Timestamp> {
+        Some(self.entered(State::Promoted)?.plus_seconds(self.plan.rollback_s.into()))
+    }
+
+    /// The hook of a call.
+    pub fn hook(&self, call: Call) -> Option<&str> {
+        match call {
+            Call::Apply => self.plan.hooks.apply.as_deref(),
+            Call::RevokeNew | Call::RevokeOld => self.plan.hooks.revoke.as_deref(),
+            Call::Promote | Call::Restore => None,
+        }
+    }
+
+    /// Whether the target takes part in a call.
+    pub fn target_needs(&self, call: Call) -> bool {
+        match call {
+            Call::Apply => self.calls.apply,
+            Call::Promote | Call::Restore => self.calls.promote,
+            Call::RevokeNew | Call::RevokeOld => self.calls.revoke,
+        }
+    }
+}

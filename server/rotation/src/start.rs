@@ -1,0 +1,225 @@
+//! Starts a rotation.
+//!
+//! A schedule calls [`start`] with [`Scope::for_server`]. To change its own row in the same command, it uses the parts:
+//! [`Start::authorize`], [`Start::prepare`], then [`Prepared::decide`] inside its own write. The controller does the rest.
+
+use std::cell::RefCell;
+use std::fmt;
+
+use keyward_api::rotations::{Canary, StartRequest, Strategy};
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::{Detail, Problem, Refusal};
+use keyward_core::runtime::pause;
+use keyward_core::tables::mounts;
+use keyward_model::Timestamp;
+use keyward_model::event::Ulid;
+use keyward_secrets::store::require_format;
+use keyward_state::Draft;
+
+use crate::machine::{Cause, Event, NO_CANARY, REPORTERS_MAX};
+use crate::rotation::{Plan, Rotation, RotationId};
+use crate::scope::Scope;
+use crate::target::{Right, Stage};
+use crate::{calls, generator, rows, transition};
+
+/// The first data format with rotations.
+const FORMAT: u32 = 7;
+/// The default of `overlap_seconds` and `rollback_seconds`.
+const OVERLAP_DEFAULT_S: u32 = 86_400;
+/// A shorter overlap can end while a client still uses its cache: 60 s fresh, 900 s stale, and a minute to spare.
+const OVERLAP_SAFE_S: u32 = 1020;
+/// The most keys that one rotation changes.
+pub(crate) const KEYS_MAX: usize = 64;
+/// The longest reason, ticket id or name of a key, in bytes.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// Starts a rotation and returns it. The controller makes its calls.
+///
+/// # Errors
+/// `ROTATION_ACTIVE` with the id of the other rotation; the request is invalid or denied; the target cannot be rotated.
+pub async fn start(scope: Scope<'_>, request: &StartRequest) -> Result<Rotation, Refusal> {
+    let start = Start::authorize(scope, request)?;
+    let prepared = start.prepare().await?;
+    let (rotation, _) = start.scope.worker.write(start.scope.audit, |draft| prepared.decide(draft)).await?;
+    transition::committed(start.scope.worker, &rotation, 0);
+    Ok(rotation)
+}
+
+/// A valid and permitted request. Its `uri` and `path` are not used.
+#[derive(Debug)]
+pub struct Start<'a> {
+    scope: Scope<'a>,
+    request: &'a StartRequest,
+}
+
+/// A start with its new value.
+pub struct Prepared<'a> {
+    start: &'a Start<'a>,
+    stage: Stage,
+}
+
+impl<'a> Start<'a> {
+    /// Checks the request and the caller's rights.
+    ///
+    /// # Errors
+    /// The request is invalid or denied.
+    pub fn authorize(scope: Scope<'a>, request: &'a StartRequest) -> Result<Self, Refusal> {
+        check(request)?;
+        scope.authorize(Right::Rotate(request.keys.first().map(String::as_str)))?;
+        if request.auto_promote == Some(true) {
+            scope.authorize(Right::Promote { from: 0, to: 0 })?;
+        }
+        Ok(Self { scope, request })
+    }
+
+    /// Its target.
+    pub fn scope(&self) -> &Scope<'a> {
+        &self.scope
+    }
+
+    /// Makes the new value. It changes nothing.
+    ///
+    /// # Errors
+    /// The cluster is paused; the target cannot be rotated or may not use a hook; an external store fails.
+    pub async fn prepare(&self) -> Result<Prepared<'_>, Refusal> {
+        let Self { scope, request } = self;
+        pause::ensure_resumed(scope.worker)?;
+        scope.mount.ensure_open()?;
+        if let Some(hooks) = &request.hooks {
+            calls::check_hooks(scope, hooks)?;
+        }
+        Ok(Prepared { start: self, stage: scope.target().prepare(scope, request).await? })
+    }
+}
+
+impl Prepared<'_> {
+    /// Adds the rotation, its pending version and their audit records to a command whose record is [`Scope::audit`]. Call
+    /// [`committed`](crate::committed) afterwards.
+    ///
+    /// # Errors
+    /// As [`start`].
+    pub fn decide(&self, draft: &mut Draft<'_>) -> Result<Rotation, Refusal> {
+        self.decide_within(draft, self.start.scope.audit)
+    }
+
+    /// Like [`Prepared::decide`], for a command with another record. The caller adds [`Scope::audit`] to it.
+    ///
+    /// # Errors
+    /// As [`start`].
+    pub fn decide_within(&self, draft: &mut Draft<'_>, command: &RefCell<AuditContext>) -> Result<Rotation, Refusal> {
+        let Start { scope, request } = self.start;
+        mounts::ensure_unchanged(draft, &scope.mount)?;
+        require_format(draft, FORMAT)?;
+        if let Some(mut other) = rows::latest_in(draft, scope.mount.id, &scope.path)?.filter(Rotation::is_active) {
+            if scope.target().is_held(draft, scope, &other)? {
+                return Err(Refusal::Explained(Problem::ROTATION_ACTIVE, Detail::Rotation(other.id.0)));
+            }
+            other.handle(Event::Lost, &Cause::server(draft.now())).map_err(transition::conflict)?;
+            rows::put(draft, &other)?;
+        }
+        let id = RotationId(Ulid::new(draft.now(), draft.entropy()));
+        let staged = (self.stage)(draft, scope, id)?;
+        if request.expected_version.is_some_and(|expected| expected != staged.from) {
+            return Err(Refusal::Problem(Problem::CAS_MISMATCH));
+        }
+        let plan = plan(request, staged.strategy, draft.now())?;
+        if plan.canary.is_some() && staged.calls.promote {
+            return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, NO_CANARY));
+        }
+        let warning = check_overlap(&plan, scope.worker.app.config.enforcement.strict)?;
+        let cause = transition::cause(scope, draft.now(), request.reason.as_deref());
+        let (mut rotation, effects) = Rotation::begin(id, (scope.mount.id, scope.path.as_str()), staged, plan, &cause);
+        rotation.warnings.extend(warning);
+        rows::register(draft, &rotation)?;
+        transition::store(draft, scope, &rotation, &effects)?;
+        transition::audit(draft, scope, command, (&rotation, 0), &effects)?;
+        Ok(rotation)
+    }
+}
+
+/// Checks the parts of a request that do not depend on the target, as a schedule does when it is saved.
+///
+/// # Errors
+/// `INVALID_FIELD` with the cause.
+pub fn check(request: &StartRequest) -> Result<(), Refusal> {
+    let keys = &request.keys;
+    let is_repeated = |(at, key): (usize, &String)| keys[..at].contains(key);
+    if keys.len() > KEYS_MAX || keys.iter().any(|key| !is_text(key)) || keys.iter().enumerate().any(is_repeated) {
+        return Err(invalid("`keys` must be at most 64 different names of 1 to 512 bytes"));
+    }
+    if request.value.is_some() && request.generator.is_some() {
+        return Err(invalid("give either `value` or `generator`"));
+    }
+    request.generator.as_ref().map_or(Ok(()), generator::check)?;
+    check_reason(request.reason.as_deref())?;
+    if request.ticket.as_ref().is_some_and(|ticket| !is_text(&ticket.id)) {
+        return Err(invalid("the id of `ticket` must be one line of 1 to 512 bytes"));
+    }
+    if let Some(canary) = request.canary.filter(|canary| canary.enabled) {
+        check_canary(&canary)?;
+        if request.strategy == Some(Strategy::SingleCredential) {
+            return Err(invalid("the strategy `single_credential` can have no canary"));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn check_canary(canary: &Canary) -> Result<(), Refusal> {
+    if !(0.0..=1.0).contains(&canary.max_error_rate) {
+        return Err(invalid("`max_error_rate` must be from 0 to 1"));
+    }
+    if canary.reports_required > REPORTERS_MAX {
+        return Err(invalid("`reports_required` must be at most 100"));
+    }
+    Ok(())
+}
+
+pub(crate) fn check_reason(reason: Option<&str>) -> Result<(), Refusal> {
+    if reason.is_none_or(is_text) { Ok(()) } else { Err(invalid("`reason` must be one line of 1 to 512 bytes")) }
+}
+
+fn is_text(text: &str) -> bool {
+    !text.trim().is_empty() && text.len() <= TEXT_BYTES_MAX && !text.contains(char::is_control)
+}
+
+fn plan(request: &StartRequest, strategy: Strategy, now: Timestamp) -> Result<Plan, Refusal> {
+    let deadline = request.deadline.as_deref().map(|text| {
+        let time = Timestamp::parse_rfc3339(text).filter(|time| *time > now);
+        time.ok_or_else(|| invalid("`deadline` must be a time in the future, like 2030-01-31T10:00:00Z"))
+    });
+    let hooks = request.hooks.clone().unwrap_or_default();
+    let has_hook = hooks.apply.is_some() && strategy == Strategy::GenerateOnly;
+    let overlap_s = request.overlap_seconds.unwrap_or(OVERLAP_DEFAULT_S);
+    Ok(Plan {
+        strategy: request.strategy.unwrap_or(if has_hook { Strategy::DualCredential } else { strategy }),
+        canary: request.canary.filter(|canary| canary.enabled),
+        overlap_s,
+        rollback_s: request.rollback_seconds.unwrap_or(overlap_s.max(OVERLAP_DEFAULT_S)),
+        hooks,
+        auto_promote: request.auto_promote.unwrap_or(false),
+        auto_complete: request.auto_complete.unwrap_or(true),
+        deadline: deadline.transpose()?,
+        ticket: request.ticket.clone(),
+    })
+}
+
+/// Returns the warning about a short overlap. A single credential has no overlap to keep.
+fn check_overlap(plan: &Plan, is_strict: bool) -> Result<Option<String>, Refusal> {
+    const MESSAGE: &str = "the overlap is shorter than the 17 minutes for which a client may use a cached value";
+    match (plan.overlap_s >= OVERLAP_SAFE_S || plan.strategy == Strategy::SingleCredential, is_strict) {
+        (true, _) => Ok(None),
+        (false, false) => Ok(Some(MESSAGE.to_owned())),
+        (false, true) => Err(invalid(MESSAGE)),
+    }
+}
+
+/// An `INVALID_FIELD` error with its cause.
+pub(crate) fn invalid(text: &'static str) -> Refusal {
+    Refusal::explained(Problem::INVALID_FIELD, text)
+}
+
+impl fmt::Debug for Prepared<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Prepared").finish_non_exhaustive()
+    }
+}

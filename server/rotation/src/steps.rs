@@ -1,0 +1,101 @@
+//! The steps that callers request: their rights, their input, and the facts that the state machine needs for them.
+
+use keyward_api::rotations::{Step, StepRequest};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::runtime::pause;
+use keyward_usage::Subject;
+
+use crate::machine::Event;
+use crate::rotation::{Rotation, State};
+use crate::scope::Scope;
+use crate::start::{check_canary, check_reason, invalid};
+use crate::target::Right;
+use crate::usage;
+
+/// The right that a step needs. Without a rotation, it is checked before the caller learns that there is none.
+pub fn right(step: Step, rotation: Option<&Rotation>) -> Right<'static> {
+    let (from, to) = rotation.map_or((0, 0), |rotation| (rotation.from, rotation.to.unwrap_or(0)));
+    match step {
+        Step::Promote => Right::Promote { from, to },
+        Step::Report => Right::ReadNext,
+        Step::Canary | Step::Complete | Step::Rollback | Step::Abort => Right::Rotate(None),
+    }
+}
+
+/// Checks the input of a step.
+///
+/// # Errors
+/// A member is invalid or does not belong to the step, or `force` has no reason.
+pub fn check(step: Step, request: &StepRequest) -> Result<(), Refusal> {
+    check_reason(request.reason.as_deref())?;
+    let (ok, errors) = (request.ok.unwrap_or(0), request.errors.unwrap_or(0));
+    match (step, request.ok.or(request.errors)) {
+        (Step::Report, _) if ok == 0 && errors == 0 => return Err(invalid("a report needs `ok` or `errors` above 0")),
+        (Step::Report, _) | (_, None) => {}
+        (_, Some(_)) => return Err(invalid("`ok` and `errors` belong to `report`")),
+    }
+    match request.canary {
+        Some(canary) if step == Step::Canary && canary.enabled => check_canary(&canary)?,
+        Some(_) => return Err(invalid("`canary` belongs to the step `canary`, and must be enabled there")),
+        None => {}
+    }
+    if request.force && !matches!(step, Step::Complete | Step::Rollback | Step::Abort) {
+        return Err(invalid("`force` belongs to `complete`, `rollback` and `abort`"));
+    }
+    if request.force && request.reason.is_none() {
+        return Err(Refusal::explained(Problem::REASON_REQUIRED, "`force` needs a `reason`"));
+    }
+    Ok(())
+}
+
+/// The event of a permitted step, for [`decide`](crate::transition::decide).
+///
+/// # Errors
+/// The cluster is paused, or the reporter has not read the new version.
+pub async fn event(
+    scope: &Scope<'_>,
+    rotation: &Rotation,
+    step: Step,
+    request: &StepRequest,
+) -> Result<Event, Refusal> {
+    // A restored copy must be able to unlock its secrets. The calls of these two steps wait until it is resumed.
+    if !matches!(step, Step::Rollback | Step::Abort) {
+        pause::ensure_resumed(scope.worker)?;
+    }
+    let force = request.force;
+    Ok(match step {
+        Step::Canary => Event::Canary(request.canary),
+        Step::Report => {
+            let subject = reporter(scope, rotation).await?;
+            Event::Report { subject, ok: request.ok.unwrap_or(0), errors: request.errors.unwrap_or(0) }
+        }
+        Step::Promote => Event::Promote { is_strict: scope.worker.app.config.enforcement.strict },
+        Step::Complete => {
+            let is_unused = usage::of(scope, rotation).await?.is_some_and(|usage| usage.is_unused());
+            Event::Complete { is_unused, force }
+        }
+        Step::Rollback => Event::Rollback { force },
+        Step::Abort => Event::Abort { force },
+    })
+}
+
+/// The name of the caller, who must have read the new version.
+async fn reporter(scope: &Scope<'_>, rotation: &Rotation) -> Result<String, Refusal> {
+    let caller = scope.caller.ok_or_else(|| Refusal::internal("the server reported on a canary"))?;
+    let subject = Subject::of(scope.worker, caller.session());
+    let Some((to, begun)) =
+        rotation.to.zip(rotation.entered(State::Canary)).filter(|_| rotation.state == State::Canary)
+    else {
+        return Err(Refusal::explained(Problem::ROTATION_STATE_CONFLICT, "the rotation is not in its canary"));
+    };
+    let readers = keyward_usage::watch(scope.worker, rotation.usage_key, to).await?;
+    if readers.readers.iter().any(|reader| reader.version.number == to && reader.subject == subject.name()) {
+        return Ok(subject.name().to_owned());
+    }
+    let why = if readers.is_complete_since(begun) {
+        "only a reader of the new version can report: read the alias `next` first"
+    } else {
+        "no read of the new version by this caller is known, but some counts are missing: read the alias `next` again"
+    };
+    Err(Refusal::explained(Problem::ACCESS_DENIED, why))
+}

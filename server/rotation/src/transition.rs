@@ -1,0 +1,156 @@
+//! Turns an event into one command: the rotation, the effects on its target, and their audit records.
+
+use std::cell::RefCell;
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::runtime::events::mark_secret_path;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts;
+use keyward_model::Timestamp;
+use keyward_model::event::{EventKind, RotationStep};
+use keyward_state::Draft;
+
+use crate::machine::{Cause, Conflict, Event};
+use crate::rotation::{Effect, Rotation, RotationId, State};
+use crate::rows;
+use crate::scope::Scope;
+
+/// The error for a rotation that does not exist, or no longer.
+pub const NOT_FOUND: Refusal = Refusal::Problem(Problem::ROTATION_NOT_FOUND);
+
+/// Adds an event to a command whose record is [`Scope::audit`]. It checks no right. Returns the rotation and the former
+/// length of its history, for [`committed`].
+///
+/// # Errors
+/// `ROTATION_STATE_CONFLICT`, or the target does not allow an effect.
+pub fn decide(
+    draft: &mut Draft<'_>,
+    scope: &Scope<'_>,
+    id: RotationId,
+    event: &Event,
+    reason: Option<&str>,
+) -> Result<(Rotation, usize), Refusal> {
+    mounts::ensure_unchanged(draft, &scope.mount)?;
+    let before = rows::load_in(draft, id)?.filter(|found| found.mount == scope.mount.id && found.path == scope.path);
+    let before = before.ok_or(NOT_FOUND)?;
+    let is_lost = before.is_active() && !scope.target().is_held(draft, scope, &before)?;
+    let event = if is_lost { Event::Lost } else { event.clone() };
+    let is_forced = matches!(
+        event,
+        Event::Complete { force: true, .. } | Event::Rollback { force: true } | Event::Abort { force: true }
+    );
+    let (mut rotation, seen) = (before.clone(), before.history.len());
+    let effects = rotation.handle(event, &cause(scope, draft.now(), reason)).map_err(conflict)?;
+    if rotation != before {
+        store(draft, scope, &rotation, &effects)?;
+        audit(draft, scope, scope.audit, (&rotation, seen), &effects)?;
+        if is_forced {
+            let record = record(scope, &rotation, EventKind::MetadataChanged, "force");
+            scope.audit.borrow_mut().add_record(draft, record)?;
+        }
+    }
+    Ok((rotation, seen))
+}
+
+/// Reports the states that a committed command has added to a history of length `seen`.
+pub fn committed(_: &Worker, rotation: &Rotation, seen: usize) {
+    for entered in rotation.history.iter().skip(seen) {
+        match (entered.state, &rotation.error) {
+            (State::Failed | State::RollingBack, Some(error)) => {
+                tracing::warn!(rotation = %rotation.id, state = entered.state.name(), error, "a rotation did not succeed");
+            }
+            (state, _) => {
+                tracing::debug!(rotation = %rotation.id, state = state.name(), "a rotation changed its state")
+            }
+        }
+    }
+}
+
+pub(crate) fn cause(scope: &Scope<'_>, at: Timestamp, reason: Option<&str>) -> Cause {
+    Cause { at, actor: scope.actor(), reason: reason.map(str::to_owned) }
+}
+
+pub(crate) fn conflict(Conflict(why): Conflict) -> Refusal {
+    Refusal::explained(Problem::ROTATION_STATE_CONFLICT, why)
+}
+
+pub(crate) fn store(
+    draft: &mut Draft<'_>,
+    scope: &Scope<'_>,
+    rotation: &Rotation,
+    effects: &[Effect],
+) -> Result<(), Refusal> {
+    for effect in effects {
+        scope.target().apply(draft, scope, rotation, *effect)?;
+    }
+    mark_secret_path(draft, scope.mount.id, &scope.path)?;
+    rows::put(draft, rotation)
+}
+
+/// Makes [`Scope::audit`] the record of the first new state, and adds the other records to `command`. Versions get the
+/// same records as after a direct change, so that watchers and caches need not know about rotations.
+pub(crate) fn audit(
+    draft: &mut Draft<'_>,
+    scope: &Scope<'_>,
+    command: &RefCell<AuditContext>,
+    (rotation, seen): (&Rotation, usize),
+    effects: &[Effect],
+) -> Result<(), Refusal> {
+    let passed = |state: &State| *state != rotation.state && is_intermediate(*state);
+    let states = rotation.history.iter().skip(seen).map(|entered| entered.state).filter(|state| !passed(state));
+    let mut records: Vec<_> = states.map(|state| record(scope, rotation, kind(state), state.name())).collect();
+    if records.is_empty() {
+        records.push(record(scope, rotation, EventKind::MetadataChanged, rotation.state.name()));
+    }
+    let mut version = |kind, version: Option<u64>, alias: Option<&str>, version_status| {
+        let (alias, record) = (alias.map(str::to_owned), record(scope, rotation, kind, rotation.state.name()));
+        records.extend(version.map(|_| AuditContext { version, alias, version_status, ..record }));
+    };
+    let (from, to, was_promoted) = (Some(rotation.from), rotation.to, rotation.entered(State::Promoted).is_some());
+    if seen == 0 {
+        version(EventKind::VersionCreated, to, None, Some("PENDING"));
+    }
+    for effect in effects {
+        match effect {
+            Effect::Canary => version(EventKind::AliasMoved, to, Some("next"), None),
+            Effect::Promote => version(EventKind::AliasMoved, to, Some("current"), None),
+            Effect::Discard => {
+                version(EventKind::AliasMoved, from.filter(|_| was_promoted), Some("current"), None);
+                version(EventKind::VersionStatusChanged, to, None, Some("DISABLED"));
+            }
+            Effect::Retire => version(EventKind::VersionStatusChanged, from, None, Some("DISABLED")),
+            Effect::Release => {}
+        }
+    }
+    let mut records = records.into_iter();
+    if let Some(first) = records.next() {
+        let mut own = scope.audit.borrow_mut();
+        (own.kind, own.version, own.details) = (first.kind, first.version, first.details);
+    }
+    records.try_for_each(|record| command.borrow_mut().add_record(draft, record))
+}
+
+fn record(scope: &Scope<'_>, rotation: &Rotation, kind: EventKind, step: &'static str) -> AuditContext {
+    let mut record = AuditContext { kind, version: rotation.to, ..scope.audit.borrow().clone() };
+    let (id, from_version, to_version) = (rotation.id.to_string().into(), Some(rotation.from), rotation.to);
+    record.details.get_or_insert_default().rotation = Some(RotationStep { id, from_version, to_version, step });
+    record
+}
+
+/// Such a state has no event of its own, and is recorded only if a command ends in it.
+fn is_intermediate(state: State) -> bool {
+    matches!(state, State::Ready | State::OverlapDone | State::Completing | State::RollingBack)
+}
+
+fn kind(state: State) -> EventKind {
+    match state {
+        State::Preparing | State::Ready => EventKind::RotationStarted,
+        State::Canary => EventKind::RotationCanary,
+        State::Promoted | State::OverlapDone => EventKind::RotationPromoted,
+        State::Completing | State::Completed => EventKind::RotationCompleted,
+        State::RollingBack | State::RolledBack => EventKind::RotationRolledBack,
+        State::Aborted => EventKind::RotationAborted,
+        State::Failed => EventKind::RotationFailed,
+    }
+}

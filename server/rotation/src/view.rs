@@ -1,0 +1,63 @@
+//! A rotation as the API shows it.
+
+use keyward_api::rotations as api;
+use keyward_model::{Fraction, Timestamp};
+
+use crate::rotation::Rotation;
+use crate::scope::Scope;
+
+/// Renders a rotation, without its usage. The names of its keys are left out, since they need the right to read.
+pub fn of(scope: &Scope<'_>, rotation: &Rotation) -> api::Rotation {
+    let Rotation { plan, reports, .. } = rotation;
+    let history = rotation.history.iter().map(|entered| api::Transition {
+        state: entered.state,
+        time: time(entered.at),
+        actor: entered.actor.clone(),
+        reason: entered.reason.clone(),
+    });
+    api::Rotation {
+        id: rotation.id.to_string(),
+        uri: scope.uri(),
+        path: scope.typed_path(),
+        state: rotation.state,
+        strategy: plan.strategy,
+        from_version: rotation.from,
+        to_version: rotation.to,
+        history: history.collect(),
+        canary: plan.canary.map(|canary| api::CanaryStatus {
+            min_seconds: canary.min_seconds,
+            max_error_rate: canary.max_error_rate,
+            reports_required: canary.reports_required,
+            until: rotation.canary_until().map(time),
+            reports: u32::try_from(reports.subjects.len()).unwrap_or(u32::MAX),
+            ok: reports.ok,
+            errors: reports.errors,
+        }),
+        overlap_seconds: plan.overlap_s,
+        rollback_seconds: plan.rollback_s,
+        overlap_until: rotation.overlap_until().map(time),
+        rollback_until: rotation.rollback_until().map(time),
+        hooks: plan.hooks.clone(),
+        auto_promote: plan.auto_promote,
+        auto_complete: plan.auto_complete,
+        deadline: plan.deadline.map(time),
+        overdue: rotation.is_overdue && !rotation.state.is_final(),
+        ticket: plan.ticket.clone(),
+        pending: rotation.pending.as_ref().map(|pending| api::Pending {
+            call: pending.call.name().to_owned(),
+            failures: pending.failures,
+            next_attempt: time(pending.at),
+            cause: pending.cause.clone(),
+        }),
+        error: rotation.error.clone(),
+        usage: None,
+        warnings: rotation.warnings.clone(),
+    }
+}
+
+/// RFC 3339 with milliseconds.
+pub(crate) fn time(at: Timestamp) -> String {
+    let mut text = Vec::with_capacity(24);
+    at.write_rfc3339(&mut text, Fraction::Millis);
+    String::from_utf8_lossy(&text).into_owned()
+}

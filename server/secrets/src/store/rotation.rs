@@ -1,0 +1,265 @@
+//! The store's part of a rotation: it makes the new version, and refuses other changes to the secret until the end.
+//!
+//! No value leaves this module, except the rotated keys for a hook.
+
+mod external;
+pub(super) mod lock;
+
+use std::fmt;
+
+use keyward_cedar::Action;
+use keyward_core::authorization::secret::{Authorization, KvRoute, OperatorAuthorization, SecretOperation};
+use keyward_core::error::{Problem, Refusal};
+use keyward_kv::{
+    LifecycleError, Operation, RotationChange, RotationLock, SecretRecord, Selector, Status, from_stored, with_entry,
+};
+use keyward_model::event::Ulid;
+use keyward_model::{Id, SecretBytes};
+use keyward_policy::Operation as Verb;
+use keyward_state::Draft;
+use keyward_wire::json::Raw;
+use serde_json::Value;
+
+pub use self::external::{ExternalValues, Written};
+use super::attribution::Caller;
+use super::write::{append_version, current_cas, live};
+use super::{SecretStore, rows};
+
+/// The operation of rotating a secret. For ACL policies it equals a write.
+pub struct Rotate {
+    key: Option<String>,
+    /// The keys that change, as a JSON object, once they are known.
+    data: Option<SecretBytes>,
+    keeps_other_keys: bool,
+}
+
+/// The new value of one key.
+#[derive(Debug)]
+pub struct NewKey {
+    /// `None` for the only key of the secret.
+    pub name: Option<String>,
+    /// JSON text.
+    pub value: SecretBytes,
+    /// Whether the caller chose the value.
+    pub is_given: bool,
+    /// Whether the secret may lack the key. If not, a misspelt name cannot leave the real key unchanged.
+    pub may_be_added: bool,
+}
+
+/// The pending version of a rotation.
+#[derive(Debug)]
+pub struct StagedVersion {
+    /// The id of the secret.
+    pub secret: Id,
+    /// The current version.
+    pub from: u64,
+    /// The pending one.
+    pub to: u64,
+    /// The keys that differ between them.
+    pub keys: Vec<String>,
+}
+
+impl SecretStore {
+    /// Adds a pending version in which `new_keys` are replaced, and locks the secret for the rotation `id`.
+    ///
+    /// # Errors
+    /// The secret has no readable current version, has the alias `next`, or is locked; a key is missing or denied.
+    pub fn stage_version(
+        draft: &mut Draft<'_>,
+        authorization: &Authorization<'_, Rotate>,
+        id: Ulid,
+        new_keys: &[NewKey],
+    ) -> Result<StagedVersion, Refusal> {
+        let (key, mut record) = current(draft, authorization)?;
+        if record.aliases.next.is_some() {
+            let why = "the secret has the alias `next`: promote that version or remove the alias first";
+            return Err(Refusal::explained(Problem::VERSION_STATE_CONFLICT, why));
+        }
+        let old = from_stored(rows::open_in(draft, &record, live(&record, Selector::Current, draft.now())?)?);
+        let (value, keys) = replace_keys(authorization, &old, new_keys)?;
+        let caller = Caller::of(authorization.worker(), authorization.session())?;
+        let (config, cas) = (authorization.mount().kv.unwrap_or_default(), current_cas(&record));
+        let new = (Status::Pending, caller.attribution(Operation::Update));
+        let to = append_version(draft, &mut record, &config, cas, new, value.expose())?;
+        let from = record.current_number();
+        record.rotation = Some(RotationLock { id, from, to });
+        rows::put_record(draft, &key, &record)?;
+        lock::put(draft, authorization, id, from, None)?;
+        Ok(StagedVersion { secret: record.id, from, to, keys })
+    }
+
+    /// Makes a change for the rotation that holds a secret of this server.
+    ///
+    /// # Errors
+    /// `VERSION_STATE_CONFLICT` if the version that would become current is deleted or has expired.
+    pub fn change_rotated(
+        draft: &mut Draft<'_>,
+        authorization: &Authorization<'_, Rotate>,
+        change: RotationChange,
+    ) -> Result<(), Refusal> {
+        let (key, mut record) = current(draft, authorization)?;
+        let lock = record.rotation.ok_or_else(lock::missing)?;
+        record.rotate(lock, change, draft.now()).map_err(|error| match error {
+            LifecycleError::Deleted | LifecycleError::Expired(_) => Refusal::explained(
+                Problem::VERSION_STATE_CONFLICT,
+                "the version that would become current has expired, or `delete_version_after` has deleted it",
+            ),
+            other => Refusal::internal(format!("a rotation cannot change its secret: {other}")),
+        })?;
+        rows::put_record(draft, &key, &record)
+    }
+
+    /// Whether the rotation `id` holds a secret.
+    ///
+    /// # Errors
+    /// The row cannot be read.
+    pub fn is_locked_by(
+        draft: &mut Draft<'_>,
+        authorization: &Authorization<'_, Rotate>,
+        id: Ulid,
+    ) -> Result<bool, Refusal> {
+        Ok(lock::current(draft, authorization)?.is_some_and(|lock| lock.id == id))
+    }
+
+    /// The id of any rotation that holds a secret of the mount.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn any_rotation(draft: &mut Draft<'_>, operator: OperatorAuthorization) -> Result<Option<Ulid>, Refusal> {
+        lock::any_in_mount(draft, operator.mount())
+    }
+
+    /// Lets others change a secret again, and erases the values that were kept for an external store.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn unlock(draft: &mut Draft<'_>, authorization: &Authorization<'_, Rotate>) -> Result<(), Refusal> {
+        if authorization.mount().is_local() {
+            let (key, record) = current(draft, authorization)?;
+            rows::put_record(draft, &key, &SecretRecord { rotation: None, ..record })?;
+        }
+        lock::remove(draft, authorization)
+    }
+
+    /// The `keys` of the new or the old version of the rotation `id`, as a JSON object for a hook. Attributes never forbid
+    /// such a use by the server.
+    ///
+    /// # Errors
+    /// The authorization is a caller's, the rotation does not hold the secret, or a row cannot be read.
+    pub fn rotated_keys(
+        authorization: &Authorization<'_, Rotate>,
+        id: Ulid,
+        keys: &[String],
+        is_new: bool,
+    ) -> Result<SecretBytes, Refusal> {
+        let (worker, mount, path) = (authorization.worker(), authorization.mount(), authorization.path());
+        if authorization.session().is_some() {
+            return Err(Refusal::internal("the value of a rotation was requested for a caller"));
+        }
+        let value = if mount.is_local() {
+            let keyring = worker.app.barrier.keyring()?;
+            let found = rows::find(worker, &keyring, mount.id, path, SecretRecord::decode_unattributed)?;
+            let found = found.ok_or_else(lock::missing)?;
+            let lock = found.record.rotation.filter(|lock| lock.id == id).ok_or_else(lock::missing)?;
+            let version = found.record.version(if is_new { lock.to } else { lock.from });
+            from_stored(found.open(&keyring, version.ok_or_else(lock::missing)?)?)
+        } else {
+            lock::value(authorization, id, is_new)?
+        };
+        let rotated = object(&value)?.members().filter(|(name, _)| keys.iter().any(|key| key == name));
+        let empty = SecretBytes::new(b"{}".to_vec());
+        Ok(from_stored(rotated.fold(empty, |all, (name, value)| with_entry(all.expose(), &name, value.text()))))
+    }
+}
+
+fn current(
+    draft: &mut Draft<'_>,
+    authorization: &Authorization<'_, Rotate>,
+) -> Result<(Vec<u8>, SecretRecord), Refusal> {
+    let why = "only an existing secret can be rotated: write its first value";
+    let found = rows::current(draft, authorization.mount().id, authorization.path())?;
+    found.ok_or(Refusal::explained(Problem::SECRET_NOT_FOUND, why))
+}
+
+/// Returns the new value in its stored form, and the names of the keys that change. It never compares values, so that a
+/// caller cannot test a guess.
+fn replace_keys(
+    authorization: &Authorization<'_, Rotate>,
+    old: &SecretBytes,
+    new_keys: &[NewKey],
+) -> Result<(SecretBytes, Vec<String>), Refusal> {
+    let present: Vec<_> = object(old)?.members().map(|(name, _)| name).collect();
+    let (mut value, mut data) = (SecretBytes::new(old.expose().clone()), SecretBytes::new(b"{}".to_vec()));
+    let mut names = Vec::with_capacity(new_keys.len());
+    for key in new_keys {
+        let name = match (&key.name, &present[..]) {
+            (Some(name), _) if key.may_be_added || present.iter().any(|known| known == name) => name.clone(),
+            (Some(_), _) => {
+                let why = "the secret lacks a key that was named: check its spelling";
+                return Err(Refusal::explained(Problem::SECRET_KEY_NOT_FOUND, why));
+            }
+            (None, [only]) => only.to_string(),
+            (None, _) => {
+                let why = "the secret does not have exactly one key: name the keys to rotate, in `keys` or with `-key`";
+                return Err(Refusal::explained(Problem::INVALID_FIELD, why));
+            }
+        };
+        let text = object(&key.value)?.text();
+        (value, data) = (with_entry(value.expose(), &name, text), with_entry(data.expose(), &name, text));
+        names.push(name);
+    }
+    // With a chosen value beside keys that stay, such as a host beside a password, this is as powerful as a patch.
+    let keeps_other_keys =
+        new_keys.iter().any(|key| key.is_given) && present.iter().any(|known| !names.iter().any(|name| name == known));
+    for name in &names {
+        let data = Some(SecretBytes::new(data.expose().clone()));
+        authorization.reauthorize(Rotate { key: Some(name.clone()), data, keeps_other_keys })?;
+    }
+    Ok((value, names))
+}
+
+fn object(json: &SecretBytes) -> Result<Raw<'_>, Refusal> {
+    std::str::from_utf8(json.expose()).map(Raw::trusted).map_err(|_| Refusal::internal("a value is not UTF-8"))
+}
+
+impl Rotate {
+    /// The rotation of one key, or of any. The store authorizes the keys and their values once they are known.
+    pub fn key(key: Option<&str>) -> Self {
+        Self { key: key.map(str::to_owned), data: None, keeps_other_keys: false }
+    }
+}
+
+impl SecretOperation for Rotate {
+    fn action(&self) -> Action {
+        Action::Rotate
+    }
+
+    fn routes(&self) -> &'static [KvRoute] {
+        const UPDATE: KvRoute = KvRoute::new(Verb::Update, "data");
+        const PATCH: KvRoute = KvRoute::new(Verb::Patch, "data");
+        if self.keeps_other_keys { &[PATCH, UPDATE] } else { &[UPDATE] }
+    }
+
+    fn parameters(&self, _: KvRoute, _: usize) -> Vec<(&'static str, Value)> {
+        self.data.iter().map(|data| ("data", serde_json::from_slice(data.expose()).unwrap_or_default())).collect()
+    }
+
+    fn has_all_parameters(&self) -> bool {
+        self.data.is_some()
+    }
+
+    fn keeps_other_keys(&self) -> bool {
+        self.keeps_other_keys
+    }
+
+    fn key(&self) -> Option<&str> {
+        self.key.as_deref()
+    }
+}
+
+/// Omits the payload.
+impl fmt::Debug for Rotate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rotate").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,139 @@
+//! Rotation in an external store. Every write has a check-and-set, so at most one of its attempts takes effect, and a read
+//! shows whether one did.
+
+use keyward_core::authorization::secret::{Authorization, Change};
+use keyward_core::error::{Problem, Refusal};
+use keyward_kv::{from_stored, is_same, to_stored};
+use keyward_model::SecretBytes;
+use keyward_model::event::Ulid;
+use keyward_providers::Fault;
+use keyward_providers::kv::RequestedVersion;
+use keyward_state::Draft;
+
+use super::{NewKey, Rotate, lock, replace_keys};
+use crate::store::SecretStore;
+use crate::store::external::read_internally;
+
+/// The old and the new value of a secret, which only the store can open.
+#[derive(Debug)]
+pub struct ExternalValues {
+    /// The current version.
+    pub from: u64,
+    /// The keys that change.
+    pub keys: Vec<String>,
+    old: SecretBytes,
+    new: SecretBytes,
+}
+
+/// The successor of a version in an external store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Written {
+    /// There is none.
+    Nothing,
+    /// The rotation's value, as this version.
+    Version(u64),
+    /// Somebody else wrote, or removed the secret.
+    Other,
+}
+
+impl SecretStore {
+    /// Reads the current value from the store and makes the new one.
+    ///
+    /// # Errors
+    /// The store fails or has no such secret; a key is missing or denied.
+    pub async fn prepare_external(
+        authorization: &Authorization<'_, Rotate>,
+        new_keys: &[NewKey],
+    ) -> Result<ExternalValues, Refusal> {
+        let current = read_internally(authorization, RequestedVersion::Current).await?;
+        let from = current.version.ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?.number;
+        let (new, keys) = replace_keys(authorization, &current.data, new_keys)?;
+        Ok(ExternalValues { from, keys, old: current.data, new: from_stored(new) })
+    }
+
+    /// Keeps both values, and locks the secret for the rotation `id`.
+    ///
+    /// # Errors
+    /// The mount is being migrated, or the values are too large.
+    pub fn stage_external(
+        draft: &mut Draft<'_>,
+        authorization: &Authorization<'_, Rotate>,
+        id: Ulid,
+        values: &ExternalValues,
+    ) -> Result<(), Refusal> {
+        let both = (&values.old.expose()[..], &values.new.expose()[..]);
+        lock::put(draft, authorization, id, values.from, Some(both))
+    }
+
+    /// Writes the new or the old value as the successor of version `after`, unless an earlier attempt did.
+    ///
+    /// # Errors
+    /// The store fails. The value may have been written.
+    pub async fn write_rotated(
+        authorization: &Authorization<'_, Rotate>,
+        id: Ulid,
+        after: u64,
+        is_new: bool,
+    ) -> Result<Written, Refusal> {
+        let value = to_stored(lock::value(authorization, id, is_new)?.expose());
+        let write = authorization.reauthorize(Change::write(value, Some(i64::try_from(after).unwrap_or(i64::MAX))))?;
+        let refusal = match Self::send(&write).await.map(|sent| sent.version) {
+            Ok(Some(number)) => return Ok(Written::Version(number)),
+            Ok(None) => Fault::Unconfirmed("its response has no version").into(),
+            Err(Refusal::Store(fault)) if matches!(*fault, Fault::CasMismatch | Fault::Unconfirmed(_)) => {
+                Refusal::Store(fault)
+            }
+            Err(refusal) => return Err(refusal),
+        };
+        match Self::find_rotated(authorization, id, after, is_new).await? {
+            Written::Nothing => Err(refusal),
+            found => Ok(found),
+        }
+    }
+
+    /// Finds out whether the new or the old value was written as the successor of version `after`.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn find_rotated(
+        authorization: &Authorization<'_, Rotate>,
+        id: Ulid,
+        after: u64,
+        is_new: bool,
+    ) -> Result<Written, Refusal> {
+        let value = lock::value(authorization, id, is_new)?;
+        for version in [RequestedVersion::Current, RequestedVersion::Version(after + 1)] {
+            match read(authorization, version).await? {
+                Some((number, _)) if number == after => return Ok(Written::Nothing),
+                Some((number, data)) if number > after && is_same(data.expose(), value.expose()) => {
+                    return Ok(Written::Version(number));
+                }
+                _ => {}
+            }
+        }
+        Ok(Written::Other)
+    }
+
+    /// Whether the store has a readable current version after `number`. A secret that was removed and written again may
+    /// have that number as its current one.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn is_superseded(authorization: &Authorization<'_, Rotate>, number: u64) -> Result<bool, Refusal> {
+        Ok(read(authorization, RequestedVersion::Current).await?.is_some_and(|(current, _)| current > number))
+    }
+}
+
+/// The number and the value of a version; `None` if it has no value.
+async fn read(
+    authorization: &Authorization<'_, Rotate>,
+    version: RequestedVersion,
+) -> Result<Option<(u64, SecretBytes)>, Refusal> {
+    match read_internally(authorization, version).await {
+        Ok(found) => Ok(found.version.map(|version| (version.number, found.data))),
+        Err(Refusal::Store(fault)) if matches!(*fault, Fault::Absent | Fault::Deleted(_) | Fault::Destroyed(_)) => {
+            Ok(None)
+        }
+        Err(refusal) => Err(refusal),
+    }
+}

@@ -1,0 +1,45 @@
+//! `rotate`: starts a rotation, which is promoted at once unless it has a canary.
+
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::runtime::idempotency::RequestFingerprint;
+use keyward_rotation::{Rotation, Start, State, controller};
+use serde_json::json;
+
+use super::run::{OperationResult, write_audited};
+
+/// Starts the rotation. It waits for an external store, but not for hooks.
+pub(super) async fn run(
+    start: &Start<'_>,
+    fingerprint: Option<&RequestFingerprint>,
+) -> Result<OperationResult, Refusal> {
+    let (worker, audit) = (start.scope().worker, start.scope().audit);
+    let prepared = start.prepare().await;
+    let decide = |draft: &mut keyward_state::Draft<'_>| prepared.as_ref().map_err(Refusal::clone)?.decide(draft);
+    let mut rotation = write_audited(worker, audit, fingerprint, decide).await?;
+    keyward_rotation::committed(worker, &rotation, 0);
+    if rotation.plan.hooks.apply.is_none() {
+        rotation = controller::advance(worker, rotation).await;
+    }
+    if rotation.state == State::Failed {
+        return Err(Refusal::explained(
+            Problem::ROTATION_STATE_CONFLICT,
+            "the rotation was started and has failed: see its status",
+        ));
+    }
+    Ok(result(&rotation))
+}
+
+/// The status is `pending` while the server still has to apply or promote the new version in another system.
+pub(super) fn result(rotation: &Rotation) -> OperationResult {
+    let is_pending = rotation.pending.is_some() && rotation.entered(State::Promoted).is_none();
+    let mut result = json!({
+        "status": if is_pending { "pending" } else { "done" },
+        "rotation_id": rotation.id.to_string(),
+        "state": rotation.state,
+        "version": rotation.to,
+    });
+    if !rotation.warnings.is_empty() {
+        result["warnings"] = json!(rotation.warnings);
+    }
+    result
+}

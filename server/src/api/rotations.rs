@@ -1,0 +1,178 @@
+//! `/v1/rotations`: starts rotations, shows them, and takes their steps.
+
+pub(super) mod input;
+mod list;
+
+use std::cell::RefCell;
+
+use keyward_api::rotations::{self as api, LATEST, Step};
+use keyward_core::authorization::secret::Authorizer;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
+use keyward_core::tables::engine::MountPoint;
+use keyward_model::event::EventKind;
+use keyward_rotation::target::Right;
+use keyward_rotation::transition::{self, NOT_FOUND};
+use keyward_rotation::{Rotation, RotationId, Scope, Start, controller, rows, steps, usage, view};
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use self::input::Named;
+use crate::api::input::{Query, invalid};
+
+/// The rotations API, as registered with the enforcement point.
+pub static API: Engine = Engine {
+    kind: "rotations",
+    mount_point: MountPoint::Fixed("rotations/"),
+    endpoints: &[ENDPOINTS],
+    ..Engine::SECRETS
+};
+
+macro_rules! step {
+    ($name:literal, $step:ident, $kind:ident, $action:literal) => {
+        Endpoint {
+            name: concat!("rotations.", $name),
+            pattern: concat!("*/", $name),
+            audit: AuditSpec::new(EventKind::$kind, $action, "rotations"),
+            first_secret: Some(|params| input::first_secret(params, $action)),
+            handler: Handler::Async(|context, id| Box::pin(take_step(context, id, Step::$step))),
+            ..WRITE
+        }
+    };
+}
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "rotations.list", handler: Handler::Async(|context, _| Box::pin(list::list(context))), ..READ },
+    Endpoint {
+        name: "rotations.start",
+        audit: AuditSpec::new(EventKind::RotationStarted, "rotate", "rotations"),
+        first_secret: Some(|params| input::first_secret(params, "rotate")),
+        handler: Handler::Async(|context, _| Box::pin(start(context))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "rotations.read",
+        pattern: "*",
+        handler: Handler::Async(|context, id| Box::pin(show(context, id))),
+        ..READ
+    },
+    step!("canary", Canary, RotationCanary, "rotate"),
+    step!("report", Report, MetadataChanged, "read"),
+    step!("promote", Promote, RotationPromoted, "promote"),
+    step!("complete", Complete, RotationCompleted, "rotate"),
+    step!("rollback", Rollback, RotationRolledBack, "rotate"),
+    step!("abort", Abort, RotationAborted, "rotate"),
+];
+
+const READ: Endpoint = Endpoint {
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::MetadataRead, "read_metadata", "rotations"),
+    ..Endpoint::READ
+};
+const WRITE: Endpoint = Endpoint { guard: Guard::Custom, ..Endpoint::WRITE };
+
+async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let caller = context.authorizer()?;
+    Query::read(&context.request.query, &[])?;
+    let (named, request) = input::start(input::body(context), &[])?;
+    let start = Start::authorize(named.scope(caller.with_purpose(request.purpose.as_deref()))?, &request)?;
+    let prepared = Box::pin(start.prepare()).await?;
+    let render = |rotation: &Rotation| respond(201, &view::of(start.scope(), rotation));
+    write(context, |draft| Ok((prepared.decide(draft)?, 0)), render).await
+}
+
+async fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    let caller = context.authorizer()?;
+    let query = Query::read(&context.request.query, &["uri", "path"])?;
+    let named = Named::optional(query.get("uri"), query.get("path"))?;
+    // Callers who may rotate get the same object from every step.
+    let (scope, rotation) = find(caller, id, named, |scope, _| {
+        if scope.may(Right::Rotate(None)) { Ok(()) } else { scope.authorize(Right::ReadMetadata) }
+    })?;
+    let mut shown = view::of(&scope, &rotation);
+    if scope.may(Right::ReadMetadata) {
+        shown.usage = Box::pin(usage::of(&scope, &rotation)).await?;
+    }
+    Ok(respond(200, &shown))
+}
+
+async fn take_step(context: &Context<'_>, id: &str, step: Step) -> Result<ApiResponse, Refusal> {
+    let caller = context.authorizer()?;
+    Query::read(&context.request.query, &[])?;
+    let (named, request) = input::step(input::body(context), step)?;
+    let caller = caller.with_purpose(request.purpose.as_deref());
+    let (scope, before) = find(caller, id, named, |scope, rotation| scope.authorize(steps::right(step, rotation)))?;
+    let event = Box::pin(steps::event(&scope, &before, step, &request)).await?;
+    let sees_details = scope.may(Right::ReadMetadata) || scope.may(Right::Rotate(None));
+    let render = |rotation: &Rotation| {
+        let mut shown = view::of(&scope, rotation);
+        shown.warnings.drain(..before.warnings.len().min(shown.warnings.len()));
+        if !sees_details {
+            shown.ticket = None;
+            shown.history.iter_mut().for_each(|entered| (entered.actor, entered.reason) = (None, None));
+        }
+        respond(200, &shown)
+    };
+    write(context, |draft| transition::decide(draft, &scope, before.id, &event, request.reason.as_deref()), render)
+        .await
+}
+
+/// Finds a rotation by its id or by its target, for a caller who passes `authorize`.
+fn find<'a>(
+    caller: Authorizer<'a>,
+    id: &str,
+    named: Option<Named>,
+    authorize: impl Fn(&Scope<'a>, Option<&Rotation>) -> Result<(), Refusal>,
+) -> Result<(Scope<'a>, Rotation), Refusal> {
+    let worker = caller.worker();
+    let id = match (id, named) {
+        (LATEST, Some(named)) => {
+            let scope = named.scope(caller)?;
+            let rotation = rows::latest(worker, scope.mount.id, &scope.path)?;
+            authorize(&scope, rotation.as_ref())?;
+            return Ok((scope, rotation.ok_or(NOT_FOUND)?));
+        }
+        (id, None) => RotationId::parse(id),
+        (_, Some(_)) => None,
+    };
+    let id = id.ok_or_else(|| invalid("name the rotation by its id (`rot_…`), or by `latest` with `uri` or `path`"))?;
+    let (tables, rotation) = (worker.tables()?, rows::load(worker, id)?);
+    let mount = rotation.as_ref().and_then(|rotation| tables.mounts.iter().find(|mount| mount.id == rotation.mount));
+    let Some((rotation, mount)) = rotation.zip(mount) else {
+        return Err(if caller.rights()?.policies().is_root() { NOT_FOUND } else { Refusal::Denied });
+    };
+    let scope = Scope::for_caller(caller, mount, &rotation.path)?;
+    match authorize(&scope, Some(&rotation)) {
+        // The same as for an unknown id, and without a hint that would name the secret.
+        Err(refusal) if refusal.is_denial() => {
+            caller.audit().borrow_mut().denied_access = None;
+            Err(Refusal::Denied)
+        }
+        decided => decided.map(|()| (scope, rotation)),
+    }
+}
+
+/// Commits a change, and waits briefly for the calls that it causes. A retry with the same idempotency key gets the rotation
+/// as it was before these calls.
+async fn write(
+    context: &Context<'_>,
+    mut decide: impl FnMut(&mut Draft<'_>) -> Result<(Rotation, usize), Refusal>,
+    render: impl Fn(&Rotation) -> ApiResponse,
+) -> Result<ApiResponse, Refusal> {
+    let changed = RefCell::new(None);
+    let keep = |(rotation, seen): (Rotation, usize)| {
+        let response = render(&rotation);
+        changed.replace(Some((rotation, seen)));
+        Ok(response)
+    };
+    let response = Box::pin(context.write_with_response(&mut decide, keep)).await?;
+    let Some((rotation, seen)) = changed.into_inner() else { return Ok(response) };
+    keyward_rotation::committed(context.worker, &rotation, seen);
+    Ok(render(&Box::pin(controller::advance(context.worker, rotation)).await))
+}
+
+fn respond(status: u16, rotation: &api::Rotation) -> ApiResponse {
+    ApiResponse::bare(status, &json!(rotation))
+}
