@@ -176,3 +176,6 @@ async fn write(
 fn respond(status: u16, rotation: &api::Rotation) -> ApiResponse {
     ApiResponse::bare(status, &json!(rotation))
 }
+
+#[cfg(test)]
+mod tests;

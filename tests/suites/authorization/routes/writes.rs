@@ -202,7 +202,7 @@ fn api_writes() -> Vec<Route> {
     ]
 }
 
-fn write(
+pub(super) fn write(
     setup: Setup,
     changes: &[&'static str],
     verdict: impl Fn(&Oracle<'_>, &Target) -> Verdict + Send + Sync + 'static,

@@ -1,0 +1,76 @@
+//! Rotations of secrets in an external store.
+
+use super::*;
+
+async fn step(worker: &Rc<Worker>, step: &str) -> Value {
+    post(worker, &format!("rotations/latest/{step}"), &json!({ "path": "legacy/a" })).await.1
+}
+
+async fn start(worker: &Rc<Worker>, value: &str) {
+    let (status, rotation) = post(worker, "rotations", &json!({ "uri": "openbao+kv2://legacy/a#key", "value": value })).await;
+    assert_eq!((status, &rotation["state"], &rotation["to_version"]), (201, &json!("ready"), &Value::Null), "{rotation}");
+}
+
+/// The number and the value of the current version.
+async fn current(worker: &Rc<Worker>) -> Value {
+    let read = send_request(worker, "root", "GET", "legacy/data/a", "").await.1;
+    assert_eq!(read["data"]["data"]["host"], "db", "{read}");
+    json!([read["data"]["metadata"]["version"], read["data"]["data"]["key"]])
+}
+
+#[test]
+fn promotion_and_rollback_are_writes_whose_outcome_is_found_out() {
+    with_external_store(async |worker, store| {
+        let write = |key: &str| json!({ "data": { "host": "db", "key": key } });
+        store.post("secret/data/a", &write("old").to_string());
+        let canary = post(worker, "rotations", &json!({ "path": "legacy/a", "keys": ["key"], "canary": {} })).await;
+        assert_eq!(canary.1["code"], "PROVIDER_NOT_SUPPORTED");
+        start(worker, "new").await;
+        assert_eq!(current(worker).await, json!([1, "old"]));
+        assert_eq!(post(worker, "legacy/data/a", &write("direct")).await.0, 409);
+        assert_eq!(step(worker, "promote").await["to_version"], 2);
+        assert_eq!(current(worker).await, json!([2, "new"]));
+        assert_eq!(step(worker, "rollback").await["state"], "rolled_back");
+        assert_eq!(current(worker).await, json!([3, "old"]));
+        assert_eq!(send_request(worker, "root", "GET", "legacy/data/a?version=2", "").await.0, 404);
+
+        // Somebody else wrote first.
+        start(worker, "lost").await;
+        store.post("secret/data/a", &write("theirs").to_string());
+        assert_eq!(step(worker, "promote").await["state"], "failed");
+        assert_eq!(current(worker).await, json!([4, "theirs"]));
+
+        // The store is as an attempt of an earlier leader has left it.
+        start(worker, "sent").await;
+        store.post("secret/data/a", &write("sent").to_string());
+        assert_eq!(step(worker, "promote").await["state"], "promoted");
+        assert_eq!(current(worker).await, json!([5, "sent"]));
+        let force = json!({ "path": "legacy/a", "force": true, "reason": "test" });
+        assert_eq!(post(worker, "rotations/latest/complete", &force).await.1["state"], "completed");
+        assert_eq!(send_request(worker, "root", "GET", "legacy/data/a?version=4", "").await.0, 404);
+
+        start(worker, "unsent").await;
+        store.stop();
+        let waiting = step(worker, "promote").await;
+        assert_eq!((&waiting["state"], &waiting["pending"]["failures"]), (&json!("ready"), &json!(1)), "{waiting}");
+        assert_eq!(step(worker, "abort").await["pending"]["call"], "restore");
+    });
+}
+
+#[test]
+fn a_mount_is_not_switched_during_a_rotation() {
+    with_external_store(async |worker, store| {
+        store.post("secret/data/a", r#"{"data":{"key":"old"}}"#);
+        let migrate = async |step: &str| post(worker, "sys/mounts/legacy/migration", &json!({ "step": step })).await.0;
+        assert_eq!(migrate("copy").await, 200);
+        let mut runner = keyward_core::runtime::workflow::Runner::new(&keyward_secrets::migration::WORKFLOW);
+        while send_request(worker, "root", "GET", "sys/mounts/legacy/migration", "").await.1["data"]["state"] == "copying" {
+            runner.turn(worker).await.unwrap();
+        }
+        start(worker, "new").await;
+        assert_eq!(migrate("switch").await, 409);
+        step(worker, "abort").await;
+        assert_eq!(migrate("switch").await, 200);
+        assert_eq!(post(worker, "rotations", &json!({ "path": "legacy/a" })).await.0, 503);
+    });
+}
