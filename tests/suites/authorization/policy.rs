@@ -14,7 +14,6 @@ pub(crate) const ACTIONS: &[&str] = &[
     "delete",
     "undelete",
     "destroy",
-    "rotate",
     "promote",
     "read-metadata",
     "list",

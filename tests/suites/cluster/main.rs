@@ -18,4 +18,5 @@ mod readers;
 mod recover;
 mod repeats;
 mod replace;
+mod rotations;
 mod upgrade;

@@ -11,7 +11,10 @@ fn a_rotation_continues_after_its_leader_is_killed() {
     let mut client = cluster.client(survivors[0]);
     client.post("secret/data/app", &json!({ "data": { "key": "old" } })).expect(200);
     let rotate = json!({ "uri": "keyward+kv2://secret/app", "value": "second" });
-    assert_eq!(client.post("/api/secrets/rotate", &rotate).expect(200).json()["version"], 2);
+    let token = client.token().to_owned();
+    let headers = [("X-Vault-Token", token.as_str()), ("Content-Type", "application/json")];
+    let rotated = client.send("POST", "/api/secrets/rotate", &headers, Some(rotate.to_string().as_bytes())).unwrap();
+    assert_eq!(rotated.expect(200).json()["version"], 2);
     client.post("rotations/latest/rollback", &json!({ "path": "secret/app" })).expect(200);
 
     let start = json!({

@@ -1,4 +1,5 @@
 mod migration;
+mod rotation;
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -8,8 +8,6 @@ mod writes;
 
 mod copies;
 
-mod rotations;
-
 mod operator;
 
 use std::collections::BTreeSet;
@@ -114,7 +112,7 @@ pub(crate) struct Other {
 }
 
 pub(crate) fn all() -> Vec<Route> {
-    [reads::routes, listings::routes, writes::routes, copies::routes, rotations::routes, operator::routes]
+    [reads::routes, listings::routes, writes::routes, copies::routes, operator::routes]
         .into_iter()
         .flat_map(|routes| routes())
         .collect()

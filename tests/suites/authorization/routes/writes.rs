@@ -202,7 +202,7 @@ fn api_writes() -> Vec<Route> {
     ]
 }
 
-pub(super) fn write(
+fn write(
     setup: Setup,
     changes: &[&'static str],
     verdict: impl Fn(&Oracle<'_>, &Target) -> Verdict + Send + Sync + 'static,

@@ -7,8 +7,13 @@ async fn step(worker: &Rc<Worker>, step: &str) -> Value {
 }
 
 async fn start(worker: &Rc<Worker>, value: &str) {
-    let (status, rotation) = post(worker, "rotations", &json!({ "uri": "openbao+kv2://legacy/a#key", "value": value })).await;
-    assert_eq!((status, &rotation["state"], &rotation["to_version"]), (201, &json!("ready"), &Value::Null), "{rotation}");
+    let (status, rotation) =
+        post(worker, "rotations", &json!({ "uri": "openbao+kv2://legacy/a#key", "value": value })).await;
+    assert_eq!(
+        (status, &rotation["state"], &rotation["to_version"]),
+        (201, &json!("ready"), &Value::Null),
+        "{rotation}"
+    );
 }
 
 /// The number and the value of the current version.
@@ -64,7 +69,9 @@ fn a_mount_is_not_switched_during_a_rotation() {
         let migrate = async |step: &str| post(worker, "sys/mounts/legacy/migration", &json!({ "step": step })).await.0;
         assert_eq!(migrate("copy").await, 200);
         let mut runner = keyward_core::runtime::workflow::Runner::new(&keyward_secrets::migration::WORKFLOW);
-        while send_request(worker, "root", "GET", "sys/mounts/legacy/migration", "").await.1["data"]["state"] == "copying" {
+        while send_request(worker, "root", "GET", "sys/mounts/legacy/migration", "").await.1["data"]["state"]
+            == "copying"
+        {
             runner.turn(worker).await.unwrap();
         }
         start(worker, "new").await;
