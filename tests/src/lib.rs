@@ -6,7 +6,7 @@
 //!   links. [`load`] runs clients and records a [`history`], which [`order`] and [`linearizable`] check with the help of
 //!   [`owners`]. [`uses`] is a load on grants.
 //! - Other programs: [`hashicorp`], [`minio`] and [`database`].
-//! - Checks: [`replay`] compares responses with recorded ones, and [`disguise`] searches for leaked secrets.
+//! - Checks: [`replay`] compares responses with recorded ones, [`guide`] runs a guide, and [`disguise`] searches for leaked secrets.
 //! - Environment: [`suite`] has directories, waiting and seeds, [`prerequisite`] finds programs and records skips, and
 //!   [`reservation`] keeps concurrent tests off each other's ports and addresses.
 //!
@@ -50,6 +50,8 @@ pub mod load;
 pub mod uses;
 
 pub mod replay;
+
+pub mod guide;
 
 pub mod disguise;
 

@@ -25,7 +25,7 @@ pub(crate) enum Command {
     /// List the connections and the roles
     List(Mount),
     /// Delete a role, and the users that were created for it
-    DeleteRole(Removal),
+    DeleteRole(DeleteRole),
     /// Delete a connection that no role uses
     Disconnect(Removal),
 }
@@ -38,7 +38,17 @@ pub(crate) struct Mount {
     mount: String,
 }
 
-/// Arguments of `database delete-role` and `database disconnect`.
+/// Arguments of `database delete-role`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteRole {
+    #[command(flatten)]
+    removal: Removal,
+    /// Delete the role even if its users cannot be dropped
+    #[arg(long)]
+    force: bool,
+}
+
+/// The role or connection to delete.
 #[derive(Args, Debug)]
 pub(crate) struct Removal {
     #[command(flatten)]
@@ -105,11 +115,11 @@ fn data(client: &Client, method: Method, path: &str) -> Result<Option<Value>, Cl
     }
 }
 
-fn delete_role(session: &mut Session, client: &Client, arguments: &Removal) -> Result<(), CliError> {
-    let Removal { mount, name, .. } = arguments;
+fn delete_role(session: &mut Session, client: &Client, arguments: &DeleteRole) -> Result<(), CliError> {
+    let Removal { mount, name, .. } = &arguments.removal;
     let (folder, consequence) = if let Some(role) = mount.read(client, "static-roles", name)? {
         let users = list::users(&role);
-        let consequence = if role["member_of"].is_array() {
+        let consequence = if role["member_of"].is_string() {
             format!("{users} are dropped")
         } else {
             format!("the password of {users} stays valid, and can no longer be read")
@@ -120,8 +130,13 @@ fn delete_role(session: &mut Session, client: &Client, arguments: &Removal) -> R
     } else {
         return Err(mount.absent("role", name));
     };
-    confirm(session, arguments, &format!("If the role is deleted, {consequence}"))?;
-    delete(session, client, &mount.path(folder, name))?;
+    confirm(session, &arguments.removal, &format!("If the role is deleted, {consequence}"))?;
+    let query: &[_] = if arguments.force && folder == "static-roles" { &[("force", "true")] } else { &[] };
+    let body = client.send(Method::Delete, &mount.path(folder, name), query, None)?.map(|response| response.body);
+    if let Some(body) = body.filter(|body| body["warnings"].is_array()) {
+        session.output.warnings(&body);
+        return session.output.print_status(&format!("deleted role {name}"));
+    }
     session.output.print_status(&format!("deleted role {name}: {consequence}"))
 }
 
@@ -138,15 +153,10 @@ fn disconnect(session: &mut Session, client: &Client, arguments: &Removal) -> Re
         ));
     }
     confirm(session, arguments, "The stored password of the administrator is deleted with the connection")?;
-    delete(session, client, &mount.path("config", name))?;
-    session.output.print_status(&format!("deleted connection {name}"))
-}
-
-fn delete(session: &mut Session, client: &Client, path: &str) -> Result<(), CliError> {
-    if let Some(response) = client.send(Method::Delete, path, &[], None)? {
+    if let Some(response) = client.send(Method::Delete, &mount.path("config", name), &[], None)? {
         session.output.warnings(&response.body);
     }
-    Ok(())
+    session.output.print_status(&format!("deleted connection {name}"))
 }
 
 /// Asks on a terminal; scripts are not asked.

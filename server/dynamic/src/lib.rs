@@ -1,7 +1,7 @@
 //! Vault's database secrets engine: connections, roles, static roles and their credentials.
 //!
 //! [`connection`] and [`role`] are the stored settings, [`pool`] opens a connection, [`issue`] creates an account, and
-//! [`lease`] renews and revokes it.
+//! [`lease`] renews and revokes it. [`static_roles`] rotates the passwords of lasting accounts.
 
 pub mod connection;
 pub mod endpoints;
@@ -14,6 +14,7 @@ pub mod pool;
 pub mod role;
 mod rotate_root;
 pub mod rows;
+pub mod static_roles;
 mod username;
 
 use keyward_core::pipeline::endpoint::Engine;
@@ -26,7 +27,7 @@ pub const KIND: &str = keyward_core::tables::mounts::DATABASE;
 /// The database secrets engine.
 pub static ENGINE: Engine = Engine {
     kind: KIND,
-    endpoints: &[endpoints::ENDPOINTS],
+    endpoints: &[endpoints::ENDPOINTS, static_roles::ENDPOINTS],
     excludes_path: Some(|path, _| path.split_once('/').is_some_and(|(_, name)| !is_valid_name(name))),
     importers: &[import::CONNECTION, import::ROLE, import::LEASE],
     min_format: rows::FORMAT,
@@ -34,4 +35,4 @@ pub static ENGINE: Engine = Engine {
 };
 
 /// Background jobs of this crate.
-pub const JOBS: &[Job] = &[connection::delete::JOB];
+pub const JOBS: &[Job] = &[connection::delete::JOB, static_roles::JOB];

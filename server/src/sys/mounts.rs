@@ -298,6 +298,7 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
         context.worker.tables()?.mounts.get(mount_path).filter(|mount| mount.closed.is_none()).map(|mount| mount.id);
     if let Some(id) = open {
         revoke_leases(context, id).await?;
+        keyward_dynamic::static_roles::delete_with_created_users(context.worker, id, context.audit()).await?;
     }
     // Close the mount first to block writes, then delete its data in bounded commands.
     let mut found = None;

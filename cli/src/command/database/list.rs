@@ -35,7 +35,11 @@ pub(super) fn run(session: &mut Session, client: &Client, mount: &Mount) -> Resu
     for Listed { name, data, is_static } in roles(client, mount)? {
         let (kind, folder) = if is_static { ("static role", "static_roles") } else { ("dynamic role", "roles") };
         let users = if is_static { users(&data) } else { "one per lease".into() };
-        let problem = data["last_error"].as_str().map(|error| format!("; {}", printable(error))).unwrap_or_default();
+        let problem = data["last_error"]
+            .as_str()
+            .or(data["waiting"].as_str())
+            .map(|error| format!("; {}", printable(error)))
+            .unwrap_or_default();
         rows.push(vec![name.clone(), kind.into(), cell(&data["db_name"]), users, lifetime(&data) + &problem]);
         document[folder][name] = data;
     }

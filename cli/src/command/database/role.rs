@@ -24,9 +24,9 @@ pub(crate) struct Role {
     /// The connection [default: the only one]
     #[arg(long, alias = "db-name", value_name = "NAME")]
     connection: Option<String>,
-    /// Existing roles in the database, whose privileges the users get
-    #[arg(long, value_name = "ROLES", value_delimiter = ',')]
-    member_of: Vec<String>,
+    /// An existing role in the database, whose privileges the users get
+    #[arg(long, value_name = "ROLE")]
+    member_of: Option<String>,
     /// The user; it must exist, unless -member-of is given [default: NAME_a]
     #[arg(long, value_name = "USER")]
     username: Option<String>,
@@ -77,8 +77,8 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Role) -> R
         (None, Some(stored)) => stored["db_name"].clone(),
         (None, None) => only_connection(client, mount)?.into(),
     };
-    if !arguments.member_of.is_empty() {
-        body["member_of"] = json!(arguments.member_of);
+    if let Some(group) = &arguments.member_of {
+        body["member_of"] = group.as_str().into();
     }
     session.output.warnings(&client.post(&mount.path(folder, name), &body)?.body);
     let saved = mount.read(client, folder, name)?.unwrap_or(body);
@@ -117,7 +117,7 @@ impl Role {
         let mut body = match (stored, &self.username) {
             (Some(stored), _) => json!({"username": stored["username"]}),
             (None, Some(_)) => json!({}),
-            (None, None) if self.member_of.is_empty() => return Err(lacks_privileges()),
+            (None, None) if self.member_of.is_none() => return Err(lacks_privileges()),
             (None, None) => {
                 let stem = self.name.replace(['-', '.'], "_");
                 json!({"username": format!("{stem}_a"), "alternate_username": format!("{stem}_b")})
@@ -130,7 +130,7 @@ impl Role {
     }
 
     fn dynamic_body(&self, is_new: bool) -> Result<Value, CliError> {
-        if is_new && self.member_of.is_empty() {
+        if is_new && self.member_of.is_none() {
             return Err(lacks_privileges());
         }
         let body = if is_new { json!({"default_ttl": DEFAULT_TTL}) } else { json!({}) };

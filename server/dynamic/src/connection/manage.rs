@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::update::invalid;
 use super::{Connection, FIELDS};
-use crate::{pool, rows};
+use crate::{pool, rows, static_roles};
 
 /// Vault's warning.
 const PASSWORD_IN_URL: &str = "Password found in connection_url, use a templated url to enable root rotation and \
@@ -74,6 +74,7 @@ fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Co
         deleted => (Connection::new(), deleted),
     };
     let has_moved = connection.update(context.params, strict, draft.entropy())?;
+    static_roles::check_admin(draft, mount, name, &connection)?;
     let leases = keyward_leases::count(draft, mount, Scope::System(name))?;
     // The new database would report the accounts as absent, and so they would stay in the old one.
     let is_elsewhere = |old: &Connection| !old.addresses().iter().any(|old| connection.addresses().contains(old));

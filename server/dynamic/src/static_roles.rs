@@ -1,0 +1,35 @@
+//! Static roles: a user of a database, or two that take turns, whose passwords the server rotates.
+//!
+//! | module | content |
+//! |---|---|
+//! | `settings`, `timing`, `state`, `standing` | the row and its transitions, without I/O |
+//! | `locked`, `link`, `passwords`, `lifecycle` | the steps that call a database, one task per role at a time |
+//! | `users` | the index that gives each user one owner |
+//! | `endpoints`, `credentials` | Vault's API |
+//! | `job` | rotations that are due, and work that a crash has interrupted |
+//! | [`held`] | the changes that a rotation object makes |
+
+mod credentials;
+mod endpoints;
+pub mod held;
+mod job;
+mod lifecycle;
+mod link;
+mod locked;
+mod passwords;
+mod settings;
+mod standing;
+mod state;
+mod timing;
+mod users;
+
+pub use self::credentials::{Credentials, credentials};
+pub(crate) use self::endpoints::ENDPOINTS;
+pub(crate) use self::job::JOB;
+pub use self::lifecycle::{delete_with_created_users, import};
+pub use self::locked::{Halt, Locked};
+pub use self::standing::{Standing, standings};
+pub(crate) use self::users::check_admin;
+
+/// The object in audit records.
+const OBJECT: &str = "database static role";

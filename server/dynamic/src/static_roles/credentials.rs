@@ -1,0 +1,87 @@
+//! Reads the credentials of a static role.
+
+use keyward_api::Hidden;
+use keyward_core::authorization::secret::{Authorization, Read, VersionSelector};
+use keyward_core::error::Refusal;
+use keyward_model::{SecretBytes, Timestamp};
+use keyward_usage::SecretKey;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::link;
+use super::state::{Credential, Phase, Selector, StaticRole};
+use crate::rows;
+
+/// Credentials for a reader.
+#[derive(Debug)]
+pub struct Credentials {
+    /// The JSON object that `static-creds/<role>` returns.
+    pub data: SecretBytes,
+    /// Their version.
+    pub version: u64,
+    /// Whether the password is known. It is empty before the first rotation of a role that has skipped one.
+    pub has_password: bool,
+}
+
+#[derive(Serialize)]
+struct Data<'a> {
+    #[serde(flatten)]
+    public: Value,
+    password: &'a Hidden,
+}
+
+/// Returns the selected version, and counts the read. The key of the [`Read`] is left to the caller.
+///
+/// # Errors
+/// Vault's `unknown role`; the connection does not allow the role; the version or alias is not readable.
+pub fn credentials(authorization: &Authorization<'_, Read>) -> Result<Credentials, Refusal> {
+    let (worker, mount, name) = (authorization.worker(), authorization.mount().id, authorization.path());
+    let role = rows::find::<StaticRole>(worker, mount, name)?.filter(|role| !role.is_abandoned());
+    let role = role.ok_or_else(|| Refusal::malformed(format!("unknown role: {name}")))?;
+    link::check_allowed(worker, mount, name, &role.settings)?;
+    if role.phase == Phase::Creating {
+        return Err(Refusal::Unavailable("the password of the static role is not set yet; try again".into()));
+    }
+    let wanted = &authorization.operation().version;
+    let credential = select(&role, wanted)?;
+    if matches!(wanted, VersionSelector::Alias(alias) if alias != "current") {
+        authorization.check_aliased_version(credential.version)?;
+    }
+    let left = role.due.0.saturating_sub(worker.app.barrier.effective_now().0).max(0);
+    let mut public = json!({
+        "last_vault_rotation": last_rotation(Some(credential)),
+        "ttl": Timestamp(left).rounded_to_second().seconds(),
+        "username": credential.username,
+    });
+    role.settings.timing.describe(&mut public);
+    if role.alternates() {
+        public["version"] = json!(credential.version);
+    }
+    let data = rows::encode(&Data { public, password: &credential.password })?;
+    authorization.audit().borrow_mut().version = Some(credential.version);
+    if let Some(session) = authorization.session() {
+        keyward_usage::count(worker, session, SecretKey::of_id(role.id), credential.version);
+    }
+    Ok(Credentials { data, version: credential.version, has_password: !credential.password.expose().is_empty() })
+}
+
+/// The value of `last_vault_rotation`, which is Go's zero time before the first rotation.
+pub(super) fn last_rotation(credential: Option<&Credential>) -> String {
+    credential
+        .and_then(|credential| credential.rotated)
+        .map_or_else(|| "0001-01-01T00:00:00Z".into(), |at| at.rfc3339())
+}
+
+fn select<'r>(role: &'r StaticRole, wanted: &VersionSelector) -> Result<&'r Credential, Refusal> {
+    let selector = match wanted {
+        VersionSelector::Current => Some(Selector::Current),
+        VersionSelector::Number(number) => Some(Selector::Version(*number)),
+        VersionSelector::Alias(alias) => match alias.as_str() {
+            "current" => Some(Selector::Current),
+            "next" => Some(Selector::Next),
+            "previous" => Some(Selector::Previous),
+            _ => None,
+        },
+    };
+    selector.and_then(|selector| role.select(selector)).ok_or(Refusal::Absent)
+}

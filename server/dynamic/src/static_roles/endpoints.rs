@@ -1,0 +1,150 @@
+//! Vault's endpoints `static-roles`, `static-creds` and `rotate-role`.
+
+use std::mem;
+
+use keyward_core::authorization::secret::Read;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use super::credentials::{credentials, last_rotation};
+use super::locked::{Halt, Locked};
+use super::settings::FIELDS;
+use super::state::{Selector, StaticRole};
+use super::{OBJECT, lifecycle};
+use crate::endpoints::{reads, writes};
+use crate::{KIND, rows};
+
+const CREDS_FIELDS: [Field; 3] = [Field::captured("name"), Field::int("version"), Field::text("alias")];
+const FORCE_FIELDS: [Field; 2] = [Field::captured("name"), Field::bool("force")];
+/// Vault's words before the cause.
+const ROTATION_FAILED: &str = "unable to finish rotating credentials; retries will continue in the background but it is also safe to retry manually";
+
+/// The endpoints of static roles.
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "database.static-creds",
+        pattern: "static-creds/*",
+        audit: AuditSpec::secret(EventKind::SecretPermit, "read", KIND),
+        handler: Handler::Sync(read_credentials),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "database.rotate-role",
+        pattern: "rotate-role/*",
+        audit: AuditSpec::secret(EventKind::RotationPromoted, "rotate", KIND),
+        handler: Handler::Async(|context, name| Box::pin(rotate(context, name))),
+        ..Endpoint::WRITE
+    },
+    Endpoint { name: "database.static-roles", pattern: "static-roles", verbs: &[], ..reads(OBJECT) },
+    Endpoint {
+        name: "database.static-roles.list",
+        pattern: "static-roles/",
+        verbs: &[Operation::List],
+        handler: Handler::Sync(rows::list::<StaticRole>),
+        ..reads(OBJECT)
+    },
+    Endpoint {
+        name: "database.static-role.read",
+        pattern: "static-roles/*",
+        audit: AuditSpec::secret(EventKind::MetadataRead, "read_metadata", KIND),
+        handler: Handler::Sync(read),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "database.static-role.write",
+        pattern: "static-roles/*",
+        existence_check: Some(|worker, _, mount, name| {
+            Ok(rows::find::<StaticRole>(worker, mount.id, name)?.is_some_and(|role| !role.is_abandoned()))
+        }),
+        handler: Handler::Async(|context, name| Box::pin(write(context, name))),
+        ..writes(OBJECT)
+    },
+    Endpoint {
+        name: "database.static-role.delete",
+        pattern: "static-roles/*",
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
+        ..writes(OBJECT)
+    },
+];
+
+fn read_credentials(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&CREDS_FIELDS)?;
+    let mut found = credentials(&context.authorization::<Read>()?)?;
+    let mut response = ApiResponse::json(mem::take(found.data.expose_mut()));
+    if !found.has_password {
+        response.warn("the password is not known until the first rotation; `rotate-role` rotates now".into());
+    }
+    Ok(context.with_parameter_warnings(response, &CREDS_FIELDS))
+}
+
+fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let role = rows::find::<StaticRole>(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
+    let (mut data, current) = (role.settings.describe(), role.select(Selector::Current));
+    data["last_vault_rotation"] = json!(last_rotation(current));
+    if let Some(current) = current.filter(|_| role.alternates()) {
+        data["current_username"] = json!(current.username);
+    }
+    if let Some(delay) = &role.delay {
+        data[if delay.is_failure { "last_error" } else { "waiting" }] = json!(delay.cause);
+    }
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+}
+
+async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&FIELDS)?;
+    let warnings = lifecycle::save(context, name).await?;
+    Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &FIELDS))
+}
+
+/// With `force`, a role is removed although its users cannot be dropped.
+async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&FORCE_FIELDS)?;
+    let mount = context.mount()?.id;
+    let Some(mut locked) = Locked::open(context.worker, mount, name, context.audit()).await? else {
+        return Ok(ApiResponse::no_content());
+    };
+    let Err(halt) = locked.delete().await else { return Ok(ApiResponse::no_content()) };
+    if context.params.bool("force")? != Some(true) {
+        if !locked.role.is_abandoned() {
+            return Err(halt.into_refusal("nothing was deleted"));
+        }
+        locked.note(&halt).await;
+        return Err(halt.into_refusal("cannot drop the role's users yet; the server keeps trying"));
+    }
+    locked.write(EventKind::SysConfig, |draft, role| lifecycle::remove(draft, mount, &role)).await?;
+    let users = locked.role.created_users.join(", ");
+    Ok(ApiResponse::with_warnings(vec![format!("the role is deleted, but its users ({users}) may remain: {halt}")]))
+}
+
+/// With `force`, the idle one of two users gets a new password although it is still in use.
+async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&FORCE_FIELDS)?;
+    let locked = Locked::open(context.worker, context.mount()?.id, name, context.audit()).await?;
+    let mut locked = locked
+        .filter(|locked| !locked.role.is_abandoned())
+        .ok_or_else(|| Refusal::malformed("no static role found for role name"))?;
+    if let Some(cause) = locked.role.held_by() {
+        return Err(Refusal::malformed(format!("{cause}: complete it, abort it or roll it back first")));
+    }
+    match locked.rotate(context.params.bool("force")? == Some(true)).await {
+        Ok(()) => Ok(context.with_parameter_warnings(ApiResponse::with_warnings(Vec::new()), &FORCE_FIELDS)),
+        Err(Halt::Wait(cause)) if locked.role.next.is_none() => {
+            Err(Refusal::malformed(format!("nothing was rotated: {cause}; force=true would lock those clients out")))
+        }
+        Err(halt) => {
+            // The job retries only a rotation that is due.
+            let is_retried = locked.role.due <= locked.now();
+            if is_retried {
+                locked.note(&halt).await;
+            }
+            Err(halt.into_refusal(if is_retried { ROTATION_FAILED } else { "nothing was rotated" }))
+        }
+    }
+}

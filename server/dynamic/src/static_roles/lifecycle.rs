@@ -1,0 +1,314 @@
+//! Creates, changes and deletes static roles, together with the users that `member_of` makes.
+
+use std::cell::RefCell;
+
+use keyward_api::Hidden;
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::worker::Worker;
+use keyward_database::{Creation, Database, NewAccount};
+use keyward_model::event::EventKind;
+use keyward_model::{Id, Timestamp};
+use keyward_state::Draft;
+use keyward_wire::fields::Params;
+
+use super::locked::{Halt, Lock, Locked, changed_meanwhile};
+use super::passwords::test_login;
+use super::settings::Settings;
+use super::state::{Credential, NO_VERSION, Phase, Stage, StaticRole};
+use super::{link, users};
+use crate::connection::Connection;
+use crate::role::Role;
+use crate::rows::{self, Row as _};
+
+/// Vault's words before the database's message.
+const SETTING_FAILED: &str = "error setting credentials";
+
+/// Creates or changes a role, and returns warnings.
+pub(super) async fn save(context: &Context<'_>, name: &str) -> Result<Vec<String>, Refusal> {
+    let (worker, mount) = (context.worker, context.mount()?.id);
+    let lock = Lock::acquire(worker, mount, name).await;
+    let locked = match rows::find::<StaticRole>(worker, mount, name)? {
+        None => create(context, name, lock).await?,
+        Some(role) => {
+            let mut locked = Locked::new(worker, mount, StaticRole::clone(&role), context.audit(), lock);
+            if role.is_abandoned() {
+                locked
+                    .delete()
+                    .await
+                    .map_err(|halt| halt.into_refusal("the former role of this name is not deleted yet"))?;
+                create(context, name, locked.into_lock()).await?
+            } else {
+                locked.role = context.write_step(|draft| configure(draft, mount, name, context.params)).await?;
+                if locked.role.phase == Phase::Creating {
+                    locked.rotate(false).await.map_err(|halt| halt.into_refusal(SETTING_FAILED))?;
+                }
+                locked
+            }
+        }
+    };
+    Ok(if context.params.bool("verify")? == Some(true) { locked.weaknesses().await } else { Vec::new() })
+}
+
+async fn create<'a>(context: &'a Context<'_>, name: &str, lock: Lock) -> Result<Locked<'a>, Refusal> {
+    let (worker, mount, params) = (context.worker, context.mount()?.id, context.params);
+    let mut settings = context.write_step(|draft| new_settings(draft, mount, name, params)).await?;
+    let connection = Connection::find(worker, mount, &settings.db_name)?;
+    let connection = connection.ok_or_else(|| Connection::missing(&settings.db_name))?;
+    connection.check_allows(name)?;
+    if params.bool("skip_import_rotation")?.is_none() && settings.member_of.is_none() {
+        settings.skip_import_rotation = connection.skip_static_role_import_rotation;
+    }
+    let database = link::open(worker, mount, &settings).await?;
+    check_users(&database, &settings).await.map_err(|halt| halt.into_refusal(SETTING_FAILED))?;
+    let password = if settings.skip_import_rotation {
+        Hidden::new(params.string("password")?.unwrap_or_default())
+    } else {
+        link::generate_password(worker, mount, &settings)?
+    };
+    let store = |draft: &mut Draft<'_>| {
+        let mut role = StaticRole::new(Id::random(draft.entropy()), name, settings.clone(), draft.now());
+        if settings.skip_import_rotation {
+            role.adopt(password.clone(), None, draft.now());
+        } else {
+            role.stage(password.clone(), draft.now());
+        }
+        insert(draft, mount, &role).map(|()| role)
+    };
+    let mut locked = Locked::new(worker, mount, context.write_step(store).await?, context.audit(), lock);
+    let created = match &settings.member_of {
+        _ if settings.skip_import_rotation => Ok(()),
+        Some(group) => locked.create_users(&database, group, params.bool("verify")? == Some(true)).await,
+        None => locked.rotate(false).await,
+    };
+    let Err(halt) = created else { return Ok(locked) };
+    let may_be_set = locked.role.next.as_ref().is_some_and(|next| next.stage != Stage::Stored);
+    if may_be_set && settings.member_of.is_none() {
+        locked.note(&halt).await;
+        return Err(
+            halt.into_refusal("the password may have changed, so the role is kept and retries in the background")
+        );
+    }
+    if let Err(undoing) = locked.delete().await {
+        locked.note(&undoing).await;
+    }
+    Err(halt.into_refusal(SETTING_FAILED))
+}
+
+/// Users to create must not exist, or somebody else's account would be dropped with the role. An existing user whose
+/// password is set only later is looked for now.
+async fn check_users(database: &Database, settings: &Settings) -> Result<(), Halt> {
+    let is_created = settings.member_of.is_some();
+    for user in settings.users().filter(|user| is_created || **user != settings.username) {
+        if is_created {
+            database.kind().check_new_name(user)?;
+        }
+        let problem = match (database.exists(user).await?, is_created) {
+            (true, true) => "exists already: choose another name, or leave out member_of to use it",
+            (false, false) => "does not exist: create it, or give member_of to have both users created",
+            _ => continue,
+        };
+        return Err(Refusal::malformed(format!("user {user:?} {problem}")).into());
+    }
+    Ok(())
+}
+
+fn new_settings(draft: &mut Draft<'_>, mount: Id, name: &str, params: &Params<'_>) -> Result<Settings, Refusal> {
+    check_name_is_free(draft, mount, name)?;
+    Settings::from_params(params, None)
+}
+
+fn check_name_is_free(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
+    if rows::exists(draft, mount, Role::FOLDER, name)? {
+        return Err(Refusal::malformed("Role and Static Role names must be unique"));
+    }
+    Ok(())
+}
+
+fn insert(draft: &mut Draft<'_>, mount: Id, role: &StaticRole) -> Result<(), Refusal> {
+    check_name_is_free(draft, mount, &role.name)?;
+    if rows::exists(draft, mount, StaticRole::FOLDER, &role.name)? {
+        return Err(changed_meanwhile());
+    }
+    users::claim(draft, mount, &role.name, &role.settings)?;
+    rows::put(draft, mount, &role.name, role)
+}
+
+fn configure(draft: &mut Draft<'_>, mount: Id, name: &str, params: &Params<'_>) -> Result<StaticRole, Refusal> {
+    let mut role = rows::get::<StaticRole>(draft, mount, name)?.ok_or_else(changed_meanwhile)?;
+    let settings = Settings::from_params(params, Some(&role.settings))?;
+    if settings.db_name != role.settings.db_name {
+        if settings.member_of.is_some() || role.next.is_some() || role.old.is_some() {
+            return Err(Refusal::malformed(
+                "cannot update db_name of a role that has created its users or is in a rotation",
+            ));
+        }
+        users::release(draft, mount, name, &role.settings)?;
+        users::claim(draft, mount, name, &settings)?;
+    }
+    role.configure(settings, draft.now());
+    rows::put(draft, mount, name, &role).map(|()| role)
+}
+
+/// Stores a role that another server has rotated so far, without calling its database. `params` are those of a write;
+/// its connection must exist. It replaces a role of the same name.
+///
+/// # Errors
+/// The settings are invalid or have `member_of`, or the name or a user is taken.
+pub fn import(
+    draft: &mut Draft<'_>,
+    (mount, name): (Id, &str),
+    params: &Params<'_>,
+    (password, rotated): (Option<Hidden>, Option<Timestamp>),
+) -> Result<(), Refusal> {
+    let (settings, stored) = (Settings::from_params(params, None)?, rows::get::<StaticRole>(draft, mount, name)?);
+    if settings.member_of.is_some() || stored.as_ref().is_some_and(|stored| !stored.created_users.is_empty()) {
+        return Err(Refusal::malformed("a static role with member_of cannot be imported or replaced"));
+    }
+    if let Some(stored) = stored {
+        remove(draft, mount, &stored)?;
+    }
+    let mut role = StaticRole::new(Id::random(draft.entropy()), name, settings, draft.now());
+    role.adopt(password.unwrap_or_else(|| Hidden::new("")), rotated, draft.now());
+    insert(draft, mount, &role)
+}
+
+/// Deletes the roles of a mount that have created users, before the mount is removed.
+///
+/// # Errors
+/// The users of one cannot be dropped.
+pub async fn delete_with_created_users(
+    worker: &Worker,
+    mount: Id,
+    audit: &RefCell<AuditContext>,
+) -> Result<(), Refusal> {
+    for name in rows::names::<StaticRole>(worker, mount)? {
+        let Some(mut locked) = Locked::open(worker, mount, &name, audit).await? else { continue };
+        if !locked.role.created_users.is_empty() {
+            locked
+                .delete()
+                .await
+                .map_err(|halt| halt.into_refusal(&format!("cannot drop the users of role {name:?}")))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, role: &StaticRole) -> Result<(), Refusal> {
+    users::release(draft, mount, &role.name, &role.settings)?;
+    rows::remove::<StaticRole>(draft, mount, &role.name)
+}
+
+impl Locked<'_> {
+    /// Drops the users that were created for the role, and removes it. Once begun, the job continues this.
+    pub(super) async fn delete(&mut self) -> Result<(), Halt> {
+        if !self.role.created_users.is_empty() {
+            let database = self.database().await?;
+            // The former leader's statement may still create a user.
+            let creating_until =
+                self.role.blocked_until(NO_VERSION, self.now()).filter(|_| self.role.current.is_none());
+            // Also on a retry, where it proves that this node still leads.
+            let begin = |role: &mut StaticRole, _| {
+                (role.phase, role.holder) = (Phase::Deleting, None);
+                Ok(())
+            };
+            self.update(EventKind::SysConfig, begin).await?;
+            for user in &self.role.created_users {
+                database.revoke(user, &[]).await?;
+            }
+            if let Some(until) = creating_until {
+                let until = until.rounded_to_second().rfc3339();
+                return Err(Halt::Wait(format!("an interrupted creation may still take effect until {until}")));
+            }
+        }
+        let mount = self.mount;
+        Ok(self.write(EventKind::SysConfig, |draft, role| remove(draft, mount, &role)).await?)
+    }
+
+    /// Creates the users: the first with the stored password, the other with one that nobody knows. `tries_revocation`
+    /// first creates and drops one of them.
+    async fn create_users(&mut self, database: &Database, group: &str, tries_revocation: bool) -> Result<(), Halt> {
+        let first = self.role.next.as_ref().ok_or_else(changed_meanwhile)?.credential.clone();
+        let mut created = Vec::new();
+        let result = self.send_users(database, group, &first, tries_revocation, &mut created).await;
+        let is_unknown = matches!(&result, Err(Halt::Database(error)) if !error.is_definite());
+        let record = |role: &mut StaticRole, now| {
+            if !is_unknown {
+                role.unsettled = None;
+                role.created_users.clone_from(&created);
+            }
+            if result.is_ok()
+                && !(role.phase == Phase::Creating && role.reach(first.version, Stage::Set) && role.promote(now))
+            {
+                return Err(changed_meanwhile());
+            }
+            Ok(())
+        };
+        self.update(EventKind::SysConfig, record).await?;
+        result
+    }
+
+    async fn send_users(
+        &mut self,
+        database: &Database,
+        group: &str,
+        first: &Credential,
+        tries_revocation: bool,
+        created: &mut Vec<String>,
+    ) -> Result<(), Halt> {
+        let unknown = link::generate_password(self.worker, self.mount, &self.role.settings)?;
+        let account = NewAccount {
+            name: &first.username,
+            password: &first.password.0,
+            expiration: None,
+            creation: Creation::MemberOf(group),
+        };
+        if tries_revocation {
+            self.create_user(database, &NewAccount { password: &unknown.0, ..account }, created).await?;
+            database.revoke(&first.username, &[]).await?;
+            created.clear();
+        }
+        self.create_user(database, &account, created).await?;
+        if let Some(name) = self.role.settings.alternate_username.clone() {
+            self.create_user(database, &NewAccount { name: &name, password: &unknown.0, ..account }, created).await?;
+            // Each rotation tests the login, so a role that cannot would never rotate.
+            test_login(database, first).await?;
+        }
+        Ok(())
+    }
+
+    async fn create_user(
+        &mut self,
+        database: &Database,
+        account: &NewAccount<'_>,
+        created: &mut Vec<String>,
+    ) -> Result<(), Halt> {
+        let begin = |role: &mut StaticRole, now| {
+            role.begin_attempt(role.last_version, now);
+            if role.phase == Phase::Creating { Ok(()) } else { Err(changed_meanwhile()) }
+        };
+        self.update(EventKind::SysConfig, begin).await?;
+        database.create(account).await?;
+        created.push(account.name.to_owned());
+        Ok(())
+    }
+
+    /// Tries what clients and rotations will need, and returns what does not work.
+    async fn weaknesses(&self) -> Vec<String> {
+        let database = match self.database().await {
+            Ok(database) => database,
+            Err(refusal) => return vec![format!("the role was saved, but not tried: {refusal}")],
+        };
+        let mut warnings = Vec::new();
+        if let Some(current) = self.role.current.as_ref().filter(|current| !current.password.expose().is_empty()) {
+            warnings.extend(test_login(&database, current).await.err().map(|halt| halt.to_string()));
+        }
+        if self.role.alternates()
+            && let Err(error) = database.sessions(self.role.next_user()).await
+        {
+            warnings.push(format!("rotations will wait, because the users' connections cannot be counted: {error}"));
+        }
+        warnings
+    }
+}

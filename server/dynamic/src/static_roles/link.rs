@@ -1,0 +1,43 @@
+//! A static role's way to its database.
+
+use keyward_api::Hidden;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
+use keyward_database::Database;
+use keyward_model::Id;
+
+use super::settings::Settings;
+use crate::connection::Connection;
+use crate::{password, pool, rows};
+
+/// Returns the client of a role's connection.
+///
+/// # Errors
+/// As [`pool::open`], or one of the users is the connection's admin, whose password only `rotate-root` may change.
+pub(super) async fn open(worker: &Worker, mount: Id, settings: &Settings) -> Result<Database, Refusal> {
+    let database = pool::open(worker, mount, &settings.db_name).await?.database;
+    if settings.users().any(|user| user == database.admin()) {
+        return Err(admin_refused(database.admin()));
+    }
+    Ok(database)
+}
+
+/// Generates a password by the policy of the role, or else of its connection.
+pub(super) fn generate_password(worker: &Worker, mount: Id, settings: &Settings) -> Result<Hidden, Refusal> {
+    let connection = rows::find::<Connection>(worker, mount, &settings.db_name)?;
+    let inherited = connection.as_ref().map_or("", |connection| &connection.password_policy);
+    let policy = if settings.password_policy.is_empty() { inherited } else { &settings.password_policy };
+    password::generate(worker, policy).map(Hidden)
+}
+
+/// Checks that a role's connection exists and has it in `allowed_roles`.
+pub(super) fn check_allowed(worker: &Worker, mount: Id, name: &str, settings: &Settings) -> Result<(), Refusal> {
+    let connection = rows::find::<Connection>(worker, mount, &settings.db_name)?;
+    connection.ok_or_else(|| Connection::missing(&settings.db_name))?.check_allows(name)
+}
+
+pub(super) fn admin_refused(user: &str) -> Refusal {
+    Refusal::malformed(format!(
+        "{user:?} is the admin of a connection to this database, and cannot be the user of a static role; use rotate-root"
+    ))
+}

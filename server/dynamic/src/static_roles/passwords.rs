@@ -1,0 +1,225 @@
+//! The steps that change the passwords of a static role's users.
+
+use std::collections::HashMap;
+
+use keyward_core::error::Refusal;
+use keyward_database::{Database, Error};
+use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
+use keyward_usage::{Readers, SecretKey};
+
+use super::link;
+use super::locked::{Halt, Locked, changed_meanwhile};
+use super::state::{Credential, NO_VERSION, Old, Phase, Stage, StaticRole};
+
+/// A read of the old credential counts as use for this many seconds, unless its subject has read the current one since.
+const READ_IS_USE_S: i64 = 600;
+
+impl Locked<'_> {
+    /// Rotates by the role's own steps, or finishes such a rotation. `force` changes the idle user although it is in use.
+    pub(super) async fn rotate(&mut self, force: bool) -> Result<(), Halt> {
+        link::check_allowed(self.worker, self.mount, &self.role.name, &self.role.settings)?;
+        let database = self.database().await?;
+        let has_idle_user = self.role.alternates() && self.role.phase == Phase::Ready;
+        if has_idle_user && !force && !self.has_sent_next() {
+            self.ensure_idle(&database).await?;
+        }
+        if self.role.next.is_none() {
+            let password = link::generate_password(self.worker, self.mount, &self.role.settings)?;
+            let stage = |role: &mut StaticRole, now: Timestamp| {
+                if role.holder.is_some() || role.next.is_some() {
+                    return Err(changed_meanwhile());
+                }
+                role.stage(password.clone(), now);
+                role.due = role.due.min(now);
+                Ok(())
+            };
+            self.update(EventKind::RotationStarted, stage).await?;
+        }
+        let next = self.role.next.as_ref().ok_or_else(changed_meanwhile)?.credential.clone();
+        let before = match self.send(&database, &next).await {
+            Err(halt) if halt.is_rejection() => return Err(self.forget_rejected(next.version, halt).await),
+            sent => sent?,
+        };
+        if has_idle_user && let Err(halt) = test_login(&database, &next).await {
+            self.settle(next.version, &before).await?;
+            return Err(halt);
+        }
+        let promote = |role: &mut StaticRole, now| {
+            role.attempt_succeeded(next.version, &before);
+            if role.holder.is_none() && role.promote(now) { Ok(()) } else { Err(changed_meanwhile()) }
+        };
+        Ok(self.update(EventKind::RotationPromoted, promote).await?)
+    }
+
+    /// Makes the old password useless, once it is unused.
+    pub(super) async fn retire(&mut self) -> Result<(), Halt> {
+        self.ensure_idle(&self.database().await?).await?;
+        self.revoke_old().await
+    }
+
+    /// Makes the new credential valid beside the current one, once the idle user is unused, and tests it.
+    ///
+    /// # Errors
+    /// See [`Halt`]. It can be repeated after each.
+    pub async fn prepare_idle_user(&mut self, version: u64) -> Result<(), Halt> {
+        let database = self.database().await?;
+        if !self.has_sent_next() {
+            self.ensure_idle(&database).await?;
+        }
+        self.set_password(version).await?;
+        test_login(&database, self.role.version(version).ok_or_else(changed_meanwhile)?).await
+    }
+
+    /// Gives the database the password of a stored version.
+    ///
+    /// # Errors
+    /// See [`Halt`]. It can be repeated after each.
+    pub async fn set_password(&mut self, version: u64) -> Result<(), Halt> {
+        let credential = self.role.version(version).ok_or_else(changed_meanwhile)?.clone();
+        let database = self.database().await?;
+        let before = self.send(&database, &credential).await?;
+        Ok(self.settle(version, &before).await?)
+    }
+
+    /// Gives a single user the password of `version` again, unless it never had another.
+    ///
+    /// # Errors
+    /// See [`Halt`]. It can be repeated after each.
+    pub async fn restore_password(&mut self, version: u64) -> Result<(), Halt> {
+        if self.role.next.as_ref().is_some_and(|next| next.stage == Stage::Stored) {
+            return Ok(());
+        }
+        self.set_password(version).await?;
+        let restored = |role: &mut StaticRole, _| {
+            role.next.iter_mut().for_each(|next| next.stage = Stage::Stored);
+            Ok(())
+        };
+        Ok(self.update(EventKind::SysConfig, restored).await?)
+    }
+
+    /// Gives the user of the old credential a password that nobody knows. Its open sessions stay.
+    ///
+    /// # Errors
+    /// See [`Halt`]. It can be repeated after each.
+    pub async fn revoke_old(&mut self) -> Result<(), Halt> {
+        let Some(Old { credential, .. }) = self.role.old.clone() else { return Ok(()) };
+        let database = self.database().await?;
+        let unknown = Credential {
+            version: NO_VERSION,
+            password: link::generate_password(self.worker, self.mount, &self.role.settings)?,
+            ..credential
+        };
+        let before = self.send(&database, &unknown).await?;
+        let settle = |role: &mut StaticRole, _| {
+            role.attempt_succeeded(NO_VERSION, &before);
+            role.delay = None;
+            Ok(())
+        };
+        Ok(self.update(EventKind::RotationCompleted, settle).await?)
+    }
+
+    /// Records an attempt and makes it. After a success the caller records that, with the role that is returned.
+    async fn send(&mut self, database: &Database, credential: &Credential) -> Result<StaticRole, Halt> {
+        let Credential { version, username, password, .. } = credential;
+        if let Some(until) = self.role.blocked_until(*version, self.now()) {
+            let until = until.rounded_to_second().rfc3339();
+            return Err(Halt::Wait(format!("an earlier change of a password may still take effect until {until}")));
+        }
+        let begin = |role: &mut StaticRole, now| {
+            let is_wanted = match *version {
+                NO_VERSION => role.alternates() && role.next_user() == username,
+                version => role.version(version).is_some(),
+            };
+            if !is_wanted || role.blocked_until(*version, now).is_some() {
+                return Err(changed_meanwhile());
+            }
+            let before = role.clone();
+            role.begin_attempt(*version, now);
+            Ok(before)
+        };
+        let before = self.update(EventKind::SysConfig, begin).await?;
+        let statements = &before.settings.rotation_statements;
+        let error = match database.set_password(username, &password.0, statements).await {
+            Ok(()) => return Ok(before),
+            Err(error) if !error.is_definite() => return Err(error.into()),
+            Err(error) => Halt::from(error),
+        };
+        // A server that forbids the reuse of passwords rejects one that an earlier attempt has set.
+        let was_sent = before.unsettled.is_some_and(|attempt| attempt.version == *version)
+            || before
+                .next
+                .as_ref()
+                .is_some_and(|next| next.credential.version == *version && next.stage > Stage::Stored);
+        if was_sent && error.is_rejection() && database.login(username, &password.0).await.is_ok() {
+            return Ok(before);
+        }
+        let undo = |role: &mut StaticRole, _| {
+            role.attempt_failed(&before);
+            Ok(())
+        };
+        self.update(EventKind::SysConfig, undo).await?;
+        Err(error)
+    }
+
+    async fn settle(&mut self, version: u64, before: &StaticRole) -> Result<(), Refusal> {
+        let settle = |role: &mut StaticRole, _| {
+            role.attempt_succeeded(version, before);
+            Ok(())
+        };
+        self.update(EventKind::SysConfig, settle).await
+    }
+
+    /// Removes a password that the database has rejected, so that the next attempt generates another.
+    async fn forget_rejected(&mut self, version: u64, rejection: Halt) -> Halt {
+        let forget = |role: &mut StaticRole, now| {
+            role.forget_rejected(version, now);
+            Ok(())
+        };
+        self.update(EventKind::SysConfig, forget).await.map_or_else(Halt::from, |()| rejection)
+    }
+
+    /// Whether the database may have the new password already.
+    pub fn has_sent_next(&self) -> bool {
+        self.role.next.as_ref().is_some_and(|next| next.stage > Stage::Stored)
+    }
+
+    async fn ensure_idle(&self, database: &Database) -> Result<(), Halt> {
+        let user = self.role.next_user();
+        if let (Some(old), Some(current)) = (&self.role.old, &self.role.current) {
+            let readers = keyward_usage::readers(self.worker, SecretKey::of_id(self.role.id)).await?;
+            if let Some(cause) = remaining_reader(&readers, old, current.version, self.now()) {
+                return Err(Halt::Wait(format!("user {user} may still be in use: {cause}")));
+            }
+        }
+        match database.sessions(user).await? {
+            0 => Ok(()),
+            _ => Err(Halt::Wait(format!("user {user} is still in use: it has open connections"))),
+        }
+    }
+}
+
+/// Logs in with a credential.
+pub(super) async fn test_login(
+    database: &Database,
+    Credential { username, password, .. }: &Credential,
+) -> Result<(), Halt> {
+    database.login(username, &password.0).await.map_err(|error| {
+        let message = format!("cannot log in as {username} with its password: {error}");
+        Halt::Database(Error { message, ..error })
+    })
+}
+
+/// Names a subject that has read the old credential lately and not the current one since, or a gap in the counts.
+pub(super) fn remaining_reader(readers: &Readers, old: &Old, current: u64, now: Timestamp) -> Option<String> {
+    let since = now.plus_seconds(-READ_IS_USE_S).max(old.credential.created);
+    let moved: HashMap<_, _> =
+        readers.since(current, since).map(|reader| (&reader.subject, reader.last_read)).collect();
+    let version = old.credential.version;
+    let remaining = readers.since(version, since).find(|reader| moved.get(&reader.subject) < Some(&reader.last_read));
+    if let Some(reader) = remaining {
+        return Some(format!("{} has read its password, and not the current one since", reader.subject));
+    }
+    // Later on, a node that stays away has not served the old credential as `current` for as long as a read counts.
+    readers.gaps_since(since).into_iter().next().filter(|_| now < old.since.plus_seconds(READ_IS_USE_S))
+}

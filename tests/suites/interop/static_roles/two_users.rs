@@ -1,0 +1,155 @@
+//! Two users that take turns.
+
+use keyward_tests::client::Client;
+use keyward_tests::database::{Database, Product, ROLE};
+use keyward_tests::server::Server;
+use keyward_tests::suite;
+use serde_json::{Value, json};
+
+use super::application::Application;
+use super::{Account, WAIT_MAX, assert_says, set_up, start, step, wait_for_state};
+
+fn role(name: &str, period: &str) -> Value {
+    json!({
+        "db_name": "main", "username": format!("{name}_a"), "alternate_username": format!("{name}_b"),
+        "member_of": ROLE, "rotation_period": period, "verify": true,
+    })
+}
+
+pub(super) fn no_query_fails(root: &mut Client, database: &Database) {
+    root.post("db/static-roles/app", &role("app", "720h")).expect(204);
+    let first = Account::read(root, "app");
+    let (early, late) = (Application::start(database, first.clone()), Application::start(database, first.clone()));
+    let both_query = || [&early, &late].map(|application| application.query_with(None));
+    root.get("db/static-creds/app?alias=next").expect(404);
+
+    let rotation = start(root, "app", json!({ "canary": { "enabled": true, "min_seconds": 0 } }));
+    assert_eq!(wait_for_state(root, &rotation, "canary")["strategy"], "dual_credential");
+    let second = Account::read(root, "app?alias=next");
+    assert_eq!((&*first.name, &*second.name, Account::read(root, "app")), ("app_a", "app_b", first.clone()));
+    early.query_with(Some(second.clone()));
+    assert_says(root.post("db/rotate-role/app", &json!({})), 400, "is active");
+    database.login(&second.name, &second.password).unwrap().query("CREATE TABLE shared (id int)").unwrap();
+    database.login(&first.name, &first.password).unwrap().query("ALTER TABLE shared ADD other int").unwrap();
+
+    step(root, &rotation, "promote", "promoted");
+    assert_eq!(
+        (Account::read(root, "app"), Account::read(root, "app?alias=previous")),
+        (second.clone(), first.clone())
+    );
+    both_query();
+    step(root, &rotation, "rollback", "rolled_back");
+    root.get("db/static-creds/app?version=2").expect(404);
+    both_query();
+
+    // The next rotation needs the withdrawn user, and so waits for its last client.
+    let session = database.login(&second.name, &second.password).unwrap();
+    early.query_with(Some(Account::read(root, "app")));
+    assert_says(root.post("db/rotate-role/app", &json!({})), 400, "app_b is still in use");
+    assert!(second.works(database));
+    drop(session);
+    suite::wait_for("a rotation", WAIT_MAX, || {
+        (root.post("db/rotate-role/app", &json!({})).status == 204).then_some(())
+    });
+    let third = Account::read(root, "app");
+    assert!(third.name == "app_b" && !second.works(database));
+    early.query_with(Some(third.clone()));
+    both_query();
+    assert_eq!([early.stop(), late.stop()].concat(), [""; 0]);
+
+    let log = database.statement_log();
+    assert!([first, second, third].iter().all(|account| !log.contains(&account.password)));
+    root.delete("db/static-roles/app").expect(204);
+    assert_eq!(database.accounts(), [""; 0]);
+    database.sql("DROP TABLE shared");
+}
+
+pub(super) fn completion_waits_for_a_connection(root: &mut Client, database: &Database) {
+    root.post("db/static-roles/held", &role("held", "720h")).expect(204);
+    // Nobody reads the first version, so only the connection holds the rotation.
+    database.sql("ALTER ROLE held_a PASSWORD 'known'");
+    let session = database.login("held_a", "known").unwrap();
+    let rotation = start(root, "held", json!({ "auto_promote": true, "auto_complete": false, "overlap_seconds": 0 }));
+    assert_eq!(wait_for_state(root, &rotation, "overlap_done")["usage"]["connections"], 1);
+    let mut complete = || root.post(&format!("{rotation}/complete"), &json!({})).status;
+    assert_eq!(complete(), 409);
+    drop(session);
+    suite::wait_for("the completion", WAIT_MAX, || (complete() < 300).then_some(()));
+    wait_for_state(root, &rotation, "completed");
+    assert!(database.login("held_a", "known").is_err() && Account::read(root, "held").works(database));
+    root.delete("db/static-roles/held").expect(204);
+}
+
+pub(super) fn creation_leaves_nothing_behind_and_takes_nothing_over(root: &mut Client, database: &Database) {
+    let mut missing = role("new", "1h");
+    missing["member_of"] = json!("missing");
+    assert_says(root.post("db/static-roles/new", &missing), 500, "missing");
+    database.sql("CREATE USER new_b");
+    assert_says(root.post("db/static-roles/new", &role("new", "1h")), 400, "exists already");
+    root.get("db/static-roles/new").expect(404);
+    assert_eq!(database.accounts(), ["new_b"]);
+    database.sql("DROP USER new_b");
+
+    root.post("sys/mounts/other", &json!({ "type": "database" })).expect(204);
+    assert!(root.post("other/config/main", &database.config()).status < 300);
+    root.post("other/static-roles/new", &role("new", "1h")).expect(204);
+    assert_eq!(database.accounts(), ["new_a", "new_b"]);
+    root.delete("sys/mounts/other").expect(204);
+    assert_eq!(database.accounts(), [""; 0]);
+}
+
+#[test]
+fn a_role_rotates_on_time_across_a_crash_but_not_while_its_idle_user_is_in_use() {
+    let Some(mut database) = Database::start(Product::Postgres) else { return };
+    let data = tempfile::tempdir().unwrap();
+    let mut server = Server::durable(data.path());
+    let token = server.initialise();
+    let root = &mut server.client().with_token(&token);
+    set_up(root, &database);
+    let wait_for_field = |root: &mut Client, role: &str, field: &str, part: &str| {
+        let has = |data: Value| data["data"][field].as_str().is_some_and(|text| text.contains(part));
+        suite::wait_for(part, WAIT_MAX, || {
+            suite::rest(std::time::Duration::from_millis(50));
+            has(root.get(&format!("db/static-roles/{role}")).json()).then_some(())
+        });
+    };
+    database.sql("CREATE ROLE slow LOGIN; CREATE ROLE cut LOGIN");
+    for name in ["slow", "cut"] {
+        let role = json!({ "db_name": "main", "username": name, "rotation_period": "1h" });
+        root.post(&format!("db/static-roles/{name}"), &role).expect(204);
+    }
+    let (slow, cut) = (Account::read(root, "slow"), Account::read(root, "cut"));
+
+    root.post("db/static-roles/fast", &role("fast", "5s")).expect(204);
+    let first = Account::read(root, "fast");
+    let session = database.login(&first.name, &first.password).unwrap();
+    wait_for_field(root, "fast", "current_username", "fast_b");
+    assert!(Account::read(root, "fast").works(&database));
+    wait_for_field(root, "fast", "waiting", "fast_a is still in use");
+    assert!(first.works(&database));
+    drop(session);
+    suite::wait_for("the retirement", WAIT_MAX, || {
+        suite::rest(std::time::Duration::from_millis(200));
+        (!first.works(&database)).then_some(())
+    });
+    root.delete("db/static-roles/fast").expect(204);
+
+    // The server dies after the database has committed the new password, and before it has answered.
+    let statements = [r#"ALTER ROLE "{{name}}" PASSWORD '{{password}}'"#, "COMMIT", "SELECT pg_sleep(1)"];
+    root.post("db/static-roles/cut", &json!({ "username": "cut", "rotation_statements": statements })).expect(204);
+    let mut caller = root.with_token(&token);
+    std::thread::scope(|scope| {
+        scope.spawn(move || caller.try_call("POST", "db/rotate-role/cut", &[], Some(&json!({}))).is_err());
+        suite::wait_for("the new password", WAIT_MAX, || (!cut.works(&database)).then_some(()));
+        server.kill();
+    });
+    database.kill();
+    let server = Server::durable(data.path());
+    let root = &mut server.client().with_token(&token);
+    wait_for_field(root, "cut", "last_error", "");
+    assert_says(root.get("rotations/overdue"), 200, "db/static-roles/cut");
+    database.restart();
+    suite::wait_for("the stored password", WAIT_MAX, || (Account::read(root, "cut") != cut).then_some(()));
+    assert!(Account::read(root, "cut").works(&database));
+    assert_eq!(Account::read(root, "slow"), slow);
+}
