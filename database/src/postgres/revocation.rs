@@ -60,6 +60,8 @@ async fn run(call: &Call<'_>, name: &str, script: &Script) -> Result<(), Failure
 }
 
 async fn forbid_login(call: &Call<'_>, name: &str) -> Result<(), Failure> {
+    // A session that changes its own password in an open transaction would block this forever.
+    unless_rejected(end_sessions(call, name).await)?;
     call.script(&Script::own([format!("ALTER ROLE {} NOLOGIN", identifier(name))])).await
 }
 

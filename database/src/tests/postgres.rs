@@ -26,6 +26,7 @@ fn check_owned_objects(fixture: &Fixture) {
         server.sql("SELECT tableowner FROM pg_tables WHERE tablename IN ('a', 'b', 'c') ORDER BY tablename").concat()
     };
     assert_eq!(owners(), [ROLE, "v-member"]);
+    member.query("BEGIN; ALTER ROLE SESSION_USER PASSWORD 'locks its own row'").unwrap();
 
     fixture.create(&database, "v-alone", "password", Creation::Statements(&[CREATION.to_owned()])).unwrap();
     server.login("v-alone", "password").unwrap().query("CREATE TABLE c ()").unwrap();
