@@ -11,7 +11,7 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use crate::bench;
 use crate::command::{
     agent, alias, audit, auth, authz, completion, database, doctor, generic, grant, kv, lease, login, migrate,
-    operator, path_help, policy, print, run, secrets, server, status, token, watch,
+    operator, path_help, policy, print, rotate, run, secrets, server, status, token, watch,
 };
 use crate::output::Format;
 
@@ -114,6 +114,9 @@ pub(crate) enum Command {
     /// Manage version aliases of a secret: current, previous, next and custom ones
     #[command(subcommand)]
     Alias(alias::Command),
+    /// Rotate a secret without downtime: start, promote, roll back, complete, …
+    #[command(subcommand)]
+    Rotate(rotate::Command),
     /// Read any path
     Read(generic::Read),
     /// Write to any path

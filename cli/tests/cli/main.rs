@@ -9,5 +9,6 @@ mod habits;
 mod logins;
 mod readers;
 mod responder;
+mod rotate;
 mod served;
 mod server;

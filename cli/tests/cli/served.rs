@@ -8,14 +8,14 @@ use std::process::{Child, Stdio};
 use crate::responder::Run;
 
 /// A server process that is killed on drop.
-struct Server {
+pub(crate) struct Server {
     child: Child,
     banner: String,
 }
 
 impl Server {
     /// Starts a server and reads its startup banner.
-    fn start(home: &Path, arguments: &[&str]) -> Self {
+    pub(crate) fn start(home: &Path, arguments: &[&str]) -> Self {
         let mut child =
             Run::command(home, &[&["server"], arguments].concat(), &[]).stderr(Stdio::null()).spawn().unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());
@@ -27,7 +27,7 @@ impl Server {
     }
 
     /// The word that follows `label` in the banner.
-    fn word_after(&self, label: &str) -> String {
+    pub(crate) fn word_after(&self, label: &str) -> String {
         self.banner.split_once(label).expect(label).1.split_whitespace().next().unwrap().to_owned()
     }
 }

@@ -1,0 +1,172 @@
+//! `rotate`: replaces a secret's value in steps, while its readers keep working.
+
+mod describe;
+
+mod show;
+
+mod start;
+
+mod steps;
+
+mod wait;
+
+use clap::{Args, Subcommand};
+use keyward_api::rotations::{LATEST, Rotation, Step};
+use keyward_sdk::{Client, Response};
+use keyward_wire::duration;
+use serde::Deserialize as _;
+
+use super::{Session, trim};
+use crate::error::CliError;
+
+/// The `rotate` subcommands.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Add a pending version with a given or generated value
+    Start(Box<start::Start>),
+    /// Show the steps of a rotation, and who still uses the old version
+    Status(Name),
+    /// List rotations, the newest first
+    List(show::List),
+    /// Serve the pending version to readers of the alias `next`
+    Canary(steps::Canary),
+    /// Report how the canary's version works for you
+    Report(steps::Report),
+    /// Make the pending version current
+    Promote(steps::Promote),
+    /// Make the old version current again
+    Rollback(steps::End),
+    /// Retire the old version, once the overlap is over and nobody uses it
+    Complete(steps::End),
+    /// End a rotation that is not promoted
+    Abort(steps::End),
+}
+
+/// A secret, or a rotation.
+#[derive(Args, Debug)]
+pub(crate) struct Name {
+    /// The mount; if omitted, the path starts with it
+    #[arg(long, value_name = "MOUNT")]
+    mount: Option<String>,
+    /// `mount/path`, `database/static-roles/NAME` or a URI; for an existing rotation also its id
+    name: String,
+}
+
+/// The meaning of a [`Name`].
+#[derive(Debug, PartialEq, Eq)]
+enum Target {
+    Id(String),
+    Uri(String),
+    Path(String),
+}
+
+/// Runs a `rotate` subcommand.
+///
+/// # Errors
+/// The arguments are invalid, the request fails, or the step has failed or is not done in time.
+pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
+    match command {
+        Command::Start(arguments) => start::run(session, arguments),
+        Command::Status(name) => show::status(session, name),
+        Command::List(arguments) => show::list(session, arguments),
+        Command::Canary(arguments) => steps::canary(session, arguments),
+        Command::Report(arguments) => steps::report(session, arguments),
+        Command::Promote(arguments) => steps::promote(session, arguments),
+        Command::Rollback(arguments) => steps::end(session, Step::Rollback, arguments),
+        Command::Complete(arguments) => steps::end(session, Step::Complete, arguments),
+        Command::Abort(arguments) => steps::end(session, Step::Abort, arguments),
+    }
+}
+
+impl Name {
+    fn target(&self) -> Result<Target, CliError> {
+        let (name, path) = (&self.name, trim(&self.name));
+        let is_uri = name.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/'));
+        match &self.mount {
+            Some(_) if is_uri => Err(CliError::Usage("a URI names its mount: leave out -mount".into())),
+            Some(mount) if !path.is_empty() => Ok(Target::Path(format!("{}/{path}", trim(mount)))),
+            None if is_uri => Ok(Target::Uri(name.clone())),
+            None if path.contains('/') => Ok(Target::Path(path.to_owned())),
+            None if name.trim().starts_with("rot_") => Ok(Target::Id(name.trim().to_owned())),
+            _ => Err(CliError::Usage(format!("`{name}` names no secret: give `mount/path`, a URI or a rotation's id"))),
+        }
+    }
+}
+
+impl Target {
+    /// The request path of the rotation: for a secret, its newest.
+    fn resource(&self) -> String {
+        format!("rotations/{}", if let Self::Id(id) = self { id.as_str() } else { LATEST })
+    }
+
+    /// The members `uri` and `path` of a request.
+    fn members(&self) -> (Option<String>, Option<String>) {
+        match self {
+            Self::Id(_) => (None, None),
+            Self::Uri(uri) => (Some(uri.clone()), None),
+            Self::Path(path) => (None, Some(path.clone())),
+        }
+    }
+
+    /// Reads the rotation.
+    fn fetch(&self, client: &Client) -> Result<Answer, CliError> {
+        let (name, query) = match self {
+            Self::Id(id) => (id, None),
+            Self::Uri(uri) => (uri, Some(("uri", uri.as_str()))),
+            Self::Path(path) => (path, Some(("path", path.as_str()))),
+        };
+        let absent = || CliError::Absent(format!("no rotation found for `{name}`"), None);
+        Answer::of(client.get(&self.resource(), query.as_slice())?.ok_or_else(absent)?)
+    }
+}
+
+/// A rotation, and the JSON that the server sent for it.
+struct Answer {
+    rotation: Rotation,
+    body: serde_json::Value,
+}
+
+impl Answer {
+    /// Unlike other responses, this one is not read leniently: a guessed state could report a step as done.
+    fn of(response: Response) -> Result<Self, CliError> {
+        let rotation = Rotation::deserialize(&response.body).ok().filter(|rotation| !rotation.id.is_empty());
+        let rotation =
+            rotation.ok_or_else(|| CliError::Unexpected("it is no rotation that this release knows".into()))?;
+        Ok(Self { rotation, body: response.body })
+    }
+}
+
+/// Whole seconds, for a flag: `0`, `90`, `90s`, `5m`.
+fn seconds(text: &str) -> Result<u32, String> {
+    let nanos = duration::parse(text).ok().filter(|_| !text.trim().is_empty());
+    let nanos = nanos.and_then(|nanos| u64::try_from(nanos).ok());
+    let seconds = nanos.and_then(|nanos| u32::try_from(nanos.div_ceil(1_000_000_000)).ok());
+    seconds.ok_or_else(|| "give a time like 90s, 10m or 24h".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_a_path_a_uri_or_an_id() {
+        let target = |mount: Option<&str>, name: &str| {
+            Name { mount: mount.map(str::to_owned), name: name.to_owned() }.target().ok()
+        };
+        let path = |path: &str| Some(Target::Path(path.into()));
+        assert_eq!(target(None, "/secret/a/b/"), path("secret/a/b"));
+        assert_eq!(target(None, "rot_mount/a"), path("rot_mount/a"));
+        assert_eq!(target(Some("team/kv/"), "rot_1"), path("team/kv/rot_1"));
+        assert_eq!(target(None, "rot_01ABC\r"), Some(Target::Id("rot_01ABC".into())));
+        assert_eq!(target(None, "keyward+db://database/app"), Some(Target::Uri("keyward+db://database/app".into())));
+        for (mount, name) in [(None, "secret/"), (None, ""), (Some("secret"), ""), (Some("a"), "keyward+kv2://a/b")] {
+            assert_eq!(target(mount, name), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn times_are_whole_seconds() {
+        assert_eq!(["0", "90", "10m", "500ms"].map(|text| seconds(text).unwrap()), [0, 90, 600, 1]);
+        assert!(["", "-1s", "soon"].iter().all(|text| seconds(text).is_err()));
+    }
+}

@@ -1,0 +1,214 @@
+//! A rotation in words.
+
+use keyward_api::rotations::{Rotation, State};
+use keyward_model::Timestamp;
+use keyward_model::text::printable;
+
+use super::wait::Goal;
+use crate::output::{ago, quoted};
+
+/// The lines of `rotate status`.
+pub(super) fn status(rotation: &Rotation) -> Vec<String> {
+    let mut lines = vec![steps(rotation)];
+    match rotation.state {
+        State::Preparing | State::Completing | State::RollingBack => {}
+        State::Ready => lines.push(result(rotation, Goal::Prepared)),
+        State::Canary => {
+            lines.push(result(rotation, Goal::Canary));
+            let until = rotation.canary.as_ref().and_then(|canary| canary.until.as_deref());
+            lines.extend(until.map(|until| format!("the canary lasts at least until {}", time(until))));
+            lines.extend(reports(rotation));
+        }
+        State::Promoted | State::OverlapDone => {
+            let users = users(rotation);
+            if users.is_empty() {
+                lines.push(format!("nobody has used version {} in the last 10 minutes", rotation.from_version));
+                lines.extend(overlap(rotation));
+            }
+            lines.extend(users);
+        }
+        State::Completed => lines.push(result(rotation, Goal::Completed)),
+        State::RolledBack | State::Aborted | State::Failed => lines.push(state(rotation)),
+    }
+    if rotation.pending.is_some() {
+        lines.push(activity(rotation));
+    }
+    if !rotation.state.is_final() {
+        lines.extend(rotation.error.as_deref().map(|error| format!("error: {}", printable(error))));
+    }
+    let deadline = rotation.deadline.as_deref().filter(|_| rotation.overdue);
+    lines.extend(deadline.map(|deadline| format!("overdue since {}", time(deadline))));
+    lines
+}
+
+/// The result of a step that is done.
+pub(super) fn result(rotation: &Rotation, goal: Goal) -> String {
+    let (from, new) = (rotation.from_version, new_version(rotation));
+    let to = rotation.to_version.map_or_else(|| new.clone(), |version| version.to_string());
+    let was_promoted = rotation.entered(State::Promoted).is_some();
+    match (goal, rotation.state) {
+        (Goal::Completed, _) => format!("version {from} is retired; {new} is current"),
+        (Goal::RolledBack | Goal::Aborted, _) if was_promoted => format!("current: {to} → {from}"),
+        (Goal::RolledBack | Goal::Aborted, _) => format!("{new} is withdrawn; version {from} stays current"),
+        (_, State::Canary) => format!("{new} is pending; readers of the alias `next` get it now"),
+        (_, State::Ready) => {
+            format!(
+                "{new} is pending; `keyward rotate promote {}` makes it current",
+                quoted(&printable(&rotation.path))
+            )
+        }
+        _ => format!("current: {from} → {to}"),
+    }
+}
+
+/// The state of a rotation, with its cause if it has one.
+pub(super) fn state(rotation: &Rotation) -> String {
+    let state = match rotation.state {
+        State::Failed => "has failed".to_owned(),
+        State::RolledBack => "was rolled back".to_owned(),
+        State::Aborted => "was aborted".to_owned(),
+        State::RollingBack => "is being rolled back".to_owned(),
+        other => format!("is in the state `{}`", other.name()),
+    };
+    let ending = rotation.history.iter().filter(|entry| entry.state.is_final() || entry.state == State::RollingBack);
+    let cause = rotation.error.as_deref().or_else(|| ending.rev().find_map(|entry| entry.reason.as_deref()));
+    format!("the rotation {state}{}", cause.map(|cause| format!(": {}", printable(cause))).unwrap_or_default())
+}
+
+/// The work that the server is doing for a rotation.
+pub(super) fn activity(rotation: &Rotation) -> String {
+    let Some(pending) = &rotation.pending else { return state(rotation) };
+    let call = match pending.call.as_str() {
+        "apply" => "applying the new credential",
+        "promote" => "writing the new version",
+        "restore" => "restoring the old version",
+        "revoke_new" => "revoking the new credential",
+        "revoke_old" => "revoking the old credential",
+        other => other,
+    };
+    printable(&match &pending.cause {
+        Some(cause) => format!("{call}: {cause} (next attempt at {})", time(&pending.next_attempt)),
+        None => call.to_owned(),
+    })
+}
+
+/// The sum of the canary's reports, if there are or must be any.
+pub(super) fn reports(rotation: &Rotation) -> Option<String> {
+    let canary = rotation.canary.as_ref().filter(|canary| canary.reports > 0 || canary.reports_required > 0)?;
+    let (ok, errors, reports, required) = (canary.ok, canary.errors, canary.reports, canary.reports_required);
+    Some(format!("reports: {ok} ok, {errors} failed; readers that reported: {reports} ({required} required)"))
+}
+
+/// The reasons why a promoted rotation cannot be completed yet.
+pub(super) fn obstacles(rotation: &Rotation) -> Vec<String> {
+    users(rotation).into_iter().chain(overlap(rotation)).collect()
+}
+
+/// A time without the fraction of its second.
+pub(super) fn time(text: &str) -> String {
+    let time = Timestamp::parse_rfc3339(text);
+    time.map_or_else(|| printable(text), |time| Timestamp(0).plus_seconds(time.seconds()).rfc3339())
+}
+
+/// The known and possible users of the old version. Empty only if it is certain that there are none.
+fn users(rotation: &Rotation) -> Vec<String> {
+    let from = rotation.from_version;
+    let Some(usage) = &rotation.usage else {
+        return vec![format!("the users of version {from} are shown to those who may read the secret's metadata")];
+    };
+    let readers = usage.readers.iter().map(|reader| {
+        format!("still on version {from}: {} (last read {})", printable(&reader.subject), ago(reader.seconds_ago))
+    });
+    let connections = match usage.connections {
+        0 => None,
+        1 => Some(format!("still on version {from}: 1 database connection")),
+        number => Some(format!("still on version {from}: {number} database connections")),
+    };
+    let gaps = usage.incomplete.iter().map(|gap| format!("incomplete: {}", printable(gap)));
+    readers.chain(connections).chain(gaps).collect()
+}
+
+fn overlap(rotation: &Rotation) -> Option<String> {
+    let until = rotation.overlap_until.as_deref().filter(|_| rotation.state == State::Promoted)?;
+    Some(format!("the overlap lasts until {}", time(until)))
+}
+
+fn new_version(rotation: &Rotation) -> String {
+    rotation.to_version.map_or_else(|| "the new version".to_owned(), |version| format!("version {version}"))
+}
+
+/// The steps in one line: ✓ done, … in progress, – skipped, ✗ the end of a rotation that was not completed.
+fn steps(rotation: &Rotation) -> String {
+    let entered = |state| rotation.state == state || rotation.entered(state).is_some();
+    let is_promoted = entered(State::Promoted);
+    let is_completing = entered(State::Completing) || entered(State::Completed);
+    let mark = |is_done: bool, running: &[State], is_skipped: bool| match () {
+        () if is_done => " ✓",
+        () if running.contains(&rotation.state) => " …",
+        () if is_skipped => " –",
+        () => "",
+    };
+    let steps = [
+        ("prepared", mark(entered(State::Ready) || entered(State::Canary) || is_promoted, &[State::Preparing], false)),
+        ("canary", mark(entered(State::Canary) && is_promoted, &[State::Canary], is_promoted)),
+        ("promoted", mark(is_promoted, &[], false)),
+        ("overlap", mark(entered(State::OverlapDone), &[State::Promoted], is_completing)),
+        ("complete", mark(entered(State::Completed), &[State::OverlapDone, State::Completing], false)),
+    ];
+    let end = match rotation.state {
+        State::RollingBack => Some("rolling back …"),
+        State::RolledBack => Some("rolled back ✗"),
+        State::Aborted => Some("aborted ✗"),
+        State::Failed => Some("failed ✗"),
+        _ => None,
+    };
+    let shown = steps.into_iter().filter(|(_, mark)| end.is_none() || !mark.is_empty());
+    shown.map(|(name, mark)| format!("{name}{mark}")).chain(end.map(str::to_owned)).collect::<Vec<_>>().join("  ")
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_api::rotations::State::*;
+    use keyward_api::rotations::{Reader, Transition, Usage};
+
+    use super::*;
+
+    fn after(states: &[State]) -> Rotation {
+        let history = states.iter().map(|state| Transition { state: *state, ..Transition::default() }).collect();
+        Rotation {
+            state: *states.last().unwrap(),
+            history,
+            from_version: 7,
+            to_version: Some(8),
+            ..Rotation::default()
+        }
+    }
+
+    #[test]
+    fn steps_show_what_was_done_and_skipped() {
+        for (states, line) in [
+            (&[Preparing][..], "prepared …  canary  promoted  overlap  complete"),
+            (&[Preparing, Ready, Canary], "prepared ✓  canary …  promoted  overlap  complete"),
+            (&[Ready, Promoted, OverlapDone], "prepared ✓  canary –  promoted ✓  overlap ✓  complete …"),
+            (&[Ready, Canary, Promoted, Completed], "prepared ✓  canary ✓  promoted ✓  overlap –  complete ✓"),
+            (&[Ready, Canary, Promoted, RolledBack], "prepared ✓  canary ✓  promoted ✓  rolled back ✗"),
+            (&[Preparing, Failed], "failed ✗"),
+        ] {
+            assert_eq!(steps(&after(states)), line);
+        }
+    }
+
+    #[test]
+    fn the_old_version_is_called_unused_only_if_that_is_known() {
+        let lines = |usage| status(&Rotation { usage, ..after(&[Ready, Promoted]) })[1..].join("\n");
+        assert_eq!(lines(Some(Usage::default())), "nobody has used version 7 in the last 10 minutes");
+        assert!(lines(None).starts_with("the users of version 7 are shown"));
+        let incomplete = vec!["node `b` did not answer".to_owned()];
+        assert_eq!(lines(Some(Usage { incomplete, ..Usage::default() })), "incomplete: node `b` did not answer");
+        let readers = vec![Reader { subject: "approle role web".into(), seconds_ago: 40, ..Reader::default() }];
+        assert_eq!(
+            lines(Some(Usage { readers, connections: 2, ..Usage::default() })),
+            "still on version 7: approle role web (last read 40 s ago)\nstill on version 7: 2 database connections"
+        );
+    }
+}

@@ -1,0 +1,69 @@
+//! `rotate status` and `rotate list`.
+
+use clap::Args;
+use keyward_api::rotations::{RotationPage, State};
+use keyward_model::text::printable;
+use serde_json::{Value, json};
+
+use super::start::named;
+use super::{Name, describe, wait};
+use crate::command::{Session, trim};
+use crate::error::CliError;
+
+/// Arguments of `rotate list`.
+#[derive(Args, Debug)]
+pub(crate) struct List {
+    /// Only this mount, folder or secret: a path or a URI
+    prefix: Option<String>,
+    /// Also the rotations that have ended
+    #[arg(long)]
+    all: bool,
+    /// Only rotations in this state, such as `canary` or `failed`
+    #[arg(long, value_name = "STATE", value_parser = named::<State>)]
+    state: Option<State>,
+}
+
+/// `rotate status`.
+pub(super) fn status(session: &mut Session, name: &Name) -> Result<(), CliError> {
+    let answer = name.target()?.fetch(&session.client()?.plain())?;
+    wait::print(session, &answer, &describe::status(&answer.rotation).join("\n"))
+}
+
+/// `rotate list`.
+pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
+    let client = session.client()?.plain();
+    let prefix = arguments.prefix.as_deref().filter(|prefix| !trim(prefix).is_empty());
+    let prefix = prefix.map(|prefix| if prefix.contains("://") { ("prefix", prefix) } else { ("path", trim(prefix)) });
+    let state = arguments.state.map(|state| ("state", state.name()));
+    let filter = state.or((!arguments.all).then_some(("active", "true")));
+    let (mut documents, mut rows, mut after) = (Vec::new(), Vec::new(), None::<String>);
+    loop {
+        let query: Vec<_> =
+            [prefix, filter, after.as_deref().map(|after| ("after", after))].into_iter().flatten().collect();
+        let unexpected = || CliError::Unexpected("it is no list of rotations that this release knows".into());
+        let mut response = client.get("rotations", &query)?.ok_or_else(unexpected)?;
+        let page: RotationPage = response.decode();
+        match response.body.get_mut("rotations").map(Value::take) {
+            Some(Value::Array(sent)) if sent.len() == page.rotations.len() => documents.extend(sent),
+            _ => return Err(unexpected()),
+        }
+        rows.extend(page.rotations.iter().map(|rotation| {
+            let to = rotation.to_version.map_or_else(|| "?".to_owned(), |version| version.to_string());
+            let since = rotation.history.last().map_or_else(|| "-".to_owned(), |entry| describe::time(&entry.time));
+            let state = format!("{}{}", rotation.state.name(), if rotation.overdue { ", overdue" } else { "" });
+            let versions = format!("{} → {to}", rotation.from_version);
+            vec![printable(&rotation.path), state, versions, since, printable(&rotation.id)]
+        }));
+        if page.next.is_some() && page.next == after {
+            return Err(unexpected());
+        }
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    if rows.is_empty() && filter == Some(("active", "true")) {
+        session.output.hint("no rotation is in progress; -all also shows those that have ended");
+    }
+    session.output.rows(&json!({ "rotations": documents }), &["Secret", "State", "Versions", "Since", "Id"], &rows)
+}

@@ -1,0 +1,215 @@
+//! The steps of a rotation that has started: `canary`, `report`, `promote`, `rollback`, `complete` and `abort`.
+
+use clap::Args;
+use keyward_api::rotations::{self, Rotation, State, Step, StepRequest, Usage};
+use keyward_model::{Clock as _, SystemClock, Timestamp};
+use keyward_sdk::Client;
+
+use super::wait::{self, Deadline, Goal, Wait};
+use super::{Answer, Name, Target, describe, seconds};
+use crate::command::Session;
+use crate::error::CliError;
+
+/// The conditions of a canary.
+#[derive(Args, Debug)]
+pub(crate) struct Conditions {
+    /// Roll back if a higher share of the reported uses fails [default: 0.01]
+    #[arg(long, value_name = "SHARE", value_parser = share)]
+    max_error_rate: Option<f64>,
+    /// Promote only after this many readers have reported [default: 0]
+    #[arg(long, value_name = "NUMBER")]
+    reports_required: Option<u32>,
+}
+
+/// Arguments of `rotate canary`.
+#[derive(Args, Debug)]
+pub(crate) struct Canary {
+    #[command(flatten)]
+    name: Name,
+    /// How long the canary lasts, at least [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    duration: Option<u32>,
+    #[command(flatten)]
+    conditions: Conditions,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+/// Arguments of `rotate report`.
+#[derive(Args, Debug)]
+pub(crate) struct Report {
+    #[command(flatten)]
+    name: Name,
+    /// Successful uses of the new version since your last report
+    #[arg(long, value_name = "NUMBER", required_unless_present = "errors")]
+    ok: Option<u32>,
+    /// Failed uses of the new version since your last report
+    #[arg(long, value_name = "NUMBER")]
+    errors: Option<u32>,
+    /// The purpose, for rules and the audit log
+    #[arg(long, value_name = "WORD")]
+    purpose: Option<String>,
+}
+
+/// Arguments of `rotate promote`.
+#[derive(Args, Debug)]
+pub(crate) struct Promote {
+    #[command(flatten)]
+    name: Name,
+    /// Refuse to promote before the end of the canary, instead of warning
+    #[arg(long)]
+    strict: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+/// Arguments of the steps that end a rotation.
+#[derive(Args, Debug)]
+pub(crate) struct End {
+    #[command(flatten)]
+    name: Name,
+    /// Complete despite the overlap and remaining users, or give up a revocation that keeps failing; needs -reason
+    #[arg(long, requires = "reason")]
+    force: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+/// `rotate canary`.
+pub(super) fn canary(session: &mut Session, arguments: &Canary) -> Result<(), CliError> {
+    let Canary { name, duration, conditions, wait } = arguments;
+    let canary = (duration.is_some() || conditions.is_given()).then(|| conditions.canary(*duration));
+    take(session, &name.target()?, (Step::Canary, Goal::Canary), StepRequest { canary, ..wait.request() }, wait)
+}
+
+/// `rotate promote`.
+pub(super) fn promote(session: &mut Session, arguments: &Promote) -> Result<(), CliError> {
+    let Promote { name, strict, wait } = arguments;
+    let mut target = name.target()?;
+    if *strict {
+        let rotation = target.fetch(&session.client()?.plain())?.rotation;
+        let until = rotation.canary.and_then(|canary| canary.until).filter(|_| rotation.state == State::Canary);
+        let is_ahead = |until: &String| Timestamp::parse_rfc3339(until).is_none_or(|until| until > SystemClock.now());
+        if let Some(until) = until.filter(is_ahead) {
+            let message = format!("the canary lasts until {}; nothing was promoted", describe::time(&until));
+            return Err(CliError::Absent(message, None));
+        }
+        target = Target::Id(rotation.id);
+    }
+    take(session, &target, (Step::Promote, Goal::Promoted), wait.request(), wait)
+}
+
+/// `rotate rollback`, `complete` or `abort`.
+pub(super) fn end(session: &mut Session, step: Step, arguments: &End) -> Result<(), CliError> {
+    let End { name, force, wait } = arguments;
+    let goal = match step {
+        Step::Complete if !force => return complete_when_unused(session, name, wait),
+        Step::Complete => Goal::Completed,
+        Step::Rollback => Goal::RolledBack,
+        _ => Goal::Aborted,
+    };
+    take(session, &name.target()?, (step, goal), StepRequest { force: *force, ..wait.request() }, wait)
+}
+
+/// `rotate report`.
+pub(super) fn report(session: &mut Session, arguments: &Report) -> Result<(), CliError> {
+    wait::check_field(session)?;
+    let Report { name, ok, errors, purpose } = arguments;
+    let request = StepRequest { ok: *ok, errors: *errors, purpose: purpose.clone(), ..StepRequest::default() };
+    let answer = send(&session.client()?.plain(), &name.target()?, Step::Report, request)?;
+    session.output.warnings(&answer.body);
+    let rotation = &answer.rotation;
+    let mut text = describe::reports(rotation).unwrap_or_else(|| "reported".to_owned());
+    if rotation.state != State::Canary {
+        text = format!("{text}\n{}", describe::state(rotation));
+    }
+    wait::print(session, &answer, &text)
+}
+
+fn take(
+    session: &mut Session,
+    target: &Target,
+    (step, goal): (Step, Goal),
+    request: StepRequest,
+    wait: &Wait,
+) -> Result<(), CliError> {
+    wait::check_field(session)?;
+    let client = session.client()?.plain();
+    let answer = send(&client, target, step, request)?;
+    wait::finish(session, &client, answer, goal, wait)
+}
+
+fn send(client: &Client, target: &Target, step: Step, request: StepRequest) -> Result<Answer, CliError> {
+    let (uri, path) = target.members();
+    let request = StepRequest { uri, path, ..request };
+    Answer::of(client.post(&format!("{}/{}", target.resource(), step.name()), &request)?)
+}
+
+/// The server refuses to complete during the overlap, and while the old version may be in use. With `-wait` this
+/// asks again when that has changed; otherwise it names the cause.
+fn complete_when_unused(session: &mut Session, name: &Name, wait: &Wait) -> Result<(), CliError> {
+    wait::check_field(session)?;
+    let (client, mut target) = (session.client()?.plain(), name.target()?);
+    let deadline = Deadline::after(wait.seconds.unwrap_or(0));
+    loop {
+        let refusal = match send(&client, &target, Step::Complete, wait.request()) {
+            Ok(answer) => return wait::finish(session, &client, answer, Goal::Completed, wait),
+            Err(CliError::Refused(refusal)) if refusal.status == 409 => CliError::Refused(refusal),
+            Err(error) => return Err(error),
+        };
+        let Ok(mut answer) = target.fetch(&client) else { return Err(refusal) };
+        // A later rotation of the same secret must not be completed instead.
+        target = Target::Id(answer.rotation.id.clone());
+        let in_overlap = |rotation: &Rotation| matches!(rotation.state, State::Promoted | State::OverlapDone);
+        while in_overlap(&answer.rotation) {
+            if !deadline.pause(session, &describe::obstacles(&answer.rotation).join("; ")) {
+                return Err(not_completed(&answer.rotation));
+            }
+            if let Some(newer) = wait::poll(&client, &answer.rotation)? {
+                answer = newer;
+            }
+            let Rotation { state, usage, .. } = &answer.rotation;
+            if *state == State::OverlapDone && usage.as_ref().is_none_or(Usage::is_unused) {
+                break;
+            }
+        }
+        match answer.rotation.state {
+            State::OverlapDone => {}
+            // The server has taken the step itself.
+            State::Completing | State::Completed => {
+                return wait::finish(session, &client, answer, Goal::Completed, wait);
+            }
+            _ => return Err(CliError::Absent(describe::state(&answer.rotation), Some("it was not completed".into()))),
+        }
+    }
+}
+
+fn not_completed(rotation: &Rotation) -> CliError {
+    let mut hints = describe::obstacles(rotation);
+    hints.push("to wait: -wait=DURATION; to retire it anyway: -force -reason=TEXT".to_owned());
+    let message = format!("version {} may still be in use; the rotation is not completed", rotation.from_version);
+    CliError::Absent(message, Some(hints.join("\n")))
+}
+
+impl Conditions {
+    pub(super) fn is_given(&self) -> bool {
+        self.max_error_rate.is_some() || self.reports_required.is_some()
+    }
+
+    pub(super) fn canary(&self, min_seconds: Option<u32>) -> rotations::Canary {
+        let default = rotations::Canary::default();
+        rotations::Canary {
+            min_seconds: min_seconds.unwrap_or(default.min_seconds),
+            max_error_rate: self.max_error_rate.unwrap_or(default.max_error_rate),
+            reports_required: self.reports_required.unwrap_or(default.reports_required),
+            ..default
+        }
+    }
+}
+
+/// A number from 0 to 1, or a percentage.
+fn share(text: &str) -> Result<f64, &'static str> {
+    let (number, scale) = text.strip_suffix('%').map_or((text, 1.0), |number| (number, 100.0));
+    let share = number.trim().parse::<f64>().ok().map(|number| number / scale);
+    share.filter(|share| (0.0..=1.0).contains(share)).ok_or("give a number from 0 to 1, or a percentage like 5%")
+}

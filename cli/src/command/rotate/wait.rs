@@ -1,0 +1,214 @@
+//! Waits until the server has done a step that it accepted, and reports the outcome. Only a step that is done gives
+//! exit code 0.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use keyward_api::rotations::{Rotation, State, StepRequest};
+use keyward_sdk::Client;
+
+use super::{Answer, Target, describe, seconds};
+use crate::command::Session;
+use crate::error::CliError;
+use crate::output::Format;
+
+/// The default of `-wait`, in seconds.
+const WAIT_DEFAULT_S: u32 = 120;
+/// The pause between two requests grows with the time waited, within these bounds.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The exit code for a step that the server has accepted and continues.
+const NOT_DONE: u8 = 3;
+
+/// The flags of every step that may take time.
+#[derive(Args, Debug)]
+pub(crate) struct Wait {
+    /// Why; kept with the rotation
+    #[arg(long, value_name = "TEXT")]
+    pub(super) reason: Option<String>,
+    /// The purpose, for rules and the audit log
+    #[arg(long, value_name = "WORD")]
+    pub(super) purpose: Option<String>,
+    /// How long to wait for hooks and other systems [default: 2m]; `complete` also waits this long for the overlap
+    /// and for readers, if it is given
+    #[arg(long = "wait", value_name = "DURATION", value_parser = seconds)]
+    pub(super) seconds: Option<u32>,
+}
+
+/// The outcome that a command asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    Prepared,
+    Canary,
+    Promoted,
+    /// The server promotes after the preparation, so `ready` is no failure.
+    PromotedByServer,
+    Completed,
+    RolledBack,
+    Aborted,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Progress {
+    Done,
+    Running,
+    Failed,
+}
+
+/// The end of a wait.
+pub(super) struct Deadline {
+    began: Instant,
+    time: Duration,
+}
+
+/// Follows the rotation in `answer` until it reaches `goal`, and prints the result.
+pub(super) fn finish(
+    session: &mut Session,
+    client: &Client,
+    mut answer: Answer,
+    goal: Goal,
+    wait: &Wait,
+) -> Result<(), CliError> {
+    session.output.warnings(&answer.body);
+    let deadline = Deadline::after(wait.seconds.unwrap_or(WAIT_DEFAULT_S));
+    while goal.progress(&answer.rotation) == Progress::Running
+        && deadline.pause(session, &describe::activity(&answer.rotation))
+    {
+        match poll(client, &answer.rotation) {
+            Ok(Some(newer)) => answer = newer,
+            Ok(None) => {}
+            Err(error) => {
+                session.output.hint(error.explain().trim_end());
+                break;
+            }
+        }
+    }
+    let rotation = &answer.rotation;
+    let progress = goal.progress(rotation);
+    if progress == Progress::Done {
+        return print(session, &answer, &describe::result(rotation, goal));
+    }
+    if session.output.format() != Format::Table && session.output.field().is_none() {
+        session.output.document(&answer.body)?;
+    }
+    let follow = format!("`keyward rotate status {}` shows it", rotation.id);
+    if progress == Progress::Failed {
+        return Err(CliError::Absent(describe::state(rotation), Some(follow)));
+    }
+    let activity = describe::activity(rotation);
+    session.output.hint(&format!("not done yet: {activity}\n  the server continues; {follow}"));
+    Err(CliError::Quiet(NOT_DONE))
+}
+
+/// Reads a rotation again. `None` if the server is unavailable for now, as during an election.
+pub(super) fn poll(client: &Client, rotation: &Rotation) -> Result<Option<Answer>, CliError> {
+    match Target::Id(rotation.id.clone()).fetch(client) {
+        Ok(answer) => Ok(Some(answer)),
+        Err(CliError::Unreachable(_)) => Ok(None),
+        Err(CliError::Refused(refusal)) if refusal.status >= 500 || refusal.status == 429 => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Prints `text` in the table format, and otherwise the rotation or its selected field.
+pub(super) fn print(session: &mut Session, answer: &Answer, text: &str) -> Result<(), CliError> {
+    if session.output.format() == Format::Table && session.output.field().is_none() {
+        return session.output.print_status(text);
+    }
+    session.output.document(&answer.body)
+}
+
+/// Refuses an unknown `-field` before anything is changed.
+pub(super) fn check_field(session: &Session) -> Result<(), CliError> {
+    session.output.check_field(&serde_json::to_value(Rotation::default()).unwrap_or_default())
+}
+
+impl Wait {
+    /// A request with the reason and the purpose.
+    pub(super) fn request(&self) -> StepRequest {
+        StepRequest { reason: self.reason.clone(), purpose: self.purpose.clone(), ..StepRequest::default() }
+    }
+}
+
+impl Goal {
+    fn progress(self, rotation: &Rotation) -> Progress {
+        use State::{Aborted, Canary, Completed, Completing, OverlapDone, Preparing, Promoted, Ready};
+        let is_calling = rotation.pending.is_some();
+        match (self, rotation.state) {
+            (
+                Self::Prepared | Self::Promoted | Self::PromotedByServer,
+                Promoted | OverlapDone | Completing | Completed,
+            )
+            | (Self::Prepared, Ready | Canary)
+            | (Self::Canary, Canary) => Progress::Done,
+            // An abort that meets a promotion in an external store becomes a rollback, and a forced step may give up
+            // the revocation of a rotation that has ended in another way.
+            (Self::Completed, Completed)
+            | (Self::RolledBack | Self::Aborted, State::RolledBack | Aborted)
+            | (Self::Aborted, State::Failed) => {
+                if is_calling {
+                    Progress::Running
+                } else {
+                    Progress::Done
+                }
+            }
+            (Self::Prepared | Self::PromotedByServer, Preparing)
+            | (Self::PromotedByServer, Ready)
+            | (Self::Completed, Completing)
+            | (Self::RolledBack | Self::Aborted, State::RollingBack) => Progress::Running,
+            (Self::Promoted, Ready | Canary) if is_calling => Progress::Running,
+            _ => Progress::Failed,
+        }
+    }
+}
+
+impl Deadline {
+    pub(super) fn after(seconds: u32) -> Self {
+        Self { began: Instant::now(), time: Duration::from_secs(seconds.into()) }
+    }
+
+    /// Shows `activity` during one pause. Returns false, without a pause, once the time is over.
+    pub(super) fn pause(&self, session: &mut Session, activity: &str) -> bool {
+        let waited = self.began.elapsed();
+        let left = self.time.saturating_sub(waited);
+        if !left.is_zero() {
+            // A line that wraps cannot be replaced.
+            session
+                .output
+                .progress(&format!("{} s: {activity}", waited.as_secs()).chars().take(79).collect::<String>());
+            keyward_sdk::time::pause((waited / 4).clamp(PAUSE_MIN, PAUSE_MAX).min(left));
+            session.output.progress("");
+        }
+        !left.is_zero()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_api::rotations::Pending;
+
+    use super::*;
+
+    #[test]
+    fn only_the_requested_outcome_is_done() {
+        let done = |goal: Goal, is_calling: bool| {
+            let is_done = |state: &State| {
+                let pending = is_calling.then(Pending::default);
+                goal.progress(&Rotation { state: *state, pending, ..Rotation::default() }) == Progress::Done
+            };
+            State::ALL.into_iter().filter(is_done).map(State::name).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(done(Goal::Prepared, false), "ready canary promoted overlap_done completing completed");
+        assert_eq!(done(Goal::Canary, false), "canary");
+        for goal in [Goal::Promoted, Goal::PromotedByServer] {
+            assert_eq!(done(goal, false), "promoted overlap_done completing completed");
+        }
+        for (goal, state) in [
+            (Goal::Completed, "completed"),
+            (Goal::RolledBack, "rolled_back aborted"),
+            (Goal::Aborted, "rolled_back aborted failed"),
+        ] {
+            assert_eq!((done(goal, false), done(goal, true)), (state.to_owned(), String::new()));
+        }
+    }
+}
