@@ -24,6 +24,7 @@ pub mod policies;
 pub mod readers;
 pub mod renewal;
 pub mod rotations;
+pub mod schedules;
 pub mod seals;
 pub mod status;
 pub mod token;

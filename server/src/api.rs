@@ -18,4 +18,6 @@ pub mod policies;
 
 pub mod rotations;
 
+pub mod schedules;
+
 pub mod search;

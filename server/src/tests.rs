@@ -5,4 +5,5 @@ mod backup;
 pub(crate) mod cluster;
 mod core;
 mod leases;
+mod schedules;
 mod secrets;

@@ -7,14 +7,17 @@
 //! | [`controller`], `calls`, [`usage`] | the steps that the leader takes |
 //! | [`scope`], [`target`], [`generator`] | the things that are rotated, and their new values |
 //! | [`hooks`] | calls to other systems |
+//! | [`schedules`], [`metrics`] | rotations that start by themselves, deadlines, and counts of outcomes |
 
 mod calls;
 pub mod controller;
 pub mod generator;
 pub mod hooks;
 pub mod machine;
+pub mod metrics;
 pub mod rotation;
 pub mod rows;
+pub mod schedules;
 pub mod scope;
 pub mod start;
 pub mod steps;
@@ -31,4 +34,5 @@ pub use self::start::{Start, start};
 pub use self::transition::committed;
 
 /// The jobs of this crate.
-pub const JOBS: &[Job] = &[Job { name: "rotations", run: |worker, stop| Box::pin(controller::run(worker, stop)) }];
+pub const JOBS: &[Job] =
+    &[Job { name: "rotations", run: |worker, stop| Box::pin(controller::run(worker, stop)) }, schedules::JOB];

@@ -54,7 +54,8 @@ pub fn decide(
 }
 
 /// Reports the states that a committed command has added to a history of length `seen`.
-pub fn committed(_: &Worker, rotation: &Rotation, seen: usize) {
+pub fn committed(worker: &Worker, rotation: &Rotation, seen: usize) {
+    crate::metrics::count(&worker.app, rotation, seen);
     for entered in rotation.history.iter().skip(seen) {
         match (entered.state, &rotation.error) {
             (State::Failed | State::RollingBack, Some(error)) => {

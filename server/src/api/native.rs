@@ -28,7 +28,7 @@ use keyward_wire::response::ApiResponse;
 
 use self::call::NativeRequest;
 use self::route::Action;
-use crate::api::{input, search};
+use crate::api::{input, schedules, search};
 
 /// The native API, as registered with the enforcement point.
 pub static API: Engine =
@@ -40,6 +40,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "native.create", pattern: "", ..WRITE },
     Endpoint { name: "native.read", pattern: "read", verbs: &[Operation::Update], ..READ },
     search::ENDPOINT,
+    schedules::BY_ID,
     Endpoint { name: "native.read.path", pattern: "**", ..READ },
     Endpoint { name: "native.change", pattern: "**", verbs: &[Operation::Update, Operation::Delete], ..WRITE },
 ];

@@ -26,7 +26,7 @@ use crate::api::input::{Query, invalid};
 pub static API: Engine = Engine {
     kind: "rotations",
     mount_point: MountPoint::Fixed("rotations/"),
-    endpoints: &[ENDPOINTS],
+    endpoints: &[super::schedules::ENDPOINTS, ENDPOINTS],
     ..Engine::SECRETS
 };
 

@@ -11,6 +11,8 @@ mod leases;
 
 mod plain;
 
+mod rotations;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::header;
@@ -109,6 +111,7 @@ fn text(worker: &Worker) -> Result<String, Refusal> {
     collector.traffic(app);
     collector.limits(app);
     collector.backups(worker);
+    collector.rotations(app);
     collector.proofs(app);
     collector.grants(app);
     collector.leases(worker);

@@ -122,6 +122,8 @@ fn read_state(root: &Root<'_>, target: &Target, setup: Setup) -> State {
         let secret = root.get(&format!("secrets/{}", target.id));
         let attributes = json!([secret["ownerTeam"], secret["classification"], secret["egressOnly"]]);
         state.insert("attributes".to_owned(), attributes);
+        let mut found = root.run(&Request::get("rotations/schedule").query("uri", &target.uri())).json();
+        state.insert("schedule".to_owned(), found["schedule"].take());
         state.insert("aliases".to_owned(), root.get(&target.kv("aliases"))["data"]["aliases"].take());
         let versions = root.get(&format!("secrets/{}/versions", target.id));
         let statuses = versions["versions"].as_array().unwrap().iter().map(|version| version["status"].clone());

@@ -160,6 +160,7 @@ pub(super) fn show(context: &Context<'_>, call: &NativeRequest, view: View) -> R
             "updatedBy": record.last_updated_by.as_deref().map(attribution),
             "currentVersion": record.aliases.current.map(|pointer| pointer.version),
             "newestVersion": record.newest,
+            "rotation_status": keyward_rotation::schedules::status(context.worker, context.mount()?, &call.location.path, &record)?,
         }),
         View::Versions => {
             let versions: Vec<Value> = record.versions.iter().map(|version| version_json(version, now)).collect();

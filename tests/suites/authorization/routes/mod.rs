@@ -10,6 +10,8 @@ mod copies;
 
 mod operator;
 
+mod schedules;
+
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
@@ -112,7 +114,7 @@ pub(crate) struct Other {
 }
 
 pub(crate) fn all() -> Vec<Route> {
-    [reads::routes, listings::routes, writes::routes, copies::routes, operator::routes]
+    [reads::routes, listings::routes, writes::routes, copies::routes, schedules::routes, operator::routes]
         .into_iter()
         .flat_map(|routes| routes())
         .collect()

@@ -1,0 +1,183 @@
+//! Schedules and deadlines of rotations. The server reads and writes these same types.
+//!
+//! | request | body or query | response |
+//! |---|---|---|
+//! | `PUT rotations/schedule` | `uri`, and the members of [`Settings`] | [`Schedule`] |
+//! | `GET`, `DELETE rotations/schedule` | `uri` | [`ScheduleStatus`]; 204 |
+//! | `GET rotations/schedules` | `prefix`, `after`, `limit` | [`SchedulePage`] |
+//! | `GET rotations/overdue` | `prefix`, `owner`, `after`, `limit` | [`OverduePage`] |
+
+use serde::{Deserialize, Serialize};
+
+use crate::rotations::{Canary, Generator, Hooks, Strategy};
+
+/// The settings of a schedule. Durations are ISO 8601 (`P30D`), or like `30d` and `12h`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Settings {
+    /// Rotates when the current version has this age.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval: Option<String>,
+    /// Rotates at these times: five fields, UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cron: Option<String>,
+    /// Rotations start only in this period.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<Period>,
+    /// No rotation starts in these periods.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blackouts: Vec<Period>,
+    /// Spreads the rotations over this duration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jitter: Option<String>,
+    /// Starts nothing, not even by the schedule of an enclosing folder.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
+    /// Replaces the maximum age of the classification, if it is shorter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_age: Option<String>,
+    /// Lets `max_age` be longer. Needs `sudo`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub loosen: bool,
+    /// Whether the server promotes its rotations. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_promote: Option<bool>,
+    /// The keys that change.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
+    /// The generator of the values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generator: Option<Generator>,
+    /// The strategy of its rotations.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strategy: Option<Strategy>,
+    /// Their canary.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canary: Option<Canary>,
+    /// Their hooks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hooks: Option<Hooks>,
+    /// Their overlap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap_seconds: Option<u32>,
+    /// How long after their promotion a rollback is accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback_seconds: Option<u32>,
+}
+
+/// A period that recurs (`cron` and `duration`), or one that does not (`from` and `until`, RFC 3339).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Period {
+    /// When it begins, each time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cron: Option<String>,
+    /// How long it lasts, each time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub duration: Option<String>,
+    /// Its beginning.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// Its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+}
+
+/// The schedule of a secret or folder.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Schedule {
+    /// The path with its mount. That of a folder ends with a slash.
+    pub path: String,
+    /// Its settings.
+    pub settings: Settings,
+    /// The display name of the caller who set it.
+    pub set_by: String,
+    /// When it was set.
+    pub set_at: String,
+    /// In the response to a change: likely mistakes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// The state of a secret's rotation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RotationStatus {
+    /// Nothing is to be done yet.
+    #[default]
+    Ok,
+    /// Its scheduled time or its maximum age is reached.
+    Due,
+    /// The grace period after its maximum age has ended.
+    Overdue,
+    /// A rotation is not promoted yet.
+    InProgress,
+    /// The last rotation failed, or its schedule cannot start one.
+    Failed,
+}
+
+impl RotationStatus {
+    /// Its name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Due => "due",
+            Self::Overdue => "overdue",
+            Self::InProgress => "in_progress",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// The age and the deadline of a secret or static role. Times are RFC 3339.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Deadline {
+    /// The path with its mount.
+    pub path: String,
+    /// The owning team.
+    pub owner: Option<String>,
+    /// From 0 to 4.
+    pub classification: u8,
+    /// Its state.
+    pub rotation_status: RotationStatus,
+    /// When its current value was written.
+    pub last_rotated: String,
+    /// The time after which it is overdue.
+    pub deadline: String,
+    /// When its schedule starts the next rotation.
+    pub next_rotation: Option<String>,
+    /// The cause of a failure or delay.
+    pub error: Option<String>,
+}
+
+/// The schedule that applies to a secret or folder.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScheduleStatus {
+    /// Its own schedule, or else the inherited one that rotates it.
+    pub schedule: Option<Schedule>,
+    /// For a secret that has a current version.
+    pub secret: Option<Deadline>,
+}
+
+/// A page of schedules.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SchedulePage {
+    /// The schedules, in no particular order.
+    pub schedules: Vec<Schedule>,
+    /// The `after` of the next page. A page may be empty before the last.
+    pub next: Option<String>,
+}
+
+/// A page of the overdue report. Its members are required, so that no other response reads as "nothing is late".
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct OverduePage {
+    /// The late secrets and static roles, in no particular order.
+    pub overdue: Vec<Deadline>,
+    /// The number of those that were examined and that the caller may see.
+    pub checked: u64,
+    /// The `after` of the next page. A page may be empty before the last.
+    pub next: Option<String>,
+}

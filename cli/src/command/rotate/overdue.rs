@@ -1,0 +1,67 @@
+//! `rotate overdue`: the secrets and static roles that are late, by owner.
+
+use clap::Args;
+use keyward_api::schedules::OverduePage;
+use keyward_model::text::printable;
+use serde_json::json;
+
+use super::schedule::{fetch, folder_uri};
+use crate::command::Session;
+use crate::error::CliError;
+use crate::output::text_cell;
+
+/// The exit code if something is late. Errors have 1 and 2.
+const LATE: u8 = 3;
+
+/// Arguments of `rotate overdue`.
+#[derive(Args, Debug)]
+#[command(after_help = "Exit code: 0 if nothing is late, 3 if something is, 1 or 2 for an error.")]
+pub(crate) struct Overdue {
+    /// Only the secrets of this team
+    #[arg(long, value_name = "TEAM")]
+    owner: Option<String>,
+    /// The mount or folder [default: all mounts]
+    prefix: Option<String>,
+}
+
+pub(super) fn run(session: &mut Session, arguments: &Overdue) -> Result<(), CliError> {
+    let client = session.client()?.plain();
+    let prefix = arguments.prefix.as_deref().map(|name| folder_uri(&client, name)).transpose()?;
+    let (mut late, mut checked, mut after) = (Vec::new(), 0, None);
+    loop {
+        let query = [("prefix", &prefix), ("owner", &arguments.owner), ("after", &after)];
+        let page: OverduePage = fetch(&client, "rotations/overdue", &query)?;
+        late.extend(page.overdue);
+        (checked, after) = (checked + page.checked, page.next);
+        if after.is_none() {
+            break;
+        }
+        session.output.progress(&format!("{checked} checked"));
+    }
+    session.output.progress("");
+    // A misspelt name or a missing right must not read as "nothing is late".
+    if checked == 0 {
+        let hint = "check the path and the owner; the token needs `list` and `read` on the secrets' metadata";
+        return Err(CliError::Absent("found no secret to check".into(), Some(hint.into())));
+    }
+    late.sort_by_cached_key(|late| (late.owner.is_none(), late.owner.clone(), late.deadline.clone(), late.path.clone()));
+    let document = json!({ "overdue": late, "checked": checked });
+    if late.is_empty() {
+        return session.output.print_details(&document, &[("checked", checked.to_string()), ("late", "0".into())]);
+    }
+    let rows: Vec<_> = late
+        .iter()
+        .map(|late| {
+            vec![
+                text_cell(late.owner.as_deref()),
+                printable(&late.path),
+                late.classification.to_string(),
+                late.rotation_status.name().to_owned(),
+                printable(&late.deadline),
+                printable(late.error.as_deref().unwrap_or_default()),
+            ]
+        })
+        .collect();
+    session.output.rows(&document, &["Owner", "Secret", "Class", "Status", "Deadline", "Cause"], &rows)?;
+    Err(CliError::Quiet(LATE))
+}

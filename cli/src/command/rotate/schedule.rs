@@ -1,0 +1,242 @@
+//! `rotate schedule`: the schedules of secrets and folders.
+
+use clap::{Args, Subcommand};
+use keyward_api::rotations::{Canary, Generator, Hooks};
+use keyward_api::schedules::{Period, Schedule, SchedulePage, ScheduleStatus, Settings};
+use keyward_model::text::printable;
+use keyward_sdk::{Client, Method};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::seconds;
+use crate::command::{Session, secret};
+use crate::error::CliError;
+
+const PATH: &str = "rotations/schedule";
+
+/// The `rotate schedule` subcommands.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Set the schedule of a secret or folder, replacing all of its settings
+    Set(Box<Set>),
+    /// Show the schedule that applies, and a secret's next rotation and deadline
+    Get(Name),
+    /// List schedules
+    List {
+        /// The mount or folder [default: all mounts]
+        prefix: Option<String>,
+    },
+    /// Remove the schedule of a secret or folder
+    Delete(Name),
+}
+
+/// A secret or folder.
+#[derive(Args, Debug)]
+pub(crate) struct Name {
+    /// `mount/path` or a URI; a folder ends with a slash
+    name: String,
+}
+
+/// Arguments of `rotate schedule set`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  keyward rotate schedule set secret/prod/app/api-key -interval=30d\n  \
+                        keyward rotate schedule set secret/prod/ -interval=30d -window='0 2 * * SAT for 4h' -canary=10m\n  \
+                        keyward rotate schedule set secret/prod/vendor/ -paused -max-age=90d")]
+pub(crate) struct Set {
+    #[command(flatten)]
+    name: Name,
+    /// Rotate when the current version has this age, like 30d or P30D
+    #[arg(long, value_name = "DURATION", conflicts_with = "cron")]
+    interval: Option<String>,
+    /// Rotate at these times: five fields, UTC
+    #[arg(long, value_name = "EXPRESSION")]
+    cron: Option<String>,
+    /// Start only in this period: `CRON for DURATION`
+    #[arg(long, value_name = "PERIOD", value_parser = period)]
+    window: Option<Period>,
+    /// Start nothing in this period: `FROM/UNTIL` (RFC 3339) or `CRON for DURATION`; may be repeated
+    #[arg(long, value_name = "PERIOD", value_parser = period)]
+    blackout: Vec<Period>,
+    /// Spread the rotations over this time [default: a tenth of the interval, at most 1h]
+    #[arg(long, value_name = "DURATION")]
+    jitter: Option<String>,
+    /// Start nothing, not even by the schedule of an enclosing folder
+    #[arg(long)]
+    paused: bool,
+    /// Count a secret as due at this age, if its classification allows a higher one
+    #[arg(long, value_name = "DURATION")]
+    max_age: Option<String>,
+    /// Let -max-age exceed that of the classification; needs `sudo`
+    #[arg(long, requires = "max_age")]
+    loosen: bool,
+    /// Promote each rotation without `rotate promote` [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    auto_promote: Option<bool>,
+    /// A key to rotate, in a secret with several; may be repeated
+    #[arg(long, value_name = "KEY")]
+    key: Vec<String>,
+    /// The length of generated values [default: 40]
+    #[arg(long, value_name = "N")]
+    length: Option<u32>,
+    /// Their characters
+    #[arg(long, value_name = "NAME", value_parser = ["alphanumeric", "url_safe", "hex", "digits", "printable"])]
+    alphabet: Option<String>,
+    /// Generate them from this password policy
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["length", "alphabet"])]
+    policy: Option<String>,
+    /// Serve each new version under the alias `next` for this long first
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    canary: Option<u32>,
+    /// Keep the old version readable for this long, at least [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    overlap: Option<u32>,
+    /// The hook that makes a new value work
+    #[arg(long, value_name = "HOOK")]
+    apply_hook: Option<String>,
+    /// The hook that makes a value useless
+    #[arg(long, value_name = "HOOK")]
+    revoke_hook: Option<String>,
+}
+
+pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
+    let client = session.client()?.plain();
+    match command {
+        Command::Set(arguments) => {
+            let (uri, mut body) = (arguments.name.uri(&client)?, json!(arguments.settings()));
+            body["uri"] = json!(uri);
+            let response = client.put(PATH, &body)?;
+            session.output.warnings(&response.body);
+            let schedule: Schedule = strictly(response.body)?;
+            session.output.print_status(&format!("{}: {}", printable(&schedule.path), summary(&schedule.settings)))
+        }
+        Command::Get(name) => get(session, &client, name),
+        Command::List { prefix } => list(session, &client, prefix.as_deref()),
+        Command::Delete(name) => {
+            client.send(Method::Delete, PATH, &[("uri", &name.uri(&client)?)], None)?.ok_or_else(unsupported)?;
+            session.output.print_status(&format!("removed the schedule of {}", printable(&name.name)))
+        }
+    }
+}
+
+fn get(session: &mut Session, client: &Client, name: &Name) -> Result<(), CliError> {
+    let status: ScheduleStatus = fetch(client, PATH, &[("uri", &Some(name.uri(client)?))])?;
+    let mut facts = vec![("schedule", status.schedule.as_ref().map_or("none".into(), |found| summary(&found.settings)))];
+    if let Some(Schedule { path, set_by, set_at, .. }) = &status.schedule {
+        facts.push(("set", printable(&format!("on {path} by {set_by} at {set_at}"))));
+    }
+    if let Some(secret) = &status.secret {
+        facts.push(("rotation_status", secret.rotation_status.name().to_owned()));
+        let optional = [
+            ("last_rotated", Some(&secret.last_rotated)),
+            ("next_rotation", secret.next_rotation.as_ref()),
+            ("deadline", Some(&secret.deadline)),
+            ("error", secret.error.as_ref()),
+        ];
+        facts.extend(optional.into_iter().filter_map(|(name, text)| Some((name, printable(text?)))));
+    }
+    session.output.print_details(&json!(status), &facts)
+}
+
+fn list(session: &mut Session, client: &Client, prefix: Option<&str>) -> Result<(), CliError> {
+    let prefix = prefix.map(|name| folder_uri(client, name)).transpose()?;
+    let (mut schedules, mut after) = (Vec::new(), None);
+    loop {
+        let page: SchedulePage = fetch(client, "rotations/schedules", &[("prefix", &prefix), ("after", &after)])?;
+        schedules.extend(page.schedules);
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    if schedules.is_empty() {
+        return Err(CliError::Absent("no schedules found that you may see".into(), None));
+    }
+    schedules.sort_by(|a, b| a.path.cmp(&b.path));
+    let row = |found: &Schedule| vec![printable(&found.path), summary(&found.settings), printable(&found.set_by)];
+    session.output.rows(&json!(schedules), &["Path", "Schedule", "Set by"], &schedules.iter().map(row).collect::<Vec<_>>())
+}
+
+impl Name {
+    fn uri(&self, client: &Client) -> Result<String, CliError> {
+        secret::folder_or_one_at(client, &self.name)
+    }
+}
+
+impl Set {
+    fn settings(&self) -> Settings {
+        let alphabet = self.alphabet.as_deref().and_then(|name| serde_json::from_value(name.into()).ok());
+        let generator = Generator { kind: None, length: self.length, alphabet, policy: self.policy.clone() };
+        let hooks = Hooks { apply: self.apply_hook.clone(), revoke: self.revoke_hook.clone() };
+        Settings {
+            interval: self.interval.clone(),
+            cron: self.cron.clone(),
+            window: self.window.clone(),
+            blackouts: self.blackout.clone(),
+            jitter: self.jitter.clone(),
+            paused: self.paused,
+            max_age: self.max_age.clone(),
+            loosen: self.loosen,
+            auto_promote: self.auto_promote,
+            keys: self.key.clone(),
+            generator: (generator != Generator::default()).then_some(generator),
+            canary: self.canary.map(|min_seconds| Canary { min_seconds, ..Canary::default() }),
+            hooks: (hooks != Hooks::default()).then_some(hooks),
+            overlap_seconds: self.overlap,
+            ..Settings::default()
+        }
+    }
+}
+
+/// The URI of a mount or folder, whether or not its name ends with a slash.
+pub(super) fn folder_uri(client: &Client, name: &str) -> Result<String, CliError> {
+    secret::folder_or_one_at(client, &format!("{}/", name.trim_end_matches('/')))
+}
+
+/// Sends a `GET` with the parameters that have a value.
+pub(super) fn fetch<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    query: &[(&str, &Option<String>)],
+) -> Result<T, CliError> {
+    let query: Vec<_> = query.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
+    strictly(client.get(path, &query)?.ok_or_else(unsupported)?.body)
+}
+
+fn strictly<T: DeserializeOwned>(body: Value) -> Result<T, CliError> {
+    serde_json::from_str(&body.to_string()).map_err(|_| CliError::Unexpected("this release cannot read it".into()))
+}
+
+fn unsupported() -> CliError {
+    CliError::Absent("this server has no schedules of rotations".into(), None)
+}
+
+fn summary(settings: &Settings) -> String {
+    let period = |period: &Period| match period {
+        Period { cron: Some(cron), duration: Some(duration), .. } => format!("`{cron}` for {duration}"),
+        Period { from, until, .. } => [from, until].map(|time| time.as_deref().unwrap_or_default()).join("/"),
+    };
+    let hooks = settings.hooks.clone().unwrap_or_default();
+    let parts = [
+        settings.paused.then(|| "paused".to_owned()),
+        settings.interval.as_ref().map(|interval| format!("every {interval}")),
+        settings.cron.as_ref().map(|cron| format!("at `{cron}`")),
+        settings.window.as_ref().map(|window| format!("in the window {}", period(window))),
+        settings.max_age.as_ref().map(|age| format!("maximum age {age}")),
+        (!settings.keys.is_empty()).then(|| format!("keys {}", settings.keys.join(" "))),
+        settings.canary.filter(|canary| canary.enabled).map(|canary| format!("canary of {} s", canary.min_seconds)),
+        (settings.auto_promote == Some(false)).then(|| "promoted by hand".to_owned()),
+        hooks.apply.map(|hook| format!("applied by {hook}")),
+        hooks.revoke.map(|hook| format!("revoked by {hook}")),
+    ];
+    let blackouts = settings.blackouts.iter().map(|blackout| format!("not during {}", period(blackout)));
+    printable(&parts.into_iter().flatten().chain(blackouts).collect::<Vec<_>>().join(", "))
+}
+
+fn period(text: &str) -> Result<Period, String> {
+    let own = |text: &str| Some(text.trim().to_owned());
+    match (text.split_once(" for "), text.split_once('/').filter(|_| !text.contains('*'))) {
+        (Some((cron, duration)), _) => Ok(Period { cron: own(cron), duration: own(duration), ..Period::default() }),
+        (None, Some((from, until))) => Ok(Period { from: own(from), until: own(until), ..Period::default() }),
+        (None, None) => Err("give a period like '0 2 * * SAT for 4h' or 2030-12-24T00:00:00Z/2031-01-02T00:00:00Z".into()),
+    }
+}

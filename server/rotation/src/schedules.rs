@@ -1,0 +1,162 @@
+//! Schedules and deadlines of secrets and folders.
+//!
+//! A schedule is a row at a path. The `survey` walks all secrets while any schedule exists: it stores the due time of
+//! each in a queue, and counts the late ones. The `runner` starts the rotations at the head of the queue, each with the
+//! rights that the schedule's `author` has on that secret then.
+
+mod assess;
+mod author;
+mod report;
+mod rows;
+mod runner;
+mod settings;
+mod survey;
+mod timing;
+mod walk;
+
+use std::sync::Arc;
+
+use keyward_api::schedules::{self as api, RotationStatus, ScheduleStatus, Settings};
+use keyward_core::authorization::secret::{Authorizer, ReadMetadata};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::job::{self, JOB_INTERVAL, Job, RunsOn};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::{self, Mount};
+use keyward_kv::SecretRecord;
+use keyward_model::Id;
+use keyward_secrets::store::{KV2, SecretStore};
+use keyward_state::Draft;
+
+use self::assess::{Assessor, Loaded};
+use self::author::{Administer, Author};
+pub use self::report::{PageQuery, list, overdue};
+use self::rows::Schedule;
+pub use self::survey::{Census, census};
+use crate::start::invalid;
+use crate::{Scope, calls, start};
+
+/// The job that runs schedules.
+pub(crate) const JOB: Job = Job {
+    name: "schedules",
+    run: |worker, stop| Box::pin(job::repeat(worker, stop, "schedules", (RunsOn::Leader, JOB_INTERVAL), step)),
+};
+
+/// One bounded step of the job. It reads no row unless something is due or a schedule has changed.
+///
+/// # Errors
+/// A row cannot be read or written.
+pub async fn step(worker: &Worker) -> Result<(), Refusal> {
+    let surveyed = survey::step(worker).await;
+    runner::step(worker).await.and(surveyed)
+}
+
+/// Sets the schedule of a secret, or of a folder, whose `path` is empty or ends with a slash.
+///
+/// # Errors
+/// The settings are invalid, the caller lacks a right, or there is no such secret.
+pub async fn set(
+    context: &Context<'_>,
+    mount: &Arc<Mount>,
+    path: &str,
+    settings: Settings,
+) -> Result<api::Schedule, Refusal> {
+    let (worker, caller) = (context.worker, context.authorizer()?);
+    let administer = caller.authorize(mount, path, Administer)?;
+    check_mount(mount)?;
+    let now = worker.app.barrier.effective_now();
+    let schedule = Schedule {
+        mount: mount.id,
+        path: path.to_owned(),
+        settings,
+        author: Author::of(context)?,
+        set_at: now,
+        revision: Id::random(worker.app.barrier.entropy()),
+    };
+    let loaded = Loaded::new(worker, schedule)?;
+    let Loaded { schedule, rules, .. } = &loaded;
+    let request = settings::start_request(&schedule.settings);
+    start::check(&request)?;
+    loaded.authorize(caller, mount, path)?;
+    // The proof of a sender's key and a stated purpose are not available later.
+    if !loaded.applies_to(worker, mount, path) {
+        return Err(Refusal::explained(Problem::ACCESS_DENIED, "the rules do not permit this without a request"));
+    }
+    if let Some(hooks) = &request.hooks {
+        calls::check_hooks(&Scope::for_caller(caller, mount, path)?, hooks)?;
+    }
+    if rules.timing.as_ref().is_some_and(|timing| timing.next_allowed(now).is_none()) {
+        return Err(invalid("`window` and `blackouts` leave no time for a rotation"));
+    }
+    let classification = if is_folder(path) {
+        None
+    } else {
+        let record = assess::record(worker, mount, path)?.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
+        Some(record.attributes.classification)
+    };
+    let warnings = rules.check_age(classification)?;
+    let put = |draft: &mut Draft<'_>| {
+        mounts::ensure_unchanged(draft, administer.mount())?;
+        rows::put_schedule(draft, schedule)
+    };
+    context.write(put).await?;
+    Ok(api::Schedule { warnings, ..schedule.describe(mount) })
+}
+
+/// Removes the schedule of a secret or folder. Rotations that it has started continue.
+///
+/// # Errors
+/// The caller lacks the right, or the path has no schedule of its own.
+pub async fn remove(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<(), Refusal> {
+    context.authorizer()?.authorize(mount, path, Administer)?;
+    let absent = || Refusal::explained(Problem::SECRET_NOT_FOUND, "this path has no schedule of its own");
+    context.write(|draft| rows::remove_schedule(draft, mount.id, path)?.then_some(()).ok_or_else(absent)).await
+}
+
+/// Returns the schedule of a secret or folder, and the deadline of a secret.
+///
+/// # Errors
+/// The caller may not read the metadata, or there is neither a secret nor a schedule.
+pub fn show(caller: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Result<ScheduleStatus, Refusal> {
+    let readable = caller.authorize(mount, path, ReadMetadata)?;
+    check_mount(mount)?;
+    let mut assessor = Assessor::new(caller.worker())?;
+    let record = if is_folder(path) { None } else { SecretStore::record(&readable)? };
+    let secret = record.as_ref().map(|record| assessor.assess(mount, path, record)).transpose()?.flatten();
+    let chain = assessor.chain(mount.id, path)?;
+    let own = chain.last().filter(|closest| closest.schedule.path == path);
+    if record.is_none() && own.is_none() && !is_folder(path) {
+        return Err(Refusal::Problem(Problem::SECRET_NOT_FOUND));
+    }
+    let inherited = secret.as_ref().map_or(chain.last(), |secret| secret.schedule.as_ref());
+    Ok(ScheduleStatus {
+        schedule: own.or(inherited).map(|loaded| loaded.schedule.describe(mount)),
+        secret: secret.as_ref().map(|secret| secret.describe(mount, path)),
+    })
+}
+
+/// The `rotation_status` of a secret whose record the caller has read.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn status(
+    worker: &Worker,
+    mount: &Arc<Mount>,
+    path: &str,
+    record: &SecretRecord,
+) -> Result<RotationStatus, Refusal> {
+    Ok(Assessor::new(worker)?.assess(mount, path, record)?.map_or(RotationStatus::Ok, |secret| secret.status))
+}
+
+fn is_folder(path: &str) -> bool {
+    path.is_empty() || path.ends_with('/')
+}
+
+fn check_mount(mount: &Mount) -> Result<(), Refusal> {
+    const MESSAGE: &str = "schedules are for KV version 2 mounts of this server; a static role has `rotation_period` or `rotation_schedule`";
+    if mount.kind == KV2 {
+        mount.ensure_readable()
+    } else {
+        Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, MESSAGE))
+    }
+}

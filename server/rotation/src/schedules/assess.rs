@@ -1,0 +1,254 @@
+//! Finds the schedule, the due time, the deadline and the status of a secret. It changes nothing.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use keyward_api::schedules::{Deadline, RotationStatus};
+use keyward_core::audit::record::AuditContext;
+use keyward_core::authorization::secret::{Authorizer, OperatorAuthorization, ReadMetadata};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_kv::{Resolution, SecretRecord, Selector};
+use keyward_model::{Id, Timestamp};
+use keyward_secrets::store::SecretStore;
+
+use super::author::{Administer, Caller};
+use super::rows::{self, Attempt, Entry, Schedule};
+use super::settings::{Rules, age_limits};
+use super::timing::Timing;
+use crate::rotation::State;
+use crate::scope::Scope;
+use crate::target::Right;
+
+/// The error of a secret that only a schedule without the right to it would rotate.
+const DENIED: &str = "the author of its schedule may not rotate it: set the schedule again as somebody who may, or \
+                      give the secret a schedule of its own";
+
+/// A schedule that is ready for use.
+#[derive(Debug)]
+pub(super) struct Loaded {
+    pub(super) schedule: Schedule,
+    pub(super) rules: Rules,
+    pub(super) author: Caller,
+}
+
+/// Assesses the secrets of one step, and reads the schedule of each folder once.
+pub(super) struct Assessor<'a> {
+    worker: &'a Worker,
+    now: Timestamp,
+    has_schedules: bool,
+    folders: HashMap<(Id, String), Option<Rc<Loaded>>>,
+}
+
+/// The state of a secret that has a current version.
+#[derive(Debug)]
+pub(super) struct Assessment {
+    /// The closest schedule that rotates or pauses it.
+    pub(super) schedule: Option<Rc<Loaded>>,
+    pub(super) entry: Option<Entry>,
+    /// The entry's attempt, if it still counts.
+    pub(super) attempt: Option<Attempt>,
+    /// When its schedule wants it rotated, regardless of windows and blackouts.
+    pub(super) due: Option<Timestamp>,
+    pub(super) version: u64,
+    pub(super) classification: u8,
+    pub(super) owner: Option<String>,
+    pub(super) status: RotationStatus,
+    /// It has a rotation that is not finished.
+    pub(super) has_rotation: bool,
+    /// It is past its deadline, or its rotation is.
+    pub(super) is_overdue: bool,
+    /// Its schedule has no retry left, or may not rotate it.
+    pub(super) is_given_up: bool,
+    changed: Timestamp,
+    deadline: Timestamp,
+    error: Option<String>,
+    now: Timestamp,
+}
+
+impl Loaded {
+    pub(super) fn new(worker: &Worker, schedule: Schedule) -> Result<Self, Refusal> {
+        Ok(Self { rules: Rules::parse(&schedule.settings)?, author: schedule.author.caller(worker)?, schedule })
+    }
+
+    /// Checks that `caller` may do to a secret or folder all that this schedule does.
+    pub(super) fn authorize(&self, caller: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Result<(), Refusal> {
+        caller.authorize(mount, path, Administer)?;
+        if self.rules.loosen {
+            let capabilities = caller.rights()?.capabilities(&format!("{}metadata/{path}", mount.path));
+            if !capabilities.iter().any(|name| ["sudo", "root"].contains(name)) {
+                return Err(Refusal::explained(Problem::ACCESS_DENIED, "`loosen` needs `sudo` on the metadata path"));
+            }
+        }
+        // Rules decide about the rotation of secrets, not of folders.
+        if self.rules.timing.is_none() || (super::is_folder(path) && caller.rights()?.rule_evaluator().is_some()) {
+            return Ok(());
+        }
+        let (scope, settings) = (Scope::for_caller(caller, mount, path)?, &self.schedule.settings);
+        if settings.keys.is_empty() {
+            scope.authorize(Right::Rotate(None))?;
+        }
+        settings.keys.iter().try_for_each(|key| scope.authorize(Right::Rotate(Some(key))))?;
+        if settings.auto_promote == Some(false) { Ok(()) } else { scope.authorize(Right::Promote { from: 0, to: 0 }) }
+    }
+
+    /// Whether its author has those rights now.
+    pub(super) fn applies_to(&self, worker: &Worker, mount: &Arc<Mount>, path: &str) -> bool {
+        let unused = RefCell::new(AuditContext::new(Id::ZERO, self.schedule.set_at, None, "system"));
+        self.authorize(self.author.authorizer(worker, &unused), mount, path).is_ok()
+    }
+}
+
+impl<'a> Assessor<'a> {
+    pub(super) fn new(worker: &'a Worker) -> Result<Self, Refusal> {
+        let now = worker.app.barrier.effective_now();
+        Ok(Self { worker, now, has_schedules: rows::has_schedules(worker)?, folders: HashMap::new() })
+    }
+
+    /// The schedules of the enclosing folders and of the path itself, outermost first.
+    pub(super) fn chain(&mut self, mount: Id, path: &str) -> Result<Vec<Rc<Loaded>>, Refusal> {
+        let (worker, mut chain) = (self.worker, Vec::new());
+        if !self.has_schedules {
+            return Ok(chain);
+        }
+        let load = |path: &str| -> Result<_, Refusal> {
+            rows::schedule(worker, mount, path)?.map(|schedule| Loaded::new(worker, schedule).map(Rc::new)).transpose()
+        };
+        for end in std::iter::once(0).chain(path.match_indices('/').map(|(at, _)| at + 1)) {
+            let key = (mount, path[..end].to_owned());
+            let found = match self.folders.get(&key) {
+                Some(known) => known.clone(),
+                None => load(&key.1)?,
+            };
+            chain.extend(found.clone());
+            self.folders.insert(key, found);
+        }
+        if !super::is_folder(path) {
+            chain.extend(load(path)?);
+        }
+        Ok(chain)
+    }
+
+    /// `None` if the secret has no readable current version, and so nothing to rotate.
+    pub(super) fn assess(
+        &mut self,
+        mount: &Arc<Mount>,
+        path: &str,
+        record: &SecretRecord,
+    ) -> Result<Option<Assessment>, Refusal> {
+        let (worker, now, classification) = (self.worker, self.now, record.attributes.classification);
+        let Resolution::Live(current) = record.resolve(Selector::Current, now) else { return Ok(None) };
+        let (version, changed) = (current.number, current.created);
+
+        let ((mut max_age_s, grace_s), mut schedule, mut is_denied) = (age_limits(classification), None, false);
+        for loaded in self.chain(mount.id, path)? {
+            let Rules { timing, paused, max_age_s: own_s, loosen } = &loaded.rules;
+            if !loaded.applies_to(worker, mount, path) {
+                is_denied |= timing.is_some();
+                continue;
+            }
+            max_age_s = own_s.map_or(max_age_s, |own_s| if *loosen { own_s } else { own_s.min(max_age_s) });
+            if timing.is_some() || *paused {
+                schedule = Some(loaded);
+            }
+        }
+        let is_denied = is_denied && schedule.is_none();
+        // A short maximum age would mean little with the grace period of a long one.
+        let expires = changed.plus_seconds(max_age_s);
+        let deadline = expires.plus_seconds(grace_s.min(max_age_s / 10));
+
+        let (mut entry, mut attempt, mut due) = (None, None, None);
+        if let Some(Loaded { schedule, rules: Rules { timing: Some(timing), .. }, .. }) = schedule.as_deref() {
+            let hash = rows::hash(&*worker.app.barrier.keyring()?, mount.id, path);
+            entry = rows::entry(worker, hash)?;
+            attempt = entry.as_ref().and_then(|entry| entry.attempt.clone());
+            attempt = attempt.filter(|last| (last.revision, last.version) == (schedule.revision, version));
+            let last = attempt.as_ref().map_or(changed, |last| last.started);
+            let [a, b, c, d, ..] = hash.0;
+            let retry_at = attempt.as_ref().and_then(|last| last.retry_at);
+            due = retry_at.or_else(|| timing.due(last, schedule.set_at, u32::from_le_bytes([a, b, c, d])));
+        }
+
+        // An earlier rotation belongs to a removed secret of the same name.
+        let rotation = crate::rows::latest(worker, mount.id, path)?
+            .filter(|last| last.history.iter().all(|entered| entered.at >= record.created));
+        let has_rotation = rotation.as_ref().is_some_and(|last| last.is_active());
+        let is_stuck = rotation.as_ref().is_some_and(|last| last.is_active() && last.is_overdue);
+        let state = rotation.as_ref().filter(|last| last.from == version).map(|last| last.state);
+        let failure = attempt.as_ref().and_then(|last| last.error.clone());
+        let is_given_up =
+            is_denied || (failure.is_some() && attempt.as_ref().is_some_and(|last| last.retry_at.is_none()));
+        let is_overdue = now > deadline || is_stuck;
+        let status = match state {
+            Some(State::Preparing | State::Ready | State::Canary) => RotationStatus::InProgress,
+            _ if is_denied || failure.is_some() || state == Some(State::Failed) => RotationStatus::Failed,
+            _ if is_overdue => RotationStatus::Overdue,
+            _ if now >= expires || due.is_some_and(|due| now >= due) => RotationStatus::Due,
+            _ => RotationStatus::Ok,
+        };
+        let error = (is_denied.then(|| DENIED.to_owned()).or(failure))
+            .or_else(|| is_stuck.then(|| "its rotation is past its deadline".to_owned()))
+            .or_else(|| rotation?.error.filter(|_| state == Some(State::Failed)));
+        let owner = record.attributes.owner_team.as_ref().or_else(|| record.custom_metadata.get("owner_team"));
+        let owner = owner.or_else(|| record.custom_metadata.get("owner")).cloned();
+        Ok(Some(Assessment {
+            schedule,
+            entry,
+            attempt,
+            due,
+            version,
+            classification,
+            owner,
+            status,
+            has_rotation,
+            is_overdue,
+            is_given_up,
+            changed,
+            deadline,
+            error,
+            now,
+        }))
+    }
+}
+
+impl Assessment {
+    pub(super) fn timing(&self) -> Option<&Timing> {
+        self.schedule.as_ref()?.rules.timing.as_ref()
+    }
+
+    /// The first time at which its next rotation may start.
+    pub(super) fn next_start(&self) -> Option<Timestamp> {
+        self.timing()?.next_allowed(self.due?.max(self.now))
+    }
+
+    pub(super) fn describe(&self, mount: &Mount, path: &str) -> Deadline {
+        let time = |at: Timestamp| at.rounded_to_second().rfc3339();
+        Deadline {
+            path: format!("{}{path}", mount.path),
+            owner: self.owner.clone(),
+            classification: self.classification,
+            rotation_status: self.status,
+            last_rotated: time(self.changed),
+            deadline: time(self.deadline),
+            next_rotation: self.next_start().map(time),
+            error: self.error.clone(),
+        }
+    }
+}
+
+/// The authorization to read the records of a mount.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "records have no values, and reach a caller only after a decision of their own"
+)]
+pub(super) const fn operator(mount: Id) -> OperatorAuthorization {
+    OperatorAuthorization::assume(mount)
+}
+
+pub(super) fn record(worker: &Worker, mount: &Arc<Mount>, path: &str) -> Result<Option<SecretRecord>, Refusal> {
+    let unused = RefCell::new(AuditContext::for_server(&worker.app.barrier));
+    SecretStore::record(&operator(mount.id).authorize(worker, mount, path, ReadMetadata, &unused)?)
+}

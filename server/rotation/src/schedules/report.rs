@@ -1,0 +1,139 @@
+//! The list of schedules and the overdue report, in pages of bounded cost.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_api::schedules::{OverduePage, SchedulePage};
+use keyward_core::authorization::secret::{Authorizer, List, ReadMetadata};
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::{Id, SecretUri};
+use keyward_secrets::store::SearchPosition;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::assess::Assessor;
+use super::rows;
+use super::walk::{self, BATCH};
+use crate::scope;
+use crate::start::invalid;
+
+/// Secrets and folders, or schedules, that one request examines.
+const EXAMINED_MAX: usize = 10_000;
+
+/// The conditions of a page.
+#[derive(Debug)]
+pub struct PageQuery<'a> {
+    /// The mount or folder; `None` for all mounts.
+    pub prefix: Option<SecretUri>,
+    /// Only the secrets of this team.
+    pub owner: Option<&'a str>,
+    /// The `next` of the previous page.
+    pub after: Option<&'a str>,
+    /// The most results, at least 1.
+    pub limit: usize,
+}
+
+impl PageQuery<'_> {
+    fn covers(&self, mount: &Mount) -> bool {
+        self.prefix.as_ref().is_none_or(|prefix| Some(prefix.mount()) == mount.path.strip_suffix('/'))
+    }
+
+    /// The folder, without a slash at its end.
+    fn top(&self) -> String {
+        self.prefix.as_ref().map(SecretUri::stored_path).unwrap_or_default()
+    }
+
+    /// Encrypts a position, since the caller may have no right to the names in it. It opens only with the same prefix.
+    fn seal(&self, worker: &Worker, position: &impl Serialize) -> Result<String, Refusal> {
+        let text = serde_json::to_vec(position).map_err(|error| Refusal::internal(error.to_string()))?;
+        Ok(URL_SAFE_NO_PAD.encode(worker.app.barrier.keyring()?.names().seal(self.domain(worker)?, &text)))
+    }
+
+    fn open<T: DeserializeOwned>(&self, worker: &Worker) -> Result<Option<T>, Refusal> {
+        let (keys, domain) = (worker.app.barrier.keyring()?, self.domain(worker)?);
+        let open =
+            |text| serde_json::from_slice(&keys.names().open(domain, &URL_SAFE_NO_PAD.decode(text).ok()?).ok()?).ok();
+        self.after
+            .map(|text| open(text).ok_or(invalid("`after` must be the `next` value of the previous page")))
+            .transpose()
+    }
+
+    fn domain(&self, worker: &Worker) -> Result<Id, Refusal> {
+        Ok(rows::hash(&*worker.app.barrier.keyring()?, Id::ZERO, &self.top()))
+    }
+}
+
+/// Lists the schedules of the secrets and folders that the caller may see.
+///
+/// # Errors
+/// `after` is invalid, or a row cannot be read.
+pub async fn list(caller: Authorizer<'_>, query: &PageQuery<'_>) -> Result<SchedulePage, Refusal> {
+    let (worker, top, mut schedules) = (caller.worker(), query.top(), Vec::new());
+    let mut after: Option<Vec<u8>> = query.open(worker)?;
+    for _ in 0..EXAMINED_MAX / BATCH {
+        let batch = rows::schedules(worker, after.as_deref(), BATCH.min(query.limit - schedules.len()))?;
+        if batch.is_empty() {
+            return Ok(SchedulePage { schedules, next: None });
+        }
+        for (key, schedule) in batch {
+            let is_below = top.is_empty() || schedule.path.strip_prefix(&top).is_some_and(|rest| rest.starts_with('/'));
+            if let Some(mount) =
+                scope::mount_by_id(worker, schedule.mount)?.filter(|mount| is_below && query.covers(mount))
+                && may_see(caller, &mount, &schedule.path)?
+            {
+                schedules.push(schedule.describe(&mount));
+            }
+            after = Some(key);
+        }
+        if schedules.len() >= query.limit {
+            break;
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(SchedulePage { schedules, next: Some(query.seal(worker, &after)?) })
+}
+
+/// Lists the late secrets that the caller may see: those past their deadline, and those whose schedule has given up.
+///
+/// # Errors
+/// `after` is invalid, or a row cannot be read.
+pub async fn overdue(caller: Authorizer<'_>, query: &PageQuery<'_>) -> Result<OverduePage, Refusal> {
+    let (worker, top, rights) = (caller.worker(), query.top(), caller.rights()?);
+    let is_wanted = |mount: &Mount| {
+        query.covers(mount) && (rights.rule_evaluator().is_some() || rights.has_access_under(&mount.path))
+    };
+    let mut position: SearchPosition = query.open(worker)?.unwrap_or(walk::start());
+    let (mut assessor, mut page, mut examined) = (Assessor::new(worker)?, OverduePage::default(), 0);
+    while let Some(batch) = walk::next(worker, is_wanted, &top, &position, BATCH.min(query.limit - page.overdue.len()))?
+    {
+        examined += batch.records.len() + 1;
+        for (path, record) in &batch.records {
+            if may_see(caller, &batch.mount, path)?
+                && let Some(secret) = assessor.assess(&batch.mount, path, record)?
+                && query.owner.is_none_or(|owner| secret.owner.as_deref() == Some(owner))
+            {
+                page.checked += 1;
+                page.overdue
+                    .extend((secret.is_overdue || secret.is_given_up).then(|| secret.describe(&batch.mount, path)));
+            }
+        }
+        let Some(next) = batch.next else { break };
+        position = next;
+        if examined >= EXAMINED_MAX || page.overdue.len() >= query.limit {
+            page.next = Some(query.seal(worker, &position)?);
+            break;
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(page)
+}
+
+/// As in a search: the caller may find the name in a listing, and read the metadata.
+fn may_see(caller: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Result<bool, Refusal> {
+    let (folder, name) = path.split_at(path.rfind('/').map_or(0, |at| at + 1));
+    let Some(listing) = caller.try_authorize(mount, folder, List::Folder)? else { return Ok(false) };
+    Ok((name.is_empty() || listing.is_key_visible(name)?) && caller.try_authorize(mount, path, ReadMetadata)?.is_some())
+}

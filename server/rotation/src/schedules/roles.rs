@@ -1,0 +1,85 @@
+//! The static roles of database mounts in the overdue report and in the metrics. They keep their own due times.
+
+use std::sync::Arc;
+
+use keyward_api::schedules::{Deadline, OverduePage, RotationStatus};
+use keyward_core::authorization::secret::Authorizer;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::{DATABASE, Mount};
+use keyward_dynamic::static_roles::{Standing, standings};
+use keyward_kv::Attributes;
+use keyward_model::Timestamp;
+use keyward_policy::Operation;
+
+use super::report::PageQuery;
+use super::survey::Census;
+
+/// Roles have no classification of their own.
+const CLASSIFICATION: u8 = Attributes::UNSET.classification;
+
+/// The database mounts, sorted by path.
+pub(super) fn mounts(worker: &Worker) -> Result<Vec<Arc<Mount>>, Refusal> {
+    let mut mounts: Vec<_> = worker.tables()?.mounts.iter().filter(|mount| mount.kind == DATABASE).cloned().collect();
+    mounts.sort_unstable_by(|a, b| a.path.cmp(&b.path));
+    Ok(mounts)
+}
+
+/// Adds the late roles to a census.
+pub(super) async fn count(worker: &Worker, census: &mut Census) -> Result<(), Refusal> {
+    for mount in mounts(worker)? {
+        for (_, late) in standings(worker, mount.id)?.iter().filter(|(_, standing)| standing.is_overdue) {
+            census.overdue[usize::from(CLASSIFICATION)] += 1;
+            census.given_up += u64::from(late.is_failed);
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+/// Adds the late roles that follow a mount and a name. Returns the last one examined, if the page is full.
+pub(super) async fn report(
+    caller: Authorizer<'_>,
+    query: &PageQuery<'_>,
+    mut last: (String, String),
+    page: &mut OverduePage,
+) -> Result<Option<(String, String)>, Refusal> {
+    // Roles have no owner, and are in no folder.
+    if query.owner.is_some() || !["", "static-roles"].contains(&query.top().as_str()) {
+        return Ok(None);
+    }
+    for mount in mounts(caller.worker())? {
+        let (rights, folder) = (caller.rights()?, format!("{}static-roles/", mount.path));
+        if mount.path < last.0 || !query.covers(&mount) || !rights.allows(Operation::List, &folder) {
+            continue;
+        }
+        for (name, standing) in standings(caller.worker(), mount.id)? {
+            let (path, position) = (format!("{folder}{name}"), (mount.path.clone(), name));
+            if position <= last || !rights.allows(Operation::Read, &path) {
+                continue;
+            }
+            if page.overdue.len() >= query.limit {
+                return Ok(Some(last));
+            }
+            page.checked += 1;
+            page.overdue.extend(standing.is_overdue.then(|| describe(path, standing)));
+            last = position;
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(None)
+}
+
+fn describe(path: String, standing: Standing) -> Deadline {
+    let time = |at: Timestamp| at.rounded_to_second().rfc3339();
+    Deadline {
+        path,
+        owner: None,
+        classification: CLASSIFICATION,
+        rotation_status: if standing.is_failed { RotationStatus::Failed } else { RotationStatus::Overdue },
+        last_rotated: standing.rotated.map(time).unwrap_or_default(),
+        deadline: time(standing.due),
+        next_rotation: None,
+        error: standing.cause,
+    }
+}

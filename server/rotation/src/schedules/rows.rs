@@ -1,0 +1,233 @@
+//! The rows of schedules, in `Table::Works`. Their keys begin with `~`, and none has a `due` column.
+//!
+//! | key | body |
+//! |---|---|
+//! | `~schedule/`, mount, hash of the path | [`Schedule`] |
+//! | `~entry/`, hash of the path | [`Entry`] of a secret that a schedule rotates |
+//! | `~queue/`, time, hash | none; the entries that wait, earliest first |
+//! | `~running/`, hash | none; the entries whose rotation counts towards the concurrency |
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use keyward_api::schedules::{self as api, Settings};
+use keyward_core::error::Refusal;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_crypto::Keyring;
+use keyward_model::{Id, Table, Timestamp};
+use keyward_secrets::store::require_format;
+use keyward_state::error::storage;
+use keyward_state::{Columns, Draft};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::author::Author;
+use crate::rotation::RotationId;
+
+const SCHEDULE: &[u8] = b"~schedule/";
+const ENTRY: &[u8] = b"~entry/";
+const QUEUE: &[u8] = b"~queue/";
+const RUNNING: &[u8] = b"~running/";
+/// The first data format with schedules.
+const FORMAT: u32 = 7;
+
+/// The schedule at a path.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Schedule {
+    pub(super) mount: Id,
+    /// That of a folder is empty or ends with a slash.
+    pub(super) path: String,
+    pub(super) settings: Settings,
+    pub(super) author: Author,
+    pub(super) set_at: Timestamp,
+    /// New each time it is set.
+    pub(super) revision: Id,
+}
+
+/// The progress of one secret.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) mount: Id,
+    pub(super) path: String,
+    /// The due time and the schedule that `place` was computed from.
+    pub(super) due: Timestamp,
+    pub(super) revision: Id,
+    pub(super) place: Place,
+    pub(super) attempt: Option<Attempt>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Place {
+    Queued(Timestamp),
+    Running(RotationId),
+}
+
+/// The last start. It counts only while the secret's version and the schedule are the same.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Attempt {
+    pub(super) revision: Id,
+    pub(super) version: u64,
+    pub(super) started: Timestamp,
+    /// Failures in a row.
+    pub(super) failures: usize,
+    pub(super) error: Option<String>,
+    pub(super) retry_at: Option<Timestamp>,
+}
+
+/// Tells the job of changed rows, so that it need not read any.
+pub(super) struct Changes {
+    /// A schedule or a mount has changed since the last survey began.
+    pub(super) schedules: AtomicBool,
+    /// The time at which the runner must look at the queue.
+    pub(super) wake_at: AtomicI64,
+}
+
+impl NodeState for Changes {
+    fn new(_: &App) -> Self {
+        Self { schedules: AtomicBool::new(true), wake_at: AtomicI64::new(0) }
+    }
+
+    fn on_row_change(&self, table: Table, key: &[u8]) {
+        if table == Table::Mounts || (table == Table::Works && key.starts_with(SCHEDULE)) {
+            self.schedules.store(true, Ordering::SeqCst);
+        } else if table == Table::Works && key.starts_with(ENTRY) {
+            self.wake_at.store(0, Ordering::SeqCst);
+        }
+    }
+
+    fn on_snapshot(&self) {
+        self.schedules.store(true, Ordering::SeqCst);
+        self.wake_at.store(0, Ordering::SeqCst);
+    }
+
+    // A restore replaces the rows of a sealed node.
+    fn on_seal(&self) {
+        self.on_snapshot();
+    }
+}
+
+impl Schedule {
+    pub(super) fn describe(&self, mount: &Mount) -> api::Schedule {
+        api::Schedule {
+            path: format!("{}{}", mount.path, self.path),
+            settings: self.settings.clone(),
+            set_by: self.author.name().to_owned(),
+            set_at: self.set_at.rounded_to_second().rfc3339(),
+            warnings: Vec::new(),
+        }
+    }
+}
+
+/// The keyed hash of a path. No folder begins with two slashes, so it is not the id of one.
+pub(super) fn hash(keyring: &Keyring, mount: Id, path: &str) -> Id {
+    keyring.names().folder(mount, format!("//schedule/{path}").as_bytes())
+}
+
+pub(super) fn has_schedules(worker: &Worker) -> Result<bool, Refusal> {
+    Ok(worker.reader().has_child(Table::Works, SCHEDULE).map_err(storage)?)
+}
+
+pub(super) fn schedule(worker: &Worker, mount: Id, path: &str) -> Result<Option<Schedule>, Refusal> {
+    load(worker, &schedule_key(&*worker.app.barrier.keyring()?, mount, path))
+}
+
+/// Up to `limit` schedules after the row key `after`, with their keys.
+pub(super) fn schedules(
+    worker: &Worker,
+    after: Option<&[u8]>,
+    limit: usize,
+) -> Result<Vec<(Vec<u8>, Schedule)>, Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let rows = worker.reader().children(Table::Works, SCHEDULE, after, limit).map_err(storage)?;
+    let open = |row| decode(keyward_state::draft::open(&keys, Table::Works, row)?.body.expose());
+    rows.iter().map(|row| Ok((row.key.clone(), open(row)?))).collect()
+}
+
+/// Up to `limit` keys of the schedules of one mount that no longer exists.
+pub(super) fn orphans(worker: &Worker, limit: usize) -> Result<Vec<Vec<u8>>, Refusal> {
+    let (tables, mut after) = (worker.tables()?, None::<Vec<u8>>);
+    while let Some(row) = worker.reader().children(Table::Works, SCHEDULE, after.as_deref(), 1).map_err(storage)?.pop()
+    {
+        let prefix = row.key.get(..SCHEDULE.len() + size_of::<Id>()).unwrap_or(&row.key);
+        if !tables.mounts.iter().any(|mount| prefix.ends_with(&mount.id.0)) {
+            let rows = worker.reader().children(Table::Works, prefix, None, limit).map_err(storage)?;
+            return Ok(rows.into_iter().map(|row| row.key).collect());
+        }
+        after = Some([prefix, &[u8::MAX; size_of::<Id>()]].concat());
+    }
+    Ok(Vec::new())
+}
+
+pub(super) fn put_schedule(draft: &mut Draft<'_>, schedule: &Schedule) -> Result<(), Refusal> {
+    require_format(draft, FORMAT)?;
+    let key = schedule_key(draft.keyring(), schedule.mount, &schedule.path);
+    put(draft, &key, schedule)
+}
+
+/// Returns whether there was one.
+pub(super) fn remove_schedule(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<bool, Refusal> {
+    let key = schedule_key(draft.keyring(), mount, path);
+    let exists = draft.exists(Table::Works, &key)?;
+    draft.remove(Table::Works, &key)?;
+    Ok(exists)
+}
+
+pub(super) fn entry(worker: &Worker, hash: Id) -> Result<Option<Entry>, Refusal> {
+    load(worker, &[ENTRY, &hash.0].concat())
+}
+
+/// The first entry of the queue.
+pub(super) fn first_queued(worker: &Worker) -> Result<Option<Entry>, Refusal> {
+    Ok(entries_at(worker, QUEUE, 1)?.pop())
+}
+
+pub(super) fn running(worker: &Worker) -> Result<Vec<Entry>, Refusal> {
+    entries_at(worker, RUNNING, usize::MAX)
+}
+
+/// Replaces or removes the entry of a secret, and moves it to its place.
+pub(super) fn set_entry(draft: &mut Draft<'_>, mount: Id, path: &str, entry: Option<&Entry>) -> Result<(), Refusal> {
+    let hash = hash(draft.keyring(), mount, path);
+    let key = [ENTRY, &hash.0].concat();
+    if let Some(old) = draft.get(Table::Works, &key)? {
+        draft.remove(Table::Works, &place_key(decode::<Entry>(old.body.expose())?.place, hash))?;
+    }
+    let Some(entry) = entry else { return Ok(draft.remove(Table::Works, &key)?) };
+    draft.put(Table::Works, &place_key(entry.place, hash), Columns::default(), b"")?;
+    put(draft, &key, entry)
+}
+
+fn entries_at(worker: &Worker, place: &[u8], limit: usize) -> Result<Vec<Entry>, Refusal> {
+    let rows = worker.reader().children(Table::Works, place, None, limit).map_err(storage)?;
+    let entry = |key: &[u8]| {
+        let found = key.last_chunk().map(|hash| entry(worker, Id(*hash))).transpose()?.flatten();
+        found.ok_or(Refusal::internal("the queue of schedules names no entry"))
+    };
+    rows.iter().map(|row| entry(&row.key)).collect()
+}
+
+fn schedule_key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {
+    [SCHEDULE, &mount.0, &hash(keyring, mount, path).0].concat()
+}
+
+fn place_key(place: Place, hash: Id) -> Vec<u8> {
+    match place {
+        Place::Queued(at) => [QUEUE, &at.0.max(0).to_be_bytes(), &hash.0].concat(),
+        Place::Running(_) => [RUNNING, &hash.0].concat(),
+    }
+}
+
+fn load<T: DeserializeOwned>(worker: &Worker, key: &[u8]) -> Result<Option<T>, Refusal> {
+    worker.app.barrier.read(worker.reader(), Table::Works, key)?.map(|row| decode(row.body.expose())).transpose()
+}
+
+fn put(draft: &mut Draft<'_>, key: &[u8], value: &impl Serialize) -> Result<(), Refusal> {
+    let body = serde_json::to_vec(value).map_err(|error| Refusal::internal(error.to_string()))?;
+    Ok(draft.put(Table::Works, key, Columns::default(), &body)?)
+}
+
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_json::from_slice(body).map_err(|error| Refusal::damaged("row of a schedule", error))
+}

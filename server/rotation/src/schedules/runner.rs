@@ -1,0 +1,187 @@
+//! Starts the rotations at the head of the queue, and follows them until they are promoted or have ended.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::{Detail, Problem, Refusal};
+use keyward_core::runtime::job::COMMANDS_PER_RUN;
+use keyward_core::runtime::pause;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Timestamp;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_state::Draft;
+
+use super::assess::{self, Assessor, Loaded};
+use super::rows::{self, Attempt, Changes, Entry, Place};
+use super::timing::Recurrence;
+use super::{settings, survey};
+use crate::rotation::{Rotation, State};
+use crate::scope::{self, Scope};
+use crate::start::Start;
+use crate::{metrics, transition};
+
+/// Seconds from each failure to the next try. After the last, the secret waits for its next regular time.
+const RETRIES_S: [i64; 3] = [300, 1800, 7200];
+/// Seconds for which a start is put off while the secret has another rotation, or its mount is closed.
+const BUSY_S: i64 = 300;
+
+pub(super) async fn step(worker: &Worker) -> Result<(), Refusal> {
+    let wake_at = &worker.app.state::<Changes>().wake_at;
+    if worker.app.barrier.effective_now().0 < wake_at.load(Ordering::SeqCst) {
+        return Ok(());
+    }
+    // Set before the rows are read, so that no change is missed.
+    wake_at.store(i64::MAX, Ordering::SeqCst);
+    let next = run(worker).await;
+    wake_at.fetch_min(next.as_ref().map_or(0, |at| at.0), Ordering::SeqCst);
+    next.map(drop)
+}
+
+/// Returns the time at which there is more to do.
+async fn run(worker: &Worker) -> Result<Timestamp, Refusal> {
+    let now = worker.app.barrier.effective_now();
+    let mut running = 0;
+    for entry in rows::running(worker)? {
+        running += usize::from(follow(worker, entry, now).await?);
+    }
+    for _ in 0..COMMANDS_PER_RUN {
+        let head = rows::first_queued(worker)?;
+        let at = head.as_ref().map_or(Timestamp::MAX, |entry| match entry.place {
+            Place::Queued(at) => at,
+            Place::Running(_) => now,
+        });
+        let Some(entry) = head.filter(|_| at <= now) else { return Ok(if running == 0 { at } else { now }) };
+        if running >= worker.app.config.rotation.concurrency || pause::is_paused(worker)? {
+            break;
+        }
+        running += usize::from(handle(worker, entry, now).await?);
+    }
+    Ok(now)
+}
+
+/// Returns an entry to the queue once its rotation needs no place among the running ones. Returns whether it still does.
+async fn follow(worker: &Worker, mut entry: Entry, now: Timestamp) -> Result<bool, Refusal> {
+    let rotation = crate::rows::latest(worker, entry.mount, &entry.path)?;
+    let rotation = rotation.filter(|rotation| entry.place == Place::Running(rotation.id));
+    if let Some((rotation, attempt)) = rotation.zip(entry.attempt.as_mut()) {
+        match rotation.state {
+            State::Preparing => return Ok(true),
+            State::Ready | State::Canary if is_promoted_unattended(&rotation, now) => return Ok(true),
+            State::Failed => fail(attempt, rotation.error.unwrap_or_else(|| "the rotation failed".to_owned()), now),
+            // Another value would fare no better in the canary, so there is no retry.
+            State::RollingBack | State::RolledBack if rotation.entered(State::Promoted).is_none() => {
+                attempt.error = Some("the rotation was rolled back before its promotion".to_owned());
+            }
+            _ => attempt.failures = 0,
+        }
+    }
+    place(worker, &Entry { place: Place::Queued(now), ..entry }).await.map(|()| false)
+}
+
+/// A rotation that waits for a person, or for reports past the end of its canary, must not hold up the others.
+fn is_promoted_unattended(rotation: &Rotation, now: Timestamp) -> bool {
+    rotation.plan.auto_promote && rotation.canary_until().is_none_or(|until| now < until.plus_seconds(BUSY_S))
+}
+
+/// Starts the rotation of a queued secret, moves it to a later time, or removes it. Returns whether it started one.
+async fn handle(worker: &Worker, entry: Entry, now: Timestamp) -> Result<bool, Refusal> {
+    let mount = scope::mount_by_id(worker, entry.mount)?;
+    if mount.as_ref().is_some_and(|mount| mount.ensure_open().is_err()) {
+        return place(worker, &Entry { place: Place::Queued(now.plus_seconds(BUSY_S)), ..entry }).await.map(|()| false);
+    }
+    let mut secret = None;
+    if let Some(mount) = &mount
+        && let Some(record) = assess::record(worker, mount, &entry.path)?
+    {
+        secret = Assessor::new(worker)?.assess(mount, &entry.path, &record)?;
+    }
+    let next = secret.as_ref().and_then(|secret| Some((secret, secret.schedule.as_ref()?, secret.due?)));
+    let (Some(mount), Some((secret, loaded, due))) = (mount, next) else {
+        let remove = |draft: &mut Draft<'_>| rows::set_entry(draft, entry.mount, &entry.path, None);
+        return worker.write(&survey::audit(worker), remove).await.map(|_| false);
+    };
+    let revision = loaded.schedule.revision;
+    let entry = Entry { due, revision, attempt: secret.attempt.clone(), ..entry };
+    let allowed = secret.timing().and_then(|timing| timing.next_allowed(due.max(now)));
+    let later = match allowed {
+        // The blackouts go on for longer than the search.
+        None => now.plus_seconds(86_400),
+        Some(at) if at > now => at,
+        Some(_) if secret.has_rotation => now.plus_seconds(match secret.timing().map(|timing| &timing.recurrence) {
+            Some(Recurrence::Interval(seconds)) => BUSY_S.min(*seconds),
+            _ => BUSY_S,
+        }),
+        Some(_) => {
+            // Only a retry continues the count.
+            let failures =
+                secret.attempt.as_ref().filter(|last| last.retry_at.is_some()).map_or(0, |last| last.failures);
+            let attempt =
+                Attempt { revision, version: secret.version, started: now, failures, error: None, retry_at: None };
+            return attempt_start(worker, &mount, loaded, entry, attempt).await;
+        }
+    };
+    place(worker, &Entry { place: Place::Queued(later), ..entry }).await.map(|()| false)
+}
+
+async fn attempt_start(
+    worker: &Worker,
+    mount: &Arc<Mount>,
+    loaded: &Loaded,
+    entry: Entry,
+    mut attempt: Attempt,
+) -> Result<bool, Refusal> {
+    let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
+    audit.borrow_mut().set(EventKind::RotationStarted, "rotate", "kv2");
+    let mut request = settings::start_request(&loaded.schedule.settings);
+    request.expected_version = Some(attempt.version);
+    let started = async {
+        let scope = Scope::for_caller(loaded.author.authorizer(worker, &audit), mount, &entry.path)?;
+        let start = Start::authorize(scope, &request)?;
+        let prepared = start.prepare().await?;
+        let decide = |draft: &mut Draft<'_>| {
+            let rotation = prepared.decide(draft)?;
+            let running = Entry { place: Place::Running(rotation.id), attempt: Some(attempt.clone()), ..entry.clone() };
+            rows::set_entry(draft, entry.mount, &entry.path, Some(&running)).map(|()| rotation)
+        };
+        worker.write(&audit, decide).await
+    };
+    let refusal = match started.await {
+        Ok((rotation, _)) => {
+            transition::committed(worker, &rotation, 0);
+            return Ok(true);
+        }
+        Err(refusal) => refusal,
+    };
+    // The fault of this node is no failure of the secret.
+    if refusal.problem().status == 503 {
+        return Err(refusal);
+    }
+    let now = attempt.started;
+    if [Problem::ROTATION_ACTIVE, Problem::CAS_MISMATCH].contains(&refusal.problem()) {
+        return place(worker, &Entry { place: Place::Queued(now.plus_seconds(BUSY_S)), ..entry }).await.map(|()| false);
+    }
+    audit.borrow_mut().kind = EventKind::RotationFailed;
+    let recorded = worker.record(&audit.borrow(), EventOutcome::Error, Some(refusal.problem().code));
+    recorded.await?;
+    let cause = match &refusal {
+        Refusal::Explained(_, Detail::Text(text)) => *text,
+        other => other.problem().title,
+    };
+    fail(&mut attempt, format!("the rotation did not start: {cause}"), now);
+    place(worker, &Entry { place: Place::Queued(now), attempt: Some(attempt), ..entry }).await?;
+    metrics::count_failed_start(&worker.app);
+    Ok(false)
+}
+
+fn fail(attempt: &mut Attempt, error: String, now: Timestamp) {
+    attempt.retry_at = RETRIES_S.get(attempt.failures).map(|seconds| now.plus_seconds(*seconds));
+    (attempt.failures, attempt.error) = (attempt.failures + 1, Some(error));
+}
+
+async fn place(worker: &Worker, entry: &Entry) -> Result<(), Refusal> {
+    let put = |draft: &mut Draft<'_>| rows::set_entry(draft, entry.mount, &entry.path, Some(entry));
+    worker.write(&survey::audit(worker), put).await.map(drop)
+}

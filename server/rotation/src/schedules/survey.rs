@@ -1,0 +1,157 @@
+//! The leader's walk through all secrets. It queues those that a schedule rotates, and counts the late ones.
+//!
+//! It runs only while a schedule exists. Its position is in memory: a new leader begins again, and writes only what is
+//! missing from the stored queue.
+
+use std::cell::RefCell;
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::event::EventKind;
+use keyward_model::{Table, Timestamp};
+use keyward_secrets::store::SearchPosition;
+use keyward_state::Draft;
+
+use super::assess::Assessor;
+use super::rows::{self, Changes, Entry, Place};
+use super::walk::{self, BATCH, Batch};
+
+/// Seconds from the end of one survey to the start of the next, unless a schedule changes.
+const SURVEY_INTERVAL_S: i64 = 600;
+/// Secrets and folders that one step examines.
+const EXAMINED_MAX: usize = 2048;
+
+/// The result of a survey.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Census {
+    /// Overdue secrets, by classification.
+    pub overdue: [u64; 5],
+    /// Secrets whose schedule has no retry left, or may not rotate them.
+    pub given_up: u64,
+    /// Secrets that a schedule rotates.
+    pub scheduled: u64,
+}
+
+#[derive(Default)]
+struct Survey(Mutex<Progress>);
+
+#[derive(Default)]
+struct Progress {
+    /// The position and the counts of the survey that is under way.
+    running: Option<(SearchPosition, Census)>,
+    next_at: Timestamp,
+    last: Census,
+}
+
+impl NodeState for Survey {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Progress::default();
+    }
+}
+
+/// The result of the last survey; zeros on a node that is not the leader.
+pub fn census(app: &App) -> Census {
+    if app.barrier.node().is_leader() { progress(app).last } else { Census::default() }
+}
+
+pub(super) async fn step(worker: &Worker) -> Result<(), Refusal> {
+    let (app, now) = (&worker.app, worker.app.barrier.effective_now());
+    let (running, next_at) = {
+        let progress = progress(app);
+        (progress.running.clone(), progress.next_at)
+    };
+    let (mut position, mut census) = match running {
+        Some(running) => running,
+        None if app.state::<Changes>().schedules.swap(false, Ordering::SeqCst) || now >= next_at => {
+            // Stays due if this step fails.
+            progress(app).next_at = now;
+            if remove_orphans(worker).await? {
+                return Ok(());
+            }
+            if !rows::has_schedules(worker)? {
+                *progress(app) = Progress { next_at: Timestamp::MAX, ..Progress::default() };
+                return Ok(());
+            }
+            (walk::start(), Census::default())
+        }
+        None => return Ok(()),
+    };
+    let (mut assessor, mut examined) = (Assessor::new(worker)?, 0);
+    while let Some(batch) = walk::next(worker, |_| true, "", &position, BATCH)? {
+        examined += batch.records.len() + 1;
+        examine(worker, &mut assessor, &batch, &mut census).await?;
+        let Some(next) = batch.next else { break };
+        position = next;
+        if examined >= EXAMINED_MAX {
+            progress(app).running = Some((position, census));
+            return Ok(());
+        }
+        tokio::task::yield_now().await;
+    }
+    *progress(app) = Progress { running: None, next_at: now.plus_seconds(SURVEY_INTERVAL_S), last: census };
+    Ok(())
+}
+
+/// The audit record of a command that changes only the queue.
+pub(super) fn audit(worker: &Worker) -> RefCell<AuditContext> {
+    let mut audit = AuditContext::for_server(&worker.app.barrier);
+    audit.set(EventKind::SysConfig, "", "");
+    audit.object = Some("due times of rotations");
+    RefCell::new(audit)
+}
+
+async fn examine(
+    worker: &Worker,
+    assessor: &mut Assessor<'_>,
+    batch: &Batch,
+    census: &mut Census,
+) -> Result<(), Refusal> {
+    let mut entries = Vec::new();
+    for (path, record) in &batch.records {
+        let Some(secret) = assessor.assess(&batch.mount, path, record)? else { continue };
+        if let Some(count) = census.overdue.get_mut(usize::from(secret.classification)) {
+            *count += u64::from(secret.is_overdue);
+        }
+        census.given_up += u64::from(secret.is_given_up);
+        let (Some(due), Some(loaded)) = (secret.due, &secret.schedule) else { continue };
+        census.scheduled += 1;
+        let revision = loaded.schedule.revision;
+        let is_placed =
+            |entry: &Entry| (entry.due, entry.revision) == (due, revision) || matches!(entry.place, Place::Running(_));
+        if !secret.entry.as_ref().is_some_and(is_placed) {
+            let (mount, path, place) =
+                (batch.mount.id, path.clone(), Place::Queued(secret.next_start().unwrap_or(due)));
+            entries.push(Entry { mount, path, due, revision, place, attempt: secret.attempt });
+        }
+    }
+    if !entries.is_empty() {
+        let put = |draft: &mut Draft<'_>| {
+            entries.iter().try_for_each(|entry| rows::set_entry(draft, entry.mount, &entry.path, Some(entry)))
+        };
+        worker.write(&audit(worker), put).await?;
+    }
+    Ok(())
+}
+
+/// Removes some schedules of removed mounts. Returns whether there were any.
+async fn remove_orphans(worker: &Worker) -> Result<bool, Refusal> {
+    let keys = rows::orphans(worker, 4 * BATCH)?;
+    if !keys.is_empty() {
+        let remove = |draft: &mut Draft<'_>| Ok(keys.iter().try_for_each(|key| draft.remove(Table::Works, key))?);
+        worker.write(&audit(worker), remove).await?;
+    }
+    Ok(!keys.is_empty())
+}
+
+fn progress(app: &App) -> MutexGuard<'_, Progress> {
+    app.state::<Survey>().0.lock().unwrap_or_else(PoisonError::into_inner)
+}

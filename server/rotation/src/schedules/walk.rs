@@ -1,0 +1,49 @@
+//! Walks the mounts that have deadlines, one batch at a time.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_kv::SecretRecord;
+use keyward_secrets::store::{KV2, SearchPosition, SecretStore};
+
+use super::assess::operator;
+
+/// Secrets per batch. Other requests of the thread run between two batches.
+pub(super) const BATCH: usize = 64;
+
+/// Some secrets of one mount.
+pub(super) struct Batch {
+    pub(super) mount: Arc<Mount>,
+    pub(super) records: Vec<(String, SecretRecord)>,
+    /// `None` at the end of the walk.
+    pub(super) next: Option<SearchPosition>,
+}
+
+/// The position before all mounts.
+pub(super) const fn start() -> SearchPosition {
+    SearchPosition { mount: String::new(), folder: String::new(), name: None }
+}
+
+/// Returns up to `limit` secrets at `position`, in the mounts that are `wanted` and below their folder `top`. `None` if
+/// no such mount is left.
+pub(super) fn next(
+    worker: &Worker,
+    wanted: impl Fn(&Mount) -> bool,
+    top: &str,
+    position: &SearchPosition,
+    limit: usize,
+) -> Result<Option<Batch>, Refusal> {
+    let tables = worker.tables()?;
+    let mounts = || tables.mounts.iter().filter(|mount| mount.kind == KV2 && wanted(mount));
+    let Some(mount) = mounts().filter(|mount| mount.path >= position.mount).min_by_key(|mount| &mount.path) else {
+        return Ok(None);
+    };
+    let first = |mount: &Arc<Mount>| SearchPosition { mount: mount.path.clone(), folder: top.to_owned(), name: None };
+    let position = if mount.path == position.mount { position.clone() } else { first(mount) };
+    let (records, next) = SecretStore::next_records(worker, operator(mount.id), top, &position, limit)?;
+    let next =
+        next.or_else(|| mounts().filter(|later| later.path > mount.path).min_by_key(|later| &later.path).map(first));
+    Ok(Some(Batch { mount: Arc::clone(mount), records, next }))
+}

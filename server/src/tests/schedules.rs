@@ -1,0 +1,329 @@
+//! Schedules, deadlines and hooks on a node whose clock the test sets.
+
+use std::cell::RefCell;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpListener;
+use std::rc::Rc;
+
+use http::{HeaderValue, header};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{ManualClock, Table};
+use keyward_rotation::controller::Controller;
+use keyward_rotation::schedules;
+use serde_json::{Value, json};
+
+use crate::testing::{execute_request, on_a_node, on_a_node_with, request_with};
+
+const HOUR: i64 = 3600;
+const DAY: i64 = 86_400;
+
+thread_local! {
+    /// Each test has its own thread, and so its own controller.
+    static CONTROLLER: RefCell<Controller> = RefCell::default();
+}
+
+/// A caller. The clock starts on Tuesday, 2023-11-14, at 22:13:20.
+#[derive(Clone, Copy)]
+struct Caller<'a> {
+    worker: &'a Rc<Worker>,
+    clock: &'a ManualClock,
+    token: &'a str,
+}
+
+fn uri(path: &str) -> String {
+    format!("keyward+kv2://secret/{path}")
+}
+
+impl<'a> Caller<'a> {
+    fn root(worker: &'a Rc<Worker>, clock: &'a ManualClock) -> Self {
+        Self { worker, clock, token: "root" }
+    }
+
+    async fn send(self, method: &str, path: &str, body: Value) -> (u16, Value) {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let mut request = request_with(self.worker, &[("x-vault-token", self.token)], method, path, &body);
+        request.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        execute_request(self.worker, request).await
+    }
+
+    async fn ok(self, method: &str, path: &str, body: Value) -> Value {
+        let (status, response) = self.send(method, path, body).await;
+        assert!(status < 300, "{method} {path}: {status} {response}");
+        response
+    }
+
+    async fn write(self, path: &str) {
+        self.ok("POST", &format!("secret/data/{path}"), json!({ "data": { "value": "first" } })).await;
+    }
+
+    async fn try_schedule(self, path: &str, mut settings: Value) -> (u16, Value) {
+        settings["uri"] = json!(uri(path));
+        self.send("PUT", "rotations/schedule", settings).await
+    }
+
+    async fn schedule(self, path: &str, settings: Value) {
+        let (status, response) = self.try_schedule(path, settings).await;
+        assert_eq!(status, 200, "{response}");
+    }
+
+    async fn state(self, path: &str) -> Value {
+        self.ok("GET", &format!("rotations/schedule?uri={}", uri(path)), Value::Null).await["secret"].take()
+    }
+
+    /// The newest version and the current one.
+    async fn versions(self, path: &str) -> (usize, u64) {
+        let data = self.ok("GET", &format!("secret/metadata/{path}"), Value::Null).await["data"].take();
+        (data["versions"].as_object().unwrap().len(), data["current_version"].as_u64().unwrap())
+    }
+
+    async fn late(self, query: &str) -> Vec<String> {
+        let (mut paths, mut after) = (Vec::new(), String::new());
+        loop {
+            let page = self.ok("GET", &format!("rotations/overdue?limit=2{query}{after}"), Value::Null).await;
+            let late = page["overdue"].as_array().unwrap();
+            assert!(late.len() <= 2);
+            paths.extend(late.iter().map(|late| late["path"].as_str().unwrap().to_owned()));
+            let Some(next) = page["next"].as_str() else { break };
+            after = format!("&after={next}");
+        }
+        paths.sort();
+        paths
+    }
+
+    async fn token_with(self, policy: &str) -> String {
+        self.ok("PUT", "sys/policies/acl/team", json!({ "policy": policy })).await;
+        let created = self.ok("POST", "auth/token/create", json!({ "policies": ["team"], "ttl": "1h" })).await;
+        created["auth"]["client_token"].as_str().unwrap().to_owned()
+    }
+
+    /// Advances the clock, and runs the jobs for as long as one rotation needs.
+    async fn after(self, seconds: i64) {
+        self.clock.advance(seconds);
+        for _ in 0..3 {
+            schedules::step(self.worker).await.unwrap();
+            let tasks = CONTROLLER.with_borrow_mut(|controller| controller.turn(self.worker)).unwrap();
+            for task in tasks {
+                task.await.unwrap();
+            }
+        }
+    }
+
+    fn commands(self) -> Option<u64> {
+        self.worker.app.barrier.node().status().applied
+    }
+}
+
+#[test]
+fn a_missed_window_causes_one_rotation_and_a_write_begins_the_interval_again() {
+    on_a_node(async |worker, clock| {
+        let root = Caller::root(worker, clock);
+        root.write("prod/a").await;
+        root.write("prod/inner/b").await;
+        let window = json!({ "cron": "0 2 * * SAT", "duration": "4h" });
+        root.schedule("prod/", json!({ "interval": "P7D", "jitter": "0", "window": window })).await;
+        root.after(0).await;
+        assert_eq!(root.state("prod/a").await["next_rotation"], "2023-11-25T02:00:00Z");
+
+        // A new leader finds the due times stored.
+        let commands = root.commands();
+        root.after(HOUR).await;
+        assert_eq!(root.commands(), commands);
+
+        // Tuesday, after three windows in which the job did not run.
+        root.after(28 * DAY - HOUR).await;
+        assert_eq!(root.state("prod/a").await["rotation_status"], "due");
+        assert_eq!(root.versions("prod/a").await, (1, 1));
+        root.write("prod/inner/b").await;
+        root.after(3 * DAY + 4 * HOUR).await;
+        root.after(HOUR).await;
+        assert_eq!([root.versions("prod/a").await, root.versions("prod/inner/b").await], [(2, 2), (2, 2)]);
+        let value = root.ok("GET", "secret/data/prod/inner/b", Value::Null).await;
+        assert_eq!(value["data"]["data"]["value"], "first");
+        assert_eq!(root.state("prod/a").await["rotation_status"], "ok");
+
+        root.ok("DELETE", "sys/mounts/secret", Value::Null).await;
+        root.after(30 * DAY).await;
+        assert_eq!(worker.reader().children(Table::Works, b"~", None, 1).unwrap(), []);
+    });
+}
+
+#[test]
+fn a_folder_is_rotated_within_the_concurrency_and_with_its_author_s_rights() {
+    on_a_node_with(
+        |config| config.rotation.concurrency = 2,
+        async |worker, clock| {
+            let root = Caller::root(worker, clock);
+            let paths = ["prod/a", "prod/b", "prod/c", "prod/denied", "prod/vendor/key"];
+            for path in paths {
+                root.write(path).await;
+            }
+            let settings = json!({ "cron": "0 0 * * *", "canary": { "min_seconds": 60 } });
+            let token = root.token_with(r#"path "secret/metadata/prod/*" { capabilities = ["update"] }"#).await;
+            let team = Caller { token: &token, ..root };
+            assert_eq!(team.try_schedule("prod/", settings.clone()).await.0, 403);
+            let policy = r#"path "secret/+/prod/*" { capabilities = ["update"] }
+                path "secret/aliases/prod/*" { capabilities = ["update"] }
+                path "secret/data/prod/denied" { capabilities = ["deny"] }"#;
+            root.token_with(policy).await;
+            team.schedule("prod/", settings).await;
+            team.schedule("prod/vendor/", json!({ "paused": true })).await;
+
+            let totals = async || {
+                let mut totals = (0, 0);
+                for path in paths {
+                    let (newest, current) = root.versions(path).await;
+                    totals = (totals.0 + newest - 1, totals.1 + current - 1);
+                }
+                totals
+            };
+            root.after(2 * HOUR).await;
+            assert_eq!(totals().await, (2, 0));
+            root.after(60).await;
+            assert_eq!(totals().await, (3, 2));
+            root.after(60).await;
+            assert_eq!(totals().await, (3, 3));
+            assert_eq!(root.versions("prod/denied").await, (1, 1));
+            assert_eq!(root.late("").await, ["secret/prod/denied"]);
+
+            root.token_with(r#"path "other/*" { capabilities = ["read"] }"#).await;
+            root.after(3 * DAY).await;
+            assert_eq!(totals().await, (3, 3));
+            assert_eq!(root.state("prod/a").await["rotation_status"], "failed");
+        },
+    );
+}
+
+#[test]
+fn a_failure_is_retried_three_times_and_then_reported() {
+    on_a_node(async |worker, clock| {
+        let root = Caller::root(worker, clock);
+        root.ok("POST", "secret/data/prod/a", json!({ "data": { "user": "u", "password": "p" } })).await;
+        root.schedule("prod/a", json!({ "interval": "30d", "jitter": "0" })).await;
+        let failures = || keyward_rotation::metrics::get(&worker.app).outcomes[4];
+        for (count, seconds) in [(1, 30 * DAY), (2, 300), (3, 1800), (4, 2 * HOUR)] {
+            root.after(seconds - 1).await;
+            assert_eq!((failures(), root.late("").await.len()), (count - 1, 0));
+            root.after(1).await;
+            assert_eq!(failures(), count);
+        }
+        root.after(DAY).await;
+        assert_eq!((failures(), schedules::census(&worker.app).given_up), (4, 1));
+        assert_eq!(root.late("").await, ["secret/prod/a"]);
+        assert!(root.state("prod/a").await["error"].as_str().unwrap().contains("key"));
+
+        root.schedule("prod/a", json!({ "interval": "30d", "jitter": "0", "keys": ["password"] })).await;
+        root.after(0).await;
+        assert_eq!((root.versions("prod/a").await, root.late("").await.len()), ((2, 2), 0));
+    });
+}
+
+#[test]
+fn deadlines_follow_the_classification_and_only_sudo_loosens_them() {
+    on_a_node(async |worker, clock| {
+        let root = Caller::root(worker, clock);
+        let secret = json!({ "environment": "prod", "path": "schedule", "ownerTeam": "pay", "rotationStrategy": "x", "classification": 4 });
+        let by_id = format!("secrets/{}", root.ok("POST", "secrets", secret).await["secretId"].as_str().unwrap());
+        for path in ["prod/schedule", "dev/a", "dev/b", "dev/hidden"] {
+            root.write(path).await;
+        }
+        root.ok("GET", "secrets/prod/schedule", Value::Null).await;
+        root.after(30 * DAY + 1).await;
+        assert_eq!(root.ok("GET", &by_id, Value::Null).await["rotation_status"], "overdue");
+        assert_eq!(root.late("").await, ["secret/prod/schedule"]);
+        root.after(150 * DAY).await;
+        assert_eq!(root.state("dev/a").await["rotation_status"], "due");
+        root.after(7 * DAY).await;
+        assert_eq!((root.late("").await.len(), root.late("&owner=pay").await.len()), (4, 1));
+        assert_eq!(root.late(&format!("&prefix={}", uri("dev/"))).await.len(), 3);
+
+        let policy = r#"path "secret/metadata/*" { capabilities = ["read", "list", "update"] }
+            path "secret/metadata/dev/hidden" { capabilities = ["deny"] }"#;
+        let token = root.token_with(policy).await;
+        let (team, path) = (Caller { token: &token, ..root }, format!("{by_id}/schedule"));
+        assert_eq!(team.late("").await, ["secret/dev/a", "secret/dev/b", "secret/prod/schedule"]);
+        assert_eq!(team.send("PUT", &path, json!({ "max_age": "200d" })).await.0, 400);
+        assert_eq!(team.send("PUT", &path, json!({ "max_age": "200d", "loosen": true })).await.0, 403);
+        team.schedule("", json!({ "max_age": "200d" })).await;
+        root.after(0).await;
+        assert_eq!(schedules::census(&worker.app).overdue, [0, 0, 3, 0, 1]);
+        root.ok("PUT", &path, json!({ "max_age": "200d", "loosen": true })).await;
+        assert_eq!(root.state("prod/schedule").await["rotation_status"], "ok");
+
+        root.schedule("dev/hidden", json!({ "paused": true })).await;
+        for (caller, count) in [(root, 3), (team, 2)] {
+            assert_eq!(
+                caller.ok("GET", "rotations/schedules", Value::Null).await["schedules"].as_array().unwrap().len(),
+                count
+            );
+        }
+        root.ok("DELETE", &path, Value::Null).await;
+        assert_eq!(root.send("DELETE", &path, Value::Null).await.0, 404);
+    });
+}
+
+#[test]
+fn a_large_folder_is_walked_in_several_steps() {
+    on_a_node(async |worker, clock| {
+        let root = Caller::root(worker, clock);
+        for batch in 0..22 {
+            let set = |n| json!({ "op": "set", "uri": uri(&format!("big/{}/{batch}-{n}", n % 2)), "value": "v", "expected_version": null });
+            root.ok("POST", "bulk", json!({ "operations": (0..100).map(set).collect::<Vec<_>>(), "atomic": true }))
+                .await;
+        }
+        root.schedule("big/", json!({ "interval": "30d" })).await;
+        let queued = || worker.reader().children(Table::Works, b"~queue/", None, usize::MAX).unwrap().len();
+        schedules::step(worker).await.unwrap();
+        assert!((1..2200).contains(&queued()), "{}", queued());
+        schedules::step(worker).await.unwrap();
+        assert_eq!((queued(), schedules::census(&worker.app).scheduled), (2200, 2200));
+    });
+}
+
+#[test]
+fn a_hook_is_called_only_where_allowed_and_its_response_is_not_shown() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    other.set_nonblocking(true).unwrap();
+    let elsewhere = other.local_addr().unwrap();
+    let responses = [
+        "500 Error\r\ncontent-length: 6\r\n\r\nmarker".to_owned(),
+        format!("307 Moved\r\nlocation: http://{elsewhere}/\r\ncontent-length: 0\r\n\r\n"),
+        format!("200 OK\r\ncontent-length: 70000\r\n\r\n{}", "x".repeat(70_000)),
+    ];
+    let receiver = std::thread::spawn(move || {
+        for response in responses {
+            let mut stream = BufReader::new(listener.accept().unwrap().0);
+            let head: Vec<_> =
+                stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+            let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
+            stream.read_exact(&mut vec![0; length.parse().unwrap()]).unwrap();
+            let response = response.replacen("\r\n", "\r\nconnection: close\r\n", 1);
+            stream.get_mut().write_all(format!("HTTP/1.1 {response}").as_bytes()).ok();
+        }
+    });
+    on_a_node_with(
+        |config| config.rotation.hook_destinations = vec![address.to_string(), "localhost".to_owned()],
+        async |worker, clock| {
+            let root = Caller::root(worker, clock);
+            let hook = |url: String| json!({ "url": url, "secrets": ["secret/prod/app/*"] });
+            assert_eq!(root.send("POST", "sys/hooks/app", hook(format!("http://{elsewhere}"))).await.0, 400);
+            let test = async || root.ok("POST", "sys/hooks/app/test", json!({})).await["data"].to_string();
+            // A name alone does not allow a private address.
+            root.ok("POST", "sys/hooks/app", hook(format!("http://localhost:{}", elsewhere.port()))).await;
+            assert!(test().await.contains("hook_destinations"));
+            root.ok("POST", "sys/hooks/app", hook(format!("http://{address}"))).await;
+            for cause in ["status 500", "redirects", "too large"] {
+                let result = test().await;
+                assert!(result.contains(cause) && !result.contains("marker"), "{result}");
+            }
+            assert_eq!(keyward_rotation::hooks::metrics(&worker.app).failing, 1);
+
+            let settings = json!({ "interval": "1d", "hooks": { "apply": "app" } });
+            assert_eq!(root.try_schedule("prod/", settings.clone()).await.0, 400);
+            root.schedule("prod/app/", settings).await;
+        },
+    );
+    receiver.join().unwrap();
+    assert!(other.accept().is_err());
+}

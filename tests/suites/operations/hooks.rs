@@ -1,0 +1,84 @@
+//! A schedule and a hook from the command line, against the receiver in the manual.
+
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use keyward_tests::reservation::Port;
+use keyward_tests::server::{Server, binary};
+use keyward_tests::{prerequisite, suite};
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+struct Receiver(Child);
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+#[test]
+fn a_schedule_rotates_through_the_receiver_of_the_manual() {
+    let Some(python) = prerequisite::require("python", prerequisite::find_program("python3")) else { return };
+    let (server, dir, port) = (Server::dev(), tempfile::tempdir().unwrap(), Port::reserve());
+    let run = |line: &str| keyward(&server, dir.path(), line);
+    let ok = |line: &str| {
+        let (code, output) = run(line);
+        assert_eq!(code, 0, "{line}: {output}");
+        output
+    };
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    std::fs::write(dir.path().join("cert.pem"), identity.cert.pem()).unwrap();
+    std::fs::write(dir.path().join("key.pem"), identity.signing_key.serialize_pem()).unwrap();
+    let address = port.address();
+    let key = ok(&format!("rotate hook set app -url=https://{address}/v1/?a=b -secret=secret/app/* -field=signing_key"));
+    let page = suite::read(suite::root().join("docs/reference/hooks.md"));
+    let source = page.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
+    let mut command = Command::new(python);
+    command.args(["-c", source]).env("SIGNING_KEY", key.trim()).env("PORT", address.port().to_string());
+    let _receiver = Receiver(command.current_dir(&dir).stderr(Stdio::null()).spawn().unwrap());
+
+    let test = || run("rotate hook test app");
+    suite::wait_for("an untrusted receiver", WAIT_MAX, || test().1.contains("is not trusted").then_some(()));
+    ok("rotate hook set app -url-ca-file=cert.pem");
+    ok("rotate hook rotate-key app");
+    assert_eq!(test().0, 0, "the earlier key still signs");
+    assert!(!ok("rotate hook get app").contains("whsec_"));
+
+    ok("kv put secret/app/key value=first");
+    std::fs::write(dir.path().join("key-1"), "first").unwrap();
+    ok("rotate overdue secret/app");
+    assert_eq!(run("rotate overdue secret/misspelt").0, 2);
+    ok("rotate schedule set secret/app/ -max-age=1s");
+    let late = || Some(run("rotate overdue")).filter(|(code, _)| *code == 3);
+    assert!(suite::wait_for("an overdue secret", WAIT_MAX, late).0.1.contains("secret/app/key"));
+
+    ok("rotate schedule set secret/app/key -interval=5s -apply-hook=app -revoke-hook=app");
+    assert!(ok("rotate schedule list").contains("every 5s, applied by app"));
+    let value = || Some(ok("kv get -field=value secret/app/key")).filter(|value| value.trim() != "first");
+    let (value, _) = suite::wait_for("the promotion", WAIT_MAX, value);
+    assert_eq!(suite::read(dir.path().join("key-2")), value.trim());
+    ok("rotate schedule delete secret/app/key");
+    ok("rotate complete secret/app/key -force -reason=test");
+    assert!(!dir.path().join("key-1").exists());
+    let metrics = server.client().send("GET", "/metrics", &[("X-Vault-Token", "root")], None).unwrap().text();
+    for line in ["keyward_rotation_total{outcome=\"completed\"} 1", "keyward_rotation_promotion_seconds_count 1"] {
+        assert!(metrics.contains(line), "{line}: {metrics}");
+    }
+
+    ok("rotate hook rotate-key app -overlap=0");
+    assert!(matches!(test(), (2, output) if output.contains("status 401")));
+    ok("rotate hook delete app");
+    assert_eq!(run("rotate hook list").0, 2);
+}
+
+/// Returns the exit code, and the output or, after an error, the message.
+fn keyward(server: &Server, dir: &Path, line: &str) -> (i32, String) {
+    let mut command = Command::new(binary());
+    command.env("KEYWARD_ADDR", &server.address).env("KEYWARD_TOKEN", "root").current_dir(dir);
+    let output = command.args(line.split(' ')).output().unwrap();
+    let code = output.status.code().unwrap();
+    (code, String::from_utf8(if matches!(code, 1 | 2) { output.stderr } else { output.stdout }).unwrap())
+}
