@@ -252,3 +252,68 @@ tests:
             exp_annotations:
               summary: keyward has not revoked a lease that ended over 15 minutes ago
               runbook: docs/reference/leases.md#the-queue-of-revocations
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_rotation_overdue{job="keyward", instance="node1", classification="4"}', values: 0x10 2x70}
+    alert_rule_test:
+      - {alertname: KeywardRotationOverdue, eval_time: 65m, exp_alerts: []}
+      - alertname: KeywardRotationOverdue
+        eval_time: 75m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: keyward has overdue secrets of classification 3 or 4
+              runbook: docs/reference/rotation-schedules.md#deadlines
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_rotation_overdue{job="keyward", instance="node1", classification="2"}', values: 0x10 1x1500}
+    alert_rule_test:
+      - {alertname: KeywardRotationOverdueLong, eval_time: 24h, exp_alerts: []}
+      - alertname: KeywardRotationOverdueLong
+        eval_time: 25h
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: keyward has had overdue secrets for a day
+              runbook: docs/reference/rotation-schedules.md#deadlines
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_rotation_total{job="keyward", instance="node1", outcome="failed"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardRotationFailed, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardRotationFailed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: a rotation of keyward failed in the last hour
+              runbook: docs/reference/rotation-schedules.md#failures
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_rotation_schedules_failed{job="keyward", instance="node1"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardScheduleFailed, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardScheduleFailed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: a schedule of keyward cannot rotate a secret
+              runbook: docs/reference/rotation-schedules.md#failures
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_hooks_failing{job="keyward", instance="node1"}', values: 0x10 1x20}
+    alert_rule_test:
+      - {alertname: KeywardHookFailing, eval_time: 20m, exp_alerts: []}
+      - alertname: KeywardHookFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: a hook of keyward keeps failing
+              runbook: docs/reference/hooks.md#failures

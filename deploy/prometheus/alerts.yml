@@ -150,3 +150,42 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has not revoked a lease that ended over 15 minutes ago"
           runbook: docs/reference/leases.md#the-queue-of-revocations
+
+      - alert: KeywardRotationOverdue
+        expr: max by (job) (keyward_rotation_overdue{classification=~"3|4"}) > 0
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has overdue secrets of classification 3 or 4"
+          runbook: docs/reference/rotation-schedules.md#deadlines
+
+      - alert: KeywardRotationOverdueLong
+        expr: max by (job) (keyward_rotation_overdue{classification=~"0|1|2"}) > 0
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has had overdue secrets for a day"
+          runbook: docs/reference/rotation-schedules.md#deadlines
+
+      - alert: KeywardRotationFailed
+        expr: sum by (job) (increase(keyward_rotation_total{outcome="failed"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "a rotation of {{ $labels.job }} failed in the last hour"
+          runbook: docs/reference/rotation-schedules.md#failures
+
+      - alert: KeywardScheduleFailed
+        expr: max by (job) (keyward_rotation_schedules_failed) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "a schedule of {{ $labels.job }} cannot rotate a secret"
+          runbook: docs/reference/rotation-schedules.md#failures
+
+      - alert: KeywardHookFailing
+        expr: max by (job) (keyward_hooks_failing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "a hook of {{ $labels.job }} keeps failing"
+          runbook: docs/reference/hooks.md#failures

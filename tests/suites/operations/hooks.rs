@@ -33,7 +33,8 @@ fn a_schedule_rotates_through_the_receiver_of_the_manual() {
     std::fs::write(dir.path().join("cert.pem"), identity.cert.pem()).unwrap();
     std::fs::write(dir.path().join("key.pem"), identity.signing_key.serialize_pem()).unwrap();
     let address = port.address();
-    let key = ok(&format!("rotate hook set app -url=https://{address}/v1/?a=b -secret=secret/app/* -field=signing_key"));
+    let key =
+        ok(&format!("rotate hook set app -url=https://{address}/v1/?a=b -secret=secret/app/* -field=signing_key"));
     let page = suite::read(suite::root().join("docs/reference/hooks.md"));
     let source = page.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
     let mut command = Command::new(python);

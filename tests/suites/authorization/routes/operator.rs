@@ -21,6 +21,8 @@ pub(super) fn routes() -> Vec<Route> {
         refused("POST", "sys/mounts/<mount>/tune", &[KV1], Some(json!({ "options": { "version": "2" } }))),
         refused("DELETE", "sys/mounts/<mount>", OWN_KV2, None),
         refused("POST", "sys/remount", OWN_KV2, Some(json!({ "from": "secret", "to": "moved" }))),
+        refused("POST", "sys/hooks/app", OWN_KV2, Some(json!({ "url": "https://127.0.0.1:1", "secrets": ["*"] }))),
+        refused("POST", "sys/hooks/app/rotate-key", OWN_KV2, Some(json!({}))),
         refused("GET", &import, OWN_KV2, None),
         refused("POST", &import, OWN_KV2, Some(json!({}))),
         refused("POST", &format!("{import}/names"), OWN_KV2, Some(json!({}))),
