@@ -7,6 +7,7 @@
 mod assess;
 mod author;
 mod report;
+mod roles;
 mod rows;
 mod runner;
 mod settings;

@@ -37,7 +37,9 @@ pub(crate) struct Name {
 
 /// Arguments of `rotate hook set`.
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  keyward rotate hook set billing -url=https://billing.example/rotate -secret='secret/prod/billing/*'")]
+#[command(
+    after_help = "Example:\n  keyward rotate hook set billing -url=https://billing.example/rotate -secret='secret/prod/billing/*'"
+)]
 pub(crate) struct Set {
     #[command(flatten)]
     name: Name,
@@ -108,7 +110,8 @@ pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
     let listed = client.send(Method::List, "sys/hooks", &[], None)?;
-    let names = listed.and_then(|response| serde_json::from_value::<Vec<String>>(response.body["data"]["keys"].clone()).ok());
+    let names =
+        listed.and_then(|response| serde_json::from_value::<Vec<String>>(response.body["data"]["keys"].clone()).ok());
     let names = names.ok_or_else(|| CliError::Absent("no hooks are defined".into(), None))?;
     let rows: Vec<_> = names.iter().map(|name| vec![printable(name)]).collect();
     session.output.rows(&json!(names), &["Hooks"], &rows)

@@ -44,7 +44,9 @@ pub(super) fn run(session: &mut Session, arguments: &Overdue) -> Result<(), CliE
         let hint = "check the path and the owner; the token needs `list` and `read` on the secrets' metadata";
         return Err(CliError::Absent("found no secret to check".into(), Some(hint.into())));
     }
-    late.sort_by_cached_key(|late| (late.owner.is_none(), late.owner.clone(), late.deadline.clone(), late.path.clone()));
+    late.sort_by_cached_key(|late| {
+        (late.owner.is_none(), late.owner.clone(), late.deadline.clone(), late.path.clone())
+    });
     let document = json!({ "overdue": late, "checked": checked });
     if late.is_empty() {
         return session.output.print_details(&document, &[("checked", checked.to_string()), ("late", "0".into())]);

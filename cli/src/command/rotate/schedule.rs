@@ -120,7 +120,8 @@ pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 fn get(session: &mut Session, client: &Client, name: &Name) -> Result<(), CliError> {
     let status: ScheduleStatus = fetch(client, PATH, &[("uri", &Some(name.uri(client)?))])?;
-    let mut facts = vec![("schedule", status.schedule.as_ref().map_or("none".into(), |found| summary(&found.settings)))];
+    let mut facts =
+        vec![("schedule", status.schedule.as_ref().map_or("none".into(), |found| summary(&found.settings)))];
     if let Some(Schedule { path, set_by, set_at, .. }) = &status.schedule {
         facts.push(("set", printable(&format!("on {path} by {set_by} at {set_at}"))));
     }
@@ -153,7 +154,11 @@ fn list(session: &mut Session, client: &Client, prefix: Option<&str>) -> Result<
     }
     schedules.sort_by(|a, b| a.path.cmp(&b.path));
     let row = |found: &Schedule| vec![printable(&found.path), summary(&found.settings), printable(&found.set_by)];
-    session.output.rows(&json!(schedules), &["Path", "Schedule", "Set by"], &schedules.iter().map(row).collect::<Vec<_>>())
+    session.output.rows(
+        &json!(schedules),
+        &["Path", "Schedule", "Set by"],
+        &schedules.iter().map(row).collect::<Vec<_>>(),
+    )
 }
 
 impl Name {
@@ -237,6 +242,8 @@ fn period(text: &str) -> Result<Period, String> {
     match (text.split_once(" for "), text.split_once('/').filter(|_| !text.contains('*'))) {
         (Some((cron, duration)), _) => Ok(Period { cron: own(cron), duration: own(duration), ..Period::default() }),
         (None, Some((from, until))) => Ok(Period { from: own(from), until: own(until), ..Period::default() }),
-        (None, None) => Err("give a period like '0 2 * * SAT for 4h' or 2030-12-24T00:00:00Z/2031-01-02T00:00:00Z".into()),
+        (None, None) => {
+            Err("give a period like '0 2 * * SAT for 4h' or 2030-12-24T00:00:00Z/2031-01-02T00:00:00Z".into())
+        }
     }
 }

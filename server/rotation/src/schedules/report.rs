@@ -11,12 +11,12 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, SecretUri};
 use keyward_secrets::store::SearchPosition;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::assess::Assessor;
-use super::rows;
 use super::walk::{self, BATCH};
+use super::{roles, rows};
 use crate::scope;
 use crate::start::invalid;
 
@@ -36,13 +36,21 @@ pub struct PageQuery<'a> {
     pub limit: usize,
 }
 
+/// A position in the overdue report.
+#[derive(Serialize, Deserialize)]
+enum Position {
+    Secrets(SearchPosition),
+    /// After the static role with this mount and name. Roles follow all secrets.
+    Roles((String, String)),
+}
+
 impl PageQuery<'_> {
-    fn covers(&self, mount: &Mount) -> bool {
+    pub(super) fn covers(&self, mount: &Mount) -> bool {
         self.prefix.as_ref().is_none_or(|prefix| Some(prefix.mount()) == mount.path.strip_suffix('/'))
     }
 
     /// The folder, without a slash at its end.
-    fn top(&self) -> String {
+    pub(super) fn top(&self) -> String {
         self.prefix.as_ref().map(SecretUri::stored_path).unwrap_or_default()
     }
 
@@ -96,17 +104,38 @@ pub async fn list(caller: Authorizer<'_>, query: &PageQuery<'_>) -> Result<Sched
     Ok(SchedulePage { schedules, next: Some(query.seal(worker, &after)?) })
 }
 
-/// Lists the late secrets that the caller may see: those past their deadline, and those whose schedule has given up.
+/// Lists what is late and what the caller may see: secrets past their deadline, secrets whose schedule has given up, and
+/// static roles.
 ///
 /// # Errors
 /// `after` is invalid, or a row cannot be read.
 pub async fn overdue(caller: Authorizer<'_>, query: &PageQuery<'_>) -> Result<OverduePage, Refusal> {
+    let (worker, mut page) = (caller.worker(), OverduePage::default());
+    let mut position = query.open(worker)?.unwrap_or(Position::Secrets(walk::start()));
+    if let Position::Secrets(from) = position {
+        position = late_secrets(caller, query, from, &mut page)
+            .await?
+            .map_or(Position::Roles(Default::default()), Position::Secrets);
+    }
+    let next = match position {
+        Position::Roles(last) => roles::report(caller, query, last, &mut page).await?.map(Position::Roles),
+        secrets => Some(secrets),
+    };
+    Ok(OverduePage { next: next.map(|next| query.seal(worker, &next)).transpose()?, ..page })
+}
+
+/// Returns the position of the next page, unless all secrets are examined.
+async fn late_secrets(
+    caller: Authorizer<'_>,
+    query: &PageQuery<'_>,
+    mut position: SearchPosition,
+    page: &mut OverduePage,
+) -> Result<Option<SearchPosition>, Refusal> {
     let (worker, top, rights) = (caller.worker(), query.top(), caller.rights()?);
     let is_wanted = |mount: &Mount| {
         query.covers(mount) && (rights.rule_evaluator().is_some() || rights.has_access_under(&mount.path))
     };
-    let mut position: SearchPosition = query.open(worker)?.unwrap_or(walk::start());
-    let (mut assessor, mut page, mut examined) = (Assessor::new(worker)?, OverduePage::default(), 0);
+    let (mut assessor, mut examined) = (Assessor::new(worker)?, 0);
     while let Some(batch) = walk::next(worker, is_wanted, &top, &position, BATCH.min(query.limit - page.overdue.len()))?
     {
         examined += batch.records.len() + 1;
@@ -123,12 +152,11 @@ pub async fn overdue(caller: Authorizer<'_>, query: &PageQuery<'_>) -> Result<Ov
         let Some(next) = batch.next else { break };
         position = next;
         if examined >= EXAMINED_MAX || page.overdue.len() >= query.limit {
-            page.next = Some(query.seal(worker, &position)?);
-            break;
+            return Ok(Some(position));
         }
         tokio::task::yield_now().await;
     }
-    Ok(page)
+    Ok(None)
 }
 
 /// As in a search: the caller may find the name in a listing, and read the metadata.

@@ -18,6 +18,7 @@ use keyward_secrets::store::SearchPosition;
 use keyward_state::Draft;
 
 use super::assess::Assessor;
+use super::roles;
 use super::rows::{self, Changes, Entry, Place};
 use super::walk::{self, BATCH, Batch};
 
@@ -29,9 +30,9 @@ const EXAMINED_MAX: usize = 2048;
 /// The result of a survey.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Census {
-    /// Overdue secrets, by classification.
+    /// Overdue secrets and static roles, by classification.
     pub overdue: [u64; 5],
-    /// Secrets whose schedule has no retry left, or may not rotate them.
+    /// Secrets whose schedule has no retry left, or may not rotate them, and late static roles that fail.
     pub given_up: u64,
     /// Secrets that a schedule rotates.
     pub scheduled: u64,
@@ -78,8 +79,7 @@ pub(super) async fn step(worker: &Worker) -> Result<(), Refusal> {
                 return Ok(());
             }
             if !rows::has_schedules(worker)? {
-                *progress(app) = Progress { next_at: Timestamp::MAX, ..Progress::default() };
-                return Ok(());
+                return finish(worker, Census::default(), !roles::mounts(worker)?.is_empty()).await;
             }
             (walk::start(), Census::default())
         }
@@ -97,7 +97,14 @@ pub(super) async fn step(worker: &Worker) -> Result<(), Refusal> {
         }
         tokio::task::yield_now().await;
     }
-    *progress(app) = Progress { running: None, next_at: now.plus_seconds(SURVEY_INTERVAL_S), last: census };
+    finish(worker, census, true).await
+}
+
+async fn finish(worker: &Worker, mut census: Census, repeats: bool) -> Result<(), Refusal> {
+    roles::count(worker, &mut census).await?;
+    let next_at =
+        if repeats { worker.app.barrier.effective_now().plus_seconds(SURVEY_INTERVAL_S) } else { Timestamp::MAX };
+    *progress(&worker.app) = Progress { running: None, next_at, last: census };
     Ok(())
 }
 
