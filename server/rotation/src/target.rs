@@ -17,6 +17,7 @@
 mod external;
 mod kv;
 mod local;
+mod static_role;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use keyward_api::rotations::{StartRequest, Strategy};
 use keyward_core::authorization::secret::{Authorizer, Change, Lifecycle, Read, ReadMetadata, Reason, VersionSelector};
 use keyward_core::error::Refusal;
 use keyward_core::request::Reply;
-use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::mounts::{DATABASE, Mount};
 use keyward_kv::Expected;
 use keyward_model::SecretBytes;
 use keyward_secrets::store::{KV2, Rotate};
@@ -39,6 +40,7 @@ use crate::scope::Scope;
 pub fn of(mount: &Mount) -> &'static dyn Target {
     match &*mount.kind {
         KV2 => &local::Local,
+        DATABASE => &static_role::StaticRole,
         _ => &external::External,
     }
 }

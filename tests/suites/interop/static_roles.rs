@@ -85,6 +85,7 @@ fn postgres_keeps_an_application_working() {
         two_users::no_query_fails,
         two_users::completion_waits_for_a_connection,
         two_users::creation_leaves_nothing_behind_and_takes_nothing_over,
+        two_users::a_rotation_needs_the_right_of_rotate_role_and_shows_no_password,
         one_user::rotates_in_steps,
         one_user::a_rejected_password_is_not_served,
         one_user::each_user_has_one_owner,

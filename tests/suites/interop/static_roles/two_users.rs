@@ -80,6 +80,33 @@ pub(super) fn completion_waits_for_a_connection(root: &mut Client, database: &Da
     root.delete("db/static-roles/held").expect(204);
 }
 
+pub(super) fn a_rotation_needs_the_right_of_rotate_role_and_shows_no_password(root: &mut Client, _: &Database) {
+    root.post("db/static-roles/guarded", &role("guarded", "720h")).expect(204);
+    let mut caller = |name: &str, capability: &str| {
+        let policy = format!("path \"db/{name}/guarded\" {{ capabilities = [\"{capability}\"] }}");
+        root.put(&format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).expect(204);
+        let made = root.post("auth/token/create", &json!({ "policies": [name] })).expect(200).json();
+        root.with_token(made["auth"]["client_token"].as_str().unwrap())
+    };
+    let (mut reader, mut rotator) = (caller("static-creds", "read"), caller("rotate-role", "update"));
+    let request = json!({ "uri": "keyward+db://db/guarded", "canary": { "enabled": true, "min_seconds": 0 } });
+    reader.post("rotations", &request).expect(403);
+    let started = rotator.post("rotations", &request).expect(201);
+    let rotation = format!("rotations/{}", started.json()["id"].as_str().unwrap());
+    wait_for_state(root, &rotation, "canary");
+    rotator.get("db/static-creds/guarded?alias=next").expect(403);
+    let next = Account::read(&mut reader, "guarded?alias=next");
+    reader.post(&format!("{rotation}/report"), &json!({ "ok": 1 })).expect(200);
+    for step in ["promote", "rollback"] {
+        let path = format!("{rotation}/{step}");
+        assert!([403, 404].contains(&reader.post(&path, &json!({})).status), "{step}");
+        let response = rotator.post(&path, &json!({}));
+        assert!(response.status < 300 && !response.text().contains(&next.password), "{step}: {}", response.text());
+    }
+    assert!(!started.text().contains(&next.password));
+    root.delete("db/static-roles/guarded").expect(204);
+}
+
 pub(super) fn creation_leaves_nothing_behind_and_takes_nothing_over(root: &mut Client, database: &Database) {
     let mut missing = role("new", "1h");
     missing["member_of"] = json!("missing");
@@ -147,9 +174,10 @@ fn a_role_rotates_on_time_across_a_crash_but_not_while_its_idle_user_is_in_use()
     let server = Server::durable(data.path());
     let root = &mut server.client().with_token(&token);
     wait_for_field(root, "cut", "last_error", "");
-    assert_says(root.get("rotations/overdue"), 200, "db/static-roles/cut");
+    let overdue = root.get("rotations/overdue");
     database.restart();
     suite::wait_for("the stored password", WAIT_MAX, || (Account::read(root, "cut") != cut).then_some(()));
     assert!(Account::read(root, "cut").works(&database));
     assert_eq!(Account::read(root, "slow"), slow);
+    assert_says(overdue, 200, "db/static-roles/cut");
 }
