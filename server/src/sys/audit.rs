@@ -21,7 +21,7 @@ use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::{Mount, OWN_SCHEME};
 use keyward_crypto::References;
 use keyward_dynamic::role::Role;
-use keyward_dynamic::rows;
+use keyward_dynamic::{rows, static_roles};
 use keyward_model::Table;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_policy::Operation;
@@ -210,7 +210,8 @@ async fn resolve_uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<B
             search_mount(context, mount, &mut search).await?;
         } else if mount.is_database() && mount.is_local() {
             let scheme = format!("{}://", mount.scheme());
-            let roles = rows::names::<Role>(context.worker, mount.id)?;
+            let mut roles = rows::names::<Role>(context.worker, mount.id)?;
+            roles.extend(static_roles::standings(context.worker, mount.id)?.into_iter().map(|(name, _)| name));
             roles.iter().for_each(|role| search.check_path(&scheme, &mount.path, role));
         }
     }

@@ -110,13 +110,21 @@ fn no_route_to_a_database_role_differs() {
     activate(&mut root, &rules);
     for caller in CALLERS {
         let mut client = token(&mut root, caller.name, caller.acl);
-        for (mount, action) in MOUNTS.iter().flat_map(|mount| [Issue, Read, Renew, Revoke].map(|it| (mount, it))) {
+        // Decisions about an existing lease do not depend on the kind of its mount.
+        let [own, legacy] = &MOUNTS;
+        for (mount, action) in [(own, Issue), (own, Read), (own, Renew), (own, Revoke), (legacy, Issue), (legacy, Read)]
+        {
             check_cell(&mut root, &mut client, caller, mount, action);
         }
     }
     check_static_role(&mut root);
-    for mount in &MOUNTS {
-        leases::check(&server, &database, mount);
+    leases::check(&server, &database, &MOUNTS[0]);
+    MOUNTS.iter().for_each(|mount| leases::bad_requests_are_refused(&mut root, mount));
+    for uri in [Issue, Read].map(|action| MOUNTS[0].uri(action)) {
+        let reference =
+            root.post("audit/resolve", &json!({ "uri": uri })).expect(200).json()["data"]["refs"][0].clone();
+        let resolved = root.post("audit/resolve", &json!({ "refs": [reference] })).expect(200).text();
+        assert!(resolved.contains(&uri), "{resolved}");
     }
 }
 
@@ -128,11 +136,13 @@ fn check_cell(root: &mut Client, client: &mut Client, caller: &Caller, mount: &M
         assert!(statuses.contains(&response.status), "{cell}: {} {text}", response.status);
         assert_eq!(text.contains("\"password\""), is_allowed && matches!(action, Issue | Read), "{cell}: {text}");
     };
+    let mut lease = Value::Null;
     for index in 0..2 {
         // A caller renews its own lease if it can get one, and revokes that of another.
         let owner = if action == Renew && caller.may.contains(&Issue) { &mut *client } else { &mut *root };
-        let issue = |owner: &mut Client| owner.post("leases", &json!({ "uri": uri })).expect(201).json();
-        let lease = if matches!(action, Renew | Revoke) { issue(owner) } else { Value::Null };
+        if matches!(action, Renew | Revoke) && (index == 0 || (action == Revoke && is_allowed)) {
+            lease = owner.post("leases", &json!({ "uri": uri })).expect(201).json();
+        }
         let request = &mount.routes(action, &lease)[index];
         check(&request.target, send(client, request, &[]));
         if action == Revoke {

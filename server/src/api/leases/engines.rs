@@ -7,7 +7,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::pause;
 use keyward_dynamic::issue::{self, Wanted};
 use keyward_dynamic::role::Role;
-use keyward_dynamic::rows;
+use keyward_dynamic::{rows, static_roles};
 use keyward_leases::Terms;
 use keyward_model::SecretBytes;
 use keyward_providers::Fault;
@@ -16,6 +16,7 @@ use keyward_secrets::engines::external::database as external;
 const NO_DYNAMIC_ROLE: &str =
     "the mount has no dynamic role of this name; a static role is read with `POST /v1/secrets/read`";
 const NO_STATIC_ROLE: &str = "the mount has no static role of this name; a dynamic role needs `POST /v1/leases`";
+const NO_PASSWORD: &str = "the password is not known until the role's first rotation";
 
 /// The credentials of a static role.
 pub(super) struct StaticCredentials {
@@ -57,6 +58,13 @@ pub(super) async fn issue(
 /// Reads the current credentials of the request's static role.
 pub(super) async fn static_credentials(context: &Context<'_>) -> Result<StaticCredentials, Refusal> {
     let authorization = context.authorization::<Read>()?;
+    if authorization.mount().is_local() {
+        let found = static_roles::credentials(&authorization).map_err(|it| unknown_role(it, NO_STATIC_ROLE))?;
+        if !found.has_password {
+            return Err(Refusal::explained(Problem::SECRET_VERSION_NOT_FOUND, NO_PASSWORD));
+        }
+        return Ok(StaticCredentials { data: found.data, version: Some(found.version) });
+    }
     let data = external::static_credentials(&authorization).await.map_err(|it| unknown_role(it, NO_STATIC_ROLE))?;
     Ok(StaticCredentials { data, version: None })
 }

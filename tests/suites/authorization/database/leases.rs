@@ -19,7 +19,6 @@ pub(super) fn check(server: &Server, database: &Database, mount: &Mount) {
     only_the_holder_renews(server, &mut root, database, mount);
     purposes_and_obligations_hold(&mut root, mount);
     grants_are_counted_and_cascade(&mut root, database, mount);
-    bad_requests_are_refused(&mut root, mount);
 }
 
 fn only_the_holder_renews(server: &Server, root: &mut Client, database: &Database, mount: &Mount) {
@@ -47,10 +46,8 @@ fn only_the_holder_renews(server: &Server, root: &mut Client, database: &Databas
     assert!(is(plain.renew_lease(id, None), "BINDING_DRIFT"));
     let renewed = bound.renew_lease(id, Some(300)).unwrap();
     assert!(renewed.data.is_none() && (298..=300).contains(&renewed.ttl_seconds), "{renewed:?}");
-    if mount.engine == "database" {
-        assert!(bound.renew_lease(id, Some(7200)).unwrap().ttl_seconds <= 3600);
-        assert!(is(bound.renew_lease(id, Some(7200)), "LEASE_MAX_TTL"));
-    }
+    assert!(bound.renew_lease(id, Some(7200)).unwrap().ttl_seconds <= 3600);
+    assert!(is(bound.renew_lease(id, Some(7200)), "LEASE_MAX_TTL"));
 
     // Without the right to the role, the holder can only give the lease back.
     token(root, "holder", &[RENEW]);
@@ -122,7 +119,7 @@ fn grants_are_counted_and_cascade(root: &mut Client, database: &Database, mount:
     assert!(exists(&ungranted));
 }
 
-fn bad_requests_are_refused(root: &mut Client, mount: &Mount) {
+pub(super) fn bad_requests_are_refused(root: &mut Client, mount: &Mount) {
     let (uri, fixed, base) = (mount.uri(Issue), mount.uri(Read), format!("{}://{}", mount.scheme, mount.name));
     for (path, body, expected) in [
         ("leases", json!({}), "INVALID_FIELD"),
