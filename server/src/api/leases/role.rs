@@ -102,7 +102,6 @@ impl RoleCall {
         purpose: Option<String>,
         audit: &mut AuditContext,
     ) -> Result<Self, Refusal> {
-        check_uri(uri, action)?;
         let kind = if action == Action::Read { EventKind::SecretPermit } else { EventKind::LeaseIssued };
         audit.set(kind, action.name(), "database");
         audit.set_secret(references::of_uri(&*worker.app.barrier.keyring()?, &uri.to_string()));
@@ -112,6 +111,7 @@ impl RoleCall {
             return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
         };
         audit.provider = mount.provider_name();
+        check_uri(uri, action)?;
         let question = AccessRequest::from_uri(uri, action);
         Ok(Self { uri: uri.to_string(), mount, question, purpose, ttl_s: 0, prefetched: RefCell::default() })
     }
