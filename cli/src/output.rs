@@ -213,6 +213,10 @@ impl Output {
         if body["auth"].is_object() {
             return self.pairs(&token_rows(&body["auth"]));
         }
+        // `lease renew` shows the lease itself.
+        if has_lease(body) && display_value.get("lease_id").is_none() {
+            return self.pairs(&leased_rows(body, display_value));
+        }
         if display_value.as_object().is_some_and(|display_value| !display_value.is_empty()) {
             self.pairs(display_value)?;
         }
@@ -352,10 +356,27 @@ fn envelope_field(body: &Value, display_value: &Value, field: &str) -> Option<Va
         "wrapping_token_creation_time" => &wrap["creation_time"],
         "wrapping_token_creation_path" => &wrap["creation_path"],
         "wrapped_accessor" => &wrap["wrapped_accessor"],
+        "lease_id" | "lease_duration" if has_lease(body) => &body[field],
+        "lease_renewable" if has_lease(body) => &body["renewable"],
         "data" => display_value,
         other => body["data"].get(other).unwrap_or(&Value::Null),
     };
     (!value.is_null()).then(|| value.clone())
+}
+
+fn has_lease(body: &Value) -> bool {
+    body["lease_id"].as_str().is_some_and(|id| !id.is_empty())
+}
+
+/// The lease of a response, then its data.
+fn leased_rows(body: &Value, data: &Value) -> Value {
+    let mut rows = vec![
+        json!(["lease_id", body["lease_id"]]),
+        json!(["lease_duration", duration(body["lease_duration"].as_u64().unwrap_or_default())]),
+        json!(["lease_renewable", body["renewable"]]),
+    ];
+    rows.extend(sorted(data).as_object().into_iter().flatten().map(|(name, value)| json!([printable(name), value])));
+    Value::Array(rows)
 }
 
 fn token_rows(auth: &Value) -> Value {
@@ -444,6 +465,18 @@ mod tests {
         let done = write(&mut output);
         let text = String::from_utf8(out.0.lock().unwrap().clone()).unwrap();
         (done, text)
+    }
+
+    #[test]
+    fn a_lease_is_shown_before_its_data() {
+        let body =
+            json!({"lease_id": "db/creds/a/1", "lease_duration": 3600, "renewable": true, "data": {"user": "u"}});
+        let table = rendered(Format::Table, None, Sink::Pipe, &body).1;
+        let cells: Vec<_> = table.split_whitespace().skip(4).collect();
+        assert_eq!(cells, ["lease_id", "db/creds/a/1", "lease_duration", "1h", "lease_renewable", "true", "user", "u"]);
+        for (field, value) in [("lease_id", "db/creds/a/1"), ("lease_duration", "3600"), ("lease_renewable", "true")] {
+            assert_eq!(rendered(Format::Table, Some(field), Sink::Pipe, &body).1.trim_end(), value);
+        }
     }
 
     #[test]
