@@ -1,6 +1,7 @@
 //! The database engine on real databases: beside a real Vault, with third-party clients, and where it does more.
 
 mod clients;
+mod guide;
 mod responses;
 
 use std::time::Duration;
