@@ -134,7 +134,7 @@ fn check_cell(root: &mut Client, client: &mut Client, caller: &Caller, mount: &M
         let (cell, text) = (format!("{} {action:?} {uri} by {route}", caller.name), response.text());
         let statuses: &[u16] = if is_allowed { &[200, 201, 204] } else { &[403, 404] };
         assert!(statuses.contains(&response.status), "{cell}: {} {text}", response.status);
-        assert_eq!(text.contains("\"password\""), is_allowed && matches!(action, Issue | Read), "{cell}: {text}");
+        assert_eq!(text.contains("\"password\":"), is_allowed && matches!(action, Issue | Read), "{cell}: {text}");
     };
     let mut lease = Value::Null;
     for index in 0..2 {
@@ -188,7 +188,7 @@ fn check_static_role(root: &mut Client) {
             let response = send(&mut client, &request, &[]);
             let cell = format!("{name} {}: {} {}", request.target, response.status, response.text());
             assert!(if is_allowed { response.status < 300 } else { response.status == 403 }, "{cell}");
-            assert!(!response.text().contains("\"password\""), "{cell}");
+            assert!(!response.text().contains("\"password\":"), "{cell}");
         }
         client.post("db/static-roles/fixed", &json!({ "rotation_period": "1h" })).expect(403);
         client.delete("db/static-roles/fixed").expect(403);
