@@ -14,6 +14,7 @@ pub(crate) const ACTIONS: &[&str] = &[
     "delete",
     "undelete",
     "destroy",
+    "rotate",
     "promote",
     "read-metadata",
     "list",

@@ -32,6 +32,12 @@ pub(crate) enum Setup {
     Native,
     /// As [`Setup::Native`], and version 1 is disabled.
     VersionDisabled,
+    /// As [`Setup::Plain`]. Here and below, the state includes that of the newest rotation.
+    Rotatable,
+    /// Version 3 is the canary of a rotation.
+    Canary,
+    /// A rotation has promoted version 3.
+    Promoted,
 }
 
 pub(crate) struct Scratch {
@@ -78,7 +84,11 @@ impl Scratch {
 
 fn prepare(root: &Root<'_>, target: &Target, setup: Setup) {
     match setup {
-        Setup::Absent | Setup::Plain => {}
+        Setup::Absent | Setup::Plain | Setup::Rotatable => {}
+        Setup::Canary => drop(root.post("rotations", &json!({ "uri": target.uri(), "value": PENDING, "canary": {} }))),
+        Setup::Promoted => {
+            drop(root.post("rotations", &json!({ "uri": target.uri(), "value": PENDING, "auto_promote": true })))
+        }
         Setup::VersionDeleted => drop(root.post(&target.kv("delete"), &json!({ "versions": [1] }))),
         Setup::SecretDeleted => drop(root.run(&Request::new("DELETE", format!("secrets/{}", target.id)))),
         Setup::Labelled => {
@@ -117,6 +127,10 @@ fn read_state(root: &Root<'_>, target: &Target, setup: Setup) -> State {
     }
     if data["max_versions"] != 0 || data["cas_required"] != false {
         state.insert("settings".to_owned(), json!([data["max_versions"], data["cas_required"]]));
+    }
+    if matches!(setup, Setup::Rotatable | Setup::Canary | Setup::Promoted) {
+        let rotation = root.send(&Request::get("rotations/latest").query("uri", &target.uri())).json();
+        state.insert("rotation".to_owned(), json!([rotation["state"], rotation["canary"]]));
     }
     if matches!(setup, Setup::Native | Setup::VersionDisabled) {
         let secret = root.get(&format!("secrets/{}", target.id));

@@ -1,5 +1,7 @@
 //! Routes that change one secret.
 
+mod rotations;
+
 use serde_json::{Value, json};
 
 use super::{Bulk, Check, Mounts, OWN_KV2, READ_ONLY, Route, UNVERSIONED, WRITABLE, WRITABLE_KV2, Write};
@@ -14,7 +16,10 @@ const UPDATED: &[&str] = &["current", "v3"];
 const REMOVED: &[&str] = &["current", "v1", "v2"];
 
 pub(super) fn routes() -> Vec<Route> {
-    [kv_writes, native_writes, bulk_writes, api_writes].into_iter().flat_map(|routes| routes()).collect()
+    [kv_writes, native_writes, bulk_writes, api_writes, rotations::routes]
+        .into_iter()
+        .flat_map(|routes| routes())
+        .collect()
 }
 
 fn kv_writes() -> Vec<Route> {
