@@ -29,6 +29,7 @@ fn every_route_is_documented() {
         include_str!("secrets/metadata.rs"),
         include_str!("secrets/bulk.rs"),
         include_str!("secrets/development.rs"),
+        include_str!("secrets/rotate.rs"),
     ]
     .concat();
     assert_eq!(operations, code.matches("#[utoipa::path(").count());

@@ -94,7 +94,7 @@ impl SecretStore {
     /// Finds out whether the new or the old value was written as the successor of version `after`.
     ///
     /// # Errors
-    /// The store fails.
+    /// The store fails, or no longer has that successor.
     pub async fn find_rotated(
         authorization: &Authorization<'_, Rotate>,
         id: Ulid,
@@ -102,16 +102,18 @@ impl SecretStore {
         is_new: bool,
     ) -> Result<Written, Refusal> {
         let value = lock::value(authorization, id, is_new)?;
-        for version in [RequestedVersion::Current, RequestedVersion::Version(after + 1)] {
-            match read(authorization, version).await? {
-                Some((number, _)) if number == after => return Ok(Written::Nothing),
-                Some((number, data)) if number > after && is_same(data.expose(), value.expose()) => {
-                    return Ok(Written::Version(number));
-                }
-                _ => {}
-            }
+        let is_ours = |data: &SecretBytes| is_same(data.expose(), value.expose());
+        match read(authorization, RequestedVersion::Current).await? {
+            Some((current, _)) if current == after => return Ok(Written::Nothing),
+            Some((current, data)) if current > after && is_ours(&data) => return Ok(Written::Version(current)),
+            Some((current, _)) if current > after => {}
+            _ => return Ok(Written::Other),
         }
-        Ok(Written::Other)
+        // A later version may have been patched from ours, and so depend on its credential.
+        let why = "it is unknown whether the value was written: the store no longer has the version that would show it";
+        let successor = read(authorization, RequestedVersion::Version(after + 1)).await?;
+        let (number, data) = successor.ok_or(Refusal::explained(Problem::ROTATION_STATE_CONFLICT, why))?;
+        Ok(if is_ours(&data) { Written::Version(number) } else { Written::Other })
     }
 
     /// Whether the store has a readable current version after `number`. A secret that was removed and written again may

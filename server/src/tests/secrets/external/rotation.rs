@@ -54,9 +54,13 @@ fn promotion_and_rollback_are_writes_whose_outcome_is_found_out() {
         assert_eq!(post(worker, "rotations/latest/complete", &force).await.1["state"], "completed");
         assert_eq!(send_request(worker, "root", "GET", "legacy/data/a?version=4", "").await.0, 404);
 
-        start(worker, "unsent").await;
-        store.stop();
+        // Nothing shows any more who wrote version 6.
+        start(worker, "unknown").await;
+        store.post("secret/data/a", &write("unknown").to_string());
+        store.post("secret/data/a", &write("later").to_string());
+        store.post("secret/destroy/a", r#"{"versions":[6]}"#);
         let waiting = step(worker, "promote").await;
+        assert!(waiting["pending"]["cause"].to_string().contains("unknown whether"), "{waiting}");
         assert_eq!((&waiting["state"], &waiting["pending"]["failures"]), (&json!("ready"), &json!(1)), "{waiting}");
         assert_eq!(step(worker, "abort").await["pending"]["call"], "restore");
     });
