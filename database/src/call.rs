@@ -86,6 +86,15 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// After a rejection, reverts the earlier statements of this call, if any took effect. If `script` succeeds, the
+    /// call has changed nothing.
+    pub(crate) async fn undo(&self, script: &Script) {
+        if self.has_effect.load(Ordering::Relaxed) {
+            let has_failed = self.script(script).await.is_err();
+            self.has_effect.store(has_failed, Ordering::Relaxed);
+        }
+    }
+
     /// Logs in as another account, and out again.
     pub(crate) async fn login(&self, name: &str, password: &Secret<String>) -> Result<(), Failure> {
         let connector = &self.pool.connector;

@@ -87,7 +87,12 @@ pub(crate) async fn create_member(call: &Call<'_>, name: &str, hashes: &Hashes, 
         // This also grants the role, and does all or nothing.
         Script::own([format!("{create_user} DEFAULT ROLE {role}")])
     };
-    create(call, name, &script).await
+    let created = create(call, name, &script).await;
+    if created.as_ref().is_err_and(Failure::is_rejection) {
+        // MariaDB has created the account before it rejects a misspelt role.
+        call.undo(&Script::own([format!("DROP USER {account}")])).await;
+    }
+    created
 }
 
 /// Changes the admin's own account, or else the one with the host `%` as Vault does, or else all of that name.

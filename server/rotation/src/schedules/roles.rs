@@ -28,9 +28,9 @@ pub(super) fn mounts(worker: &Worker) -> Result<Vec<Arc<Mount>>, Refusal> {
 /// Adds the late roles to a census.
 pub(super) async fn count(worker: &Worker, census: &mut Census) -> Result<(), Refusal> {
     for mount in mounts(worker)? {
-        for (_, late) in standings(worker, mount.id)?.iter().filter(|(_, standing)| standing.is_overdue) {
-            census.overdue[usize::from(CLASSIFICATION)] += 1;
-            census.given_up += u64::from(late.is_failed);
+        for (_, standing) in standings(worker, mount.id)? {
+            census.overdue[usize::from(CLASSIFICATION)] += u64::from(standing.is_overdue);
+            census.given_up += u64::from(standing.is_failed);
         }
         tokio::task::yield_now().await;
     }
@@ -62,7 +62,7 @@ pub(super) async fn report(
                 return Ok(Some(last));
             }
             page.checked += 1;
-            page.overdue.extend(standing.is_overdue.then(|| describe(path, standing)));
+            page.overdue.extend((standing.is_overdue || standing.is_failed).then(|| describe(path, standing)));
             last = position;
         }
         tokio::task::yield_now().await;
