@@ -170,6 +170,6 @@ fn a_crash_during_rotate_root_loses_no_password() {
     assert_says(root.post("db/rotate-root/main", &json!({})), 503, "not confirmed");
     root.post("db/config/main", &json!({ "root_rotation_statements": [] })).expect(204);
     root.post("db/rotate-root/main", &json!({})).expect(204);
-    root.delete("sys/mounts/db").expect(204);
+    root.put("sys/leases/revoke-prefix/db/creds/app", &json!({})).expect(204);
     assert_eq!(database.accounts(), [""; 0]);
 }
