@@ -6,6 +6,7 @@
 mod any_node;
 mod authority;
 mod crash;
+mod databases;
 mod events;
 mod faults;
 mod grants;

@@ -2,6 +2,7 @@
 
 mod functions;
 mod injector;
+mod leases;
 mod lending;
 mod logins;
 mod socket;

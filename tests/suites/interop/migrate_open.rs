@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
-use keyward_tests::database::{Database, Product};
+use keyward_tests::database::{Database, Product, ROLE};
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::hashicorp::filled::{self, PASSWORD};
 use keyward_tests::hashicorp::forged::Forged;
@@ -143,41 +143,84 @@ fn new_server_replaces_vault_and_clients_continue_working() {
 }
 
 #[test]
-fn database_accounts_of_vault_are_renewed_and_revoked() {
-    let (Some(vault), Some(database)) = (Vault::raft(), Database::start(Product::Postgres)) else { return };
-    let (mut theirs, keyward) = (vault.client(), Server::dev());
-    let create = r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"#;
+fn database_mounts_come_with_their_passwords_and_leases() {
+    let Some(database) = Database::start(Product::Postgres) else { return };
+    let Some(mut vault) = Vault::raft() else { return };
+    let mut theirs = vault.client();
+    database.sql("CREATE ROLE web LOGIN");
+    let mut config = database.config();
+    config["connection_url"] = json!(database.connection_url().replace("verify-full", "require"));
+    config.as_object_mut().unwrap().remove("tls_ca");
+    let creation = format!(
+        r#"CREATE ROLE "{{{{name}}}}" LOGIN PASSWORD '{{{{password}}}}' VALID UNTIL '{{{{expiration}}}}' IN ROLE {ROLE}"#
+    );
+    let other = json!({"plugin_name": "mssql-database-plugin", "connection_url": "sqlserver://127.0.0.1:1", "verify_connection": false});
     for (path, body) in [
-        ("sys/mounts/db", json!({ "type": "database" })),
-        ("db/config/main", database.config()),
+        ("sys/mounts/db", json!({"type": "database"})),
+        ("db/config/main", config),
+        ("db/config/other", other),
         ("db/rotate-root/main", json!({})),
-        ("db/roles/app", json!({ "db_name": "main", "creation_statements": create, "default_ttl": "1h" })),
+        (
+            "db/roles/job",
+            json!({"db_name": "main", "creation_statements": creation, "default_ttl": "1h", "max_ttl": "4h"}),
+        ),
+        ("db/static-roles/web", json!({"db_name": "main", "username": "web", "rotation_period": "24h"})),
+        ("sys/policies/acl/job", json!({"policy": r#"path "db/creds/job" { capabilities = ["read"] }"#})),
     ] {
-        theirs.post(path, &body).expect(204);
+        let response = theirs.put(path, &body);
+        assert!(response.status < 300, "{path}: {}", response.text());
     }
-    let token = theirs.post("auth/token/create", &json!({ "policies": ["issuer"] })).expect(200).json();
-    let token = token["auth"]["client_token"].as_str().unwrap();
-    let policy = json!({ "policy": r#"path "db/creds/app" { capabilities = ["read"] }"# });
-    theirs.put("sys/policies/acl/issuer", &policy).expect(204);
-    let [kept, ended] = [(); 2].map(|()| theirs.with_token(token).get("db/creds/app").expect(200).json());
-    let (mut root, keys) = (keyward.client(), vault.keys[1..].join("\n"));
-    let import = |root: &Client| {
-        let report = open(&keyward.address, root, &vault.snapshot(), &keys, &["-format=json"]).succeeds().json();
-        assert_eq!(remarks(&report, "refused"), [""; 0], "{report}");
-    };
-    import(&root);
-    for path in ["db/config/main", "db/roles/app"] {
-        assert_eq!(root.get(path).expect(200).json()["data"], theirs.get(path).json()["data"]);
-    }
-    let lease = |issued: &Value| json!({ "lease_id": issued["lease_id"], "sync": true });
-    assert_eq!(root.put("sys/leases/renew", &lease(&kept)).expect(200).json()["lease_duration"], 3600);
+    let created = theirs.put("auth/token/create-orphan", &json!({"policies": ["job"]})).expect(200).json();
+    let token = created["auth"]["client_token"].as_str().unwrap();
+    let [of_token, of_root, revoked] =
+        [token, &vault.root, &vault.root].map(|token| theirs.with_token(token).get("db/creds/job").expect(200).json());
+    let lease = |issued: &Value| json!({"lease_id": issued["lease_id"], "increment": "2h"});
+    let exists = |issued: &Value| database.accounts().iter().any(|name| *name == issued["data"]["username"]);
 
-    theirs.put("sys/leases/revoke", &lease(&ended)).expect(204);
-    import(&root);
-    root.put("sys/leases/renew", &lease(&ended)).expect(400);
-    assert_eq!(database.accounts(), [kept["data"]["username"].as_str().unwrap()]);
-    root.post("auth/token/revoke", &json!({ "token": token })).expect(204);
-    suite::wait_for("the account to be dropped", WAIT_MAX, || database.accounts().is_empty().then_some(()));
+    let keyward = Server::dev();
+    let (mut root, keys) = (keyward.client(), vault.keys.join("\n"));
+    let import =
+        |snapshot: &Path, flags: &[&str]| open(&keyward.address, &keyward.client(), snapshot, &keys, flags).succeeds();
+    let trial = import(&vault.snapshot(), &["-without-databases"]);
+    assert!(trial.out.contains("leases of db/creds/job"), "{}", trial.out);
+    root.get("db/roles/job").expect(404);
+    let first = import(&vault.snapshot(), &[]);
+    for expected in ["stop Vault first", "no mssql-database-plugin"] {
+        assert!(first.out.contains(expected), "{expected}: {}", first.out);
+    }
+    assert!(!first.out.contains("leases of db/creds/job"), "{}", first.out);
+    for path in ["db/roles/job", "db/static-roles/web"] {
+        assert_eq!(root.get(path).expect(200).json()["data"], theirs.get(path).json()["data"], "{path}");
+    }
+    let password =
+        |client: &mut Client| client.get("db/static-creds/web").expect(200).json()["data"]["password"].clone();
+    assert_eq!(password(&mut root), password(&mut theirs));
+
+    // A later snapshot brings Vault's rotation, renewal and revocation.
+    theirs.put("db/rotate-role/web", &json!({})).expect(204);
+    theirs.put("sys/leases/renew", &lease(&of_root)).expect(200);
+    theirs.put("sys/leases/revoke", &json!({"lease_id": revoked["lease_id"], "sync": true})).expect(204);
+    let (snapshot, rotated) = (vault.snapshot(), password(&mut theirs));
+    vault.stop();
+    import(&snapshot, &[]);
+    assert_eq!(password(&mut root), rotated);
+    assert!(root.put("sys/leases/lookup", &lease(&of_root)).expect(200).json()["data"]["ttl"].as_i64() > Some(3600));
+    suite::wait_for("the lease is gone", WAIT_MAX, || {
+        (root.put("sys/leases/lookup", &lease(&revoked)).status == 400).then_some(())
+    });
+
+    let mut holder = root.with_token(token);
+    assert_eq!(holder.put("sys/leases/renew", &lease(&of_token)).expect(200).json()["lease_duration"], 7200);
+    let new = holder.get("db/creds/job").expect(200).json();
+    holder.put("auth/token/revoke-self", &json!({})).expect(204);
+    suite::wait_for("the token's accounts are dropped", WAIT_MAX, || {
+        (!exists(&of_token) && !exists(&new)).then_some(())
+    });
+    assert!(exists(&of_root));
+    root.put("sys/leases/revoke", &json!({"lease_id": of_root["lease_id"], "sync": true})).expect(204);
+    assert_eq!(database.accounts(), ["web"]);
+    root.put("db/rotate-role/web", &json!({})).expect(204);
+    database.login("web", password(&mut root).as_str().unwrap()).unwrap();
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use keyward_tests::database::{Database, Product, ROLE};
 use keyward_tests::server::{ROOT, Server, binary};
 use keyward_tests::suite;
 use serde_json::{Value, json};
@@ -26,6 +27,53 @@ fn a_program_gets_its_secrets_and_not_the_token() {
     let script = r#"echo "$DB_PASSWORD|$DB_READ_PORT|$OLD|$M|$KEYWARD_TOKEN|$$"; exit 7"#;
     let mut run = Run::start(&server, ROOT, mappings, &[], script);
     assert_eq!((run.wait_exit(), run.output()), (7, format!("a b\n'c|5432|old|smtp||{}\n", run.process.id())));
+}
+
+#[test]
+fn a_database_account_is_renewed_replaced_and_dropped() {
+    let Some(database) = Database::start(Product::Postgres) else { return };
+    let server = Server::dev();
+    let mut root = server.client();
+    root.put("sys/mounts/database", &json!({"type": "database"})).expect(204);
+    assert!(root.put("database/config/main", &database.config()).status < 300);
+    let role = json!({"db_name": "main", "member_of": ROLE, "default_ttl": 3, "max_ttl": 8});
+    root.put("database/roles/job", &role).expect(204);
+    let policy = r#"path "database/creds/job" { capabilities = ["read"] }"#;
+    root.put("sys/policies/acl/job", &json!({"policy": policy})).expect(204);
+    let created = root.put("auth/token/create", &json!({"policies": ["job"], "ttl": 6})).expect(200).json();
+    let token = created["auth"]["client_token"].as_str().unwrap();
+
+    let (mappings, script) = ("DB_*=database/creds/job", format!(r#"echo "has $DB_USERNAME $DB_PASSWORD ."; {IDLE}"#));
+    let accounts = |run: &Run| -> Vec<(String, String)> {
+        let account = |line: &str| {
+            let (user, password) = line.strip_prefix("has ")?.strip_suffix(" .")?.split_once(' ')?;
+            Some((user.to_owned(), password.to_owned()))
+        };
+        run.output().lines().filter_map(account).collect()
+    };
+    let mut watching = Run::start(&server, token, mappings, &["-watch", "-revoke"], &script);
+    let mut fixed = Run::start(&server, token, mappings, &[], &script);
+    // The account that the program has works at every moment, past its first TTL.
+    suite::wait_for("a second account", WAIT_MAX, || {
+        let (user, password) = accounts(&watching).pop()?;
+        let login = database.login(&user, &password);
+        assert!(login.is_ok(), "{user} is locked out: {}", watching.output());
+        (accounts(&watching).len() > 1).then_some(())
+    });
+    let renewals = database.statement_log().matches("ALTER ROLE").count();
+    assert!(renewals > 0 && accounts(&watching).len() == 2, "{}", watching.output());
+    fixed.wait("the lease of `database/creds/job` cannot be renewed and ends in");
+    assert_eq!(accounts(&fixed).len(), 1);
+    for run in [&mut watching, &mut fixed] {
+        run.terminate();
+        run.wait_exit();
+    }
+    assert!(!watching.output().contains("stays until it expires"), "{}", watching.output());
+
+    root.put("database/roles/job", &json!({"default_ttl": "1h", "max_ttl": "1h"})).expect(204);
+    assert_eq!(Run::start(&server, ROOT, mappings, &["-revoke"], "test -n \"$DB_PASSWORD\"").wait_exit(), 0);
+    assert_eq!(Run::start(&server, ROOT, "A=database/creds/job#no_such_key", &[], "true").wait_exit(), 2);
+    suite::wait_for("all accounts are dropped", WAIT_MAX, || database.accounts().is_empty().then_some(()));
 }
 
 #[test]
