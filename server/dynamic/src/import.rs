@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::connection::{self, Connection};
 use crate::lease::{Account, BACKEND};
 use crate::role::{self, Role};
-use crate::rows;
+use crate::{rows, static_roles};
 
 /// A connection, from the parameters of a write.
 pub(crate) const CONNECTION: Importer = Importer {
@@ -59,7 +59,11 @@ fn prepare_connection<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Resul
     let (app, mut connection) = (&at.worker.app, Connection::new());
     connection.update(&params, app.config.enforcement.strict, app.barrier.entropy())?;
     let state = Some(state_of(&connection)?);
-    Ok(Prepared { state, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, at.name, &connection)) })
+    let put = move |draft: &mut Draft<'_>| {
+        static_roles::check_admin(draft, at.mount.id, at.name, &connection)?;
+        rows::put(draft, at.mount.id, at.name, &connection)
+    };
+    Ok(Prepared { state, ..Prepared::new(put) })
 }
 
 fn prepare_role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
@@ -116,6 +120,6 @@ fn lease_id(at: ImportTarget<'_>) -> String {
     format!("{}{}", at.mount.path, at.path)
 }
 
-fn check_name(name: &str) -> Result<(), Refusal> {
+pub(crate) fn check_name(name: &str) -> Result<(), Refusal> {
     if is_valid_name(name) { Ok(()) } else { Err(Refusal::malformed("the name is too long or has invalid characters")) }
 }

@@ -29,7 +29,7 @@ pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[endpoints::ENDPOINTS, static_roles::ENDPOINTS],
     excludes_path: Some(|path, _| path.split_once('/').is_some_and(|(_, name)| !is_valid_name(name))),
-    importers: &[import::CONNECTION, import::ROLE, import::LEASE],
+    importers: &[import::CONNECTION, import::ROLE, static_roles::IMPORTER, import::LEASE],
     min_format: rows::FORMAT,
     ..Engine::SECRETS
 };

@@ -5,13 +5,14 @@
 //! | `settings`, `timing`, `state`, `standing` | the row and its transitions, without I/O |
 //! | `locked`, `link`, `passwords`, `lifecycle` | the steps that call a database, one task per role at a time |
 //! | `users` | the index that gives each user one owner |
-//! | `endpoints`, `credentials` | Vault's API |
+//! | `endpoints`, `credentials`, `import` | Vault's API and snapshots |
 //! | `job` | rotations that are due, and work that a crash has interrupted |
 //! | [`held`] | the changes that a rotation object makes |
 
 mod credentials;
 mod endpoints;
 pub mod held;
+mod import;
 mod job;
 mod lifecycle;
 mod link;
@@ -25,8 +26,9 @@ mod users;
 
 pub use self::credentials::{Credentials, credentials};
 pub(crate) use self::endpoints::ENDPOINTS;
+pub(crate) use self::import::IMPORTER;
 pub(crate) use self::job::JOB;
-pub use self::lifecycle::{delete_with_created_users, import};
+pub use self::lifecycle::delete_with_created_users;
 pub use self::locked::{Halt, Locked};
 pub use self::standing::{Standing, standings};
 pub(crate) use self::users::check_admin;

@@ -9,7 +9,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_database::{Creation, Database, NewAccount};
 use keyward_model::event::EventKind;
-use keyward_model::{Id, Timestamp};
+use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_wire::fields::Params;
 
@@ -126,7 +126,7 @@ fn check_name_is_free(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<()
     Ok(())
 }
 
-fn insert(draft: &mut Draft<'_>, mount: Id, role: &StaticRole) -> Result<(), Refusal> {
+pub(super) fn insert(draft: &mut Draft<'_>, mount: Id, role: &StaticRole) -> Result<(), Refusal> {
     check_name_is_free(draft, mount, &role.name)?;
     if rows::exists(draft, mount, StaticRole::FOLDER, &role.name)? {
         return Err(changed_meanwhile());
@@ -149,29 +149,6 @@ fn configure(draft: &mut Draft<'_>, mount: Id, name: &str, params: &Params<'_>) 
     }
     role.configure(settings, draft.now());
     rows::put(draft, mount, name, &role).map(|()| role)
-}
-
-/// Stores a role that another server has rotated so far, without calling its database. `params` are those of a write;
-/// its connection must exist. It replaces a role of the same name.
-///
-/// # Errors
-/// The settings are invalid or have `member_of`, or the name or a user is taken.
-pub fn import(
-    draft: &mut Draft<'_>,
-    (mount, name): (Id, &str),
-    params: &Params<'_>,
-    (password, rotated): (Option<Hidden>, Option<Timestamp>),
-) -> Result<(), Refusal> {
-    let (settings, stored) = (Settings::from_params(params, None)?, rows::get::<StaticRole>(draft, mount, name)?);
-    if settings.member_of.is_some() || stored.as_ref().is_some_and(|stored| !stored.created_users.is_empty()) {
-        return Err(Refusal::malformed("a static role with member_of cannot be imported or replaced"));
-    }
-    if let Some(stored) = stored {
-        remove(draft, mount, &stored)?;
-    }
-    let mut role = StaticRole::new(Id::random(draft.entropy()), name, settings, draft.now());
-    role.adopt(password.unwrap_or_else(|| Hidden::new("")), rotated, draft.now());
-    insert(draft, mount, &role)
 }
 
 /// Deletes the roles of a mount that have created users, before the mount is removed.

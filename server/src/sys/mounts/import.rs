@@ -161,7 +161,10 @@ fn put(draft: &mut Draft<'_>, at: ImportTarget<'_>, desired: &Mount) -> Result<(
 /// removed.
 fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
     let Some(mount) = mount_of(draft, at, at.name)? else { return Ok(()) };
-    if !is_empty(draft, &mount)? || !ledger::clear(draft, mount.id, &mut 0)? {
+    if keyward_leases::has_leases(draft, mount.id)?
+        || !is_empty(draft, &mount)?
+        || !ledger::clear(draft, mount.id, &mut 0)?
+    {
         return Err(kept(&mount));
     }
     if mount.is_auth() {
