@@ -2,6 +2,12 @@
 
 mod describe;
 
+mod hook;
+
+mod overdue;
+
+mod schedule;
+
 mod show;
 
 mod start;
@@ -40,6 +46,14 @@ pub(crate) enum Command {
     Complete(steps::End),
     /// End a rotation that is not promoted
     Abort(steps::End),
+    /// Rotate secrets and folders on a schedule
+    #[command(subcommand)]
+    Schedule(schedule::Command),
+    /// List the secrets and static roles that are late, by owner
+    Overdue(overdue::Overdue),
+    /// Define the calls that apply a rotation to another system
+    #[command(subcommand)]
+    Hook(hook::Command),
 }
 
 /// A secret, or a rotation.
@@ -75,6 +89,9 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Rollback(arguments) => steps::end(session, Step::Rollback, arguments),
         Command::Complete(arguments) => steps::end(session, Step::Complete, arguments),
         Command::Abort(arguments) => steps::end(session, Step::Abort, arguments),
+        Command::Schedule(command) => schedule::run(session, command),
+        Command::Overdue(arguments) => overdue::run(session, arguments),
+        Command::Hook(command) => hook::run(session, command),
     }
 }
 

@@ -10,6 +10,7 @@ mod doctor;
 mod formats;
 mod full_audit;
 mod full_disk;
+mod hooks;
 mod leases;
 mod metrics;
 mod rekey;
