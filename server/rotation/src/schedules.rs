@@ -30,7 +30,8 @@ use keyward_secrets::store::{KV2, SecretStore};
 use keyward_state::Draft;
 
 use self::assess::{Assessor, Loaded};
-use self::author::{Administer, Author};
+pub use self::author::Administer;
+use self::author::Author;
 pub use self::report::{PageQuery, list, overdue};
 use self::rows::Schedule;
 pub use self::survey::{Census, census};
@@ -79,7 +80,7 @@ pub async fn set(
     let request = settings::start_request(&schedule.settings);
     start::check(&request)?;
     loaded.authorize(caller, mount, path)?;
-    // The proof of a sender's key and a stated purpose are not available later.
+    // A rule may depend on a part of this request that is not stored.
     if !loaded.applies_to(worker, mount, path) {
         return Err(Refusal::explained(Problem::ACCESS_DENIED, "the rules do not permit this without a request"));
     }

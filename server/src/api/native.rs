@@ -40,7 +40,6 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "native.create", pattern: "", ..WRITE },
     Endpoint { name: "native.read", pattern: "read", verbs: &[Operation::Update], ..READ },
     search::ENDPOINT,
-    schedules::BY_ID,
     Endpoint { name: "native.read.path", pattern: "**", ..READ },
     Endpoint { name: "native.change", pattern: "**", verbs: &[Operation::Update, Operation::Delete], ..WRITE },
 ];
@@ -59,6 +58,7 @@ async fn act(context: &Context<'_>, call: &NativeRequest) -> Result<ApiResponse,
             "the secret is in an external store: use its mount's paths to change it or read its metadata",
         )),
         Action::Read(reading) => read::value(context, call, reading),
+        Action::Schedule => schedules::change_at(context, context.mount()?, &call.location.path).await,
         Action::Show(view) => read::show(context, call, *view),
         Action::Create(..) | Action::Write { .. } | Action::Lifecycle(_) => write::apply(context, call).await,
     }

@@ -9,12 +9,11 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler};
 use keyward_core::tables::mounts::Mount;
+use keyward_model::SecretUri;
 use keyward_model::event::EventKind;
 use keyward_model::secret_uri::Form;
-use keyward_model::{Id, SecretUri};
 use keyward_policy::Operation;
 use keyward_rotation::schedules::{self, PageQuery};
-use keyward_secrets::store::lookup;
 use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
 use serde::Serialize;
@@ -40,7 +39,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "schedules.change",
         pattern: "schedule",
-        handler: Handler::Async(|context, _| Box::pin(change(context, None))),
+        handler: Handler::Async(|context, _| Box::pin(change(context))),
         ..WRITE
     },
     Endpoint {
@@ -56,14 +55,6 @@ pub const ENDPOINTS: &[Endpoint] = &[
         ..READ
     },
 ];
-
-/// The endpoint below `secrets`. A `GET` of its path reads a secret named `schedule`.
-pub const BY_ID: Endpoint = Endpoint {
-    name: "native.schedule",
-    pattern: "*/schedule",
-    handler: Handler::Async(|context, id| Box::pin(change(context, Some(id)))),
-    ..WRITE
-};
 
 const READ: Endpoint =
     Endpoint { guard: Guard::Custom, audit: AuditSpec::new(EventKind::Listed, "list", "kv2"), ..Endpoint::READ };
@@ -81,24 +72,40 @@ fn show(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     respond(&schedules::show(caller, &mount, &path)?)
 }
 
-async fn change(context: &Context<'_>, id: Option<&str>) -> Result<ApiResponse, Refusal> {
+async fn change(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.session()?;
-    let is_removal = context.request.operation == Operation::Delete;
-    let query = Query::read(&context.request.query, if is_removal && id.is_none() { &["uri"] } else { &[] })?;
+    if context.request.operation == Operation::Delete {
+        let (mount, path) = by_uri(context, Query::read(&context.request.query, &["uri"])?.get("uri"))?;
+        return change_at(context, &mount, &path).await;
+    }
+    Query::read(&context.request.query, &[])?;
+    let mut body = members(context)?;
+    let (mount, path) = by_uri(context, body.remove("uri").as_ref().and_then(Value::as_str))?;
+    set(context, &mount, &path, body).await
+}
+
+/// Sets or removes the schedule at a path that the request has named outside its body.
+pub(super) async fn change_at(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<ApiResponse, Refusal> {
+    if context.request.operation == Operation::Delete {
+        return schedules::remove(context, mount, path).await.map(|()| ApiResponse::no_content());
+    }
+    set(context, mount, path, members(context)?).await
+}
+
+fn members(context: &Context<'_>) -> Result<Map<String, Value>, Refusal> {
     if context.request.body.len() > BODY_BYTES_MAX {
         return Err(Refusal::TooLarge);
     }
     let text = context.params.body().map_or("{}", |body| body.raw().text());
-    let mut body: Map<String, Value> =
-        serde_json::from_str(text).map_err(|_| Refusal::Problem(Problem::MALFORMED_JSON))?;
-    let (mount, path) = match id {
-        Some(id) => by_id(context, id)?,
-        None if is_removal => by_uri(context, query.get("uri"))?,
-        None => by_uri(context, body.remove("uri").as_ref().and_then(Value::as_str))?,
-    };
-    if is_removal {
-        return schedules::remove(context, &mount, &path).await.map(|()| ApiResponse::no_content());
-    }
+    serde_json::from_str(text).map_err(|_| Refusal::Problem(Problem::MALFORMED_JSON))
+}
+
+async fn set(
+    context: &Context<'_>,
+    mount: &Arc<Mount>,
+    path: &str,
+    body: Map<String, Value>,
+) -> Result<ApiResponse, Refusal> {
     let settings: Settings = serde_json::from_str(&Value::Object(body).to_string()).map_err(|error| {
         if error.to_string().starts_with("unknown field") {
             Refusal::Problem(Problem::UNKNOWN_FIELD)
@@ -106,7 +113,7 @@ async fn change(context: &Context<'_>, id: Option<&str>) -> Result<ApiResponse, 
             invalid("a member has the wrong type or an unknown value; durations are strings, like \"30d\"")
         }
     })?;
-    respond(&schedules::set(context, &mount, &path, settings).await?)
+    respond(&schedules::set(context, mount, path, settings).await?)
 }
 
 async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -143,14 +150,6 @@ fn by_uri(context: &Context<'_>, text: Option<&str>) -> Result<(Arc<Mount>, Stri
     let path = uri.stored_path();
     let slash = if text.ends_with('/') && !path.is_empty() { "/" } else { "" };
     Ok((Arc::clone(mount.ok_or(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH))?), path + slash))
-}
-
-fn by_id(context: &Context<'_>, id: &str) -> Result<(Arc<Mount>, String), Refusal> {
-    let id = Id::from_uuid(id).ok_or(Refusal::UnsupportedOperation)?;
-    #[expect(clippy::disallowed_methods, reason = "an unknown id is rejected like a forbidden one")]
-    let (mount, path) = lookup::locate(context.worker, id)?.ok_or(Refusal::Denied)?;
-    let mount = context.worker.tables()?.mounts.iter().find(|known| known.id == mount).cloned();
-    Ok((mount.ok_or(Refusal::Denied)?, path))
 }
 
 fn parse(text: &str) -> Result<SecretUri, Refusal> {

@@ -22,7 +22,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// Sets or removes a schedule. ACL policies see an update of the metadata with the parameter `rotation_schedule`.
-pub(super) struct Administer;
+#[derive(Debug)]
+pub struct Administer;
 
 impl SecretOperation for Administer {
     fn action(&self) -> Action {
@@ -43,6 +44,17 @@ impl SecretOperation for Administer {
 pub(super) struct Author {
     token: Token,
     source: IpAddr,
+    #[serde(with = "StoredSender")]
+    sender: Sender,
+}
+
+/// The proof that the author gave of their key.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Sender")]
+enum StoredSender {
+    Unbound,
+    Dpop,
+    Mtls,
 }
 
 /// An author as the caller of a request that arrives now. The session is not stored, so it authenticates nobody.
@@ -50,11 +62,16 @@ pub(super) struct Author {
 pub(super) struct Caller {
     session: Arc<Session>,
     request: Request,
+    sender: Sender,
 }
 
 impl Author {
     pub(super) fn of(context: &Context<'_>) -> Result<Self, Refusal> {
-        Ok(Self { token: context.session()?.token.clone(), source: context.request.source })
+        Ok(Self {
+            token: context.session()?.token.clone(),
+            source: context.request.source,
+            sender: context.permit.sender().proof(),
+        })
     }
 
     pub(super) fn name(&self) -> &str {
@@ -67,7 +84,11 @@ impl Author {
         let head = head.map_err(|_| Refusal::internal("the request of a schedule is malformed"))?;
         let (id, now) = (Id::random(barrier.entropy()), barrier.now());
         let request = head.with_body(id, now, HeaderMap::new(), Default::default(), self.source)?;
-        Ok(Caller { session: Arc::new(Session::new([0; 32], self.token.clone(), Vec::new())), request })
+        Ok(Caller {
+            session: Arc::new(Session::new([0; 32], self.token.clone(), Vec::new())),
+            request,
+            sender: self.sender,
+        })
     }
 }
 
@@ -75,6 +96,6 @@ impl Caller {
     /// Also names the author in `audit`.
     pub(super) fn authorizer<'a>(&'a self, worker: &'a Worker, audit: &'a RefCell<AuditContext>) -> Authorizer<'a> {
         audit.borrow_mut().token = Some(Arc::clone(&self.session.audit_id));
-        Authorizer::new(worker, &self.session, &self.request, Sender::Unbound, audit)
+        Authorizer::new(worker, &self.session, &self.request, self.sender, audit)
     }
 }

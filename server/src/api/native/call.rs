@@ -21,6 +21,7 @@ use keyward_kv::{Scope, Status};
 use keyward_model::event::EventKind;
 use keyward_model::{Id, secret_uri};
 use keyward_policy::{Operation, Parameters};
+use keyward_rotation::schedules::Administer;
 use keyward_secrets::store::{KV2, lookup};
 use keyward_wire::fields::Params;
 use serde_json::Value;
@@ -250,6 +251,7 @@ fn route_of(action: &Action, params: &Params<'_>) -> Result<(KvRoute, keyward_ce
         Action::Read(_) => of(&Read::new(VersionSelector::Current, Reason::Disclose)),
         Action::Show(_) => of(&ReadMetadata),
         Action::List { .. } => of(&List::Folder),
+        Action::Schedule => of(&Administer),
         _ => write::change_of(action, params).and_then(|change| of(&change)),
     };
     found.ok_or_else(|| Refusal::internal("native request has no equivalent KV request"))
@@ -261,6 +263,7 @@ fn describe(action: &Action, rule_action: keyward_cedar::Action, audit_context: 
         Action::Create(..) => EventKind::SecretCreated,
         Action::Show(_) => EventKind::MetadataRead,
         Action::List { .. } => EventKind::Listed,
+        Action::Schedule => EventKind::MetadataChanged,
         Action::Write { status, .. } => {
             audit_context.version_status = Some(status.name());
             EventKind::VersionCreated
@@ -323,6 +326,8 @@ impl Parameters for KvParameters<'_> {
             KvRequest { operation: &change, route, index, versioned }.each(visit);
         } else if matches!(self.call.action, Action::List { .. }) {
             KvRequest { operation: &List::Folder, route, index, versioned }.each(visit);
+        } else if matches!(self.call.action, Action::Schedule) {
+            KvRequest { operation: &Administer, route, index, versioned }.each(visit);
         }
     }
 }

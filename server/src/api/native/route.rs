@@ -43,6 +43,8 @@ pub(super) enum Action {
     List { after: String, limit: usize },
     /// Changes aliases, version status or attributes.
     Lifecycle(Lifecycle),
+    /// Sets or removes the schedule. The settings stay in the request body.
+    Schedule,
 }
 
 /// The part of the metadata to return.
@@ -215,6 +217,7 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
         (Operation::Read, []) => return no_query().map(|()| Action::Show(View::Secret)),
         (Operation::Read, ["versions"]) => return no_query().map(|()| Action::Show(View::Versions)),
         (Operation::Read, ["aliases"]) => return no_query().map(|()| Action::Show(View::Aliases)),
+        (Operation::Update | Operation::Delete, ["schedule"]) => return no_query().map(|()| Action::Schedule),
         (Operation::Update, ["versions"]) => {
             return write(body(&["value", "status", "expected_version", "expiresAt"])?);
         }

@@ -16,17 +16,18 @@ pub(super) fn routes() -> Vec<Route> {
     let by_uri = |secret: &Target, _: &Target| {
         Request::new("PUT", "rotations/schedule").json(&json!({ "uri": secret.uri(), "max_age": "7d" }))
     };
+    // The record of a caller who is rejected before the handler has no secret of a query, so reads state no action.
     let show = |secret: &Target, _: &Target| Request::get("rotations/schedule").query("uri", &secret.uri());
     let list = |path: &'static str| {
         let request = move |folder: &Target, _: &Target| Request::get(path).query("prefix", &folder.uri());
         let listing =
             Listing { folders: &["", "prod/"], scope: Scope::Subtree, parts: Box::new(reported), paged_by: None };
-        Route::new(format!("GET {path}"), OWN_KV2, "list", request, Check::List(listing))
+        Route::new(format!("GET {path}"), OWN_KV2, "", request, Check::List(listing))
     };
     vec![
         Route::new("native PUT <id>/schedule", OWN_KV2, "administer", by_id, set()),
         Route::new("PUT rotations/schedule", OWN_KV2, "administer", by_uri, set()),
-        Route::new("GET rotations/schedule", OWN_KV2, "read_metadata", show, Check::Read(Box::new(shown), Steps::None)),
+        Route::new("GET rotations/schedule", OWN_KV2, "", show, Check::Read(Box::new(shown), Steps::None)),
         list("rotations/schedules"),
         list("rotations/overdue"),
     ]
