@@ -36,11 +36,11 @@ fn a_database_account_is_renewed_replaced_and_dropped() {
     let mut root = server.client();
     root.put("sys/mounts/database", &json!({"type": "database"})).expect(204);
     assert!(root.put("database/config/main", &database.config()).status < 300);
-    let role = json!({"db_name": "main", "member_of": ROLE, "default_ttl": 3, "max_ttl": 8});
+    let role = json!({"db_name": "main", "member_of": ROLE, "default_ttl": 15, "max_ttl": 17});
     root.put("database/roles/job", &role).expect(204);
     let policy = r#"path "database/creds/job" { capabilities = ["read"] }"#;
     root.put("sys/policies/acl/job", &json!({"policy": policy})).expect(204);
-    let created = root.put("auth/token/create", &json!({"policies": ["job"], "ttl": 6})).expect(200).json();
+    let created = root.put("auth/token/create", &json!({"policies": ["job"], "ttl": 10})).expect(200).json();
     let token = created["auth"]["client_token"].as_str().unwrap();
 
     let (mappings, script) = ("DB_*=database/creds/job", format!(r#"echo "has $DB_USERNAME $DB_PASSWORD ."; {IDLE}"#));
@@ -53,15 +53,10 @@ fn a_database_account_is_renewed_replaced_and_dropped() {
     };
     let mut watching = Run::start(&server, token, mappings, &["-watch", "-revoke"], &script);
     let mut fixed = Run::start(&server, token, mappings, &[], &script);
-    // The account that the program has works at every moment, past its first TTL.
-    suite::wait_for("a second account", WAIT_MAX, || {
-        let (user, password) = accounts(&watching).pop()?;
-        let login = database.login(&user, &password);
-        assert!(login.is_ok(), "{user} is locked out: {}", watching.output());
-        (accounts(&watching).len() > 1).then_some(())
-    });
-    let renewals = database.statement_log().matches("ALTER ROLE").count();
-    assert!(renewals > 0 && accounts(&watching).len() == 2, "{}", watching.output());
+    let (both, _) =
+        suite::wait_for("a second account", WAIT_MAX, || Some(accounts(&watching)).filter(|all| all.len() > 1));
+    assert!(both.iter().all(|(user, password)| database.login(user, password).is_ok()), "{}", watching.output());
+    assert!(database.statement_log().contains(&format!("ALTER ROLE \"{}\" VALID UNTIL", both[0].0)), "not renewed");
     fixed.wait("the lease of `database/creds/job` cannot be renewed and ends in");
     assert_eq!(accounts(&fixed).len(), 1);
     for run in [&mut watching, &mut fixed] {

@@ -8,8 +8,8 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_database::{Creation, Database, NewAccount};
-use keyward_model::event::EventKind;
 use keyward_model::Id;
+use keyward_model::event::EventKind;
 use keyward_state::Draft;
 use keyward_wire::fields::Params;
 
