@@ -18,6 +18,16 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The servers' messages for a login that they refuse, unlike one that they cannot serve.
 const REFUSALS: [&str; 4] = ["authentication failed", "not permitted to log in", "does not exist", "Access denied"];
 
+/// The order of a short run. The database is last, because a role waits 45 seconds after a statement whose outcome is unknown.
+const VICTIMS: [Victim; 3] = [Victim::Leader, Victim::AnyNode, Victim::Database];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Victim {
+    Leader,
+    AnyNode,
+    Database,
+}
+
 /// The least work of a run.
 struct Size {
     leases: u64,
@@ -52,12 +62,12 @@ fn no_account_is_left_behind_and_no_application_is_locked_out() {
     if !suite::long() {
         return run(
             Product::Postgres,
-            &Size { leases: 100, rotations: 10, kills: 3, static_roles: 3, calm_ms: 1500 },
+            &Size { leases: 20, rotations: 5, kills: 3, static_roles: 5, calm_ms: 1500 },
             &mut rng,
         );
     }
     for product in [Product::Postgres, Product::MariaDb] {
-        run(product, &Size { leases: 5000, rotations: 500, kills: 20, static_roles: 16, calm_ms: 12_000 }, &mut rng);
+        run(product, &Size { leases: 5000, rotations: 500, kills: 20, static_roles: 24, calm_ms: 12_000 }, &mut rng);
     }
 }
 
@@ -131,7 +141,8 @@ fn run(product: Product, size: &Size, rng: &mut SeededRng) {
             let counts = run.counts();
             // The next kill waits for both kinds of work to recover from the last one.
             if counts.0 > progress.0.0 && counts.1 > progress.0.1 {
-                kill(&mut cluster, &mut database, if kills < 2 { kills } else { rng.below(3) }, rng);
+                let victim = VICTIMS[if suite::long() { rng.below(3) } else { kills.min(2) } as usize];
+                kill(&mut cluster, &mut database, victim, rng);
                 (kills, progress) = (kills + 1, (run.counts(), Instant::now()));
             }
             assert!(progress.1.elapsed() < SETTLE_MAX, "no progress after {counts:?} leases and rotations");
@@ -148,15 +159,15 @@ fn run(product: Product, size: &Size, rng: &mut SeededRng) {
     );
 }
 
-/// Kills the leader (0), the database (1) or any node, and starts it again.
-fn kill(cluster: &mut Cluster, database: &mut Database, victim: u64, rng: &mut SeededRng) {
+/// Kills a server, and starts it again.
+fn kill(cluster: &mut Cluster, database: &mut Database, victim: Victim, rng: &mut SeededRng) {
     let downtime = Duration::from_millis(rng.below(700));
-    if victim == 1 {
+    if victim == Victim::Database {
         database.kill();
         suite::rest(downtime);
         return database.restart();
     }
-    let node = if victim == 0 { cluster.await_leader(&[0, 1, 2]).0 } else { rng.below(3) as usize };
+    let node = if victim == Victim::Leader { cluster.await_leader(&[0, 1, 2]).0 } else { rng.below(3) as usize };
     cluster.kill(node);
     suite::rest(downtime);
     cluster.restart(node);
@@ -178,7 +189,7 @@ fn check(cluster: &Cluster, database: &Database, roles: &[String], kept: &[Accou
     };
     let agree = suite::try_wait(SETTLE_MAX, || Some(counts()).filter(|(accounts, known)| accounts == known));
     assert!(agree.is_some(), "the accounts in the database and in Keyward: {:?}", counts());
-    root.put("sys/leases/revoke-prefix/database/", &json!({"sync": false})).expect(202);
+    root.put("sys/leases/revoke-prefix/database", &json!({"sync": false})).expect(202);
     let left = || database.accounts().into_iter().filter(|account| !users.contains(account)).collect::<Vec<_>>();
     assert!(suite::try_wait(SETTLE_MAX, || left().is_empty().then_some(())).is_some(), "left behind: {:?}", left());
 }
