@@ -13,6 +13,7 @@ mod grants;
 mod join;
 mod kubernetes;
 mod latency;
+mod lease_speed;
 mod linearizable;
 mod logins;
 mod readers;
