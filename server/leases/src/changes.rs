@@ -13,7 +13,7 @@ use crate::lease::{Lease, State};
 use crate::rows::{self, BACKLOG, Outage, Scope, System};
 
 /// The longest wait between two attempts to revoke, in seconds.
-const BACKOFF_MAX_S: i64 = 300;
+pub(crate) const BACKOFF_MAX_S: i64 = 300;
 /// The most entries of a system's backlog, and the seconds that each covers until there are that many.
 const BACKLOG_ENTRIES_MAX: usize = 32;
 const BACKLOG_ENTRY_S: i64 = 60;

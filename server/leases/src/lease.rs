@@ -178,6 +178,11 @@ impl Lease {
         }
     }
 
+    /// Whether it existed at `at`. An issue time after `now` is that of a clock that was ahead, and was corrected since.
+    pub(crate) fn existed_at(&self, at: Timestamp, now: Timestamp) -> bool {
+        self.issued <= at || self.issued > now
+    }
+
     pub(crate) fn matches(&self, selector: &Selector) -> bool {
         match selector {
             Selector::All => true,

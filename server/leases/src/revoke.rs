@@ -107,7 +107,8 @@ pub async fn revoke_all(context: &Context<'_>, selector: &Selector, mode: Mode) 
     }
     let mut pages = Pages::default();
     while let Some(page) = pages.next(worker).await? {
-        let selected = page.iter().filter(|lease| lease.issued <= at && lease.matches(selector));
+        let now = worker.app.barrier.effective_now();
+        let selected = page.iter().filter(|lease| lease.existed_at(at, now) && lease.matches(selector));
         let keys: Vec<_> = selected.map(|lease| rows::key(lease.native_id)).collect();
         let mut locks = Vec::new();
         for key in &keys {

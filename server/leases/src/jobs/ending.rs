@@ -30,7 +30,8 @@ pub(super) async fn end_due(worker: &Worker) -> Result<bool, Refusal> {
 /// Ends the pending leases of earlier leaders, which can no longer be activated.
 pub(super) async fn end_interrupted(worker: &Worker, term: u64) -> Result<(), Refusal> {
     let own = State::Pending { term, process: Node::of(worker).process };
-    let is_interrupted = |lease: &Lease| matches!(lease.state, State::Pending { .. }) && lease.state != own;
+    let is_interrupted =
+        |lease: &Lease, _: Timestamp| matches!(lease.state, State::Pending { .. }) && lease.state != own;
     end_matching(worker, Pages::of_group(PENDING.to_vec()), is_interrupted).await
 }
 
@@ -68,19 +69,25 @@ pub(super) async fn end_selected(worker: &Worker) -> Result<(), Refusal> {
         return Ok(());
     }
     let orders: Vec<Order> = rows::open_all(worker, &stored)?;
-    let is_ordered = |lease: &Lease| {
-        !lease.is_revoking() && orders.iter().any(|order| lease.issued <= order.at && lease.matches(&order.selector))
+    let is_ordered = |lease: &Lease, now: Timestamp| {
+        !lease.is_revoking()
+            && orders.iter().any(|order| lease.existed_at(order.at, now) && lease.matches(&order.selector))
     };
     end_matching(worker, Pages::default(), is_ordered).await?;
     let remove = |draft: &mut Draft<'_>| stored.iter().try_for_each(|row| Ok(draft.remove(Table::Leases, &row.key)?));
     worker.write(&audit::background(worker), remove).await.map(drop)
 }
 
-async fn end_matching(worker: &Worker, mut pages: Pages, is_meant: impl Fn(&Lease) -> bool) -> Result<(), Refusal> {
+async fn end_matching(
+    worker: &Worker,
+    mut pages: Pages,
+    is_meant: impl Fn(&Lease, Timestamp) -> bool,
+) -> Result<(), Refusal> {
     while let Some(page) = pages.next(worker).await? {
+        let now = worker.app.barrier.effective_now();
         let keys: Vec<_> =
-            page.iter().filter(|lease| is_meant(lease)).map(|lease| rows::key(lease.native_id)).collect();
-        calls::enqueue(worker, &audit::background(worker), &keys, |lease, _| is_meant(lease)).await?;
+            page.iter().filter(|lease| is_meant(lease, now)).map(|lease| rows::key(lease.native_id)).collect();
+        calls::enqueue(worker, &audit::background(worker), &keys, &is_meant).await?;
     }
     Ok(())
 }

@@ -3,11 +3,12 @@
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::Table;
+use keyward_model::{Table, Timestamp};
 use keyward_state::error::storage;
 
 use super::{REST, working_term};
 use crate::calls;
+use crate::changes::BACKOFF_MAX_S;
 use crate::lease::Lease;
 use crate::node::RowLock;
 use crate::rows::{self, BACKLOG, QUEUED, System};
@@ -55,6 +56,8 @@ pub(super) async fn drain(worker: &Worker, system: &[u8]) -> Result<(), Refusal>
 
 fn may_call(worker: &Worker, system: &[u8]) -> Result<bool, Refusal> {
     let now = worker.app.barrier.effective_now();
+    // A longer wait than any backoff was set by a clock that was ahead.
+    let is_due = |retry: Timestamp| retry <= now || retry > now.plus_seconds(BACKOFF_MAX_S);
     Ok(rows::read::<System>(worker, system)?
-        .is_some_and(|system| system.outage.is_none_or(|outage| outage.retry <= now)))
+        .is_some_and(|system| system.outage.is_none_or(|outage| is_due(outage.retry))))
 }

@@ -103,6 +103,26 @@ fn a_prefix_is_revoked_by_whole_segments_and_reports_what_is_left() {
 }
 
 #[test]
+fn leases_from_a_clock_that_was_ahead_are_revoked() {
+    with_engine(async |worker, clock| {
+        clock.advance(86_400);
+        for role in ["a", "b", "dead"] {
+            issue(worker, "root", role).await;
+        }
+        systems(|systems| systems.down.insert("dead"));
+        refused(worker, "PUT", "sys/leases/revoke-prefix/db/creds/dead", Value::Null).await;
+        systems(|systems| systems.down.clear());
+        clock.advance(-86_400);
+
+        root(worker, "PUT", "sys/leases/revoke-prefix/db/creds/a", Value::Null).await;
+        assert_eq!(accounts().len(), 2);
+        root(worker, "PUT", "sys/leases/revoke-prefix/db/creds/b", json!({ "sync": false })).await;
+        run_job(worker).await;
+        assert_nothing_is_left(worker);
+    });
+}
+
+#[test]
 fn a_queued_prefix_spares_later_leases() {
     with_engine(async |worker, clock| {
         import(worker, "a", 140, None).await;
