@@ -99,8 +99,11 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
         response.warn(format!("there are more than {limit} such leases; `limit=none` lists all"));
     }
     if kind == Kind::Revoking && pause::is_paused(worker)? {
-        response
-            .warn("this cluster was restored from a backup and revokes nothing until `keyward operator resume`".into());
+        response.warn(
+            "this cluster was restored from a backup and revokes nothing until `keyward operator resume`; leases that \
+             have expired or lost their token are not listed before that"
+                .into(),
+        );
     }
     Ok(response)
 }
