@@ -44,11 +44,21 @@ impl HeldLease {
 
     /// Renews the lease if that is due. Returns false once the secret should be replaced; it still works until then.
     pub(crate) fn keep(&mut self, client: &Client) -> bool {
+        // Half of the time to move to a new secret is spent on retries.
+        self.keep_until(client, self.expires_at.saturating_sub(self.ttl / 6))
+    }
+
+    /// Like [`HeldLease::keep`] for a secret that cannot be replaced, so a renewal is retried until the lease expires.
+    pub(crate) fn keep_to_the_end(&mut self, client: &Client) -> bool {
+        self.keep_until(client, self.expires_at)
+    }
+
+    fn keep_until(&mut self, client: &Client, give_up_at: Duration) -> bool {
         let sent_at = now();
         if sent_at >= self.due && self.renewable {
             match self.renew(client, self.ttl) {
                 Ok(envelope) => self.extend(&envelope, sent_at),
-                Err(error) => self.fail(error.is_transient(), now()),
+                Err(error) => self.fail(error.is_transient(), now(), give_up_at),
             }
         }
         self.renewable || now() < self.due
@@ -78,11 +88,11 @@ impl HeldLease {
         self.backoff.reset();
     }
 
-    /// Retries a transient failure until half of the time to move is used up.
-    fn fail(&mut self, is_transient: bool, now: Duration) {
-        let give_up_at = self.expires_at.saturating_sub(self.ttl / 6);
+    /// Retries a transient failure until `give_up_at`, often enough for a short TTL.
+    fn fail(&mut self, is_transient: bool, now: Duration, give_up_at: Duration) {
+        let delay = self.backoff.fail(&OsEntropy).min(self.ttl / 20);
         self.renewable = is_transient && now < give_up_at;
-        self.due = if self.renewable { give_up_at.min(now + self.backoff.fail(&OsEntropy)) } else { now };
+        self.due = if self.renewable { give_up_at.min(now + delay) } else { now };
     }
 }
 
@@ -119,10 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn only_transient_failures_are_retried_and_not_until_expiry() {
-        for (is_transient, at, retried) in [(true, 40, true), (true, 50, false), (false, 40, false)] {
+    fn only_transient_failures_are_retried_and_only_until_the_limit() {
+        for (is_transient, at, limit, retried) in
+            [(true, 40, 50, true), (true, 50, 50, false), (true, 59, 60, true), (false, 40, 50, false)]
+        {
             let mut lease = HeldLease::new(&response(60, true), Duration::ZERO).unwrap();
-            lease.fail(is_transient, MINUTE * at);
+            lease.fail(is_transient, MINUTE * at, MINUTE * limit);
             assert_eq!((lease.renewable, lease.due > MINUTE * at), (retried, retried));
         }
     }

@@ -97,7 +97,9 @@ pub fn run(
     if options.revoke || !matches!(exit, Ok(Exit::Code(_))) {
         for (secret, error) in lock(&source).revoke() {
             let cause = reporter.describe(&error);
-            reporter.report(&format!("the lease of `{secret}` stays until it expires: {cause}"));
+            reporter.report(&format!(
+                "cannot revoke the lease of `{secret}`, which ends with its TTL or its token: {cause}"
+            ));
         }
     }
     exit

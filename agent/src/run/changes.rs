@@ -10,7 +10,7 @@ use std::time::Duration;
 use keyward_api::events::{ChangeEvent, EventKind};
 use keyward_api::renewal::{Lease, RenewAfter};
 use keyward_sdk::Client;
-use keyward_sdk::renewal::Renewer;
+use keyward_sdk::renewal::{Ended, Renewer};
 use keyward_sdk::time::{Backoff, now, pause};
 
 use super::source::Source;
@@ -32,9 +32,8 @@ pub(super) fn watch(
     supervisor: SyncSender<Event>,
 ) {
     let (wake, woken) = sync_channel(1);
-    let renewer = client.plain();
+    keep_token(client.plain(), Arc::clone(&source), supervisor.clone());
     thread::spawn(move || listen(&client, &secrets, &wake));
-    thread::spawn(move || renew(&renewer));
     thread::spawn(move || {
         let mut wait = until_due(&source);
         loop {
@@ -56,7 +55,7 @@ pub(super) fn watch(
 
 /// Renews the leases, and the token with which they would end, for a program that is never restarted.
 pub(super) fn keep_leases(client: Client, source: Arc<Mutex<Source>>, supervisor: SyncSender<Event>) {
-    thread::spawn(move || renew(&client));
+    keep_token(client, Arc::clone(&source), supervisor.clone());
     thread::spawn(move || {
         while lock(&source).has_leases() {
             pause(until_due(&source));
@@ -95,9 +94,35 @@ fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
     }
 }
 
-/// Renews the token at half its TTL until the server rejects the renewal. The next read reports an expired token.
-fn renew(client: &Client) {
-    let backoff = Backoff::new(RETRY_AFTER, RETRY_AFTER);
-    let renewer = Renewer { after: RenewAfter::Half, jitter: false, backoff, stops_at_max_ttl: false };
-    renewer.run(client, &mut Lease::unknown(), &mut ());
+/// Renews the token at half its TTL until the server rejects the renewal, and warns before leases end with it. The next
+/// read reports an expired token.
+fn keep_token(client: Client, source: Arc<Mutex<Source>>, supervisor: SyncSender<Event>) {
+    let renew = |client: &Client, token: &mut Lease, stops_at_max_ttl| {
+        let backoff = Backoff::new(RETRY_AFTER, RETRY_AFTER);
+        Renewer { after: RenewAfter::Half, jitter: false, backoff, stops_at_max_ttl }.run(client, token, &mut ())
+    };
+    thread::spawn(move || {
+        let mut token = Lease::unknown();
+        match renew(&client, &mut token, true) {
+            Ended::Replace if token.ttl.is_some() => {}
+            Ended::Failed(_) if lock(&source).has_leases() => {
+                let Some(ttl_s) =
+                    client.lookup_self().ok().and_then(|info| info.limits().ttl_s).filter(|ttl_s| *ttl_s > 0)
+                else {
+                    return;
+                };
+                // A program that ends soon needs no warning.
+                token = Lease::new(now(), ttl_s, false, RenewAfter::Half);
+                pause(token.renew_at.saturating_sub(now()));
+            }
+            _ => return,
+        }
+        if lock(&source).has_leases() {
+            let seconds = token.expires_at.saturating_sub(now()).as_secs();
+            let warning = format!("the token cannot be renewed and ends in {seconds} s, and its leases end with it");
+            supervisor.send(Event::Warning(warning)).ok();
+        }
+        // The limit may have been lowered, and not reached.
+        renew(&client, &mut Lease::unknown(), false);
+    });
 }

@@ -80,11 +80,11 @@ impl Source {
     /// Renews the leases that are due, and replaces none. Returns a warning for each that can no longer be renewed.
     pub(super) fn renew(&mut self) -> Vec<String> {
         self.rotation_at = Duration::MAX;
-        let ending = self.leased.extract_if(.., |_, (_, lease)| !lease.keep(&self.client));
+        let ending = self.leased.extract_if(.., |_, (_, lease)| !lease.keep_to_the_end(&self.client));
         let ending: Vec<_> = ending.map(|(name, (_, lease))| (name, lease)).collect();
         let warnings = ending.iter().map(|(name, lease)| {
             let seconds = lease.remaining().as_secs();
-            format!("the lease of `{name}` cannot be renewed and ends in {seconds} s; -watch would fetch a new one")
+            format!("the lease of `{name}` cannot be renewed and ends within {seconds} s; -watch would fetch a new one")
         });
         let warnings = warnings.collect();
         self.replaced.extend(ending);

@@ -162,6 +162,26 @@ fn a_file_is_replaced_and_the_program_signalled() {
     assert!(!fs::exists(path).unwrap());
 }
 
+#[test]
+fn a_warning_comes_before_an_account_ends_with_its_token() {
+    let Some(database) = Database::start(Product::Postgres) else { return };
+    let server = Server::dev();
+    let mut root = server.client();
+    root.post("sys/mounts/db", &json!({"type": "database"})).expect(204);
+    root.post("db/config/main", &database.config()).expect(204);
+    root.post("db/roles/app", &json!({"db_name": "main", "member_of": ROLE})).expect(204);
+    root.put("sys/policies/acl/app", &json!({"policy": r#"path "db/creds/app" { capabilities = ["read"] }"#}))
+        .expect(204);
+    let runs = [true, false].map(|renewable| {
+        let token = json!({"policies": ["app"], "ttl": "10s", "explicit_max_ttl": "10s", "renewable": renewable});
+        let created = root.post("auth/token/create", &token).expect(200).json();
+        Run::start(&server, created["auth"]["client_token"].as_str().unwrap(), "DB_*=db/creds/app", &[], IDLE)
+    });
+    for run in &runs {
+        run.wait("its leases end with it");
+    }
+}
+
 fn put(server: &Server, path: &str, data: &Value) {
     server.client().put(&format!("secret/data/{path}"), &json!({"data": data})).expect(200);
 }
