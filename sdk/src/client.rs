@@ -440,6 +440,10 @@ impl Client {
         for (name, value) in query {
             url.query_pairs_mut().append_pair(name, value);
         }
+        // Form encoding writes a space as `+`, which the native API reads as a plus.
+        if let Some(query) = url.query().filter(|query| query.contains('+')).map(|query| query.replace('+', "%20")) {
+            url.set_query(Some(&query));
+        }
         Ok(url)
     }
 
@@ -496,6 +500,7 @@ mod tests {
         for (path, query, url) in [
             ("secret/data/a b", &[][..], "http://127.0.0.1:1/base/v1/secret/data/a%20b"),
             ("secret/data/50%", &[("version", "2")][..], "http://127.0.0.1:1/base/v1/secret/data/50%25?version=2"),
+            ("rotations", &[("path", "a b+c")][..], "http://127.0.0.1:1/base/v1/rotations?path=a%20b%2Bc"),
             ("secret/data/ü?#", &[][..], "http://127.0.0.1:1/base/v1/secret/data/%C3%BC%3F%23"),
         ] {
             assert_eq!(client.url(Method::Get, path, query).unwrap().as_str(), url);

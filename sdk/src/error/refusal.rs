@@ -38,6 +38,8 @@ pub enum TokenSent {
 pub struct ErrorDetails {
     /// Its stable code, such as `GRANT_EXHAUSTED`.
     pub code: Option<String>,
+    /// The cause, if a problem document gives one beside its title.
+    pub detail: Option<String>,
     /// A hint, such as `needs the purpose charge`.
     pub hint: Option<String>,
     /// The id of the decision, which `keyward authz explain` takes.
@@ -78,8 +80,8 @@ impl ErrorDetails {
 
     /// Reads a problem document; `None` if the body is not one of Keyward's.
     pub fn from_problem(body: &Value) -> Option<Self> {
-        let Problem { code, hint, decision_id, errors, .. } = Problem::from_body(body)?;
+        let Problem { code, detail, hint, decision_id, errors, .. } = Problem::from_body(body)?;
         let items = errors.into_iter().filter_map(|item| item.index.zip(item.code)).collect();
-        Some(Self { code, hint, decision: decision_id, items, is_problem: true })
+        Some(Self { code, detail, hint, decision: decision_id, items, is_problem: true })
     }
 }
