@@ -22,8 +22,8 @@ use crate::table::{COUNTS_PER_SECRET_MAX, Count};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Size limit of an answer.
 const ANSWER_BYTES_MAX: usize = 1024 * COUNTS_PER_SECRET_MAX;
-/// Releases that support this data format know the call.
-const FORMAT: u32 = 7;
+/// Releases that support this data format count reads, and know the call.
+pub(crate) const FORMAT: u32 = 7;
 /// Smaller differences between clocks cannot be told from the time that an answer takes.
 const CLOCK_TOLERANCE_NS: i64 = 1_000_000_000;
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use keyward_core::formats;
 use keyward_core::identity::token::Session;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{Job, Stop};
@@ -15,6 +16,7 @@ use keyward_crypto::Keyring;
 use keyward_model::Clock;
 use tokio::task::spawn_blocking;
 
+use crate::cluster::FORMAT;
 use crate::counter::{Counter, lock};
 use crate::file::{self, CountsFile};
 use crate::key::{SecretKey, Version};
@@ -71,11 +73,18 @@ pub fn stop(app: &App) {
     let closed = usage.save(app, true).and_then(|()| {
         let file = lock(&usage.file);
         // A sealed node cannot save.
-        if usage.counter.table().is_changed || !file.exists() { Ok(()) } else { file.close() }
+        let is_saved = !usage.counter.table().is_changed && file.exists();
+        if is_saved && !may_be_downgraded(app) { file.close() } else { Ok(()) }
     });
     if let Err(error) = closed {
         tracing::warn!(error = %error, "cannot save the read counts");
     }
+}
+
+/// Whether a release that does not count reads may run before the next start. A sealed node cannot tell.
+fn may_be_downgraded(app: &App) -> bool {
+    let (Ok(keys), Ok(reader)) = (app.barrier.keyring(), app.store.reader()) else { return false };
+    !formats::load(&keys, &reader).is_ok_and(|format| format >= FORMAT)
 }
 
 /// Runs `query` on all counts of this node.

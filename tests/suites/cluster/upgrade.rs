@@ -58,6 +58,8 @@ fn upgrade_from(format: u32) {
     // Roll back one follower; the leader stays on the new release.
     let rolled_back = cluster.others(&[cluster.await_leader(&ALL).0])[0];
     cluster.stop(rolled_back);
+    let final_counts = cluster.nodes[rolled_back].data.join("usage/counts.final");
+    assert!(!final_counts.exists(), "the older release will serve reads that the file lacks");
     cluster.nodes[rolled_back].binary.clone_from(&older);
     cluster.restart(rolled_back);
     cluster.settle();
