@@ -101,7 +101,10 @@ impl<'a> Filter<'a> {
             scope.uri().is_some_and(|uri| uri == *wanted || (wanted.ends_with('/') && uri.starts_with(wanted.as_str())))
         };
         let has_path = |wanted: &str| {
-            scope.typed_path().strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            // A static role has two paths.
+            let named = wanted.strip_prefix(scope.mount.path.as_str()).and_then(|path| scope.target().parse_path(path));
+            named.is_some_and(|path| path == scope.path)
+                || scope.typed_path().strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
         self.prefix.as_ref().is_none_or(has_uri) && self.path.is_none_or(has_path)
     }
