@@ -24,6 +24,7 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
     let message_or = |text: &str| if server_message.is_empty() { text.to_owned() } else { server_message.clone() };
     match refusal.status {
         403 => explain_denied(refusal, &server_message),
+        501 if path.starts_with("rotations") => (server_message, Vec::new()),
         500..=599 if is_about_store(refusal) => (server_message, vec![hint_of_store(refusal)]),
         503 if server_message.contains("sealed") => (
             "the server is sealed: it holds its data but not the key".into(),
@@ -31,6 +32,10 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
                 "unseal it: `keyward operator unseal`".into(),
                 "if it was never initialised: `keyward operator init`".into(),
             ],
+        ),
+        404 if server_message.contains("no handler for route") && path.split('/').next() == Some("rotations") => (
+            "the server, or the leader of its cluster, runs a release without rotations".into(),
+            vec!["see the release of each node: `keyward operator members`".into()],
         ),
         404 if server_message.contains("no handler for route") => {
             (format!("nothing is mounted at `{path}`"), vec!["see what is mounted: `keyward secrets list`".into()])
@@ -144,6 +149,13 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
         // Without a client token, `unwrap` authenticates with the wrapping token.
         let is_wrapping = refusal.path == "sys/wrapping/unwrap" && origin.is_none();
         return if is_wrapping { invalid_wrapping_token() } else { invalid_token(&token, origin, &refusal.path) };
+    }
+    // A policy for this path itself would have no effect.
+    if let Some(secret) = refusal.path.strip_prefix("sys/readers/") {
+        return (
+            format!("{token} may not see the readers of `{secret}`"),
+            vec!["this needs a mount with KV version 2 paths, and `read` on the secret's metadata".into()],
+        );
     }
     if server_message.contains("permission denied") {
         let verb = match refusal.method {
@@ -294,6 +306,17 @@ mod tests {
         assert!(text.contains("keyward token lookup"), "{text}");
         let text = refused(400, "PUT", "sys/leases/renew", "lease is not renewable", sent());
         assert!(text.contains("lease is not renewable"), "{text}");
+    }
+
+    #[test]
+    fn hints_fit_rotations_and_readers() {
+        for (status, path, error, needle) in [
+            (404, "rotations/latest", "no handler for route \"rotations\"", "a release without rotations"),
+            (403, "sys/readers/secret/a", "1 error occurred:\n\t* permission denied\n\n", "the secret's metadata"),
+        ] {
+            let text = refused(status, "GET", path, error, sent());
+            assert!(text.contains(needle) && !text.contains("capabilities"), "{text}");
+        }
     }
 
     #[test]

@@ -55,9 +55,10 @@ fn the_readme_example_and_the_other_steps_work_on_a_development_server() {
     assert!(run("rotate start SECRET -generate").expect(2).err.contains(&id), "the loser is told which one won");
     assert!(run("rotate list secret/prod").expect(0).out.contains(&format!("{SECRET}    ready    7 → 9")));
     run(&format!("rotate canary {id}")).expect(0);
+    let unread = run_as(&web, "rotate report SECRET -ok=5", "").expect(2).err;
+    assert!(unread.contains("read the alias `next` first"), "{unread}");
     assert_eq!(read("-alias=next "), "given");
     assert!(run_as(&web, "rotate report SECRET -ok=5", "").expect(0).out.starts_with("reports: 5 ok, 0 failed"));
-    run("rotate promote SECRET -strict").expect(2);
     assert_eq!(run("rotate abort SECRET").expect(0).out, "version 9 is withdrawn; version 7 stays current\n");
 
     let short = run("rotate start SECRET -length=12 -overlap=0 -promote -manual-complete").expect(0);
@@ -65,6 +66,11 @@ fn the_readme_example_and_the_other_steps_work_on_a_development_server() {
     run("rotate complete SECRET").expect(2);
     let forced = run("rotate complete SECRET -force -reason=leaked").expect(0);
     assert_eq!(forced.out, "version 7 is retired; version 10 is current\n");
+    for step in ["status", "complete"] {
+        let later = run(&format!("rotate {step} SECRET")).expect(0);
+        assert!(later.out.ends_with("version 10 replaced it\n"), "{}", later.out);
+        assert!(later.err.contains("completed while the old version may be in use"), "{}", later.err);
+    }
 
     // Nobody has read version 10.
     run("rotate start SECRET -generate -overlap=1s -promote -manual-complete").expect(0);
@@ -105,6 +111,23 @@ fn only_a_step_that_is_done_exits_with_0() {
 }
 
 #[test]
+fn an_outcome_during_the_wait_is_reported() {
+    let abort = |later: &Value| {
+        let mut running = rotation("rolling_back");
+        running["pending"] = json!({"call": "restore"});
+        let server = Responder::start().on("POST /v1/rotations/rot_1/abort", 200, running);
+        server.on("GET /v1/rotations/rot_1", 200, later.clone()).run(&["rotate", "abort", "rot_1"], "")
+    };
+    let mut partly = rotation("rolled_back");
+    partly["warnings"] = json!(["version 2 stays readable"]);
+    assert!(abort(&partly).expect(0).err.contains("warning: version 2 stays readable"));
+
+    let mut not_restored = rotation("failed");
+    not_restored["history"] = json!([{"state": "rolling_back"}, {"state": "failed"}]);
+    assert!(abort(&not_restored).expect(2).out.is_empty());
+}
+
+#[test]
 fn mistakes_are_refused_before_a_request_is_sent() {
     let server = Responder::start();
     for line in [
@@ -113,7 +136,6 @@ fn mistakes_are_refused_before_a_request_is_sent() {
         "start secret/a key=value -generate",
         "start secret/a -generate -field=nothing",
         "start secret/a -generate -reports-required=1",
-        "start secret/a -generate -overlap=1m -strict",
         "start secret/ -generate",
         "start rot_1 -generate",
         "complete secret/a -force",

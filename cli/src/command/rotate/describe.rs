@@ -27,7 +27,7 @@ pub(super) fn status(rotation: &Rotation) -> Vec<String> {
             }
             lines.extend(users);
         }
-        State::Completed => lines.push(result(rotation, Goal::Completed)),
+        State::Completed => lines.push(completed(rotation)),
         State::RolledBack | State::Aborted | State::Failed => lines.push(state(rotation)),
     }
     if rotation.pending.is_some() {
@@ -59,6 +59,11 @@ pub(super) fn result(rotation: &Rotation, goal: Goal) -> String {
         }
         _ => format!("current: {from} → {to}"),
     }
+}
+
+/// A rotation that was completed earlier. Its version may no longer be current.
+pub(super) fn completed(rotation: &Rotation) -> String {
+    format!("version {} is retired; {} replaced it", rotation.from_version, new_version(rotation))
 }
 
 /// The state of a rotation, with its cause if it has one.

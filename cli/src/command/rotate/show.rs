@@ -26,6 +26,10 @@ pub(crate) struct List {
 /// `rotate status`.
 pub(super) fn status(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let answer = name.target()?.fetch(&session.client()?.plain())?;
+    // The steps alone would hide a credential whose revocation was given up.
+    if answer.rotation.state.is_final() {
+        session.output.warnings(&answer.body);
+    }
     wait::print(session, &answer, &describe::status(&answer.rotation).join("\n"))
 }
 
@@ -63,7 +67,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
         }
     }
     if rows.is_empty() && filter == Some(("active", "true")) {
-        session.output.hint("no rotation is in progress; -all also shows those that have ended");
+        session.output.hint("no rotation that the token may see is in progress; -all also shows those that have ended");
     }
     session.output.rows(&json!({ "rotations": documents }), &["Secret", "State", "Versions", "Since", "Id"], &rows)
 }

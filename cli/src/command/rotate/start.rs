@@ -12,9 +12,6 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
 
-/// The server warns of a shorter overlap, because a client may use a cached value for this long.
-const OVERLAP_SAFE_S: u32 = 1020;
-
 /// Arguments of `rotate start`.
 #[derive(Args, Debug)]
 #[command(
@@ -70,9 +67,6 @@ pub(crate) struct Start {
     /// Keep the old version until `rotate complete`; otherwise the server retires it once it is unused
     #[arg(long)]
     manual_complete: bool,
-    /// Refuse an overlap that is shorter than clients may cache a value, instead of warning
-    #[arg(long)]
-    strict: bool,
     /// Start only if this is the current version
     #[arg(long, value_name = "VERSION")]
     cas: Option<u64>,
@@ -127,10 +121,6 @@ impl Start {
         }
         if self.canary.is_none() && self.conditions.is_given() {
             return Err(CliError::Usage("-max-error-rate and -reports-required need -canary".into()));
-        }
-        if self.strict && self.overlap.is_some_and(|overlap| overlap < OVERLAP_SAFE_S) {
-            let minutes = OVERLAP_SAFE_S / 60;
-            return Err(CliError::Usage(format!("-strict needs an overlap of at least {minutes} minutes")));
         }
         let hook = |own: &Option<String>| own.clone().or_else(|| self.hook.clone());
         let hooks = Hooks { apply: hook(&self.apply_hook), revoke: hook(&self.revoke_hook) };

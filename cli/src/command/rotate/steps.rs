@@ -2,7 +2,6 @@
 
 use clap::Args;
 use keyward_api::rotations::{self, Rotation, State, Step, StepRequest, Usage};
-use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_sdk::Client;
 
 use super::wait::{self, Deadline, Goal, Wait};
@@ -56,9 +55,6 @@ pub(crate) struct Report {
 pub(crate) struct Promote {
     #[command(flatten)]
     name: Name,
-    /// Refuse to promote before the end of the canary, instead of warning
-    #[arg(long)]
-    strict: bool,
     #[command(flatten)]
     wait: Wait,
 }
@@ -84,19 +80,8 @@ pub(super) fn canary(session: &mut Session, arguments: &Canary) -> Result<(), Cl
 
 /// `rotate promote`.
 pub(super) fn promote(session: &mut Session, arguments: &Promote) -> Result<(), CliError> {
-    let Promote { name, strict, wait } = arguments;
-    let mut target = name.target()?;
-    if *strict {
-        let rotation = target.fetch(&session.client()?.plain())?.rotation;
-        let until = rotation.canary.and_then(|canary| canary.until).filter(|_| rotation.state == State::Canary);
-        let is_ahead = |until: &String| Timestamp::parse_rfc3339(until).is_none_or(|until| until > SystemClock.now());
-        if let Some(until) = until.filter(is_ahead) {
-            let message = format!("the canary lasts until {}; nothing was promoted", describe::time(&until));
-            return Err(CliError::Absent(message, None));
-        }
-        target = Target::Id(rotation.id);
-    }
-    take(session, &target, (Step::Promote, Goal::Promoted), wait.request(), wait)
+    let Promote { name, wait } = arguments;
+    take(session, &name.target()?, (Step::Promote, Goal::Promoted), wait.request(), wait)
 }
 
 /// `rotate rollback`, `complete` or `abort`.
@@ -158,6 +143,10 @@ fn complete_when_unused(session: &mut Session, name: &Name, wait: &Wait) -> Resu
             Err(error) => return Err(error),
         };
         let Ok(mut answer) = target.fetch(&client) else { return Err(refusal) };
+        if answer.rotation.state == State::Completed && answer.rotation.pending.is_none() {
+            session.output.warnings(&answer.body);
+            return wait::print(session, &answer, &describe::completed(&answer.rotation));
+        }
         // A later rotation of the same secret must not be completed instead.
         target = Target::Id(answer.rotation.id.clone());
         let in_overlap = |rotation: &Rotation| matches!(rotation.state, State::Promoted | State::OverlapDone);

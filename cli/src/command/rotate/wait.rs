@@ -70,6 +70,7 @@ pub(super) fn finish(
     wait: &Wait,
 ) -> Result<(), CliError> {
     session.output.warnings(&answer.body);
+    let shown = answer.rotation.warnings.clone();
     let deadline = Deadline::after(wait.seconds.unwrap_or(WAIT_DEFAULT_S));
     while goal.progress(&answer.rotation) == Progress::Running
         && deadline.pause(session, &describe::activity(&answer.rotation))
@@ -84,6 +85,9 @@ pub(super) fn finish(
         }
     }
     let rotation = &answer.rotation;
+    // A call that ended during the wait may have been done only in part.
+    let later: Vec<_> = rotation.warnings.iter().filter(|warning| !shown.contains(warning)).collect();
+    session.output.warnings(&serde_json::json!({ "warnings": later }));
     let progress = goal.progress(rotation);
     if progress == Progress::Done {
         return print(session, &answer, &describe::result(rotation, goal));
@@ -141,11 +145,12 @@ impl Goal {
             )
             | (Self::Prepared, Ready | Canary)
             | (Self::Canary, Canary) => Progress::Done,
+            // The old version could not be restored, or that was given up.
+            (_, State::Failed) if rotation.entered(State::RollingBack).is_some() => Progress::Failed,
             // An abort that meets a promotion in an external store becomes a rollback, and a forced step may give up
             // the revocation of a rotation that has ended in another way.
             (Self::Completed, Completed)
-            | (Self::RolledBack | Self::Aborted, State::RolledBack | Aborted)
-            | (Self::Aborted, State::Failed) => {
+            | (Self::RolledBack | Self::Aborted, State::RolledBack | Aborted | State::Failed) => {
                 if is_calling {
                     Progress::Running
                 } else {
@@ -205,7 +210,7 @@ mod tests {
         }
         for (goal, state) in [
             (Goal::Completed, "completed"),
-            (Goal::RolledBack, "rolled_back aborted"),
+            (Goal::RolledBack, "rolled_back aborted failed"),
             (Goal::Aborted, "rolled_back aborted failed"),
         ] {
             assert_eq!((done(goal, false), done(goal, true)), (state.to_owned(), String::new()));

@@ -35,8 +35,9 @@ pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)
             ("this needs a token, and none was sent".into(), vec![hint.into()])
         }
         ("ACCESS_DENIED", _) => {
-            let hint = "see whose token it is: `keyward token lookup`";
-            ("the token may not do this; nothing was done".into(), vec![hint.into()])
+            let cause = refusal.details.detail.as_deref().filter(|_| refusal.details.items.is_empty()).map(printable);
+            let hint = cause.unwrap_or_else(|| "see whose token it is: `keyward token lookup`".to_owned());
+            ("the token may not do this; nothing was done".into(), vec![hint])
         }
         ("TENANT_MOUNT_MISMATCH", _) => (
             "there is no mount of this name whose secrets you can use here".into(),
