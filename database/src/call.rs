@@ -50,7 +50,8 @@ impl<'a> Call<'a> {
     /// Runs a statement that changes no account.
     pub(crate) async fn query(&self, statement: &str) -> Result<Rows, Failure> {
         let mut transaction = self.pool.begin(None, self.deadline).await?;
-        let result = transaction.connection.query(statement).await;
+        let prefix = if self.pool.connector.url.kind == Kind::Postgres { postgres::CATALOG_ONLY } else { "" };
+        let result = transaction.connection.query(&format!("{prefix}{statement}")).await;
         if result.as_ref().err().is_none_or(Failure::is_rejection) {
             transaction.connection.end(false, false).await?;
             self.pool.give_back(transaction);

@@ -99,6 +99,17 @@ impl Database {
         self.create_prepared(account, &self.prepare(account.password, account.creation)).await
     }
 
+    /// Checks that Keyward's own revocation would find all that `creation` makes for the account `name`.
+    ///
+    /// # Errors
+    /// See [`ErrorKind`](crate::ErrorKind). In MySQL another host than `%` needs `SELECT` on `mysql.user`.
+    pub async fn check_revocable(&self, name: &str, creation: Creation<'_>) -> Result<(), Error> {
+        let (Kind::MySql, Creation::Statements(statements)) = (self.kind(), creation) else { return Ok(()) };
+        let script = statements::render(self.kind(), statements, &Values { name, password: None, expiration: None })?;
+        let call = self.call();
+        call.run(&[], || mysql::check_revocable(&call, name, &script)).await
+    }
+
     /// Computes the form in which a creation sends a password. A hash takes about a millisecond, which a caller can
     /// spend while it waits for something else.
     pub fn prepare(&self, password: &Secret<String>, creation: Creation<'_>) -> PreparedPassword {
@@ -193,7 +204,7 @@ impl Database {
     }
 
     /// Forbids an account to log in and ends its sessions. Then runs `statements`, or else hands its objects to another
-    /// role and drops it. An absent account counts as revoked.
+    /// role and drops it. An absent account counts as revoked, if the admin can see that it is absent.
     ///
     /// # Errors
     /// See [`ErrorKind`](crate::ErrorKind). The call can be repeated after any of them. The admin is never revoked.

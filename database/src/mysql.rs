@@ -13,10 +13,9 @@ use crate::{ErrorKind, ServerInfo, hash};
 const ANY_HOST: &str = "%";
 const NATIVE: &str = "mysql_native_password";
 const CANNOT_USER: &str = "1396";
-/// The errors of `DROP USER` and `REVOKE` for an absent account.
-const ABSENT: [&str; 4] = [CANNOT_USER, "1141", "1269", "3162"];
 const NO_SUCH_SESSION: &str = "1094";
-const UNLISTED: &str = "the admin lacks SELECT on mysql.user, so only accounts with the host % are changed and dropped";
+const UNLISTED: &str = "the admin lacks SELECT on mysql.user, so only accounts with the host % are found, \
+                        and the revocation of an absent account fails";
 const UNSEEN: &str = "the admin lacks PROCESS, so the sessions of an account are neither counted nor ended";
 
 /// The hashes of one password, since the server is not known beforehand.
@@ -128,19 +127,39 @@ pub(crate) async fn revoke(call: &Call<'_>, name: &str, script: &Script) -> Resu
     if unless_rejected(end_sessions(call, name).await)?.is_none() {
         tracing::warn!("the admin of a database may not end the sessions of a revoked account");
     }
-    if script.is_empty() {
-        if targets.is_empty() {
-            return Ok(());
-        }
-        return call.script(&Script::own([format!("DROP USER IF EXISTS {targets}")])).await;
+    if script.is_empty() && targets.is_empty() {
+        return Ok(());
     }
-    match call.script(script).await {
-        Err(failure) if failure.is_rejection() => {
-            let is_absent = if listed.is_some() { !exists(call, name).await? } else { failure.has_code(&ABSENT) };
-            if is_absent { Ok(()) } else { Err(failure) }
+    let own = Script::own([format!("DROP USER {targets}")]);
+    match call.script(if script.is_empty() { &own } else { script }).await {
+        // The error for an absent account is also that for an account with another host.
+        Err(mut failure) if failure.is_rejection() && listed.is_none() => {
+            failure.error.message.push_str("; to see whether the account exists, the admin needs SELECT on mysql.user");
+            Err(failure)
         }
+        Err(failure) if failure.is_rejection() && !exists(call, name).await? => Ok(()),
         result => result,
     }
+}
+
+/// Fails if `creation` names a host of the account that [`revoke`] would not find.
+pub(crate) async fn check_revocable(call: &Call<'_>, name: &str, creation: &Script) -> Result<(), Failure> {
+    let has_other_host = creation.statements.iter().any(|statement| names_other_host(statement.expose(), name));
+    if has_other_host && unless_rejected(accounts(call, name).await)?.is_none() {
+        let message = "an account with another host than % could not be revoked: \
+                       grant the admin SELECT on mysql.user, or give the role revocation_statements";
+        return Err(Failure::new(ErrorKind::Rejected, message));
+    }
+    Ok(())
+}
+
+fn names_other_host(statement: &str, name: &str) -> bool {
+    let is_quote = |character: char| "'\"`\\".contains(character);
+    let hosts = statement
+        .split(name)
+        .skip(1)
+        .filter_map(|rest| rest.trim_start_matches(is_quote).trim_start().strip_prefix('@'));
+    hosts.map(|host| host.trim_start_matches(is_quote).split(is_quote).next()).any(|host| host != Some(ANY_HOST))
 }
 
 pub(crate) async fn exists(call: &Call<'_>, name: &str) -> Result<bool, Failure> {

@@ -15,16 +15,21 @@ use crate::{ErrorKind, ServerInfo};
 
 pub(crate) const NO_PRIVILEGE: &str = "42501";
 pub(crate) const NOT_AUTHORIZED: &str = "28000";
+/// Precedes Keyward's queries. Otherwise they could call, as the admin, an operator that an account has defined.
+pub(crate) const CATALOG_ONLY: &str = "SET LOCAL search_path = pg_catalog, pg_temp; ";
 const DUPLICATE_OBJECT: &str = "42710";
 
 pub(crate) async fn verify(call: &Call<'_>) -> Result<ServerInfo, Failure> {
-    let query = "SELECT current_setting('server_version'), rolsuper OR rolcreaterole \
+    let query = "SELECT current_setting('server_version'), rolsuper OR rolcreaterole, rolsuper OR rolinherit \
                  FROM pg_catalog.pg_roles WHERE rolname = current_user";
     let row = call.query(query).await?.concat();
     let version = row.first().and_then(|version| version.split(' ').next()).unwrap_or_default();
-    let warning = "the admin lacks CREATEROLE, so it cannot create, change or drop accounts";
-    let warnings = row.get(1).filter(|may| *may != "t").map(|_| warning.to_owned());
-    Ok(ServerInfo { version: format!("PostgreSQL {version}"), warnings: warnings.into_iter().collect() })
+    let warnings = [
+        "the admin lacks CREATEROLE, so it cannot create, change or drop accounts",
+        "the admin lacks INHERIT, so it cannot drop accounts that have objects or privileges of their own",
+    ];
+    let warnings = row.iter().skip(1).zip(warnings).filter(|(has, _)| *has != "t").map(|(_, text)| text.to_owned());
+    Ok(ServerInfo { version: format!("PostgreSQL {version}"), warnings: warnings.collect() })
 }
 
 pub(crate) async fn create(call: &Call<'_>, name: &str, script: &Script) -> Result<(), Failure> {

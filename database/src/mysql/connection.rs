@@ -60,10 +60,12 @@ impl Connection {
         let limit = limit.as_secs().max(1);
         // With `wait_timeout`, the server closes the connection before a statement that is delayed on its way arrives.
         let statements = format!(
-            "SELECT @@global.read_only OR @@global.innodb_read_only; SET SESSION wait_timeout = {limit}, \
+            "SELECT @@global.read_only, @@global.innodb_read_only; SET SESSION wait_timeout = {limit}, \
              lock_wait_timeout = {limit}, innodb_lock_wait_timeout = {limit}; START TRANSACTION"
         );
-        Ok(self.query(&statements).await? == [["0"]])
+        // Since MariaDB 12, `read_only` is a word.
+        let flags = self.query(&statements).await?.concat();
+        Ok(flags == ["0", "0"] || flags == ["OFF", "0"])
     }
 
     /// Returns the rows of the first statement.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use postgres_protocol::escape::{escape_identifier as identifier, escape_literal as literal};
 
-use super::{exists, sessions};
+use super::{CATALOG_ONLY, exists, sessions};
 use crate::call::Call;
 use crate::error::{Failure, unless_rejected};
 use crate::statements::Script;
@@ -32,7 +32,12 @@ pub(crate) async fn end_sessions(call: &Call<'_>, name: &str) -> Result<(), Fail
         return Ok(());
     }
     let may_signal = has_privileges(call, name).await? || has_privileges(call, "pg_signal_backend").await?;
-    let grant = if may_signal { String::new() } else { format!("GRANT {} TO CURRENT_USER;", identifier(name)) };
+    let grant = if may_signal {
+        String::new()
+    } else {
+        let (leave, account) = (leave_admin(call, name).await?, identifier(name));
+        format!("{leave}GRANT {account} TO CURRENT_USER; SET LOCAL ROLE {account};")
+    };
     // A query is rolled back, and with it the membership.
     let signal = format!(
         "{grant} SELECT pid, pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE usename = {}",
@@ -96,15 +101,40 @@ async fn drop_account(call: &Call<'_>, name: &str) -> Result<(), Failure> {
 /// Returns the statements that hand an account's objects in one database to `heir`, and remove its privileges.
 async fn release(call: &Call<'_>, name: &str, heir: Option<&str>) -> Result<Script, Failure> {
     let account = identifier(name);
-    let reassign = heir.map(|heir| format!("REASSIGN OWNED BY {account} TO {}; ", identifier(heir)));
+    let reassign = heir.map(|heir| reassign(name, heir));
     let mut statements = format!("{}DROP OWNED BY {account}", reassign.unwrap_or_default());
     for role in [Some(name), heir].into_iter().flatten() {
         if !has_privileges(call, role).await? {
+            let leave = if role == name { leave_admin(call, name).await? } else { String::new() };
             let role = identifier(role);
-            statements = format!("GRANT {role} TO CURRENT_USER; {statements}; REVOKE {role} FROM CURRENT_USER");
+            statements = format!("{leave}GRANT {role} TO CURRENT_USER; {statements}; REVOKE {role} FROM CURRENT_USER");
         }
     }
-    Ok(Script::own([statements]))
+    Ok(Script::own([format!("{CATALOG_ONLY}{statements}")]))
+}
+
+/// Returns the statement that hands an account's objects to `heir`. Unless the admin is a superuser, the new owner of a
+/// function needs `CREATE` on its schema, so it has that meanwhile.
+fn reassign(name: &str, heir: &str) -> String {
+    let (name, heir) = (literal(name), literal(heir));
+    let block = format!(
+        "DECLARE account name := {name}; heir name := {heir}; schemas name[]; s name; BEGIN \
+         schemas := ARRAY(SELECT nspname FROM pg_namespace WHERE current_setting('is_superuser') = 'off' \
+         AND pg_has_role(nspowner, 'USAGE') AND has_schema_privilege(account, oid, 'CREATE') \
+         AND NOT has_schema_privilege(heir, oid, 'CREATE') ORDER BY 1); \
+         FOREACH s IN ARRAY schemas LOOP EXECUTE format('GRANT CREATE ON SCHEMA %I TO %I', s, heir); END LOOP; \
+         EXECUTE format('REASSIGN OWNED BY %I TO %I', account, heir); \
+         FOR s IN SELECT nspname FROM pg_namespace WHERE nspname = ANY (schemas) AND pg_get_userbyid(nspowner) <> heir \
+         LOOP EXECUTE format('REVOKE CREATE ON SCHEMA %I FROM %I', s, heir); END LOOP; END"
+    );
+    format!("DO {}; ", literal(&block))
+}
+
+/// Returns the statement that ends an account's membership in the admin, if it has one: memberships cannot form a cycle.
+async fn leave_admin(call: &Call<'_>, name: &str) -> Result<String, Failure> {
+    let query = format!("SELECT current_user WHERE pg_has_role({}, current_user, 'MEMBER')", literal(name));
+    let admin = call.column(&query).await?.pop();
+    Ok(admin.map(|admin| format!("REVOKE {} FROM {}; ", identifier(&admin), identifier(name))).unwrap_or_default())
 }
 
 /// Returns the role that the account's sessions act as, or else [`ORPHANS`].

@@ -54,7 +54,20 @@ fn check_least_privileges(fixture: &Fixture) {
     assert_eq!(fixture.run(database.verify()).unwrap().warnings.len(), 2);
     assert_eq!(fixture.run(database.sessions("victim")).unwrap_err().kind, ErrorKind::Rejected);
     fixture.run(database.revoke("victim", &[])).unwrap();
-    fixture.run(database.revoke("victim", &["DROP USER '{{name}}'".to_owned()])).unwrap();
+
+    // It cannot tell an account with another host from an absent one.
+    server.sql("CREATE USER hidden@'127.0.0.1'");
+    for statements in [vec![], vec!["DROP USER '{{name}}'".to_owned()]] {
+        let error = fixture.run(database.revoke("hidden", &statements)).unwrap_err();
+        assert!(error.message.contains("SELECT on mysql.user"), "{error}");
+    }
+    fixture.run(database.revoke("hidden", &["DROP USER '{{name}}'@'127.0.0.1'".to_owned()])).unwrap();
+    let is_revocable = |database: &Database, creation: &str| {
+        fixture.run(database.check_revocable("v-a", Creation::Statements(&[creation.to_owned()]))).is_ok()
+    };
+    assert!(is_revocable(&database, "CREATE USER '{{name}}'@'%'; GRANT SELECT ON app.* TO `{{name}}`"));
+    assert!(!is_revocable(&database, "CREATE USER '{{name}}'@'%', '{{name}}'@'%.example.com'"));
+    assert!(!is_revocable(&database, CREATION) && is_revocable(&fixture.connect(ADMIN), CREATION));
     assert_eq!(server.accounts(), ["least"]);
     server.sql("DROP USER least");
 }

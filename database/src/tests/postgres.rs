@@ -9,6 +9,7 @@ const CREATION: &str = r#"
 fn postgresql() {
     let Some(mut fixture) = Fixture::start(Product::Postgres) else { return };
     check_owned_objects(&fixture);
+    check_unusual_accounts(&fixture);
     check_options(&fixture);
     fixture.check_common(CREATION);
     fixture.check_deadline("BEGIN; LOCK items", r#"CREATE ROLE "{{name}}"; SELECT * FROM items"#);
@@ -42,6 +43,36 @@ fn check_owned_objects(fixture: &Fixture) {
     assert_eq!(server.sql("SELECT pg_has_role('limited_admin', 'keyward_orphaned', 'USAGE')"), [["f"]]);
     other.login(ADMIN, PASSWORD).unwrap().query("SELECT lo_unlink(7)").unwrap();
     server.sql("DROP TABLE a, b, c; DROP ROLE keyward_orphaned");
+}
+
+/// An admin who is no superuser drops an account that owns a function and is a member of the admin, and calls none of
+/// its code. Without `INHERIT` it still ends sessions.
+fn check_unusual_accounts(fixture: &Fixture) {
+    let (server, database) = (&fixture.server, fixture.connect(LIMITED_ADMIN));
+    server.sql(&format!("CREATE SCHEMA s AUTHORIZATION {ROLE}"));
+    fixture.create(&database, "v-code", "password", Creation::Statements(&[CREATION.to_owned()])).unwrap();
+    server.sql(&format!(r#"GRANT {ROLE} TO "v-code""#));
+    if server.sql("SELECT current_setting('server_version_num')::int < 160000") == [["t"]] {
+        // Later versions make the creator of a role its member, which rules this out.
+        server.sql(&format!(r#"GRANT {LIMITED_ADMIN} TO "v-code""#));
+    }
+    let mut session = server.login("v-code", "password").unwrap();
+    let code = "CREATE FUNCTION s.fail(name, name) RETURNS text LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END'; \
+                CREATE OPERATOR public.|| (LEFTARG = name, RIGHTARG = name, FUNCTION = s.fail)";
+    session.query(code).unwrap();
+    server.sql(r#"ALTER ROLE "v-code" SET work_mem = '1MB'"#);
+    fixture.run(database.revoke("v-code", &[])).unwrap();
+    assert_eq!(server.accounts(), ["keyward_orphaned"]);
+    assert_eq!(server.sql("SELECT has_schema_privilege('keyward_orphaned', 's', 'CREATE')"), [["f"]]);
+    server.sql("DROP SCHEMA s CASCADE; DROP ROLE keyward_orphaned");
+
+    fixture.create(&database, "v-member", "password", Creation::MemberOf(ROLE)).unwrap();
+    let mut session = server.login("v-member", "password").unwrap();
+    server.sql(&format!("ALTER ROLE {LIMITED_ADMIN} NOINHERIT"));
+    assert_eq!(fixture.run(database.verify()).unwrap().warnings.len(), 1);
+    fixture.run(database.revoke("v-member", &[])).unwrap();
+    assert!(session.query("SELECT 1").is_err(), "the session has outlived its account");
+    server.sql(&format!("ALTER ROLE {LIMITED_ADMIN} INHERIT"));
 }
 
 fn check_options(fixture: &Fixture) {

@@ -124,7 +124,9 @@ pub(crate) async fn try_role(
     let revoked = database.revoke(&username, &role.revocation_statements).await;
     let is_gone = match role.revocation_statements[..] {
         [] => revoked.is_ok(),
-        _ => database.revoke(&username, &[]).await.is_ok(),
+        _ if database.revoke(&username, &[]).await.is_ok() => true,
+        // An admin that cannot list accounts has only the result of the statements.
+        _ => revoked.is_ok() && database.exists(&username).await.is_err_and(|error| error.kind == ErrorKind::Rejected),
     };
     keyward_leases::abandon(context, pending, if is_gone { Created::No } else { Created::Yes }).await;
     revoked.map_err(|error| failed("revocation", pool::refusal(error)))?;
@@ -144,6 +146,9 @@ async fn create(
     Connection::find(worker, mount.id, system)?.ok_or_else(|| Connection::missing(system))?.check_allows(name)?;
     let pool::Connected { config, database, .. } = pool::open(worker, mount.id, system).await?;
     let username = new_name(context, &config, &database, name).await?;
+    if role.revocation_statements.is_empty() {
+        database.check_revocable(&username, role.creation()).await.map_err(pool::refusal)?;
+    }
     let policy = if role.password_policy.is_empty() { &config.password_policy } else { &role.password_policy };
     let password = password::generate(worker, policy)?;
     let account = Account { username, revocation_statements: revocation_statements.to_vec() };
