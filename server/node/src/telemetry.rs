@@ -7,7 +7,10 @@ use std::io::{IsTerminal, Write, stderr};
 use std::sync::Mutex;
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, Tee};
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 /// Initialises logging. Later calls have no effect.
 pub fn start() {
@@ -36,7 +39,11 @@ pub fn start_with(level: &str, is_json: bool, file: Option<Box<dyn Write + Send>
         None => (BoxMakeWriter::new(stderr), coloured),
     };
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_target(false);
-    drop(if is_json { log.json().flatten_event(true).try_init() } else { log.with_ansi(coloured).try_init() });
+    drop(if is_json {
+        log.json().flatten_event(true).finish().with(filter_fn(may_be_logged)).try_init()
+    } else {
+        log.with_ansi(coloured).finish().with(filter_fn(may_be_logged)).try_init()
+    });
     if let Some(why) = parse_error {
         tracing::warn!(
             "{FILTER_VARIABLE} is ignored ({why}): use `warn`, `info`, `debug`, or a filter like `info,keyward_server=debug`"
@@ -44,8 +51,15 @@ pub fn start_with(level: &str, is_json: bool, file: Option<Box<dyn Write + Send>
     }
 }
 
+/// Database drivers log statements and the database's notices, which may have passwords. No filter enables them.
+fn may_be_logged(event: &tracing::Metadata<'_>) -> bool {
+    !["tokio_postgres", "mysql_async"].iter().any(|driver| event.target().starts_with(driver))
+}
+
 /// The crates that the server is made of, apart from `keyward_server` itself.
-const SERVER_PARTS: [&str; 8] = ["state", "node", "peers", "core", "secrets", "auth", "cluster", "backup"];
+const SERVER_PARTS: [&str; 12] = [
+    "state", "node", "peers", "core", "secrets", "auth", "cluster", "backup", "dynamic", "leases", "rotation", "usage",
+];
 
 /// Extends a filter that names the server to the crates it is made of, since users need not know how the code is divided.
 /// `keyward_server::peers` means `keyward_peers`, and `keyward_providers` includes the HTTP client.
@@ -75,7 +89,6 @@ const DEFAULT_FILTER: &str = "info,openraft=error,openraft::raft::raft_inner=off
 #[cfg(test)]
 mod tests {
     use tracing::level_filters::LevelFilter;
-    use tracing_subscriber::layer::SubscriberExt as _;
 
     use super::*;
 
@@ -87,6 +100,7 @@ mod tests {
         tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
             assert!(tracing::enabled!(target: "keyward_state::barrier", tracing::Level::DEBUG));
             assert!(tracing::enabled!(target: "keyward_cluster::members", tracing::Level::DEBUG));
+            assert!(tracing::enabled!(target: "keyward_dynamic::pool", tracing::Level::DEBUG));
             assert!(!tracing::enabled!(target: "keyward_auth::jwt", tracing::Level::WARN));
             assert!(!tracing::enabled!(target: "keyward_raft::log", tracing::Level::INFO));
         });
