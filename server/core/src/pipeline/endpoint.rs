@@ -307,7 +307,7 @@ pub struct Engine {
     pub accounts: Option<Accounts>,
     /// Auth methods only: whether failed logins temporarily lock a name, so that mounts have lockout settings.
     pub supports_lockout: bool,
-    /// Auth methods only: the data format that every member must support before the method can be enabled.
+    /// The data format that every member must support before the engine can be mounted.
     pub min_format: u32,
 }
 
