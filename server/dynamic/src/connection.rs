@@ -52,11 +52,14 @@ pub struct Connection {
     /// The plugin's parameters as they were given, except for those in `secrets`.
     details: Map<String, Value>,
     secrets: BTreeMap<String, Stored>,
+    /// The password is from `rotate-root`, so nobody could give it again.
+    #[serde(default)]
+    pub(crate) is_rotated: bool,
     /// Other passwords that the admin may have, oldest first.
     pub(crate) candidates: Vec<Candidate>,
 }
 
-/// A password that `rotate-root` sent, or was about to send, and that no login has confirmed.
+/// A password from `rotate-root` that no login has confirmed yet, or that an unverified one has replaced.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Candidate {
     #[serde(with = "secret_text")]

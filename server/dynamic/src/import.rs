@@ -58,8 +58,15 @@ fn prepare_connection<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Resul
     let (params, _) = given.params(&connection::FIELDS)?;
     let (app, mut connection) = (&at.worker.app, Connection::new());
     connection.update(&params, app.config.enforcement.strict, app.barrier.entropy())?;
-    let state = Some(state_of(&connection)?);
+    let (state, row) = (Some(state_of(&connection)?), rows::encode(&connection)?);
     let put = move |draft: &mut Draft<'_>| {
+        let mut connection: Connection = rows::decode(&row)?;
+        // The snapshot does not know of a `rotate-root` here.
+        let before = rows::get::<Connection>(draft, at.mount.id, at.name)?;
+        if let Some(mut before) = before.filter(|before| connection.may_use_passwords_of(before)) {
+            connection.candidates = std::mem::take(&mut before.candidates);
+            connection.keep_rotated_password(&before);
+        }
         static_roles::check_admin(draft, at.mount.id, at.name, &connection)?;
         rows::put(draft, at.mount.id, at.name, &connection)
     };

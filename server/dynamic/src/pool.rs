@@ -85,10 +85,12 @@ pub async fn open(worker: &Worker, mount: Id, name: &str) -> Result<Connected, R
         (client(worker, &config, config.password()).map_err(refusal)?, Timestamp::MAX)
     } else {
         let login = log_in(worker, &config).await.map_err(refusal)?;
-        if login.password != config.password() {
+        let is_candidate = login.password != config.password();
+        if is_candidate {
             rotate_root::recover(worker, mount, name, &config, login.password).await;
         }
-        (login.database, now.plus_seconds(DOUBTFUL_POOL_S))
+        let is_in_doubt = is_candidate || config.candidates.iter().any(|candidate| candidate.is_in_transit(now));
+        (login.database, if is_in_doubt { now.plus_seconds(DOUBTFUL_POOL_S) } else { Timestamp::MAX })
     };
     let mut pools = pools.lock();
     if worker.app.barrier.is_sealed() {

@@ -122,12 +122,30 @@ impl Connection {
         self.candidates.retain(|candidate| candidate.is_in_transit(now));
         self.candidates.extend(later);
         self.set_password(password);
+        self.is_rotated = true;
         true
+    }
+
+    /// Keeps the password that `rotate-root` gave to `before` as a candidate, if this connection replaces it. Tools that
+    /// write their whole configuration again send the first password. Returns whether it was kept.
+    pub(crate) fn keep_rotated_password(&mut self, before: &Self) -> bool {
+        let is_kept = before.is_rotated && self.password() != before.password() && self.may_use_passwords_of(before);
+        if is_kept {
+            let password = Secret::new(before.password().to_owned());
+            self.candidates.insert(0, Candidate { password, stored: Timestamp::default() });
+        }
+        is_kept
+    }
+
+    /// Whether it has the admin of `before`, and no other address.
+    pub(crate) fn may_use_passwords_of(&self, before: &Self) -> bool {
+        self.text("username") == before.text("username")
+            && self.addresses().iter().all(|address| before.addresses().contains(address))
     }
 }
 
 impl Candidate {
-    fn is_in_transit(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_in_transit(&self, now: Timestamp) -> bool {
         now < self.stored.plus_seconds(IN_TRANSIT_S)
     }
 }

@@ -4,11 +4,12 @@ mod clients;
 mod guide;
 mod responses;
 
+use std::process::Command;
 use std::time::Duration;
 
 use keyward_tests::client::{Client, Response};
 use keyward_tests::database::{ADMIN, Database, PASSWORD, Product, ROLE};
-use keyward_tests::server::Server;
+use keyward_tests::server::{ROOT, Server, binary};
 use keyward_tests::suite;
 use serde_json::{Value, json};
 
@@ -48,9 +49,15 @@ fn assert_says(response: Response, status: u16, part: &str) {
 #[test]
 fn no_account_is_left_behind() {
     let Some(database) = Database::start(Product::Postgres) else { return };
-    let server = Server::dev();
+    let mut command = Command::new(binary());
+    command.args(["server", "--dev", "--dev-root-token-id", ROOT, "--dev-listen-address", "127.0.0.1:0"]);
+    let mut server = Server::launch(command.env("KEYWARD_LOG", "info,tokio_postgres=debug")).unwrap();
     let root = &mut server.client();
     set_up(root, &database);
+    let noisy = [CREATE, "DO $$ BEGIN RAISE NOTICE '%', '{{password}}'; END $$"];
+    root.post("db/roles/noisy", &json!({ "db_name": "main", "creation_statements": noisy })).expect(204);
+    let account = issue(root, "noisy");
+    revoke(root, &account).expect(204);
     for check in [
         members_can_work_and_are_capped,
         a_failed_trial_saves_nothing,
@@ -61,6 +68,8 @@ fn no_account_is_left_behind() {
         check(root, &database);
         assert_eq!(database.accounts(), [""; 0]);
     }
+    server.kill();
+    assert!(!server.stderr().contains(&account.password), "the log has a statement or a notice");
 }
 
 fn members_can_work_and_are_capped(root: &mut Client, database: &Database) {
@@ -170,6 +179,9 @@ fn a_crash_during_rotate_root_loses_no_password() {
     assert_says(root.post("db/rotate-root/main", &json!({})), 503, "not confirmed");
     root.post("db/config/main", &json!({ "root_rotation_statements": [] })).expect(204);
     root.post("db/rotate-root/main", &json!({})).expect(204);
+    let stale = json!({ "password": PASSWORD, "verify_connection": false });
+    assert_says(root.post("db/config/main", &stale), 200, "the one from rotate-root stays in use");
+    issue(root, "app");
     root.put("sys/leases/revoke-prefix/db/creds/app", &json!({})).expect(204);
     assert_eq!(database.accounts(), [""; 0]);
 }

@@ -209,6 +209,12 @@ fn database_mounts_come_with_their_passwords_and_leases() {
         (root.put("sys/leases/lookup", &lease(&revoked)).status == 400).then_some(())
     });
 
+    let moved = open(&keyward.address, &root, &snapshot, &keys, &["-mount=db=moved"]);
+    assert!(moved.code != Some(0) && moved.err.contains("cannot move while it has leases"), "{}", moved.err);
+    // The snapshot's password no longer works, and the rest of this test needs the admin.
+    root.put("db/rotate-root/main", &json!({})).expect(204);
+    import(&snapshot, &["-replace=db/config/main"]);
+
     let mut holder = root.with_token(token);
     assert_eq!(holder.put("sys/leases/renew", &lease(&of_token)).expect(200).json()["lease_duration"], 7200);
     let new = holder.get("db/creds/job").expect(200).json();

@@ -17,6 +17,9 @@ use crate::{pool, rows, static_roles};
 const PASSWORD_IN_URL: &str = "Password found in connection_url, use a templated url to enable root rotation and \
                                prevent read access to password information.";
 
+const ROTATED_PASSWORD_KEPT: &str =
+    "the given password is not verified: if the database refuses it, the one from rotate-root stays in use";
+
 pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&listing::FIELDS)?;
     let response = listing::response(context, names(context, |_| true)?)?;
@@ -85,6 +88,12 @@ fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Co
         )));
     }
     let mut warnings = Vec::new();
+    if !connection.verify_connection
+        && deleted.is_none()
+        && rows::get::<Connection>(draft, mount, name)?.is_some_and(|before| connection.keep_rotated_password(&before))
+    {
+        warnings.push(ROTATED_PASSWORD_KEPT.to_owned());
+    }
     if connection.has_password_in_url() {
         warnings.push(PASSWORD_IN_URL.to_owned());
     }

@@ -55,6 +55,25 @@ fn stored_passwords_stay_with_their_addresses() {
 }
 
 #[test]
+fn a_rotated_password_is_kept_only_for_its_admin_and_addresses() {
+    let before = Connection { is_rotated: true, ..stored() };
+    for (body, is_kept) in [
+        (json!({ "password": "first" }), true),
+        (json!({ "password": "first", "connection_url": url("two.invalid/app") }), true),
+        (json!({ "password": "first", "connection_url": url("one.invalid,three.invalid/app") }), false),
+        (json!({ "password": "first", "username": "other" }), false),
+        (json!({ "allowed_roles": "*" }), false),
+    ] {
+        let mut connection = Connection { is_rotated: true, ..stored() };
+        update(&mut connection, &body).unwrap();
+        assert_eq!(connection.is_rotated, body["password"].is_null(), "{body}");
+        assert!(!connection.keep_rotated_password(&stored()), "{body}");
+        assert_eq!(connection.keep_rotated_password(&before), is_kept, "{body}");
+        assert_eq!(connection.candidates.iter().any(|kept| kept.password.expose() == ADMIN_PASSWORD), is_kept);
+    }
+}
+
+#[test]
 fn a_read_shows_no_password() {
     for body in [
         json!({ "Password": ADMIN_PASSWORD, "service_account_json": ADMIN_PASSWORD }),

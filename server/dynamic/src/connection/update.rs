@@ -56,6 +56,7 @@ impl Connection {
                 None => drop(self.details.insert(name.to_string(), params::value(params, name))),
             }
         }
+        self.is_rotated &= !has_password;
         self.client(self.password(), strict).map_err(invalid)?;
         let fields = Fields { display_name: "token", role: "role", now: Timestamp::default() };
         let example = username::generate(self.username_template(), fields, self.kind().name_max(), entropy);
@@ -111,6 +112,7 @@ impl Connection {
                 ));
             }
             self.secrets.remove(PASSWORD);
+            self.is_rotated = false;
         }
         self.candidates.clear();
         Ok(())
