@@ -49,14 +49,14 @@ impl Index {
     pub(crate) fn for_any_principal<'a>(&'a self, input: &'a CedarInput) -> impl Iterator<Item = &'a Arc<Rule>> {
         let all_principals = self.0.named.values().chain([&self.0.any]);
         let rules = all_principals.flat_map(|rules| rules.of(&input.resource)).flatten();
-        rules.map(|(_, rule)| rule).filter(|rule| rule.scope.matches_ignoring_principal(input))
+        rules.map(|(_, rule)| rule).filter(|rule| rule.covers(input) && rule.scope.matches_ignoring_principal(input))
     }
 
     /// Returns the rules whose scope matches the request.
     pub(crate) fn candidates<'a>(&'a self, input: &'a CedarInput) -> impl Iterator<Item = &'a Arc<Rule>> {
         let rules = self.0.of(&input.principal).flat_map(|rules| rules.of(&input.resource)).flatten();
         rules
-            .filter(|(actions, rule)| actions.contains(input.action) && rule.scope.matches(input))
+            .filter(|(actions, rule)| actions.contains(input.action) && rule.covers(input) && rule.scope.matches(input))
             .map(|(_, rule)| rule)
     }
 }

@@ -16,11 +16,16 @@ use crate::{Action, TenantState};
 /// The value of `mfa_age_s` when no second factor was verified.
 const NO_MFA_AGE_S: i64 = 999_999;
 
+/// The end of the scheme of a database role's URI.
+pub(crate) const ROLE_SCHEME_SUFFIX: &str = "+db";
+
 /// A Cedar request with its entities.
 pub(crate) struct CedarInput {
     pub(crate) action: Action,
     pub(crate) principal: EntityPath,
     pub(crate) resource: EntityPath,
+    /// Whether the resource is a database role, or their mount.
+    pub(crate) is_role: bool,
     pub(crate) request: Request,
     pub(crate) entities: Entities,
 }
@@ -61,6 +66,10 @@ impl CedarInput {
         context: Vec<Attribute>,
     ) -> Result<Self, String> {
         let builtin = builtin_schema().ok_or("cannot parse the built-in schema")?;
+        let is_role = match resource {
+            Resource::Secret(location, _) | Resource::Folder(location) => location.scheme.ends_with(ROLE_SCHEME_SUFFIX),
+            Resource::PolicySet | Resource::AuditLog => false,
+        };
         let named = || {
             let mut entities = tenants(builtin, tenant_state, principal)?;
             let principal = self::principal(builtin, tenant_state, principal, &mut entities)?;
@@ -75,7 +84,7 @@ impl CedarInput {
             .map_err(|error| error.to_string())?;
         // These entities match the schema, as a test checks. Validating them here would double the cost of a decision.
         let entities = builtin.actions.clone().add_entities(entities, None).map_err(|error| error.to_string())?;
-        Ok(Self { action, principal, resource, request, entities })
+        Ok(Self { action, principal, resource, is_role, request, entities })
     }
 }
 

@@ -7,9 +7,10 @@ use cedar_policy::{
     ResourceConstraint,
 };
 
+use crate::Action;
 use crate::builtin::{Actions, BuiltinSchema};
 use crate::decision::{Obligation, Terms};
-use crate::input::{CedarInput, EntityPath};
+use crate::input::{CedarInput, EntityPath, ROLE_SCHEME_SUFFIX};
 
 /// The ID prefix reserved for built-in rules.
 pub(crate) const GUARD_PREFIX: &str = "guard.";
@@ -18,6 +19,8 @@ pub(crate) struct Rule {
     pub(crate) id: Arc<str>,
     pub(crate) forbids: bool,
     pub(crate) scope: Scope,
+    /// Whether it can apply to database roles.
+    covers_roles: bool,
     pub(crate) terms: Terms,
     pub(crate) obligations: Vec<Obligation>,
     /// A set with only this policy. Cedar evaluates sets, and does not report matching permits if another rule forbids.
@@ -42,10 +45,12 @@ impl Rule {
         terms: Terms,
         obligations: Vec<Obligation>,
     ) -> Option<Self> {
+        let (forbids, scope) = (policy.effect() == Effect::Forbid, Scope::of(builtin, &policy));
         Some(Self {
             id: Arc::from(AsRef::<str>::as_ref(policy.id())),
-            forbids: policy.effect() == Effect::Forbid,
-            scope: Scope::of(builtin, &policy),
+            forbids,
+            covers_roles: forbids || is_about_roles(&policy, &scope),
+            scope,
             terms,
             obligations,
             policy_set: PolicySet::from_policies([policy]).ok()?,
@@ -54,6 +59,11 @@ impl Rule {
 
     pub(crate) fn is_guard(&self) -> bool {
         self.id.starts_with(GUARD_PREFIX)
+    }
+
+    /// Whether the rule can apply to the request's kind of resource.
+    pub(crate) fn covers(&self, input: &CedarInput) -> bool {
+        self.covers_roles || !input.is_role
     }
 
     /// Returns the Cedar policy.
@@ -72,6 +82,17 @@ impl Rule {
             Verdict::NotApplicable
         }
     }
+}
+
+/// Whether a permit names a database mount or role, or has only lease actions. The author of any other, such as one for
+/// every secret or for an environment, may have meant KV secrets alone.
+fn is_about_roles(policy: &Policy, scope: &Scope) -> bool {
+    let is_lease = |action: &Action| matches!(action, Action::IssueLease | Action::RenewLease | Action::RevokeLease);
+    let is_role = |entity: &EntityUid| {
+        entity.id().unescaped().split_once("://").is_some_and(|(scheme, _)| scheme.ends_with(ROLE_SCHEME_SUFFIX))
+    };
+    Action::ALL.iter().filter(|action| scope.actions.contains(**action)).all(is_lease)
+        || policy.entity_literals().iter().any(is_role)
 }
 
 /// The principals, actions and resources that a rule covers, before its conditions.

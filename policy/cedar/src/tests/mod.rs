@@ -10,6 +10,8 @@ mod guards;
 
 mod json;
 
+mod roles;
+
 mod slicing;
 
 use std::sync::Arc;
