@@ -73,6 +73,7 @@ impl Vault {
     pub async fn issue_credentials(&self, token: &Secret<String>, role: &str) -> Result<Credentials, Fault> {
         let request = self.wire.request(Method::GET, self.url("creds/", role)?, CREATION_TIMEOUT);
         let response = self.wire.send(request, Some(&header(token)?)).await?;
+        check_role(&response, "it needs `read` on <mount>/creds/<role>")?;
         let leased: Leased<'_> = response::parse(response::succeeded(&response)?)?;
         let data = leased.data.filter(|_| !leased.lease_id.is_empty() && leased.lease_duration > 0);
         let data = data.ok_or_else(|| Fault::Protocol("the response has no credentials with a lease".into()))?;
@@ -128,7 +129,9 @@ impl Vault {
     /// # Errors
     /// The store has no such role, or the request fails.
     pub async fn static_credentials(&self, role: &str) -> Result<SecretBytes, Fault> {
-        Ok(response::plain_value(&self.call(Method::GET, self.url("static-creds/", role)?, None).await?)?.data)
+        let response = self.call(Method::GET, self.url("static-creds/", role)?, None).await?;
+        check_role(&response, "it needs `read` on <mount>/static-creds/<role>")?;
+        Ok(response::plain_value(&response)?.data)
     }
 
     async fn revoke_by_id(&self, lease_id: &str) -> Result<(), Fault> {
@@ -148,6 +151,9 @@ impl Vault {
     async fn extend_token(&self, token: &Secret<String>, ttl_s: u64) -> Result<u64, Fault> {
         let settings = json!({ "increment": ttl_s.saturating_add(TOKEN_MARGIN_S) });
         let response = self.post_as(token, "/v1/auth/token/renew-self", &settings).await?;
+        if response.status == StatusCode::FORBIDDEN {
+            return Err(TOKEN_DENIED);
+        }
         Ok(u64::try_from(auth(&response)?.lease_duration).unwrap_or(0).min(ttl_s))
     }
 
@@ -159,6 +165,17 @@ impl Vault {
     ) -> Result<Response, Fault> {
         let request = self.wire.request(Method::POST, url.to_owned(), REQUEST_TIMEOUT).with_body(body(settings));
         self.wire.send(request, Some(&header(token)?)).await.map_err(without_effect)
+    }
+}
+
+/// Explains a denied request for a role, and one with a name that matches no route of the store.
+fn check_role(response: &Response, needs: &'static str) -> Result<(), Fault> {
+    match response.status {
+        StatusCode::FORBIDDEN => Err(Fault::Forbidden(needs)),
+        StatusCode::NOT_FOUND if matches!(response::to_fault(response), Fault::Protocol(_)) => {
+            Err(Fault::Invalid("unknown role: the store allows no such name".into()))
+        }
+        _ => Ok(()),
     }
 }
 

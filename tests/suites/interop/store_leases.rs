@@ -49,6 +49,19 @@ fn leases_of_a_vault_pass_through() {
     here.get("legacy/static-creds/fixed?alias=next").expect(405);
     assert!(here.get("legacy/creds/none").expect(400).text().contains("unknown role"));
     assert_eq!(here.post("leases", &json!({ "uri": "hashicorp+db://legacy/none" })).json()["code"], "SECRET_NOT_FOUND");
+    assert!(here.get("legacy/creds/a%20b").expect(400).text().contains("unknown role"));
+
+    // The error names the right that Keyward lacks in the store.
+    for (policy, path, missing) in [
+        (POLICY.replace("create-orphan", "other"), "creds/app", "auth/token/create-orphan"),
+        (POLICY.replace("\"database/creds", "\"other"), "creds/app", "/creds/"),
+        (POLICY.replace("static-creds", "other"), "static-creds/fixed", "/static-creds/"),
+    ] {
+        there.post("sys/policies/acl/keyward", &json!({ "policy": policy })).expect(204);
+        let error = here.get(&format!("legacy/{path}")).expect(502).text();
+        assert!(error.contains(missing), "{error}");
+    }
+    there.post("sys/policies/acl/keyward", &json!({ "policy": POLICY })).expect(204);
 
     // A lease has the store's TTL, outlives Keyward's session there, and is renewed there.
     let issued = here.get("legacy/creds/app").expect(200).json();
