@@ -20,7 +20,7 @@ use keyward_model::event::EventKind;
 use keyward_policy::{AclRequest, Operation};
 use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use crate::lease::{Lease, State};
 use crate::renew::RenewError;
@@ -120,18 +120,27 @@ fn find(context: &Context<'_>, in_path: &str) -> Result<Option<Found>, Refusal> 
     if let Some(session) = tokens::find(context, &id)? {
         return Ok(Some(Found::Token(id, session)));
     }
-    let (lease, session) = (find_credential(context.worker, &id)?, context.session()?);
+    let lease = find_credential(context.worker, &id)?;
     // A native ID is no secret, so it works only for the holder, and for callers who could list the other ID.
-    if let Some(lease) = lease.as_ref().filter(|lease| is_native(&id) && !lease.is_held_by(session)) {
-        let path = format!("sys/leases/lookup/{}/", lease.path());
-        let request = AclRequest { operation: Operation::List, path: &path, parameters: None, wrap_ttl: None };
-        let rights = context.rights()?;
-        let verdict = rights.decide(&request);
-        if !(verdict.allowed && verdict.sudo) {
-            return Err(Refusal::Denied);
-        }
+    if let Some(lease) = &lease
+        && is_native(&id)
+        && !lease.is_own(context)?
+        && !may_name_by_native_id(context, in_path, &lease.id)?
+    {
+        return Err(Refusal::Denied);
     }
     Ok(lease.map(|lease| Found::Credential(Box::new(lease))))
+}
+
+/// Whether the caller could learn `id`, and no policy would reject this request if it had that ID.
+fn may_name_by_native_id(context: &Context<'_>, in_path: &str, id: &str) -> Result<bool, Refusal> {
+    let route = context.request.path.strip_suffix(in_path).unwrap_or(&context.request.path);
+    let path = if in_path.is_empty() { route.to_owned() } else { format!("{route}{id}") };
+    let body: Map<String, Value> = Map::from_iter([("lease_id".to_owned(), Value::from(id))]);
+    let request = AclRequest { operation: Operation::Update, path: &path, parameters: Some(&body), wrap_ttl: None };
+    let rights = context.rights()?;
+    let is_rejected = rights.grants_or_denies(Operation::Update, &path) && !rights.acl(&request).allowed;
+    Ok(!is_rejected && context.authorizer()?.may_list_lease(id)?)
 }
 
 fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {

@@ -98,8 +98,8 @@ pub enum Created {
 /// and system still exist, and enforce a cap with [`count`](crate::count).
 ///
 /// # Errors
-/// The cluster is paused; the token has no use left; the errors of `check` and of the write. Nothing may be created
-/// then.
+/// The cluster is paused; the request is a HEAD; the token has no use left; the errors of `check` and of the
+/// write. Nothing may be created then.
 pub async fn begin(
     context: &Context<'_>,
     new: NewLease<'_>,
@@ -108,6 +108,10 @@ pub async fn begin(
     let (worker, session) = (context.worker, context.session()?);
     let barrier = &worker.app.barrier;
     pause::ensure_resumed(worker)?;
+    // The response has no body, so nobody would get the credential.
+    if context.request.head {
+        return Err(Refusal::UnsupportedOperation);
+    }
     if session.token.uses < 0 {
         return Err(Refusal::malformed(
             "Secret cannot be returned; token had one use left, so leased credentials were immediately revoked.",

@@ -6,8 +6,8 @@ use keyward_cedar::Action;
 use keyward_core::authorization::lease::{LeaseAccess, Requester, holder_of};
 use keyward_core::error::Refusal;
 use keyward_core::identity::lease_orders::Selector;
-use keyward_core::identity::token::Session;
 use keyward_core::identity::token::ttl::SECOND;
+use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::Ulid;
 use keyward_model::{Id, Timestamp};
@@ -149,9 +149,20 @@ impl Lease {
         }
     }
 
-    /// Whether the session belongs to its holder.
-    pub fn is_held_by(&self, session: &Session) -> bool {
-        self.holder == Some(holder_of(session))
+    /// Whether it is the caller's. The tokens of an entity differ in their policies, so any but the lease's own token
+    /// must be allowed to get such a lease itself.
+    ///
+    /// # Errors
+    /// The node is sealed, the mount is gone, or a row cannot be read.
+    pub fn is_own(&self, context: &Context<'_>) -> Result<bool, Refusal> {
+        let session = context.session()?;
+        if self.holder != Some(holder_of(session)) {
+            return Ok(false);
+        }
+        if session.token.entity.is_none() || self.owner == session.key {
+            return Ok(true);
+        }
+        context.authorizer()?.may_issue_like(&self.access(context.worker, Action::IssueLease)?)
     }
 
     /// Describes a renewal or revocation of the lease, for its authorization.

@@ -220,7 +220,7 @@ async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
             requester.grant.as_ref().is_some_and(|grant| grant.id == id) && (is_admin || requester.is(session))
         };
         // A lease may outlive the row of its grant.
-        if cascade::end_leases(context, &Selector::Grant(id), is_selected).await? > 0 {
+        if cascade::end_leases(context, &Selector::Grant(id), is_admin, is_selected).await? > 0 {
             return Ok(ApiResponse::no_content());
         }
     }
@@ -247,8 +247,8 @@ async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let revoked = revoke::revoke(context, &selector).await?;
     let mut response = json!({ "revoked": revoked });
     let leases = if cascades {
-        cascade::end_leases(context, &Selector::Grants(selector.clone()), |requester| selector.matches_lease(requester))
-            .await?
+        let is_selected = |requester: &Requester| selector.matches_lease(requester);
+        cascade::end_leases(context, &Selector::Grants(selector.clone()), is_admin, is_selected).await?
     } else {
         0
     };

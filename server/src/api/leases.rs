@@ -59,7 +59,7 @@ const READ: Endpoint =
 const NOT_FOUND: Refusal = Refusal::Problem(Problem::LEASE_NOT_FOUND);
 
 async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let session = context.session()?;
+    context.session()?;
     let query = Query::read(&context.request.query, &["prefix", "after", "limit"])?;
     let limit = query.get("limit").map_or(Some(PAGE_MAX), |text| text.parse().ok());
     let limit = limit.filter(|limit| (1..=PAGE_MAX).contains(limit));
@@ -69,9 +69,9 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let after = query.get("after").map(cursor).transpose()?;
     let (mounts, prefix) = (Arc::clone(&context.worker.tables()?.mounts), query.get("prefix"));
     let is_listed = |lease: &Lease| {
-        lease.is_held_by(session)
-            && !matches!(lease.state, State::Pending { .. })
+        !matches!(lease.state, State::Pending { .. })
             && prefix.is_none_or(|prefix| output::uri(&mounts, lease).is_some_and(|uri| uri.starts_with(prefix)))
+            && lease.is_own(context).unwrap_or(false)
     };
     let (found, next) = keyward_leases::select(context.worker, after, limit, is_listed).await?;
     let now = context.worker.app.barrier.effective_now();
@@ -123,13 +123,13 @@ async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
 /// Looks up a lease, and whether it is the caller's.
 fn find(context: &Context<'_>, id: &str) -> Result<(Lease, bool), Refusal> {
     let lease = keyward_leases::find_native(context.worker, id)?.ok_or(NOT_FOUND)?;
-    let is_own = lease.is_held_by(context.session()?);
+    let is_own = lease.is_own(context)?;
     Ok((lease, is_own))
 }
 
 fn authorize(context: &Context<'_>, lease: &Lease, action: Action, is_own: bool) -> Result<(), Refusal> {
     let access = lease.access(context.worker, action)?;
-    context.authorizer()?.authorize_lease(&access, is_own, context.permit.sender())
+    context.authorizer()?.authorize_lease(&access, &lease.id, is_own, context.permit.sender())
 }
 
 fn render(context: &Context<'_>, lease: &Lease) -> Result<ApiResponse, Refusal> {

@@ -43,7 +43,8 @@ const CREDS: (&str, &str) = ("+/creds/app", "read");
 const STATIC: (&str, &str) = ("+/static-creds/fixed", "read");
 const RENEW: (&str, &str) = ("sys/leases/renew", "update");
 const REVOKE: (&str, &str) = ("sys/leases/revoke", "update");
-const ALL: &[(&str, &str)] = &[CREDS, STATIC, RENEW, REVOKE];
+const LIST: (&str, &str) = ("sys/leases/lookup/*", "list sudo");
+const ALL: &[(&str, &str)] = &[CREDS, STATIC, RENEW, REVOKE, LIST];
 const ALLOW: &[(&str, &str)] = &[("allow", "lease"), ("allow", "read")];
 
 const CALLERS: &[Caller] = &[
@@ -223,7 +224,9 @@ fn add_roles(root: &mut Client, database: &Database, user: &str) {
 
 /// Returns a client whose token has only this policy.
 fn token(root: &mut Client, name: &str, acl: &[(&str, &str)]) -> Client {
-    let line = |(path, capability): &(&str, &str)| format!("path \"{path}\" {{ capabilities = [\"{capability}\"] }}\n");
+    let line = |(path, capabilities): &(&str, &str)| {
+        format!("path \"{path}\" {{ capabilities = {} }}\n", json!(capabilities.split(' ').collect::<Vec<_>>()))
+    };
     let policy: String = [("unused", "read")].iter().chain(acl).map(line).collect();
     root.put(&format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).expect(204);
     let made = root.post("auth/token/create", &json!({ "policies": [name], "no_default_policy": true }));

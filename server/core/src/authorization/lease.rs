@@ -11,6 +11,7 @@ use keyward_model::event::Ulid;
 use keyward_policy::grant::{Grant, Holder};
 use keyward_policy::{AclRequest, Operation, Verdict};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::database::REVOKE_PATH;
 use super::secret::Authorizer;
@@ -98,18 +99,45 @@ pub fn holder_of(session: &Session) -> Holder {
 }
 
 impl Authorizer<'_> {
-    /// Authorizes a renewal or revocation on the native API. `is_own` says whether the lease is the caller's.
+    /// Whether the caller may get a new lease for the same role and purpose.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn may_issue_like(self, access: &LeaseAccess) -> Result<bool, Refusal> {
+        let Some(question) = AccessRequest::for_role(&access.mount, &access.role, Action::IssueLease) else {
+            return Ok(false);
+        };
+        self.permits_question(AccessRequest { purpose: purpose(access), ..question })
+    }
+
+    /// Whether the caller may list the folder of a lease, and so learn `id`, its id on Vault's API.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn may_list_lease(self, id: &str) -> Result<bool, Refusal> {
+        let path = format!("sys/leases/lookup/{}/", id.rsplit_once('/').map_or("", |(folder, _)| folder));
+        let rights = self.rights()?;
+        let verdict =
+            rights.acl(&AclRequest { operation: Operation::List, path: &path, parameters: None, wrap_ttl: None });
+        Ok(verdict.allowed && verdict.sudo)
+    }
+
+    /// Authorizes a renewal or revocation on the native API. `id` is the lease's id on Vault's API, and `is_own` says
+    /// whether the lease is the caller's.
     ///
     /// # Errors
     /// It is denied.
-    pub fn authorize_lease(self, access: &LeaseAccess, is_own: bool, sender: &Sender) -> Result<(), Refusal> {
+    pub fn authorize_lease(self, access: &LeaseAccess, id: &str, is_own: bool, sender: &Sender) -> Result<(), Refusal> {
         let rights = self.rights()?;
         let path = if access.action == Action::RenewLease { RENEW_PATH } else { REVOKE_PATH };
-        let verdict = rights.acl(&AclRequest { operation: Operation::Update, path, parameters: None, wrap_ttl: None });
+        let body: Map<String, Value> = Map::from_iter([("lease_id".to_owned(), Value::from(id))]);
+        let verdict =
+            rights.acl(&AclRequest { operation: Operation::Update, path, parameters: Some(&body), wrap_ttl: None });
         if access.action == Action::RenewLease && !verdict.denied {
             return self.check_renewal(access, sender);
         }
-        let allowed = verdict.allowed || (is_own && !verdict.denied);
+        // Vault's route needs `id`, which is a secret, whereas the native id is not.
+        let allowed = if is_own { !verdict.denied } else { verdict.allowed && self.may_list_lease(id)? };
         self.require_question(&Verdict { allowed, ..verdict }, question(access, Some(path))?, purpose(access))
     }
 

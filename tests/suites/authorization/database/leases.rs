@@ -12,11 +12,13 @@ use keyward_tests::server::{ROOT, Server};
 use keyward_tests::suite;
 use serde_json::{Value, json};
 
-use super::{ALL, CREDS, Issue, Mount, RENEW, Read, activate, rule, token};
+use super::{ALL, CREDS, Issue, LIST, Mount, RENEW, REVOKE, Read, activate, rule, token};
 
 pub(super) fn check(server: &Server, database: &Database, mount: &Mount) {
     let mut root = server.client().with_token(ROOT);
     only_the_holder_renews(server, &mut root, database, mount);
+    revoking_for_others_needs_the_rights_of_vaults_route(&mut root, mount);
+    a_weaker_token_of_the_entity_has_no_access(&mut root, mount);
     purposes_and_obligations_hold(&mut root, mount);
     grants_are_counted_and_cascade(&mut root, database, mount);
 }
@@ -55,6 +57,54 @@ fn only_the_holder_renews(server: &Server, root: &mut Client, database: &Databas
     assert!(plain.revoke_lease(id).unwrap());
     assert!(!database.accounts().contains(&account.username));
     assert!(is(plain.revoke_lease(id), "LEASE_NOT_FOUND"));
+}
+
+fn revoking_for_others_needs_the_rights_of_vaults_route(root: &mut Client, mount: &Mount) {
+    let lease = root.post("leases", &json!({ "uri": mount.uri(Issue) })).expect(201).json();
+    let path = format!("leases/{}/revoke", lease["lease_id"].as_str().unwrap());
+    let mut client = token(root, "revoker", &[REVOKE]);
+    client.post(&path, &json!({})).expect(404);
+    let mut limited =
+        token(root, "limited", &[LIST, ("sys/leases/revoke/*", "update"), ("sys/leases/revoke/db/*", "deny")]);
+    limited.put(&format!("sys/leases/revoke/{}", lease["lease_id"].as_str().unwrap()), &json!({})).expect(403);
+    for (role, status) in [("other", 404), ("app", 200)] {
+        let policy = json!({ "path": {
+            (LIST.0): { "capabilities": ["list", "sudo"] },
+            (REVOKE.0): {
+                "capabilities": ["update"],
+                "allowed_parameters": { "lease_id": [format!("{}/creds/{role}/*", mount.name)] },
+            },
+        } });
+        root.put("sys/policies/acl/revoker", &json!({ "policy": policy.to_string() })).expect(204);
+        client.post(&path, &json!({})).expect(status);
+    }
+}
+
+fn a_weaker_token_of_the_entity_has_no_access(root: &mut Client, mount: &Mount) {
+    token(root, "parent", &[CREDS, RENEW, ("auth/token/create", "update")]);
+    root.post("sys/auth/people", &json!({ "type": "userpass" })).expect(204);
+    let password = "a-password-for-this-test";
+    root.post("auth/people/users/ann", &json!({ "password": password, "token_policies": "parent" })).expect(204);
+    let login = root.post("auth/people/login/ann", &json!({ "password": password })).expect(200).json();
+    let mut parent = root.with_token(login["auth"]["client_token"].as_str().unwrap());
+    let [mut weaker, mut equal] = ["default", "parent"].map(|policy| {
+        let made = parent.post("auth/token/create", &json!({ "policies": [policy] })).expect(200).json();
+        assert_eq!(made["auth"]["entity_id"], login["auth"]["entity_id"]);
+        root.with_token(made["auth"]["client_token"].as_str().unwrap())
+    });
+    let body = json!({ "uri": mount.uri(Issue) });
+    let grant = parent.post("grants", &body).expect(201).json();
+    let headers = [("keyward-grant", grant["handle"].as_str().unwrap())];
+    let lease = parent.call_with("POST", "leases", &headers, Some(&body)).expect(201).json();
+    let path = format!("leases/{}", lease["lease_id"].as_str().unwrap());
+
+    assert_eq!(weaker.get("leases").expect(200).json()["leases"], json!([]));
+    weaker.get(&path).expect(404);
+    weaker.post(&format!("{path}/revoke"), &json!({})).expect(404);
+    weaker.put("sys/leases/lookup", &json!({ "lease_id": lease["lease_id"] })).expect(403);
+    weaker.post("grants/revoke", &json!({ "selector": { "subject": "self" } })).expect(403);
+    assert_eq!(equal.get(&path).expect(200).json()["state"], "active");
+    equal.post(&format!("{path}/revoke"), &json!({})).expect(200);
 }
 
 fn purposes_and_obligations_hold(root: &mut Client, mount: &Mount) {
@@ -120,6 +170,7 @@ fn grants_are_counted_and_cascade(root: &mut Client, database: &Database, mount:
 }
 
 pub(super) fn bad_requests_are_refused(root: &mut Client, mount: &Mount) {
+    root.call_with("HEAD", &format!("{}/creds/app", mount.name), &[], None).expect(405);
     let (uri, fixed, base) = (mount.uri(Issue), mount.uri(Read), format!("{}://{}", mount.scheme, mount.name));
     for (path, body, expected) in [
         ("leases", json!({}), "INVALID_FIELD"),

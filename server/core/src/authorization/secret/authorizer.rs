@@ -226,6 +226,15 @@ impl<'a> Authorizer<'a> {
         self.request.api
     }
 
+    /// Whether ACL policies and rules permit `question`. It changes neither the audit record nor a metric.
+    pub(crate) fn permits_question(self, question: AccessRequest<'_>) -> Result<bool, Refusal> {
+        let (rights, question) = (self.rights()?, AccessRequest { sender: self.sender, ..question });
+        let (operation, path) = (question.acl.0, &*question.acl.1);
+        let verdict = rights.acl(&AclRequest { operation, path, parameters: Some(&question), wrap_ttl: None });
+        let Some(evaluator) = rights.rule_evaluator() else { return Ok(verdict.allowed) };
+        Ok(evaluator.simulate(&verdict, Some(self.request), &question)?.0 == Outcome::Allowed)
+    }
+
     /// Combines an ACL verdict with the rules about `question`, and adds the decision to the audit record.
     pub(crate) fn require_question(
         self,
