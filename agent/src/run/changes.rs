@@ -74,8 +74,13 @@ fn until_due(source: &Mutex<Source>) -> Duration {
 
 fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
     let is_relevant = |event: ChangeEvent| {
-        event.kind == EventKind::Resync
-            || event.secret().is_some_and(|uri| secrets.contains(&format!("{}/{}", uri.mount(), uri.stored_path())))
+        // The URI of a static role lacks the folder in which its credentials are read.
+        let is_mapped = |folder: &str| {
+            event
+                .secret()
+                .is_some_and(|uri| secrets.contains(&format!("{}/{folder}{}", uri.mount(), uri.stored_path())))
+        };
+        event.kind == EventKind::Resync || is_mapped("") || is_mapped("static-creds/")
     };
     let mut wait = RETRY_AFTER;
     loop {

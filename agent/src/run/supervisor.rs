@@ -131,12 +131,13 @@ impl Supervisor<'_> {
         if self.warning.take().is_some() {
             self.reporter.report("the secrets can be read again");
         }
-        let changed = self.values.changed(&values).join(", ");
+        let changed = self.values.changed(&values);
         if changed.is_empty() {
             return Ok(false);
         }
         let same_environment =
-            self.values.variables == values.variables && self.values.files.keys().eq(values.files.keys());
+            changed.iter().all(|name| self.values.files.contains_key(*name) && values.files.contains_key(*name));
+        let changed = changed.join(", ");
         self.values = values;
         if let Some(signal) = self.options.signal.filter(|_| same_environment) {
             self.reporter.report(&format!("{changed} changed: signalling the program"));

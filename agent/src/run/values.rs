@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::mapping::{Mapping, is_variable};
+use crate::lease::until_rotation;
 
 /// Linux's limit for `NAME=value` and its terminator.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
@@ -34,12 +35,24 @@ pub(super) type ByName = BTreeMap<String, Zeroizing<String>>;
 pub(super) struct Values {
     pub(super) variables: ByName,
     pub(super) files: ByName,
+    /// The names that hold the `ttl` of a static role, which differs in every read.
+    countdowns: BTreeSet<String>,
 }
 
 impl Values {
     /// Adds the values that a mapping selects from its secret.
     pub(super) fn add(&mut self, mapping: &Mapping, data: &SecretData) -> Result<(), Error> {
-        select(mapping, data.expose())?.into_iter().try_for_each(|(name, value)| self.set(name, value, mapping.in_file))
+        let data = data.expose();
+        let countdown = until_rotation(data).and(data.get("ttl"));
+        for (name, value) in select(mapping, data)? {
+            if countdown.is_some_and(|ttl| std::ptr::eq(ttl, value)) {
+                self.countdowns.insert(name.clone());
+            } else {
+                self.countdowns.remove(&name);
+            }
+            self.set(name, value, mapping.in_file)?;
+        }
+        Ok(())
     }
 
     /// The names whose values differ in `other`.
@@ -48,7 +61,8 @@ impl Values {
             a.keys().chain(b.keys()).filter(move |name| a.get(*name) != b.get(*name)).map(String::as_str)
         };
         let pairs = [(&self.variables, &other.variables), (&self.files, &other.files)];
-        pairs.into_iter().flat_map(differing).collect::<BTreeSet<_>>().into_iter().collect()
+        let names = pairs.into_iter().flat_map(differing).filter(|name| !self.countdowns.contains(*name));
+        names.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     fn set(&mut self, name: String, value: &Value, in_file: bool) -> Result<(), Error> {
@@ -94,4 +108,25 @@ fn select<'a>(mapping: &Mapping, data: &'a Map<String, Value>) -> Result<BTreeMa
         return Err(Error::Invalid(format!("the key `{}` of `{secret}` would set `{name}`, {why}", printable(key))));
     }
     Ok(selected)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_ttl_of_a_static_role_is_no_change() {
+        let values = |data: Value| {
+            let (mut values, data) = (Values::default(), SecretData::new(data.as_object().unwrap().clone()));
+            values.add(&Mapping::parse("DB_*=database/static-creds/web").unwrap(), &data).unwrap();
+            values
+        };
+        let role =
+            |password: &str, ttl: u32| values(json!({"last_vault_rotation": "", "password": password, "ttl": ttl}));
+        assert_eq!(role("a", 60).changed(&role("a", 59)), [""; 0]);
+        assert_eq!(role("a", 60).changed(&role("b", 59)), ["DB_PASSWORD"]);
+        assert_eq!(values(json!({"ttl": 60})).changed(&values(json!({"ttl": 59}))), ["DB_TTL"]);
+    }
 }
