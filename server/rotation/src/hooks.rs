@@ -22,6 +22,7 @@ use serde_json::json;
 pub use self::client::{CALL_MAX, HookMetrics, metrics};
 pub use self::endpoints::ENDPOINTS;
 use self::rows::Hook;
+use crate::target;
 
 /// Calls of an `apply` hook after which the rotation fails.
 pub const APPLY_ATTEMPTS_MAX: u32 = 5;
@@ -109,7 +110,7 @@ pub async fn call(worker: &Worker, call: &Call<'_>) -> Result<(), HookError> {
     });
     let data = json!({
         "rotation": call.rotation,
-        "secret": format!("{}{}", call.mount.path, call.path),
+        "secret": typed_path(call.mount, call.path),
         "version": call.version,
         "from_version": call.from_version,
         "to_version": call.to_version,
@@ -123,11 +124,15 @@ pub async fn call(worker: &Worker, call: &Call<'_>) -> Result<(), HookError> {
 }
 
 fn find(worker: &Worker, name: &str, mount: &Mount, path: &str) -> Result<Hook, Refusal> {
-    let hook = rows::load(worker, name)?.filter(|hook| hook.covers(&format!("{}{path}", mount.path)));
+    let hook = rows::load(worker, name)?.filter(|hook| hook.covers(&typed_path(mount, path)));
     hook.ok_or(Refusal::explained(
         Problem::INVALID_FIELD,
         "no hook of this name is defined for this secret: an operator defines hooks with `keyward rotate hook set`",
     ))
+}
+
+fn typed_path(mount: &Mount, path: &str) -> String {
+    format!("{}{}", mount.path, target::of(mount).typed_path(path))
 }
 
 impl From<Refusal> for HookError {

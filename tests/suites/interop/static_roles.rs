@@ -1,6 +1,7 @@
 //! Static roles on real databases: with one user beside a real Vault, and with two users through rotations.
 
 mod application;
+mod followers;
 mod guide;
 mod one_user;
 mod two_users;
@@ -84,6 +85,7 @@ fn postgres_keeps_an_application_working() {
     for check in [
         two_users::no_query_fails,
         two_users::completion_waits_for_a_connection,
+        two_users::completion_warns_if_the_old_password_still_works,
         two_users::creation_leaves_nothing_behind_and_takes_nothing_over,
         two_users::a_rotation_needs_the_right_of_rotate_role_and_shows_no_password,
         one_user::rotates_in_steps,
@@ -92,6 +94,8 @@ fn postgres_keeps_an_application_working() {
     ] {
         check(root, &database);
     }
+    followers::a_watched_program_follows_at_once(&server);
+    followers::a_hook_learns_the_role_and_its_users(root);
     guide::run(&server, &database);
     guide::commands(&server, &database);
 }

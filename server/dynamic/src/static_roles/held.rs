@@ -108,7 +108,8 @@ pub fn change(draft: &mut Draft<'_>, mount: Id, name: &str, change: Change) -> R
     rows::put(draft, mount, name, &role)
 }
 
-/// The user and the password of a version as a JSON object, for a hook; empty if it is no longer stored.
+/// The user and the password of a version as a JSON object, for a hook. A retired version has only its user, and
+/// one that was never sent is `null`.
 ///
 /// # Errors
 /// The role does not exist.
@@ -116,12 +117,14 @@ pub fn hook_value(worker: &Worker, mount: Id, name: &str, version: u64) -> Resul
     #[derive(Serialize)]
     struct Account<'a> {
         username: &'a str,
-        password: &'a Hidden,
+        password: Option<&'a Hidden>,
     }
     let role = rows::find::<StaticRole>(worker, mount, name)?.ok_or(NO_ROLE)?;
+    let is_retired = role.alternates() && role.current.as_ref().is_some_and(|current| version < current.version);
     match role.version(version) {
-        Some(found) => rows::encode(&Account { username: &found.username, password: &found.password }),
-        None => Ok(SecretBytes::new(b"{}".to_vec())),
+        Some(found) => rows::encode(&Account { username: &found.username, password: Some(&found.password) }),
+        None if is_retired => rows::encode(&Account { username: role.next_user(), password: None }),
+        None => Ok(SecretBytes::new(b"null".to_vec())),
     }
 }
 

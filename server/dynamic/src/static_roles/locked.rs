@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::events::mark_secret_path;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_database::{Database, ErrorKind};
@@ -137,7 +138,15 @@ impl<'a> Locked<'a> {
         let audit = RefCell::new(AuditContext { kind, object: Some(super::OBJECT), ..self.audit.borrow().clone() });
         let decide = |draft: &mut Draft<'_>| {
             let stored = rows::get::<StaticRole>(draft, self.mount, &self.role.name)?;
-            decide(draft, stored.filter(|role| role.id == self.role.id).ok_or_else(changed_meanwhile)?)
+            let role = stored.filter(|role| role.id == self.role.id).ok_or_else(changed_meanwhile)?;
+            // Watchers learn of the role's own rotation as they do of a promotion by a rotation object.
+            if kind == EventKind::RotationPromoted && role.current.is_some() {
+                let (version, alias) = (role.next.as_ref().map(|next| next.credential.version), Some("current".into()));
+                let moved = AuditContext { kind: EventKind::AliasMoved, version, alias, ..audit.borrow().clone() };
+                audit.borrow_mut().add_record(draft, moved)?;
+                mark_secret_path(draft, self.mount, &role.name)?;
+            }
+            decide(draft, role)
         };
         let written = self.worker.write(&audit, decide).await;
         self.audit.borrow_mut().progress.has_effect |= audit.borrow().progress.has_effect;

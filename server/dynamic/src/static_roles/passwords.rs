@@ -55,7 +55,10 @@ impl Locked<'_> {
     /// Makes the old password useless, once it is unused.
     pub(super) async fn retire(&mut self) -> Result<(), Halt> {
         self.ensure_idle(&self.database().await?).await?;
-        self.revoke_old().await
+        if let Some(warning) = self.revoke_old().await? {
+            tracing::warn!(role = ?self.role.id, "{warning}");
+        }
+        Ok(())
     }
 
     /// Makes the new credential valid beside the current one, once the idle user is unused, and tests it.
@@ -98,25 +101,31 @@ impl Locked<'_> {
         Ok(self.update(EventKind::SysConfig, restored).await?)
     }
 
-    /// Gives the user of the old credential a password that nobody knows. Its open sessions stay.
+    /// Gives the user of the old credential a password that nobody knows. Its open sessions stay. Returns a warning if
+    /// the old password still works.
     ///
     /// # Errors
     /// See [`Halt`]. It can be repeated after each.
-    pub async fn revoke_old(&mut self) -> Result<(), Halt> {
-        let Some(Old { credential, .. }) = self.role.old.clone() else { return Ok(()) };
+    pub async fn revoke_old(&mut self) -> Result<Option<&'static str>, Halt> {
+        let Some(Old { credential, .. }) = self.role.old.clone() else { return Ok(None) };
         let database = self.database().await?;
         let unknown = Credential {
             version: NO_VERSION,
             password: link::generate_password(self.worker, self.mount, &self.role.settings)?,
-            ..credential
+            ..credential.clone()
         };
         let before = self.send(&database, &unknown).await?;
+        // An operator's statements may keep it, as MySQL's `RETAIN CURRENT PASSWORD` does. Keyward's own are not tested,
+        // since a failed login can raise an alarm.
+        let is_kept =
+            !before.settings.rotation_statements.is_empty() && test_login(&database, &credential).await.is_ok();
         let settle = |role: &mut StaticRole, _| {
             role.attempt_succeeded(NO_VERSION, &before);
             role.delay = None;
             Ok(())
         };
-        Ok(self.update(EventKind::RotationCompleted, settle).await?)
+        self.update(EventKind::RotationCompleted, settle).await?;
+        Ok(is_kept.then_some("the old password still works: the role's rotation_statements do not replace it"))
     }
 
     /// Records an attempt and makes it. After a success the caller records that, with the role that is returned.

@@ -5,7 +5,7 @@
 
 use keyward_api::Hidden;
 use keyward_api::rotations::{Generator, NewValue, StartRequest, Strategy};
-use keyward_core::error::Refusal;
+use keyward_core::error::{Problem, Refusal};
 use keyward_core::request::Reply;
 use keyward_dynamic::static_roles::held::{self, Change, NO_ROLE};
 use keyward_dynamic::static_roles::{Halt, Locked};
@@ -13,7 +13,7 @@ use keyward_model::SecretBytes;
 use keyward_state::Draft;
 use keyward_usage::SecretKey;
 
-use super::{Outcome, Stage, Staged, Target};
+use super::{Outcome, Right, Stage, Staged, Target};
 use crate::generator;
 use crate::rotation::{Call, Calls, Effect, Rotation};
 use crate::scope::Scope;
@@ -96,7 +96,10 @@ impl Target for StaticRole {
                 Call::Apply => role.prepare_idle_user(new).await,
                 Call::Promote => role.set_password(new).await,
                 Call::Restore => role.restore_password(rotation.from).await,
-                Call::RevokeOld => role.revoke_old().await,
+                Call::RevokeOld => match role.revoke_old().await {
+                    Ok(Some(warning)) => return Ok(Outcome::Partly(warning.to_owned())),
+                    other => other.map(drop),
+                },
                 // The role revokes it later. Waiting here would keep the rotation active for the whole overlap.
                 Call::RevokeNew => {
                     let warning =
@@ -128,15 +131,23 @@ fn chosen_password(scope: &Scope<'_>, request: &StartRequest) -> Result<Option<H
     if request.keys.iter().any(|key| key != PASSWORD) {
         return Err(invalid("the only key of a static role that can be named is `password`"));
     }
-    let given = match (&request.value, &request.generator) {
+    let generator = request.generator.as_ref().filter(|wanted| {
+        let Generator { kind: _, length, alphabet, policy } = wanted;
+        length.is_some() || alphabet.is_some() || policy.is_some()
+    });
+    // A caller who chooses the password, or one that is easy to guess, can log in.
+    if (request.value.is_some() || generator.is_some()) && !scope.may(Right::ReadNext) {
+        const MESSAGE: &str = "choosing the password of a static role, or how it is generated, also needs the right to \
+                               read its credentials; without `value` and `generator` the role's policy is used";
+        return Err(Refusal::explained(Problem::ACCESS_DENIED, MESSAGE));
+    }
+    let given = match (&request.value, generator) {
         (Some(NewValue::Text(text)), _) => Some(text.expose()),
         (Some(NewValue::Keys(data)), _) => {
             data.expose().get(PASSWORD).and_then(|value| value.as_str()).filter(|_| data.expose().len() == 1)
         }
-        (None, Some(wanted)) if *wanted != Generator::default() => {
-            return Ok(Some(Hidden(generator::generate(scope.worker, wanted)?)));
-        }
-        (None, _) => return Ok(None),
+        (None, Some(wanted)) => return Ok(Some(Hidden(generator::generate(scope.worker, wanted)?))),
+        (None, None) => return Ok(None),
     };
     let given = given.filter(|password| !password.is_empty()).map(Hidden::new);
     given.map(Some).ok_or_else(|| invalid("the `value` for a static role must be a password, and nothing else"))

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::application::Application;
 use super::{Account, WAIT_MAX, assert_says, set_up, start, step, wait_for_state};
 
-fn role(name: &str, period: &str) -> Value {
+pub(super) fn role(name: &str, period: &str) -> Value {
     json!({
         "db_name": "main", "username": format!("{name}_a"), "alternate_username": format!("{name}_b"),
         "member_of": ROLE, "rotation_period": period, "verify": true,
@@ -80,6 +80,17 @@ pub(super) fn completion_waits_for_a_connection(root: &mut Client, database: &Da
     root.delete("db/static-roles/held").expect(204);
 }
 
+pub(super) fn completion_warns_if_the_old_password_still_works(root: &mut Client, _: &Database) {
+    root.post("db/static-roles/kept", &role("kept", "720h")).expect(204);
+    let rotation = start(root, "kept", json!({ "auto_promote": true }));
+    wait_for_state(root, &rotation, "promoted");
+    root.post("db/static-roles/kept", &json!({ "username": "kept_a", "rotation_statements": ["SELECT 1"] }))
+        .expect(204);
+    step(root, &rotation, "complete", "completed");
+    assert_says(root.get(&rotation), 200, "the old password still works");
+    root.delete("db/static-roles/kept").expect(204);
+}
+
 pub(super) fn a_rotation_needs_the_right_of_rotate_role_and_shows_no_password(root: &mut Client, _: &Database) {
     root.post("db/static-roles/guarded", &role("guarded", "720h")).expect(204);
     let mut caller = |name: &str, capability: &str| {
@@ -91,6 +102,13 @@ pub(super) fn a_rotation_needs_the_right_of_rotate_role_and_shows_no_password(ro
     let (mut reader, mut rotator) = (caller("static-creds", "read"), caller("rotate-role", "update"));
     let request = json!({ "uri": "keyward+db://db/guarded", "canary": { "enabled": true, "min_seconds": 0 } });
     reader.post("rotations", &request).expect(403);
+    for (member, choice) in
+        [("value", json!("known-to-me")), ("generator", json!({ "alphabet": "digits", "length": 8 }))]
+    {
+        let mut chosen = request.clone();
+        chosen[member] = choice;
+        assert_says(rotator.post("rotations", &chosen), 403, "right to read its credentials");
+    }
     let started = rotator.post("rotations", &request).expect(201);
     let rotation = format!("rotations/{}", started.json()["id"].as_str().unwrap());
     wait_for_state(root, &rotation, "canary");
