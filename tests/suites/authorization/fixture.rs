@@ -331,6 +331,8 @@ fn write_secret(root: &Root<'_>, secret: &mut Target) {
         root.stage(secret, &secret.value(3));
         root.set_alias(secret, "next", 3);
         root.set_alias(secret, &secret.marker("alias"), 1);
+        // So that the lists of schedules and of overdue secrets have it.
+        root.post("rotations/schedule", &json!({ "uri": secret.uri(), "max_age": "1s" }));
     }
     if secret.stem == EGRESS {
         root.mark_egress_only(secret);

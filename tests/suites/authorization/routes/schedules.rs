@@ -48,7 +48,8 @@ fn shown(oracle: &Oracle<'_>, secret: &Target) -> Expected {
     Expected { verdict, may: names(&["name", "label"]), must: names(&["name"]) }
 }
 
-/// A report has only late or scheduled secrets, so it need not show any.
+/// The owner in the overdue report is a label.
 fn reported(oracle: &Oracle<'_>, _: &Target, secret: &Target) -> Vec<(&'static str, Verdict)> {
-    vec![("name", Verdict::of(oracle.is_listed(secret)).and(oracle.metadata(secret).verdict()).optional_if(true))]
+    let name = Verdict::of(oracle.is_listed(secret)).and(oracle.metadata(secret).verdict());
+    vec![("name", name), ("label", name.optional_if(true))]
 }
