@@ -281,10 +281,19 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'keyward_rotation_total{job="keyward", instance="node1", outcome="failed"}', values: 0x10 1x10}
+      - {series: 'keyward_rotation_failures_total{job="keyward", instance="node1", classification="2"}', values: 0x10 1x30}
+      - {series: 'keyward_rotation_failures_total{job="keyward", instance="node1", classification="3"}', values: 0x25 1x15}
     alert_rule_test:
-      - {alertname: KeywardRotationFailed, eval_time: 10m, exp_alerts: []}
+      - {alertname: KeywardRotationFailed, eval_time: 20m, exp_alerts: []}
       - alertname: KeywardRotationFailed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: keyward failed to rotate a secret of classification 3 or 4 in the last hour
+              runbook: docs/reference/rotation-schedules.md#failures
+      - {alertname: KeywardOtherRotationFailed, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardOtherRotationFailed
         eval_time: 20m
         exp_alerts:
           - exp_labels: {job: keyward, severity: warning}

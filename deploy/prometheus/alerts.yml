@@ -168,7 +168,14 @@ groups:
           runbook: docs/reference/rotation-schedules.md#deadlines
 
       - alert: KeywardRotationFailed
-        expr: sum by (job) (increase(keyward_rotation_total{outcome="failed"}[1h])) > 0
+        expr: sum by (job) (increase(keyward_rotation_failures_total{classification=~"3|4"}[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} failed to rotate a secret of classification 3 or 4 in the last hour"
+          runbook: docs/reference/rotation-schedules.md#failures
+
+      - alert: KeywardOtherRotationFailed
+        expr: sum by (job) (increase(keyward_rotation_failures_total{classification=~"0|1|2"}[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: "a rotation of {{ $labels.job }} failed in the last hour"

@@ -51,12 +51,12 @@ impl Connection {
         self.driver.is_some() && self.sender.is_ready()
     }
 
-    /// Sends a request and reads the whole response, up to `bytes_max` bytes. The flag in the error is true if the
-    /// request was certainly not sent.
+    /// Sends a request and reads the response, with a body of up to `bytes_max` bytes or without it. The flag in the
+    /// error is true if the request was certainly not sent.
     pub(crate) async fn send(
         &mut self,
         request: http::Request<Full<Bytes>>,
-        bytes_max: usize,
+        bytes_max: Option<usize>,
     ) -> Result<RawResponse, (Outage, bool)> {
         let sent = self.sender.try_send_request(request);
         let exchange = async {
@@ -65,7 +65,10 @@ impl Connection {
                 (outage::from_http_error(error.error()), unsent)
             })?;
             let (head, incoming) = response.into_parts();
-            let body = body::collect(incoming, bytes_max).await.map_err(|outage| (outage, false))?;
+            let body = match bytes_max {
+                Some(bytes_max) => body::collect(incoming, bytes_max).await.map_err(|outage| (outage, false))?,
+                None => SecretBytes::new(Vec::new()),
+            };
             Ok(RawResponse { status: head.status, headers: head.headers, body })
         };
         let (mut exchange, driver) = (pin!(exchange), &mut self.driver);

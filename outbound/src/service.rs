@@ -56,7 +56,8 @@ pub struct Request {
     headers: HeaderMap,
     body: Option<Bytes>,
     deadline: Instant,
-    response_bytes_max: usize,
+    /// `None` if the body is not read.
+    response_bytes_max: Option<usize>,
 }
 
 /// A response from a service.
@@ -75,7 +76,12 @@ impl Request {
     /// response must have at most `response_bytes_max` bytes and arrive by `deadline`, which is postponed by the time
     /// that it takes to resolve names.
     pub fn new(method: Method, path: String, headers: HeaderMap, deadline: Instant, response_bytes_max: usize) -> Self {
-        Self { method, path, headers, body: None, deadline, response_bytes_max }
+        Self { method, path, headers, body: None, deadline, response_bytes_max: Some(response_bytes_max) }
+    }
+
+    /// Like [`Request::new`], for a response that ends with its headers: its body is not read, and so cannot fail.
+    pub fn for_status(method: Method, path: String, headers: HeaderMap, deadline: Instant) -> Self {
+        Self { method, path, headers, body: None, deadline, response_bytes_max: None }
     }
 
     /// Sets the body.

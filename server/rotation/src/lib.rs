@@ -15,6 +15,7 @@ pub mod generator;
 pub mod hooks;
 pub mod machine;
 pub mod metrics;
+pub mod periods;
 pub mod rotation;
 pub mod rows;
 pub mod schedules;

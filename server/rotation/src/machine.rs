@@ -122,6 +122,7 @@ impl Rotation {
             history: Vec::new(),
             pending: None,
             reports: Reports::default(),
+            postponed_until: None,
             is_overdue: false,
             error: None,
             warnings: Vec::new(),
@@ -164,7 +165,10 @@ impl Rotation {
         }
         let timer = match self.state {
             State::Preparing => self.preparing_until(),
-            State::Canary if self.plan.auto_promote && self.has_reports() => self.canary_until(),
+            State::Ready if self.pending.is_none() => self.postponed_until,
+            State::Canary if self.plan.auto_promote && self.has_reports() => {
+                self.canary_until().max(self.postponed_until)
+            }
             State::Promoted => self.overlap_until(),
             State::OverlapDone if self.plan.auto_complete => self.overlap_until(),
             _ => None,
@@ -247,9 +251,14 @@ impl Machine<'_> {
             State::Canary => rotation.has_reports() && self.has_passed(rotation.canary_until()),
             _ => false,
         };
-        if may_promote && rotation.plan.auto_promote {
-            self.call(Call::Promote);
-            self.expire();
+        let now = self.cause.at;
+        if may_promote && rotation.plan.auto_promote && rotation.postponed_until.is_none_or(|until| until <= now) {
+            let allowed = rotation.plan.periods.next_try(now);
+            self.rotation.postponed_until = (allowed > now).then_some(allowed);
+            if allowed == now {
+                self.call(Call::Promote);
+                self.expire();
+            }
         }
     }
 

@@ -4,9 +4,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
-use keyward_model::Timestamp;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Timestamp};
 
 use crate::rotation::{Rotation, State};
+use crate::schedules;
 
 /// The states that are counted when a rotation enters them.
 pub const OUTCOMES: [State; 5] = [State::Promoted, State::Completed, State::RolledBack, State::Aborted, State::Failed];
@@ -19,6 +21,8 @@ pub const PROMOTION_BOUNDS_S: [u32; 9] = [1, 10, 60, 600, 1800, 3600, 14_400, 86
 pub struct Metrics {
     /// One count for each of [`OUTCOMES`].
     pub outcomes: [u64; OUTCOMES.len()],
+    /// The failed ones, by classification.
+    pub failures: [u64; 5],
     /// For each of [`PROMOTION_BOUNDS_S`] and for all longer times: the promotions above the previous bound.
     pub promotions: [u64; PROMOTION_BOUNDS_S.len() + 1],
     /// The sum of their times, in seconds.
@@ -40,9 +44,13 @@ pub fn get(app: &App) -> Metrics {
 }
 
 /// Counts the states of a committed rotation after the first `known` ones.
-pub(crate) fn count(app: &App, rotation: &Rotation, known: usize) {
-    let mut metrics = lock(app);
+pub(crate) fn count(worker: &Worker, rotation: &Rotation, known: usize) {
     for entered in rotation.history.iter().skip(known) {
+        if entered.state == State::Failed {
+            count_failure(worker, rotation.mount, &rotation.path);
+            continue;
+        }
+        let mut metrics = lock(&worker.app);
         metrics.count(entered.state);
         if let Some(first) = rotation.history.first().filter(|_| entered.state == State::Promoted) {
             metrics.observe(first.at, entered.at);
@@ -50,9 +58,14 @@ pub(crate) fn count(app: &App, rotation: &Rotation, known: usize) {
     }
 }
 
-/// Counts a scheduled rotation that could not start as a failed one.
-pub(crate) fn count_failed_start(app: &App) {
-    lock(app).count(State::Failed);
+/// Counts a failed rotation, or a scheduled one that could not start.
+pub(crate) fn count_failure(worker: &Worker, mount: Id, path: &str) {
+    let classification = schedules::classification(worker, mount, path);
+    let mut metrics = lock(&worker.app);
+    metrics.count(State::Failed);
+    if let Some(count) = metrics.failures.get_mut(usize::from(classification)) {
+        *count += 1;
+    }
 }
 
 impl Metrics {

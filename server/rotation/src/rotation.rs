@@ -9,6 +9,8 @@ use keyward_model::{Id, Timestamp};
 use keyward_usage::SecretKey;
 use serde::{Deserialize, Serialize};
 
+use crate::periods::Periods;
+
 /// The id of a rotation: `rot_<ULID>`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct RotationId(pub Ulid);
@@ -42,6 +44,9 @@ pub struct Rotation {
     pub pending: Option<Pending>,
     /// The reports of its canary.
     pub reports: Reports,
+    /// Until when [`Plan::periods`] put off its automatic promotion.
+    #[serde(default)]
+    pub postponed_until: Option<Timestamp>,
     /// Whether its deadline has been noticed.
     pub is_overdue: bool,
     /// Why it failed, or why the server rolled it back.
@@ -65,6 +70,9 @@ pub struct Plan {
     pub hooks: Hooks,
     /// Whether the server promotes it.
     pub auto_promote: bool,
+    /// The times at which the server may promote it.
+    #[serde(default)]
+    pub periods: Periods,
     /// Whether the server completes it.
     pub auto_complete: bool,
     /// Its deadline.

@@ -15,6 +15,7 @@ mod survey;
 mod timing;
 mod walk;
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use keyward_api::schedules::{self as api, RotationStatus, ScheduleStatus, Settings};
@@ -24,7 +25,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::job::{self, JOB_INTERVAL, Job, RunsOn};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{self, Mount};
-use keyward_kv::SecretRecord;
+use keyward_kv::{Attributes, SecretRecord};
 use keyward_model::Id;
 use keyward_secrets::store::{KV2, SecretStore};
 use keyward_state::Draft;
@@ -80,6 +81,9 @@ pub async fn set(
     let request = settings::start_request(&schedule.settings);
     start::check(&request)?;
     loaded.authorize(caller, mount, path)?;
+    if !loaded.rotates_or_pauses() {
+        authorize_enclosing(caller, mount, path)?;
+    }
     // A rule may depend on a part of this request that is not stored.
     if !loaded.applies_to(worker, mount, path) {
         return Err(Refusal::explained(Problem::ACCESS_DENIED, "the rules do not permit this without a request"));
@@ -87,7 +91,7 @@ pub async fn set(
     if let Some(hooks) = &request.hooks {
         calls::check_hooks(&Scope::for_caller(caller, mount, path)?, hooks)?;
     }
-    if rules.timing.as_ref().is_some_and(|timing| timing.next_allowed(now).is_none()) {
+    if rules.timing.as_ref().is_some_and(|timing| timing.periods.next_allowed(now).is_none()) {
         return Err(invalid("`window` and `blackouts` leave no time for a rotation"));
     }
     let classification = if is_folder(path) {
@@ -110,7 +114,9 @@ pub async fn set(
 /// # Errors
 /// The caller lacks the right, or the path has no schedule of its own.
 pub async fn remove(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<(), Refusal> {
-    context.authorizer()?.authorize(mount, path, Administer)?;
+    let caller = context.authorizer()?;
+    caller.authorize(mount, path, Administer)?;
+    authorize_enclosing(caller, mount, path)?;
     let absent = || Refusal::explained(Problem::SECRET_NOT_FOUND, "this path has no schedule of its own");
     context.write(|draft| rows::remove_schedule(draft, mount.id, path)?.then_some(()).ok_or_else(absent)).await
 }
@@ -148,6 +154,29 @@ pub fn status(
     record: &SecretRecord,
 ) -> Result<RotationStatus, Refusal> {
     Ok(Assessor::new(worker)?.assess(mount, path, record)?.map_or(RotationStatus::Ok, |secret| secret.status))
+}
+
+/// The classification of a secret. Static roles and secrets in other stores have the default one.
+pub(crate) fn classification(worker: &Worker, mount: Id, path: &str) -> u8 {
+    let mount = crate::scope::mount_by_id(worker, mount).ok().flatten().filter(|mount| mount.kind == KV2);
+    let record = mount.and_then(|mount| assess::record(worker, &mount, path).ok().flatten());
+    record.map_or(Attributes::UNSET.classification, |record| record.attributes.classification)
+}
+
+/// The end of a path's own pause or rotations lets the schedule of an enclosing folder rotate it, so the caller needs
+/// the rights for that.
+fn authorize_enclosing(caller: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Result<(), Refusal> {
+    let mut chain = Assessor::new(caller.worker())?.chain(mount.id, path)?;
+    chain.retain(|loaded| loaded.rotates_or_pauses());
+    let [.., enclosing, own] = chain.as_slice() else { return Ok(()) };
+    if own.schedule.path != path {
+        return Ok(());
+    }
+    let unused = RefCell::new(caller.audit().borrow().clone());
+    enclosing.authorize_rotations(caller.with_record(&unused), mount, path).map_err(|_| {
+        let message = "the schedule of an enclosing folder would then rotate it, which needs the rights to rotate it";
+        Refusal::explained(Problem::ACCESS_DENIED, message)
+    })
 }
 
 fn is_folder(path: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Starts a rotation.
 //!
-//! A schedule calls [`start`] with [`Scope::for_server`]. To change its own row in the same command, it uses the parts:
+//! A schedule changes its own row in the same command, so it uses the parts of [`start`]:
 //! [`Start::authorize`], [`Start::prepare`], then [`Prepared::decide`] inside its own write. The controller does the rest.
 
 use std::cell::RefCell;
@@ -17,6 +17,7 @@ use keyward_secrets::store::require_format;
 use keyward_state::Draft;
 
 use crate::machine::{Cause, Event, NO_CANARY, REPORTERS_MAX};
+use crate::periods::Periods;
 use crate::rotation::{Plan, Rotation, RotationId};
 use crate::scope::Scope;
 use crate::target::{Right, Stage};
@@ -50,6 +51,7 @@ pub async fn start(scope: Scope<'_>, request: &StartRequest) -> Result<Rotation,
 pub struct Start<'a> {
     scope: Scope<'a>,
     request: &'a StartRequest,
+    periods: Periods,
 }
 
 /// A start with its new value.
@@ -69,7 +71,12 @@ impl<'a> Start<'a> {
         if request.auto_promote == Some(true) {
             scope.authorize(Right::Promote { from: 0, to: 0 })?;
         }
-        Ok(Self { scope, request })
+        Ok(Self { scope, request, periods: Periods::default() })
+    }
+
+    /// Restricts the automatic promotion to these times.
+    pub(crate) fn within(self, periods: Periods) -> Self {
+        Self { periods, ..self }
     }
 
     /// Its target.
@@ -82,7 +89,7 @@ impl<'a> Start<'a> {
     /// # Errors
     /// The cluster is paused; the target cannot be rotated or may not use a hook; an external store fails.
     pub async fn prepare(&self) -> Result<Prepared<'_>, Refusal> {
-        let Self { scope, request } = self;
+        let Self { scope, request, .. } = self;
         pause::ensure_resumed(scope.worker)?;
         scope.mount.ensure_open()?;
         if let Some(hooks) = &request.hooks {
@@ -107,7 +114,7 @@ impl Prepared<'_> {
     /// # Errors
     /// As [`start`].
     pub fn decide_within(&self, draft: &mut Draft<'_>, command: &RefCell<AuditContext>) -> Result<Rotation, Refusal> {
-        let Start { scope, request } = self.start;
+        let Start { scope, request, periods } = self.start;
         mounts::ensure_unchanged(draft, &scope.mount)?;
         require_format(draft, FORMAT)?;
         if let Some(mut other) = rows::latest_in(draft, scope.mount.id, &scope.path)?.filter(Rotation::is_active) {
@@ -128,6 +135,7 @@ impl Prepared<'_> {
         }
         let warning = check_overlap(&plan, scope.worker.app.config.enforcement.strict)?;
         let cause = transition::cause(scope, draft.now(), request.reason.as_deref());
+        let plan = Plan { periods: periods.clone(), ..plan };
         let (mut rotation, effects) = Rotation::begin(id, (scope.mount.id, scope.path.as_str()), staged, plan, &cause);
         rotation.warnings.extend(warning);
         rows::register(draft, &rotation)?;
@@ -197,6 +205,7 @@ fn plan(request: &StartRequest, strategy: Strategy, now: Timestamp) -> Result<Pl
         rollback_s: request.rollback_seconds.unwrap_or(overlap_s.max(OVERLAP_DEFAULT_S)),
         hooks,
         auto_promote: request.auto_promote.unwrap_or(false),
+        periods: Periods::default(),
         auto_complete: request.auto_complete.unwrap_or(true),
         deadline: deadline.transpose()?,
         ticket: request.ticket.clone(),

@@ -55,7 +55,7 @@ pub fn decide(
 
 /// Reports the states that a committed command has added to a history of length `seen`.
 pub fn committed(worker: &Worker, rotation: &Rotation, seen: usize) {
-    crate::metrics::count(&worker.app, rotation, seen);
+    crate::metrics::count(worker, rotation, seen);
     for entered in rotation.history.iter().skip(seen) {
         match (entered.state, &rotation.error) {
             (State::Failed | State::RollingBack, Some(error)) => {

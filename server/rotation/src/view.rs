@@ -3,7 +3,7 @@
 use keyward_api::rotations as api;
 use keyward_model::{Fraction, Timestamp};
 
-use crate::rotation::Rotation;
+use crate::rotation::{Rotation, State};
 use crate::scope::Scope;
 
 /// Renders a rotation, without its usage. The names of its keys are left out, since they need the right to read.
@@ -14,6 +14,13 @@ pub fn of(scope: &Scope<'_>, rotation: &Rotation) -> api::Rotation {
         time: time(entered.at),
         actor: entered.actor.clone(),
         reason: entered.reason.clone(),
+    });
+    let postponed = rotation.postponed_until.filter(|_| matches!(rotation.state, State::Ready | State::Canary));
+    let postponed = postponed.map(|until| {
+        format!(
+            "the window or a blackout of its schedule puts off the promotion until {}",
+            until.rounded_to_second().rfc3339()
+        )
     });
     api::Rotation {
         id: rotation.id.to_string(),
@@ -51,7 +58,7 @@ pub fn of(scope: &Scope<'_>, rotation: &Rotation) -> api::Rotation {
         }),
         error: rotation.error.clone(),
         usage: None,
-        warnings: rotation.warnings.clone(),
+        warnings: rotation.warnings.iter().cloned().chain(postponed).collect(),
     }
 }
 

@@ -218,6 +218,83 @@ fn a_failure_is_retried_three_times_and_then_reported() {
 }
 
 #[test]
+fn a_rotation_that_fails_after_its_start_is_retried_and_counted_by_classification() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    on_a_node_with(
+        |config| config.rotation.hook_destinations = vec![address.to_string()],
+        async |worker, clock| {
+            let root = Caller::root(worker, clock);
+            let secret = json!({ "environment": "prod", "path": "a", "ownerTeam": "pay", "rotationStrategy": "x", "classification": 3 });
+            root.ok("POST", "secrets", secret).await;
+            root.write("prod/a").await;
+            root.ok("POST", "sys/hooks/app", json!({ "url": format!("http://{address}"), "secrets": ["secret/*"] }))
+                .await;
+            root.schedule("prod/a", json!({ "interval": "30d", "jitter": "0", "hooks": { "apply": "app" } })).await;
+            for (count, seconds) in [(1, 30 * DAY), (2, 300), (3, 1800), (4, 2 * HOUR)] {
+                root.after(seconds - 1).await;
+                assert_eq!(root.versions("prod/a").await, (count, 1));
+                root.after(1).await;
+                assert_eq!(root.versions("prod/a").await, (count + 1, 1));
+                // The longest time for preparing.
+                root.after(1800).await;
+                assert_eq!(root.state("prod/a").await["rotation_status"], "failed");
+            }
+            root.after(DAY).await;
+            assert_eq!(root.versions("prod/a").await, (5, 1));
+            assert_eq!(root.late("").await, ["secret/prod/a"]);
+            assert_eq!(keyward_rotation::metrics::get(&worker.app).failures, [0, 0, 0, 4, 0]);
+        },
+    );
+}
+
+#[test]
+fn an_automatic_promotion_waits_for_the_window_and_for_blackouts() {
+    on_a_node(async |worker, clock| {
+        let root = Caller::root(worker, clock);
+        root.write("prod/a").await;
+        let settings = json!({
+            "cron": "0 23 * * TUE",
+            "window": { "cron": "0 23 * * *", "duration": "1h" },
+            "blackouts": [{ "from": "2023-11-15T12:00:00Z", "until": "2023-11-16T12:00:00Z" }],
+            "canary": { "min_seconds": HOUR },
+        });
+        root.schedule("prod/a", settings).await;
+        // The start on Tuesday, the end of the canary after the window, and the window in the blackout.
+        for seconds in [HOUR, HOUR, 23 * HOUR] {
+            root.after(seconds).await;
+            assert_eq!(root.versions("prod/a").await, (2, 1));
+        }
+        root.after(DAY).await;
+        assert_eq!(root.versions("prod/a").await, (2, 2));
+    });
+}
+
+#[test]
+fn a_pause_ends_only_by_somebody_who_may_rotate() {
+    on_a_node(async |worker, clock| {
+        let root = Caller::root(worker, clock);
+        root.write("prod/vendor/key").await;
+        root.schedule("prod/", json!({ "interval": "1d" })).await;
+        let token = root.token_with(r#"path "secret/metadata/prod/*" { capabilities = ["update"] }"#).await;
+        let team = Caller { token: &token, ..root };
+        team.schedule("prod/vendor/", json!({ "paused": true })).await;
+        let path = format!("rotations/schedule?uri={}", uri("prod/vendor/"));
+        assert_eq!(team.send("DELETE", &path, Value::Null).await.0, 403);
+        assert_eq!(team.try_schedule("prod/vendor/", json!({ "max_age": "90d" })).await.0, 403);
+
+        root.token_with(r#"path "other/*" { capabilities = ["read"] }"#).await;
+        root.after(2 * DAY).await;
+        assert_eq!(root.versions("prod/vendor/key").await, (1, 1));
+        assert_eq!(root.late("").await, ["secret/prod/vendor/key"]);
+        root.ok("DELETE", &path, Value::Null).await;
+        root.after(0).await;
+        assert_eq!(root.versions("prod/vendor/key").await, (2, 2));
+    });
+}
+
+#[test]
 fn deadlines_follow_the_classification_and_only_sudo_loosens_them() {
     on_a_node(async |worker, clock| {
         let root = Caller::root(worker, clock);
@@ -289,7 +366,7 @@ fn a_hook_is_called_only_where_allowed_and_its_response_is_not_shown() {
     let responses = [
         "500 Error\r\ncontent-length: 6\r\n\r\nmarker".to_owned(),
         format!("307 Moved\r\nlocation: http://{elsewhere}/\r\ncontent-length: 0\r\n\r\n"),
-        format!("200 OK\r\ncontent-length: 70000\r\n\r\n{}", "x".repeat(70_000)),
+        "200 OK\r\ncontent-length: 70000\r\n\r\nmarker".to_owned(),
     ];
     let receiver = std::thread::spawn(move || {
         for response in responses {
@@ -313,11 +390,13 @@ fn a_hook_is_called_only_where_allowed_and_its_response_is_not_shown() {
             root.ok("POST", "sys/hooks/app", hook(format!("http://localhost:{}", elsewhere.port()))).await;
             assert!(test().await.contains("hook_destinations"));
             root.ok("POST", "sys/hooks/app", hook(format!("http://{address}"))).await;
-            for cause in ["status 500", "redirects", "too large"] {
+            for cause in ["status 500", "redirects"] {
                 let result = test().await;
                 assert!(result.contains(cause) && !result.contains("marker"), "{result}");
             }
             assert_eq!(keyward_rotation::hooks::metrics(&worker.app).failing, 1);
+            // Only the status counts, also if the body is cut off.
+            assert_eq!(serde_json::from_str::<Value>(&test().await).unwrap(), json!({ "ok": true, "status": 200 }));
 
             let settings = json!({ "interval": "1d", "hooks": { "apply": "app" } });
             assert_eq!(root.try_schedule("prod/", settings.clone()).await.0, 400);

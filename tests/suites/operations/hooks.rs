@@ -55,6 +55,8 @@ fn a_schedule_rotates_through_the_receiver_of_the_manual() {
     ok("rotate schedule set secret/app/ -max-age=1s");
     let late = || Some(run("rotate overdue")).filter(|(code, _)| *code == 3);
     assert!(suite::wait_for("an overdue secret", WAIT_MAX, late).0.1.contains("secret/app/key"));
+    let metadata = ok("kv metadata get secret/app/key");
+    assert!(metadata.lines().any(|line| line.split_whitespace().eq(["rotation_status", "overdue"])), "{metadata}");
 
     ok("rotate schedule set secret/app/key -interval=5s -apply-hook=app -revoke-hook=app");
     assert!(ok("rotate schedule list").contains("every 5s, applied by app"));

@@ -3,7 +3,10 @@
 use clap::{Args, Subcommand};
 use keyward_api::decode;
 use keyward_api::kv::{Attribution, SecretMetadata, VersionMetadata};
-use keyward_sdk::Method;
+use keyward_api::schedules::{RotationStatus, ScheduleStatus};
+use keyward_model::secret_uri;
+use keyward_sdk::kv::SecretPath;
+use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
 use super::{Name, readers};
@@ -87,13 +90,16 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let (Some(data), true) = (body["data"].as_object(), plain) else {
         return session.output.envelope(&body, &body["data"]);
     };
-    let settings: Map<_, _> = data
+    let mut settings: Map<_, _> = data
         .iter()
         .filter(|(name, _)| *name != "versions")
         .map(|(name, value)| {
             (name.clone(), decode::<Attribution>(value).actor.map_or_else(|| value.clone(), Value::from))
         })
         .collect();
+    if is_keyward && let Some(status) = rotation_status(&client.plain(), &location) {
+        settings.insert("rotation_status".into(), status.name().into());
+    }
     session.output.envelope(&body, &Value::Object(settings))?;
     session.output.print_status("")?;
     let metadata: SecretMetadata = decode(&body["data"]);
@@ -132,6 +138,18 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let headers: Vec<_> = columns.into_iter().filter(|(_, shown)| *shown).map(|(header, _)| header).collect();
     session.output.rows(&body, &headers, &rows)?;
     if is_keyward { readers::print(session, &client.plain(), &location) } else { Ok(()) }
+}
+
+/// `None` for a secret in another store, and if the server is too old to tell.
+fn rotation_status(client: &Client, location: &SecretPath) -> Option<RotationStatus> {
+    if location.has_scheme {
+        return None;
+    }
+    let name = location.name();
+    let (mount, path) = name.split_once('/')?;
+    let uri = secret_uri::of("keyward+kv2", mount, path)?;
+    let response = client.get("rotations/schedule", &[("uri", &uri)]).ok()??;
+    Some(serde_json::from_value::<ScheduleStatus>(response.body).ok()?.secret?.rotation_status)
 }
 
 /// The display names of the users who created, deleted and destroyed a version.

@@ -23,8 +23,6 @@ use super::rows::Hook;
 
 /// Time for one call, besides the time to resolve its host name.
 pub const CALL_MAX: Duration = Duration::from_secs(30);
-/// Maximum size of a response body, in bytes.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// The destinations of a development server that has none configured.
 const LOOPBACK: [&str; 2] = ["127.0.0.0/8", "::1"];
 
@@ -136,8 +134,7 @@ pub(super) async fn deliver(
     let intent = worker.record(&audit.borrow(), EventOutcome::Success, None);
     intent.await?;
     let headers = headers(worker, hook, id, body.expose())?;
-    let request =
-        Request::new(Method::POST, path, headers, Instant::now() + CALL_MAX, RESPONSE_BYTES_MAX).with_body(body);
+    let request = Request::for_status(Method::POST, path, headers, Instant::now() + CALL_MAX).with_body(body);
     let response = match service.send_now(&request).await {
         // The receiver may have closed an idle connection. The idempotency key makes a repeat safe.
         Err(Outage::Closed) => service.send_now(&request).await,

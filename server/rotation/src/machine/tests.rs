@@ -4,6 +4,7 @@ use keyward_model::{Entropy, SeededEntropy};
 use keyward_usage::SecretKey;
 
 use super::*;
+use crate::periods::Periods;
 use crate::rotation::Calls;
 
 const PROMOTE: Event = Event::Promote { is_strict: false };
@@ -23,6 +24,7 @@ fn plan() -> Plan {
         rollback_s: 200,
         hooks: Hooks::default(),
         auto_promote: false,
+        periods: Periods::default(),
         auto_complete: true,
         deadline: None,
         ticket: None,

@@ -19,13 +19,14 @@ use super::author::{Administer, Caller};
 use super::rows::{self, Attempt, Entry, Schedule};
 use super::settings::{Rules, age_limits};
 use super::timing::Timing;
+use crate::periods::Periods;
 use crate::rotation::State;
 use crate::scope::Scope;
 use crate::target::Right;
 
 /// The error of a secret that only a schedule without the right to it would rotate.
-const DENIED: &str = "the author of its schedule may not rotate it: set the schedule again as somebody who may, or \
-                      give the secret a schedule of its own";
+const DENIED: &str = "the author of its schedule may not rotate or pause it: set the schedule again as somebody who \
+                      may, or give the secret a schedule of its own";
 
 /// A schedule that is ready for use.
 #[derive(Debug)]
@@ -74,6 +75,15 @@ impl Loaded {
         Ok(Self { rules: Rules::parse(&schedule.settings)?, author: schedule.author.caller(worker)?, schedule })
     }
 
+    /// Whether it takes the place of the schedule of an enclosing folder.
+    pub(super) fn rotates_or_pauses(&self) -> bool {
+        self.rules.timing.is_some() || self.rules.paused
+    }
+
+    pub(super) fn periods(&self) -> Periods {
+        self.rules.timing.as_ref().map(|timing| timing.periods.clone()).unwrap_or_default()
+    }
+
     /// Checks that `caller` may do to a secret or folder all that this schedule does.
     pub(super) fn authorize(&self, caller: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Result<(), Refusal> {
         caller.authorize(mount, path, Administer)?;
@@ -83,6 +93,16 @@ impl Loaded {
                 return Err(Refusal::explained(Problem::ACCESS_DENIED, "`loosen` needs `sudo` on the metadata path"));
             }
         }
+        self.authorize_rotations(caller, mount, path)
+    }
+
+    /// Checks that `caller` may rotate and promote as this schedule does.
+    pub(super) fn authorize_rotations(
+        &self,
+        caller: Authorizer<'_>,
+        mount: &Arc<Mount>,
+        path: &str,
+    ) -> Result<(), Refusal> {
         // Rules decide about the rotation of secrets, not of folders.
         if self.rules.timing.is_none() || (super::is_folder(path) && caller.rights()?.rule_evaluator().is_some()) {
             return Ok(());
@@ -95,7 +115,7 @@ impl Loaded {
         if settings.auto_promote == Some(false) { Ok(()) } else { scope.authorize(Right::Promote { from: 0, to: 0 }) }
     }
 
-    /// Whether its author has those rights now.
+    /// Whether its author may do all that it does, now.
     pub(super) fn applies_to(&self, worker: &Worker, mount: &Arc<Mount>, path: &str) -> bool {
         let unused = RefCell::new(AuditContext::new(Id::ZERO, self.schedule.set_at, None, "system"));
         self.authorize(self.author.authorizer(worker, &unused), mount, path).is_ok()
@@ -143,15 +163,21 @@ impl<'a> Assessor<'a> {
         let Resolution::Live(current) = record.resolve(Selector::Current, now) else { return Ok(None) };
         let (version, changed) = (current.number, current.created);
 
-        let ((mut max_age_s, grace_s), mut schedule, mut is_denied) = (age_limits(classification), None, false);
+        let (mut max_age_s, grace_s) = age_limits(classification);
+        let (mut schedule, mut is_denied) = (None::<Rc<Loaded>>, false);
         for loaded in self.chain(mount.id, path)? {
-            let Rules { timing, paused, max_age_s: own_s, loosen } = &loaded.rules;
+            let Rules { timing, max_age_s: own_s, loosen, .. } = &loaded.rules;
             if !loaded.applies_to(worker, mount, path) {
                 is_denied |= timing.is_some();
+                // Its author has lost the rights that set it. An enclosing schedule would replace the values that it
+                // protects with a pause, a hook or a window.
+                if loaded.rotates_or_pauses() && !loaded.applies_to(worker, mount, &loaded.schedule.path) {
+                    is_denied |= schedule.take().is_some_and(|outer| outer.rules.timing.is_some());
+                }
                 continue;
             }
             max_age_s = own_s.map_or(max_age_s, |own_s| if *loosen { own_s } else { own_s.min(max_age_s) });
-            if timing.is_some() || *paused {
+            if loaded.rotates_or_pauses() {
                 schedule = Some(loaded);
             }
         }
@@ -221,7 +247,7 @@ impl Assessment {
 
     /// The first time at which its next rotation may start.
     pub(super) fn next_start(&self) -> Option<Timestamp> {
-        self.timing()?.next_allowed(self.due?.max(self.now))
+        self.timing()?.periods.next_allowed(self.due?.max(self.now))
     }
 
     pub(super) fn describe(&self, mount: &Mount, path: &str) -> Deadline {

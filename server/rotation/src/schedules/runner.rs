@@ -81,9 +81,12 @@ async fn follow(worker: &Worker, mut entry: Entry, now: Timestamp) -> Result<boo
     place(worker, &Entry { place: Place::Queued(now), ..entry }).await.map(|()| false)
 }
 
-/// A rotation that waits for a person, or for reports past the end of its canary, must not hold up the others.
+/// A rotation that waits for a person, for a window, or for reports past the end of its canary, must not hold up the
+/// others.
 fn is_promoted_unattended(rotation: &Rotation, now: Timestamp) -> bool {
-    rotation.plan.auto_promote && rotation.canary_until().is_none_or(|until| now < until.plus_seconds(BUSY_S))
+    rotation.plan.auto_promote
+        && rotation.postponed_until.is_none()
+        && rotation.canary_until().is_none_or(|until| now < until.plus_seconds(BUSY_S))
 }
 
 /// Starts the rotation of a queued secret, moves it to a later time, or removes it. Returns whether it started one.
@@ -105,16 +108,13 @@ async fn handle(worker: &Worker, entry: Entry, now: Timestamp) -> Result<bool, R
     };
     let revision = loaded.schedule.revision;
     let entry = Entry { due, revision, attempt: secret.attempt.clone(), ..entry };
-    let allowed = secret.timing().and_then(|timing| timing.next_allowed(due.max(now)));
-    let later = match allowed {
-        // The blackouts go on for longer than the search.
-        None => now.plus_seconds(86_400),
-        Some(at) if at > now => at,
-        Some(_) if secret.has_rotation => now.plus_seconds(match secret.timing().map(|timing| &timing.recurrence) {
+    let later = match loaded.periods().next_try(due.max(now)) {
+        at if at > now => at,
+        _ if secret.has_rotation => now.plus_seconds(match secret.timing().map(|timing| &timing.recurrence) {
             Some(Recurrence::Interval(seconds)) => BUSY_S.min(*seconds),
             _ => BUSY_S,
         }),
-        Some(_) => {
+        _ => {
             // Only a retry continues the count.
             let failures =
                 secret.attempt.as_ref().filter(|last| last.retry_at.is_some()).map_or(0, |last| last.failures);
@@ -139,7 +139,7 @@ async fn attempt_start(
     request.expected_version = Some(attempt.version);
     let started = async {
         let scope = Scope::for_caller(loaded.author.authorizer(worker, &audit), mount, &entry.path)?;
-        let start = Start::authorize(scope, &request)?;
+        let start = Start::authorize(scope, &request)?.within(loaded.periods());
         let prepared = start.prepare().await?;
         let decide = |draft: &mut Draft<'_>| {
             let rotation = prepared.decide(draft)?;
@@ -171,8 +171,9 @@ async fn attempt_start(
         other => other.problem().title,
     };
     fail(&mut attempt, format!("the rotation did not start: {cause}"), now);
+    let path = entry.path.clone();
     place(worker, &Entry { place: Place::Queued(now), attempt: Some(attempt), ..entry }).await?;
-    metrics::count_failed_start(&worker.app);
+    metrics::count_failure(worker, mount.id, &path);
     Ok(false)
 }
 

@@ -6,7 +6,8 @@ use keyward_core::error::Refusal;
 use keyward_core::runtime::cron::{Cron, Window};
 use keyward_model::Timestamp;
 
-use super::timing::{Blackout, Recurrence, Timing};
+use super::timing::{Recurrence, Timing};
+use crate::periods::{Blackout, Periods};
 use crate::start::invalid;
 
 const HOUR_S: i64 = 3600;
@@ -111,7 +112,7 @@ fn timing(settings: &Settings) -> Result<Option<Timing>, Refusal> {
     let message =
         "each of `blackouts` must have `from` and a later `until`, like 2030-12-24T00:00:00Z, or `cron` and `duration`";
     let blackouts = settings.blackouts.iter().map(blackout).collect::<Option<_>>().ok_or(invalid(message))?;
-    Ok(Some(Timing { recurrence, jitter_s, window, blackouts }))
+    Ok(Some(Timing { recurrence, jitter_s, periods: Periods { window, blackouts } }))
 }
 
 fn window(period: &Period) -> Option<Window> {

@@ -1,20 +1,16 @@
-//! Computes when a rotation is due, and when it may start. No I/O.
+//! Computes when a rotation is due. No I/O.
 
-use std::ops::Range;
-
-use keyward_core::runtime::cron::{Cron, Window};
+use keyward_core::runtime::cron::Cron;
 use keyward_model::Timestamp;
 
-/// The most blackouts that are skipped in search of a free time. Enough for a year of a daily window.
-const SKIPS_MAX: usize = 400;
+use crate::periods::Periods;
 
 /// When a schedule rotates.
 #[derive(Debug)]
 pub(super) struct Timing {
     pub(super) recurrence: Recurrence,
     pub(super) jitter_s: i64,
-    pub(super) window: Option<Window>,
-    pub(super) blackouts: Vec<Blackout>,
+    pub(super) periods: Periods,
 }
 
 #[derive(Debug)]
@@ -22,12 +18,6 @@ pub(super) enum Recurrence {
     /// In seconds.
     Interval(i64),
     Cron(Cron),
-}
-
-#[derive(Debug)]
-pub(super) enum Blackout {
-    Once(Range<Timestamp>),
-    Recurring(Window),
 }
 
 impl Timing {
@@ -46,27 +36,14 @@ impl Timing {
             }
         }
     }
-
-    /// The first time from `at` on that is in the window and in no blackout.
-    pub(super) fn next_allowed(&self, mut at: Timestamp) -> Option<Timestamp> {
-        for _ in 0..SKIPS_MAX {
-            at = self.window.as_ref().map_or(Some(at), |window| window.next_open(at))?;
-            let end = |blackout: &Blackout| match blackout {
-                Blackout::Once(range) => range.contains(&at).then_some(range.end),
-                Blackout::Recurring(window) => window.open_until(at),
-            };
-            match self.blackouts.iter().filter_map(end).max() {
-                Some(end) => at = end,
-                None => return Some(at),
-            }
-        }
-        None
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use keyward_core::runtime::cron::Window;
+
     use super::*;
+    use crate::periods::Blackout;
 
     fn at(text: &str) -> Timestamp {
         Timestamp::parse_rfc3339(&format!("2027-{text}:00Z")).unwrap()
@@ -77,7 +54,7 @@ mod tests {
     }
 
     fn timing(recurrence: Recurrence) -> Timing {
-        Timing { recurrence, jitter_s: 3600, window: None, blackouts: Vec::new() }
+        Timing { recurrence, jitter_s: 3600, periods: Periods::default() }
     }
 
     #[test]
@@ -96,11 +73,11 @@ mod tests {
 
     #[test]
     fn a_start_waits_for_a_window_outside_all_blackouts() {
-        let mut timing = Timing { window: Some(window("0 2 * * SAT", 4)), ..timing(Recurrence::Interval(60)) };
-        assert_eq!(timing.next_allowed(at("01-02T06:00")), Some(at("01-09T02:00")));
-        timing.blackouts.push(Blackout::Once(at("01-08T00:00")..at("01-16T03:00")));
-        assert_eq!(timing.next_allowed(at("01-02T06:00")), Some(at("01-16T03:00")));
-        timing.blackouts.push(Blackout::Recurring(window("0 0 * * SAT", 24)));
-        assert_eq!(timing.next_allowed(at("01-02T06:00")), None);
+        let mut periods = Periods { window: Some(window("0 2 * * SAT", 4)), blackouts: Vec::new() };
+        assert_eq!(periods.next_allowed(at("01-02T06:00")), Some(at("01-09T02:00")));
+        periods.blackouts.push(Blackout::Once(at("01-08T00:00")..at("01-16T03:00")));
+        assert_eq!(periods.next_allowed(at("01-02T06:00")), Some(at("01-16T03:00")));
+        periods.blackouts.push(Blackout::Recurring(window("0 0 * * SAT", 24)));
+        assert_eq!(periods.next_allowed(at("01-02T06:00")), None);
     }
 }

@@ -21,6 +21,11 @@ impl Collector {
         let counts = metrics::get(app);
         let outcomes = OUTCOMES.iter().map(|state| state.name()).zip(counts.outcomes);
         self.by_outcome("rotation", "Rotations by the state that they entered", outcomes);
+        let failures = Family::<Labels, Counter>::default();
+        for (classification, count) in counts.failures.into_iter().enumerate() {
+            failures.get_or_create(&vec![("classification", classification.to_string())]).inc_by(count);
+        }
+        self.0.register("rotation_failures", "Failed rotations by the classification of the secret", failures);
         self.0.register(
             "rotation_promotion_seconds",
             "Time from the start of a rotation to its promotion",
