@@ -8,8 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// The most blackouts that are skipped in search of a free time. Enough for a year of a daily window.
 const SKIPS_MAX: usize = 400;
-/// Seconds until the next search, if the blackouts go on for longer than this one.
-const SEARCH_AGAIN_S: i64 = 86_400;
 
 /// The times at which the server may start or promote a rotation; by default, all.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -27,22 +25,27 @@ pub(crate) enum Blackout {
 impl Periods {
     /// `at` if it is allowed, and otherwise the time at which to ask again.
     pub(crate) fn next_try(&self, at: Timestamp) -> Timestamp {
-        self.next_allowed(at).unwrap_or(at.plus_seconds(SEARCH_AGAIN_S))
+        self.search(at).unwrap_or_else(|reached| reached)
     }
 
     /// The first time from `at` on that is in the window and in no blackout.
-    pub(crate) fn next_allowed(&self, mut at: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn next_allowed(&self, at: Timestamp) -> Option<Timestamp> {
+        self.search(at).ok()
+    }
+
+    /// The error is the time at which the search gave up.
+    fn search(&self, mut at: Timestamp) -> Result<Timestamp, Timestamp> {
         for _ in 0..SKIPS_MAX {
-            at = self.window.as_ref().map_or(Some(at), |window| window.next_open(at))?;
+            at = self.window.as_ref().map_or(Some(at), |window| window.next_open(at)).ok_or(Timestamp::MAX)?;
             let end = |blackout: &Blackout| match blackout {
                 Blackout::Once(range) => range.contains(&at).then_some(range.end),
                 Blackout::Recurring(window) => window.open_until(at),
             };
             match self.blackouts.iter().filter_map(end).max() {
                 Some(end) => at = end,
-                None => return Some(at),
+                None => return Ok(at),
             }
         }
-        None
+        Err(at)
     }
 }

@@ -88,6 +88,10 @@ pub async fn set(
     if !loaded.applies_to(worker, mount, path) {
         return Err(Refusal::explained(Problem::ACCESS_DENIED, "the rules do not permit this without a request"));
     }
+    // Otherwise a misspelt password policy would show only at the first rotation.
+    if let Some(generator) = &request.generator {
+        crate::generator::generate(worker, generator)?;
+    }
     if let Some(hooks) = &request.hooks {
         calls::check_hooks(&Scope::for_caller(caller, mount, path)?, hooks)?;
     }
@@ -184,7 +188,9 @@ fn is_folder(path: &str) -> bool {
 }
 
 fn check_mount(mount: &Mount) -> Result<(), Refusal> {
-    const MESSAGE: &str = "schedules are for KV version 2 mounts of this server; a static role has `rotation_period` or `rotation_schedule`";
+    const MESSAGE: &str = "schedules are only for KV version 2 mounts whose secrets this server stores: for an OpenBao or \
+                           Vault mount, run `keyward rotate start` from a timer; a static role has `rotation_period` or \
+                           `rotation_schedule`";
     if mount.kind == KV2 {
         mount.ensure_readable()
     } else {

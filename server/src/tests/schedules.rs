@@ -198,6 +198,10 @@ fn a_failure_is_retried_three_times_and_then_reported() {
     on_a_node(async |worker, clock| {
         let root = Caller::root(worker, clock);
         root.ok("POST", "secret/data/prod/a", json!({ "data": { "user": "u", "password": "p" } })).await;
+        assert_eq!(
+            root.try_schedule("prod/a", json!({ "interval": "30d", "generator": { "policy": "no" } })).await.0,
+            400
+        );
         root.schedule("prod/a", json!({ "interval": "30d", "jitter": "0" })).await;
         let failures = || keyward_rotation::metrics::get(&worker.app).outcomes[4];
         for (count, seconds) in [(1, 30 * DAY), (2, 300), (3, 1800), (4, 2 * HOUR)] {

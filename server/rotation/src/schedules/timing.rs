@@ -79,5 +79,10 @@ mod tests {
         assert_eq!(periods.next_allowed(at("01-02T06:00")), Some(at("01-16T03:00")));
         periods.blackouts.push(Blackout::Recurring(window("0 0 * * SAT", 24)));
         assert_eq!(periods.next_allowed(at("01-02T06:00")), None);
+
+        // More blackouts in a row than one search skips.
+        let minutes = Window { seconds: 60, ..window("* 9-17 * * *", 0) };
+        let periods = Periods { window: None, blackouts: vec![Blackout::Recurring(minutes)] };
+        assert_eq!(periods.next_try(periods.next_try(at("01-02T09:00"))), at("01-02T18:00"));
     }
 }
