@@ -102,8 +102,8 @@ pub struct ItemError {
     pub index: usize,
     /// The problem.
     pub problem: Problem,
-    /// A constant hint for the caller.
-    pub text: Option<&'static str>,
+    /// Its detail for the caller.
+    pub detail: Option<Detail>,
 }
 
 /// The detail of a problem document.
@@ -308,11 +308,8 @@ impl Refusal {
 
     /// Converts this into the error of the item at `index`.
     pub fn for_item(&self, index: usize) -> ItemError {
-        let text = match self {
-            Self::Explained(_, Detail::Text(text)) => Some(*text),
-            _ => None,
-        };
-        ItemError { index, problem: self.problem(), text }
+        let detail = if let Self::Explained(_, detail) = self { Some(*detail) } else { None };
+        ItemError { index, problem: self.problem(), detail }
     }
 
     /// Returns the typed problem for the native API.

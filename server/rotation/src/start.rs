@@ -130,6 +130,10 @@ impl Prepared<'_> {
             return Err(Refusal::Problem(Problem::CAS_MISMATCH));
         }
         let plan = plan(request, staged.strategy, draft.now())?;
+        // Parameter rules see the versions, now that they are known.
+        if plan.auto_promote && !scope.may(Right::Promote { from: staged.from, to: staged.to.unwrap_or(0) }) {
+            return Err(Refusal::Denied);
+        }
         if plan.canary.is_some() && staged.calls.promote {
             return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, NO_CANARY));
         }

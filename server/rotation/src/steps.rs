@@ -15,8 +15,11 @@ use crate::usage;
 /// The right that a step needs. Without a rotation, it is checked before the caller learns that there is none.
 pub fn right(step: Step, rotation: Option<&Rotation>) -> Right<'static> {
     let (from, to) = rotation.map_or((0, 0), |rotation| (rotation.from, rotation.to.unwrap_or(0)));
+    let was_promoted = rotation.is_some_and(|rotation| rotation.entered(State::Promoted).is_some());
     match step {
         Step::Promote => Right::Promote { from, to },
+        Step::Complete if was_promoted => Right::End { from, to },
+        Step::Rollback if was_promoted => Right::End { from: to, to: from },
         Step::Report => Right::ReadNext,
         Step::Canary | Step::Complete | Step::Rollback | Step::Abort => Right::Rotate(None),
     }

@@ -75,7 +75,15 @@ pub trait Target {
         right: Right<'_>,
     ) -> Result<(), Refusal> {
         match right {
-            Right::Rotate(key) => caller.authorize(mount, path, Rotate::key(key)).map(drop),
+            Right::Rotate(key) => Rotate::check_write(&caller.authorize(mount, path, Rotate::key(key))?),
+            Right::End { from, to } => {
+                let rotate = caller.authorize(mount, path, Rotate::key(None))?;
+                Rotate::check_write(&rotate)?;
+                if rotate.is_by_rule() || mount.is_database() {
+                    return Ok(());
+                }
+                self.authorize(caller, mount, path, Right::Promote { from, to })
+            }
             Right::Promote { from, to } => {
                 let (name, expected) = ("current".to_owned(), Expected { version: Some(from), revision: None });
                 let promotion = Lifecycle::SetAlias { name, version: to, expected, demote: None };
@@ -138,6 +146,14 @@ pub enum Right<'a> {
         /// The old version.
         from: u64,
         /// The new version.
+        to: u64,
+    },
+    /// The action `rotate`, to complete or roll back after the promotion. The right to write can neither make an earlier
+    /// version current nor disable one, so without a permitting rule this also needs [`Right::Promote`].
+    End {
+        /// The version that is disabled.
+        from: u64,
+        /// The version that is current afterwards.
         to: u64,
     },
     /// The action `read` on the alias `next`, for a report.

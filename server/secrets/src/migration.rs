@@ -19,7 +19,7 @@ mod workflow;
 use std::sync::Arc;
 
 use keyward_core::authorization::secret::OperatorAuthorization;
-use keyward_core::error::{Detail, Problem, Refusal};
+use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::provider::external;
@@ -106,10 +106,8 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<ApiRespo
                 let mut migration = row::current(draft, mount.id)?.unwrap_or_default();
                 if migration.state != target {
                     check_transition(&mount, &migration, target)?;
-                    if matches!(target, State::Switching | State::Returning)
-                        && let Some(id) = SecretStore::any_rotation(draft, operator(mount.id))?
-                    {
-                        return Err(Refusal::Explained(Problem::ROTATION_ACTIVE, Detail::Rotation(id)));
+                    if matches!(target, State::Switching | State::Returning) {
+                        SecretStore::ensure_no_rotation(draft, operator(mount.id))?;
                     }
                     if needs_format {
                         formats::require(draft, FORMAT)?;

@@ -14,7 +14,7 @@ use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_rotation::target::Right;
 use keyward_rotation::transition::{self, NOT_FOUND};
-use keyward_rotation::{Rotation, RotationId, Scope, Start, controller, rows, steps, usage, view};
+use keyward_rotation::{Rotation, RotationId, Scope, Start, State, controller, rows, steps, usage, view};
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
@@ -115,8 +115,16 @@ async fn take_step(context: &Context<'_>, id: &str, step: Step) -> Result<ApiRes
         }
         respond(200, &shown)
     };
-    write(context, |draft| transition::decide(draft, &scope, before.id, &event, request.reason.as_deref()), render)
-        .await
+    let decide = |draft: &mut Draft<'_>| {
+        let decided = transition::decide(draft, &scope, before.id, &event, request.reason.as_deref())?;
+        // It may have been promoted since the step was authorized.
+        let right = steps::right(step, Some(&decided.0));
+        if matches!(right, Right::End { .. }) && before.entered(State::Promoted).is_none() {
+            scope.authorize(right)?;
+        }
+        Ok(decided)
+    };
+    write(context, decide, render).await
 }
 
 /// Finds a rotation by its id or by its target, for a caller who passes `authorize`.

@@ -216,7 +216,7 @@ impl Oracle<'_> {
         self.caller.kind.policy.deciding(target.mount, &target.mount.below(family, &target.path))
     }
 
-    fn has_rule(&self, effect: Effect, action: &str, target: &Target, selector: Selector) -> bool {
+    pub(crate) fn has_rule(&self, effect: Effect, action: &str, target: &Target, selector: Selector) -> bool {
         let holds = |rule: &Rule| match (rule.condition, selector) {
             (None | Some(Condition::SinceLongAgo), _) => true,
             (Some(Condition::UntilLongAgo), _) => false,

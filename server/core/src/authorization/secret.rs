@@ -122,6 +122,11 @@ impl<'a, O> Authorization<'a, O> {
         self.audit
     }
 
+    /// Whether a rule permits the operation, so that it does not rest on an ACL policy.
+    pub fn is_by_rule(&self) -> bool {
+        self.terms.by_rule == Some(true)
+    }
+
     /// The generation of the mount table in which the mount was found, if that is known.
     pub fn mounts_generation(&self) -> Option<u64> {
         self.terms.mounts_generation

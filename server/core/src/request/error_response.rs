@@ -54,10 +54,15 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
             body["rotation_id"] = json!(rotation_id(*id));
         }
         Refusal::Items(_, items) => {
-            let error = |ItemError { index, problem, text }: &ItemError| {
+            let error = |ItemError { index, problem, detail }: &ItemError| {
                 let mut error = json!({ "index": index, "code": problem.code, "status": problem.status });
-                if let Some(text) = text {
-                    error["detail"] = json!(text);
+                match detail {
+                    Some(Detail::Text(text)) => error["detail"] = json!(text),
+                    Some(Detail::Rotation(id)) => {
+                        error["detail"] = json!(rotation_active(*id));
+                        error["rotation_id"] = json!(rotation_id(*id));
+                    }
+                    Some(Detail::Actual(_)) | None => {}
                 }
                 error
             };

@@ -123,7 +123,9 @@ async fn delete(scope: &Scope<'_>, version: Option<u64>) -> Result<Outcome, Refu
     let Some(number) = version.and_then(|number| i64::try_from(number).ok()) else { return Ok(Outcome::Done) };
     let authorization = kv::continuation(scope)?;
     if !SecretStore::is_superseded(&authorization, number.unsigned_abs()).await? {
-        return Ok(Outcome::Done);
+        return Ok(Outcome::Partly(format!(
+            "version {number} was not deleted and may still be readable: the store has no readable version after it"
+        )));
     }
     match SecretStore::send(&authorization.reauthorize(Change::DeleteVersions(vec![number]))?).await {
         Err(Refusal::Store(fault)) if matches!(*fault, Fault::Forbidden(_) | Fault::Unsupported(_)) => {

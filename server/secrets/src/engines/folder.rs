@@ -223,7 +223,13 @@ async fn validate_settings(
     })?;
     let settings = serde_json::to_vec(&settings).map_err(|error| Refusal::internal(error.to_string()))?;
     let name = if kind == Kind::Yaml { YAML.kind } else { FILE.kind };
-    Ok(ValidatedSettings { kind: name, version: Some("2"), scheme: None, settings: SecretBytes::new(settings) })
+    Ok(ValidatedSettings {
+        kind: name,
+        version: Some("2"),
+        scheme: None,
+        is_other_engine: false,
+        settings: SecretBytes::new(settings),
+    })
 }
 
 /// Returns the `writable` member of a request's settings.

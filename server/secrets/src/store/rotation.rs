@@ -27,6 +27,8 @@ use super::{SecretStore, rows};
 
 /// The operation of rotating a secret. For ACL policies it equals a write.
 pub struct Rotate {
+    /// `rotate`, or `write` to ask the rules about the equivalent write.
+    action: Action,
     key: Option<String>,
     /// The keys that change, as a JSON object, once they are known.
     data: Option<SecretBytes>,
@@ -102,7 +104,7 @@ impl SecretStore {
         record.rotate(lock, change, draft.now()).map_err(|error| match error {
             LifecycleError::Deleted | LifecycleError::Expired(_) => Refusal::explained(
                 Problem::VERSION_STATE_CONFLICT,
-                "the version that would become current has expired, or `delete_version_after` has deleted it",
+                "the version that would become current has expired, or `delete_version_after` has deleted it: undelete it",
             ),
             other => Refusal::internal(format!("a rotation cannot change its secret: {other}")),
         })?;
@@ -121,12 +123,12 @@ impl SecretStore {
         Ok(lock::current(draft, authorization)?.is_some_and(|lock| lock.id == id))
     }
 
-    /// The id of any rotation that holds a secret of the mount.
+    /// Fails if a rotation holds any secret of the mount.
     ///
     /// # Errors
-    /// A row cannot be read.
-    pub fn any_rotation(draft: &mut Draft<'_>, operator: OperatorAuthorization) -> Result<Option<Ulid>, Refusal> {
-        lock::any_in_mount(draft, operator.mount())
+    /// `ROTATION_ACTIVE`, or a row cannot be read.
+    pub fn ensure_no_rotation(draft: &mut Draft<'_>, operator: OperatorAuthorization) -> Result<(), Refusal> {
+        lock::any_in_mount(draft, operator.mount())?.map_or(Ok(()), |id| Err(lock::active(id)))
     }
 
     /// Lets others change a secret again, and erases the values that were kept for an external store.
@@ -213,7 +215,11 @@ fn replace_keys(
         new_keys.iter().any(|key| key.is_given) && present.iter().any(|known| !names.iter().any(|name| name == known));
     for name in &names {
         let data = Some(SecretBytes::new(data.expose().clone()));
-        authorization.reauthorize(Rotate { key: Some(name.clone()), data, keeps_other_keys })?;
+        Rotate::check_write(&authorization.reauthorize(Rotate {
+            data,
+            keeps_other_keys,
+            ..Rotate::key(Some(name))
+        })?)?;
     }
     Ok((value, names))
 }
@@ -225,13 +231,26 @@ fn object(json: &SecretBytes) -> Result<Raw<'_>, Refusal> {
 impl Rotate {
     /// The rotation of one key, or of any. The store authorizes the keys and their values once they are known.
     pub fn key(key: Option<&str>) -> Self {
-        Self { key: key.map(str::to_owned), data: None, keeps_other_keys: false }
+        Self { action: Action::Rotate, key: key.map(str::to_owned), data: None, keeps_other_keys: false }
+    }
+
+    /// An ACL policy allows a rotation as a write, so a rule that forbids the write also forbids the rotation, unless
+    /// another rule permits `rotate`.
+    ///
+    /// # Errors
+    /// A rule forbids the write.
+    pub fn check_write(authorization: &Authorization<'_, Self>) -> Result<(), Refusal> {
+        if authorization.is_by_rule() || authorization.mount().is_database() {
+            return Ok(());
+        }
+        let key = authorization.operation().key.as_deref();
+        authorization.check_not_denied(&Self { action: Action::Write, ..Self::key(key) })
     }
 }
 
 impl SecretOperation for Rotate {
     fn action(&self) -> Action {
-        Action::Rotate
+        self.action
     }
 
     fn routes(&self) -> &'static [KvRoute] {

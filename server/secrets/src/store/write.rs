@@ -347,7 +347,9 @@ impl Writer<'_> {
         let Some((key, mut record)) = self.current(draft)? else { return Ok(ChangeOutcome::default()) };
         let before = record.clone();
         change(draft, &mut record)?;
-        if let Some(held) = record.rotation.filter(|held| record.disturbs(&before, *held)) {
+        // After `delete_version_after` has deleted one of its versions, a rotation can only continue if that is undone.
+        let held = record.rotation.filter(|_| operation != Operation::Undelete);
+        if let Some(held) = held.filter(|held| record.disturbs(&before, *held)) {
             return Err(lock::active(held.id).into());
         }
         if record != before {

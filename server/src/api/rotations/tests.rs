@@ -1,3 +1,5 @@
+mod hooks;
+
 use std::rc::Rc;
 
 use keyward_core::runtime::worker::Worker;
@@ -252,6 +254,9 @@ fn the_right_to_rotate_shows_no_value_and_no_other_secret() {
         assert_eq!(rotator.step("promote", json!({})).await["code"], "ACCESS_DENIED");
         assert_eq!(rotator.read("?alias=next").await, Value::Null);
         root.step("promote", json!({})).await;
+        for step in ["rollback", "complete"] {
+            assert_eq!(rotator.step(step, json!({ "force": true, "reason": "test" })).await["code"], "ACCESS_DENIED");
+        }
         let status = rotator.status().await;
         assert!(status["usage"].is_null() && root.status().await["usage"].is_object());
         let shown = json!([started, status]).to_string();
@@ -264,6 +269,44 @@ fn the_right_to_rotate_shows_no_value_and_no_other_secret() {
             denials.push((status, problem));
         }
         assert!(denials[0] == denials[1] && denials[0].0 == 403, "{denials:?}");
+    });
+}
+
+#[test]
+fn a_rule_that_forbids_writes_forbids_rotations_unless_another_permits_them() {
+    with_secret(async |root, _| {
+        let writer = root.token("writer", &[("data/app", "update")]).await;
+        let writer = Caller(root.0, &writer);
+        let rule = |effect: &str, action: &str| {
+            let actions = [format!("secrets:{action}")];
+            json!({ "id": action, "effect": effect, "principal": "policy:writer", "actions": actions, "resources": ["secret/*"] })
+        };
+        let activate = async |name: &str, rule: Value| {
+            let changes = json!({ "changes": [{ "name": name, "text": rule.to_string() }] });
+            let draft = root.ok("POST", "policies/drafts", changes).await;
+            let path = format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap());
+            root.ok("POST", &path, json!({ "force": true })).await;
+        };
+        activate("freeze", rule("deny", "write")).await;
+        assert_eq!(writer.start(json!({ "value": "mine" })).await["code"], "ACCESS_DENIED");
+        activate("rotate", rule("allow", "rotate")).await;
+        assert_eq!(writer.start(json!({})).await["state"], "ready");
+        assert_eq!(root.step("promote", json!({})).await["state"], "promoted");
+        assert_eq!(writer.step("rollback", json!({})).await["state"], "rolled_back");
+    });
+}
+
+#[test]
+fn a_version_that_was_deleted_by_its_age_can_be_undeleted_for_a_rollback() {
+    with_secret(async |root, clock| {
+        root.ok("POST", "secret/metadata/app", json!({ "delete_version_after": "10s" })).await;
+        root.write("app", json!({ "key": "second" })).await;
+        assert_eq!(root.start(json!({ "auto_promote": true })).await["state"], "promoted");
+        clock.advance(11);
+        assert_eq!(root.step("rollback", json!({})).await["code"], "VERSION_STATE_CONFLICT");
+        root.ok("POST", "secret/undelete/app", json!({ "versions": [2] })).await;
+        assert_eq!(root.step("rollback", json!({})).await["state"], "rolled_back");
+        assert_eq!(root.read("").await["key"], "second");
     });
 }
 
@@ -382,6 +425,8 @@ fn a_batch_rotates_and_a_retry_starts_nothing() {
             root.ok("POST", "bulk", json!({ "operations": [rotate("2"), rotate("")] })).await["results"].take();
         assert_eq!((&results[0]["status"], &results[1]["rotation_id"]), (&json!("done"), &done["rotation_id"]));
         assert_eq!(results[1]["code"], "ROTATION_ACTIVE");
+        let (_, problem) = root.send("POST", "bulk", json!({ "operations": [rotate("")], "atomic": true })).await;
+        assert_eq!(problem["errors"][0]["rotation_id"], done["rotation_id"], "{problem}");
 
         root.step("rollback", json!({})).await;
         let (fields, body) =

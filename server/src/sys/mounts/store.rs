@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::provider::ExternalStore;
 use keyward_core::tables::mounts::{Mount, current_at, put};
+use keyward_secrets::store::SecretStore;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
 
@@ -54,6 +56,12 @@ pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<ApiRespon
             let mut now =
                 now.ok_or_else(|| Refusal::Unavailable("the mount was modified concurrently; try again".into()))?;
             now.ensure_open()?;
+            // A rotation would write its values over an unrelated secret there.
+            if verified.is_other_engine {
+                #[expect(clippy::disallowed_methods, reason = "the caller has the right to `sys/mounts/<path>/store`")]
+                let operator = OperatorAuthorization::assume(now.id);
+                SecretStore::ensure_no_rotation(draft, operator)?;
+            }
             verified.put(draft, &mut now)?;
             put(draft, &now)
         },

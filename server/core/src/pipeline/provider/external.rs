@@ -58,6 +58,8 @@ pub struct ValidatedSettings {
     pub version: Option<&'static str>,
     /// The URI scheme, if it is not the [usual one](ExternalStore::scheme) of the store.
     pub scheme: Option<&'static str>,
+    /// Whether they name another mount or namespace of the store than the settings that they replace.
+    pub is_other_engine: bool,
     /// The serialized settings, which the engine reads back with [`settings`].
     pub settings: SecretBytes,
 }

@@ -231,7 +231,13 @@ async fn validate_settings(
     pause::ensure_resumed(worker)?;
     let before = mount.map(|mount| Settings::decode(&external::settings(worker, mount)?)).transpose()?;
     let version = before.as_ref().map(|before| before.version);
+    let engine = |settings: &Settings| {
+        let shown = settings.to_public_json();
+        (shown["namespace"].clone(), shown["mount"].clone())
+    };
+    let engine_before = before.as_ref().map(engine);
     let mut settings = Settings::read(store, before)?;
+    let is_other_engine = engine_before.is_some_and(|before| before != engine(&settings));
     settings.version = 0;
     let vault = connect(worker, &settings).map_err(|fault| settings_error(&fault))?;
     let found = vault.mount_type().await;
@@ -257,7 +263,7 @@ async fn validate_settings(
     if version.is_some_and(|version| version != settings.version) {
         return Err(Refusal::malformed("that is another version of KV than the mount has; enable it as another mount"));
     }
-    Ok(ValidatedSettings { kind, version: shown, scheme, settings: settings.encode()? })
+    Ok(ValidatedSettings { kind, version: shown, scheme, is_other_engine, settings: settings.encode()? })
 }
 
 /// Converts a fault into the error for settings that do not work. It does not use the error codes of reads, since

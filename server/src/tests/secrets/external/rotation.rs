@@ -67,6 +67,25 @@ fn promotion_and_rollback_are_writes_whose_outcome_is_found_out() {
 }
 
 #[test]
+fn a_rotation_stays_in_its_engine_and_warns_of_an_old_version_that_it_leaves() {
+    with_external_store(async |worker, store| {
+        store.mount("other", r#"{"type":"kv","options":{"version":"2"}}"#);
+        store.post("secret/data/a", r#"{"data":{"key":"old"}}"#);
+        start(worker, "new").await;
+        let point_to = async |mount: &str| {
+            post(worker, "sys/mounts/legacy/store", &json!({ "mount": mount, "token": "there" })).await.0
+        };
+        assert_eq!((point_to("other").await, point_to("secret").await), (409, 204));
+        assert_eq!(step(worker, "promote").await["state"], "promoted");
+        store.post("secret/delete/a", r#"{"versions":[2]}"#);
+        let force = json!({ "path": "legacy/a", "force": true, "reason": "test" });
+        let completed = post(worker, "rotations/latest/complete", &force).await.1;
+        assert!(completed["warnings"].to_string().contains("version 1 was not deleted"), "{completed}");
+        assert_eq!(point_to("other").await, 204);
+    });
+}
+
+#[test]
 fn a_mount_is_not_switched_during_a_rotation() {
     with_external_store(async |worker, store| {
         store.post("secret/data/a", r#"{"data":{"key":"old"}}"#);

@@ -6,7 +6,7 @@ use super::{Bulk, OWN_KV2, READ_ONLY, Route, write};
 use crate::fixture::{STORE_KV2, Target};
 use crate::http::Request;
 use crate::oracle::{Change, Oracle, Verdict};
-use crate::policy::Selector;
+use crate::policy::{Effect, Selector};
 use crate::state::{NEW, Setup};
 
 const REPLACED: &[&str] = &["current", "rotation", "v3"];
@@ -56,13 +56,27 @@ pub(super) fn routes() -> Vec<Route> {
         step("report", "read", json!({ "ok": 1 }), write(Setup::Canary, &["rotation"], read_next)),
         step("promote", "promote", json!({}), write(Setup::Canary, &["current", "rotation"], promote)),
         step("abort", "rotate", json!({}), write(Setup::Canary, &["rotation"], rotate)),
-        step("complete", "rotate", force, write(Setup::Promoted, &["rotation"], rotate)),
-        step("rollback", "rotate", json!({}), write(Setup::Promoted, &["current", "rotation"], rotate)),
+        step("complete", "rotate", force, write(Setup::Promoted, &["rotation"], complete)),
+        step("rollback", "rotate", json!({}), write(Setup::Promoted, &["current", "rotation"], rollback)),
     ]
 }
 
 fn rotate(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
-    oracle.by_policy(secret, ("data", "update"), "rotate", Selector::Current)
+    let may_write = Verdict::of(!oracle.has_rule(Effect::Forbid, "write", secret, Selector::Current));
+    oracle.by_policy(secret, ("data", "update"), "rotate", Selector::Current).and(by_rule(oracle, secret).or(may_write))
+}
+
+fn by_rule(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
+    Verdict::of(oracle.has_rule(Effect::Permit, "rotate", secret, Selector::Current))
+}
+
+fn complete(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
+    rotate(oracle, secret).and(by_rule(oracle, secret).or(promote(oracle, secret)))
+}
+
+fn rollback(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
+    let move_back = oracle.change(secret, &Change::alias("current", 2, Some(3)));
+    rotate(oracle, secret).and(by_rule(oracle, secret).or(move_back))
 }
 
 /// Without rules, which have an action of their own for it, a start is allowed exactly if the write is.

@@ -1,0 +1,71 @@
+//! The controller's calls of hooks.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpListener;
+use std::sync::mpsc;
+
+use super::*;
+
+/// Responds with `statuses` in turn, and sends the idempotency key and the `data` of each call.
+fn receive(listener: &TcpListener, statuses: &[u16], calls: &mpsc::Sender<(String, Value)>) {
+    for status in statuses {
+        let mut stream = BufReader::new(listener.accept().unwrap().0);
+        let head: Vec<_> = stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        let field = |name: &str| head.iter().find_map(|line| line.strip_prefix(name)).unwrap();
+        let mut body = vec![0; field("content-length: ").parse().unwrap()];
+        stream.read_exact(&mut body).unwrap();
+        let data = serde_json::from_slice::<Value>(&body).unwrap()["data"].take();
+        calls.send((field("idempotency-key: ").to_owned(), data)).unwrap();
+        let response = format!("HTTP/1.1 {status} Status\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+        stream.get_mut().write_all(response.as_bytes()).unwrap();
+    }
+}
+
+#[test]
+fn calls_are_retried_and_the_right_credential_is_revoked() {
+    const STATUSES: [u16; 10] = [500, 200, 500, 200, 500, 500, 500, 500, 500, 200];
+    let (listener, (sender, calls)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+    let address = listener.local_addr().unwrap();
+    let receiver = std::thread::spawn(move || receive(&listener, &STATUSES, &sender));
+    on_a_node_with(
+        |config| config.rotation.hook_destinations = vec![address.to_string()],
+        async |worker, clock| {
+            let root = Caller(worker, "root");
+            root.write("app", json!({ "key": "old-value", "host": "db" })).await;
+            let hook = json!({ "url": format!("http://{address}"), "secrets": ["secret/app"] });
+            root.ok("POST", "sys/hooks/app", hook).await;
+            let request =
+                |value: &str| json!({ "value": { "key": value }, "hooks": { "apply": "app", "revoke": "app" } });
+            let expect_calls = |count: usize, rotation: &Value, step: &str, version: u64, value: &str| {
+                for _ in 0..count {
+                    let (key, data) = calls.try_recv().unwrap();
+                    assert_eq!(key, format!("{}:{step}", rotation["id"].as_str().unwrap()));
+                    assert_eq!((&data["version"], &data["value"]), (&json!(version), &json!({ "key": value })));
+                }
+            };
+
+            let first = root.start(request("applied")).await;
+            assert_eq!((&first["state"], &first["pending"]["failures"]), (&json!("preparing"), &json!(1)), "{first}");
+            assert_eq!(root.step("promote", json!({})).await["code"], "ROTATION_STATE_CONFLICT");
+            root.wait(clock, 5).await;
+            expect_calls(2, &first, "apply", 2, "applied");
+            assert_eq!(root.step("promote", json!({})).await["state"], "promoted");
+            assert_eq!(root.step("complete", json!({ "force": true, "reason": "test" })).await["state"], "completing");
+            assert_eq!(root.start(request("early")).await["code"], "ROTATION_ACTIVE");
+            root.wait(clock, 5).await;
+            expect_calls(2, &first, "revoke", 1, "old-value");
+            assert_eq!(root.status().await["state"], "completed");
+
+            let second = root.start(request("refused")).await;
+            for delay_s in [5, 20, 80, 320] {
+                root.wait(clock, delay_s).await;
+            }
+            expect_calls(5, &second, "apply", 3, "refused");
+            expect_calls(1, &second, "revoke", 3, "refused");
+            let status = root.status().await;
+            assert!(status["state"] == "failed" && status["pending"].is_null(), "{status}");
+            assert_eq!(root.read("").await["key"], "applied");
+        },
+    );
+    receiver.join().unwrap();
+}
