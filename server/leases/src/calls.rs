@@ -62,7 +62,7 @@ pub(crate) async fn attempt<'a>(worker: &Worker, leases: &'a [Lease]) -> Vec<Att
     };
     let mut attempts = vec![call(first).await];
     let end = Instant::now() + BATCH_TIME;
-    let calls = rest.iter().take_while(|_| !is_down.get() && Instant::now() < end).map(|lease| call(lease));
+    let calls = rest.iter().take_while(|_| !is_down.get() && Instant::now() < end).map(call);
     attempts.extend(stream::iter(calls).buffer_unordered(CONCURRENT_CALLS).collect::<Vec<_>>().await);
     attempts
 }

@@ -33,7 +33,7 @@ pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
 
 struct ReadersCall {
     mount: Arc<Mount>,
-    path: String,
+    secret_path: String,
     acl_path: String,
 }
 
@@ -54,7 +54,7 @@ fn parse(
     audit.set_secret(mount.references(&*worker.app.barrier.keyring()?, path, None));
     audit.provider = mount.provider_name();
     let acl_path = format!("{}metadata/{path}", mount.path);
-    Ok(Box::new(ReadersCall { mount: Arc::clone(mount), path: path.to_owned(), acl_path }))
+    Ok(Box::new(ReadersCall { mount: Arc::clone(mount), secret_path: path.to_owned(), acl_path }))
 }
 
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -95,7 +95,7 @@ impl Call for ReadersCall {
     }
 
     fn secret(&self) -> (&str, Option<Id>) {
-        (&self.path, None)
+        (&self.secret_path, None)
     }
 
     fn read(&self) -> Option<Read> {

@@ -151,7 +151,7 @@ fn run(product: Product, size: &Size, rng: &mut SeededRng) {
         jobs.into_iter().flat_map(|job| job.join().unwrap()).collect()
     });
     cluster.settle();
-    check(&cluster, &database, &roles, &kept, expected);
+    check(&cluster, &database, &roles, &kept, &expected);
     let ((leases, rotations), logins) = (run.counts(), run.logins.load(Ordering::Relaxed));
     eprintln!(
         "databases: {product:?}, {leases} leases, {rotations} rotations, {logins} logins, {kills} kills in {:.0?}",
@@ -174,7 +174,7 @@ fn kill(cluster: &mut Cluster, database: &mut Database, victim: Victim, rng: &mu
 }
 
 /// Compares the database with the leases and the static roles, then revokes all leases and compares again.
-fn check(cluster: &Cluster, database: &Database, roles: &[String], kept: &[Account], users: BTreeSet<String>) {
+fn check(cluster: &Cluster, database: &Database, roles: &[String], kept: &[Account], users: &BTreeSet<String>) {
     let mut root = cluster.client(0);
     let current =
         roles.iter().map(|role| Account::of(&root.get(&format!("database/static-creds/{role}")).expect(200).json()));
@@ -237,8 +237,8 @@ impl Run {
             let (200, issued) = self.call(&mut rng, "GET", &format!("database/creds/{role}"), None) else { continue };
             self.leases.fetch_add(1, Ordering::Relaxed);
             let (account, lease) =
-                (Account::of(&issued), json!({"lease_id": issued["lease_id"], "sync": choice % 2 == 0}));
-            if choice % 3 == 0 {
+                (Account::of(&issued), json!({"lease_id": issued["lease_id"], "sync": choice.is_multiple_of(2)}));
+            if choice.is_multiple_of(3) {
                 self.call(&mut rng, "PUT", "sys/leases/renew", Some(&lease));
             }
             assert!(role == "short" || !self.is_refused(&account), "the new account {} is refused", account.0);

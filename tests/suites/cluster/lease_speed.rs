@@ -19,9 +19,7 @@ fn issuing_beside_the_database_and_vault() {
         let Some(database) = Database::start(product) else { continue };
         let statements = match product {
             Product::Postgres => [
-                format!(
-                    r#"CREATE ROLE "{{{{name}}}}" LOGIN PASSWORD '{{{{password}}}}' VALID UNTIL '{{{{expiration}}}}'"#
-                ),
+                r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"#.to_owned(),
                 format!(r#"GRANT {ROLE} TO "{{{{name}}}}""#),
             ],
             Product::MariaDb | Product::MySql => [

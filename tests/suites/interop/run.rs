@@ -57,7 +57,7 @@ fn a_database_account_is_renewed_replaced_and_dropped() {
         suite::wait_for("a second account", WAIT_MAX, || Some(accounts(&watching)).filter(|all| all.len() > 1));
     assert!(both.iter().all(|(user, password)| database.login(user, password).is_ok()), "{}", watching.output());
     assert!(database.statement_log().contains(&format!("ALTER ROLE \"{}\" VALID UNTIL", both[0].0)), "not renewed");
-    fixed.wait("the lease of `database/creds/job` cannot be renewed and ends in");
+    fixed.wait("the lease of `database/creds/job` cannot be renewed and ends within");
     assert_eq!(accounts(&fixed).len(), 1);
     for run in [&mut watching, &mut fixed] {
         run.terminate();

@@ -40,7 +40,7 @@ fn only_the_holder_renews(server: &Server, root: &mut Client, database: &Databas
     assert_eq!(other.get("leases").expect(200).json()["leases"], json!([]));
     assert!(sdk(server, other.token()).lease(id).unwrap().is_none());
     for step in ["renew", "revoke"] {
-        assert_eq!(code(other.post(&format!("leases/{id}/{step}"), &json!({}))), "LEASE_NOT_FOUND");
+        assert_eq!(code(&other.post(&format!("leases/{id}/{step}"), &json!({}))), "LEASE_NOT_FOUND");
     }
     for client in [&mut other, &mut holder] {
         client.put("sys/leases/renew", &json!({ "lease_id": shown["vault_lease_id"] })).expect(403);
@@ -124,7 +124,7 @@ fn purposes_and_obligations_hold(root: &mut Client, mount: &Mount) {
     allow["obligations"] =
         json!([{ "type": "custom", "properties": { "vendor": "keyward", "name": "keys", "keys": ["username"] } }]);
     activate(root, &[allow]);
-    assert_eq!(code(client.post("leases", &body)), "OBLIGATION_UNSUPPORTED");
+    assert_eq!(code(&client.post("leases", &body)), "OBLIGATION_UNSUPPORTED");
 }
 
 fn grants_are_counted_and_cascade(root: &mut Client, database: &Database, mount: &Mount) {
@@ -141,16 +141,16 @@ fn grants_are_counted_and_cascade(root: &mut Client, database: &Database, mount:
         suite::wait_for("the account is removed", Duration::from_secs(30), || (!exists(lease)).then_some(()));
     };
     let (first, second) = (grant(&mut client, 1), grant(&mut client, 2));
-    assert_eq!(code(present(&mut client, &first, "secrets/read", "key-number-1")), "GRANT_MISMATCH");
+    assert_eq!(code(&present(&mut client, &first, "secrets/read", "key-number-1")), "GRANT_MISMATCH");
     let one = present(&mut client, &first, "leases", "key-number-2").expect(201).json();
     assert_eq!(one["grant"]["uses_remaining"], 0);
-    assert_eq!(code(present(&mut client, &first, "leases", "key-number-2")), "USE_ALREADY_CONSUMED");
-    assert_eq!(code(present(&mut client, &first, "leases", "key-number-3")), "GRANT_EXHAUSTED");
+    assert_eq!(code(&present(&mut client, &first, "leases", "key-number-2")), "USE_ALREADY_CONSUMED");
+    assert_eq!(code(&present(&mut client, &first, "leases", "key-number-3")), "GRANT_EXHAUSTED");
     let two = present(&mut client, &second, "leases", "key-number-4").expect(201).json();
     let keyed =
         |client: &mut Client| client.call_with("POST", "leases", &[("idempotency-key", "key-number-5")], Some(&body));
     let ungranted = keyed(&mut client).expect(201).json();
-    assert_eq!(code(keyed(&mut client)), "ALREADY_DONE");
+    assert_eq!(code(&keyed(&mut client)), "ALREADY_DONE");
 
     let page = client.get("leases?limit=2").expect(200).json();
     let rest = client.get(&format!("leases?after={}", page["next"].as_str().unwrap())).expect(200).json();
@@ -191,11 +191,11 @@ pub(super) fn bad_requests_are_refused(root: &mut Client, mount: &Mount) {
         ("grants", json!({ "uri": "keyward+kv2://secret/app", "action": "issue_lease" }), "UNSUPPORTED_ENGINE"),
         ("policies/explain", json!({ "uri": uri, "action": "destroy" }), "INVALID_FIELD"),
     ] {
-        assert_eq!(code(root.post(path, &body)), expected, "{path} {body}");
+        assert_eq!(code(&root.post(path, &body)), expected, "{path} {body}");
     }
 }
 
-fn code(response: Response) -> String {
+fn code(response: &Response) -> String {
     response.json()["code"].as_str().map_or_else(|| response.text(), str::to_owned)
 }
 

@@ -19,15 +19,15 @@ struct Pair {
 impl Pair {
     /// Expects the same status and body.
     fn same(&mut self, verb: &str, path: &str, body: Value) {
-        self.compare(verb, path, [body.clone(), body], None);
+        self.compare(verb, path, &[body.clone(), body], None);
     }
 
     /// Expects the same status, and errors that begin with `start`. The rest comes from a driver or parser.
     fn alike(&mut self, verb: &str, path: &str, body: Value, start: &str) {
-        self.compare(verb, path, [body.clone(), body], Some(start));
+        self.compare(verb, path, &[body.clone(), body], Some(start));
     }
 
-    fn compare(&mut self, verb: &str, path: &str, bodies: [Value; 2], start: Option<&str>) {
+    fn compare(&mut self, verb: &str, path: &str, bodies: &[Value; 2], start: Option<&str>) {
         let [ours, theirs] = [0, 1].map(|side| {
             let response = self.clients[side].call(verb, path, Some(&bodies[side]).filter(|body| !body.is_null()));
             assert!(side == 1 || !response.text().contains(PASSWORD), "{path}: {}", response.text());
@@ -56,8 +56,8 @@ impl Pair {
         assert_eq!(issued.each_ref().map(log_in), [Ok(()), Ok(())]);
         let with =
             |more: Value| issued.each_ref().map(|issued| merged(&more, json!({ "lease_id": issued["lease_id"] })));
-        self.compare("PUT", "sys/leases/renew", with(json!({ "increment": 90 })), None);
-        self.compare("PUT", "sys/leases/revoke", with(json!({ "sync": true })), None);
+        self.compare("PUT", "sys/leases/renew", &with(json!({ "increment": 90 })), None);
+        self.compare("PUT", "sys/leases/revoke", &with(json!({ "sync": true })), None);
         assert_eq!(database.accounts(), [""; 0]);
     }
 }
@@ -211,7 +211,7 @@ fn rotate_root(pair: &mut Pair, database: &Database) {
     for admin in admins {
         database.sql(&format!("CREATE ROLE {admin} SUPERUSER LOGIN PASSWORD '{PASSWORD}'"));
     }
-    pair.compare("POST", "db/config/main", admins.map(|admin| json!({ "username": admin })), None);
+    pair.compare("POST", "db/config/main", &admins.map(|admin| json!({ "username": admin })), None);
     for _ in 0..2 {
         pair.same("POST", "db/rotate-root/main", json!({}));
     }
