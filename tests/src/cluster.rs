@@ -127,6 +127,9 @@ impl Cluster {
             cluster.join(joiner, &token).unwrap();
         }
         cluster.settle();
+        // A node can get its vote before it has unsealed itself.
+        let is_unsealed = |node| cluster.query(node, "sys/seal-status").is_some_and(|status| status["sealed"] == false);
+        cluster.wait("all nodes are unsealed", || (0..nodes).all(is_unsealed).then_some(()));
         cluster
     }
 
