@@ -37,7 +37,7 @@ const FORMAT: u32 = 7;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Schedule {
     pub(super) mount: Id,
-    /// That of a folder is empty or ends with a slash.
+    /// The path below the mount. A folder is empty or ends with a slash.
     pub(super) path: String,
     pub(super) settings: Settings,
     pub(super) author: Author,
