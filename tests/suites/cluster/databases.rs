@@ -128,9 +128,10 @@ fn run(product: Product, size: &Size, rng: &mut SeededRng) {
         let end = End(run);
         let mut seeded = || SeededRng::seeded(rng.next_u64());
         let jobs = [seeded(), seeded()].map(|rng| scope.spawn(move || run.use_leases(rng)));
-        for role in &roles {
-            let rng = seeded();
-            scope.spawn(move || run.rotate(role, rng));
+        for (number, role) in roles.iter().enumerate() {
+            // After a node's crash, a role that withdrew a version waits ten minutes for its readers. The others go on.
+            let (rng, withdraws) = (seeded(), number < size.static_roles / 2);
+            scope.spawn(move || run.rotate(role, withdraws, rng));
         }
         let (roles, application) = (&roles, seeded());
         scope.spawn(move || run.use_static_roles(roles, application));
@@ -269,8 +270,9 @@ impl Run {
         }
     }
 
-    /// Takes rotations of one role through random steps. Each step follows the state that the server reports.
-    fn rotate(&self, role: &str, mut rng: SeededRng) {
+    /// Takes rotations of one role through random steps. Each step follows the state that the server reports. Only with
+    /// `withdraws` are some aborted or rolled back.
+    fn rotate(&self, role: &str, withdraws: bool, mut rng: SeededRng) {
         let (_end, rng) = (End(self), &mut rng);
         let (path, creds) = (format!("database/static-roles/{role}"), format!("database/static-creds/{role}"));
         // The last rotation that was counted, and the credentials of an application that does not read them again.
@@ -296,7 +298,7 @@ impl Run {
                 "canary" => {
                     assert_works(held.as_ref());
                     assert_works(self.account(rng, &format!("{creds}?alias=next")).as_ref());
-                    if rng.below(6) == 0 {
+                    if withdraws && rng.below(6) == 0 {
                         ("abort", json!({"reason": "test", "force": true}))
                     } else {
                         ("promote", json!({}))
@@ -305,7 +307,10 @@ impl Run {
                 "promoted" | "overlap_done" => {
                     // A completion whose response is lost may still take effect, so the old user is tried only once.
                     assert_works(held.take().as_ref());
-                    (if rng.below(4) == 0 { "rollback" } else { "complete" }, json!({"reason": "test", "force": true}))
+                    (
+                        if withdraws && rng.below(4) == 0 { "rollback" } else { "complete" },
+                        json!({"reason": "test", "force": true}),
+                    )
                 }
                 _ => ("", Value::Null),
             };
