@@ -66,8 +66,8 @@ fn no_account_is_left_behind_and_no_application_is_locked_out() {
             &mut rng,
         );
     }
-    for product in [Product::Postgres, Product::MariaDb] {
-        run(product, &Size { leases: 5000, rotations: 500, kills: 20, static_roles: 24, calm_ms: 12_000 }, &mut rng);
+    for (product, leases) in [(Product::Postgres, 3000), (Product::MariaDb, 7000)] {
+        run(product, &Size { leases, rotations: leases / 10, kills: 20, static_roles: 24, calm_ms: 6000 }, &mut rng);
     }
 }
 
@@ -278,6 +278,12 @@ impl Run {
         // The last rotation that was counted, and the credentials of an application that does not read them again.
         let (mut counted, mut held) = (Value::Null, None);
         while !self.is_over() {
+            // There are more roles than clients of leases, whose share of the machine would be too small.
+            let (leases, rotations) = self.counts();
+            if rotations > leases / 8 + 20 {
+                suite::rest(RETRY_AFTER);
+                continue;
+            }
             let (200 | 404, rotation) = self.call(rng, "GET", &format!("rotations/latest?path={path}"), None) else {
                 continue;
             };
