@@ -106,7 +106,7 @@ pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             body["uri"] = json!(uri);
             let response = client.put(PATH, &body)?;
             session.output.warnings(&response.body);
-            let schedule: Schedule = strictly(response.body)?;
+            let schedule: Schedule = strictly(&response.body)?;
             session.output.print_status(&format!("{}: {}", printable(&schedule.path), summary(&schedule.settings)))
         }
         Command::Get(name) => get(session, &client, name),
@@ -204,10 +204,10 @@ pub(super) fn fetch<T: DeserializeOwned>(
     query: &[(&str, &Option<String>)],
 ) -> Result<T, CliError> {
     let query: Vec<_> = query.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
-    strictly(client.get(path, &query)?.ok_or_else(unsupported)?.body)
+    strictly(&client.get(path, &query)?.ok_or_else(unsupported)?.body)
 }
 
-fn strictly<T: DeserializeOwned>(body: Value) -> Result<T, CliError> {
+fn strictly<T: DeserializeOwned>(body: &Value) -> Result<T, CliError> {
     serde_json::from_str(&body.to_string()).map_err(|_| CliError::Unexpected("this release cannot read it".into()))
 }
 
