@@ -12,7 +12,8 @@ use crate::suite;
 const PREREQUISITES: &str = include_str!("../prerequisites.txt");
 const OLDER_RELEASES: &str = include_str!("../older-releases.txt");
 /// Programs whose path can be set by an environment variable.
-const VARIABLES: [(&str, &str); 2] = [("vault", "KEYWARD_VAULT"), ("minio", "KEYWARD_MINIO")];
+const VARIABLES: [(&str, &str); 3] =
+    [("vault", "KEYWARD_VAULT"), ("minio", "KEYWARD_MINIO"), ("terraform", "KEYWARD_TERRAFORM")];
 
 /// Records that the current test, or a part of it, does not run because `prerequisite` is missing.
 ///
