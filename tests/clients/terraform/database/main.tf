@@ -34,7 +34,7 @@ resource "vault_database_secret_backend_role" "app" {
   backend             = vault_mount.db.path
   name                = "app"
   db_name             = vault_database_secret_backend_connection.main.name
-  creation_statements = ["CREATE ROLE \"{{name}}\" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';\n"]
+  creation_statements = ["CREATE ROLE \"{{name}}\" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}';"]
   default_ttl         = 600
 }
 
