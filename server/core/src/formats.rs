@@ -11,6 +11,7 @@
 //! 6. Expiry of versions; JSON policies without `id`; ACL policies with `subscribe`, `recover` or `control_group`;
 //!    migrations of KV version 1 or with the engine's settings.
 //! 7. Rotations and their schedules; leases; database mounts.
+//! 8. Egress rules; grants for the action `use`.
 //!
 //! Each member publishes its supported format next to its version (`peers::rows`). The tenant row holds the format in
 //! use; without that row it is 1. A command that writes newer data calls [`require`] first. After that, no node can be

@@ -20,6 +20,9 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("outbound", &["model", "outbound/trust"]),
     ("database", &["crypto", "outbound"]),
     ("api", &["model"]),
+    ("egress/redact", &["model"]),
+    ("egress", &["api", "outbound"]),
+    ("egress/connectors", &["egress"]),
     ("providers", &["api", "outbound"]),
     ("providers/snapshot", &["crypto"]),
     ("server/wire", &["policy"]),
@@ -33,10 +36,11 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("server/secrets", &["server/leases", "server/usage"]),
     ("server/dynamic", &["database", "server/leases", "server/usage"]),
     ("server/rotation", &["server/dynamic", "server/secrets"]),
+    ("server/execute", &["egress/connectors", "egress/redact", "server/dynamic", "server/secrets"]),
     ("server/auth", &["server/core"]),
     ("server/cluster", &["server/core"]),
     ("server/backup", &["server/cluster", "server/secrets"]),
-    ("server", &["server/auth", "server/backup", "server/rotation"]),
+    ("server", &["server/auth", "server/backup", "server/execute", "server/rotation"]),
     ("sdk", &["api", "crypto/dpop", "outbound/trust"]),
     ("agent", &["sdk", "server/wire"]),
     ("migrate", &["policy", "providers/snapshot", "sdk"]),
@@ -58,9 +62,9 @@ fn crates_use_only_what_they_may() {
             let names = manifest.get(section).and_then(toml::Value::as_table).into_iter().flat_map(toml::Table::keys);
             for name in names.filter(|name| name.starts_with("keyward-")) {
                 let used = workspace["workspace"]["dependencies"][name]["path"].as_str().unwrap();
-                // The black-box suites are test targets of the package that has the binary. The database clients are
-                // tested against real servers.
-                let is_harness = matches!((member, section, used), ("cli" | "database", "dev-dependencies", "tests"));
+                // The black-box suites are test targets of the package that has the binary. The database, LDAP and SSH
+                // clients are tested against real servers.
+                let is_harness = matches!((member, section, used), ("cli" | "database" | "egress/connectors", "dev-dependencies", "tests"));
                 assert!(allowed.contains(used) || is_harness, "{member} may not use {used} ({section})");
             }
         }

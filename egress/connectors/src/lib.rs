@@ -1,0 +1,1 @@
+//! Clients that make one LDAP or SSH call with a secret.

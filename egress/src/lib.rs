@@ -1,0 +1,1 @@
+//! Egress rules, request templates and request signatures. No I/O.

@@ -1,0 +1,1 @@
+//! Outgoing calls with secrets that the caller does not see, and the egress rules that allow them.
