@@ -10,6 +10,7 @@ pub mod auth;
 pub mod backup;
 pub mod bulk;
 pub mod cluster;
+pub mod egress;
 pub mod envelope;
 pub mod error;
 pub mod events;

@@ -1,0 +1,320 @@
+//! Egress rules: where the server may send a secret. The server reads and writes these same types.
+//!
+//! `PATH` is a mount and a path; that of a folder ends with a slash.
+//!
+//! | request | body or query | response |
+//! |---|---|---|
+//! | `GET sys/egress/PATH` | | [`RuleStatus`] |
+//! | `PUT sys/egress/PATH`, `PUT secrets/ID/egress` | [`RuleChange`] | [`RuleStatus`] |
+//! | `DELETE sys/egress/PATH` | `cas` | [`RuleStatus`] |
+//! | `GET sys/egress-rules` | `prefix`, `after`, `limit` | [`RulePage`] |
+//! | `POST sys/egress-test/PATH` | [`TestRequest`] | [`TestResult`] |
+//!
+//! A rule is strict: a reader that does not know a member must not drop it, because it may be a restriction.
+
+mod connectors;
+mod signing;
+
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::connectors::{Argument, Command, Driver, Statement, ValueType};
+pub use self::signing::{HmacAlgorithm, SignatureEncoding, Signing, SigningType};
+
+/// One destination of a secret, and how the secret may be sent there.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Rule {
+    /// Its name in audit records and in `dsn_ref`. Default: derived from the host.
+    pub id: String,
+    /// The protocol.
+    pub connector: Connector,
+    /// HTTP: `https` (default) or `http`. LDAP: `ldaps` (default), or `ldap` with StartTLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scheme: Option<Scheme>,
+    /// A DNS name, `*.` and a DNS name, or with `host_ip` an IP address without brackets.
+    pub host: String,
+    /// Whether `host` is an IP address.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub host_ip: bool,
+    /// The port. Required.
+    pub port: u16,
+    /// The addresses that the host may have.
+    pub network: Network,
+    /// With `network: private`: the networks, in CIDR notation.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cidrs: Vec<String>,
+    /// How the destination's certificate is verified.
+    #[serde(skip_serializing_if = "Tls::is_default")]
+    pub tls: Tls,
+    /// The most bytes of a response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_response_bytes: Option<u64>,
+    /// The least strict mode of a response.
+    pub response_mode: ResponseMode,
+    /// The most calls in a minute, on each node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_per_minute: Option<u32>,
+
+    /// HTTP: the methods. Empty: `GET`, `HEAD`, `POST`, `PUT`, `PATCH`, `DELETE` and `OPTIONS`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub methods: Vec<String>,
+    /// HTTP: the whole segments with which the path begins. Default: `/`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path_prefix: Option<String>,
+    /// HTTP: where the secret may stand: `header:NAME`, `query:NAME`, `body`, `path`, `sign:aws-v4`, `sign:hmac`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub placements: Vec<String>,
+    /// HTTP: if not empty, the only JSON Pointers that a response may return.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub json_allow: Vec<String>,
+    /// HTTP: keeps `Range` and `If-Range`, with which a caller can fetch an echoed secret in pieces.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub ranges: bool,
+    /// HTTP: responses hold new credentials, which can be captured but are not returned.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub yields_credential: bool,
+    /// HTTP: the secret URI, or with a final slash the prefix, to which `capture` may write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub capture_to: Option<String>,
+    /// HTTP: the parameters of a signature that a request cannot choose.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sign: Option<Signing>,
+
+    /// SQL: the kind of server. Required.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub driver: Option<Driver>,
+    /// SQL: the database.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
+    /// SQL: the account, unless the secret names it. SSH: the account; required.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// SQL: the statements that can be run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub statements: Vec<Statement>,
+
+    /// LDAP: the name that binds. Required.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bind_dn: Option<String>,
+    /// LDAP: searches start at or below this name. Without it, only a bind is allowed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub search_base: Option<String>,
+
+    /// SSH: the host's keys, as `TYPE BASE64` or as fingerprints `SHA256:BASE64`. Required.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_keys: Vec<String>,
+    /// SSH: the commands that can be run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub commands: Vec<Command>,
+}
+
+/// The protocol of an outgoing call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Connector {
+    /// HTTP/1.1 or HTTP/2.
+    #[default]
+    Http,
+    /// PostgreSQL, MySQL or MariaDB.
+    Sql,
+    /// LDAP.
+    Ldap,
+    /// SSH.
+    Ssh,
+}
+
+impl Connector {
+    /// Its name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::Sql => "sql",
+            Self::Ldap => "ldap",
+            Self::Ssh => "ssh",
+        }
+    }
+}
+
+/// The scheme of an HTTP or LDAP destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scheme {
+    /// HTTP over TLS.
+    Https,
+    /// Plain HTTP, only to loopback.
+    Http,
+    /// LDAP over TLS.
+    Ldaps,
+    /// LDAP with StartTLS.
+    Ldap,
+}
+
+impl Scheme {
+    /// Its name in a URL.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Https => "https",
+            Self::Http => "http",
+            Self::Ldaps => "ldaps",
+            Self::Ldap => "ldap",
+        }
+    }
+}
+
+/// The kind of addresses that a rule's host may have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Network {
+    /// Public addresses; on a development server also loopback.
+    #[default]
+    Public,
+    /// The rule's `cidrs`, as far as the server's `[egress] private_networks` has them, too.
+    Private,
+}
+
+/// The verification of a destination's certificate. It cannot be turned off.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Tls {
+    /// The lowest version.
+    pub min: TlsVersion,
+    /// If not empty, the chain must have one of these keys: base64 of the SHA-256 of a `SubjectPublicKeyInfo`.
+    pub spki_pins: Vec<String>,
+    /// Certificates in PEM form that are trusted instead of the system's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_pem: Option<String>,
+}
+
+impl Tls {
+    /// Whether nothing is set.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A version of TLS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TlsVersion {
+    /// TLS 1.2.
+    #[default]
+    #[serde(rename = "1.2")]
+    V1_2,
+    /// TLS 1.3.
+    #[serde(rename = "1.3")]
+    V1_3,
+}
+
+/// How much of a response the caller gets. The greater mode is the stricter one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ResponseMode {
+    /// The body, without the secret.
+    #[default]
+    Redacted,
+    /// Only the scalars at listed JSON Pointers.
+    JsonAllow,
+    /// Only the status.
+    StatusOnly,
+}
+
+impl ResponseMode {
+    /// Its name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Redacted => "redacted",
+            Self::JsonAllow => "json_allow",
+            Self::StatusOnly => "status_only",
+        }
+    }
+}
+
+/// Replaces the rules of a secret or folder.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RuleChange {
+    /// The new rules. An empty list allows nothing, and hides the rules of enclosing folders.
+    pub rules: Vec<Rule>,
+    /// Changes them only if they have this `version`; 0 if there must be none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cas: Option<u64>,
+}
+
+/// The rules that are set on one secret or folder.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RuleList {
+    /// The path with its mount. That of a folder ends with a slash.
+    pub path: String,
+    /// The rules. The first that allows a request applies to it.
+    pub rules: Vec<Rule>,
+    /// Differs after each change. Never 0.
+    pub version: u64,
+    /// The display name of the caller who set them.
+    pub set_by: String,
+    /// When they were set, in RFC 3339.
+    pub set_at: String,
+}
+
+/// The rules of a secret or folder.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct RuleStatus {
+    /// The path with its mount.
+    pub path: String,
+    /// Its own rules.
+    pub own: Option<RuleList>,
+    /// The rules of the nearest enclosing folder that has some. They apply only without `own`.
+    pub inherited: Option<RuleList>,
+    /// Likely mistakes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// A page of the rule lists that the caller may read.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct RulePage {
+    /// The lists, in no particular order.
+    pub lists: Vec<RuleList>,
+    /// The `after` of the next page. A page may be empty before the last.
+    pub next: Option<String>,
+}
+
+/// Asks whether the rules of a secret or folder allow a call.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct TestRequest {
+    /// The destination: `https`, `http`, `postgres`, `mysql`, `ldaps`, `ldap` or `ssh`.
+    pub url: String,
+    /// HTTP: the method. Default: any that a rule has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub method: Option<String>,
+    /// HTTP: where the secret would stand.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub placements: Vec<String>,
+    /// SQL: the id of a statement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub statement_id: Option<String>,
+    /// LDAP: the name that would bind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bind_dn: Option<String>,
+    /// SSH: the id of a command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command_id: Option<String>,
+}
+
+/// Whether the rules and the server's address filter allow a call. The caller's right to use the secret is not tested.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct TestResult {
+    /// Whether they do.
+    pub allowed: bool,
+    /// The secret or folder whose rules apply.
+    pub rules_of: Option<String>,
+    /// The id of the rule that matches.
+    pub rule: Option<String>,
+    /// If they do not: the problem code that a call would get.
+    pub code: Option<String>,
+    /// If they do not: the reason, from a closed list.
+    pub reason: Option<String>,
+    /// The reason as a sentence.
+    pub detail: Option<String>,
+}
