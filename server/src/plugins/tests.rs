@@ -39,6 +39,7 @@ fn row(out: &mut String, prefix: &str, endpoint: &Endpoint) {
     let runs = match endpoint.runs_on {
         RunsOn::ThisNode => "this node, of itself",
         RunsOn::AnyNode => "any node",
+        RunsOn::AnyNodeUnlessCommand => "any node, or the leader for a command",
         RunsOn::PreferLeader => "leader, or any node while there is none",
         RunsOn::Leader => "leader",
         RunsOn::LeaderEvenIfBehind => "leader, in any state",

@@ -97,6 +97,9 @@ pub enum RunsOn {
     ThisNode,
     /// The receiving node, once it has applied all previously acknowledged writes.
     AnyNode,
+    /// Like `AnyNode`, even if the endpoint `writes`: its effects are in other systems. A handler that also needs a
+    /// command returns [`Refusal::NotLeader`] before any effect, and the request moves to the leader.
+    AnyNodeUnlessCommand,
     /// The leader, which has the best view of the cluster; the receiving node if there is no leader.
     PreferLeader,
     /// The leader.

@@ -106,6 +106,9 @@ impl Route {
             RunsOn::Leader if wrong_verb => RunsOn::AnyNode,
             // Reads contact the leader anyway, and it tracks which sender proofs have been used.
             RunsOn::AnyNode if request.dpop.is_some() => RunsOn::Leader,
+            RunsOn::AnyNodeUnlessCommand if request.dpop.is_some() || request.idempotency_key.is_some() => {
+                RunsOn::Leader
+            }
             runs_on => runs_on,
         };
         let writes =
@@ -127,7 +130,7 @@ impl Route {
     /// Whether only the leader can handle the request.
     pub fn needs_leader(&self) -> bool {
         match self.runs_on {
-            RunsOn::ThisNode => false,
+            RunsOn::ThisNode | RunsOn::AnyNodeUnlessCommand => false,
             RunsOn::AnyNode => self.writes,
             RunsOn::PreferLeader | RunsOn::Leader | RunsOn::LeaderEvenIfBehind => true,
         }
