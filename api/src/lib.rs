@@ -14,6 +14,7 @@ pub mod egress;
 pub mod envelope;
 pub mod error;
 pub mod events;
+pub mod execute;
 pub mod grants;
 pub mod help;
 pub mod import;

@@ -1,0 +1,110 @@
+//! The responses of `/v1/execute`. None states a slot's value, length or hash.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::ResponseMode;
+
+/// The result of a call that was made. An error status of the target is such a result.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Answer {
+    /// The ID in the audit log, `ex_…`.
+    pub execution_id: String,
+    /// The HTTP status, the LDAP result code or the exit status of the SSH command; 0 for a statement that succeeded.
+    pub status: u32,
+    /// The headers that the caller asked for, by lower-case name.
+    pub headers: BTreeMap<String, Vec<String>>,
+    /// The body, as `body_encoding` says. For the other connectors it is a JSON object.
+    pub body: Value,
+    /// The form of `body`.
+    pub body_encoding: BodyEncoding,
+    /// Whether the body was longer than the limit.
+    pub truncated: bool,
+    /// The mode that was applied: the strictest of the request, the rules and the obligations.
+    pub response_mode: ResponseMode,
+    /// How often each slot's value was removed from the response.
+    pub redactions: BTreeMap<String, u64>,
+    /// The optional slots that had no value.
+    pub slots_unset: Vec<String>,
+    /// The version that `capture` stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub captured: Option<Captured>,
+    /// The duration of the call in milliseconds.
+    pub duration_ms: u64,
+    /// The decisions that permitted the call.
+    pub decision_ids: Vec<String>,
+}
+
+/// The form of [`Answer::body`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BodyEncoding {
+    /// A JSON value.
+    Json,
+    /// A string with the text.
+    Text,
+    /// A string with the bytes in standard Base64.
+    Base64,
+    /// Null: the body is withheld.
+    #[default]
+    Suppressed,
+}
+
+/// The secret version that holds a captured value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Captured {
+    /// The version number, if the secret's mount has versions.
+    pub version: Option<u64>,
+}
+
+/// The response to a request with `dry_run`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DryRun {
+    /// Whether the call would be made.
+    pub would_permit: bool,
+    /// The reasons why it would not.
+    pub errors: Vec<Refusal>,
+}
+
+/// A reason why a call was, or would be, refused or broken off.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Refusal {
+    /// The problem code, such as `EGRESS_NOT_ALLOWED`.
+    pub code: String,
+    /// The HTTP status of that code.
+    pub status: u16,
+    /// The explanation.
+    pub detail: String,
+    /// The slot that it concerns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slot: Option<String>,
+    /// The index of the step in a batch, from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<usize>,
+}
+
+/// The response of `POST /v1/execute/batch`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BatchAnswer {
+    /// One result for each step, in order.
+    pub results: Vec<StepAnswer>,
+}
+
+/// The result of one step: an object with exactly one member.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum StepAnswer {
+    /// The call was made.
+    Answer(Box<Answer>),
+    /// The call was refused or broke off.
+    Error(Refusal),
+    /// Nothing was sent, because an earlier step failed. Always true.
+    Skipped(bool),
+}
