@@ -24,6 +24,7 @@ pub mod migration;
 pub mod mounts;
 pub mod policies;
 pub mod readers;
+pub mod relay;
 pub mod renewal;
 pub mod rotations;
 pub mod schedules;

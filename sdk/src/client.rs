@@ -5,6 +5,7 @@ mod dpop;
 mod fault;
 mod forward;
 mod header;
+mod relay;
 mod retry;
 mod upload;
 
@@ -25,6 +26,7 @@ pub use self::address::{is_loopback, parse_address};
 pub use self::dpop::DpopSigner;
 use self::fault::{diagnose, is_https_required};
 pub use self::header::header_value;
+pub use self::relay::{Relay, RelayBody};
 use crate::error::{Error, ErrorDetails, Fault, Refusal, TokenSent, Unreachable};
 use crate::{Method, Options, Request, Response, Setting, Target, tls};
 
@@ -68,9 +70,7 @@ impl Client {
     /// # Errors
     /// As [`Client::new`], or an option is invalid.
     pub fn with(target: Target, options: Options) -> Result<Self, Error> {
-        let mut base = parse_address(&target.address)?;
-        let mut headers = options.headers.clone();
-        headers.insert("x-vault-request", HeaderValue::from_static("true"));
+        let (builder, base) = http_builder(&target, &options)?;
         let mut token = None;
         if let Some(secret) = &target.token {
             let from = options.token_origin.as_ref().map_or_else(String::new, |origin| format!(" from {origin}"));
@@ -78,37 +78,9 @@ impl Client {
             value.set_sensitive(true);
             token = Some(value);
         }
-        if let Some(namespace) = &target.namespace {
-            headers.insert("x-vault-namespace", header_value(namespace, "the namespace")?);
-        }
         let wrap_ttl = target.wrap_ttl.as_deref().map(|ttl| header_value(ttl, "the wrap TTL")).transpose()?;
-        let mut builder = reqwest::blocking::Client::builder()
-            .tls_backend_preconfigured(tls::configure(&target.trust, target.identity.as_ref())?)
-            .user_agent(concat!("keyward/", env!("CARGO_PKG_VERSION")))
-            // A redirect would carry the token to another host.
-            .redirect(reqwest::redirect::Policy::none())
-            .http1_only()
-            .timeout(target.timeout);
-        if let Some(proxy) = &options.proxy {
-            builder = builder.proxy(parse_proxy(proxy)?);
-        } else if is_loopback(&base) {
-            builder = builder.no_proxy();
-        }
-        if let Some(name) = options.server_name.as_ref().filter(|_| base.scheme() == "https") {
-            if options.proxy.is_some() {
-                return Err(Error::Invalid(format!("{} cannot be combined with a proxy", name.origin)));
-            }
-            let (host, found) = (authority_of(&base), resolve(&base));
-            let found = found.ok_or_else(|| {
-                let Setting { value, origin } = target.address.clone();
-                unreachable_at(value, origin, Fault::UnknownHost, &options)
-            })?;
-            headers.insert("host", header_value(&host, "the address")?);
-            set_name(&mut base, name)?;
-            builder = builder.resolve_to_addrs(&name.value, &found);
-        }
-        let http = builder
-            .default_headers(headers)
+        let http = reqwest::blocking::ClientBuilder::from(builder)
+            .timeout(target.timeout)
             .build()
             .map_err(|error| Error::Local(format!("cannot set up HTTP: {error}")))?;
         Ok(Self {
@@ -354,11 +326,16 @@ impl Client {
             request = request.header("content-type", method.content_type()).body(body.to_string());
         }
         let response = request.send().map_err(|error| self.unreachable(&error))?;
-        let nonce = response.headers().get(dpop::NONCE).and_then(|text| text.to_str().ok());
+        self.keep_nonce(response.headers());
+        Ok(response)
+    }
+
+    /// Stores the DPoP nonce of a response for the next proof.
+    fn keep_nonce(&self, headers: &HeaderMap) {
+        let nonce = headers.get(dpop::NONCE).and_then(|text| text.to_str().ok());
         if let (Some(signer), Some(nonce)) = (&self.signer, nonce) {
             signer.set_nonce(nonce.to_owned());
         }
-        Ok(response)
     }
 
     fn intercept(&self, request: &Request<'_>) -> Result<(), Error> {
@@ -366,13 +343,24 @@ impl Client {
     }
 
     /// Reads a whole response.
-    fn read(&self, response: HttpResponse, method: Method, path: &str) -> Result<Option<Response>, Error> {
-        let status = response.status().as_u16();
-        let header_text =
-            |name: &str| response.headers().get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
+    fn read(&self, mut response: HttpResponse, method: Method, path: &str) -> Result<Option<Response>, Error> {
+        let (status, headers) = (response.status().as_u16(), std::mem::take(response.headers_mut()));
+        let bytes = Secret::new(response.bytes().map_err(|error| self.unreachable(&error))?.to_vec());
+        self.interpret(status, &headers, &bytes, method, path)
+    }
+
+    /// Turns a whole response into its JSON or its error.
+    fn interpret(
+        &self,
+        status: u16,
+        headers: &HeaderMap,
+        bytes: &Secret<Vec<u8>>,
+        method: Method,
+        path: &str,
+    ) -> Result<Option<Response>, Error> {
+        let header_text = |name: &str| headers.get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
         let location = header_text("location").map(String::into_boxed_str);
         let details = ErrorDetails::from_headers(header_text);
-        let bytes = Secret::new(response.bytes().map_err(|error| self.unreachable(&error))?.to_vec());
         let parsed: Option<Value> = serde_json::from_slice(bytes.expose()).ok();
         match (status, parsed) {
             (200..=299, Some(body)) => Ok(Some(Response { status, body })),
@@ -455,6 +443,41 @@ impl Client {
         let Setting { value, origin } = self.target.address.clone();
         unreachable_at(value, origin, fault, &self.options)
     }
+}
+
+/// The settings of the HTTP client, without timeouts, and the URL to which it sends.
+fn http_builder(target: &Target, options: &Options) -> Result<(reqwest::ClientBuilder, Url), Error> {
+    let mut base = parse_address(&target.address)?;
+    let mut headers = options.headers.clone();
+    headers.insert("x-vault-request", HeaderValue::from_static("true"));
+    if let Some(namespace) = &target.namespace {
+        headers.insert("x-vault-namespace", header_value(namespace, "the namespace")?);
+    }
+    let mut builder = reqwest::Client::builder()
+        .tls_backend_preconfigured(tls::configure(&target.trust, target.identity.as_ref())?)
+        .user_agent(concat!("keyward/", env!("CARGO_PKG_VERSION")))
+        // A redirect would carry the token to another host.
+        .redirect(reqwest::redirect::Policy::none())
+        .http1_only();
+    if let Some(proxy) = &options.proxy {
+        builder = builder.proxy(parse_proxy(proxy)?);
+    } else if is_loopback(&base) {
+        builder = builder.no_proxy();
+    }
+    if let Some(name) = options.server_name.as_ref().filter(|_| base.scheme() == "https") {
+        if options.proxy.is_some() {
+            return Err(Error::Invalid(format!("{} cannot be combined with a proxy", name.origin)));
+        }
+        let (host, found) = (authority_of(&base), resolve(&base));
+        let found = found.ok_or_else(|| {
+            let Setting { value, origin } = target.address.clone();
+            unreachable_at(value, origin, Fault::UnknownHost, options)
+        })?;
+        headers.insert("host", header_value(&host, "the address")?);
+        set_name(&mut base, name)?;
+        builder = builder.resolve_to_addrs(&name.value, &found);
+    }
+    Ok((builder.default_headers(headers), base))
 }
 
 /// Percent-encodes a path, keeping its separators.

@@ -35,7 +35,9 @@ mod leases;
 mod request;
 mod response;
 
-pub use self::client::{Client, DpopSigner, GRANT_HEADER, encode_path, header_value, is_loopback, parse_address};
+pub use self::client::{
+    Client, DpopSigner, GRANT_HEADER, Relay, RelayBody, encode_path, header_value, is_loopback, parse_address,
+};
 pub use self::config::{Interceptor, Options, Setting, Target};
 pub use self::error::{Authority, Error, ErrorDetails, Fault, Refusal, TokenSent, Unreachable, describe_io};
 pub use self::events::Event;

@@ -121,7 +121,7 @@ pub struct Request {
     /// The body, not parsed. Empty where the verb has none.
     pub body: Bytes,
     /// The streamed body, for endpoints without a size limit.
-    pub upload: Option<Box<Upload>>,
+    pub upload: Option<Rc<Upload>>,
     /// The body is a form, not JSON.
     pub form: bool,
     /// Limits for a JSON body.
@@ -425,7 +425,7 @@ impl Request {
 
     /// Attaches a streamed body; the parameters are then in `query`.
     pub fn with_upload(self, upload: Upload, query: &str) -> Self {
-        Self { upload: Some(Box::new(upload)), query: query.to_owned(), form: false, ..self }
+        Self { upload: Some(Rc::new(upload)), query: query.to_owned(), form: false, ..self }
     }
 
     /// Marks the request as made by a router, which received the method `via`.

@@ -19,8 +19,11 @@ const REDIAL_DELAY: Duration = Duration::from_millis(250);
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// A connection's timeouts are fixed, so it is replaced when the network needs this much more.
 const MARGIN_GROWTH_MAX: Duration = Duration::from_millis(500);
-/// HTTP/2 flow control windows per connection and per request.
-pub const LINK_WINDOW_BYTES: u32 = 8 << 20;
+/// The HTTP/2 flow control window of a link. It holds the windows of all its requests, so that streams which nobody reads
+/// cannot block the others.
+pub const LINK_WINDOW_BYTES: u32 = FORWARDED_MAX * REQUEST_WINDOW_BYTES;
+/// Maximum concurrent requests on one link.
+pub const FORWARDED_MAX: u32 = 1024;
 /// The HTTP/2 flow control window of one forwarded request.
 pub const REQUEST_WINDOW_BYTES: u32 = 1 << 20;
 

@@ -4,6 +4,8 @@
 //! that may write are forwarded unchanged over the link between the nodes, with the client's address in internal
 //! headers that clients cannot set. A request is forwarded at most one hop.
 
+mod relayed;
+
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,12 +13,13 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Response, Uri, header};
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http2::SendRequest;
-use keyward_api::backup;
+use keyward_api::{backup, relay};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::pep::ForwardReason;
 use keyward_core::pipeline::route::Route;
 use keyward_core::request::evidence::DpopContext;
+use keyward_core::request::upload::is_relayed;
 use keyward_core::request::{GRANT_HEADER, Request};
 use keyward_core::runtime::node_call::NOT_LEADER;
 use keyward_core::runtime::worker::Worker;
@@ -30,6 +33,7 @@ use keyward_raft::ReadError;
 use keyward_wire::response::{ApiResponse, Body, BoxError, EVENT_STREAM};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use self::relayed::Release;
 use crate::http::quota;
 
 /// How long a request waits for a leader before the client is asked to retry, on a fast network.
@@ -196,10 +200,12 @@ fn final_error(last: ForwardReason, refusal: Refusal) -> Refusal {
 }
 
 /// Whether a request with an unknown outcome may be retried: it is read-only or has an idempotency key, and its token
-/// has no use limit.
+/// has no use limit. A request with an upload never is: the leader may have begun with it.
 fn may_retry(worker: &Worker, request: &Request, route: &Route) -> bool {
     let session = || request.token().and_then(|token| worker.session(token).ok().flatten());
-    (request.idempotency_key.is_some() || !route.writes) && session().is_some_and(|session| session.token.uses == 0)
+    request.upload.is_none()
+        && (request.idempotency_key.is_some() || !route.writes)
+        && session().is_some_and(|session| session.token.uses == 0)
 }
 
 fn refusal_of(reason: ForwardReason) -> Refusal {
@@ -276,8 +282,12 @@ async fn forward_to_leader(
     request: &Request,
     until: Instant,
 ) -> Result<Response<Body>, ForwardReason> {
-    let linked = timeout_at(until, node_call::link(worker, leader)).await.ok().flatten();
-    let sent = match linked {
+    let linked = if is_relayed(&line.method, &line.uri) {
+        timeout_at(until, node_call::relay_link(worker, leader)).await
+    } else {
+        timeout_at(until, node_call::link(worker, leader)).await
+    };
+    let sent = match linked.ok().flatten() {
         Some(sender) => try_send(worker, sender, line, request).await,
         None => Err(ForwardReason::NotLeader),
     };
@@ -294,9 +304,10 @@ async fn try_send(
     line: &RequestLine,
     request: &Request,
 ) -> Result<Option<Response<Body>>, ForwardReason> {
-    let forwarded = forwarded_request(line, request).ok_or(ForwardReason::NotLeader)?;
+    let (body, release) = forwarded_body(line, request).ok_or(ForwardReason::NotLeader)?;
+    let forwarded = forwarded_request(line, request, body).ok_or(ForwardReason::NotLeader)?;
     worker.app.traffic.forwarded.increment();
-    let wait = if request.upload.is_some() { UPLOAD_TIMEOUT } else { RESPONSE_TIMEOUT };
+    let wait = if request.upload.is_some() && release.is_none() { UPLOAD_TIMEOUT } else { RESPONSE_TIMEOUT };
     let response = match timeout(wait, sender.try_send_request(forwarded)).await {
         Ok(Ok(response)) => response,
         Ok(Err(mut error)) => {
@@ -312,7 +323,11 @@ async fn try_send(
         _ => {}
     }
     let (parts, body) = response.into_parts();
-    if parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == EVENT_STREAM || kind == backup::MEDIA_TYPE) {
+    let streamed = [EVENT_STREAM, backup::MEDIA_TYPE, relay::MEDIA_TYPE];
+    if parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| streamed.iter().any(|streamed| kind == streamed)) {
+        if let Some(release) = release {
+            release.send_rest();
+        }
         // The stream lasts until the leader or the link closes it.
         return Ok(Some(Response::from_parts(parts, Body::stream(Box::pin(body.map_err(BoxError::from))))));
     }
@@ -324,8 +339,20 @@ async fn try_send(
     Ok(Some(Response::from_parts(parts, Body::new(body.to_bytes()))))
 }
 
+/// The body to forward; `None` if it is an upload that was already sent.
+fn forwarded_body(line: &RequestLine, request: &Request) -> Option<(Body, Option<Release>)> {
+    Some(match &request.upload {
+        Some(upload) if is_relayed(&line.method, &line.uri) => {
+            let (body, release) = relayed::body(request.body.clone(), Rc::clone(upload));
+            (body, Some(release))
+        }
+        Some(upload) => (Body::stream(Box::pin(upload.take()?.map_err(BoxError::from))), None),
+        None => (Body::new(request.body.clone()), None),
+    })
+}
+
 /// Builds the request to forward.
-fn forwarded_request(line: &RequestLine, request: &Request) -> Option<HttpRequest<Body>> {
+fn forwarded_request(line: &RequestLine, request: &Request, body: Body) -> Option<HttpRequest<Body>> {
     let mut headers = request.headers.clone();
     for hop in [header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE, header::TE, header::TRAILER] {
         headers.remove(hop);
@@ -355,10 +382,7 @@ fn forwarded_request(line: &RequestLine, request: &Request) -> Option<HttpReques
     }
     let path = line.uri.path_and_query().map_or("/", |path| path.as_str());
     let uri = Uri::builder().scheme("https").authority("leader").path_and_query(path).build().ok()?;
-    let mut forwarded = HttpRequest::new(match &request.upload {
-        Some(upload) => Body::stream(Box::pin(upload.take()?.map_err(BoxError::from))),
-        None => Body::new(request.body.clone()),
-    });
+    let mut forwarded = HttpRequest::new(body);
     *forwarded.method_mut() = line.method.clone();
     *forwarded.uri_mut() = uri;
     *forwarded.headers_mut() = headers;
@@ -413,7 +437,7 @@ mod tests {
             asked.headers.append("authorization", HeaderValue::from_static("Bearer root"));
             asked.headers.append("user-agent", HeaderValue::from_static("agent"));
             let line = RequestLine { method: Method::GET, uri: Uri::from_static("/v1/secret/data/s") };
-            let forwarded = forwarded_request(&line, &asked).unwrap();
+            let forwarded = forwarded_request(&line, &asked, Body::default()).unwrap();
             let marked = forwarded.headers().iter().filter(|(_, value)| value.is_sensitive());
             let mut marked: Vec<_> = marked.map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
             marked.sort_unstable();

@@ -26,7 +26,7 @@ use keyward_core::pipeline::pep;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::request;
 use keyward_core::request::evidence::DpopContext;
-use keyward_core::request::upload::{Upload, is_upload};
+use keyward_core::request::upload::{Upload, is_relayed, is_upload};
 use keyward_core::request::{Api, EarlyResponse, Head, Request, error_response, is_native};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call;
@@ -38,7 +38,7 @@ use keyward_node::limits::{BodyReservation, ConnectionPermit, RequestLimiter};
 use keyward_node::socket::{self, Port};
 use keyward_node::tls::Acceptor;
 use keyward_node::tls::client::{CHAIN_BYTES_MAX, ClientCertificate};
-use keyward_peers::leader_link::{LINK_WINDOW_BYTES, LocalExecutor, REQUEST_WINDOW_BYTES};
+use keyward_peers::leader_link::{FORWARDED_MAX, LINK_WINDOW_BYTES, LocalExecutor, REQUEST_WINDOW_BYTES};
 use keyward_peers::listener::{AcceptedConnection, InboundConnection, MemberConnection};
 use keyward_peers::rows;
 use keyward_wire::response::{ApiResponse, Body, ResponseBody};
@@ -60,8 +60,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const BACKLOG: i32 = 1024;
 /// Time for in-flight requests to finish at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum concurrent requests on one link from another node.
-const FORWARDED_MAX: u32 = 1024;
 /// Interval for checking that a link's peer is still a member.
 const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum headers per request.
@@ -474,6 +472,14 @@ async fn read(
         let (head, now) = (head(&parts.method, &parts.uri)?, worker.app.barrier.now());
         let request = head.with_body(id, now, parts.headers, Bytes::new(), source)?;
         return Ok(request.with_upload(Upload::new(body), parts.uri.query().unwrap_or_default()));
+    } else if is_relayed(&parts.method, &parts.uri) {
+        let upload = Upload::new(body);
+        let timeout = Duration::from_secs(limits.body_timeout_s);
+        let first = Box::pin(tokio::time::timeout(timeout, upload.read_head(gate, &mut reservation))).await;
+        let first = first.map_err(|_| Refusal::malformed("the body took too long to arrive"))??;
+        let (head, now) = (head(&parts.method, &parts.uri)?, worker.app.barrier.now());
+        let request = head.with_body(id, now, parts.headers, first, source)?.with_reservation(reservation);
+        return Ok(request.with_upload(upload, parts.uri.query().unwrap_or_default()));
     } else {
         if body.size_hint().lower() > limits.body_bytes_max as u64 {
             return Err(Refusal::TooLarge.into());

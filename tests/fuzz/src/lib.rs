@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "targets fail by panicking")]
 
 mod certificate;
+mod relay;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use keyward_node::config::Location;
 use keyward_policy::{Acl, AclRequest, Operation, Subject};
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
+pub use relay::relay_frames;
 pub use snapshot::{long_token, vault_snapshot};
 pub use yaml::{yaml, yaml_edit};
 
@@ -49,6 +51,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "command", run: commands, corpus: batches },
     Target { name: "log_record", run: log_record, corpus: records },
     Target { name: "envelope", run: envelope, corpus: envelopes },
+    Target { name: "relay_frames", run: relay_frames, corpus: relay::corpus },
     Target { name: "backup", run: backup, corpus: backups },
     Target { name: "secret_uri", run: secret_uri, corpus: uris },
     Target { name: "destination", run: destination, corpus: destination_texts },

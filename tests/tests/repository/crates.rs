@@ -64,7 +64,10 @@ fn crates_use_only_what_they_may() {
                 let used = workspace["workspace"]["dependencies"][name]["path"].as_str().unwrap();
                 // The black-box suites are test targets of the package that has the binary. The database, LDAP and SSH
                 // clients are tested against real servers.
-                let is_harness = matches!((member, section, used), ("cli" | "database" | "egress/connectors", "dev-dependencies", "tests"));
+                let is_harness = matches!(
+                    (member, section, used),
+                    ("cli" | "database" | "egress/connectors", "dev-dependencies", "tests")
+                );
                 assert!(allowed.contains(used) || is_harness, "{member} may not use {used} ({section})");
             }
         }

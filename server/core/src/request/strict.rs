@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use http::header;
+use keyward_api::relay;
 use keyward_wire::json::{JsonError, Kind, Limits, NodeId, Object, Tape};
 
 use crate::error::Problem;
@@ -35,7 +36,9 @@ pub(super) fn body(request: &Request) -> Result<Option<Object<'_>>, Refusal> {
     }
     let kind = request.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let kind = kind.split(';').next().unwrap_or_default().trim();
-    if !kind.eq_ignore_ascii_case("application/json") {
+    // With an upload, the body here is the head of a relayed request.
+    let expected = if request.upload.is_some() { relay::MEDIA_TYPE } else { "application/json" };
+    if !kind.eq_ignore_ascii_case(expected) {
         return Err(Refusal::Problem(Problem::UNSUPPORTED_MEDIA_TYPE));
     }
     strict(&request.body, &request.json).map(Some).map_err(Refusal::Problem)

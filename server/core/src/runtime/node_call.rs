@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Request, Uri};
 use http_body_util::{BodyExt as _, Limited};
-use keyward_peers::leader_link::Sender;
+use keyward_peers::leader_link::{LeaderLink, Sender};
 use keyward_peers::rows;
 use keyward_peers::tls::Trust;
 use keyward_wire::response::Body;
@@ -83,9 +83,18 @@ pub async fn call_member(
 
 /// Returns this thread's link to the leader.
 pub async fn link(worker: &Worker, leader: u64) -> Option<Sender> {
+    open(worker, &worker.leader_link, leader).await
+}
+
+/// Returns this thread's link to the leader for relayed requests.
+pub async fn relay_link(worker: &Worker, leader: u64) -> Option<Sender> {
+    open(worker, &worker.relay_link, leader).await
+}
+
+async fn open(worker: &Worker, link: &LeaderLink, leader: u64) -> Option<Sender> {
     let is_leader = || worker.app.barrier.node().leadership().borrow().leader == Some(leader);
     let margin = worker.app.barrier.node().margin();
-    worker.leader_link.sender_for(leader, margin, is_leader, || endpoint(worker, leader)).await
+    link.sender_for(leader, margin, is_leader, || endpoint(worker, leader)).await
 }
 
 fn endpoint(worker: &Worker, member: u64) -> Option<(Arc<Trust>, String)> {

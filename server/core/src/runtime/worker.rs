@@ -26,6 +26,8 @@ pub struct Worker {
     pub tasks: Rc<TaskTracker>,
     /// Its link to the leader, where that is another node.
     pub leader_link: LeaderLink,
+    /// A second link for relayed requests, so that their data does not queue in front of other requests.
+    pub(super) relay_link: LeaderLink,
     /// Its links for calls to any member, by number.
     pub(super) member_links: RefCell<BTreeMap<u64, Rc<LeaderLink>>>,
     recorder: Rc<Recorder>,
@@ -46,6 +48,7 @@ impl Worker {
             reader,
             tasks: Rc::default(),
             leader_link: LeaderLink::default(),
+            relay_link: LeaderLink::default(),
             member_links: RefCell::default(),
             recorder,
             weak_self: Weak::new(),
