@@ -1,0 +1,165 @@
+//! The forms of a value that are searched for. Escapes are not among them: the search decodes those.
+
+use aws_lc_rs::digest;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use md5::{Digest as _, Md5};
+use zeroize::Zeroizing;
+
+use crate::filter::PREFIX_BYTES;
+
+/// A shorter value occurs in responses by chance, and can be guessed from whether it is redacted.
+pub const RELIABLE_BYTES_MIN: usize = 12;
+
+/// Whether redaction cannot protect `value`, so that no part of the response may be returned.
+pub fn is_too_short(value: &[u8]) -> bool {
+    value.trim_ascii().len() < RELIABLE_BYTES_MIN
+}
+
+/// Decides which bytes are equal, and which may stand between two bytes of a pattern.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Alphabet {
+    /// A space may be written as `+`.
+    Text,
+    /// Both alphabets of RFC 4648, with line breaks.
+    Base64,
+    /// Both cases, with line breaks and separators.
+    Hex,
+}
+
+impl Alphabet {
+    /// The other spelling of a pattern's byte, or the byte itself.
+    pub(crate) const fn variant(self, byte: u8) -> u8 {
+        match (self, byte) {
+            (Self::Text, b' ') => b'+',
+            (Self::Base64, b'+') => b'-',
+            (Self::Base64, b'/') => b'_',
+            (Self::Hex, _) => byte.to_ascii_uppercase(),
+            _ => byte,
+        }
+    }
+
+    /// The bytes that may separate the pattern's byte at `index` from the one before it, on the same line.
+    pub(crate) const fn separators(self, index: usize) -> &'static [u8] {
+        if matches!(self, Self::Hex) && index > 0 && index.is_multiple_of(2) { b": +-" } else { b"" }
+    }
+
+    /// Whether a line may end before the pattern's byte at `index`.
+    pub(crate) const fn may_wrap(self, index: usize) -> bool {
+        index > 0 && !matches!(self, Self::Text)
+    }
+}
+
+/// One form of a value.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Pattern {
+    pub(crate) slot: usize,
+    pub(crate) alphabet: Alphabet,
+    pub(crate) bytes: Zeroizing<Vec<u8>>,
+    /// A match needs this many bytes. The others depend on what follows the value, and are replaced if present.
+    pub(crate) required: usize,
+}
+
+/// Returns the patterns of `value`.
+pub(crate) fn patterns(slot: usize, value: &[u8]) -> Vec<Pattern> {
+    let mut list = PatternList { slot, patterns: Vec::new() };
+    // Every form of the value contains the same form of the trimmed value, except for digests.
+    let trimmed = value.trim_ascii();
+    if trimmed.len() < PREFIX_BYTES {
+        return Vec::new();
+    }
+    list.push(Alphabet::Text, trimmed.to_vec());
+    list.push(Alphabet::Hex, hex::encode(trimmed).into_bytes());
+    list.base64(trimmed);
+    for line in trimmed.split(|byte| matches!(byte, b'\r' | b'\n')).filter(|line| !is_too_short(line)) {
+        list.push(Alphabet::Text, line.trim_ascii().to_vec());
+    }
+    if let Ok(text) = str::from_utf8(trimmed) {
+        list.push(Alphabet::Text, text.encode_utf16().flat_map(u16::to_le_bytes).collect());
+        list.push(Alphabet::Text, text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+        let mut json = Zeroizing::new(Vec::new());
+        if serde_json::to_writer(&mut *json, text).is_ok() {
+            list.base64(&json[1..json.len() - 1]);
+        }
+    }
+    for digits in [b"0123456789ABCDEF", b"0123456789abcdef"] {
+        for style in [Percent::All, Percent::Reserved, Percent::Form] {
+            list.base64(&style.encode(trimmed, digits));
+        }
+    }
+    list.digests(value);
+    if trimmed != value {
+        list.digests(trimmed);
+    }
+    list.patterns
+}
+
+struct PatternList {
+    slot: usize,
+    patterns: Vec<Pattern>,
+}
+
+impl PatternList {
+    fn push(&mut self, alphabet: Alphabet, bytes: Vec<u8>) {
+        self.push_with_optional_end(alphabet, bytes.len(), bytes);
+    }
+
+    fn push_with_optional_end(&mut self, alphabet: Alphabet, required: usize, bytes: Vec<u8>) {
+        let pattern = Pattern { slot: self.slot, alphabet, bytes: Zeroizing::new(bytes), required };
+        if required >= PREFIX_BYTES && !self.patterns.contains(&pattern) {
+            self.patterns.push(pattern);
+        }
+    }
+
+    /// Adds the value's base64 at each of the three offsets that it can have in longer data.
+    fn base64(&mut self, value: &[u8]) {
+        for offset in 0..3 {
+            self.base64_at(offset, value);
+        }
+    }
+
+    fn base64_at(&mut self, offset: usize, value: &[u8]) {
+        let data = Zeroizing::new([&[0, 0][..offset], value].concat());
+        // The first characters depend on the bytes before the value.
+        let first = [0, 2, 3][offset];
+        let encoded = Zeroizing::new(STANDARD.encode(&data));
+        let required = data.len() * 4 / 3 - first;
+        self.push_with_optional_end(Alphabet::Base64, required, encoded.as_bytes()[first..].to_vec());
+    }
+
+    fn digests(&mut self, value: &[u8]) {
+        let sha = [&digest::SHA1_FOR_LEGACY_USE_ONLY, &digest::SHA256, &digest::SHA512];
+        let sha = sha.map(|algorithm| digest::digest(algorithm, value));
+        let md5 = Md5::digest(value);
+        for digest in sha.iter().map(AsRef::as_ref).chain([md5.as_slice()]) {
+            self.push(Alphabet::Hex, hex::encode(digest).into_bytes());
+            self.base64_at(0, digest);
+        }
+    }
+}
+
+/// Which bytes a percent encoder escapes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Percent {
+    All,
+    /// All but the unreserved characters of RFC 3986.
+    Reserved,
+    /// The same, with `+` for a space.
+    Form,
+}
+
+impl Percent {
+    fn encode(self, value: &[u8], digits: &[u8; 16]) -> Zeroizing<Vec<u8>> {
+        let mut encoded = Zeroizing::new(Vec::with_capacity(value.len() * 3));
+        for &byte in value {
+            if self != Self::All && (byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)) {
+                encoded.push(byte);
+            } else if self == Self::Form && byte == b' ' {
+                encoded.push(b'+');
+            } else {
+                encoded.extend([b'%', digits[usize::from(byte >> 4)], digits[usize::from(byte & 15)]]);
+            }
+        }
+        encoded
+    }
+}

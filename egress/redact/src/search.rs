@@ -1,0 +1,163 @@
+//! Compares patterns with the text at the positions that the filter proposes.
+
+use std::collections::BTreeSet;
+
+use crate::escape::{Escape, Escapes, begins_escape};
+use crate::filter::{Filter, GROUPS};
+use crate::pattern::Pattern;
+
+/// The bytes before a line break that show whether it wraps encoded data. Encoders wrap after 60 or more.
+pub(crate) const CONTEXT_BYTES: usize = 32;
+/// After this many matching bytes, a line break counts as wrapping whatever precedes it.
+const CERTAIN_BYTES: usize = 8;
+/// Comparisons for each byte of text, and for any text. Only a long, repetitive secret can need more.
+const STEPS_PER_BYTE: usize = 64;
+const STEPS_MIN: usize = 1 << 16;
+
+/// The first occurrence of a pattern.
+pub(crate) enum Found {
+    /// The longest match at `start`.
+    Match { start: usize, end: usize, slot: usize },
+    /// The rest of the text begins a pattern.
+    Prefix { start: usize },
+    /// The search was abandoned, so nothing from `start` on is known to be free of the secret.
+    TooCostly { start: usize, slot: usize },
+}
+
+/// A search through one text.
+pub(crate) struct Search<'a> {
+    patterns: &'a [Pattern],
+    filter: &'a Filter,
+    text: &'a [u8],
+    /// Whether no more text follows.
+    is_last: bool,
+    steps_left: usize,
+}
+
+/// The bytes skipped since the last matching one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Gap {
+    None,
+    CarriageReturn,
+    Complete,
+}
+
+/// The progress of one reading of the text.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct State {
+    /// In the pattern.
+    index: usize,
+    /// In the text.
+    at: usize,
+    gap: Gap,
+}
+
+#[derive(Default)]
+struct Comparison {
+    /// The end of the longest match.
+    end: Option<usize>,
+    /// Whether more text could give a match, or a longer one.
+    is_open: bool,
+}
+
+impl<'a> Search<'a> {
+    pub(crate) fn new(patterns: &'a [Pattern], filter: &'a Filter, text: &'a [u8], is_last: bool) -> Self {
+        Self { patterns, filter, text, is_last, steps_left: STEPS_MIN + STEPS_PER_BYTE * text.len() }
+    }
+
+    /// Finds the first occurrence that starts at `from` or later.
+    pub(crate) fn next(&mut self, mut from: usize) -> Option<Found> {
+        loop {
+            let (start, mut groups) = self.filter.next(self.text, from)?;
+            let mut longest = None;
+            while groups != 0 {
+                let group = groups.trailing_zeros() as usize;
+                groups &= groups - 1;
+                for pattern in self.patterns.iter().skip(group).step_by(GROUPS) {
+                    let Some(comparison) = self.compare(pattern, start) else {
+                        return Some(Found::TooCostly { start, slot: pattern.slot });
+                    };
+                    if comparison.is_open && !self.is_last {
+                        return Some(Found::Prefix { start });
+                    }
+                    longest = longest.max(comparison.end.map(|end| (end, pattern.slot)));
+                }
+            }
+            if let Some((end, slot)) = longest {
+                return Some(Found::Match { start, end, slot });
+            }
+            from = start + 1;
+        }
+    }
+
+    /// Follows every reading of the text at `start`. Returns `None` if the steps run out.
+    fn compare(&mut self, pattern: &Pattern, start: usize) -> Option<Comparison> {
+        let mut comparison = Comparison::default();
+        // Readings differ only if the pattern has a byte that begins escapes, so these rarely allocate.
+        let (mut others, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut current = Some(State { index: 0, at: start, gap: Gap::None });
+        while let Some(state) = current.take().or_else(|| others.pop()) {
+            self.steps_left = self.steps_left.checked_sub(1)?;
+            if state.index >= pattern.required && state.gap == Gap::None {
+                comparison.end = comparison.end.max(Some(state.at));
+            }
+            if state.index == pattern.bytes.len() {
+                continue;
+            }
+            let Some(&first) = self.text.get(state.at) else {
+                comparison.is_open = true;
+                continue;
+            };
+            current = self.after_byte(pattern, state, first, state.at + 1);
+            if !begins_escape(first) {
+                continue;
+            }
+            let escapes = Escapes::at(self.text, state.at, first);
+            comparison.is_open |= escapes.is_incomplete;
+            for &escape in escapes.found.iter().flatten() {
+                let byte = u8::try_from(escape.value).ok();
+                let as_byte = byte.and_then(|byte| self.after_byte(pattern, state, byte, escape.end));
+                for next in [as_byte, after_character(pattern, state, escape)].into_iter().flatten() {
+                    if current.is_none() && seen.is_empty() {
+                        current = Some(next);
+                    } else if seen.insert(next) {
+                        others.push(next);
+                    }
+                }
+            }
+        }
+        Some(comparison)
+    }
+
+    /// The state after `byte`, which ends at `at`, if the pattern allows it.
+    fn after_byte(&self, pattern: &Pattern, state: State, byte: u8, at: usize) -> Option<State> {
+        let (alphabet, index) = (pattern.alphabet, state.index);
+        let expected = pattern.bytes[index];
+        if byte == expected || byte == alphabet.variant(expected) {
+            return Some(State { index: index + 1, at, gap: Gap::None });
+        }
+        let wraps = || alphabet.may_wrap(index) && (index >= CERTAIN_BYTES || self.follows_encoded_line(state.at));
+        let gap = match (state.gap, byte) {
+            (Gap::None, b'\r') if wraps() => Gap::CarriageReturn,
+            (Gap::None, b'\n') if wraps() => Gap::Complete,
+            (Gap::CarriageReturn, b'\n') => Gap::Complete,
+            (Gap::None, _) if alphabet.separators(index).contains(&byte) => Gap::Complete,
+            _ => return None,
+        };
+        Some(State { index, at, gap })
+    }
+
+    /// Without this check, a stream would hold back the end of every line whose last character begins a pattern.
+    fn follows_encoded_line(&self, at: usize) -> bool {
+        let is_encoded = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/-_%\\&#;".contains(byte);
+        at.checked_sub(CONTEXT_BYTES).is_some_and(|from| self.text[from..at].iter().rev().all(is_encoded))
+    }
+}
+
+/// The state after an escaped character outside ASCII, if the pattern has its UTF-8 next.
+fn after_character(pattern: &Pattern, state: State, escape: Escape) -> Option<State> {
+    let mut buffer = [0; 4];
+    let bytes = char::from_u32(escape.value).filter(|c| !c.is_ascii())?.encode_utf8(&mut buffer).as_bytes();
+    let next = State { index: state.index + bytes.len(), at: escape.end, gap: Gap::None };
+    pattern.bytes[state.index..].starts_with(bytes).then_some(next)
+}
