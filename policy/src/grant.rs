@@ -8,6 +8,8 @@ use keyward_model::event::Ulid;
 use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::Destination;
+
 /// Number of uses by the wrong sender after which a grant is revoked.
 const SENDER_MISMATCHES_MAX: u8 = 3;
 
@@ -25,6 +27,9 @@ pub struct Grant {
     pub action: String,
     /// The canonical URI of the resource, including key and version.
     pub uri: String,
+    /// For the action `use`: the only destination that the grant is valid for; `None` for any that policies permit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub destination: Option<Destination>,
     /// The declared purpose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub purpose: Option<String>,
@@ -249,6 +254,7 @@ mod tests {
             made_with: [0; 32],
             action: "read".into(),
             uri: "keyward+kv2://secret/a".into(),
+            destination: None,
             purpose: None,
             audience: "keyward.secrets".into(),
             jkt: None,

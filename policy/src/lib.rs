@@ -29,9 +29,12 @@ pub mod names;
 
 pub mod grant;
 
+mod destination;
+
 pub use acl::{Acl, AclRequest, DecidingRule, SkipCause, SkippedRule, Verdict};
 pub use builtin::{DEFAULT_POLICY, RESPONSE_WRAPPING_POLICY};
 pub use capability::{Capabilities, Operation};
+pub use destination::Destination;
 pub use filter::KeysFilter;
 pub use names::sanitize_policies;
 pub use parameters::Parameters;

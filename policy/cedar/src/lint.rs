@@ -7,7 +7,7 @@ use crate::decision::Obligation;
 use crate::rule::{EntityConstraint, Rule};
 
 /// Obligations that the server can fulfil.
-const SUPPORTED_OBLIGATIONS: &[&str] = &["audit_full", "keys", "egress_only"];
+const SUPPORTED_OBLIGATIONS: &[&str] = &["audit_full", "keys", "egress_only", "redact"];
 
 /// Returns the warning messages for a rule.
 pub(crate) fn of(rule: &Rule, tenant: &str) -> Vec<String> {

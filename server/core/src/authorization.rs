@@ -2,6 +2,7 @@
 
 pub mod database;
 pub mod decision;
+pub mod egress;
 pub mod lease;
 pub mod rights;
 pub mod secret;

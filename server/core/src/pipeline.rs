@@ -12,4 +12,5 @@ pub mod registry;
 mod requested;
 pub mod route;
 pub mod router;
+pub mod uses;
 pub mod wrapping;

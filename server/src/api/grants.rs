@@ -273,6 +273,7 @@ async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> 
     let wanted = GrantParams {
         uri: input::uri(&grant.uri)?,
         action: input::action(&grant.action)?,
+        destination: grant.destination.clone(),
         purpose: grant.purpose.clone(),
         ttl_s: u32::try_from(grant.ttl_s()).ok(),
         uses: grant.max_uses.map_or(Uses::Unlimited, Uses::Count),

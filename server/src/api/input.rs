@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use keyward_cedar::Action;
 use keyward_model::{SecretBytes, SecretUri};
+use keyward_policy::Destination;
 use keyward_wire::json::{Kind, Object, Raw};
 use percent_encoding::percent_decode_str;
 
@@ -143,6 +144,27 @@ pub(super) fn purpose(body: Members<'_>) -> Result<Option<String>, Refusal> {
         && text.starts_with(|first: char| first.is_ascii_lowercase())
         && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'));
     if fits { Ok(Some(text.into_owned())) } else { Err(invalid(MESSAGE)) }
+}
+
+/// Parses `destination`, which only the action `use` has.
+///
+/// # Errors
+/// It is malformed, or the action is another one.
+pub(super) fn destination(body: Members<'_>, action: Action) -> Result<Option<Destination>, Refusal> {
+    const MESSAGE: &str =
+        "`destination` must be an object with `connector` (http, sql, ldap or ssh), `host` and `port`";
+    let Some(raw) = body.get("destination").filter(|raw| raw.kind() != Kind::Null) else { return Ok(None) };
+    if action != Action::Use {
+        return Err(invalid("only the action \"use\" has a `destination`"));
+    }
+    if raw.kind() != Kind::Object {
+        return Err(invalid(MESSAGE));
+    }
+    let members = Members::within(raw, &["connector", "host", "port"])?;
+    let port = members.get("port").and_then(|raw| raw.text().parse().ok());
+    let parts = members.text("connector", MESSAGE)?.zip(members.text("host", MESSAGE)?).zip(port);
+    let destination = parts.and_then(|((connector, host), port)| Destination::parse(&connector, &host, port));
+    destination.map(Some).ok_or_else(|| invalid(MESSAGE))
 }
 
 /// The parameters of a query.

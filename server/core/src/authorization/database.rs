@@ -11,14 +11,18 @@
 //! | `renew_lease` | the same, or `sys/leases/renew`: see [`lease`](super::lease) |
 //! | `revoke_lease` | `update` on `sys/leases/revoke` |
 //! | `read` | `read` on `static-creds/<role>` |
+//! | `use` | `update` on `execute/<mount>/<role>`, or one of these reads: see [`egress`](super::egress) |
 //! | `read_metadata` | `read` on `static-roles/<role>` |
 //! | `rotate`, `promote` | `update` on `rotate-role/<role>` |
 //! | `administer` | `update` on `static-roles/<role>` |
 
 use keyward_cedar::{Action, Sender};
+use keyward_model::SecretUri;
 use keyward_policy::Operation;
 
+use super::egress;
 use super::secret::{KvRoute, SecretOperation};
+use crate::error::{Problem, Refusal};
 use crate::request::access::AccessRequest;
 use crate::tables::mounts::Mount;
 
@@ -43,7 +47,19 @@ impl SecretOperation for RoleOperation {
 
 /// Whether the action exists for a role.
 pub fn applies_to_role(action: Action) -> bool {
-    action == Action::RevokeLease || !routes(action).is_empty()
+    matches!(action, Action::RevokeLease | Action::Use) || !routes(action).is_empty()
+}
+
+/// Checks that the URI of a role has one segment. Any other URI passes.
+///
+/// # Errors
+/// It has more.
+pub fn check_uri(uri: &SecretUri) -> Result<(), Refusal> {
+    if uri.engine() != Some(URI_ENGINE) || !uri.path().contains('/') {
+        return Ok(());
+    }
+    let why = "the URI of a role has only its name after the mount, without `creds/` or `static-creds/`";
+    Err(Refusal::explained(Problem::ILLEGAL_SEGMENT, why))
 }
 
 /// The route below the mount that equals an action, if there is one.
@@ -72,6 +88,9 @@ pub(super) fn acl_route(action: Action, mount: &str, role: &str) -> Option<(Oper
     if action == Action::RevokeLease {
         return Some((Operation::Update, REVOKE_PATH.to_owned()));
     }
+    if action == Action::Use {
+        return Some(egress::acl_route(mount, role));
+    }
     routes(action).first().map(|route| (route.verb, format!("{mount}/{}/{role}", route.family)))
 }
 
@@ -88,6 +107,7 @@ impl AccessRequest<'static> {
             key: None,
             selector: None,
             purpose: None,
+            destination: None,
             sender: Sender::Unbound,
             acl: (operation, path.into()),
         })

@@ -23,10 +23,11 @@ use keyward_model::event::Ulid;
 use keyward_model::secret_uri::{Selector, escape, unescape};
 use keyward_model::{Id, SecretUri, Timestamp};
 use keyward_policy::{Acl, AclRequest, Operation, Verdict};
+pub use obligations::Redaction;
 pub(crate) use principal::principal;
 
 use crate::audit::denial::Outcome;
-use crate::authorization::database;
+use crate::authorization::{database, egress};
 use crate::error::Refusal;
 use crate::identity::token::Session;
 use crate::request::access::AccessRequest;
@@ -62,6 +63,7 @@ impl AccessRequest<'static> {
             key: uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned()).into()),
             selector: uri.selector().cloned(),
             purpose: None,
+            destination: None,
             sender: Sender::Unbound,
             acl: (acl.0, acl.1.into()),
         }
@@ -86,6 +88,7 @@ impl<'a> AccessRequest<'a> {
             key: None,
             selector: None,
             purpose: None,
+            destination: None,
             sender: Sender::Unbound,
             acl: (operation, path.into()),
         })
@@ -107,6 +110,7 @@ impl<'a> AccessRequest<'a> {
 /// Returns the KV version 2 operation and path that are equivalent to an action on a secret.
 fn equivalent_kv_route(action: Action, mount: &str, path: &str) -> (Operation, String) {
     let (family, operation) = match action {
+        Action::Use => return egress::acl_route(mount, path),
         Action::ReadMetadata => ("metadata", Operation::Read),
         Action::List => ("metadata", Operation::List),
         Action::Write | Action::Rotate => ("data", Operation::Update),
@@ -116,7 +120,6 @@ fn equivalent_kv_route(action: Action, mount: &str, path: &str) -> (Operation, S
         Action::Destroy => ("destroy", Operation::Update),
         Action::OwnerUpdate | Action::Administer => ("metadata", Operation::Update),
         Action::Read
-        | Action::Use
         | Action::IssueLease
         | Action::RenewLease
         | Action::RevokeLease
@@ -186,8 +189,7 @@ impl Worker {
         question: &AccessRequest<'_>,
     ) -> Result<Ruling, Refusal> {
         let (rights, tables) = (self.rights(session)?, self.tables()?);
-        let (operation, path) = (question.acl.0, &*question.acl.1);
-        let verdict = rights.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None });
+        let verdict = rights.acl_for(question, Some(request))?;
         let evaluated = match rights.rule_evaluator() {
             _ if question
                 .scheme
@@ -278,6 +280,10 @@ impl RuleEvaluator<'_> {
         let is_denied = |operation, path: &str| {
             self.acl.decide(&AclRequest { operation, path, parameters: None, wrap_ttl: None }).denied
         };
+        if question.action == Action::Use {
+            let mut reads = question.disclosing_reads(self.mounts).into_iter();
+            return reads.find(|read| is_denied(read.acl.0, &read.acl.1)).map(|read| read.acl.1.into_owned());
+        }
         if mount.is_some_and(|mount| mount.is_database()) {
             let (operation, path) = database::acl_route(question.action, &question.mount, &question.path)?;
             return is_denied(operation, &path).then_some(path);
@@ -327,7 +333,7 @@ impl RuleEvaluator<'_> {
         escape(&question.mount, &mut mount);
         escape(question.path.trim_end_matches('/'), &mut path);
         let mount = mount.replace('/', "%2F");
-        let attributes = self.attributes(question)?;
+        let attributes = attributes(self.worker, self.mounts, question)?;
         let scheme = self.mounts.scheme_of(&question.mount);
         let resource = question.resource(SecretLocation { scheme, mount: &mount, path: &path }, &attributes);
         let Some(resource) = resource else { return Ok(RuleVerdict::NotApplicable) };
@@ -340,13 +346,17 @@ impl RuleEvaluator<'_> {
             &keyward_cedar::RuleRequest { principal, action, resource, context: rule_context },
         )))
     }
+}
 
-    fn attributes(&self, question: &AccessRequest<'_>) -> Result<Attributes, Refusal> {
-        let mount = self.mounts.get(&format!("{}/", question.mount));
-        let attributes_of = mount.and_then(|mount| Some((mount, mount.engine?.attributes()?)));
-        attributes_of
-            .map_or(Ok(Attributes::DEFAULT), |(mount, attributes_of)| attributes_of(self.worker, mount, &question.path))
-    }
+/// The attributes of the question's secret, as rules see them.
+pub(crate) fn attributes(
+    worker: &Worker,
+    mounts: &MountTable,
+    question: &AccessRequest<'_>,
+) -> Result<Attributes, Refusal> {
+    let mount = mounts.get(&format!("{}/", question.mount));
+    let attributes_of = mount.and_then(|mount| Some((mount, mount.engine?.attributes()?)));
+    attributes_of.map_or(Ok(Attributes::DEFAULT), |(mount, attributes_of)| attributes_of(worker, mount, &question.path))
 }
 
 /// The result of evaluating the rules.
@@ -382,6 +392,11 @@ fn build_rule_context<'a>(
         key: question.key.as_deref(),
         version_pinned: pinned,
         alias,
+        destination: question.destination.as_ref().map(|to| keyward_cedar::Destination {
+            connector: to.connector(),
+            host: to.host(),
+            port: to.port(),
+        }),
         ..RuleContext::at(now)
     }
 }

@@ -15,6 +15,7 @@ use crate::identity::token::{CompiledAcl, Session};
 use crate::request::Request;
 use crate::request::access::AccessRequest;
 use crate::runtime::worker::Worker;
+use crate::tables::mounts::MountTable;
 use crate::tables::{Tables, policies};
 
 /// The rights of a token, computed from its ACL policies, its identity and the rules.
@@ -138,6 +139,14 @@ impl<'a> Rights<'a> {
         let probe = Probe(Cell::new(false));
         self.acl(&AclRequest { operation, path, parameters: Some(&probe), wrap_ttl: None });
         probe.0.get()
+    }
+
+    pub(super) fn worker(&self) -> &'a Worker {
+        self.worker
+    }
+
+    pub(super) fn mounts(&self) -> &MountTable {
+        &self.tables.mounts
     }
 
     /// The compiled ACL policies.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use keyward_cedar::{Action, Sender};
 use keyward_model::secret_uri::Selector;
-use keyward_policy::{Operation, Parameters};
+use keyward_policy::{Destination, Operation, Parameters};
 use serde_json::{Value, json};
 /// A requested access to a secret.
 #[derive(Clone, Debug)]
@@ -23,6 +23,8 @@ pub struct AccessRequest<'a> {
     pub selector: Option<Selector>,
     /// The stated purpose.
     pub purpose: Option<&'a str>,
+    /// For `use`: where the value is sent.
+    pub destination: Option<Box<Destination>>,
     /// The proof of possession on this request.
     pub sender: Sender,
     /// The equivalent operation and path of the Vault API, which ACL policies evaluate.
@@ -43,7 +45,7 @@ impl Parameters for AccessRequest<'_> {
 /// The value that a request reads. Rules evaluate it, and a grant must match it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadTarget<'a> {
-    /// `read`, or `issue_lease` for new credentials.
+    /// `read`, `use`, or `issue_lease` for new credentials.
     pub action: Action,
     /// Its canonical URI, with key and selector.
     pub uri: Cow<'a, str>,

@@ -14,20 +14,31 @@ use keyward_wire::fields::Params;
 use keyward_wire::gotext::is_printable;
 use keyward_wire::json::{Kind, Raw};
 
-use crate::api::input::{Members, default_action, invalid, purpose};
+use crate::api::input::{Members, default_action, destination, invalid, purpose};
 use crate::api::leases::role;
 use crate::api::policies::subject;
 
 /// Members of a request for one grant.
-pub(super) const CREATE: [&str; 10] =
-    ["uri", "action", "purpose", "ttl_seconds", "max_uses", "aud", "jti", "workflow_run_id", "node_id", "cnf"];
+pub(super) const CREATE: [&str; 11] = [
+    "uri",
+    "action",
+    "destination",
+    "purpose",
+    "ttl_seconds",
+    "max_uses",
+    "aud",
+    "jti",
+    "workflow_run_id",
+    "node_id",
+    "cnf",
+];
 /// Members of a batch request.
 pub(super) const BATCH: [&str; 9] =
     ["items", "purpose", "ttl_seconds", "max_uses", "aud", "jti", "workflow_run_id", "node_id", "cnf"];
 /// The message for a malformed `cascade`.
 pub(super) const INVALID_CASCADE: &str = "`cascade` must be true or false";
 /// The message for an action that no grant has.
-const INVALID_ACTION: &str = "`action` must be \"read\", or \"issue_lease\" for a database role";
+const INVALID_ACTION: &str = "`action` must be \"read\", \"use\", or \"issue_lease\" for a database role";
 /// Maximum grants per request.
 const ITEMS_MAX: usize = 100;
 /// Maximum length of a caller-supplied id, in bytes.
@@ -51,12 +62,12 @@ pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
 /// Parses a grant's action.
 pub(super) fn action(name: &str) -> Result<Action, Refusal> {
     match Action::named(name) {
-        Some(action @ (Action::Read | Action::IssueLease)) => Ok(action),
+        Some(action @ (Action::Read | Action::Use | Action::IssueLease)) => Ok(action),
         _ => Err(invalid(INVALID_ACTION)),
     }
 }
 
-/// Parses the grant parameters: the URI and action from `item`, the limits from `body`.
+/// Parses the grant parameters: the URI, action and destination from `item`, the limits from `body`.
 pub(super) fn grant_params(
     context: &Context<'_>,
     item: Members<'_>,
@@ -78,6 +89,7 @@ pub(super) fn grant_params(
     Ok(GrantParams {
         uri,
         action,
+        destination: destination(item, action)?,
         purpose: purpose(body)?,
         ttl_s: body
             .get("ttl_seconds")
@@ -112,7 +124,7 @@ pub(super) fn items(context: &Context<'_>, body: Members<'_>) -> Result<Vec<(Gra
     }
     let batch = Some(decision::id(context.request.id, context.request.received).replacen("ev_", "gb_", 1));
     let read = |item| {
-        let item = Members::within(item, &["uri", "action", "required"])?;
+        let item = Members::within(item, &["uri", "action", "destination", "required"])?;
         let required = match item.get("required").map(|raw| raw.text()) {
             None | Some("false") => false,
             Some("true") => true,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use keyward_cedar::Action;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::audit::references;
+use keyward_core::authorization::database;
 use keyward_core::authorization::lease::Requester;
 use keyward_core::authorization::secret::{Change, Read, Reason, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
@@ -78,14 +79,11 @@ pub(crate) fn static_read(
 /// # Errors
 /// It does not.
 pub(crate) fn check_uri(uri: &SecretUri, action: Action) -> Result<(), Refusal> {
+    database::check_uri(uri)?;
     match (is_role(uri), action == Action::IssueLease) {
         (false, true) => Err(Refusal::explained(
             Problem::UNSUPPORTED_ENGINE,
             "a lease needs the URI of a database role, like keyward+db://database/app",
-        )),
-        (true, _) if uri.path().contains('/') => Err(Refusal::explained(
-            Problem::ILLEGAL_SEGMENT,
-            "the URI of a role has only its name after the mount, without `creds/` or `static-creds/`",
         )),
         (true, true) if uri.key().is_some() => {
             Err(Refusal::explained(Problem::ILLEGAL_FRAGMENT, "a lease is for a whole account: leave out the key"))

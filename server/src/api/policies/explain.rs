@@ -15,7 +15,7 @@ use keyward_core::pipeline::login::Logins;
 use keyward_core::request::access::AccessRequest;
 use keyward_core::tables::policies;
 use keyward_model::secret_uri::{Form, SecretUri};
-use keyward_policy::{AclRequest, Operation, SkipCause, SkippedRule};
+use keyward_policy::{AclRequest, Destination, Operation, SkipCause, SkippedRule};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
@@ -31,7 +31,7 @@ const SKIPPED_MAX: usize = 20;
 /// `POST /v1/policies/explain`.
 pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let session = context.session()?;
-    let known = ["decision_id", "subject", "action", "uri", "resource", "purpose", "context"];
+    let known = ["decision_id", "subject", "action", "uri", "resource", "purpose", "destination", "context"];
     let body = Members::of(context.params.body(), &known)?;
     if let Some(id) = body.text("decision_id", "`decision_id` must be a string")? {
         Members::of(context.params.body(), &["decision_id"])?;
@@ -47,7 +47,7 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (action, purpose) = (action(body, &uri)?, input::purpose(body)?);
     let changes = changes(body)?;
     let subject_session = subject::resolve(context, &subject_name)?;
-    let question = AccessRequest { purpose: purpose.as_deref(), ..question(&uri, action) };
+    let question = AccessRequest { purpose: purpose.as_deref(), ..question(body, &uri, action)? };
     let (request, sender) = (is_own.then_some(context.request), context.permit.sender().proof());
     let question = if is_own { AccessRequest { sender, ..question } } else { question };
     let why = context.worker.explain_decision(&subject_session, request, &question, ExplainDepth::Full(&changes))?;
@@ -76,7 +76,11 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         response["other_route"] = json!(cause);
     }
     let (operation, path) = (question.acl.0, &*question.acl.1);
-    response["acl"] = acl(context, &subject_session, operation, path)?;
+    let rights = context.worker.rights(&subject_session)?;
+    let by_read = is_allowed && action == Action::Use && !rights.names_use(&question);
+    let reads = if by_read { rights.reads_allowing_use(&question, request)? } else { Vec::new() };
+    let deciding = &reads.first().unwrap_or(&question).acl;
+    response["acl"] = acl(context, &subject_session, deciding.0, &deciding.1)?;
     response["needs"] = json!(missing(context, &subject_session, why.outcome, operation, path)?);
     Ok(ApiResponse::bare(200, &response))
 }
@@ -123,22 +127,25 @@ pub(super) fn action(body: Members<'_>, uri: &SecretUri) -> Result<Action, Refus
     let action = action.ok_or_else(|| invalid(MESSAGE))?;
     if input::is_role(uri) && !database::applies_to_role(action) {
         return Err(invalid(
-            "the actions on a database role are issue_lease, renew_lease, revoke_lease, read, read_metadata, rotate, \
-             promote and administer",
+            "the actions on a database role are issue_lease, renew_lease, revoke_lease, read, use, read_metadata, \
+             rotate, promote and administer",
         ));
     }
     Ok(action)
 }
 
-/// Builds the authorization query for a URI. Folder paths get a trailing slash.
-pub(super) fn question(uri: &SecretUri, action: Action) -> AccessRequest<'static> {
-    let mut question = AccessRequest::from_uri(uri, action);
+/// Builds the authorization query for a URI, with the body's `destination`. Folder paths get a trailing slash.
+pub(super) fn question(body: Members<'_>, uri: &SecretUri, action: Action) -> Result<AccessRequest<'static>, Refusal> {
+    let (mut question, destination) = (AccessRequest::from_uri(uri, action), input::destination(body, action)?);
+    if action == Action::Use {
+        question = question.with_destination(destination.unwrap_or(Destination::UNSPECIFIED));
+    }
     let is_folder = action == Action::List || uri.to_string().ends_with('/');
     if is_folder && !question.path.is_empty() {
         question.path.to_mut().push('/');
         question.acl.1.to_mut().push('/');
     }
-    question
+    Ok(question)
 }
 
 fn changes(body: Members<'_>) -> Result<Map<String, Value>, Refusal> {

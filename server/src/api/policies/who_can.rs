@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use keyward_cedar::Action;
 use keyward_core::audit::denial::Outcome;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::identity::Identity;
@@ -18,7 +19,7 @@ use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::request::access::AccessRequest;
 use keyward_core::tables::policies;
 use keyward_model::{Id, Table, Timestamp};
-use keyward_policy::{Acl, AclRequest, Subject};
+use keyward_policy::{Acl, Subject};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_wire::response::ApiResponse;
@@ -74,13 +75,13 @@ struct Search<'a> {
 /// `POST /v1/policies/who-can`.
 pub(super) async fn who_can(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_read(context)?;
-    let body = Members::of(context.params.body(), &["action", "uri", "resource", "purpose", "after"])?;
+    let body = Members::of(context.params.body(), &["action", "uri", "resource", "purpose", "destination", "after"])?;
     let uri = uri(context, body)?;
     let (action, purpose) = (action(body, &uri)?, input::purpose(body)?);
     let after = body.text("after", "`after` must be the `next` value of the previous page")?.map(Cow::into_owned);
     let mut search = Search {
         context,
-        question: AccessRequest { purpose: purpose.as_deref(), ..question(&uri, action) },
+        question: AccessRequest { purpose: purpose.as_deref(), ..question(body, &uri, action)? },
         after,
         lines: BTreeMap::new(),
         decisions: HashMap::new(),
@@ -212,14 +213,13 @@ impl Search<'_> {
             identity.subject
         });
         let compile = |names: &[&str]| policies::compile(&tables.policies, names, &subject, now);
-        let (operation, path) = (self.question.acl.0, &*self.question.acl.1);
-        let request = AclRequest { operation, path, parameters: Some(&self.question), wrap_ttl: None };
         let all: Vec<&str> = names.iter().map(String::as_str).collect();
-        let acl = compile(&all);
-        if !acl.decide(&request).allowed {
-            return Ok(None);
-        }
-        if tables.guarded {
+        let (acl, is_use) = (compile(&all), self.question.action == Action::Use);
+        let reads = if is_use { self.question.disclosing_reads(&tables.mounts) } else { Vec::new() };
+        let mut requests = [&self.question].into_iter().chain(&reads).map(AccessRequest::acl_request);
+        let Some(request) = requests.find(|request| acl.decide(request).allowed) else { return Ok(None) };
+        let (operation, path) = (request.operation, request.path);
+        if tables.guarded || is_use {
             let session = Session::new([0; 32], token.clone(), Vec::new());
             if worker.simulate_decision(&session, &self.question)? != Outcome::Allowed {
                 return Ok(None);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyward_policy::{AclRequest, Operation};
+use keyward_policy::Operation;
 
 use super::explain::{ExplainDepth, ExplainedDecision};
 use super::id;
@@ -140,19 +140,11 @@ impl Worker {
                 })
                 .collect(),
             hint: Some(truncate(&hint)),
+            // If ACL policies allow the request, only rules can deny it, and saying so reveals nothing.
             hint_visible: self.may_read_metadata(session, question)?
-                || (!by_id && self.is_allowed_by_acl(session, question)?),
+                || (!by_id && self.rights(session)?.acl_for(question, Some(request))?.allowed),
             rules_version: self.tables()?.rules.version,
         })
-    }
-
-    /// Whether ACL policies allow the request. If so, only rules can deny it, and saying so reveals nothing.
-    fn is_allowed_by_acl(&self, session: &Session, question: &AccessRequest<'_>) -> Result<bool, Refusal> {
-        let (operation, path) = (question.acl.0, &*question.acl.1);
-        Ok(self
-            .rights(session)?
-            .acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None })
-            .allowed)
     }
 
     /// Whether a session may read the metadata of the question's secret, and so may learn the reason for a denial.

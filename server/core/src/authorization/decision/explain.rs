@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyward_cedar::{Effect, Explanation, Principal};
+use keyward_cedar::{Action, Effect, Explanation, Principal};
 use keyward_policy::{Acl, AclRequest, Verdict};
 use serde_json::{Map, Value};
 
@@ -51,7 +51,10 @@ impl Worker {
         let (tables, rights) = (self.tables()?, self.rights(session)?);
         let (operation, path) = (question.acl.0, &*question.acl.1);
         let wrap_ttl = request.and_then(|request| request.wrap_ttl);
-        let acl = rights.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl });
+        let acl = match question.action {
+            Action::Use => rights.acl_for(question, request)?,
+            _ => rights.acl(&AclRequest { wrap_ttl, ..question.acl_request() }),
+        };
         let by_wildcard =
             rights.policies().decide(&AclRequest { operation, path, parameters: Some(question), wrap_ttl }).allowed;
         let other_route = (by_wildcard && !acl.allowed).then(|| {
@@ -86,8 +89,7 @@ impl Worker {
     /// The server is sealed, or a row cannot be read.
     pub fn simulate_decision(&self, session: &Session, question: &AccessRequest<'_>) -> Result<Outcome, Refusal> {
         let (tables, rights, principal) = (self.tables()?, self.rights(session)?, &self.principal(session)?);
-        let (operation, path) = (question.acl.0, &*question.acl.1);
-        let acl = rights.acl(&AclRequest { operation, path, parameters: Some(question), wrap_ttl: None });
+        let acl = rights.acl_for(question, None)?;
         let evaluator = RuleEvaluator {
             worker: self,
             mounts: &tables.mounts,

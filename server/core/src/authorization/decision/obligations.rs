@@ -7,6 +7,19 @@ use serde::Deserialize;
 
 use crate::request::access::AccessRequest;
 
+/// How much of a target's response a caller gets. Later variants are stricter.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Redaction {
+    /// All of it, without the secrets.
+    #[default]
+    Redacted,
+    /// Only listed members of a JSON body.
+    JsonAllow,
+    /// Only the status.
+    StatusOnly,
+}
+
 /// A Keyward-specific obligation.
 #[derive(Deserialize)]
 struct CustomObligation {
@@ -14,27 +27,46 @@ struct CustomObligation {
     name: String,
     #[serde(default)]
     keys: Vec<String>,
+    #[serde(default)]
+    mode: serde_json::Value,
+}
+
+impl CustomObligation {
+    fn parse(obligation: &Obligation) -> Option<Self> {
+        let custom = serde_json::from_str::<Self>(&obligation.properties).ok();
+        custom.filter(|custom| obligation.kind == "custom" && custom.vendor == "keyward")
+    }
+
+    /// The mode of a well-formed `redact` obligation.
+    fn redaction(&self) -> Option<Redaction> {
+        Redaction::deserialize(&self.mode).ok().filter(|_| self.name == "redact")
+    }
+}
+
+impl Redaction {
+    /// The strictest mode that one of the obligations demands.
+    pub(crate) fn demanded_by(obligations: &[Obligation]) -> Self {
+        obligations.iter().filter_map(|it| CustomObligation::parse(it)?.redaction()).max().unwrap_or_default()
+    }
 }
 
 /// Whether all obligations can be met. An unknown obligation cannot.
 pub(super) fn can_be_met(obligations: &[Obligation], question: &AccessRequest<'_>) -> bool {
     obligations.iter().all(|obligation| {
-        let custom = serde_json::from_str::<CustomObligation>(&obligation.properties).ok();
-        let Some(custom) = custom.filter(|custom| obligation.kind == "custom" && custom.vendor == "keyward") else {
-            return false;
-        };
+        let Some(custom) = CustomObligation::parse(obligation) else { return false };
         match custom.name.as_str() {
             // Audit records are never omitted.
             "audit_full" => true,
             // These actions disclose the value to the caller.
             "egress_only" => !matches!(question.action, Action::Read | Action::IssueLease | Action::RenewLease),
+            "redact" => question.action == Action::Use && custom.redaction().is_some(),
             // A lease discloses both keys.
             "keys" if question.action == Action::IssueLease => {
                 ["username", "password"].iter().all(|key| custom.keys.iter().any(|known| known == key))
             }
             "keys" => {
                 let is_listed = |key: &Cow<'_, str>| custom.keys.iter().any(|known| known == key);
-                question.action != Action::Read || question.key.as_ref().is_some_and(is_listed)
+                !matches!(question.action, Action::Read | Action::Use) || question.key.as_ref().is_some_and(is_listed)
             }
             _ => false,
         }

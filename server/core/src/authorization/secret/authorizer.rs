@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use keyward_cedar::{Decision, Effect, Sender};
+use keyward_cedar::{Action, Decision, Effect, Sender};
 use keyward_model::SecretUri;
 use keyward_policy::{AclRequest, Operation, Verdict};
 
@@ -14,7 +14,7 @@ use crate::audit::denial::Outcome;
 use crate::audit::record::AuditContext;
 use crate::audit::references;
 use crate::authorization::rights::Rights;
-use crate::authorization::{database, decision};
+use crate::authorization::{database, decision, egress};
 use crate::error::{Problem, Refusal};
 use crate::identity::token::Session;
 use crate::request::access::AccessRequest;
@@ -82,6 +82,7 @@ impl<'r> Resource<'r> {
             key: operation.key().map(Cow::Borrowed),
             selector: operation.selector(),
             purpose: None,
+            destination: None,
             sender: Sender::Unbound,
             acl: (route.verb, self.acl_path(route).into()),
         }
@@ -229,8 +230,7 @@ impl<'a> Authorizer<'a> {
     /// Whether ACL policies and rules permit `question`. It changes neither the audit record nor a metric.
     pub(crate) fn permits_question(self, question: AccessRequest<'_>) -> Result<bool, Refusal> {
         let (rights, question) = (self.rights()?, AccessRequest { sender: self.sender, ..question });
-        let (operation, path) = (question.acl.0, &*question.acl.1);
-        let verdict = rights.acl(&AclRequest { operation, path, parameters: Some(&question), wrap_ttl: None });
+        let verdict = rights.acl_for(&question, Some(self.request))?;
         let Some(evaluator) = rights.rule_evaluator() else { return Ok(verdict.allowed) };
         Ok(evaluator.simulate(&verdict, Some(self.request), &question)?.0 == Outcome::Allowed)
     }
@@ -311,6 +311,7 @@ impl<'a> Authorizer<'a> {
             key: operation.key().map(|key| key.to_owned().into()),
             selector: operation.selector(),
             purpose: None,
+            destination: None,
             sender: self.sender,
             acl: (route.verb, resource.acl_path(route).into()),
         };
@@ -325,6 +326,9 @@ impl<'a> Authorizer<'a> {
         operation: &O,
         by_rule: Option<bool>,
     ) -> Result<AccessDecision, Refusal> {
+        if operation.action() == Action::Use {
+            return Err(Refusal::internal("a use was requested without a destination"));
+        }
         let (rights, routes) = (self.rights()?, resource.routes(operation));
         if routes.is_empty() && resource.is_role {
             return Err(Refusal::explained(Problem::UNSUPPORTED_ENGINE, "a database role has no such operation"));
@@ -519,6 +523,13 @@ impl Authorization<'_, Read> {
         let rejects = |route: &KvRoute| {
             rights.policies().rejects_parameter(route.verb, &self.resource().acl_path(*route), "version", &value)
         };
+        if self.operation.reason == Reason::Egress {
+            let (verb, path) = egress::acl_route(self.resource().mount, &self.path);
+            let disclosing = self.resource().routes(&Read::new(VersionSelector::Current, Reason::Disclose));
+            let is_rejected = rights.policies().rejects_parameter(verb, &path, "version", &value)
+                || (!self.terms.by_acl && disclosing.iter().any(rejects));
+            return if is_rejected && !self.is_by_rule() { Err(Refusal::Denied) } else { Ok(()) };
+        }
         if self.resource().routes(&pinned).iter().any(rejects) { self.reauthorize(pinned).map(drop) } else { Ok(()) }
     }
 }

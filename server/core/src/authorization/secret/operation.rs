@@ -122,6 +122,15 @@ impl VersionSelector {
         }
     }
 
+    /// The version that the selector of a URI names.
+    pub fn from_uri(selector: Option<&secret_uri::Selector>) -> Self {
+        match selector {
+            None => Self::Current,
+            Some(secret_uri::Selector::Version(number)) => Self::Number(u64::from(*number)),
+            Some(secret_uri::Selector::Alias(name)) => Self::Alias(name.clone()),
+        }
+    }
+
     /// The selector as rules see it; `None` for the current version.
     pub fn for_rules(&self) -> Option<secret_uri::Selector> {
         match self {

@@ -7,11 +7,12 @@ use keyward_model::event::Ulid;
 use keyward_model::{SecretUri, Table, Timestamp};
 use keyward_node::config::{GRANT_TTL_S_MAX, GRANT_USES_MAX};
 use keyward_node::tls::client;
+use keyward_policy::Destination;
 use keyward_policy::grant::{Bounds, Grant, Revalidate};
 use keyward_state::Draft;
 
 use super::handle::{self, Handle};
-use super::{FORMAT, audit, rows};
+use super::{FORMAT, USE_FORMAT, audit, rows};
 use crate::audit::denial::Outcome;
 use crate::audit::record::AuditContext;
 use crate::audit::references;
@@ -29,6 +30,8 @@ pub struct GrantParams {
     pub uri: SecretUri,
     /// The action on the secret.
     pub action: Action,
+    /// For `use`: the only destination.
+    pub destination: Option<Destination>,
     /// The stated purpose.
     pub purpose: Option<String>,
     /// The maximum TTL in seconds.
@@ -109,6 +112,7 @@ pub fn approve(
         made_with: session.key,
         action: params.action.name().to_owned(),
         uri: params.uri.to_string(),
+        destination: params.destination,
         purpose: params.purpose,
         audience: enforcement.secrets_audience.clone(),
         jkt: context.permit.sender().jkt().map(str::to_owned),
@@ -130,7 +134,7 @@ pub fn approve(
     Ok(ApprovedGrant { grant, ttl_s, ruling, record: record.clone() })
 }
 
-/// Makes the same decision as for a plain read. The first denial of a request is cached for `authz explain`.
+/// Makes the same decision as for a request without a grant. The first denial of a request is cached for `authz explain`.
 fn decide(context: &Context<'_>, params: &GrantParams) -> Result<Ruling, Refusal> {
     let (worker, session, request) = (context.worker, context.session()?, context.request);
     let mut question = AccessRequest {
@@ -138,6 +142,9 @@ fn decide(context: &Context<'_>, params: &GrantParams) -> Result<Ruling, Refusal
         sender: context.permit.sender().proof(),
         ..AccessRequest::from_uri(&params.uri, params.action)
     };
+    if params.action == Action::Use {
+        question = question.with_destination(params.destination.clone().unwrap_or(Destination::UNSPECIFIED));
+    }
     let mut ruling = worker.decide_secret(session, request, &question)?;
     if ruling.outcome == Outcome::OtherMount {
         // A scheme mismatch reveals whether the mount exists, so it is reported only to a caller with rights on the
@@ -173,6 +180,9 @@ pub async fn write(
     let grants = context
         .write(|draft| {
             formats::require(draft, if context.permit.sender().x5t().is_some() { client::FORMAT } else { FORMAT })?;
+            if approved.iter().any(|approved| approved.grant.action == Action::Use.name()) {
+                formats::require(draft, USE_FORMAT)?;
+            }
             let mut written = Vec::with_capacity(approved.len());
             for (approved, handle) in approved.iter().zip(&handles) {
                 let key = handle.key();
@@ -236,7 +246,7 @@ fn consume_jti(draft: &mut Draft<'_>, jti: &str, grant: &Grant) -> Result<(), Re
 }
 
 /// The limits that rules put on a grant.
-pub(super) fn bounds(terms: &Terms) -> Bounds {
+pub(crate) fn bounds(terms: &Terms) -> Bounds {
     Bounds {
         ttl_s: terms.ttl_s.unwrap_or(GRANT_TTL_S_MAX),
         max_uses: terms.max_uses,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use keyward_cedar::Action;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
+use keyward_policy::Destination;
 use keyward_policy::grant::{Bounds, Grant, GrantStatus};
 
 use super::cache::{CacheKey, CachedDecision};
@@ -63,43 +64,19 @@ impl Worker {
         sender: &Sender,
         wanted: &ReadTarget<'_>,
     ) -> Result<PresentedGrant, Refusal> {
-        let counts = &self.app.state::<GrantState>().counts;
-        let reject = |problem| {
-            counts.miss.increment();
-            Err(Refusal::Problem(problem))
-        };
-        let header = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
-        let handle = header(GRANT_HEADER).and_then(Handle::parse);
-        let opened = handle.map(|handle| self.grant(&handle.key())).transpose()?.flatten();
-        let Some(opened) = opened else { return reject(Problem::GRANT_NOT_FOUND) };
-        let grant = &opened.grant;
-        if !rows::is_holder(session, &grant.holder) {
-            return reject(Problem::GRANT_SUBJECT_MISMATCH);
+        let handle = request.headers.get(GRANT_HEADER).and_then(|value| value.to_str().ok());
+        let PresentedGrant { opened, pending_write } =
+            self.match_grant(handle, request, session, sender, wanted, None)?;
+        if pending_write == PendingWrite::SenderMismatch {
+            return Ok(PresentedGrant { opened, pending_write });
         }
-        if !sender.satisfies_binding(grant) {
-            return Ok(PresentedGrant { opened, pending_write: PendingWrite::SenderMismatch });
-        }
-        let barrier = &self.app.barrier;
-        let now = barrier.effective_now();
-        let status = grant.status(now);
-        if matches!(status, GrantStatus::Revoked | GrantStatus::Expired) {
-            return Err(inactive_error(counts, status));
-        }
-        let purpose = wanted.purpose.is_none_or(|purpose| grant.purpose.as_deref() == Some(purpose));
-        let audience = grant.audience == self.app.config.enforcement.secrets_audience;
-        if grant.uri != *wanted.uri || grant.action != wanted.action.name() || !purpose || !audience {
-            return reject(Problem::GRANT_MISMATCH);
-        }
-        let mismatches = |bound: &Option<String>, name| bound.as_ref().is_some_and(|bound| header(name) != Some(bound));
-        if mismatches(&grant.workflow_run, WORKFLOW_RUN) || mismatches(&grant.workflow_node, WORKFLOW_NODE) {
-            return reject(Problem::GRANT_CONTEXT_MISMATCH);
-        }
+        let (grant, now) = (&opened.grant, self.app.barrier.effective_now());
         let key = CacheKey::new(self, request, session, sender, grant)?;
         let (inputs, cached) = (key.inputs, opened.cached_decision.load_full());
         let mut bounds = None;
         if !cached.as_ref().is_some_and(|cached| cached.covers(&key, now, grant.revalidate)) {
             let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
-            let ruling = self.decide_use(request, session, sender, grant, (&uri, wanted.action))?;
+            let ruling = self.decide_granted(request, session, sender, grant, (&uri, wanted.action))?;
             if !ruling.is_allowed() && session.key != grant.made_with {
                 return Err(Refusal::Denied); // the grant stays valid for the entity's other tokens
             }
@@ -114,22 +91,65 @@ impl Worker {
                 opened.cached_decision.store(Some(Arc::new(decision)));
             }
         }
-        if status == GrantStatus::Exhausted {
+        if grant.status(now) == GrantStatus::Exhausted {
+            let counts = &self.app.state::<GrantState>().counts;
             // An earlier attempt of this same request may have consumed the last use.
-            let (_, done) = RequestFingerprint::find(self, request, true, &session.key)?;
-            return if done.is_some() {
-                reject(Problem::USE_ALREADY_CONSUMED)
-            } else {
-                Err(inactive_error(counts, status))
-            };
+            if RequestFingerprint::find(self, request, true, &session.key)?.1.is_some() {
+                counts.miss.increment();
+                return Err(Refusal::Problem(Problem::USE_ALREADY_CONSUMED));
+            }
+            return Err(inactive_error(counts, GrantStatus::Exhausted));
         }
         let writes = grant.max_uses.is_some() || bounds.is_some();
         let pending_write = if writes { PendingWrite::Use(inputs, bounds) } else { PendingWrite::None };
         Ok(PresentedGrant { opened, pending_write })
     }
-}
 
-impl Worker {
+    /// The checks that need no decision: the grant exists, is the caller's, has not ended, and is for what is wanted.
+    /// The pending write is [`PendingWrite::SenderMismatch`] or none.
+    pub(crate) fn match_grant(
+        &self,
+        handle: Option<&str>,
+        request: &Request,
+        session: &Session,
+        sender: &Sender,
+        wanted: &ReadTarget<'_>,
+        destination: Option<&Destination>,
+    ) -> Result<PresentedGrant, Refusal> {
+        let counts = &self.app.state::<GrantState>().counts;
+        let reject = |problem| {
+            counts.miss.increment();
+            Err(Refusal::Problem(problem))
+        };
+        let opened = handle.and_then(Handle::parse).map(|handle| self.grant(&handle.key())).transpose()?.flatten();
+        let Some(opened) = opened else { return reject(Problem::GRANT_NOT_FOUND) };
+        let grant = &opened.grant;
+        if !rows::is_holder(session, &grant.holder) {
+            return reject(Problem::GRANT_SUBJECT_MISMATCH);
+        }
+        if !sender.satisfies_binding(grant) {
+            return Ok(PresentedGrant { opened, pending_write: PendingWrite::SenderMismatch });
+        }
+        let status = grant.status(self.app.barrier.effective_now());
+        if matches!(status, GrantStatus::Revoked | GrantStatus::Expired) {
+            return Err(inactive_error(counts, status));
+        }
+        let matches = grant.uri == *wanted.uri
+            && grant.action == wanted.action.name()
+            && wanted.purpose.is_none_or(|purpose| grant.purpose.as_deref() == Some(purpose))
+            && grant.destination.as_ref().is_none_or(|only| destination == Some(only))
+            && grant.audience == self.app.config.enforcement.secrets_audience;
+        if !matches {
+            return reject(Problem::GRANT_MISMATCH);
+        }
+        let header = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
+        let mismatches = |bound: &Option<String>, name| bound.as_ref().is_some_and(|bound| header(name) != Some(bound));
+        if mismatches(&grant.workflow_run, WORKFLOW_RUN) || mismatches(&grant.workflow_node, WORKFLOW_NODE) {
+            return reject(Problem::GRANT_CONTEXT_MISMATCH);
+        }
+        Ok(PresentedGrant { opened, pending_write: PendingWrite::None })
+    }
+
     /// Whether a request presents a limited-use grant, according to this node's state. Only the leader counts uses.
     pub fn consumes_grant_use(&self, request: &Request) -> bool {
         if !request.presents_grant {
@@ -141,7 +161,7 @@ impl Worker {
     }
 
     /// Decides one use of `grant` in the same way as a request without it.
-    fn decide_use(
+    fn decide_granted(
         &self,
         request: &Request,
         session: &Session,
@@ -149,27 +169,24 @@ impl Worker {
         grant: &Grant,
         (uri, action): (&SecretUri, Action),
     ) -> Result<Ruling, Refusal> {
-        let decide = |sender: &Sender| {
-            let (purpose, sender) = (grant.purpose.as_deref(), sender.proof());
-            self.decide_secret(
-                session,
-                request,
-                &AccessRequest { purpose, sender, ..AccessRequest::from_uri(uri, action) },
-            )
+        let decide = |sender| {
+            let purpose = grant.purpose.as_deref();
+            let question = AccessRequest { purpose, sender, ..AccessRequest::from_uri(uri, action) };
+            self.decide_secret(session, request, &question)
         };
-        let ruling = decide(sender)?;
-        let is_bound = grant.jkt.is_some() || grant.x5t.is_some();
-        // An unbound grant does not satisfy a rule that requires a binding, even if this request has a client
-        // certificate.
-        if ruling.is_allowed() && !is_bound && !matches!(sender, Sender::Unbound) {
-            return decide(&Sender::Unbound);
-        }
-        Ok(ruling)
+        let (ruling, demanded) = (decide(sender.proof())?, sender_for(grant, sender));
+        if ruling.is_allowed() && demanded != sender.proof() { decide(demanded) } else { Ok(ruling) }
     }
 }
 
+/// The proof that counts for a use of `grant`. An unbound grant does not satisfy a rule that requires a binding, even if
+/// the request has a client certificate.
+pub(crate) fn sender_for(grant: &Grant, sender: &Sender) -> keyward_cedar::Sender {
+    if grant.jkt.is_some() || grant.x5t.is_some() { sender.proof() } else { keyward_cedar::Sender::Unbound }
+}
+
 /// Counts and returns the error for a grant that is no longer active.
-pub(super) fn inactive_error(counts: &Counts, status: GrantStatus) -> Refusal {
+pub(crate) fn inactive_error(counts: &Counts, status: GrantStatus) -> Refusal {
     counts.count_inactive(status);
     Refusal::Problem(match status {
         GrantStatus::Active | GrantStatus::Exhausted => Problem::GRANT_EXHAUSTED,

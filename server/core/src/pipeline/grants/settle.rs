@@ -18,7 +18,7 @@ use crate::pipeline::grants::GrantState;
 use crate::request::access::ReadTarget;
 
 /// Maximum number of attempts when the inputs of the decision keep changing.
-const ATTEMPTS_MAX: usize = 8;
+pub(crate) const ATTEMPTS_MAX: usize = 8;
 
 /// Commits the pending write of a presented grant and returns the updated grant.
 ///
@@ -40,21 +40,12 @@ pub async fn settle(
                 counts.hit.increment();
                 return Ok(opened.grant.clone());
             }
-            PendingWrite::SenderMismatch => {
+            PendingWrite::SenderMismatch | PendingWrite::Revocation => {
                 context.update_audit(|audit_context| audit_context.set_grant(&opened.grant));
-                let audit_context = AuditContext { kind: EventKind::BindingDrift, ..context.audit().borrow().clone() };
-                update(context, &presented, audit_context, |grant, now| grant.record_sender_mismatch(now)).await?;
-                return Err(Refusal::Problem(Problem::BINDING_DRIFT));
-            }
-            PendingWrite::Revocation => {
-                context.update_audit(|audit_context| audit_context.set_grant(&opened.grant));
-                let audit_context = audit::revocation(&context.audit().borrow(), &*context.keys()?, &opened.grant);
-                update(context, &presented, audit_context, |grant, now| {
-                    grant.revoke(now);
-                })
-                .await?;
-                counts.revoked.increment();
-                return Err(Refusal::Denied);
+                let record = context.audit().borrow().clone();
+                penalize(context, &presented, record).await?;
+                let is_revoked = presented.pending_write == PendingWrite::Revocation;
+                return Err(if is_revoked { Refusal::Denied } else { Refusal::Problem(Problem::BINDING_DRIFT) });
             }
             PendingWrite::Use(inputs, bounds) => {
                 let used = context
@@ -86,6 +77,30 @@ pub async fn settle(
         presented = context.worker.check_presented_grant(context.request, context.session()?, sender, wanted)?;
     }
     Err(Refusal::Unavailable("the policies for this grant changed too often; try again".into()))
+}
+
+/// Commits a pending sender mismatch or revocation, with an audit record made from `record`. Ignores other writes.
+pub(crate) async fn penalize(
+    context: &Context<'_>,
+    presented: &PresentedGrant,
+    record: AuditContext,
+) -> Result<(), Refusal> {
+    match presented.pending_write {
+        PendingWrite::SenderMismatch => {
+            let record = AuditContext { kind: EventKind::BindingDrift, ..record };
+            update(context, presented, record, |grant, now| grant.record_sender_mismatch(now)).await
+        }
+        PendingWrite::Revocation => {
+            let record = audit::revocation(&record, &*context.keys()?, &presented.opened.grant);
+            update(context, presented, record, |grant, now| {
+                grant.revoke(now);
+            })
+            .await?;
+            context.worker.app.state::<GrantState>().counts.revoked.increment();
+            Ok(())
+        }
+        PendingWrite::None | PendingWrite::Use(..) => Ok(()),
+    }
 }
 
 /// Adds the use of the grant to the request's audit record.

@@ -1,0 +1,149 @@
+//! The rights for outgoing calls: to have the server send a value that the caller does not see (`use`), and to manage
+//! egress rules.
+//!
+//! | ACL policies | `use` |
+//! |---|---|
+//! | `deny` on `execute/<mount>/<path>` | denied, whatever a rule says |
+//! | `update` there, by a pattern that begins with `execute` | allowed |
+//! | `update` there by another wildcard, and `read` on the secret's value | allowed |
+//! | only `read` on the secret's value | allowed if that read would succeed, so never for `egressOnly` |
+//!
+//! Rules apply on top, as for every [action](super::decision). Calls are decided by
+//! [`pipeline::uses`](crate::pipeline::uses).
+
+use std::borrow::Cow;
+
+use keyward_cedar::{Action, Sender};
+use keyward_policy::{AclRequest, Destination, Operation, Verdict};
+
+use super::database;
+use super::decision::attributes;
+use super::rights::Rights;
+use super::secret::Authorizer;
+use crate::audit::denial::Outcome;
+use crate::error::Refusal;
+use crate::request::Request;
+use crate::request::access::AccessRequest;
+use crate::tables::mounts::{Mount, MountTable};
+
+/// The first segment of the ACL paths for `use`.
+const EXECUTE: &str = "execute";
+
+/// The operation and path that ACL policies evaluate for `use`.
+pub(super) fn acl_route(mount: &str, path: &str) -> (Operation, String) {
+    (Operation::Update, format!("{EXECUTE}/{mount}/{path}"))
+}
+
+impl<'a> AccessRequest<'a> {
+    /// Sets the destination of a `use`.
+    #[must_use]
+    pub fn with_destination(self, destination: Destination) -> Self {
+        Self { destination: Some(Box::new(destination)), ..self }
+    }
+
+    /// The accesses that would disclose the value of this `use`: one for a secret, two for a database role.
+    pub fn disclosing_reads(&self, mounts: &MountTable) -> Vec<AccessRequest<'a>> {
+        let (mount, path) = (&self.mount, &self.path);
+        let read = |action, (operation, path): (Operation, String)| Self {
+            action,
+            destination: None,
+            acl: (operation, Cow::Owned(path)),
+            ..self.clone()
+        };
+        if !mounts.get(&format!("{mount}/")).is_some_and(|mount| mount.is_database()) {
+            return vec![read(Action::Read, (Operation::Read, format!("{mount}/data/{path}")))];
+        }
+        let actions = [Action::IssueLease, Action::Read].into_iter();
+        actions.filter_map(|action| Some(read(action, database::acl_route(action, mount, path)?))).collect()
+    }
+
+    /// The request that ACL policies evaluate, without response wrapping.
+    pub fn acl_request(&self) -> AclRequest<'_> {
+        AclRequest { operation: self.acl.0, path: &self.acl.1, parameters: Some(self), wrap_ttl: None }
+    }
+}
+
+impl Rights<'_> {
+    /// The ACL verdict on a question, which for `use` depends on more than one path.
+    ///
+    /// # Errors
+    /// The server is sealed, or the secret's row cannot be read.
+    pub fn acl_for(&self, question: &AccessRequest<'_>, request: Option<&Request>) -> Result<Verdict<'_>, Refusal> {
+        let verdict = self.acl(&question.acl_request());
+        if question.action != Action::Use || verdict.denied || self.names_use(question) {
+            return Ok(verdict);
+        }
+        Ok(Verdict { allowed: !self.reads_allowing_use(question, request)?.is_empty(), ..verdict })
+    }
+
+    /// Whether an ACL rule that names `execute/` allows the `use`.
+    pub fn names_use(&self, question: &AccessRequest<'_>) -> bool {
+        let is_named = || {
+            let rule = self.deciding_rule(question.acl.0, &question.acl.1);
+            rule.is_some_and(|rule| rule.path.starts_with(EXECUTE))
+        };
+        self.acl(&question.acl_request()).allowed && (self.policies().is_root() || is_named())
+    }
+
+    /// The [reads](AccessRequest::disclosing_reads) by which ACL policies allow a `use`.
+    ///
+    /// # Errors
+    /// The server is sealed, or the secret's row cannot be read.
+    pub fn reads_allowing_use<'q>(
+        &self,
+        question: &AccessRequest<'q>,
+        request: Option<&Request>,
+    ) -> Result<Vec<AccessRequest<'q>>, Refusal> {
+        let (mounts, by_wildcard) = (self.mounts(), self.acl(&question.acl_request()).allowed);
+        let mut allowing = Vec::new();
+        for read in question.disclosing_reads(mounts) {
+            let verdict = self.acl(&read.acl_request());
+            let would_succeed = || match self.rule_evaluator() {
+                Some(evaluator) => {
+                    Ok::<_, Refusal>(evaluator.simulate(&verdict, request, &read)?.0 == Outcome::Allowed)
+                }
+                None => Ok(!attributes(self.worker(), mounts, &read)?.egress_only),
+            };
+            if verdict.allowed && (by_wildcard || would_succeed()?) {
+                allowing.push(read);
+            }
+        }
+        Ok(allowing)
+    }
+}
+
+impl Authorizer<'_> {
+    /// Requires the right to the egress rules of a secret, a role or a folder (empty, or with a trailing slash):
+    /// `operation` on `sys/egress/<mount>/<path>`, or a rule with `administer`. Adds the decision to the audit record.
+    ///
+    /// # Errors
+    /// It is denied.
+    pub fn require_egress_rules(self, mount: &Mount, path: &str, operation: Operation) -> Result<(), Refusal> {
+        let (rights, question) = (self.rights()?, rules_question(mount, path, operation));
+        let verdict = rights.acl(&question.acl_request());
+        self.require_question(&verdict, question, None)
+    }
+
+    /// Whether [`Authorizer::require_egress_rules`] would succeed. Does not change the audit record.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn may_manage_egress_rules(self, mount: &Mount, path: &str, operation: Operation) -> Result<bool, Refusal> {
+        self.permits_question(rules_question(mount, path, operation))
+    }
+}
+
+fn rules_question(mount: &Mount, path: &str, operation: Operation) -> AccessRequest<'static> {
+    AccessRequest {
+        action: Action::Administer,
+        scheme: None,
+        mount: mount.path.trim_end_matches('/').to_owned().into(),
+        path: path.to_owned().into(),
+        key: None,
+        selector: None,
+        purpose: None,
+        destination: None,
+        sender: Sender::Unbound,
+        acl: (operation, format!("sys/egress/{}{path}", mount.path).into()),
+    }
+}

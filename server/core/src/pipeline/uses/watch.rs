@@ -1,0 +1,95 @@
+//! Notices when the token, the right or the grant of a permitted use has ended.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyward_policy::grant::GrantStatus;
+use tokio::time::{sleep, timeout};
+
+use super::{PermittedUse, Uses};
+use crate::error::{Problem, Refusal};
+use crate::identity::token::Session;
+use crate::pipeline::context::Context;
+use crate::request::Request;
+use crate::runtime::worker::Worker;
+
+/// Minimum time between checks, so that a burst of changes costs each stream one.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Maximum wait for a change. Expiry, rules about the time and changes of an entity are not announced.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// The rights that an open stream rests on. It borrows nothing, and stays on its thread.
+pub struct UseWatch {
+    worker: Rc<Worker>,
+    request: Request,
+    session: Arc<Session>,
+    permitted: Vec<PermittedUse>,
+}
+
+impl Uses {
+    /// Starts watching the token, the rights and the grants of this batch.
+    ///
+    /// # Errors
+    /// The request has no token, or does not run on a serving thread.
+    pub fn watch(&self, context: &Context<'_>) -> Result<UseWatch, Refusal> {
+        Ok(UseWatch {
+            worker: context.worker.handle().ok_or_else(|| Refusal::internal("the thread has no worker handle"))?,
+            request: context.request.without_body(),
+            session: Arc::clone(context.session()?),
+            permitted: self.permitted.iter().flatten().cloned().collect(),
+        })
+    }
+}
+
+impl UseWatch {
+    /// Returns the reason once the stream must end: about a second after the change, at the latest. `also` runs with
+    /// each check, for the caller's own conditions. Poll one future for the whole stream; it costs nothing per chunk.
+    pub async fn ended(&self, mut also: impl FnMut(&Worker) -> Result<(), Refusal>) -> Refusal {
+        let mut notifier = self.worker.app.events.notifier();
+        loop {
+            sleep(CHECK_INTERVAL_MIN).await;
+            if *notifier.borrow_and_update() {
+                return Refusal::Unavailable("this node is stopping".into());
+            }
+            let confirm = |permitted: &PermittedUse| permitted.confirm(&self.worker, &self.session, &self.request);
+            if let Err(refusal) = self.permitted.iter().try_for_each(confirm).and_then(|()| also(&self.worker)) {
+                return refusal;
+            }
+            let _is_announced = timeout(CHECK_INTERVAL_MAX, notifier.changed()).await.is_ok();
+        }
+    }
+}
+
+impl PermittedUse {
+    /// Checks the token and the grant, and that a new decision allows all that this one does.
+    pub(super) fn confirm(&self, worker: &Worker, session: &Arc<Session>, request: &Request) -> Result<(), Refusal> {
+        let now = worker.app.barrier.effective_now();
+        // A token is unusable after its last use, which is this request.
+        let session = if session.token.uses < 0 {
+            Some(Arc::clone(session)).filter(|session| !session.token.is_expired(now))
+        } else {
+            request.token().map(|token| worker.session(token)).transpose()?.flatten()
+        };
+        let session = session.ok_or(Refusal::Unauthenticated)?;
+        if worker.identity(&session)?.is_some_and(|identity| !identity.enabled) {
+            return Err(Refusal::Denied);
+        }
+        if let Some(key) = &self.grant_key {
+            match worker.grant(key)?.map(|opened| opened.grant.status(now)) {
+                Some(GrantStatus::Active | GrantStatus::Exhausted) => {}
+                Some(GrantStatus::Revoked) => return Err(Refusal::Problem(Problem::GRANT_REVOKED)),
+                Some(GrantStatus::Expired) | None => return Err(Refusal::Problem(Problem::GRANT_EXPIRED)),
+            }
+        }
+        let ruling = worker.decide_secret(&session, request, &self.question.access())?.require_allowed()?;
+        let again = Self::new(worker, &session, request, &self.question, &self.references, &ruling)?;
+        if again.is_some_and(|again| again.covers(self)) { Ok(()) } else { Err(Refusal::Denied) }
+    }
+}
+
+impl std::fmt::Debug for UseWatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("UseWatch").field("request", &self.request.id).finish_non_exhaustive()
+    }
+}
