@@ -13,14 +13,13 @@
 //! A rule is strict: a reader that does not know a member must not drop it, because it may be a restriction.
 
 mod connectors;
-mod signing;
 
 use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::connectors::{Argument, Command, Driver, Statement, ValueType};
-pub use self::signing::{HmacAlgorithm, SignatureEncoding, Signing, SigningType};
+pub use crate::execute::{Connector, ResponseMode, Sign};
 
 /// One destination of a secret, and how the secret may be sent there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +79,7 @@ pub struct Rule {
     pub capture_to: Option<String>,
     /// HTTP: the parameters of a signature that a request cannot choose.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub sign: Option<Signing>,
+    pub sign: Option<Sign>,
 
     /// SQL: the kind of server. Required.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -108,33 +107,6 @@ pub struct Rule {
     /// SSH: the commands that can be run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub commands: Vec<Command>,
-}
-
-/// The protocol of an outgoing call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Connector {
-    /// HTTP/1.1 or HTTP/2.
-    #[default]
-    Http,
-    /// PostgreSQL, MySQL or MariaDB.
-    Sql,
-    /// LDAP.
-    Ldap,
-    /// SSH.
-    Ssh,
-}
-
-impl Connector {
-    /// Its name in the API.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Http => "http",
-            Self::Sql => "sql",
-            Self::Ldap => "ldap",
-            Self::Ssh => "ssh",
-        }
-    }
 }
 
 /// The scheme of an HTTP or LDAP destination.
@@ -204,30 +176,6 @@ pub enum TlsVersion {
     /// TLS 1.3.
     #[serde(rename = "1.3")]
     V1_3,
-}
-
-/// How much of a response the caller gets. The greater mode is the stricter one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ResponseMode {
-    /// The body, without the secret.
-    #[default]
-    Redacted,
-    /// Only the scalars at listed JSON Pointers.
-    JsonAllow,
-    /// Only the status.
-    StatusOnly,
-}
-
-impl ResponseMode {
-    /// Its name in the API.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Redacted => "redacted",
-            Self::JsonAllow => "json_allow",
-            Self::StatusOnly => "status_only",
-        }
-    }
 }
 
 /// Replaces the rules of a secret or folder.
