@@ -1,1 +1,3 @@
 //! Egress rules, request templates and request signatures. No I/O.
+
+pub mod rule;
