@@ -2,6 +2,8 @@
 //!
 //! A [`Database`] is made from [`Settings`], and has a pool of connections to the writable host. Each of its calls has a
 //! timeout, and its [`Error`] says whether the call may have taken effect.
+//!
+//! [`registered`] runs a statement of an egress rule, as another account and apart from all that.
 
 mod account;
 mod call;
@@ -12,6 +14,7 @@ mod hash;
 mod mysql;
 mod pool;
 mod postgres;
+pub mod registered;
 mod settings;
 mod statements;
 #[cfg(test)]
@@ -29,6 +32,7 @@ pub use url::{HOSTS_MAX, URL_BYTES_MAX, addresses, mask_password};
 /// Runs the parsers of connection URLs and statements on arbitrary text, and asserts their invariants.
 #[doc(hidden)]
 pub fn fuzz_parsers(text: &str) {
+    registered::fuzz(text);
     for kind in [Kind::Postgres, Kind::MySql] {
         url::fuzz(kind, text);
         statements::fuzz(kind, text);
