@@ -7,7 +7,7 @@ mod installation;
 mod session;
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
 
@@ -164,7 +164,7 @@ impl Database {
     fn new(installation: Installation) -> Self {
         let (product, folder) = (installation.product, tempfile::tempdir().unwrap());
         let database = Self { product, installation, port: Port::reserve(), process: None, folder };
-        database.write_certificates();
+        write_certificates(database.folder.path());
         database
     }
 
@@ -203,24 +203,6 @@ impl Database {
     fn file(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
-
-    fn write_certificates(&self) {
-        let parameters = |common_name: &str| {
-            let mut parameters = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
-            parameters.distinguished_name.push(DnType::CommonName, common_name);
-            parameters
-        };
-        let mut authority = parameters("test CA");
-        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
-        fs::write(self.ca_file(), authority.pem()).unwrap();
-        for (file, common_name) in [("server", "localhost"), ("client", ADMIN)] {
-            let key = KeyPair::generate().unwrap();
-            let certificate = parameters(common_name).signed_by(&key, &authority).unwrap();
-            fs::write(self.file(&format!("{file}.pem")), certificate.pem()).unwrap();
-            fs::write(self.file(&format!("{file}.key")), key.serialize_pem()).unwrap();
-        }
-    }
 }
 
 impl Drop for Database {
@@ -246,5 +228,24 @@ impl Client {
     /// The server's or the driver's message.
     pub fn login(&self, user: &str, password: &str) -> Result<Session, String> {
         Session::open(self, user, password)
+    }
+}
+
+/// Writes a new authority (`ca.pem`), and the certificates `server` and `client` (`.pem` and `.key`).
+pub(crate) fn write_certificates(folder: &Path) {
+    let parameters = |common_name: &str| {
+        let mut parameters = CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+        parameters.distinguished_name.push(DnType::CommonName, common_name);
+        parameters
+    };
+    let mut authority = parameters("test CA");
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    fs::write(folder.join("ca.pem"), authority.pem()).unwrap();
+    for (file, common_name) in [("server", "localhost"), ("client", ADMIN)] {
+        let key = KeyPair::generate().unwrap();
+        let certificate = parameters(common_name).signed_by(&key, &authority).unwrap();
+        fs::write(folder.join(format!("{file}.pem")), certificate.pem()).unwrap();
+        fs::write(folder.join(format!("{file}.key")), key.serialize_pem()).unwrap();
     }
 }

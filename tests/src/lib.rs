@@ -31,6 +31,10 @@ pub mod minio;
 
 pub mod database;
 
+pub mod slapd;
+
+pub mod sshd;
+
 pub mod network;
 
 pub mod proxy;
