@@ -51,9 +51,10 @@ pub fn start_with(level: &str, is_json: bool, file: Option<Box<dyn Write + Send>
     }
 }
 
-/// Database drivers log statements and the database's notices, which may have passwords. No filter enables them.
+/// Database drivers log statements and notices, and the SSH client logs packets. They may have passwords, so no filter
+/// enables them.
 fn may_be_logged(event: &tracing::Metadata<'_>) -> bool {
-    !["tokio_postgres", "mysql_async"].iter().any(|driver| event.target().starts_with(driver))
+    !["tokio_postgres", "mysql_async", "russh"].iter().any(|driver| event.target().starts_with(driver))
 }
 
 /// The crates that the server is made of, apart from `keyward_server` itself.

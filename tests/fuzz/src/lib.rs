@@ -55,6 +55,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "backup", run: backup, corpus: backups },
     Target { name: "secret_uri", run: secret_uri, corpus: uris },
     Target { name: "destination", run: destination, corpus: destination_texts },
+    Target { name: "connectors", run: connectors, corpus: connector_inputs },
     Target { name: "database", run: database, corpus: database_texts },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },
@@ -154,6 +155,22 @@ pub fn database(bytes: &[u8]) {
     keyward_database::fuzz_parsers(&String::from_utf8_lossy(bytes));
 }
 
+/// Fuzzes LDAP's responses and filters, and SSH's command templates and host keys.
+pub fn connectors(bytes: &[u8]) {
+    keyward_connectors::fuzz_parsers(bytes);
+}
+
+fn connector_inputs() -> Vec<Vec<u8>> {
+    let inputs: [&[u8]; 5] = [
+        b"\x02\x01\x03\x64\x81\x15\x04\x04cn=a\x30\x0d\x30\x0b\x04\x02cn\x31\x05\x04\x03abc",
+        b"\x02\x01\x03\x65\x07\x0a\x01\x00\x04\x00\x04\x00",
+        br"(&(cn;x=a\28*b*)(!(sn>=b))(|(mail=*)(o:dn:1.2:=c)))",
+        br#"ls "$HOME"/'a b'\ {{arg:a}} -- {{arg:b}}"#,
+        b"host ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA comment",
+    ];
+    inputs.map(Vec::from).into()
+}
+
 fn database_texts() -> Vec<Vec<u8>> {
     [
         "postgresql://{{username}}:p%40w@a:1,[::1]/app?sslmode=require&password=q&search_path=s",
@@ -162,6 +179,7 @@ fn database_texts() -> Vec<Vec<u8>> {
         r#"CREATE ROLE "{{name}}" /* a /* b */ */ E'{{password}}'; DO $x$ 'a ''{{name}}'' b'; $x$ -- c"#,
         r#"CREATE USER `{{name}}` BY '{{password}}'; SET @a = "b\" '{{password}}'"; /*! "{{password}}" */ # c"#,
         r#"["A '{{password}}'; B", "C"]"#,
+        r#"{{a,NULL},{"b \"","2020-01-02 03:04:05+00"}}"#,
     ]
     .map(Vec::from)
     .into()
