@@ -90,7 +90,7 @@ pub struct Batch {
 pub struct Slot {
     /// The URI of the secret, with the key after `#` unless the secret has only one.
     pub uri: String,
-    /// If false, a secret without a value is no error: the slot is listed in [`Answer::slots_unset`].
+    /// If false, a denial leaves the slot unset: see [`Answer::slots_unset`]. A reference to it fails even so.
     #[serde(default = "yes")]
     pub required: bool,
     /// The secret signs the request and is not inserted into it.

@@ -1,0 +1,71 @@
+//! The positions in an HTTP request at which a secret can stand.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::error::{Code, Error, invalid};
+use crate::request::headers;
+
+/// A position of a secret, as egress rules list it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Placement {
+    /// `header:NAME`: the value of a header. The name is in lower case.
+    Header(String),
+    /// `query:NAME`: the value of a query parameter. The name is decoded, and its case matters.
+    Query(String),
+    /// `path`
+    Path,
+    /// `body`
+    Body,
+    /// `sign:aws-v4`
+    SignAwsV4,
+    /// `sign:hmac`
+    SignHmac,
+}
+
+impl Placement {
+    /// The placement without the name of its header or parameter, for audit records.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Header(_) => "header",
+            Self::Query(_) => "query",
+            Self::Path => "path",
+            Self::Body => "body",
+            Self::SignAwsV4 => "sign:aws-v4",
+            Self::SignHmac => "sign:hmac",
+        }
+    }
+}
+
+impl FromStr for Placement {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        match (text, text.split_once(':')) {
+            ("path", _) => Ok(Self::Path),
+            ("body", _) => Ok(Self::Body),
+            ("sign:aws-v4", _) => Ok(Self::SignAwsV4),
+            ("sign:hmac", _) => Ok(Self::SignHmac),
+            (_, Some(("query", name))) if !name.is_empty() => Ok(Self::Query(name.to_owned())),
+            (_, Some(("header", name))) => {
+                let name = headers::name(name)?;
+                if !headers::may_hold_secret(&name) {
+                    return Err(Code::SlotPlacementForbidden.error(format!("the header `{name}` cannot hold a secret")));
+                }
+                Ok(Self::Header(name.as_str().to_owned()))
+            }
+            _ => {
+                Err(invalid("a placement is `header:NAME`, `query:NAME`, `path`, `body`, `sign:aws-v4` or `sign:hmac`"))
+            }
+        }
+    }
+}
+
+impl fmt::Display for Placement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Header(name) | Self::Query(name) => write!(f, "{}:{name}", self.kind()),
+            _ => f.write_str(self.kind()),
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The positions in a body at which a slot may stand.
+
+use crate::error::{Code, Error};
+use crate::template::{Filter, Part, Template};
+use crate::url::Parameter;
+
+/// The syntax of a body, which decides how a value is escaped in it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Json,
+    Form,
+    Raw,
+}
+
+impl Format {
+    /// Without a media type, a body that begins like JSON is taken for it.
+    pub(super) fn of(content_type: Option<&str>, start: &[u8]) -> Self {
+        let Some(content_type) = content_type else {
+            return if matches!(start.trim_ascii_start().first(), Some(b'{' | b'[')) { Self::Json } else { Self::Raw };
+        };
+        let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+        if media_type == "application/x-www-form-urlencoded" {
+            Self::Form
+        } else if media_type.ends_with("json") || media_type.starts_with("application/x-amz-json") {
+            Self::Json
+        } else {
+            Self::Raw
+        }
+    }
+
+    pub(super) fn filter(self) -> Option<Filter> {
+        match self {
+            Self::Json => Some(Filter::Json),
+            Self::Form => Some(Filter::UrlEncode),
+            Self::Raw => None,
+        }
+    }
+
+    pub(super) fn check(self, body: &Template) -> Result<(), Error> {
+        match self {
+            Self::Json if body.as_literal().is_none() => {
+                body.require_filter(&Filter::Json, "json", "a JSON body")?;
+                check_json(body)
+            }
+            Self::Form => {
+                body.require_filter(&Filter::UrlEncode, "urlencode", "a form")?;
+                body.for_each_piece(b'&', |field| {
+                    // Most fields are skipped unparsed: a form can have half a million.
+                    if field.as_literal().is_some_and(|text| text.len() < "_method".len()) {
+                        return Ok(());
+                    }
+                    super::refuse_method_override(&Parameter::parse(field)?)
+                })
+            }
+            Self::Json | Self::Raw => Ok(()),
+        }
+    }
+}
+
+/// Requires that each slot stands in a string that is no member's name, and not in an escape, which would change the
+/// first characters of the value and so hide its echo from redaction.
+fn check_json(body: &Template) -> Result<(), Error> {
+    #[derive(Clone, Copy, PartialEq)]
+    enum State {
+        Outside,
+        InString,
+        AfterBackslash,
+        /// With the number of digits to come.
+        InUnicodeEscape(u8),
+    }
+    let forbidden =
+        |slot| Code::SlotPlacementForbidden.of_slot(slot, "must stand inside a string value of the JSON body");
+    let mut state = State::Outside;
+    let mut slot_of_last_string = None;
+    for part in body.parts() {
+        let text = match part {
+            Part::Text(text) => text,
+            Part::Slot(reference) if state == State::InString => {
+                slot_of_last_string = Some(reference.slot.as_str());
+                continue;
+            }
+            Part::Slot(reference) => return Err(forbidden(reference.slot.as_str())),
+        };
+        for &byte in text {
+            if state == State::Outside
+                && !byte.is_ascii_whitespace()
+                && let Some(slot) = slot_of_last_string.take()
+                && byte == b':'
+            {
+                return Err(forbidden(slot));
+            }
+            state = match (state, byte) {
+                (State::Outside, b'"') => State::InString,
+                (State::Outside, _) | (State::InString, b'"') => State::Outside,
+                (State::InString, b'\\') => State::AfterBackslash,
+                (State::AfterBackslash, b'u') => State::InUnicodeEscape(4),
+                (State::InUnicodeEscape(left @ 2..), _) => State::InUnicodeEscape(left - 1),
+                _ => State::InString,
+            };
+        }
+    }
+    Ok(())
+}
