@@ -148,11 +148,11 @@ pub fn may_connect(ip: IpAddr) -> Result<(), &'static str> {
     refused.map_or(Ok(()), Err)
 }
 
-/// Extracts the IPv4 address from an IPv4-mapped or NAT64 (RFC 6052) address. Other addresses are unchanged.
+/// Extracts the IPv4 address from an IPv4-mapped or NAT64 (RFC 6052, RFC 8215) address. Other addresses are unchanged.
 pub(crate) fn embedded_ipv4(ip: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = ip else { return ip };
     let [a, b, c, d, e, f, high, low] = v6.segments();
-    if [a, b, c, d, e, f] == [0x64, 0xff9b, 0, 0, 0, 0] {
+    if matches!([a, b, c, d, e, f], [0x64, 0xff9b, 0 | 1, 0, 0, 0]) {
         let [[a, b], [c, d]] = [high.to_be_bytes(), low.to_be_bytes()];
         return Ipv4Addr::new(a, b, c, d).into();
     }

@@ -64,8 +64,10 @@ impl Connector {
         route: Route,
         progress: &Progress,
     ) -> Result<Connection, Outage> {
-        let stream = match route {
-            Route::Direct(addresses) => progress.step(CONNECT_MAX, Outage::Unreachable, tcp(&addresses)).await?,
+        let stream: Box<dyn Stream> = match route {
+            Route::Direct(addresses) => {
+                Box::new(progress.step(CONNECT_MAX, Outage::Unreachable, tcp(&addresses)).await?)
+            }
             Route::ProxyByAddress(proxy, addresses) => {
                 let tunnel = |to: SocketAddr| proxy.tunnel(to.to_string());
                 let tunnels = happy_eyeballs::race(&addresses, tunnel);
@@ -105,7 +107,7 @@ impl Connector {
                 return Err(Outage::ForbiddenAddress);
             }
             if !known.iter().any(|ip| is_loopback(*ip)) {
-                return Ok(Route::ProxyByName(self.resolve_proxy(proxy).await?));
+                return Ok(Route::ProxyByName(ResolvedProxy::new(proxy, &self.resolver).await?));
             }
         }
         let addresses = self.resolve(host, port).await.map_err(|outage| match outage {
@@ -117,7 +119,7 @@ impl Connector {
         if remote.is_empty() {
             return Ok(Route::Direct(local));
         }
-        Ok(Route::ProxyByAddress(self.resolve_proxy(proxy).await?, remote))
+        Ok(Route::ProxyByAddress(ResolvedProxy::new(proxy, &self.resolver).await?, remote))
     }
 
     async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Outage> {
@@ -125,17 +127,24 @@ impl Connector {
         let is_allowed = |only: &Arc<Destinations>| addresses.iter().all(|to| only.allows(host, *to));
         if self.destinations.as_ref().is_none_or(is_allowed) { Ok(addresses) } else { Err(Outage::ForbiddenAddress) }
     }
-
-    async fn resolve_proxy(&self, proxy: &Arc<Proxy>) -> Result<ResolvedProxy, ProxyFault> {
-        let addresses = self.resolver.resolve(proxy.host(), proxy.port()).await.map_err(|_| ProxyFault::UnknownName)?;
-        Ok(ResolvedProxy { proxy: Arc::clone(proxy), addresses })
-    }
 }
 
 impl ResolvedProxy {
-    async fn tunnel(&self, destination: String) -> Result<Box<dyn Stream>, Outage> {
+    pub(crate) async fn new(proxy: &Arc<Proxy>, resolver: &Resolver) -> Result<Self, ProxyFault> {
+        let addresses = resolver.resolve(proxy.host(), proxy.port()).await.map_err(|_| ProxyFault::UnknownName)?;
+        Ok(Self { proxy: Arc::clone(proxy), addresses })
+    }
+
+    pub(crate) async fn tunnel(&self, destination: String) -> Result<Box<dyn Stream>, Outage> {
         let stream = tcp(&self.addresses).await.map_err(|_| ProxyFault::Unreachable)?;
-        Ok(self.proxy.tunnel(stream, &destination).await?)
+        Ok(self.proxy.tunnel(Box::new(stream), &destination).await?)
+    }
+
+    /// Opens a tunnel through a proxy that does not use TLS itself.
+    pub(crate) async fn plain_tunnel(&self, destination: String) -> Result<TcpStream, Outage> {
+        let mut stream = tcp(&self.addresses).await.map_err(|_| ProxyFault::Unreachable)?;
+        self.proxy.request_tunnel(&mut stream, &destination).await?;
+        Ok(stream)
     }
 }
 
@@ -159,9 +168,9 @@ impl Progress {
     }
 }
 
-async fn tcp(addresses: &[SocketAddr]) -> Result<Box<dyn Stream>, Outage> {
+pub(crate) async fn tcp(addresses: &[SocketAddr]) -> Result<TcpStream, Outage> {
     let connect = |to: SocketAddr| async move { TcpStream::connect(to).await.map_err(|_| Outage::Unreachable) };
     let stream = happy_eyeballs::race(addresses, connect).await?;
     stream.set_nodelay(true).map_err(|_| Outage::Unreachable)?;
-    Ok(Box::new(stream))
+    Ok(stream)
 }

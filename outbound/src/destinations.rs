@@ -1,37 +1,10 @@
 //! A list of the destinations that a service may connect to. No I/O.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
-use ipnet::IpNet;
-
-use crate::address::{embedded_ipv4, may_connect};
+use crate::address::embedded_ipv4;
+use crate::egress::{AddressClass, classify};
 use crate::{Address, ProxyException};
-
-/// Metadata services of clouds outside the link-local networks, which [`may_connect`] refuses.
-const METADATA: [IpAddr; 3] = [
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
-];
-/// Special-purpose networks (RFC 6890). In IPv6, so is everything outside `2000::/3`.
-const SPECIAL: [&str; 16] = [
-    "10.0.0.0/8",
-    "100.64.0.0/10",
-    "127.0.0.0/8",
-    "172.16.0.0/12",
-    "192.0.0.0/24",
-    "192.0.2.0/24",
-    "192.88.99.0/24",
-    "192.168.0.0/16",
-    "198.18.0.0/15",
-    "198.51.100.0/24",
-    "203.0.113.0/24",
-    "240.0.0.0/4",
-    "2001::/23",
-    "2001:db8::/32",
-    "2002::/16",
-    "3fff::/20",
-];
 
 /// Allowed destinations. A network allows every host in it. A name allows only public addresses, since the owner of a
 /// name can point it anywhere.
@@ -58,21 +31,17 @@ impl Destinations {
 
     /// Whether `host` may be reached at `to`, one of the addresses that it resolves to.
     pub(crate) fn allows(&self, host: &str, to: SocketAddr) -> bool {
+        let Ok(class) = classify(to.ip()) else { return false };
         let ip = embedded_ipv4(to.ip());
         let matches = |entry: &ProxyException| {
             if entry.is_network() {
                 entry.matches(&ip.to_string(), to.port())
             } else {
-                entry.matches(host, to.port()) && is_public(ip)
+                entry.matches(host, to.port()) && class == AddressClass::Public
             }
         };
-        may_connect(ip).is_ok() && !METADATA.contains(&ip) && self.0.iter().any(matches)
+        self.0.iter().any(matches)
     }
-}
-
-fn is_public(ip: IpAddr) -> bool {
-    !matches!(ip, IpAddr::V6(ip) if ip.segments()[0] >> 13 != 1)
-        && SPECIAL.iter().all(|network| network.parse::<IpNet>().is_ok_and(|network| !network.contains(&ip)))
 }
 
 #[cfg(test)]

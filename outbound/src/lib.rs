@@ -3,6 +3,7 @@
 //! An [`Address`] is a validated destination. A [`Service`] sends requests to one of its addresses, with connection
 //! pooling, failover and a circuit breaker, directly or through a [`Proxy`].
 //! An [`Outage`] is the reason why a request got no usable response.
+//! Calls to destinations that a caller names go through [`egress`].
 
 mod address;
 mod body;
@@ -10,6 +11,7 @@ mod breaker;
 mod connection;
 mod connector;
 mod destinations;
+pub mod egress;
 mod happy_eyeballs;
 mod outage;
 mod pool;

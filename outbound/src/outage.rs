@@ -30,6 +30,8 @@ pub enum Outage {
     Unsuitable(Defect),
     /// The certificate is for another name.
     WrongName,
+    /// The certificate has none of the pinned keys.
+    WrongKey,
     /// The certificate has no subject alternative name.
     NoName,
     /// The certificate has expired, or is not valid yet.
@@ -62,6 +64,7 @@ impl Outage {
             Self::Untrusted => "its certificate is not trusted",
             Self::Unsuitable(defect) => defect.text(),
             Self::WrongName => "its certificate is for another name",
+            Self::WrongKey => "its certificate has none of the pinned keys",
             Self::NoName => "its certificate has no subject alternative name; a common name is not enough",
             Self::Expired => "its certificate is not valid now",
             Self::NoTls => "it does not speak TLS as expected",
@@ -130,6 +133,7 @@ fn from_tls_error(error: &rustls::Error) -> Outage {
         rustls::Error::InvalidCertificate(
             Bad::Expired | Bad::ExpiredContext { .. } | Bad::NotValidYet | Bad::NotValidYetContext { .. },
         ) => Outage::Expired,
+        rustls::Error::InvalidCertificate(Bad::ApplicationVerificationFailure) => Outage::WrongKey,
         rustls::Error::InvalidCertificate(bad) => Defect::of(bad).map_or(Outage::Untrusted, Outage::Unsuitable),
         _ => Outage::NoTls,
     }

@@ -12,9 +12,9 @@ use crate::Outage;
 use crate::connection::Connection;
 
 /// Idle timeout of a pooled connection. Load balancers close theirs after a minute.
-const IDLE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of idle connections per runtime and service.
-const IDLE_COUNT_MAX: usize = 256;
+pub(crate) const IDLE_COUNT_MAX: usize = 256;
 /// Maximum number of connections per service that are still being opened after their request gave up.
 const LATE_COUNT_MAX: usize = 32;
 

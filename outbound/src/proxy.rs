@@ -165,9 +165,17 @@ impl Proxy {
 
     /// Plain HTTP never goes through the proxy, which could read it.
     pub(crate) fn is_used_for(&self, address: &Address) -> bool {
-        address.is_https()
-            && !is_local_name(address.host())
-            && !self.exceptions.iter().any(|exception| exception.matches(address.host(), address.port()))
+        address.is_https() && !is_local_name(address.host()) && !self.excepts(address.host(), address.port())
+    }
+
+    /// Whether `no_proxy` names the destination.
+    pub(crate) fn excepts(&self, host: &str, port: u16) -> bool {
+        self.exceptions.iter().any(|exception| exception.matches(host, port))
+    }
+
+    /// Whether the connection to the proxy itself uses TLS.
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.tls.is_some()
     }
 
     /// Whether `host` is a name that is left to the proxy.
@@ -184,16 +192,25 @@ impl Proxy {
         if let Some(config) = &self.tls {
             stream = tls::handshake(config, self.host(), stream).await.map_err(|_| ProxyFault::Tls)?;
         }
+        self.request_tunnel(&mut stream, destination).await?;
+        Ok(stream)
+    }
+
+    /// Sends `CONNECT` and reads the head of the response.
+    pub(crate) async fn request_tunnel(&self, stream: &mut impl Stream, destination: &str) -> Result<(), ProxyFault> {
         let request = self.request(destination);
         stream.write_all(request.expose().as_bytes()).await.map_err(|_| ProxyFault::NotHttp)?;
         stream.flush().await.map_err(|_| ProxyFault::NotHttp)?;
-        let (mut head, mut length) = (vec![0; HEAD_BYTES_MAX], 0);
-        // Nothing follows the head of a success, because in TLS the client speaks first.
-        while !is_established(&head[..length], self.url.has_credentials())? {
-            let read = stream.read(&mut head[length..]).await.ok().filter(|read| *read > 0);
-            length += read.ok_or(ProxyFault::NotHttp)?;
+        let mut head = Vec::new();
+        // Byte by byte, because the greeting of an SSH or MySQL server may follow at once.
+        while head.len() < HEAD_BYTES_MAX {
+            let byte = stream.read_u8().await.map_err(|_| ProxyFault::NotHttp)?;
+            head.push(byte);
+            if (byte == b'\n' || head.len() == 1) && is_established(&head, self.url.has_credentials())? {
+                return Ok(());
+            }
         }
-        Ok(stream)
+        Err(ProxyFault::NotHttp)
     }
 
     fn request(&self, destination: &str) -> Secret<String> {

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use keyward_trust::{Authorities, Error};
-use rustls::ClientConfig;
-use rustls::crypto::aws_lc_rs;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, SupportedProtocolVersion};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::connection::Stream;
 use crate::outage::{self, Outage};
@@ -45,9 +47,18 @@ pub(crate) async fn handshake(
     host: &str,
     stream: Box<dyn Stream>,
 ) -> Result<Box<dyn Stream>, Outage> {
+    Ok(Box::new(connect(config, host, stream).await?))
+}
+
+/// Like [`handshake`], for a caller that needs the negotiated parameters.
+pub(crate) async fn connect(
+    config: &Arc<ClientConfig>,
+    host: &str,
+    stream: Box<dyn Stream>,
+) -> Result<TlsStream<Box<dyn Stream>>, Outage> {
     let name = ServerName::try_from(host.to_owned()).map_err(|_| Outage::UnknownName)?;
     let secured = TlsConnector::from(Arc::clone(config)).connect(name, stream).await;
-    Ok(Box::new(secured.map_err(|error| outage::from_handshake_error(&error))?))
+    secured.map_err(|error| outage::from_handshake_error(&error))
 }
 
 fn configure(authorities: Result<Authorities, Error>) -> Result<ClientConfig, &'static str> {
@@ -58,8 +69,20 @@ fn configure(authorities: Result<Authorities, Error>) -> Result<ClientConfig, &'
     })?;
     let provider = Arc::new(aws_lc_rs::default_provider());
     let verifier = authorities.into_verifier(&provider);
+    with_verifier(provider, rustls::DEFAULT_VERSIONS, verifier)
+}
+
+/// Builds a configuration without a client certificate.
+///
+/// # Errors
+/// Only because of a bug.
+pub(crate) fn with_verifier(
+    provider: Arc<CryptoProvider>,
+    versions: &[&'static SupportedProtocolVersion],
+    verifier: Arc<dyn ServerCertVerifier>,
+) -> Result<ClientConfig, &'static str> {
     Ok(ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(versions)
         .map_err(|_| "TLS cannot be set up")?
         .dangerous() // required for any custom verifier; this one does the full verification
         .with_custom_certificate_verifier(verifier)

@@ -5,6 +5,19 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
 /// Returns the named encodings of `value`. It should have at least 16 bytes, to avoid chance matches.
 pub fn forms(value: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
+    let mut forms = all_forms(value);
+    forms.sort_by(|left, right| left.1.cmp(&right.1));
+    forms.dedup_by(|left, right| left.1 == right.1);
+    forms
+}
+
+/// Returns the encoding of `value` with this name.
+pub fn form(value: &[u8], name: &str) -> Vec<u8> {
+    let found = all_forms(value).into_iter().find(|(known, _)| *known == name);
+    found.unwrap_or_else(|| panic!("there is no form `{name}`")).1
+}
+
+fn all_forms(value: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     let mut forms = vec![
         ("plain", value.to_vec()),
         ("reversed", value.iter().rev().copied().collect()),
@@ -35,8 +48,6 @@ pub fn forms(value: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
             forms.push((name, text.as_bytes()[skip..keep].to_vec()));
         }
     }
-    forms.sort_by(|left, right| left.1.cmp(&right.1));
-    forms.dedup_by(|left, right| left.1 == right.1);
     forms
 }
 

@@ -11,11 +11,13 @@ use toml::de::DeTable;
 pub use self::location::Location;
 
 mod backup;
+mod egress;
 mod outbound;
 mod rotation;
 mod settings;
 
 pub use self::backup::{AddressingStyle, Backup};
+pub use self::egress::Egress;
 pub use self::outbound::Outbound;
 pub use self::rotation::Rotation;
 
@@ -51,6 +53,8 @@ pub struct Config {
     pub backup: Backup,
     /// Requests to other services.
     pub outbound: Outbound,
+    /// Calls that use a secret.
+    pub egress: Egress,
     /// Secret version lifecycle.
     pub lifecycle: Lifecycle,
     /// Scheduled rotations and hooks.
@@ -279,6 +283,7 @@ impl Default for Config {
             audit: Audit::default(),
             backup: Backup::default(),
             outbound: Outbound::default(),
+            egress: Egress::default(),
             lifecycle: Lifecycle::default(),
             rotation: Rotation::default(),
             usage: Usage::default(),
@@ -446,6 +451,7 @@ impl Config {
         }
         self.backup.check(&self.data).map_err(ConfigError::Value)?;
         self.outbound.check().map_err(ConfigError::Value)?;
+        self.egress.check().map_err(ConfigError::Value)?;
         self.rotation.check().map_err(ConfigError::Value)?;
         self.enforcement.check().map_err(ConfigError::Value)?;
         if let Some(folder) = &self.enforcement.file_mount_path {

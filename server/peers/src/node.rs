@@ -633,7 +633,7 @@ pub(crate) fn create_dir(path: &Path) -> Result<(), ClusterError> {
 
 /// The node port's listen address: as configured, or the API port plus one. If the API port is ephemeral, so is this
 /// one.
-pub(crate) fn address_from_config(config: &Config) -> SocketAddr {
+pub fn address_from_config(config: &Config) -> SocketAddr {
     config.cluster.listen.unwrap_or_else(|| {
         let mut address = config.listen.address;
         if address.port() != 0 {

@@ -62,11 +62,11 @@ fn crates_use_only_what_they_may() {
             let names = manifest.get(section).and_then(toml::Value::as_table).into_iter().flat_map(toml::Table::keys);
             for name in names.filter(|name| name.starts_with("keyward-")) {
                 let used = workspace["workspace"]["dependencies"][name]["path"].as_str().unwrap();
-                // The black-box suites are test targets of the package that has the binary. The database, LDAP and SSH
+                // The black-box suites are test targets of the package that has the binary. The HTTP, database, LDAP and SSH
                 // clients are tested against real servers.
                 let is_harness = matches!(
                     (member, section, used),
-                    ("cli" | "database" | "egress/connectors", "dev-dependencies", "tests")
+                    ("cli" | "outbound" | "database" | "egress/connectors", "dev-dependencies", "tests")
                 );
                 assert!(allowed.contains(used) || is_harness, "{member} may not use {used} ({section})");
             }

@@ -11,7 +11,7 @@ use keyward_core::pipeline::provider::{ExternalStore, Provider, ValidatedSetting
 use keyward_core::request::Reply;
 use keyward_core::runtime::pause;
 use keyward_core::runtime::worker::Worker;
-use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::mounts::{Closed, Mount};
 use keyward_model::Timestamp;
 use keyward_providers::Fault;
 use keyward_providers::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
@@ -85,6 +85,19 @@ pub(super) fn provider(worker: &Worker, mount: &Arc<Mount>) -> Result<Rc<dyn Pro
 /// Returns the store of a mount.
 pub(super) fn store(worker: &Worker, mount: &Arc<Mount>) -> Result<Store, Refusal> {
     Ok(Store { remote: remote(worker, mount)?, mount: Arc::clone(mount) })
+}
+
+/// Returns the URLs of a mount's store; none unless that is OpenBao or Vault.
+///
+/// # Errors
+/// The server is sealed, or the settings cannot be read.
+pub fn store_addresses(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refusal> {
+    // A mount that is being removed may have lost its settings already.
+    if !mount.external_store().is_some_and(|name| NAMES.contains(&name)) || mount.closed == Some(Closed::Removing) {
+        return Ok(Vec::new());
+    }
+    let settings = Settings::decode(&external::settings(worker, mount)?)?;
+    Ok(settings.address.split(',').map(|address| address.trim().to_owned()).collect())
 }
 
 fn remote(worker: &Worker, mount: &Mount) -> Result<Arc<Remote>, Refusal> {

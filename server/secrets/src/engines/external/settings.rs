@@ -17,7 +17,7 @@ const AUTH_MOUNT: &str = "approle";
 #[derive(Serialize, Deserialize)]
 pub(super) struct Settings {
     /// The store's address, or a comma-separated list of addresses that serve the same data.
-    address: String,
+    pub(super) address: String,
     /// The path of its engine.
     mount: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]

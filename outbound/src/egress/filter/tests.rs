@@ -1,0 +1,1 @@
+//! Tables of addresses. Nothing is resolved or connected to.

@@ -1,0 +1,170 @@
+//! This node's address filter and client for outgoing calls.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::Uri;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Table;
+use keyward_outbound::egress::{Client, Destination, Failure, FailureKind, Filter, Vetted};
+use keyward_peers::{node, rows};
+use keyward_secrets::engines::external;
+use tokio::time::Instant;
+
+/// Time after which the machine's own addresses are listed again.
+const INTERFACES_TTL: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+struct State {
+    client: Client,
+    /// Counts changes of the rows that the filter is built from.
+    generation: AtomicU64,
+    cached: Mutex<Option<CachedFilter>>,
+}
+
+struct CachedFilter {
+    filter: Arc<Filter>,
+    generation: u64,
+    expiry: Instant,
+}
+
+/// Returns the node's client.
+pub fn client(app: &App) -> &Client {
+    &app.state::<State>().client
+}
+
+/// Returns the settings of the address filter on this node. They are cached.
+///
+/// # Errors
+/// The node is sealed, or its members, stores or interfaces cannot be listed.
+pub fn filter(worker: &Worker) -> Result<Arc<Filter>, Refusal> {
+    let state = worker.app.state::<State>();
+    // Read first: a concurrent change then makes the new filter stale, never wrongly current.
+    let (generation, now) = (state.generation.load(Ordering::Acquire), Instant::now());
+    if let Some(cached) = state.cached().as_ref().filter(|it| it.generation == generation && now < it.expiry) {
+        return Ok(Arc::clone(&cached.filter));
+    }
+    let filter = Arc::new(build(worker)?);
+    *state.cached() = Some(CachedFilter { filter: Arc::clone(&filter), generation, expiry: now + INTERFACES_TTL });
+    Ok(filter)
+}
+
+/// Resolves a destination and applies this node's filter. It opens no connection.
+///
+/// # Errors
+/// As [`filter`], or the name does not resolve, or an address is refused.
+pub async fn vet(worker: &Worker, destination: Destination<'_>) -> Result<Vetted, Refusal> {
+    let filter = filter(worker)?;
+    client(&worker.app).vet(&filter, destination).await.map_err(refusal)
+}
+
+/// Converts a failure into the error for the caller.
+pub fn refusal(failure: Failure) -> Refusal {
+    let problem = match failure.kind {
+        FailureKind::Blocked => Problem::EGRESS_ADDRESS_BLOCKED,
+        FailureKind::Connect => Problem::EGRESS_CONNECT_FAILED,
+        FailureKind::Tls => Problem::EGRESS_TLS_FAILED,
+        FailureKind::Timeout => Problem::EGRESS_TIMEOUT,
+        FailureKind::Protocol => Problem::EGRESS_PROTOCOL_ERROR,
+    };
+    Refusal::explained(problem, failure.text)
+}
+
+/// Seals are files, shares and passphrases, so they have no address.
+fn build(worker: &Worker) -> Result<Filter, Refusal> {
+    let (app, config) = (&worker.app, &worker.app.config);
+    let mut filter = Filter {
+        is_development: app.is_development(),
+        private_networks: config.egress.networks(),
+        ..Filter::default()
+    };
+    for listener in [config.listen.address, node::address_from_config(config)] {
+        filter.own_addresses.push(listener);
+        if listener.ip().is_unspecified() {
+            let interfaces = if_addrs::get_if_addrs()
+                .map_err(|error| Refusal::internal(format!("cannot list the network interfaces: {error}")))?;
+            filter.own_addresses.extend(interfaces.iter().map(|found| SocketAddr::new(found.ip(), listener.port())));
+        }
+    }
+    let cluster = &config.cluster;
+    let mut own: Vec<String> = [&cluster.advertise, &cluster.api_address, &config.backup.s3_endpoint]
+        .into_iter()
+        .flatten()
+        .chain(&cluster.peers)
+        .chain(&config.enforcement.public_base_urls)
+        .cloned()
+        .collect();
+    for (_, member) in rows::nodes(worker.reader())? {
+        own.extend([member.node_address, member.api_address]);
+    }
+    for mount in worker.tables()?.mounts.iter() {
+        own.extend(external::store_addresses(worker, mount)?);
+    }
+    for (host, port) in own.iter().filter_map(|address| host_and_port(address)) {
+        filter.add_own(&host, port);
+    }
+    Ok(filter)
+}
+
+/// Reads a URL or `host:port`.
+fn host_and_port(address: &str) -> Option<(String, u16)> {
+    let uri: Uri = address.parse().ok()?;
+    let default_port = if uri.scheme_str() == Some("http") { 80 } else { 443 };
+    Some((uri.host()?.to_owned(), uri.port_u16().unwrap_or(default_port)))
+}
+
+impl State {
+    fn cached(&self) -> MutexGuard<'_, Option<CachedFilter>> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn invalidate(&self) {
+        self.generation.fetch_add(1, Ordering::Release);
+    }
+}
+
+impl NodeState for State {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.invalidate();
+        *self.cached() = None;
+        self.client.close_idle();
+    }
+
+    fn on_row_change(&self, table: Table, _: &[u8]) {
+        if matches!(table, Table::Config | Table::Mounts) {
+            self.invalidate();
+        }
+    }
+
+    fn on_snapshot(&self) {
+        self.invalidate();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_addresses_are_urls_or_hosts_with_ports() {
+        for (address, host, port) in [
+            ("https://node1.example:8200", "node1.example", 8200),
+            ("https://keyward.example/prefix/", "keyward.example", 443),
+            ("http://localhost", "localhost", 80),
+            ("node1.example:8201", "node1.example", 8201),
+            ("10.0.0.7:8201", "10.0.0.7", 8201),
+            ("[fd00::7]:8201", "[fd00::7]", 8201),
+        ] {
+            assert_eq!(host_and_port(address), Some((host.to_owned(), port)), "{address}");
+        }
+    }
+}
