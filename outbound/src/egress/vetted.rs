@@ -1,5 +1,8 @@
 //! Resolves a destination once, vets every address, and connects only to those.
 
+#[cfg(test)]
+mod tests;
+
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
