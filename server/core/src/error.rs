@@ -91,6 +91,8 @@ pub enum Refusal {
     Problem(Problem),
     /// A typed problem with details for the caller.
     Explained(Problem, Detail),
+    /// A typed problem whose text names parts of the caller's own request, such as a slot. Never stored data.
+    Described(Problem, Box<str>),
     /// A typed problem caused by these items of the request.
     Items(Problem, Vec<ItemError>),
 }
@@ -288,6 +290,7 @@ impl Refusal {
                 retry_after: None,
             },
             Self::Explained(problem, Detail::Rotation(id)) => errors(problem.status, problem.code, vec![rotation_active(*id)]),
+            Self::Described(problem, text) => errors(problem.status, problem.code, vec![text.to_string()]),
             Self::Explained(problem, _) | Self::Items(problem, _) => Self::Problem(*problem).parts(),
         }
     }
@@ -296,14 +299,17 @@ impl Refusal {
     pub fn is_denial(&self) -> bool {
         match self {
             Self::Unauthenticated | Self::Denied | Self::Forbidden(_) | Self::LoginFailed(_) => true,
-            Self::Problem(problem) | Self::Explained(problem, _) | Self::Items(problem, _) => problem.is_denial(),
+            Self::Problem(problem)
+            | Self::Explained(problem, _)
+            | Self::Described(problem, _)
+            | Self::Items(problem, _) => problem.is_denial(),
             _ => false,
         }
     }
 
     /// Returns whether the error affects only one item of a request, not the others.
     pub fn is_item_error(&self) -> bool {
-        matches!(self, Self::Denied | Self::Forbidden(_) | Self::Problem(_) | Self::Explained(..))
+        matches!(self, Self::Denied | Self::Forbidden(_) | Self::Problem(_) | Self::Explained(..) | Self::Described(..))
     }
 
     /// Converts this into the error of the item at `index`.
@@ -315,7 +321,10 @@ impl Refusal {
     /// Returns the typed problem for the native API.
     pub fn problem(&self) -> Problem {
         match self {
-            Self::Problem(problem) | Self::Explained(problem, _) | Self::Items(problem, _) => *problem,
+            Self::Problem(problem)
+            | Self::Explained(problem, _)
+            | Self::Described(problem, _)
+            | Self::Items(problem, _) => *problem,
             Self::Malformed(_) | Self::MalformedList(_) | Self::MalformedAs500(_) | Self::MalformedSilent => {
                 Problem::INVALID_FIELD
             }

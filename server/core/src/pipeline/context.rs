@@ -74,6 +74,11 @@ impl<'a> Context<'a> {
         self.receipt.into_inner()
     }
 
+    /// Lets a record that the handler wrote stand for the request's own, unless the request fails.
+    pub fn set_receipt(&self, receipt: Receipt) {
+        self.receipt.set(Some(receipt));
+    }
+
     /// Stores the grant in its state after this use.
     pub(super) fn set_grant(&self, grant: Grant) {
         self.grant.set(Box::new(grant)).ok();

@@ -47,6 +47,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
     });
     match refusal {
         Refusal::Explained(_, Detail::Text(text)) => body["detail"] = json!(text),
+        Refusal::Described(_, text) => body["detail"] = json!(text),
         Refusal::Store(fault) => body["detail"] = json!(fault.to_string()),
         Refusal::Explained(_, Detail::Actual(actual)) => body["actual"] = json!(actual),
         Refusal::Explained(_, Detail::Rotation(id)) => {
