@@ -21,6 +21,9 @@ pub struct Grant {
     /// The permitted action.
     #[serde(deserialize_with = "lenient")]
     pub action: Option<String>,
+    /// For the action `use`: the only destination that it is valid for.
+    #[serde(deserialize_with = "lenient")]
+    pub destination: Option<GrantDestination>,
     /// The declared purpose.
     #[serde(deserialize_with = "lenient")]
     pub purpose: Option<String>,
@@ -48,6 +51,18 @@ pub struct Grant {
     /// The key or certificate that the grant is bound to.
     #[serde(deserialize_with = "lenient")]
     pub cnf: Confirmation,
+}
+
+/// The destination of a grant.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct GrantDestination {
+    /// `http`, `sql`, `ldap` or `ssh`.
+    pub connector: String,
+    /// The DNS name or address.
+    pub host: String,
+    /// The port.
+    pub port: u16,
 }
 
 /// The proof-of-possession binding of a grant (RFC 7800).

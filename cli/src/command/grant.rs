@@ -11,6 +11,8 @@ mod read;
 
 mod display;
 
+pub(super) mod destination;
+
 use clap::{Args, Subcommand};
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_wire::duration;

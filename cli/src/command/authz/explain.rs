@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::secret;
 use crate::command::Session;
+use crate::command::grant::destination::DestinationFlag;
 use crate::error::CliError;
 use crate::output::Format;
 
@@ -16,7 +17,7 @@ const DECISION: &str = "ev_";
 /// Arguments of `authz explain`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward authz explain secret/app/db -for=policy:ci\n  keyward authz explain secret/app/db -for=entity:web -purpose=charge\n  keyward authz explain ev_01JD5Y8E3M5P7R9T1V3X5Z7B9D      (the decision ID from an error)"
+    after_help = "Examples:\n  keyward authz explain secret/app/db -for=policy:ci\n  keyward authz explain secret/app/db -for=entity:web -purpose=charge\n  keyward authz explain secret/pay/stripe -destination=https://api.example.com\n  keyward authz explain ev_01JD5Y8E3M5P7R9T1V3X5Z7B9D      (the decision ID from an error)"
 )]
 pub(crate) struct Explain {
     #[command(flatten)]
@@ -27,6 +28,8 @@ pub(crate) struct Explain {
     /// The action to check [default: read; for a dynamic database role, issue_lease]
     #[arg(long, value_name = "ACTION")]
     action: Option<String>,
+    #[command(flatten)]
+    destination: DestinationFlag,
     /// The declared purpose
     #[arg(long, value_name = "WORD")]
     purpose: Option<String>,
@@ -41,10 +44,11 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
     let body = if is_decision {
         json!({"decision_id": arguments.name})
     } else {
-        let uri = secret::target(&arguments.parts, &arguments.name, arguments.action.as_deref().unwrap_or_default())?;
+        let action = arguments.destination.action(arguments.action.as_deref())?;
+        let uri = secret::target(&arguments.parts, &arguments.name, action.unwrap_or_default())?;
         let uri = secret::with_mount_scheme(&session.client()?, &arguments.name, uri)?;
-        let action = arguments.action.as_deref().unwrap_or(secret::default_action(&uri, &arguments.name));
-        let mut body = json!({"uri": uri, "action": action});
+        let action = action.unwrap_or(secret::default_action(&uri, &arguments.name));
+        let mut body = arguments.destination.add_to(json!({"uri": uri, "action": action}));
         for (name, value) in [("subject", &arguments.subject), ("purpose", &arguments.purpose)] {
             if let Some(value) = value {
                 body[name] = value.as_str().into();

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::secret;
 use crate::command::Session;
+use crate::command::grant::destination::DestinationFlag;
 use crate::error::CliError;
 use crate::output::Format;
 
@@ -19,6 +20,8 @@ pub(crate) struct WhoCan {
     /// The action to check [default: read; for a dynamic database role, issue_lease]
     #[arg(long, value_name = "ACTION")]
     action: Option<String>,
+    #[command(flatten)]
+    destination: DestinationFlag,
     /// The declared purpose
     #[arg(long, value_name = "PURPOSE")]
     purpose: Option<String>,
@@ -28,11 +31,12 @@ pub(crate) struct WhoCan {
 
 /// Fetches all pages and prints one line per subject.
 pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliError> {
-    let uri = secret::target(&arguments.parts, &arguments.name, arguments.action.as_deref().unwrap_or_default())?;
+    let action = arguments.destination.action(arguments.action.as_deref())?;
+    let uri = secret::target(&arguments.parts, &arguments.name, action.unwrap_or_default())?;
     let client = session.client()?.plain();
     let uri = secret::with_mount_scheme(&client, &arguments.name, uri)?;
-    let action = arguments.action.as_deref().unwrap_or(secret::default_action(&uri, &arguments.name));
-    let mut body = json!({"uri": uri, "action": action});
+    let action = action.unwrap_or(secret::default_action(&uri, &arguments.name));
+    let mut body = arguments.destination.add_to(json!({"uri": uri, "action": action}));
     if let Some(purpose) = &arguments.purpose {
         body["purpose"] = json!(purpose);
     }

@@ -12,16 +12,20 @@ use keyward_model::{Secret, SecretUri, Timestamp};
 use keyward_sdk::{DpopSigner, Refusal};
 use serde_json::{Map, Value, json};
 
+use super::destination::{DestinationFlag, USE};
 use super::store::{GrantStore, StoredGrant};
 use super::{Purpose, display, now, seconds, secret};
 use crate::command::Session;
 use crate::error::{CliError, lacks_mount, server_hints};
 use crate::output::{Format, Sink, cell, duration, text_cell};
 
+/// How to present a grant for the action `use`.
+const USE_HINT: &str = "present it in a call: `keyward exec … -grant=SLOT`";
+
 /// Arguments of `grant create`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward grant create secret/app/db -purpose=migration -uses=2\n  keyward grant create secret/app/db secret/app/mail -purpose=deploy -ttl=10m\n  keyward grant create database/creds/app -purpose=report\n  keyward grant create secret/app/db -field=handle |\n    ssh host keyward grant read secret/app/db -grant=-"
+    after_help = "Examples:\n  keyward grant create secret/app/db -purpose=migration -uses=2\n  keyward grant create secret/app/db secret/app/mail -purpose=deploy -ttl=10m\n  keyward grant create database/creds/app -purpose=report\n  keyward grant create secret/pay/stripe#value -destination=https://api.example.com\n  keyward grant create secret/app/db -field=handle |\n    ssh host keyward grant read secret/app/db -grant=-"
 )]
 pub(crate) struct Create {
     #[command(flatten)]
@@ -34,9 +38,11 @@ pub(crate) struct Create {
     /// TTL of the grant [default: set by the server, usually 5m]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     ttl: Option<u64>,
-    /// The action to permit: `read`, or `issue_lease` [default: read; for a dynamic database role, issue_lease]
+    /// The action to permit: `read`, `use` or `issue_lease` [default: read; for a dynamic database role, issue_lease]
     #[arg(long, value_name = "ACTION")]
     action: Option<String>,
+    #[command(flatten)]
+    destination: DestinationFlag,
     /// Bind the grant to a new key stored for this user on this machine; each use proves possession of it
     #[arg(long)]
     bind: bool,
@@ -84,6 +90,7 @@ impl Create {
 /// Requests the grants, stores them and prints them.
 pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliError> {
     let uris = arguments.names.iter().map(|name| arguments.parts.uri(name)).collect::<Result<Vec<_>, _>>()?;
+    let named_action = arguments.destination.action(arguments.action.as_deref())?;
     let handles = Handles::of(session, arguments.show_handle)?;
     let sender = arguments.bind.then(DpopSigner::generate).transpose()?.map(Arc::new);
     let client = session.client()?.plain();
@@ -99,18 +106,20 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
     }
     let requested_at = now();
     let mut body = arguments.common_params();
-    let action_of = |(uri, name): (&SecretUri, &String)| {
-        arguments.action.as_deref().unwrap_or(secret::default_action(&uri.base(), name))
-    };
+    let action_of =
+        |(uri, name): (&SecretUri, &String)| named_action.unwrap_or(secret::default_action(&uri.base(), name));
     let actions: Vec<&str> = uris.iter().zip(&arguments.names).map(action_of).collect();
     let action = actions.first().copied().unwrap_or_default();
     let response = if let [uri] = uris.as_slice() {
         body.insert("uri".into(), uri.to_string().into());
         body.insert("action".into(), action.into());
-        client.post("grants", &Value::Object(body)).map_err(|error| refused(error.into(), &uris, action))?
+        client
+            .post("grants", &arguments.destination.add_to(Value::Object(body)))
+            .map_err(|error| refused(error.into(), &uris, action))?
     } else {
-        let item =
-            |(uri, action): (&SecretUri, &&str)| json!({"uri": uri.to_string(), "action": action, "required": true});
+        let item = |(uri, action): (&SecretUri, &&str)| {
+            arguments.destination.add_to(json!({"uri": uri.to_string(), "action": action, "required": true}))
+        };
         body.insert("items".into(), uris.iter().zip(&actions).map(item).collect());
         client.post("grants/batch", &Value::Object(body)).map_err(|error| refused(error.into(), &uris, action))?
     };
@@ -217,7 +226,9 @@ pub(super) fn show(
         grant_details.push(("handle", handle.expose().to_owned()));
     }
     session.output.print_details(&without_handles(handles, response), &grant_details)?;
-    if is_table_output(session) {
+    if is_table_output(session) && is_for_use(grant) {
+        session.output.hint(USE_HINT);
+    } else if is_table_output(session) {
         let name = secret::format_server_uri(grant.uri.as_deref().unwrap_or_default());
         session.output.hint(&format!("use it: `keyward grant read {name}`"));
     }
@@ -247,7 +258,11 @@ fn show_several(session: &mut Session, handles: &Handles, response: Value, grant
     let rows: Vec<_> = grants.iter().map(row).collect();
     session.output.rows(&without_handles(handles, response), &headers, &rows)?;
     if is_table_output(session) {
-        session.output.hint("use them: `keyward grant read NAME`");
+        session.output.hint(if grants.iter().any(is_for_use) {
+            USE_HINT
+        } else {
+            "use them: `keyward grant read NAME`"
+        });
     }
     Ok(())
 }
@@ -259,12 +274,20 @@ pub(super) fn facts(grant: &Grant) -> Vec<(&'static str, String)> {
         ("grant", text(&grant.grant_id)),
         ("secret", grant.uri.as_deref().map(secret::format_server_uri)),
         ("action", text(&grant.action).filter(|action| action != "read")),
+        (
+            "destination",
+            grant.destination.as_ref().map(|to| printable(&format!("{} {}:{}", to.connector, to.host, to.port))),
+        ),
         ("purpose", text(&grant.purpose)),
         ("uses", Some(display::uses(grant.max_uses))),
         ("bound to", grant.cnf.jkt.as_ref().map(|thumbprint| format!("the key {thumbprint}"))),
         ("bound to", grant.cnf.certificate.as_ref().map(|thumbprint| format!("the certificate {thumbprint}"))),
     ];
     grant_details.into_iter().filter_map(|(name, fact)| Some((name, fact?))).collect()
+}
+
+fn is_for_use(grant: &Grant) -> bool {
+    grant.action.as_deref() == Some(USE)
 }
 
 fn is_table_output(session: &Session) -> bool {

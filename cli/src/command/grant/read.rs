@@ -7,6 +7,7 @@ use keyward_model::{Secret, SecretUri, Timestamp};
 use keyward_sdk::{Fault, Refusal};
 use serde_json::{Value, json};
 
+use super::destination::USE;
 use super::store::{GrantStore, StoredGrant, newest};
 use super::{Purpose, display, now, secret};
 use crate::command::Session;
@@ -111,7 +112,8 @@ fn permit(session: &mut Session, arguments: &Read, uri: &SecretUri, address: &st
     let (wanted, purpose) = (uri.to_string(), arguments.purpose.purpose.as_deref());
     let is_here = |stored_grant: &StoredGrant| stored_grant.address == address;
     let is_for = |stored_grant: &StoredGrant| purpose.is_none() || purpose == stored_grant.purpose.as_deref();
-    let grants = grants?;
+    let mut grants = grants?;
+    grants.retain(|stored_grant| stored_grant.action != USE);
     if !grants.iter().any(|stored_grant| is_here(stored_grant) && is_for(stored_grant) && stored_grant.uri == wanted) {
         return Err(none(&grants, uri, purpose, is_here));
     }
