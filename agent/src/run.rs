@@ -2,10 +2,13 @@
 //!
 //! `mapping` selects the secrets, `source` reads them and holds their leases, `values` names them, `files` holds them in
 //! memory, `changes` watches for new versions, `signals` catches signals, and `supervisor` manages the child process.
+//! `proxy` lets the program use secrets that it does not get; `holder` then holds its files.
 
 mod changes;
 mod files;
+mod holder;
 mod mapping;
+mod proxy;
 mod signals;
 mod source;
 mod supervisor;
@@ -20,8 +23,12 @@ use std::time::Duration;
 use keyward_sdk::{Client, Error};
 use rustix::process::Signal;
 
-pub use self::mapping::{Mapping, without_overridden};
+pub use self::holder::hold_files;
+pub use self::mapping::{Mapping, is_variable, without_overridden};
+use self::proxy::Proxy;
+pub use self::proxy::{Format, Use, Uses, find_user};
 use self::source::Source;
+use self::supervisor::Event;
 use self::values::Values;
 use crate::state::lock;
 
@@ -44,6 +51,8 @@ pub struct Options {
     pub keep_token: bool,
     /// Whether to revoke the leases when the program has ended.
     pub revoke: bool,
+    /// The secrets that the program uses through a proxy.
+    pub uses: Option<Uses>,
 }
 
 /// How the program ended.
@@ -64,11 +73,11 @@ pub trait Reporter {
     fn describe(&self, error: &Error) -> String;
 }
 
-/// Reads all secrets, then runs the program until it ends. Without `watch`, files and leases, the program replaces this
-/// process.
+/// Reads all secrets, then runs the program until it ends. Without `watch`, files, leases and a proxy, the program
+/// replaces this process.
 ///
 /// # Errors
-/// A secret cannot be read, so the program is not started; or it cannot be supervised.
+/// A secret cannot be read or used, so the program is not started; or it cannot be supervised.
 pub fn run(
     client: Client,
     mappings: Vec<Mapping>,
@@ -76,23 +85,34 @@ pub fn run(
     reporter: &mut dyn Reporter,
 ) -> Result<Exit, Error> {
     let secrets = mappings.iter().map(|mapping| mapping.secret.clone()).collect();
+    let watches = options.watch && !mappings.is_empty();
+    let (sender, events) = mpsc::sync_channel(supervisor::EVENTS_MAX);
+    let proxy = options.uses.as_ref().map(|uses| Proxy::start(&client, uses, sender.clone(), reporter)).transpose()?;
     let has_files = mappings.iter().any(Mapping::is_file);
     let source = Arc::new(Mutex::new(Source::new(client.plain(), mappings)));
     let values = lock(&source).read();
     let exit = values.and_then(|values| {
         let has_leases = lock(&source).has_leases();
-        if !options.watch && !has_files && !has_leases {
+        if !watches && !has_files && !has_leases && proxy.is_none() {
             return Ok(Exit::NotStarted(options.command(&values).exec()));
         }
-        let (sender, events) = mpsc::sync_channel(supervisor::EVENTS_MAX);
         signals::catch(sender.clone()).map_err(|error| Error::Local(format!("cannot handle signals: {error}")))?;
-        if options.watch {
+        if watches || has_leases || proxy.is_some() {
+            changes::keep_token(client.plain(), Arc::clone(&source), proxy.is_some(), sender.clone());
+        }
+        if watches {
             changes::watch(client, secrets, Arc::clone(&source), sender);
         } else if has_leases {
-            changes::keep_leases(client, Arc::clone(&source), sender);
+            changes::keep_leases(Arc::clone(&source), sender);
         }
-        supervisor::run(reporter, options, values, &events)
+        supervisor::run(reporter, options, proxy.as_ref(), values, &events)
     });
+    // A program often ends right after a request that the proxy refused.
+    for event in events.try_iter() {
+        if let Event::Warning(text) = event {
+            reporter.report(&text);
+        }
+    }
     // A program that did not start uses no lease.
     if options.revoke || !matches!(exit, Ok(Exit::Code(_))) {
         for (secret, error) in lock(&source).revoke() {

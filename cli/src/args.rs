@@ -140,6 +140,9 @@ pub(crate) enum Command {
     Watch(watch::Arguments),
     /// Start a program with secrets in its environment or in files
     Run(run::Arguments),
+    /// Hold the files of `run -use`
+    #[command(hide = true)]
+    HoldFiles,
     /// Run an agent that stays logged in, renders secrets to files and serves a local socket
     Agent(agent::Arguments),
     /// Explain access decisions and manage authorisation rules

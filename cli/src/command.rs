@@ -90,6 +90,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Grant(command) => grant::run(session, &command),
         Command::Watch(arguments) => watch::run(session, &arguments),
         Command::Run(arguments) => run::run(session, &arguments),
+        Command::HoldFiles => run::hold_files(),
         Command::Agent(arguments) => agent::run(session, &arguments),
         Command::Authz(command) => authz::run(session, &command),
         Command::Auth(command) => auth::run(session, command),

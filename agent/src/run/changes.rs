@@ -32,7 +32,6 @@ pub(super) fn watch(
     supervisor: SyncSender<Event>,
 ) {
     let (wake, woken) = sync_channel(1);
-    keep_token(client.plain(), Arc::clone(&source), supervisor.clone());
     thread::spawn(move || listen(&client, &secrets, &wake));
     thread::spawn(move || {
         let mut wait = until_due(&source);
@@ -53,9 +52,8 @@ pub(super) fn watch(
     });
 }
 
-/// Renews the leases, and the token with which they would end, for a program that is never restarted.
-pub(super) fn keep_leases(client: Client, source: Arc<Mutex<Source>>, supervisor: SyncSender<Event>) {
-    keep_token(client, Arc::clone(&source), supervisor.clone());
+/// Renews the leases for a program that is never restarted.
+pub(super) fn keep_leases(source: Arc<Mutex<Source>>, supervisor: SyncSender<Event>) {
     thread::spawn(move || {
         while lock(&source).has_leases() {
             pause(until_due(&source));
@@ -99,9 +97,9 @@ fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
     }
 }
 
-/// Renews the token at half its TTL until the server rejects the renewal, and warns before leases end with it. The next
-/// read reports an expired token.
-fn keep_token(client: Client, source: Arc<Mutex<Source>>, supervisor: SyncSender<Event>) {
+/// Renews the token at half its TTL until the server rejects the renewal, and warns before leases or the proxy's
+/// requests end with it. The next read or request reports an expired token.
+pub(super) fn keep_token(client: Client, source: Arc<Mutex<Source>>, has_proxy: bool, supervisor: SyncSender<Event>) {
     let renew = |client: &Client, token: &mut Lease, stops_at_max_ttl| {
         let backoff = Backoff::new(RETRY_AFTER, RETRY_AFTER);
         Renewer { after: RenewAfter::Half, jitter: false, backoff, stops_at_max_ttl }.run(client, token, &mut ())
@@ -110,7 +108,7 @@ fn keep_token(client: Client, source: Arc<Mutex<Source>>, supervisor: SyncSender
         let mut token = Lease::unknown();
         match renew(&client, &mut token, true) {
             Ended::Replace if token.ttl.is_some() => {}
-            Ended::Failed(_) if lock(&source).has_leases() => {
+            Ended::Failed(_) if has_proxy || lock(&source).has_leases() => {
                 let Some(ttl_s) =
                     client.lookup_self().ok().and_then(|info| info.limits().ttl_s).filter(|ttl_s| *ttl_s > 0)
                 else {
@@ -122,9 +120,11 @@ fn keep_token(client: Client, source: Arc<Mutex<Source>>, supervisor: SyncSender
             }
             _ => return,
         }
-        if lock(&source).has_leases() {
+        let has_leases = lock(&source).has_leases();
+        if has_leases || has_proxy {
             let seconds = token.expires_at.saturating_sub(now()).as_secs();
-            let warning = format!("the token cannot be renewed and ends in {seconds} s, and its leases end with it");
+            let effect = if has_leases { "its leases end with it" } else { "the program can then use no secret" };
+            let warning = format!("the token cannot be renewed and ends in {seconds} s, and {effect}");
             supervisor.send(Event::Warning(warning)).ok();
         }
         // The limit may have been lowered, and not reached.

@@ -13,13 +13,21 @@ use rustix::io::{DupFlags, dup3};
 
 use super::values::ByName;
 
+/// The path of each file by the name of its variable.
+pub(super) type Paths = BTreeMap<String, String>;
+
+/// The process that has the files open.
+pub(super) trait FileStore {
+    /// Replaces the contents atomically per file. The path for each name stays the same.
+    fn set(&mut self, contents: &ByName) -> io::Result<Paths>;
+}
+
 /// Open files by the name of their variable.
 #[derive(Default)]
 pub(super) struct Files(BTreeMap<String, OwnedFd>);
 
-impl Files {
-    /// Replaces the contents atomically per file. The path for each name stays the same.
-    pub(super) fn set(&mut self, contents: &ByName) -> io::Result<()> {
+impl FileStore for Files {
+    fn set(&mut self, contents: &ByName) -> io::Result<Paths> {
         self.0.retain(|name, _| contents.contains_key(name));
         for (name, content) in contents {
             let mut file = File::from(memfd_create("keyward", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
@@ -31,11 +39,7 @@ impl Files {
                 None => drop(self.0.insert(name.clone(), file.into())),
             }
         }
-        Ok(())
-    }
-
-    /// Each variable with the path of its file.
-    pub(super) fn paths(&self) -> impl Iterator<Item = (&String, String)> {
-        self.0.iter().map(|(name, file)| (name, format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())))
+        let path = |file: &OwnedFd| format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+        Ok(self.0.iter().map(|(name, file)| (name.clone(), path(file))).collect())
     }
 }

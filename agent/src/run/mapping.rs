@@ -29,6 +29,11 @@ impl Mapping {
         self.in_file
     }
 
+    /// Whether the mapping sets this one variable.
+    pub fn sets(&self, name: &str) -> bool {
+        self.key.is_some() && self.name == name
+    }
+
     /// Reads one mapping per line, skipping empty lines and comments.
     ///
     /// # Errors
@@ -83,7 +88,8 @@ pub fn without_overridden(mut mappings: Vec<Mapping>) -> Vec<Mapping> {
     mappings
 }
 
-pub(super) fn is_variable(name: &str) -> bool {
+/// Whether `name` can be the name of a variable.
+pub fn is_variable(name: &str) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 

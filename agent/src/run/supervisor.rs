@@ -14,7 +14,9 @@ use rustix::process::{
 };
 use rustix::termios::tcgetpgrp;
 
-use super::files::Files;
+use super::files::{FileStore, Files, Paths};
+use super::holder::Holder;
+use super::proxy::Proxy;
 use super::values::Values;
 use super::{Exit, Options, Reporter};
 
@@ -46,14 +48,16 @@ pub(super) enum Event {
 pub(super) fn run(
     reporter: &mut dyn Reporter,
     options: &Options,
+    proxy: Option<&Proxy>,
     values: Values,
     events: &Receiver<Event>,
 ) -> Result<Exit, Error> {
-    let mut supervisor = Supervisor { reporter, options, values, files: Files::default(), warning: None };
+    let files: Box<dyn FileStore> = if proxy.is_some() { Box::<Holder>::default() } else { Box::<Files>::default() };
+    let mut supervisor = Supervisor { reporter, options, proxy, values, files, warning: None };
     loop {
         let created = supervisor.files.set(&supervisor.values.files);
-        created.map_err(|error| Error::Local(format!("cannot create an in-memory file: {error}")))?;
-        let mut program = match supervisor.start() {
+        let paths = created.map_err(|error| Error::Local(format!("cannot create an in-memory file: {error}")))?;
+        let mut program = match supervisor.start(paths) {
             Ok(program) => program,
             Err(error) => return Ok(Exit::NotStarted(error)),
         };
@@ -71,21 +75,26 @@ pub(super) fn run(
 struct Supervisor<'a> {
     reporter: &'a mut dyn Reporter,
     options: &'a Options,
+    proxy: Option<&'a Proxy>,
     values: Values,
-    files: Files,
+    files: Box<dyn FileStore>,
     /// The failure that was reported last, so that it is not repeated.
     warning: Option<String>,
 }
 
 impl Supervisor<'_> {
-    fn start(&self) -> io::Result<Program> {
+    fn start(&self, paths: Paths) -> io::Result<Program> {
         let mut command = self.options.command(&self.values);
+        command.envs(paths);
+        if let Some(proxy) = self.proxy {
+            proxy.configure(&mut command);
+        }
         // Only the foreground process group may use the terminal, so there the program stays in ours.
         let has_group = !File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
         if has_group {
             command.process_group(0);
         }
-        Ok(Program { child: command.envs(self.files.paths()).spawn()?, has_group })
+        Ok(Program { child: command.spawn()?, has_group })
     }
 
     /// Handles events until the program exits. Returns `None` if it was stopped for a restart.

@@ -1,4 +1,6 @@
-//! `run`: starts a program with secrets in its environment or in files.
+//! `run`: starts a program with secrets in its environment or in files, or with a proxy that uses them.
+
+mod uses;
 
 use std::io;
 use std::path::Path;
@@ -8,6 +10,7 @@ use clap::Args;
 use keyward_agent::run::{Exit, Mapping, Options, Reporter, without_overridden};
 use rustix::process::Signal;
 
+use self::uses::UseArguments;
 use super::Session;
 use crate::error::{CliError, explain};
 use crate::input;
@@ -18,15 +21,17 @@ const DEFAULT_FILE: &str = "keyward.env";
 /// The program and its secrets.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Mappings:\n  DB_PASSWORD=secret/app/db#password    one key of a secret\n  DB_*=secret/app/db                    all its keys, in capitals: DB_USER, DB_PASSWORD\n  TLS_KEY=file:secret/app/tls#key       the path of a file in memory that holds the value\n\nExamples:\n  keyward run -env 'DB_PASSWORD=secret/app/db#password' -- ./server\n  keyward run -env-file=prod.env -watch -- ./server"
+    after_help = "Mappings:\n  DB_PASSWORD=secret/app/db#password    one key of a secret\n  DB_*=secret/app/db                    all its keys, in capitals: DB_USER, DB_PASSWORD\n  TLS_KEY=file:secret/app/tls#key       the path of a file in memory that holds the value\n\nExamples:\n  keyward run -env 'DB_PASSWORD=secret/app/db#password' -- ./server\n  keyward run -env-file=prod.env -watch -- ./server\n  keyward run -use 'GIT_TOKEN=secret/ci/git#token' -- git push"
 )]
 pub(crate) struct Arguments {
     /// One mapping; may be repeated, and overrides files
     #[arg(long, value_name = "NAME=SECRET#KEY")]
     env: Vec<String>,
-    /// A file with one mapping per line; may be repeated [default: keyward.env, without -env]
+    /// A file with one mapping per line; may be repeated [default: keyward.env, without -env and -use]
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
+    #[command(flatten)]
+    uses: UseArguments,
     /// Keep the case of keys in the names of a `*` mapping: TF_VAR_db_password
     #[arg(long)]
     keep_case: bool,
@@ -55,7 +60,9 @@ pub(crate) struct Arguments {
 /// # Errors
 /// A mapping or a secret cannot be read, and the program is not started; or the program's own exit code.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
-    let mappings = arguments.mappings()?;
+    let named = arguments.uses.parse()?;
+    let mut mappings = arguments.mappings()?;
+    mappings.retain(|mapping| !named.iter().any(|used| mapping.sets(&used.variable)));
     let has_files = mappings.iter().any(Mapping::is_file);
     if arguments.signal.is_some() && !has_files {
         return Err(CliError::Usage(
@@ -63,6 +70,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         ));
     }
     let client = session.client()?.plain();
+    let (client, uses) = arguments.uses.resolve(session, client, named)?;
     let options = Options {
         program: arguments.command[0].clone(),
         arguments: arguments.command[1..].to_vec(),
@@ -71,11 +79,21 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         kill_after: arguments.kill_after,
         keep_token: arguments.keep_token,
         revoke: arguments.revoke,
+        uses,
     };
     match keyward_agent::run::run(client, mappings, &options, session)? {
         Exit::Code(code) => Err(CliError::Quiet(code)),
         Exit::NotStarted(error) => Err(arguments.not_started(session, &error)),
     }
+}
+
+/// Holds the files of `run -use`, which starts this command.
+///
+/// # Errors
+/// A file cannot be created.
+pub(crate) fn hold_files() -> Result<(), CliError> {
+    keyward_agent::run::hold_files()
+        .map_err(|error| keyward_sdk::Error::Local(format!("cannot hold files: {error}")).into())
 }
 
 impl Reporter for Session {
@@ -90,7 +108,9 @@ impl Reporter for Session {
 
 impl Arguments {
     fn mappings(&self) -> Result<Vec<Mapping>, CliError> {
-        let use_default = self.env.is_empty() && self.env_file.is_empty() && Path::new(DEFAULT_FILE).exists();
+        // With -use, too: the program could write the file, and get values in its next run.
+        let has_flags = !(self.env.is_empty() && self.env_file.is_empty() && self.uses.is_empty());
+        let use_default = !has_flags && Path::new(DEFAULT_FILE).exists();
         let mut mappings = Vec::new();
         for file in self.env_file.iter().map(String::as_str).chain(use_default.then_some(DEFAULT_FILE)) {
             let parsed = Mapping::parse_file(&input::document(file)?);
@@ -99,7 +119,7 @@ impl Arguments {
         for text in &self.env {
             mappings.push(Mapping::parse(text).map_err(|why| CliError::Usage(format!("-env: {why}")))?);
         }
-        if mappings.is_empty() {
+        if mappings.is_empty() && self.uses.is_empty() {
             return Err(CliError::Usage(format!(
                 "no secret is named: give -env 'NAME=mount/path#key', or write such lines into `{DEFAULT_FILE}`"
             )));

@@ -115,6 +115,28 @@ impl Parts {
     }
 }
 
+/// Builds the URI from a flag's value, where `#KEY` and `?version=` or `?alias=` follow the name as in a URI.
+///
+/// # Errors
+/// As [`Parts::uri_at`].
+pub(crate) fn pointer(client: &Client, text: &str) -> Result<SecretUri, CliError> {
+    if text.contains("://") {
+        return Parts::default().uri(text);
+    }
+    let (name, selector) = text.split_once('?').unwrap_or((text, ""));
+    let (name, key) = name.split_once('#').map_or((name, None), |(name, key)| (name, Some(key.to_owned())));
+    let mut parts = Parts { key, ..Parts::default() };
+    match selector.split_once('=').map(|(name, value)| (name, value, value.parse())) {
+        Some(("version", _, Ok(version))) => parts.version = Some(version),
+        Some(("alias", alias, _)) => parts.alias = Some(alias.to_owned()),
+        _ if selector.is_empty() => {}
+        _ => {
+            return Err(CliError::Usage(format!("`{}`: write SECRET#KEY?version=N or ?alias=NAME", printable(text))));
+        }
+    }
+    parts.uri_at(client, name)
+}
+
 /// Gives a URI built from `name` the scheme of its mount, which differs for external stores. An explicit URI is
 /// unchanged.
 ///

@@ -232,7 +232,7 @@ fn run_with_own_servers(tests: &mut Command) {
 }
 
 /// Returns a Python interpreter that has the clients installed, or records a skip.
-fn python() -> Option<PathBuf> {
+pub(crate) fn python() -> Option<PathBuf> {
     prerequisite::require("python", python_environment())
 }
 

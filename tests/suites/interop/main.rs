@@ -10,6 +10,7 @@ mod migrate;
 mod migrate_open;
 mod providers;
 mod run;
+mod run_use;
 mod static_roles;
 mod store_leases;
 mod stores;

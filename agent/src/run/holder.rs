@@ -1,0 +1,58 @@
+//! A second process that holds the program's files while this one runs a proxy.
+//!
+//! This process then hides its token by not being dumpable, which also closes `/proc/<pid>/fd` to the program. The
+//! holder has only the files. It reads their contents as lines of JSON, and ends with its input.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+
+use zeroize::Zeroizing;
+
+use super::files::{FileStore, Files, Paths};
+use super::values::ByName;
+
+/// The holder, once there is a file.
+#[derive(Default)]
+pub(super) struct Holder(Option<Child>);
+
+/// Runs the holder: the command `hold-files` of this executable.
+///
+/// # Errors
+/// A file cannot be created, or the input is malformed.
+pub fn hold_files() -> io::Result<()> {
+    let mut files = Files::default();
+    for line in io::stdin().lines() {
+        let contents: BTreeMap<String, String> = serde_json::from_str(&Zeroizing::new(line?))?;
+        let contents = contents.into_iter().map(|(name, text)| (name, Zeroizing::new(text))).collect();
+        writeln!(io::stdout(), "{}", serde_json::to_string(&files.set(&contents)?)?)?;
+    }
+    Ok(())
+}
+
+impl FileStore for Holder {
+    fn set(&mut self, contents: &ByName) -> io::Result<Paths> {
+        if self.0.is_none() && !contents.is_empty() {
+            let mut command = Command::new("/proc/self/exe");
+            // A group of its own keeps the terminal's signals from it.
+            command.arg0("keyward").arg("hold-files").env_clear().process_group(0);
+            self.0 = Some(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
+        }
+        let Some(Child { stdin: Some(input), stdout: Some(output), .. }) = &mut self.0 else { return Ok(Paths::new()) };
+        let contents: BTreeMap<_, _> = contents.iter().map(|(name, text)| (name, text.as_str())).collect();
+        writeln!(input, "{}", Zeroizing::new(serde_json::to_string(&contents)?).as_str())?;
+        let mut line = String::new();
+        BufReader::new(output).read_line(&mut line)?;
+        serde_json::from_str(&line).map_err(|_| io::Error::other("the process that holds the files has ended"))
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        // `wait` closes its input.
+        if let Some(child) = &mut self.0 {
+            child.wait().ok();
+        }
+    }
+}

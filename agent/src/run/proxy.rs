@@ -1,0 +1,161 @@
+//! A proxy through which an unchanged program uses secrets. The program holds placeholders; the server replaces them.
+//!
+//! `listener` admits the program's connections and ends TLS for the secrets' hosts with the `authority` of the run.
+//! `router` sends each request through the server or, by `direct`, to its host. `environment`, `git` and `trust` point
+//! the program's clients at the proxy.
+
+mod authority;
+mod direct;
+mod environment;
+mod git;
+mod listener;
+mod origin;
+mod peer;
+mod placeholder;
+mod refusal;
+mod router;
+mod secrets;
+mod trust;
+
+use std::fs::{self, Permissions};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixListener;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
+
+use bytes::Bytes;
+use http_body_util::combinators::UnsyncBoxBody;
+use hyper_util::client::proxy::matcher::Matcher;
+use keyward_api::Hidden;
+use keyward_model::{Clock as _, OsEntropy, SystemClock};
+use keyward_sdk::{Client, Error};
+use rustix::process::{DumpableBehavior, geteuid, set_dumpable_behavior};
+use tempfile::TempDir;
+
+use self::authority::Authority;
+use self::direct::Direct;
+use self::environment::{Environment, Setup};
+use self::listener::Listener;
+pub use self::placeholder::Format;
+use self::refusal::Refusals;
+use self::router::Router;
+use self::secrets::Secrets;
+use super::Reporter;
+use super::supervisor::Event;
+use crate::config::{USERS, find_id};
+
+/// The user name in the proxy's URL.
+const USER: &str = "keyward";
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+type Body = UnsyncBoxBody<Bytes, Failure>;
+
+/// The secrets that the program uses without getting them.
+pub struct Uses {
+    /// The secrets, each with a different variable.
+    pub secrets: Vec<Use>,
+    /// Whether requests that no rule of these secrets covers are refused.
+    pub only: bool,
+    /// The purpose of each use.
+    pub purpose: Option<String>,
+    /// A user who may connect to the proxy, besides ours and root.
+    pub user: Option<u32>,
+}
+
+/// A secret, and the variable that holds its placeholder.
+pub struct Use {
+    /// The name of the variable.
+    pub variable: String,
+    /// The secret as the user named it, for messages.
+    pub name: String,
+    /// Its URI.
+    pub uri: String,
+    /// The form of the placeholder.
+    pub format: Option<Format>,
+    /// The handle of a grant that each request presents.
+    pub grant: Option<Hidden>,
+}
+
+/// Reads a user's name or number.
+pub fn find_user(text: &str) -> Option<u32> {
+    find_id(text, USERS)
+}
+
+/// A running proxy. It serves until this process ends.
+pub(super) struct Proxy {
+    environment: Environment,
+    /// Holds nothing secret: certificates, the script for Node, and a socket.
+    _directory: TempDir,
+}
+
+impl Proxy {
+    /// Asks the server for the secrets' destinations, and starts to listen.
+    pub(super) fn start(
+        client: &Client,
+        uses: &Uses,
+        events: SyncSender<Event>,
+        reporter: &mut dyn Reporter,
+    ) -> Result<Self, Error> {
+        let secrets = Secrets::look_up(client, uses, &OsEntropy)?;
+        let authorities = trust::authorities(&|name| std::env::var_os(name), reporter);
+        let router = Router {
+            secrets,
+            relay: client.relay()?,
+            direct: Direct::new(Matcher::from_env(), authorities.clone()),
+            only: uses.only,
+            purpose: uses.purpose.clone(),
+            refusals: Arc::new(Refusals::new(events)),
+        };
+        Self::listen(router, uses.user, &authorities)
+            .map_err(|error| Error::Local(format!("cannot start the proxy: {error}")))
+    }
+
+    /// Points the program at the proxy.
+    pub(super) fn configure(&self, command: &mut Command) {
+        for (name, value) in &self.environment {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+    }
+
+    fn listen(router: Router, user: Option<u32>, authorities: &str) -> Result<Self, Failure> {
+        // Otherwise the program could read the token in our environment and memory.
+        set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+        let hosts = router.secrets.destinations().map(|(_, destination)| destination.host.as_str());
+        let authority = Authority::new(hosts, SystemClock.now())?;
+        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, tcp.local_addr()?.port());
+        let credentials = format!("{USER}:{}", Format::prefixed("").generate(&OsEntropy));
+
+        let directory = tempfile::Builder::new().prefix("keyward-run-").tempdir()?;
+        let path = directory.path();
+        fs::set_permissions(path, Permissions::from_mode(if user.is_some() { 0o755 } else { 0o700 }))?;
+        let setup = Setup {
+            secrets: &router.secrets,
+            only: router.only,
+            address,
+            credentials: &credentials,
+            directory: path.to_str().ok_or("the name of the temporary directory is not UTF-8")?,
+            inherited: &|name| std::env::var_os(name),
+        };
+        for (name, content) in setup.files(authorities, &authority.pem()) {
+            fs::write(path.join(name), content)?;
+            fs::set_permissions(path.join(name), Permissions::from_mode(0o644))?;
+        }
+        let environment = setup.environment();
+        // Only a sandbox needs the socket, and a long TMPDIR leaves no room for its name.
+        let socket = path.join("proxy.sock");
+        let unix = UnixListener::bind(&socket).ok();
+        if unix.is_some() {
+            fs::set_permissions(&socket, Permissions::from_mode(0o666))?;
+        }
+
+        let users = [geteuid().as_raw(), 0].into_iter().chain(user).collect();
+        Listener::new(router, authority, &credentials, users).spawn(tcp, address, unix)?;
+        Ok(Self { environment, _directory: directory })
+    }
+}

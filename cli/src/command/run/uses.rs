@@ -1,0 +1,82 @@
+//! The flags of `run` for secrets that the program uses through a proxy.
+
+use clap::Args;
+use keyward_agent::run::{Format, Use, Uses, find_user, is_variable};
+use keyward_sdk::Client;
+
+use crate::command::{Session, secret};
+use crate::error::CliError;
+
+/// Does not quote the argument, which may be a value that was given by mistake.
+const EXPECTED: &str = "-use: expected `NAME=mount/path#key`, which names a secret and holds no value";
+
+/// The secrets that the program uses without getting them.
+#[derive(Args, Debug)]
+pub(super) struct UseArguments {
+    /// Put a placeholder into NAME, which the server replaces in the program's requests; may be repeated
+    #[arg(long = "use", value_name = "NAME=SECRET#KEY")]
+    uses: Vec<String>,
+    /// Refuse requests that no egress rule of these secrets covers
+    #[arg(long, requires = "uses")]
+    only: bool,
+    /// The prefix of a placeholder, like `sk-`, or its format, like `ghp_{36}`; may be repeated
+    #[arg(long, value_name = "NAME=FORMAT", requires = "uses")]
+    placeholder: Vec<String>,
+    /// Why the secrets are used; rules may require it, and the audit log records it
+    #[arg(long, value_name = "WORD", requires = "uses")]
+    purpose: Option<String>,
+    /// Also admit this user at the proxy, for a program that changes its user
+    #[arg(long, value_name = "USER", requires = "uses", value_parser = user)]
+    proxy_user: Option<u32>,
+}
+
+impl UseArguments {
+    pub(super) fn is_empty(&self) -> bool {
+        self.uses.is_empty()
+    }
+
+    /// Reads `-use` and `-placeholder`. Each `uri` is still the text after `=`.
+    ///
+    /// # Errors
+    /// One is malformed.
+    pub(super) fn parse(&self) -> Result<Vec<Use>, CliError> {
+        let mut uses: Vec<Use> = Vec::new();
+        for text in &self.uses {
+            let parts = text.split_once('=').map(|(variable, uri)| (variable.trim(), uri.trim()));
+            let parts = parts.filter(|(variable, uri)| is_variable(variable) && uri.contains('/'));
+            let (variable, uri) = parts.ok_or_else(|| CliError::Usage(EXPECTED.into()))?;
+            let name = uri.split(['#', '?']).next().unwrap_or_default().to_owned();
+            uses.retain(|earlier| earlier.variable != variable);
+            uses.push(Use { variable: variable.to_owned(), name, uri: uri.to_owned(), format: None, grant: None });
+        }
+        for text in &self.placeholder {
+            let invalid = |why: &str| CliError::Usage(format!("-placeholder: {why}"));
+            let (variable, format) = text.split_once('=').ok_or_else(|| invalid("expected `NAME=FORMAT`"))?;
+            let used = uses.iter_mut().find(|used| used.variable == variable.trim());
+            let used = used.ok_or_else(|| invalid("no -use has this name"))?;
+            used.format = Some(Format::parse(format.trim()).map_err(invalid)?);
+        }
+        Ok(uses)
+    }
+
+    /// Completes the URIs and finds the grants. Returns the client that can present those.
+    ///
+    /// # Errors
+    /// A name is invalid, or a grant is missing.
+    pub(super) fn resolve(
+        &self,
+        _session: &Session,
+        client: Client,
+        mut secrets: Vec<Use>,
+    ) -> Result<(Client, Option<Uses>), CliError> {
+        for used in &mut secrets {
+            used.uri = secret::pointer(&client, &used.uri)?.to_string();
+        }
+        let uses = Uses { secrets, only: self.only, purpose: self.purpose.clone(), user: self.proxy_user };
+        Ok((client, Some(uses).filter(|uses| !uses.secrets.is_empty())))
+    }
+}
+
+fn user(text: &str) -> Result<u32, &'static str> {
+    find_user(text).ok_or("expected a number, or a name in /etc/passwd")
+}
