@@ -10,7 +10,7 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::bench;
 use crate::command::{
-    agent, alias, audit, auth, authz, completion, database, doctor, generic, grant, kv, lease, login, migrate,
+    agent, alias, audit, auth, authz, completion, database, doctor, exec, generic, grant, kv, lease, login, migrate,
     operator, path_help, policy, print, rotate, run, secrets, server, status, token, watch,
 };
 use crate::output::Format;
@@ -136,6 +136,9 @@ pub(crate) enum Command {
     /// Grants: access to a secret limited by purpose, uses and time
     #[command(subcommand)]
     Grant(grant::Command),
+    /// Have the server make a call with a secret that you do not see: HTTP, SQL, LDAP or SSH
+    #[command(subcommand)]
+    Exec(exec::Command),
     /// Stream changes to secrets
     Watch(watch::Arguments),
     /// Start a program with secrets in its environment or in files

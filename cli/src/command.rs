@@ -28,6 +28,8 @@ pub(crate) mod secret;
 
 pub(crate) mod grant;
 
+pub(crate) mod exec;
+
 pub(crate) mod authz;
 
 pub(crate) mod auth;
@@ -88,6 +90,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Token(command) => token::run(session, command),
         Command::Policy(command) => policy::run(session, &command),
         Command::Grant(command) => grant::run(session, &command),
+        Command::Exec(command) => exec::run(session, &command),
         Command::Watch(arguments) => watch::run(session, &arguments),
         Command::Run(arguments) => run::run(session, &arguments),
         Command::HoldFiles => run::hold_files(),

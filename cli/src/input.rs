@@ -247,6 +247,14 @@ pub(crate) fn document(name: &str) -> Text {
     document::text(&read_file(name)?, name)
 }
 
+/// A whole file, or standard input for `-`, byte for byte.
+///
+/// # Errors
+/// It cannot be read.
+pub(crate) fn bytes(name: &str) -> Bytes {
+    if name == "-" { read_stdin(None) } else { read_file(name) }
+}
+
 fn read_file(name: &str) -> Bytes {
     let path = Path::new(name);
     fs::read(path).map(Zeroizing::new).map_err(|error| CliError::file(path, "cannot read", &error))

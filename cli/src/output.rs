@@ -115,7 +115,15 @@ impl Output {
     /// # Errors
     /// The output cannot be written.
     pub(crate) fn text(&mut self, text: &str) -> PrintResult {
-        self.out.write_all(text.as_bytes())?;
+        self.bytes(text.as_bytes())
+    }
+
+    /// Like [`Output::text`], for binary data.
+    ///
+    /// # Errors
+    /// The output cannot be written.
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> PrintResult {
+        self.out.write_all(bytes)?;
         Ok(self.out.flush()?)
     }
 

@@ -12,9 +12,11 @@ mod read;
 mod display;
 
 pub(super) mod destination;
+use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use keyward_model::{Clock as _, SystemClock, Timestamp};
+use keyward_model::{Clock as _, Secret, SystemClock, Timestamp};
+use keyward_sdk::{Client, DpopSigner};
 use keyward_wire::duration;
 
 use super::{Session, secret};
@@ -58,6 +60,30 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Renew(grant_ref) => manage::renew(session, grant_ref),
         Command::Revoke(arguments) => manage::revoke(session, arguments),
     }
+}
+
+/// The handle of the newest stored grant for using `uri`, and the key that it is bound to.
+///
+/// # Errors
+/// There is none, or the stored grants cannot be read.
+pub(super) fn stored_for_use(
+    session: &Session,
+    client: &Client,
+    uri: &str,
+    purpose: Option<&str>,
+) -> Result<(Secret<String>, Option<Arc<DpopSigner>>), CliError> {
+    let grant = store::newest(store::GrantStore::of(&session.env)?.read()?, now(), |grant| {
+        (grant.address.as_str(), grant.action.as_str(), grant.uri.as_str())
+            == (client.base().as_str(), destination::USE, uri)
+            && (purpose.is_none() || purpose == grant.purpose.as_deref())
+    });
+    let grant = grant.ok_or_else(|| {
+        let name = secret::format_server_uri(uri);
+        let hint = format!("request one: `keyward grant create {name} -destination=URL`");
+        CliError::Absent(format!("no grant for using `{name}` is stored; nothing was sent"), Some(hint))
+    })?;
+    let signer = grant.sender()?;
+    Ok((grant.handle, signer))
 }
 
 /// The time by this machine's clock.

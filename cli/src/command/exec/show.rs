@@ -1,0 +1,147 @@
+//! Prints the result of a call: the target's output on standard output, everything else on standard error.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyward_api::execute::{Answer, BodyEncoding, Captured, Connector, DryRun, Execute};
+use keyward_model::text::printable;
+use serde_json::{Value, json};
+
+use crate::command::{Session, secret};
+use crate::error::{CliError, lower};
+use crate::output::{Format, Output, Sink, cell};
+
+/// The exit code if the call was made, and the target reported a failure or its response is incomplete.
+const TARGET_FAILED: u8 = 3;
+/// The exit code of a dry run that would be refused, as for the refusal itself.
+const WOULD_REFUSE: u8 = 2;
+
+/// Checks `-field` before the call, which must not be repeated because of a typing error.
+///
+/// # Errors
+/// The result has no such field.
+pub(super) fn check_field(session: &Session, is_dry_run: bool) -> Result<(), CliError> {
+    let answer = Answer { captured: Some(Captured::default()), ..Answer::default() };
+    session.output.check_field(&if is_dry_run { json!(DryRun::default()) } else { json!(answer) })
+}
+
+/// Prints whether the call would be made.
+///
+/// # Errors
+/// It would not, or the output cannot be written.
+pub(super) fn dry_run(session: &mut Session, document: &Value, result: &DryRun) -> Result<(), CliError> {
+    let output = &mut session.output;
+    if is_for_programs(output) {
+        output.document(document)?;
+    } else if result.would_permit {
+        output.print_status("the call would be made; nothing was sent")?;
+    } else {
+        output.print_status("the call would be refused")?;
+        for error in &result.errors {
+            let slot = error.slot.as_ref().map(|slot| format!("slot `{slot}`: ")).unwrap_or_default();
+            output.print_status(&printable(&format!("  {slot}{} ({})", lower(&error.detail), error.code)))?;
+        }
+    }
+    if result.would_permit { Ok(()) } else { Err(CliError::Quiet(WOULD_REFUSE)) }
+}
+
+/// Prints the result of a call that was made.
+///
+/// # Errors
+/// The target reported a failure, its response is incomplete, or the output cannot be written.
+pub(super) fn answer(
+    session: &mut Session,
+    request: &Execute,
+    document: &Value,
+    answer: &Answer,
+) -> Result<(), CliError> {
+    let (output, connector) = (&mut session.output, request.call.connector());
+    if is_for_programs(output) {
+        output.document(document)?;
+    } else {
+        body(output, connector, answer)?;
+        notes(request, answer).iter().for_each(|note| output.hint(&printable(note)));
+    }
+    let has_succeeded = match connector {
+        Connector::Http => matches!(answer.status, 200..=299 | 304),
+        Connector::Sql | Connector::Ldap | Connector::Ssh => answer.status == 0,
+    };
+    let is_cut_unasked = answer.truncated && request.response.max_bytes.is_none();
+    let is_lost = request.capture.is_some() && answer.captured.is_none();
+    if has_succeeded && !is_cut_unasked && !is_lost { Ok(()) } else { Err(CliError::Quiet(TARGET_FAILED)) }
+}
+
+fn is_for_programs(output: &Output) -> bool {
+    output.format() != Format::Table || output.field().is_some()
+}
+
+fn body(output: &mut Output, connector: Connector, answer: &Answer) -> Result<(), CliError> {
+    let body = &answer.body;
+    match (answer.body_encoding, connector) {
+        (BodyEncoding::Suppressed, _) => Ok(()),
+        (BodyEncoding::Text, _) => text(output, body.as_str().unwrap_or_default()),
+        (BodyEncoding::Base64, _) if output.out_sink() == Sink::Terminal => {
+            output.hint("the body is binary: redirect it to a file");
+            Ok(())
+        }
+        (BodyEncoding::Base64, _) => {
+            let bytes = STANDARD.decode(body.as_str().unwrap_or_default());
+            output.bytes(&bytes.map_err(|_| CliError::Unexpected("its body is not Base64".into()))?)
+        }
+        (BodyEncoding::Json, Connector::Sql) if body["columns"][0].is_string() => {
+            let cells = |row: &Value| row.as_array().into_iter().flatten().map(cell).collect::<Vec<_>>();
+            let (columns, rows) = (cells(&body["columns"]), body["rows"].as_array().into_iter().flatten().map(cells));
+            output.rows(body, &columns.iter().map(String::as_str).collect::<Vec<_>>(), &rows.collect::<Vec<_>>())
+        }
+        (BodyEncoding::Json, Connector::Ssh) if body["stdout"].is_string() => {
+            text(output, body["stdout"].as_str().unwrap_or_default())?;
+            body["stderr"].as_str().unwrap_or_default().lines().for_each(|line| output.hint(&printable(line)));
+            Ok(())
+        }
+        (BodyEncoding::Json, _) => text(output, &format!("{body:#}\n")),
+    }
+}
+
+/// Prints a text unchanged to a pipe. A terminal gets no control characters from the target, except for the layout.
+fn text(output: &mut Output, text: &str) -> Result<(), CliError> {
+    if output.out_sink() == Sink::Pipe {
+        return output.text(text);
+    }
+    let line = |line: &str| line.split('\t').map(printable).collect::<Vec<_>>().join("\t") + "\n";
+    output.text(&text.lines().map(line).collect::<String>())
+}
+
+/// The status, the requested headers, and everything that Keyward did to the response.
+fn notes(request: &Execute, answer: &Answer) -> Vec<String> {
+    let mut notes = Vec::new();
+    match (request.call.connector(), answer.status) {
+        (Connector::Http, status @ (301..=303 | 307 | 308)) => {
+            notes.push(format!("HTTP {status}; redirects are not followed"));
+        }
+        (Connector::Http, status) => notes.push(format!("HTTP {status}")),
+        (_, 0) => {}
+        (Connector::Sql, _) => notes.push("the statement failed".into()),
+        (Connector::Ldap, code) => notes.push(format!("LDAP result code {code}")),
+        (Connector::Ssh, status) => notes.push(format!("the command exited with {status}")),
+    }
+    for (name, values) in &answer.headers {
+        notes.extend(values.iter().map(|value| format!("{name}: {value}")));
+    }
+    for (slot, count) in answer.redactions.iter().filter(|(_, count)| **count > 0) {
+        let times = if *count == 1 { "once".to_owned() } else { format!("{count} times") };
+        notes.push(format!("the response contained the secret `{slot}` {times}; it was redacted"));
+    }
+    if answer.truncated {
+        notes.push("the response is longer than the limit, and was cut off".into());
+    }
+    if let Some(capture) = &request.capture {
+        let name = secret::format_server_uri(&capture.to);
+        notes.push(match &answer.captured {
+            Some(Captured { version: Some(version) }) => format!("stored as version {version} of {name}"),
+            Some(_) => format!("stored in {name}"),
+            None => format!("nothing was stored in {name}"),
+        });
+    } else if answer.body_encoding == BodyEncoding::Suppressed {
+        notes.push(format!("the body is withheld; the response mode is {}", answer.response_mode.as_str()));
+    }
+    notes
+}
