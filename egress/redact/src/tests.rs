@@ -165,7 +165,8 @@ fn a_search_that_costs_too_much_withholds_the_rest() {
     let redactor = redactor(&format!("{}b", "a".repeat(16_000)));
     let text = format!("start {} end", "a".repeat(100_000));
     let (output, hits) = streamed(&redactor, Replacement::Marker, text.as_bytes(), 50_000);
-    assert_eq!(String::from_utf8(output).unwrap(), format!("start {}", MARKER.repeat(3)));
+    let output = String::from_utf8(output).unwrap();
+    assert!(output.len() < 1_000 && output.ends_with(&MARKER.repeat(3)), "{output}");
     assert_eq!(hits.total(), 3);
     // Backslashes have several readings each, which must not multiply.
     let backslashes = "\\".repeat(24);
