@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "targets fail by panicking")]
 
 mod certificate;
+mod egress_request;
 mod relay;
 mod snapshot;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 pub use certificate::certificate;
+pub use egress_request::egress_request;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use keyward_auth::jose::{Jwt, KeySet, Leeway};
 use keyward_backup::destination::Name;
@@ -57,6 +59,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "destination", run: destination, corpus: destination_texts },
     Target { name: "connectors", run: connectors, corpus: connector_inputs },
     Target { name: "database", run: database, corpus: database_texts },
+    Target { name: "egress_request", run: egress_request, corpus: egress_request::corpus },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },
     Target { name: "certificate", run: certificate, corpus: certificate::corpus },
