@@ -1,5 +1,6 @@
 //! The request pipeline: routing, the policy enforcement point (PEP), and the interfaces for handlers.
 
+pub mod author;
 pub mod context;
 pub mod endpoint;
 pub mod grants;

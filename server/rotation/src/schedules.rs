@@ -4,8 +4,8 @@
 //! each in a queue, and counts the late ones. The `runner` starts the rotations at the head of the queue, each with the
 //! rights that the schedule's `author` has on that secret then.
 
+mod administer;
 mod assess;
-mod author;
 mod report;
 mod roles;
 mod rows;
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use keyward_api::schedules::{self as api, RotationStatus, ScheduleStatus, Settings};
 use keyward_core::authorization::secret::{Authorizer, ReadMetadata};
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::job::{self, JOB_INTERVAL, Job, RunsOn};
 use keyward_core::runtime::worker::Worker;
@@ -30,9 +31,8 @@ use keyward_model::Id;
 use keyward_secrets::store::{KV2, SecretStore};
 use keyward_state::Draft;
 
+pub use self::administer::Administer;
 use self::assess::{Assessor, Loaded};
-pub use self::author::Administer;
-use self::author::Author;
 pub use self::report::{PageQuery, list, overdue};
 use self::rows::Schedule;
 pub use self::survey::{Census, census};

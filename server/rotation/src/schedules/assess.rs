@@ -9,13 +9,14 @@ use keyward_api::schedules::{Deadline, RotationStatus};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Authorizer, OperatorAuthorization, ReadMetadata};
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::author::Caller;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{Resolution, SecretRecord, Selector};
 use keyward_model::{Id, Timestamp};
 use keyward_secrets::store::SecretStore;
 
-use super::author::{Administer, Caller};
+use super::Administer;
 use super::rows::{self, Attempt, Entry, Schedule};
 use super::settings::{Rules, age_limits};
 use super::timing::Timing;

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use keyward_api::schedules::{self as api, Settings};
 use keyward_core::error::Refusal;
+use keyward_core::pipeline::author::Author;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -23,7 +24,6 @@ use keyward_state::{Columns, Draft};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::author::Author;
 use crate::rotation::RotationId;
 
 const SCHEDULE: &[u8] = b"~schedule/";
