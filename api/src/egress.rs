@@ -115,7 +115,7 @@ pub struct Rule {
 pub enum Scheme {
     /// HTTP over TLS.
     Https,
-    /// Plain HTTP, only to loopback.
+    /// Plain HTTP: only to loopback, except on a development server.
     Http,
     /// LDAP over TLS.
     Ldaps,
@@ -194,7 +194,7 @@ pub struct RuleChange {
 pub struct RuleList {
     /// The path with its mount. That of a folder ends with a slash.
     pub path: String,
-    /// The rules. The first that allows a request applies to it.
+    /// The rules.
     pub rules: Vec<Rule>,
     /// Differs after each change. Never 0.
     pub version: u64,
@@ -205,7 +205,7 @@ pub struct RuleList {
 }
 
 /// The rules of a secret or folder.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RuleStatus {
     /// The path with its mount.
     pub path: String,

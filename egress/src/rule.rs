@@ -7,6 +7,7 @@ mod distinguished_name;
 mod host;
 mod matching;
 mod mismatch;
+mod networks;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -14,7 +15,8 @@ mod validate;
 pub use keyward_api::egress::Rule;
 
 pub use self::destination::Destination;
-pub use self::host::{WILDCARD_CLASSIFICATION_MAX, is_loopback, is_wildcard};
+pub use self::host::{WILDCARD_CLASSIFICATION_MAX, is_wildcard};
 pub use self::matching::{DEFAULT_METHODS, Target, find};
 pub use self::mismatch::Mismatch;
-pub use self::validate::{RULES_MAX, normalize, normalize_rule};
+pub use self::networks::Networks;
+pub use self::validate::{RULES_MAX, describe_error, normalize, normalize_rule};

@@ -60,6 +60,7 @@ pub static ENGINE: Engine = Engine {
         keyward_auth::password_policies::ENDPOINTS,
         quotas::ENDPOINTS,
         keyward_rotation::hooks::ENDPOINTS,
+        keyward_execute::rules::ENDPOINTS,
         catalog::ENDPOINTS,
         openapi::ENDPOINTS,
         keyward_auth::locked_users::ENDPOINTS,
@@ -85,8 +86,9 @@ const LISTABLE_PREFIXES: [&str; 7] =
 /// the policy authorised.
 fn is_non_canonical_path(rest: &str, operation: Operation) -> bool {
     let listing = matches!(operation, Operation::List | Operation::Scan);
-    // A preflight request names a mount with its trailing slash, and is read-only.
-    let ends = rest.ends_with('/') && !rest.starts_with("internal/ui/mounts/");
+    // A preflight request names a mount with its trailing slash, and is read-only. Egress rules can be those of a folder.
+    let names_folder = ["internal/ui/mounts/", "egress/", "egress-test/"].iter().any(|start| rest.starts_with(start));
+    let ends = rest.ends_with('/') && !names_folder;
     let below = |prefix: &&str| rest.strip_prefix(*prefix).is_some_and(|path| !path.is_empty());
     let listed = listing && LISTABLE_PREFIXES.iter().any(below);
     rest.contains("//") || (ends && !listed && !["policies/acl/", "policy/"].contains(&rest))

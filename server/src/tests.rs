@@ -4,6 +4,7 @@ mod auth;
 mod backup;
 pub(crate) mod cluster;
 mod core;
+mod egress_rules;
 mod leases;
 mod schedules;
 mod secrets;

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use keyward_api::egress::{Connector, Driver, Rule, Scheme};
+use keyward_api::egress::{Connector, Driver, Network, Rule, Scheme};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-use super::host;
+use super::{host, networks};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const SCHEMES: &str = "the URL must begin with https://, http://, postgres://, mysql://, ldaps://, ldap:// or ssh://";
@@ -86,11 +86,14 @@ impl Destination {
         Self { connector, scheme, driver, user: rule.user.clone(), host: rule.host.clone(), port, path }
     }
 
-    /// A rule for this destination, with every other member at its default.
+    /// A rule for this destination. A private or loopback address is its own network.
     pub fn into_rule(self) -> Rule {
         let Self { connector, scheme, driver, user, host, port, path } = self;
         let path_of = |owner| path.clone().filter(|_| connector == owner);
+        let cidrs = networks::implied_by(&host);
         Rule {
+            network: if cidrs.is_empty() { Network::Public } else { Network::Private },
+            cidrs,
             host_ip: host.parse::<IpAddr>().is_ok(),
             path_prefix: path_of(Connector::Http),
             database: path_of(Connector::Sql),

@@ -10,11 +10,6 @@ pub fn is_wildcard(host: &str) -> bool {
     host.starts_with("*.")
 }
 
-/// Whether a host is `localhost` or a loopback address.
-pub fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
 /// Whether the host of a call is that of a rule. A wildcard stands for exactly one label.
 pub(super) fn matches(pattern: &str, host: &str) -> bool {
     let host = without_brackets(host);

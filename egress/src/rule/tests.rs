@@ -104,12 +104,13 @@ fn mistakes_are_refused_with_their_cause() {
         (http(&json!({ "host": "192.0.2.1" })), "host_ip"),
         (http(&json!({ "host_ip": true })), "no IP address"),
         (http(&json!({ "host": "::ffff:10.0.0.1", "host_ip": true })), "its own form"),
-        (http(&json!({ "scheme": "http" })), "plain HTTP is only"),
+        (http(&json!({ "scheme": "http", "tls": { "min": "1.3" } })), "plain HTTP"),
         (http(&json!({ "scheme": "ldap" })), "`scheme` must"),
         (http(&json!({ "methods": ["trace"] })), "never allowed"),
         (http(&json!({ "methods": ["GET,POST"] })), "one method"),
         (http(&json!({ "placements": [] })), "`placements` is missing"),
         (http(&json!({ "placements": ["authorization"] })), "placement"),
+        (http(&json!({ "placements": ["header:host"] })), "cannot hold a secret"),
         (http(&json!({ "placements": vec!["body"; 65] })), "more than 64"),
         (http(&json!({ "path_prefix": "v1/" })), "must begin"),
         (http(&json!({ "path_prefix": "/v1/%2e%2E/" })), "dot segment"),
@@ -246,6 +247,18 @@ fn other_connectors_match_by_their_own_members() {
         (web, Err(Mismatch::Connector)),
     ] {
         assert_eq!(find(&rules, &target, 4).map(|rule| rule.id.as_str()), expected, "{target:?}");
+    }
+}
+
+#[test]
+fn an_error_in_a_document_quotes_no_value() {
+    for (text, message) in [
+        (r#"{"port": "hunter2"}"#, "line 1: a member has the wrong type or value, expected u16"),
+        (r#"{"network": "hunter2"}"#, "line 1: a member has the wrong type or value, expected `public` or `private`"),
+        ("{\n\"tls\": {\"max\": 1}}", "line 2: unknown field `max`, expected one of `min`, `spki_pins`, `ca_pem`"),
+        ("{", "line 1: EOF while parsing an object"),
+    ] {
+        assert_eq!(describe_error(&serde_json::from_str::<Rule>(text).unwrap_err()), message);
     }
 }
 

@@ -15,6 +15,7 @@ use keyward_trust::Authorities;
 use percent_encoding::percent_decode_str;
 
 use super::{distinguished_name, host};
+use crate::{Placement, check_sign};
 
 /// The most rules of one secret or folder.
 pub const RULES_MAX: usize = 64;
@@ -105,6 +106,19 @@ pub fn normalize_rule(mut rule: Rule) -> Result<Rule, String> {
         }
     }
     Ok(rule)
+}
+
+/// Describes why a JSON document is no list of rules, without quoting a value.
+pub fn describe_error(error: &serde_json::Error) -> String {
+    let (text, line) = (error.to_string(), error.line());
+    let cause = text.rsplit_once(" at line ").map_or(text.as_str(), |(cause, _)| cause);
+    let names_member =
+        ["unknown field", "missing field", "duplicate field"].iter().any(|start| cause.starts_with(start));
+    match cause.rsplit_once(", expected ") {
+        _ if names_member || !error.is_data() => format!("line {line}: {cause}"),
+        Some((_, expected)) => format!("line {line}: a member has the wrong type or value, expected {expected}"),
+        None => format!("line {line}: a member has the wrong type or value"),
+    }
 }
 
 /// A member of another connector would look like a restriction, and be none.
@@ -212,14 +226,8 @@ fn tls(tls: &mut Tls) -> Result<(), String> {
 fn http(rule: &mut Rule) -> Result<(), String> {
     match *rule.scheme.get_or_insert(Scheme::Https) {
         Scheme::Https => {}
-        Scheme::Http => {
-            require(
-                host::is_loopback(&rule.host),
-                "plain HTTP is only for `localhost` and loopback addresses: use https",
-            )?;
-            require(rule.tls.is_default(), "`tls` does not apply to plain HTTP")?;
-        }
-        Scheme::Ldaps | Scheme::Ldap => return Err("`scheme` must be `https`, or `http` for loopback".into()),
+        Scheme::Http => require(rule.tls.is_default(), "`tls` does not apply to plain HTTP")?,
+        Scheme::Ldaps | Scheme::Ldap => return Err("`scheme` must be `https` or `http`".into()),
     }
     check_path(rule.path_prefix.get_or_insert_with(|| "/".to_owned()))?;
     map_distinct(&mut rule.methods, method)?;
@@ -227,13 +235,17 @@ fn http(rule: &mut Rule) -> Result<(), String> {
         !rule.placements.is_empty(),
         "`placements` is missing: say where the secret may stand, like `header:authorization`",
     )?;
-    map_distinct(&mut rule.placements, placement)?;
+    map_distinct(&mut rule.placements, |text| {
+        Ok(text.parse::<Placement>().map_err(|error| error.detail)?.to_string())
+    })?;
     if let Some(sign) = &rule.sign {
         let is_listed = rule.placements.iter().any(|placement| placement == sign.placement());
         require(is_listed, &format!("`sign` needs the placement `{}`", sign.placement()))?;
+        check_sign(sign).map_err(|error| error.detail)?;
     }
     let is_pointer = |pointer: &String| pointer.starts_with('/') && pointer.len() <= TEXT_BYTES_MAX;
     require(rule.json_allow.iter().all(is_pointer), "each of `json_allow` must be a JSON Pointer, like `/id`")?;
+    map_distinct(&mut rule.json_allow, |pointer| Ok(pointer.to_owned()))?;
     if !rule.json_allow.is_empty() {
         rule.response_mode = rule.response_mode.max(ResponseMode::JsonAllow);
     }
@@ -267,15 +279,6 @@ fn method(name: &str) -> Result<String, String> {
         "`TRACE`, `TRACK` and `CONNECT` are never allowed",
     )?;
     Ok(name)
-}
-
-fn placement(text: &str) -> Result<String, String> {
-    match text.split_once(':') {
-        Some(("header", name)) if http::HeaderName::try_from(name).is_ok() => Ok(text.to_ascii_lowercase()),
-        Some(("query", name)) if !name.is_empty() => Ok(text.to_owned()),
-        _ if ["body", "path", "sign:aws-v4", "sign:hmac"].contains(&text) => Ok(text.to_owned()),
-        _ => Err("a placement is `header:NAME`, `query:NAME`, `body`, `path`, `sign:aws-v4` or `sign:hmac`".into()),
-    }
 }
 
 /// Replaces each entry by its canonical form, and drops those that repeat an earlier one.

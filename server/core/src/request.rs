@@ -501,7 +501,7 @@ impl Request {
 /// Whether a native path is that of one property of a secret.
 fn is_property(path: &str) -> bool {
     let below = path.strip_prefix("/v1/secrets/").and_then(|path| path.split_once('/'));
-    matches!(below, Some((_, "owner" | "classification" | "description" | "schedule")))
+    matches!(below, Some((_, "owner" | "classification" | "description" | "schedule" | "egress")))
         || path == "/v1/rotations/schedule"
 }
 

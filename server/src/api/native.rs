@@ -59,6 +59,7 @@ async fn act(context: &Context<'_>, call: &NativeRequest) -> Result<ApiResponse,
         )),
         Action::Read(reading) => read::value(context, call, reading),
         Action::Schedule => schedules::change_at(context, context.mount()?, &call.location.path).await,
+        Action::Egress => keyward_execute::rules::change(context, context.mount()?, &call.location.path).await,
         Action::Show(view) => read::show(context, call, *view),
         Action::Create(..) | Action::Write { .. } | Action::Lifecycle(_) => write::apply(context, call).await,
     }

@@ -34,6 +34,18 @@ fn activation_and_rollback_apply_on_all_nodes_at_once() {
         }
         assert!(started.elapsed() < ACTIVATION_MAX, "{path}: {:?}", started.elapsed());
     }
+
+    // The same holds for egress rules, which each node caches.
+    let rule = json!({ "host": "a.example", "port": 443, "placements": ["body"] });
+    for rules in [json!([rule]), json!([])] {
+        let set = clients[follower].put("sys/egress/secret/prod/", &json!({ "rules": rules })).expect(200).json();
+        for client in &mut clients {
+            assert_eq!(
+                client.get("sys/egress/secret/prod/db").expect(200).json()["data"]["inherited"],
+                set["data"]["own"]
+            );
+        }
+    }
 }
 
 #[test]

@@ -36,6 +36,9 @@ use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
 use crate::tables::rules::active::ActiveRules;
 
+/// The ACL paths of egress rules begin with this, then a mount and a path. For rules, each access is `administer`.
+pub const EGRESS_RULES_PATH: &str = "sys/egress/";
+
 /// The result of an authorization decision.
 #[derive(Clone, Debug)]
 pub struct Ruling {
@@ -73,9 +76,13 @@ impl AccessRequest<'static> {
 impl<'a> AccessRequest<'a> {
     /// Builds the question for a Vault API path; `None` if the path does not refer to a secret.
     pub fn from_path(mounts: &MountTable, operation: Operation, path: &'a str) -> Option<Self> {
-        let (mount, relative_path) = mounts.resolve(path)?;
+        let with_rules = path.strip_prefix(EGRESS_RULES_PATH).and_then(|name| mounts.resolve(name));
+        let with_rules = with_rules.filter(|(mount, _)| mount.has_egress_rules());
+        let (mount, relative_path) = with_rules.or_else(|| mounts.resolve(path))?;
         let verb = if operation == Operation::Create { Operation::Update } else { operation };
-        let (action, captured) = if mount.is_database() {
+        let (action, captured) = if with_rules.is_some() {
+            (Action::Administer, relative_path)
+        } else if mount.is_database() {
             database::action_of(relative_path, verb)?
         } else {
             mount.engine?.secret_action(relative_path, verb)?

@@ -61,6 +61,8 @@ pub struct Endpoint {
     /// Whether the handler does the existence check itself: see
     /// [`Permit::only_operation`](crate::pipeline::pep::Permit::only_operation).
     pub handler_checks_existence: bool,
+    /// Whether a write may name a folder, with a slash at the end of its path.
+    pub accepts_folder: bool,
     /// The handler.
     pub handler: Handler,
 }
@@ -193,6 +195,7 @@ impl Endpoint {
         skips_token_use: None,
         existence_check: None,
         handler_checks_existence: false,
+        accepts_folder: false,
         handler: Handler::Sync(|_, _| Err(Refusal::UnsupportedPath)),
     };
     /// Defaults for an endpoint that writes on the leader, and requires a token and a policy.

@@ -179,7 +179,10 @@ fn authenticate(
     if request.is_for_namespace() {
         return Err(Refusal::AbsentBecause("namespace not found".into()));
     }
-    if matches!(request.operation, Operation::Update | Operation::Patch) && request.path.ends_with('/') {
+    if matches!(request.operation, Operation::Update | Operation::Patch)
+        && request.path.ends_with('/')
+        && !endpoint.accepts_folder
+    {
         return Err(Refusal::malformed("cannot write to a path ending in '/'"));
     }
     route.fill_audit(&mut audit.borrow_mut());

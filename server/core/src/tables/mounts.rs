@@ -251,6 +251,11 @@ impl Mount {
             && self.engine.is_some_and(|engine| engine.names().is_some() || engine.external_store().is_some())
     }
 
+    /// Whether its paths can have egress rules.
+    pub fn has_egress_rules(&self) -> bool {
+        self.is_database() || (self.has_secrets() && !self.is_fixed())
+    }
+
     /// Returns the provider name for audit records.
     pub fn provider_name(&self) -> &'static str {
         self.external_store().unwrap_or(LOCAL_PROVIDER)

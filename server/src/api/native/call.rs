@@ -17,6 +17,7 @@ use keyward_core::request::{Reply, Request};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
 use keyward_core::tables::mounts::{Mount, OWN_SCHEME};
+use keyward_execute::rules;
 use keyward_kv::{Scope, Status};
 use keyward_model::event::EventKind;
 use keyward_model::{Id, secret_uri};
@@ -94,7 +95,7 @@ impl NativeRequest {
         (action, named): (Action, Target),
         audit_context: &mut AuditContext,
     ) -> Result<Self, Refusal> {
-        let (route, rule_action) = route_of(&action, params)?;
+        let (route, rule_action) = route_of(&action, request, params)?;
         describe(&action, rule_action, audit_context);
         let tables = worker.tables()?;
         let keys = worker.app.barrier.keyring()?;
@@ -142,12 +143,11 @@ impl NativeRequest {
             audit_context.resource_ref = Some(references::reference(&keys, &format!("{scheme}://"), &mount, &path));
         }
         audit_context.provider = location.mount.as_ref().map_or(LOCAL_PROVIDER, |mount| mount.provider_name());
-        let kv = KvEquivalent {
-            acl_path: format!("{mount}{}/{path}", route.family),
-            secret_path: path,
-            route,
-            action: rule_action,
+        let acl_path = match action {
+            Action::Egress => rules::acl_path(&mount, &path),
+            _ => format!("{mount}{}/{path}", route.family),
         };
+        let kv = KvEquivalent { acl_path, secret_path: path, route, action: rule_action };
         Ok(Self { action, location, kv, prefetched: RefCell::default() })
     }
 }
@@ -243,7 +243,11 @@ fn locate(worker: &Worker, tables: &Tables, id: Id) -> Result<Option<SecretLocat
 }
 
 /// The KV route for ACL policies and the action for rules.
-fn route_of(action: &Action, params: &Params<'_>) -> Result<(KvRoute, keyward_cedar::Action), Refusal> {
+fn route_of(
+    action: &Action,
+    request: &Request,
+    params: &Params<'_>,
+) -> Result<(KvRoute, keyward_cedar::Action), Refusal> {
     fn of(operation: &impl SecretOperation) -> Option<(KvRoute, keyward_cedar::Action)> {
         Some((*operation.routes().first()?, operation.action()))
     }
@@ -252,6 +256,8 @@ fn route_of(action: &Action, params: &Params<'_>) -> Result<(KvRoute, keyward_ce
         Action::Show(_) => of(&ReadMetadata),
         Action::List { .. } => of(&List::Folder),
         Action::Schedule => of(&Administer),
+        // Its ACL path is below `sys/`, not in a family of the mount's routes.
+        Action::Egress => Some((KvRoute { verb: request.operation, family: "" }, keyward_cedar::Action::Administer)),
         _ => write::change_of(action, params).and_then(|change| of(&change)),
     };
     found.ok_or_else(|| Refusal::internal("native request has no equivalent KV request"))
@@ -264,6 +270,10 @@ fn describe(action: &Action, rule_action: keyward_cedar::Action, audit_context: 
         Action::Show(_) => EventKind::MetadataRead,
         Action::List { .. } => EventKind::Listed,
         Action::Schedule => EventKind::MetadataChanged,
+        Action::Egress => {
+            audit_context.object = Some(rules::AUDIT_OBJECT);
+            EventKind::SysConfig
+        }
         Action::Write { status, .. } => {
             audit_context.version_status = Some(status.name());
             EventKind::VersionCreated
@@ -328,6 +338,8 @@ impl Parameters for KvParameters<'_> {
             KvRequest { operation: &List::Folder, route, index, versioned }.each(visit);
         } else if matches!(self.call.action, Action::Schedule) {
             KvRequest { operation: &Administer, route, index, versioned }.each(visit);
+        } else if matches!(self.call.action, Action::Egress) {
+            self.params.each(visit);
         }
     }
 }

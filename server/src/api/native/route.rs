@@ -45,6 +45,8 @@ pub(super) enum Action {
     Lifecycle(Lifecycle),
     /// Sets or removes the schedule. The settings stay in the request body.
     Schedule,
+    /// Sets or removes the egress rules. They stay in the request body.
+    Egress,
 }
 
 /// The part of the metadata to return.
@@ -218,6 +220,7 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
         (Operation::Read, ["versions"]) => return no_query().map(|()| Action::Show(View::Versions)),
         (Operation::Read, ["aliases"]) => return no_query().map(|()| Action::Show(View::Aliases)),
         (Operation::Update | Operation::Delete, ["schedule"]) => return no_query().map(|()| Action::Schedule),
+        (Operation::Update | Operation::Delete, ["egress"]) => return no_query().map(|()| Action::Egress),
         (Operation::Update, ["versions"]) => {
             return write(body(&["value", "status", "expected_version", "expiresAt"])?);
         }

@@ -18,7 +18,7 @@ use crate::api::input::invalid;
 /// The change for an action; `None` if it changes no record.
 pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> {
     Some(match action {
-        Action::Read(_) | Action::Show(_) | Action::List { .. } | Action::Schedule => return None,
+        Action::Read(_) | Action::Show(_) | Action::List { .. } | Action::Schedule | Action::Egress => return None,
         Action::Create(attributes, labels) => Change::Create { attributes: attributes.clone(), labels: labels.clone() },
         Action::Write { status, expected, expires } => {
             let data = to_stored(input::whole_value(params.body()?.get("value")?).expose());

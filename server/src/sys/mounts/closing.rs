@@ -151,7 +151,9 @@ impl Closing {
                 {
                     return Ok(StepResult::Continue);
                 }
-                if !keyward_rotation::rows::forget_mount(draft, self.mount, &mut left)? {
+                if !keyward_rotation::rows::forget_mount(draft, self.mount, &mut left)?
+                    || !keyward_execute::rules::forget_mount(draft, self.mount, &mut left)?
+                {
                     return Ok(StepResult::Continue);
                 }
                 if !SecretStore::clear(draft, self.operator, &mut left)? {

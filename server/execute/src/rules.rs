@@ -1,0 +1,147 @@
+//! The egress rules of secrets and folders: their rows, their inheritance and their endpoints.
+//!
+//! A list of rules belongs to a mount id and a path, not to a secret, so it also works for external stores and database
+//! roles. The nearest list replaces the others. A folder's list applies to a secret only while its author may change
+//! the rules of that secret.
+
+mod cache;
+mod change;
+mod endpoints;
+mod listing;
+mod review;
+mod rows;
+mod test_call;
+
+use std::cell::RefCell;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use keyward_api::egress::{Rule, RuleStatus};
+use keyward_core::audit::record::AuditContext;
+use keyward_core::authorization::decision::EGRESS_RULES_PATH;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_egress::rule::{self, Mismatch, Target};
+use keyward_model::Id;
+use keyward_policy::Operation;
+
+pub use self::change::change;
+pub use self::endpoints::{AUDIT_OBJECT, ENDPOINTS};
+use self::rows::StoredList;
+pub use self::rows::forget_mount;
+
+/// The rules that apply to one secret.
+#[derive(Debug)]
+pub struct SecretRules(Result<Arc<StoredList>, Mismatch>);
+
+/// A rule that allows a call. It stays valid while the rules change.
+#[derive(Clone, Debug)]
+pub struct MatchedRule {
+    list: Arc<StoredList>,
+    index: usize,
+}
+
+impl SecretRules {
+    /// Finds the rules of the secret or database role at `path`. They are cached. Call it only after the caller's `use`
+    /// is permitted, because a mismatch tells something about them.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn of(worker: &Worker, mount: &Mount, path: &str) -> Result<Self, Refusal> {
+        Ok(Self(match nearest(worker, mount, path)? {
+            None => Err(Mismatch::NoRules),
+            Some(list) if list.rules.is_empty() => Err(Mismatch::NoRules),
+            Some(list) if list.path != path && !author_may_change(worker, &list, mount, path)? => Err(Mismatch::Author),
+            Some(list) => Ok(list),
+        }))
+    }
+
+    /// All of them, in their order.
+    pub fn all(&self) -> &[Rule] {
+        self.0.as_ref().map_or(&[], |list| &list.rules)
+    }
+
+    /// Returns the rule that allows a call with a secret of this classification.
+    ///
+    /// # Errors
+    /// The reason why none does; [`not_allowed`] makes it a response.
+    pub fn find(&self, target: &Target<'_>, classification: u8) -> Result<MatchedRule, Mismatch> {
+        let list = self.0.as_ref().map_err(|mismatch| *mismatch)?;
+        let found = rule::find(&list.rules, target, classification)?;
+        let index = list.rules.iter().position(|rule| std::ptr::eq(rule, found)).ok_or(Mismatch::NoRules)?;
+        Ok(MatchedRule { list: Arc::clone(list), index })
+    }
+}
+
+impl MatchedRule {
+    /// The mount and the path of the secret or folder that has the rule. With the rule's id, they identify it.
+    pub fn owner(&self) -> (Id, &str) {
+        (self.list.mount, &self.list.path)
+    }
+
+    /// The version of its list, which differs after each change.
+    pub fn version(&self) -> u64 {
+        self.list.version
+    }
+}
+
+impl Deref for MatchedRule {
+    type Target = Rule;
+
+    fn deref(&self) -> &Rule {
+        &self.list.rules[self.index]
+    }
+}
+
+/// The error `EGRESS_NOT_ALLOWED`, with the reason as its detail.
+pub fn not_allowed(mismatch: Mismatch) -> Refusal {
+    Refusal::explained(Problem::EGRESS_NOT_ALLOWED, mismatch.message())
+}
+
+/// The path that ACL policies evaluate for the rules of a secret or folder. `mount` ends with a slash.
+pub fn acl_path(mount: &str, path: &str) -> String {
+    format!("{EGRESS_RULES_PATH}{mount}{path}")
+}
+
+/// The path's own list, or else the inherited one.
+fn nearest(worker: &Worker, mount: &Mount, path: &str) -> Result<Option<Arc<StoredList>>, Refusal> {
+    cache::list(worker, mount.id, path)?.map_or_else(|| inherited(worker, mount, path), |own| Ok(Some(own)))
+}
+
+/// The list of the nearest enclosing folder that has one.
+fn inherited(worker: &Worker, mount: &Mount, path: &str) -> Result<Option<Arc<StoredList>>, Refusal> {
+    let ends = path.rmatch_indices('/').map(|(at, _)| at + 1).chain([0]).filter(|end| *end < path.len());
+    ends.map(|end| cache::list(worker, mount.id, &path[..end])).find_map(Result::transpose).transpose()
+}
+
+/// Whether the author of `list` may now change the rules of `path`.
+fn author_may_change(worker: &Worker, list: &StoredList, mount: &Mount, path: &str) -> Result<bool, Refusal> {
+    let (author, unused) = (list.author.caller(worker)?, AuditContext::new(Id::ZERO, list.set_at, None, "system"));
+    let unused = RefCell::new(unused);
+    Ok(author.authorizer(worker, &unused).rights()?.allows(Operation::Update, &acl_path(&mount.path, path)))
+}
+
+/// The rules of `path`, given its own list.
+fn status(worker: &Worker, mount: &Mount, path: &str, own: Option<&StoredList>) -> Result<RuleStatus, Refusal> {
+    let (inherited, mut warnings) = (inherited(worker, mount, path)?, Vec::new());
+    if let Some(list) = own.or(inherited.as_deref()).filter(|list| is_folder(&list.path) && !list.rules.is_empty())
+        && !author_may_change(worker, list, mount, path)?
+    {
+        warnings.push(format!(
+            "the rules of `{}{}` do not apply here, because their author may not change the rules of this path: \
+             someone who may must set them again",
+            mount.path, list.path
+        ));
+    }
+    Ok(RuleStatus {
+        path: format!("{}{path}", mount.path),
+        own: own.map(|list| list.describe(mount)),
+        inherited: inherited.map(|list| list.describe(mount)),
+        warnings,
+    })
+}
+
+fn is_folder(path: &str) -> bool {
+    path.is_empty() || path.ends_with('/')
+}

@@ -1,0 +1,92 @@
+//! Replaces or removes the rules of a secret or folder.
+
+use std::sync::Arc;
+
+use keyward_api::egress::{RuleChange, RuleStatus};
+use keyward_core::audit::record::ChangeHashes;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::author::Author;
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::mounts::Mount;
+use keyward_policy::Operation;
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use sha2::{Digest as _, Sha256};
+
+use super::endpoints::{parse_body, respond};
+use super::rows::{self, StoredList};
+use super::{author_may_change, cache, is_folder, review, status};
+
+/// Handles a permitted `PUT` or `DELETE` of the rules at `path`.
+///
+/// # Errors
+/// The request is malformed, a rule is invalid, `cas` does not match, or not every member supports egress rules.
+pub async fn change(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<ApiResponse, Refusal> {
+    let result = match context.request.operation {
+        Operation::Delete => remove(context, mount, path).await,
+        _ => set(context, mount, path).await,
+    };
+    // A problem document would omit the cause.
+    result.map_err(|refusal| match refusal {
+        Refusal::Malformed(text) => Refusal::Described(Problem::INVALID_FIELD, text.into()),
+        other => other,
+    })
+}
+
+async fn set(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<ApiResponse, Refusal> {
+    let (worker, RuleChange { rules, cas }) = (context.worker, parse_body(context)?);
+    let rules = review::normalize(rules)?;
+    let before = cache::list(worker, mount.id, path)?;
+    let warnings = review::review(context, mount, path, &rules, before.as_ref().map_or(&[], |list| &list.rules))?;
+    let (author, set_at) = (Author::of(context)?, worker.app.barrier.effective_now());
+    let mut list = StoredList { mount: mount.id, path: path.to_owned(), rules, version: 0, author, set_at, bytes: 0 };
+    if is_folder(path) && !list.rules.is_empty() && !author_may_change(worker, &list, mount, path)? {
+        let message = "your right to change these rules depends on this request, so they would apply to no secret";
+        return Err(Refusal::Forbidden(message.into()));
+    }
+    let mut shown = status(worker, mount, path, Some(&list))?;
+    shown.warnings.extend(warnings);
+    let decide = |draft: &mut Draft<'_>| {
+        let old = expect(draft, mount, path, cas)?;
+        // A folder's list is written again, because its author may differ.
+        if let Some(old) = old.as_ref().filter(|old| old.rules == list.rules && !is_folder(path)) {
+            return Ok(old.describe(mount));
+        }
+        // A time, so that a list that is removed and set again does not repeat a version.
+        let microseconds = u64::try_from(draft.now().0 / 1000).unwrap_or_default();
+        list.version = microseconds.max(old.as_ref().map_or(0, |old| old.version) + 1);
+        audit_change(context, old.as_ref(), Some(&list));
+        rows::put(draft, &list).map(|()| list.describe(mount))
+    };
+    context.write_with_response(decide, |own| respond(context, &RuleStatus { own: Some(own), ..shown.clone() })).await
+}
+
+async fn remove(context: &Context<'_>, mount: &Mount, path: &str) -> Result<ApiResponse, Refusal> {
+    if context.params.names().iter().any(|name| name != "cas") {
+        return Err(Refusal::malformed("unknown parameter: this endpoint takes only `cas`"));
+    }
+    let cas = context.params.string("cas")?.map(|text| text.parse()).transpose();
+    let cas = cas.map_err(|_| Refusal::malformed("`cas` must be the `version` of the rules"))?;
+    let shown = status(context.worker, mount, path, None)?;
+    let decide = |draft: &mut Draft<'_>| {
+        let absent = Refusal::AbsentBecause("this path has no egress rules of its own".into());
+        audit_change(context, Some(&expect(draft, mount, path, cas)?.ok_or(absent)?), None);
+        rows::remove(draft, mount.id, path)
+    };
+    context.write_with_response(decide, |()| respond(context, &shown)).await
+}
+
+/// Returns the current list, if it has the version `cas`.
+fn expect(draft: &mut Draft<'_>, mount: &Mount, path: &str, cas: Option<u64>) -> Result<Option<StoredList>, Refusal> {
+    let list = rows::get(draft, mount.id, path)?;
+    if cas.is_some_and(|cas| cas != list.as_ref().map_or(0, |list| list.version)) {
+        return Err(Refusal::explained(Problem::CAS_MISMATCH, "the egress rules changed since they were read"));
+    }
+    Ok(list)
+}
+
+fn audit_change(context: &Context<'_>, before: Option<&StoredList>, after: Option<&StoredList>) {
+    let hash = |list: &StoredList| Some(Sha256::digest(serde_json::to_vec(&list.rules).ok()?).into());
+    let hashes = ChangeHashes { before: before.and_then(hash), after: after.and_then(hash) };
+    context.update_audit(|audit| audit.changed = Some(Box::new(hashes)));
+}

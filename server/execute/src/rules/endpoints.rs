@@ -1,0 +1,184 @@
+//! The endpoints of egress rules. Policies and rules see each request as one for `sys/egress/<mount>/<path>`.
+
+use std::sync::Arc;
+
+use keyward_cedar::Action;
+use keyward_core::audit::record::AuditContext;
+use keyward_core::authorization::secret::{Change, Read};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Call, Endpoint, Guard, Handler};
+use keyward_core::request::{Api, Reply, Request};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Id;
+use keyward_policy::{Operation, Parameters};
+use keyward_secrets::store::canonical_folder;
+use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{acl_path, cache, change, listing, status, test_call};
+
+/// The most bytes of a request's body.
+const BODY_BYTES_MAX: usize = 256 << 10;
+
+/// The `object` of audit records about egress rules.
+pub const AUDIT_OBJECT: &str = "egress_rules";
+
+/// The endpoints below `sys/`.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "sys.egress.read", ..READ },
+    Endpoint {
+        name: "sys.egress.change",
+        pattern: READ.pattern,
+        verbs: &[Operation::Update, Operation::Delete],
+        accepts_folder: true,
+        audit: AuditSpec::config(AUDIT_OBJECT),
+        handler: READ.handler,
+        ..Endpoint::WRITE
+    },
+    Endpoint {
+        name: "sys.egress.test",
+        pattern: "egress-test/**",
+        verbs: &[Operation::Update],
+        accepts_folder: true,
+        ..READ
+    },
+    Endpoint {
+        name: "sys.egress.list",
+        pattern: "egress-rules",
+        guard: Guard::Custom,
+        handler: Handler::Async(|context, _| Box::pin(listing::list(context))),
+        ..READ
+    },
+];
+
+const READ: Endpoint = Endpoint {
+    pattern: "egress/**",
+    audit: AuditSpec::system(AUDIT_OBJECT),
+    handler: Handler::Call(parse),
+    ..Endpoint::READ
+};
+
+struct RulesCall {
+    /// `None` if the path names no mount with secrets, which only a permitted caller learns.
+    mount: Option<Arc<Mount>>,
+    path: String,
+    acl_path: String,
+    operation: Operation,
+    is_test: bool,
+}
+
+fn parse(
+    worker: &Worker,
+    request: &Request,
+    _: &Params<'_>,
+    audit: &mut AuditContext,
+) -> Result<Box<dyn Call>, Refusal> {
+    let below_sys = request.path.strip_prefix("sys/").and_then(|rest| rest.split_once('/'));
+    let (route, name) = below_sys.ok_or(Refusal::UnsupportedPath)?;
+    let tables = worker.tables()?;
+    // A mount without its slash would be a second name for its folder, which a policy for the first does not match.
+    let found =
+        tables.mounts.resolve(name).filter(|(mount, _)| mount.has_egress_rules() && name.starts_with(&mount.path));
+    if let Some((mount, path)) = found {
+        audit.set_secret(mount.references(&*worker.app.barrier.keyring()?, path, None));
+        audit.provider = mount.provider_name();
+    }
+    let is_test = route == "egress-test";
+    Ok(Box::new(RulesCall {
+        mount: found.map(|(mount, _)| Arc::clone(mount)),
+        path: found.map(|(_, path)| path).unwrap_or_default().to_owned(),
+        acl_path: acl_path(name, ""),
+        operation: if is_test { Operation::Read } else { request.operation },
+        is_test,
+    }))
+}
+
+impl RulesCall {
+    async fn run(&self, context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+        const NO_MOUNT: &str = "the path must begin with a mount of secrets or database roles, and a slash";
+        const NO_ROLE: &str = "name a role as `MOUNT/ROLE`, or all roles as `MOUNT/`";
+        let (mount, path) = (self.mount.as_ref().ok_or_else(|| Refusal::malformed(NO_MOUNT))?, self.path.as_str());
+        if canonical_folder(path).is_none() {
+            return Err(Refusal::malformed("the path has an empty segment"));
+        }
+        if mount.is_database() && path.contains('/') {
+            return Err(Refusal::malformed(NO_ROLE));
+        }
+        match self.operation {
+            _ if self.is_test => respond(context, &test_call::test(context, mount, path, &parse_body(context)?).await?),
+            Operation::Read => {
+                let own = cache::list(context.worker, mount.id, path)?;
+                respond(context, &status(context.worker, mount, path, own.as_deref())?)
+            }
+            Operation::Update if path.ends_with('*') => {
+                Err(Refusal::malformed("a path has no wildcards: name the folder, with a final slash"))
+            }
+            _ => change(context, mount, path).await,
+        }
+    }
+}
+
+impl Call for RulesCall {
+    fn path(&self) -> &str {
+        &self.acl_path
+    }
+
+    fn operation(&self) -> Operation {
+        self.operation
+    }
+
+    fn action(&self) -> Action {
+        Action::Administer
+    }
+
+    fn secret(&self) -> (&str, Option<Id>) {
+        (&self.path, None)
+    }
+
+    fn read(&self) -> Option<Read> {
+        None
+    }
+
+    fn change(&self, _: &Params<'_>) -> Option<Change> {
+        None
+    }
+
+    fn mount(&self) -> Option<&Arc<Mount>> {
+        self.mount.as_ref()
+    }
+
+    fn parameters<'a>(&'a self, params: &'a Params<'a>) -> Box<dyn Parameters + 'a> {
+        Box::new(OwnParameters(params))
+    }
+
+    fn execute<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a> {
+        Box::pin(self.run(context))
+    }
+}
+
+struct OwnParameters<'a>(&'a Params<'a>);
+
+impl Parameters for OwnParameters<'_> {
+    fn each(&self, visit: &mut dyn FnMut(&str, &serde_json::Value) -> bool) {
+        self.0.each(visit);
+    }
+}
+
+/// Reads a JSON body strictly. The error quotes no value.
+pub(super) fn parse_body<T: DeserializeOwned>(context: &Context<'_>) -> Result<T, Refusal> {
+    if context.request.body.len() > BODY_BYTES_MAX {
+        return Err(Refusal::TooLarge);
+    }
+    let text = context.params.body().map_or("{}", |body| body.raw().text());
+    serde_json::from_str(text).map_err(|error| Refusal::malformed(keyward_egress::rule::describe_error(&error)))
+}
+
+/// On Vault's paths, the body is the `data` of an envelope.
+pub(super) fn respond(context: &Context<'_>, body: &impl Serialize) -> Result<ApiResponse, Refusal> {
+    let body = serde_json::to_value(body).map_err(|error| Refusal::internal(error.to_string()))?;
+    Ok(if context.request.api == Api::Vault { ApiResponse::data(&body) } else { ApiResponse::bare(200, &body) })
+}

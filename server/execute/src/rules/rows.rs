@@ -1,0 +1,107 @@
+//! The rows of egress rules, in `Table::Works`. A key is `~egress/`, the mount's id and a keyed hash of the path.
+
+use keyward_api::egress::{Rule, RuleList};
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::author::Author;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_crypto::Keyring;
+use keyward_model::{Id, Table, Timestamp};
+use keyward_state::error::storage;
+use keyward_state::{Columns, Draft};
+use serde::{Deserialize, Serialize};
+
+pub(super) const PREFIX: &[u8] = b"~egress/";
+/// The first data format with egress rules.
+const FORMAT: u32 = 8;
+
+/// The rules that are set at a path.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StoredList {
+    pub(super) mount: Id,
+    /// The path below the mount. A folder is empty or ends with a slash.
+    pub(super) path: String,
+    pub(super) rules: Vec<Rule>,
+    pub(super) version: u64,
+    pub(super) author: Author,
+    pub(super) set_at: Timestamp,
+    /// The size of its row.
+    #[serde(skip)]
+    pub(super) bytes: usize,
+}
+
+impl StoredList {
+    pub(super) fn describe(&self, mount: &Mount) -> RuleList {
+        RuleList {
+            path: format!("{}{}", mount.path, self.path),
+            rules: self.rules.clone(),
+            version: self.version,
+            set_by: self.author.name().to_owned(),
+            set_at: self.set_at.rounded_to_second().rfc3339(),
+        }
+    }
+}
+
+/// Removes up to `left` lists of a mount that is being removed, and returns whether none remains.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn forget_mount(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
+    for key in draft.keys_below(Table::Works, &mount_prefix(mount), None, left.saturating_add(1))? {
+        let Some(fewer) = left.checked_sub(1) else { return Ok(false) };
+        *left = fewer;
+        draft.remove(Table::Works, &key)?;
+    }
+    Ok(true)
+}
+
+pub(super) fn load(worker: &Worker, mount: Id, path: &str) -> Result<Option<StoredList>, Refusal> {
+    let barrier = &worker.app.barrier;
+    let row = barrier.read(worker.reader(), Table::Works, &key(&*barrier.keyring()?, mount, path))?;
+    row.map(|row| decode(row.body.expose())).transpose()
+}
+
+/// Up to `limit` lists of one mount or of all, after the row key `after`, with their keys.
+pub(super) fn page(
+    worker: &Worker,
+    mount: Option<Id>,
+    after: Option<&[u8]>,
+    limit: usize,
+) -> Result<Vec<(Vec<u8>, StoredList)>, Refusal> {
+    let (keys, prefix) = (worker.app.barrier.keyring()?, mount.map_or_else(|| PREFIX.to_vec(), mount_prefix));
+    let rows = worker.reader().children(Table::Works, &prefix, after, limit).map_err(storage)?;
+    let open = |row| decode(keyward_state::draft::open(&keys, Table::Works, row)?.body.expose());
+    rows.iter().map(|row| Ok((row.key.clone(), open(row)?))).collect()
+}
+
+pub(super) fn get(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Option<StoredList>, Refusal> {
+    let key = key(draft.keyring(), mount, path);
+    draft.get(Table::Works, &key)?.map(|row| decode(row.body.expose())).transpose()
+}
+
+pub(super) fn put(draft: &mut Draft<'_>, list: &StoredList) -> Result<(), Refusal> {
+    formats::require(draft, FORMAT)?;
+    let body = serde_json::to_vec(list).map_err(|error| Refusal::internal(error.to_string()))?;
+    let key = key(draft.keyring(), list.mount, &list.path);
+    Ok(draft.put(Table::Works, &key, Columns::default(), &body)?)
+}
+
+pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
+    let key = key(draft.keyring(), mount, path);
+    Ok(draft.remove(Table::Works, &key)?)
+}
+
+fn mount_prefix(mount: Id) -> Vec<u8> {
+    [PREFIX, &mount.0].concat()
+}
+
+/// No folder begins with two slashes, so the hash is not the id of one.
+fn key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {
+    [PREFIX, &mount.0, &keyring.names().folder(mount, format!("//egress/{path}").as_bytes()).0].concat()
+}
+
+fn decode(body: &[u8]) -> Result<StoredList, Refusal> {
+    let list = serde_json::from_slice(body).map_err(|error| Refusal::damaged("row of egress rules", error))?;
+    Ok(StoredList { bytes: body.len(), ..list })
+}
