@@ -10,8 +10,8 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::bench;
 use crate::command::{
-    agent, alias, audit, auth, authz, completion, database, doctor, exec, generic, grant, kv, lease, login, migrate,
-    operator, path_help, policy, print, rotate, run, secrets, server, status, token, watch,
+    agent, alias, audit, auth, authz, completion, database, doctor, egress, exec, generic, grant, kv, lease, login,
+    migrate, operator, path_help, policy, print, rotate, run, secrets, server, status, token, watch,
 };
 use crate::output::Format;
 
@@ -117,6 +117,9 @@ pub(crate) enum Command {
     /// Rotate a secret without downtime: start, promote, roll back, complete, …
     #[command(subcommand)]
     Rotate(rotate::Command),
+    /// Egress rules: where the server may send a secret
+    #[command(subcommand)]
+    Egress(egress::Command),
     /// Read any path
     Read(generic::Read),
     /// Write to any path

@@ -18,6 +18,8 @@ pub(crate) mod alias;
 
 pub(crate) mod rotate;
 
+pub(crate) mod egress;
+
 pub(crate) mod generic;
 
 pub(crate) mod token;
@@ -82,6 +84,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Kv(command) => kv::run(session, command),
         Command::Alias(command) => alias::run(session, &command),
         Command::Rotate(command) => rotate::run(session, &command),
+        Command::Egress(command) => egress::run(session, &command),
         Command::Read(arguments) => generic::read(session, &arguments),
         Command::Write(arguments) => generic::write(session, &arguments),
         Command::List(arguments) => generic::list(session, &arguments),

@@ -4,6 +4,7 @@
 
 mod authz;
 mod commands;
+mod egress;
 mod grants;
 mod habits;
 mod logins;

@@ -337,6 +337,7 @@ fn restore_keeps_or_revokes_tokens_and_pauses_external_stores() {
     let acl = r#"path "secret/*" { capabilities = ["read"] }"#;
     let tokens = ["service", "batch"].map(|kind| token(&mut old.client(), "app", acl, kind));
     let reads = |node: &Node<'_>, token: &str| node.client().with_token(token).get("secret/data/kept").status;
+    old.keyward("egress allow secret/ https://a.example/ -in=body").unwrap();
     old.keyward("operator backup a.snap").unwrap();
 
     let mut new = Node::start(&dir, "new", "key_file", &old.token);
@@ -347,6 +348,7 @@ fn restore_keeps_or_revokes_tokens_and_pauses_external_stores() {
         &["own key file opens it", "Nothing was changed"],
     );
     new.keyward("operator restore a.snap").unwrap();
+    assert_contains(&new.keyward("egress list secret/kept").unwrap(), &["(inherited)", "https://a.example/"]);
     new.crash();
     assert_eq!(tokens.each_ref().map(|token| reads(&new, token)), [200, 200]);
     assert_contains(

@@ -1,0 +1,133 @@
+//! `egress`: the rules that say where the server may send a secret.
+
+mod allow;
+mod flags;
+mod list;
+mod remove;
+mod test;
+
+use clap::{Args, Subcommand};
+use keyward_api::egress::{Rule, RuleChange, RuleStatus};
+use keyward_model::SecretUri;
+use keyward_model::secret_uri::Form;
+use keyward_model::text::printable;
+use keyward_sdk::{Client, Error, Method, Response};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::{Session, secret};
+use crate::error::CliError;
+
+/// How often a change is tried while others change the same rules.
+const ATTEMPTS_MAX: usize = 32;
+
+/// The `egress` subcommands.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Allow the server to send a secret, or those of a folder, to a destination
+    Allow(Box<allow::Arguments>),
+    /// List the rules that apply to a secret, or those in a folder
+    List(list::Arguments),
+    /// Remove rules of a secret or folder
+    Remove(remove::Arguments),
+    /// Show whether the rules allow a destination, without connecting to it
+    Test(test::Arguments),
+}
+
+/// A secret or folder.
+#[derive(Args, Debug)]
+struct Name {
+    /// `mount/path` or a URI; a folder ends with a slash
+    #[arg(value_name = "SECRET")]
+    name: String,
+}
+
+/// The rules of a path before and after a change.
+struct Changed {
+    before: RuleStatus,
+    after: RuleStatus,
+}
+
+pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
+    let client = session.client()?.plain();
+    match command {
+        Command::Allow(arguments) => allow::run(session, &client, arguments),
+        Command::List(arguments) => list::run(session, &client, arguments),
+        Command::Remove(arguments) => remove::run(session, &client, arguments),
+        Command::Test(arguments) => test::run(session, &client, arguments),
+    }
+}
+
+/// The mount and the path that a name or URI stands for. That of a folder ends with a slash.
+fn resolve(client: &Client, name: &str) -> Result<String, CliError> {
+    if name.contains(['#', '?']) {
+        return Err(CliError::Usage("rules apply to a whole secret: name it without a key or version".into()));
+    }
+    let text = secret::folder_or_one_at(client, name)?;
+    let uri = SecretUri::parse(&text, if text.ends_with('/') { Form::Prefix } else { Form::Secret });
+    let uri = uri.map_err(|error| CliError::Usage(format!("`{}`: {error}", printable(name))))?;
+    let path = uri.stored_path();
+    Ok(format!("{}/{path}{}", uri.mount(), if text.ends_with('/') && !path.is_empty() { "/" } else { "" }))
+}
+
+fn status(client: &Client, path: &str) -> Result<RuleStatus, CliError> {
+    data(client.get(&route(path), &[]))
+}
+
+/// Sets the list that `edit` returns, or removes the path's own list for `None`. Starts again if somebody else has
+/// changed it in between.
+fn update(
+    client: &Client,
+    path: &str,
+    mut edit: impl FnMut(&RuleStatus) -> Result<Option<Vec<Rule>>, CliError>,
+) -> Result<Changed, CliError> {
+    let mut attempts = 1..ATTEMPTS_MAX;
+    loop {
+        let before = status(client, path)?;
+        let version = before.own.as_ref().map_or(0, |own| own.version);
+        let response = match edit(&before)? {
+            Some(rules) => client.put(&route(path), &RuleChange { rules, cas: Some(version) }).map(Some),
+            None => client.send(Method::Delete, &route(path), &[("cas", &version.to_string())], None),
+        };
+        match response {
+            Err(Error::Refused(refusal)) if refusal.status == 409 && attempts.next().is_some() => {}
+            response => return Ok(Changed { before, after: data(response)? }),
+        }
+    }
+}
+
+/// Prints the warnings, and then `message`, or for JSON and YAML the new rules.
+fn report(session: &mut Session, status: &RuleStatus, message: &str) -> Result<(), CliError> {
+    let document = json!(status);
+    session.output.warnings(&document);
+    print_result(session, &document, message)
+}
+
+fn print_result(session: &mut Session, document: &serde_json::Value, message: &str) -> Result<(), CliError> {
+    if session.output.format() == crate::output::Format::Table && session.output.field().is_none() {
+        session.output.print_status(message)
+    } else {
+        session.output.document(document)
+    }
+}
+
+fn route(path: &str) -> String {
+    format!("sys/egress/{path}")
+}
+
+/// Reads a response strictly: writing back a rule without a member that this release lacks could widen it.
+fn data<T: DeserializeOwned>(response: Result<Option<Response>, Error>) -> Result<T, CliError> {
+    let is_unknown_route = |errors: &[String]| errors.iter().any(|error| error.contains("unsupported path"));
+    let response = match response {
+        Err(Error::Refused(refusal)) if refusal.status == 404 && is_unknown_route(&refusal.errors) => None,
+        response => response?,
+    };
+    let hint = "they need Keyward 0.9 or newer on every node".to_owned();
+    let response = response.ok_or_else(|| CliError::Absent("this server has no egress rules".into(), Some(hint)))?;
+    serde_json::from_str(&response.body["data"].to_string())
+        .map_err(|_| CliError::Unexpected("this release cannot read these rules; upgrade it".into()))
+}
+
+fn own_rules(status: &RuleStatus) -> &[Rule] {
+    status.own.as_ref().map_or(&[], |own| &own.rules)
+}
