@@ -38,7 +38,16 @@ pub static REGISTRY: Registry = Registry {
         &kubernetes::ENGINE,
         &cert::ENGINE,
     ],
-    native: &[&native::API, &bulk::API, &grants::API, &leases::API, &policies::API, &events::API, &rotations::API],
+    native: &[
+        &native::API,
+        &bulk::API,
+        &grants::API,
+        &leases::API,
+        &policies::API,
+        &events::API,
+        &rotations::API,
+        &keyward_execute::API,
+    ],
     routers: &[&rest::ROUTER],
     jobs: &[
         keyward_cluster::jobs::JOBS,

@@ -5,6 +5,8 @@
 
 mod backups;
 
+mod egress;
+
 mod json;
 
 mod leases;
@@ -115,6 +117,7 @@ fn text(worker: &Worker) -> Result<String, Refusal> {
     collector.proofs(app);
     collector.grants(app);
     collector.leases(worker);
+    collector.egress(worker);
     collector.decisions(worker);
     let failing = app.state::<ProviderCache>().failing.load(Ordering::Relaxed);
     collector.gauge("stores_unavailable", "Mounts whose external store failed its last request", failing);

@@ -78,6 +78,15 @@ impl SecretStore {
         send(authorization, &*provider, change).await
     }
 
+    /// Checks ahead of a change that the mount takes writes, and that no rotation forbids it.
+    ///
+    /// # Errors
+    /// As [`SecretStore::send`], without asking the store.
+    pub fn check_sendable(authorization: &Authorization<'_, Change>) -> Result<(), Refusal> {
+        provider(authorization)?.check_writable()?;
+        register(authorization).map(drop)
+    }
+
     /// Checks ahead of a copy that the store would not lose earlier versions or labels that are written to it.
     ///
     /// # Errors

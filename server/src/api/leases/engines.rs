@@ -50,7 +50,7 @@ pub(super) async fn issue(
             (issued.terms, data)
         })
     } else {
-        external::issue(context, role, ttl_s, requester).await
+        external::issue(context, mount, role, ttl_s, requester).await
     };
     issued.map_err(|it| unknown_role(it, NO_DYNAMIC_ROLE))
 }

@@ -46,7 +46,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         audit: AuditSpec::secret(EventKind::LeaseIssued, "issue_lease", "database"),
         handler: Handler::Async(|context, role| {
             Box::pin(async move {
-                let (terms, account) = issue(context, role, 0, None).await?;
+                let (terms, account) = issue(context, context.mount()?, role, 0, None).await?;
                 Ok(terms.add_to(ApiResponse::json(account.expose().clone())))
             })
         }),
@@ -83,18 +83,19 @@ impl Upstream {
     }
 }
 
-/// Gets a new account for a request that was permitted `issue_lease` on `role`. Returns its lease, and the store's JSON
+/// Gets a new account for a request that was permitted `issue_lease` or `use` on `role`. Returns its lease, and the store's JSON
 /// object with the user name and the password. `ttl_s` shortens the store's TTL, unless it is 0.
 ///
 /// # Errors
 /// The store has no such role or fails, or the lease cannot be written. No account remains then.
 pub async fn issue(
     context: &Context<'_>,
+    mount: &Arc<Mount>,
     role: &str,
     ttl_s: i64,
     requester: Option<Requester>,
 ) -> Result<(Terms, SecretBytes), Refusal> {
-    let (worker, mount) = (context.worker, context.mount()?);
+    let worker = context.worker;
     pause::ensure_resumed(worker)?;
     let store = remote::store(worker, mount)?;
     let token = Hidden(store.track(worker, store.vault().create_lease_token()).await?);

@@ -1,0 +1,133 @@
+//! Reads the body of a response: it is decoded, then redacted, then truncated.
+
+use std::time::Duration;
+
+use http::HeaderMap;
+use http::header::{CONTENT_ENCODING, TRANSFER_ENCODING};
+use http_body_util::BodyExt as _;
+use keyward_core::error::Refusal;
+use keyward_outbound::egress::ResponseBody;
+use keyward_redact::{Corrupt, Decoder, Replacement, Stream};
+use tokio::time::{Instant, timeout_at};
+
+use crate::steps::{ECHOES_MAX, Running};
+
+/// The most bytes that are read of a body that is not needed, to keep its connection.
+const DRAIN_BYTES_MAX: u64 = 64 << 10;
+/// The longest time for that.
+const DRAIN_TIME_MAX: Duration = Duration::from_millis(50);
+/// The greatest ratio of decoded to received bytes, beyond [`RATIO_FREE_BYTES`].
+const RATIO_MAX: u64 = 20;
+/// Short repetitive bodies compress very well, and cost little.
+const RATIO_FREE_BYTES: u64 = 64 << 10;
+/// The most bytes that are read beyond the limit, for a tail that is held back and for text that is replaced.
+const EXCESS_BYTES_MAX: u64 = 1 << 20;
+/// Other requests get a turn after this many bytes.
+const TURN_BYTES: u64 = 16 << 10;
+
+/// Discards a body. The status is known, so an error does not matter.
+pub(super) async fn drain(running: &mut Running, mut body: ResponseBody, deadline: Instant) {
+    let until = deadline.checked_sub(DRAIN_TIME_MAX).unwrap_or(deadline).min(Instant::now() + DRAIN_TIME_MAX);
+    while let Ok(Some(Ok(frame))) = timeout_at(until, body.frame()).await {
+        running.report.bytes_in += frame.data_ref().map_or(0, |data| data.len() as u64);
+        if running.report.bytes_in > DRAIN_BYTES_MAX || Instant::now() >= until {
+            break;
+        }
+    }
+}
+
+/// Returns the redacted body and whether it is truncated; `None` if it cannot be searched.
+pub(super) async fn read(
+    running: &mut Running,
+    headers: &HeaderMap,
+    mut body: ResponseBody,
+    bytes_max: usize,
+) -> Result<Option<(Vec<u8>, bool)>, Refusal> {
+    let Some(decoder) = decoder(headers) else { return Ok(None) };
+    let stream = Stream::new(running.redactor(), Replacement::Marker);
+    let mut reader =
+        Reader { decoder, stream, output: Vec::new(), bytes_max, received: 0, decoded: 0, next_turn: TURN_BYTES };
+    let end = loop {
+        let chunk = match body.frame().await {
+            Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
+            Some(Err(failure)) => return Err(running.failed(failure)),
+            None => break reader.finish(),
+        };
+        let end = reader.push(&chunk).await;
+        // Kept current, since this future is dropped at the deadline.
+        running.report.bytes_in = reader.received;
+        running.report.hits.clone_from(reader.stream.hits());
+        if let Some(end) = end {
+            break end;
+        }
+    };
+    running.report.hits.clone_from(reader.stream.hits());
+    // The cut is at the limit whether or not a tail was held, so it tells nothing about the secret.
+    reader.output.truncate(bytes_max);
+    Ok((end != End::Unreadable).then_some((reader.output, end == End::Truncated)))
+}
+
+/// `None` if the body has a coding that cannot be removed. The client removes only `chunked`.
+fn decoder(headers: &HeaderMap) -> Option<Decoder> {
+    let is_plain = headers.get_all(TRANSFER_ENCODING).iter().all(|it| it.as_bytes().eq_ignore_ascii_case(b"chunked"));
+    Decoder::new(headers.get_all(CONTENT_ENCODING).iter().map(|it| it.as_bytes())).filter(|_| is_plain)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum End {
+    Complete,
+    Truncated,
+    Unreadable,
+}
+
+struct Reader {
+    decoder: Decoder,
+    stream: Stream,
+    output: Vec<u8>,
+    bytes_max: usize,
+    received: u64,
+    decoded: u64,
+    /// The value of `decoded` at which the thread is given up.
+    next_turn: u64,
+}
+
+impl Reader {
+    /// Takes a chunk. Returns `Some` if no more are needed.
+    async fn push(&mut self, chunk: &[u8]) -> Option<End> {
+        let input_max = self.bytes_max as u64 + EXCESS_BYTES_MAX;
+        for part in chunk.chunks(TURN_BYTES as usize) {
+            self.received += part.len() as u64;
+            self.decoder.feed(part);
+            loop {
+                let piece = match self.decoder.next_piece() {
+                    Ok(Some(piece)) => piece,
+                    Ok(None) => break,
+                    Err(Corrupt) => return Some(End::Unreadable),
+                };
+                self.decoded += piece.len() as u64;
+                if self.decoded > RATIO_FREE_BYTES.max(RATIO_MAX * self.received) {
+                    return Some(End::Unreadable);
+                }
+                self.stream.push(&piece, &mut self.output);
+                let is_blocked = self.stream.hits().total() >= ECHOES_MAX;
+                if self.output.len() > self.bytes_max || self.decoded > input_max || is_blocked {
+                    return Some(End::Truncated);
+                }
+                if self.decoded >= self.next_turn {
+                    self.next_turn = self.decoded + TURN_BYTES;
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
+        tokio::task::coop::consume_budget().await;
+        (self.received > input_max).then_some(End::Truncated)
+    }
+
+    fn finish(&mut self) -> End {
+        if self.decoder.finish().is_err() {
+            return End::Unreadable;
+        }
+        self.stream.finish(&mut self.output);
+        if self.output.len() > self.bytes_max { End::Truncated } else { End::Complete }
+    }
+}

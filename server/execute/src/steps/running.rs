@@ -1,0 +1,257 @@
+//! A call that may be sent: its addresses, its values, and the redactor for the response.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use keyward_api::egress::{ResponseMode, Rule, TlsVersion};
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::runtime::worker::Worker;
+use keyward_egress::SLOT_VALUE_BYTES_MAX;
+use keyward_model::SecretBytes;
+use keyward_outbound::egress::{Alpn, Client, Failure, TlsConfig, Trust, Vetted};
+use keyward_redact::{Redactor, is_too_short};
+use tokio::time::Instant;
+
+use super::fetch::Value;
+use super::limits::Place;
+use super::matched::{Approved, Matched};
+use super::record::{Record, Report};
+use crate::network;
+
+/// From this number of echoes on, a response is withheld.
+pub const ECHOES_MAX: u64 = 10;
+/// From this classification on, one echo of the secret withholds the response.
+const NO_ECHO_CLASSIFICATION: u8 = 3;
+
+const LARGE_VALUE: &str = "a value in a call can have at most 16 KiB";
+const OTHER_TRUST: &str = "the egress rules of the slots name different certificate authorities or pins";
+
+/// A call whose intent is recorded. If it is dropped before [`Running::finish`], it is recorded as cancelled.
+pub struct Running {
+    /// The facts for the record of its result.
+    pub report: Report,
+    approved: Approved,
+    deadline: Option<Instant>,
+    values: BTreeMap<String, Value>,
+    /// The texts that must not come back, by slot.
+    patterns: Vec<(String, SecretBytes)>,
+    redactor: OnceCell<Arc<Redactor>>,
+    has_short_secret: bool,
+    pub(super) record: Record,
+    _place: Place,
+}
+
+impl Running {
+    pub(super) fn new(approved: Approved, deadline: Option<Instant>, place: Place, record: Record) -> Self {
+        Self {
+            report: Report::default(),
+            approved,
+            deadline,
+            values: BTreeMap::new(),
+            patterns: Vec::new(),
+            redactor: OnceCell::new(),
+            has_short_secret: false,
+            record,
+            _place: place,
+        }
+    }
+
+    pub(super) fn set_values(&mut self, values: BTreeMap<String, Value>) {
+        self.values = values;
+    }
+
+    /// The fields of its audit records.
+    pub fn audit(&self) -> &AuditContext {
+        &self.record.audit
+    }
+
+    /// `ex_…`
+    pub fn execution_id(&self) -> &str {
+        let egress = self.audit().details.as_ref().and_then(|details| details.egress.as_ref());
+        egress.map_or("", |egress| &egress.execution_id)
+    }
+
+    /// The worker of this thread.
+    pub fn worker(&self) -> &Rc<Worker> {
+        &self.record.worker
+    }
+
+    /// The time of its intent.
+    pub fn began(&self) -> Instant {
+        self.record.began
+    }
+
+    /// The time by which it must end; `None` for a stream.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// Its rules.
+    pub fn matched(&self) -> &Matched {
+        &self.approved.matched
+    }
+
+    /// The only addresses that it may connect to.
+    pub fn addresses(&self) -> &Vetted {
+        &self.approved.addresses
+    }
+
+    /// The node's client.
+    pub fn client(&self) -> &Client {
+        network::client(&self.worker().app)
+    }
+
+    /// The TLS configuration that satisfies all its rules.
+    ///
+    /// # Errors
+    /// The rules trust different certificates, or theirs cannot be read.
+    pub async fn tls(&self, alpn: Alpn) -> Result<TlsConfig, Refusal> {
+        let rules = || self.matched().slots().iter().map(|slot| &*slot.rule);
+        let first: &Rule = rules().next().ok_or(Refusal::Denied)?;
+        if rules().any(|rule| (&rule.tls.ca_pem, &rule.tls.spki_pins) != (&first.tls.ca_pem, &first.tls.spki_pins)) {
+            return Err(Refusal::explained(Problem::EGRESS_NOT_ALLOWED, OTHER_TRUST));
+        }
+        let requires_tls13 = rules().any(|rule| rule.tls.min == TlsVersion::V1_3);
+        let trust = Trust { ca_pem: first.tls.ca_pem.as_deref(), spki_pins: &first.tls.spki_pins, requires_tls13 };
+        self.client().tls(trust, alpn).await.map_err(network::refusal)
+    }
+
+    /// Identifies its secrets and rules. Only calls with equal scopes may share a connection.
+    pub fn scope(&self) -> Vec<u8> {
+        let mut scope = Vec::new();
+        for slot in self.matched().slots() {
+            for part in [&slot.secret.0.0, slot.secret.1.as_bytes(), slot.rule.id.as_bytes()] {
+                scope.extend_from_slice(&part.len().to_le_bytes());
+                scope.extend_from_slice(part);
+            }
+        }
+        scope
+    }
+
+    /// Notes a failure of the connection in the report, and returns its error.
+    pub fn failed(&mut self, failure: Failure) -> Refusal {
+        self.report.may_have_sent |= failure.may_have_sent;
+        network::refusal(failure)
+    }
+
+    /// Whether a slot has a value. Only an optional one can lack it.
+    pub fn is_set(&self, slot: &str) -> bool {
+        self.values.contains_key(slot)
+    }
+
+    /// The key that the URI of a slot names.
+    pub fn key(&self, slot: &str) -> Option<&str> {
+        self.values.get(slot)?.key()
+    }
+
+    /// The value of a slot: that of the URI's key, or the only one of the secret. It is redacted from now on.
+    ///
+    /// # Errors
+    /// `SLOT_UNSET`, `SLOT_NOT_SCALAR`, or the value is too long.
+    pub fn secret(&mut self, slot: &str) -> Result<SecretBytes, Refusal> {
+        let value = self.value(slot)?;
+        let (text, is_public) = (value.scalar()?, value.is_account_name());
+        if is_public { Ok(text) } else { self.hand_out(slot, text) }
+    }
+
+    /// Like [`Running::secret`], for the first of `keys` that the secret has. The slot must have `all_keys`, or a URI
+    /// without a key.
+    ///
+    /// # Errors
+    /// As [`Running::secret`].
+    pub fn secret_member(&mut self, slot: &str, keys: &[&str]) -> Result<Option<SecretBytes>, Refusal> {
+        self.value(slot)?.member(keys)?.map(|text| self.hand_out(slot, text)).transpose()
+    }
+
+    /// Like [`Running::secret_member`], for a value that is not redacted, such as the name of an account.
+    ///
+    /// # Errors
+    /// `SLOT_UNSET`, `SLOT_NOT_SCALAR`.
+    pub fn public_member(&self, slot: &str, keys: &[&str]) -> Result<Option<String>, Refusal> {
+        Ok(self.value(slot)?.member(keys)?.map(|text| String::from_utf8_lossy(text.expose()).into_owned()))
+    }
+
+    /// Redacts a text that was derived from a slot, such as a Basic pair or a signature.
+    pub fn also_redact(&mut self, slot: &str, text: &[u8]) {
+        self.patterns.push((slot.to_owned(), SecretBytes::new(text.to_vec())));
+        self.redactor.take();
+    }
+
+    /// Drops the values. Call it once the request is sent.
+    pub fn forget_values(&mut self) {
+        self.values.values_mut().for_each(Value::forget);
+    }
+
+    /// The redactor for all secrets that were handed out so far.
+    pub fn redactor(&self) -> Arc<Redactor> {
+        let build = || {
+            let add = |builder: keyward_redact::Builder, (slot, text): &(String, SecretBytes)| {
+                builder.add(slot, text.expose())
+            };
+            Arc::new(self.patterns.iter().fold(Redactor::builder(), add).build())
+        };
+        Arc::clone(self.redactor.get_or_init(build))
+    }
+
+    /// Whether a secret that was handed out is too short to be found reliably.
+    pub fn has_short_secret(&self) -> bool {
+        self.has_short_secret
+    }
+
+    /// The least strict mode that rules, obligations and the secrets that were handed out allow.
+    pub fn mode(&self) -> ResponseMode {
+        if self.has_short_secret { ResponseMode::StatusOnly } else { self.matched().mode() }
+    }
+
+    /// Checks the echoes in [`Report::hits`].
+    ///
+    /// # Errors
+    /// `EGRESS_ECHO_BLOCKED`: there are too many, or one of a highly classified secret.
+    pub fn check_echoes(&self) -> Result<(), Refusal> {
+        let (hits, mut slots) = (&self.report.hits, self.matched().slots().iter());
+        let is_blocked = hits.total() >= ECHOES_MAX
+            || slots.any(|slot| slot.classification >= NO_ECHO_CLASSIFICATION && hits.of(&slot.name) > 0);
+        if is_blocked { Err(Refusal::Problem(Problem::EGRESS_ECHO_BLOCKED)) } else { Ok(()) }
+    }
+
+    /// Makes the record of `result` durable, and returns it.
+    ///
+    /// # Errors
+    /// The error in `result`, or the record cannot be written.
+    pub async fn finish<T>(mut self, result: Result<T, Refusal>) -> Result<T, Refusal> {
+        let recorded = self.record.close(&self.report, result.as_ref().map(drop).map_err(Some));
+        let may_have_sent = self.report.may_have_sent;
+        drop(self);
+        recorded.await.map_err(|refusal| if may_have_sent { Refusal::OutcomeUnknown } else { refusal })?;
+        result
+    }
+
+    pub(super) fn value(&self, slot: &str) -> Result<&Value, Refusal> {
+        self.values.get(slot).ok_or(Refusal::Problem(Problem::SLOT_UNSET))
+    }
+
+    fn hand_out(&mut self, slot: &str, text: SecretBytes) -> Result<SecretBytes, Refusal> {
+        if text.expose().len() > SLOT_VALUE_BYTES_MAX {
+            return Err(Refusal::explained(Problem::SLOT_VALUE_UNSAFE, LARGE_VALUE));
+        }
+        self.has_short_secret |= is_too_short(text.expose());
+        self.also_redact(slot, text.expose());
+        Ok(text)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        drop(self.record.close(&self.report, Err(None)));
+    }
+}
+
+/// Omits the values.
+impl std::fmt::Debug for Running {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Running").field("id", &self.execution_id()).finish_non_exhaustive()
+    }
+}
