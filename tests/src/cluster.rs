@@ -43,6 +43,8 @@ pub struct Cluster {
     folder: TempDir,
     /// A block of loopback addresses. Each node has its own address, so it keeps its ports across restarts.
     loopback: Reservation,
+    /// Further sections of each node's configuration.
+    settings: toml::Table,
     _exclusive: MutexGuard<'static, ()>,
 }
 
@@ -69,6 +71,11 @@ impl Cluster {
     /// Starts `nodes` voters, each on its own loopback address.
     pub fn start(nodes: usize) -> Self {
         Self::empty(None).bootstrap(nodes, binary())
+    }
+
+    /// Like [`Cluster::start`], with further sections of the configuration, in TOML.
+    pub fn start_with(nodes: usize, settings: &str) -> Self {
+        Self { settings: settings.parse().unwrap(), ..Self::empty(None) }.bootstrap(nodes, binary())
     }
 
     /// Like [`Cluster::start`], with the binary of another release.
@@ -107,6 +114,7 @@ impl Cluster {
             proxies: None,
             folder,
             loopback,
+            settings: toml::Table::new(),
             _exclusive: lock_exclusive,
         }
     }
@@ -141,6 +149,7 @@ impl Cluster {
             None => Ipv4Addr::from(LOOPBACK_START.to_bits() + self.loopback.number * LOOPBACK_BLOCK + number as u32),
         };
         let mut node = Node::new(self.folder.path(), number, ip);
+        node.configure(|table| table.extend(self.settings.clone()));
         if let Some(proxies) = &mut self.proxies {
             let advertised = SocketAddr::from((ip, PROXY_PORT));
             proxies.add(advertised, node.node_address.parse().unwrap());

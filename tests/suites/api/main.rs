@@ -7,6 +7,7 @@ mod approle;
 mod canary;
 mod conformance;
 mod descriptors;
+mod egress;
 mod folders;
 mod identity_templates;
 mod malformed;

@@ -7,6 +7,7 @@ mod any_node;
 mod authority;
 mod crash;
 mod databases;
+mod egress;
 mod events;
 mod faults;
 mod grants;

@@ -10,6 +10,7 @@ use keyward_tests::proxy::Proxies;
 use keyward_tests::reservation::Port;
 use keyward_tests::server::{Server, binary};
 use keyward_tests::suite;
+use keyward_tests::target::Target;
 use serde_json::{Value, json};
 
 /// The policy in docs/reference/stores.md.
@@ -32,7 +33,10 @@ fn leases_of_a_vault_pass_through() {
     store["address"] = format!("http://{}", port.address()).into();
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
-    let mut keyward = Server::durable(&data);
+    let config = directory.path().join("keyward.toml");
+    std::fs::write(&config, "egress.private_networks = ['127.0.0.1']").unwrap();
+    let (config, folder) = (config.to_string_lossy(), data.to_string_lossy());
+    let mut keyward = Server::start(&["--config", &config, "--data", &folder, "--listen", "127.0.0.1:0", "--plain"]);
     let root = keyward.initialise();
     let mut here = keyward.client().with_token(&root);
     here.post("sys/mounts/legacy", &json!({ "type": "hashicorp", "store": store })).expect(204);
@@ -50,6 +54,8 @@ fn leases_of_a_vault_pass_through() {
     assert!(here.get("legacy/creds/none").expect(400).text().contains("unknown role"));
     assert_eq!(here.post("leases", &json!({ "uri": "hashicorp+db://legacy/none" })).json()["code"], "SECRET_NOT_FOUND");
     assert!(here.get("legacy/creds/a%20b").expect(400).text().contains("unknown role"));
+
+    calls_use_roles(&mut here, &database);
 
     // The error names the right that Keyward lacks in the store.
     for (policy, path, missing) in [
@@ -136,6 +142,37 @@ fn leases_of_a_vault_pass_through() {
     for secret in [password, text(&live["data"]["password"]), upstream.rsplit('/').next().unwrap(), "hvs."] {
         assert!(!audit.contains(secret) && !keyward.stderr().contains(secret));
     }
+}
+
+/// Outgoing calls get the passwords of both kinds of roles. A dynamic account ends with its call.
+fn calls_use_roles(here: &mut Client, database: &Database) {
+    let target = Target::plain();
+    let rule = json!({ "scheme": "http", "host": "127.0.0.1", "host_ip": true, "port": target.port(),
+        "network": "private", "cidrs": ["127.0.0.1/32"], "placements": ["body"] });
+    here.put("sys/egress/legacy/", &json!({ "rules": [rule] })).expect(200);
+    let mut call = |role: &str| {
+        let slot = |key: &str| json!({ "uri": format!("hashicorp+db://legacy/{role}#{key}") });
+        let body = json!({ "template": "{{slot:user}} {{slot:password}}" });
+        let request = json!({ "method": "POST", "url": target.url("/hang"), "body": body });
+        let slots = json!({ "user": slot("username"), "password": slot("password") });
+        here.post("execute", &json!({ "connector": "http", "slots": slots, "request": request })).status
+    };
+    assert_eq!(call("none"), 404);
+    for (before, role) in ["fixed", "app"].into_iter().enumerate() {
+        std::thread::scope(|scope| {
+            let status = scope.spawn(|| call(role));
+            let arrived = || target.received().get(before).filter(|it| it.is_complete).map(|it| it.text());
+            let (sent, _) = suite::wait_for("the call has arrived", WAIT_MAX, arrived);
+            let (user, password) = sent.split_once(' ').unwrap();
+            database.login(user, password).unwrap();
+            target.release();
+            assert_eq!(status.join().unwrap(), 200);
+        });
+    }
+    suite::wait_for("the call's account is removed", WAIT_MAX, || (database.accounts() == ["fixed"]).then_some(()));
+    suite::wait_for("its lease is gone", WAIT_MAX, || {
+        (here.list("sys/leases/lookup/legacy/").status == 404).then_some(())
+    });
 }
 
 /// Gives the store a dynamic role, a static role and an AppRole for Keyward. Returns the settings for the mount.

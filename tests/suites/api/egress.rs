@@ -1,0 +1,3 @@
+//! Outgoing calls with secrets that the caller does not see.
+
+mod execute;
