@@ -210,7 +210,7 @@ fn is_before_sending(refusal: &Refusal) -> bool {
 
 async fn select(selection: Selection, body: ReplyBody, is_cut: bool, running: &Running) -> Result<Selected, Refusal> {
     let is_small = match &body {
-        ReplyBody::Withheld => return Ok(Selected::default()),
+        ReplyBody::Withheld => return Ok(Selected { is_truncated: is_cut, ..Selected::default() }),
         ReplyBody::Bytes { bytes, .. } => bytes.len() <= INLINE_BYTES_MAX,
         ReplyBody::Json(_) => false,
     };

@@ -52,13 +52,10 @@ impl Http {
             body::drain(running, response.body, wanted.deadline).await;
             return Ok(reply);
         }
-        if let Some((bytes, is_truncated)) =
-            body::read(running, &response.headers, response.body, wanted.bytes_max).await?
-        {
-            let media_type = response.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-            (reply.body, reply.is_truncated) =
-                (ReplyBody::Bytes { bytes, is_json: media_type.is_some_and(is_json) }, is_truncated);
-        }
+        let (bytes, is_truncated) = body::read(running, &response.headers, response.body, wanted.bytes_max).await?;
+        let is_json = response.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).is_some_and(is_json);
+        reply.body = bytes.map_or(ReplyBody::Withheld, |bytes| ReplyBody::Bytes { bytes, is_json });
+        reply.is_truncated = is_truncated;
         if !is_status_only {
             reply.headers = headers::select(running, self.request.url(), response.status, &response.headers, wanted);
         }

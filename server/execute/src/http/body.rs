@@ -36,14 +36,15 @@ pub(super) async fn drain(running: &mut Running, mut body: ResponseBody, deadlin
     }
 }
 
-/// Returns the redacted body and whether it is truncated; `None` if it cannot be searched.
+/// Returns the redacted body, and whether it is over the limit. There is none if it cannot be searched, or if it is
+/// compressed and too large.
 pub(super) async fn read(
     running: &mut Running,
     headers: &HeaderMap,
     mut body: ResponseBody,
     bytes_max: usize,
-) -> Result<Option<(Vec<u8>, bool)>, Refusal> {
-    let Some(decoder) = decoder(headers) else { return Ok(None) };
+) -> Result<(Option<Vec<u8>>, bool), Refusal> {
+    let Some(decoder) = decoder(headers) else { return Ok((None, false)) };
     let stream = Stream::new(running.redactor(), Replacement::Marker);
     let mut reader =
         Reader { decoder, stream, output: Vec::new(), bytes_max, received: 0, decoded: 0, next_turn: TURN_BYTES };
@@ -64,7 +65,15 @@ pub(super) async fn read(
     running.report.hits.clone_from(reader.stream.hits());
     // The cut is at the limit whether or not a tail was held, so it tells nothing about the secret.
     reader.output.truncate(bytes_max);
-    Ok((end != End::Unreadable).then_some((reader.output, end == End::Truncated)))
+    // With an echo, the ratio would tell a caller whether its own text in the body resembles the secret.
+    let expands_too_much =
+        reader.stream.hits().total() == 0 && reader.decoded > RATIO_FREE_BYTES.max(RATIO_MAX * reader.received);
+    let is_returned = match end {
+        End::Complete => !expands_too_much,
+        End::Truncated => reader.decoder.is_identity(),
+        End::Unreadable => false,
+    };
+    Ok((is_returned.then_some(reader.output), end == End::Truncated))
 }
 
 /// `None` if the body has a coding that cannot be removed. The client removes only `chunked`.
@@ -105,9 +114,6 @@ impl Reader {
                     Err(Corrupt) => return Some(End::Unreadable),
                 };
                 self.decoded += piece.len() as u64;
-                if self.decoded > RATIO_FREE_BYTES.max(RATIO_MAX * self.received) {
-                    return Some(End::Unreadable);
-                }
                 self.stream.push(&piece, &mut self.output);
                 let is_blocked = self.stream.hits().total() >= ECHOES_MAX;
                 if self.output.len() > self.bytes_max || self.decoded > input_max || is_blocked {

@@ -68,6 +68,11 @@ impl Matched {
             let why = "all slots are optional and denied, and a call must use a secret";
             return Err(refused(None, Refusal::explained(Problem::SLOT_UNSET, why)));
         };
+        let (ca_pem, pins) = (&first.rule.tls.ca_pem, &first.rule.tls.spki_pins);
+        if slots.iter().any(|slot| slot.rule.tls.ca_pem != *ca_pem || slot.rule.tls.spki_pins != *pins) {
+            let why = "the egress rules of the slots name different certificate authorities or pins";
+            return Err(refused(None, Refusal::explained(Problem::EGRESS_NOT_ALLOWED, why)));
+        }
         let (is_plain, destination) = (first.rule.scheme == Some(Scheme::Http), call.destination.clone());
         Ok(Self { call: index, connector: call.connector, destination, is_preview: true, is_plain, slots })
     }

@@ -27,7 +27,6 @@ pub const ECHOES_MAX: u64 = 10;
 const NO_ECHO_CLASSIFICATION: u8 = 3;
 
 const LARGE_VALUE: &str = "a value in a call can have at most 16 KiB";
-const OTHER_TRUST: &str = "the egress rules of the slots name different certificate authorities or pins";
 
 /// A call whose intent is recorded. If it is dropped before [`Running::finish`], it is recorded as cancelled.
 pub struct Running {
@@ -107,13 +106,10 @@ impl Running {
     /// The TLS configuration that satisfies all its rules.
     ///
     /// # Errors
-    /// The rules trust different certificates, or theirs cannot be read.
+    /// Their certificates cannot be read.
     pub async fn tls(&self, alpn: Alpn) -> Result<TlsConfig, Refusal> {
         let rules = || self.matched().slots().iter().map(|slot| &*slot.rule);
         let first: &Rule = rules().next().ok_or(Refusal::Denied)?;
-        if rules().any(|rule| (&rule.tls.ca_pem, &rule.tls.spki_pins) != (&first.tls.ca_pem, &first.tls.spki_pins)) {
-            return Err(Refusal::explained(Problem::EGRESS_NOT_ALLOWED, OTHER_TRUST));
-        }
         let requires_tls13 = rules().any(|rule| rule.tls.min == TlsVersion::V1_3);
         let trust = Trust { ca_pem: first.tls.ca_pem.as_deref(), spki_pins: &first.tls.spki_pins, requires_tls13 };
         self.client().tls(trust, alpn).await.map_err(network::refusal)

@@ -1,7 +1,10 @@
 //! Calls that are made: their requests, answers and records.
 
 use std::fs;
+use std::io::Write as _;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use keyward_tests::server::{ROOT, Server};
 use keyward_tests::target::Target;
 use serde_json::{Value, json};
@@ -91,7 +94,15 @@ fn answers_are_cut_after_redaction(fixture: &mut Fixture) {
     assert_eq!(answer["body"], "sk_live_5");
 
     let compressed = json!({ "request": { "body": { "value": "x".repeat(200_000) } } });
-    assert_eq!(fixture.answer("echo?encoding=gzip", &compressed)["body_encoding"], "suppressed");
+    // Whether a body with an echo is returned must not depend on how well it compresses.
+    assert_eq!(fixture.answer("echo?encoding=gzip", &compressed)["body_encoding"], "json");
+    let short = merged(compressed.clone(), &json!({ "response": { "max_bytes": 100 } }));
+    let answer = fixture.answer("echo?encoding=gzip", &short);
+    assert_eq!((&answer["body_encoding"], &answer["truncated"]), (&json!("suppressed"), &json!(true)));
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(&vec![b'x'; 200_000]).unwrap();
+    let bomb = json!({ "request": { "body": { "base64": STANDARD.encode(encoder.finish().unwrap()) } } });
+    assert_eq!(fixture.answer("mirror?set=content-encoding:gzip", &bomb)["body_encoding"], "suppressed");
     assert_eq!(fixture.answer("echo", &compressed)["body"]["body"].as_str().unwrap().len(), 200_000);
     fixture.allow("secret/pay/", &json!({ "max_response_bytes": 5 }));
     assert_eq!(fixture.answer("bytes?count=9", &json!({ "response": { "max_bytes": 7 } }))["body"], "xxxxx");
