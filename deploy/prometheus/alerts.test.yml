@@ -326,3 +326,26 @@ tests:
             exp_annotations:
               summary: a hook of keyward keeps failing
               runbook: docs/reference/hooks.md#failures
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_egress_echo_total{job="keyward", instance="node1", connector="http"}', values: 0x15 1x10}
+      - {series: 'keyward_egress_blocked_total{job="keyward", instance="node1", reason="address"}', values: 0x5 2x9 9x10}
+      - {series: 'keyward_egress_blocked_total{job="keyward", instance="node1", reason="rule"}', values: 0+5x25}
+    alert_rule_test:
+      - {alertname: KeywardEgressEcho, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardEgressEcho
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: a destination of keyward repeated a secret in the last hour
+              runbook: docs/reference/execute.md#echoes
+      - {alertname: KeywardEgressAddressBlocked, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardEgressAddressBlocked
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: keyward keeps refusing calls to forbidden addresses
+              runbook: docs/reference/execute.md#refused-calls

@@ -196,3 +196,17 @@ groups:
         annotations:
           summary: "a hook of {{ $labels.job }} keeps failing"
           runbook: docs/reference/hooks.md#failures
+
+      - alert: KeywardEgressEcho
+        expr: sum by (job) (increase(keyward_egress_echo_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "a destination of {{ $labels.job }} repeated a secret in the last hour"
+          runbook: docs/reference/execute.md#echoes
+
+      - alert: KeywardEgressAddressBlocked
+        expr: sum by (job) (increase(keyward_egress_blocked_total{reason="address"}[10m])) > 3
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} keeps refusing calls to forbidden addresses"
+          runbook: docs/reference/execute.md#refused-calls
