@@ -12,6 +12,7 @@ mod read;
 mod display;
 
 pub(super) mod destination;
+
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};

@@ -12,6 +12,8 @@ use crate::pattern::Pattern;
 pub(crate) const PREFIX_BYTES: usize = 4;
 /// Pattern `i` belongs to group `i % GROUPS`.
 pub(crate) const GROUPS: usize = u64::BITS as usize;
+const LANE_BITS: usize = GROUPS / 2;
+const LANE: u128 = (1 << LANE_BITS) - 1;
 
 /// For one byte of text, and each index of a prefix: sets of groups.
 #[derive(Clone, Copy, Default, Zeroize)]
@@ -22,8 +24,26 @@ struct Row {
     undecided: [u64; PREFIX_BYTES],
 }
 
+/// A [`Row`] with a lane of bits for each index. Two groups share each bit of a lane.
+#[derive(Clone, Copy, Default, Zeroize)]
+struct PackedRow {
+    equal: u128,
+    /// The byte is undecided, or completes a prefix.
+    stop: u128,
+}
+
+impl PackedRow {
+    fn new(row: &Row) -> Self {
+        let lane = |groups: u64| u128::from(groups | groups >> LANE_BITS) & LANE;
+        let pack = |sets: [u64; PREFIX_BYTES]| sets.iter().rev().fold(0, |word, set| word << LANE_BITS | lane(*set));
+        let equal = pack(row.equal);
+        Self { equal, stop: pack(row.undecided) | equal & LANE << (3 * LANE_BITS) }
+    }
+}
+
 pub(crate) struct Filter {
     rows: Box<Zeroizing<[Row; 256]>>,
+    packed: Box<Zeroizing<[PackedRow; 256]>>,
     /// For each index, the groups that have a byte outside ASCII there.
     non_ascii: [u64; PREFIX_BYTES],
 }
@@ -46,7 +66,7 @@ impl Filter {
                 }
             }
         }
-        Self { rows, non_ascii }
+        Self { packed: Box::new(Zeroizing::new(rows.each_ref().map(PackedRow::new))), rows, non_ascii }
     }
 
     /// Returns the next position from `from` on at which a pattern may begin, with the groups to try.
@@ -62,20 +82,22 @@ impl Filter {
         None
     }
 
-    /// Skips the positions that their next bytes rule out without decoding. Nearly all time is spent here.
-    fn skip(&self, text: &[u8], mut at: usize) -> usize {
-        let rows: &[Row; 256] = &self.rows;
-        while let Some(&[a, b, c, d]) = text.get(at..at + PREFIX_BYTES) {
-            let step = |byte: u8, index: usize, later: u64| {
-                let row = &rows[usize::from(byte)];
-                row.undecided[index] | row.equal[index] & later
-            };
-            if step(a, 0, step(b, 1, step(c, 2, step(d, 3, u64::MAX)))) != 0 {
-                break;
+    /// Skips the positions that their next bytes rule out without decoding, by the shift-and algorithm. Nearly all time
+    /// is spent here.
+    fn skip(&self, text: &[u8], from: usize) -> usize {
+        let rows: &[PackedRow; 256] = &self.packed;
+        // Lane `n` has the groups whose prefix may have begun `n` bytes before the current one.
+        let mut lanes = 0_u128;
+        for (at, &byte) in text.iter().enumerate().skip(from) {
+            let row = &rows[usize::from(byte)];
+            lanes = lanes << LANE_BITS | LANE;
+            let stopped = lanes & row.stop;
+            lanes &= row.equal;
+            if stopped != 0 {
+                return at - (stopped | lanes).ilog2() as usize / LANE_BITS;
             }
-            at += 1;
         }
-        at
+        text.len() - lanes.checked_ilog2().map_or(0, |bit| bit as usize / LANE_BITS + 1)
     }
 
     /// Returns those of `groups` whose prefix from `index` on may be at `at`, in any reading of the escapes.

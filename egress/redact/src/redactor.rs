@@ -30,7 +30,9 @@ impl Builder {
     }
 
     /// Prepares the search.
-    pub fn build(self) -> Redactor {
+    pub fn build(mut self) -> Redactor {
+        // Spreads the patterns of each alphabet evenly over the filter's groups.
+        self.patterns.sort_by_key(|pattern| pattern.alphabet as u8);
         Redactor { filter: Filter::new(&self.patterns), slots: self.slots, patterns: self.patterns }
     }
 }
