@@ -5,6 +5,7 @@
 mod authz;
 mod commands;
 mod egress;
+mod exec;
 mod grants;
 mod habits;
 mod logins;

@@ -1,0 +1,58 @@
+//! `keyward exec`: its guide, and what its flags send and its exit codes say.
+
+use std::fs;
+
+use keyward_tests::guide;
+use keyward_tests::server::{ROOT, Server};
+use keyward_tests::target::Target;
+
+use crate::responder::Run;
+
+const KEY: &str = "sk_live_51Hq8ZbT0example";
+
+#[test]
+fn the_guide_and_the_flags_work_on_a_development_server() {
+    let (server, home) = (Server::dev(), tempfile::tempdir().unwrap());
+    let (target, other) = (Target::plain(), Target::plain());
+    let hosts = [("https://api.example.com", &*target.url("")), ("https://other.example.com", &*other.url(""))];
+    guide::run("call-an-api.md", &server, home.path(), &hosts);
+    let first = &target.received()[0];
+    assert_eq!(
+        (first.header("authorization"), first.text().as_str()),
+        (Some(&*format!("Bearer {KEY}")), "amount=1000")
+    );
+    assert_eq!(other.connections(), 0);
+
+    let env = [("KEYWARD_ADDR", server.address.as_str()), ("KEYWARD_TOKEN", ROOT)];
+    let run = |line: &str| Run::of(home.path(), &line.split(' ').collect::<Vec<_>>(), "", &env);
+    let call = |path: &str, flags: &str| {
+        let slot = "-secret=secret/prod/pay/stripe#value -H Authorization:{{slot:key}}";
+        run(format!("exec http POST {} {slot} {flags}", target.url(&format!("/v1/{path}"))).trim_end())
+    };
+    let failed = call("x?status=402&body=declined&type=text/plain", "").expect(3);
+    assert_eq!((failed.out.as_str(), failed.err.as_str()), ("declined", "HTTP 402\n"));
+    assert!(call("redirect?to=/v1/x", "").expect(3).err.contains("redirects are not followed"));
+    assert!(call("endless", "").expect(3).err.contains("was cut off"));
+    assert_eq!(call("endless", "-max-bytes=3").expect(0).out, "xxx");
+    assert!(call("hang", "-deadline=100ms").expect(2).err.contains("EGRESS_TIMEOUT"));
+    assert!(call("x", "-d k={{slot:key|urlencode}}").expect(2).err.contains("EGRESS_NOT_ALLOWED"));
+
+    // A file is sent as it is, even if it looks like a template.
+    let file = home.path().join("body");
+    for content in [&b"{{slot:key}}\r\n"[..], b"\xff\x00"] {
+        fs::write(&file, content).unwrap();
+        call("x", &format!("-d @{}", file.display())).expect(0);
+        assert_eq!(target.last().body, content);
+    }
+    let captured = call("echo", "-capture=/method=secret/app/token#value").expect(0);
+    assert!(captured.out.is_empty() && captured.err.contains("stored as version 1"), "{}", captured.err);
+    assert_eq!(run("kv get -field=value secret/app/token").expect(0).out, "POST");
+
+    let sent = target.received().len();
+    assert!(call("x", "-field=stauts").expect(1).err.contains("stauts"));
+    assert!(call("x", "-grant=key").expect(2).err.contains("no grant for using"));
+    run(&format!("grant create secret/prod/pay/stripe -key=value -destination={}", target.url(""))).expect(0);
+    assert_eq!(call("x", "-grant=key -field=status").expect(0).out, "200");
+    call("x", "-grant=key").expect(2);
+    assert_eq!(target.received().len(), sent + 1);
+}
