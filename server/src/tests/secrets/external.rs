@@ -101,6 +101,19 @@ fn normalize(mut response: Value) -> Value {
 }
 
 #[test]
+fn address_filter_follows_the_stores_of_mounts() {
+    with_external_store(async |worker, store| {
+        let is_own = |address| keyward_execute::network::filter(worker).unwrap().own_addresses.contains(&address);
+        let address = store.running.as_ref().unwrap().app.config.listen.address;
+        assert!(is_own(worker.app.config.listen.address) && is_own(address));
+        assert_eq!(send_request(worker, "root", "DELETE", "sys/mounts/legacy", "").await.0, 204);
+        assert!(!is_own(address));
+        assert_eq!(post(worker, "sys/mounts/legacy", &store.mount_body("secret")).await.0, 204);
+        assert!(is_own(address));
+    });
+}
+
+#[test]
 fn reads_are_counted_until_the_store_has_another_secret_at_the_path() {
     with_external_store(async |worker, _| {
         for _ in 0..2 {
