@@ -30,7 +30,8 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(15);
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RequestHead {
-    /// The secrets by slot name. A slot takes part if its placeholder occurs, or if one of its rules matches the request.
+    /// The secrets by slot name. Each needs a rule that matches the request. If the head has the placeholders of some, the
+    /// others take part only if their rules allow a value in the body.
     pub slots: BTreeMap<String, Slot>,
     /// The method.
     pub method: String,

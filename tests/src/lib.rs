@@ -56,6 +56,8 @@ pub mod load;
 
 pub mod uses;
 
+pub mod relay;
+
 pub mod replay;
 
 pub mod guide;

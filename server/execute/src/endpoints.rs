@@ -201,7 +201,7 @@ async fn dry_run(
 }
 
 /// Parses the body, and returns whether the query asks for a dry run.
-fn read<T: DeserializeOwned>(context: &Context<'_>) -> Result<(T, bool), Refusal> {
+pub(crate) fn read<T: DeserializeOwned>(context: &Context<'_>) -> Result<(T, bool), Refusal> {
     context.session()?;
     if context.request.presents_grant {
         return Err(Refusal::explained(Problem::INVALID_FIELD, GRANT_HEADER));
@@ -256,7 +256,8 @@ fn describe(refusal: &Refusal, slot: Option<String>, step: Option<usize>) -> api
     api::Refusal { code: code.to_owned(), status, detail: detail(refusal), slot, step }
 }
 
-fn detail(refusal: &Refusal) -> String {
+/// The text of an error for the caller.
+pub(crate) fn detail(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Explained(_, Detail::Text(text)) => (*text).to_owned(),
         Refusal::Described(..) | Refusal::Store(_) | Refusal::Unavailable(_) => refusal.to_string(),

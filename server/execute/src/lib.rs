@@ -8,6 +8,7 @@ mod endpoints;
 mod http;
 pub mod metrics;
 pub mod network;
+mod relay;
 pub mod rules;
 pub mod steps;
 
@@ -18,6 +19,6 @@ use keyward_core::tables::engine::MountPoint;
 pub static API: Engine = Engine {
     kind: "execute",
     mount_point: MountPoint::Fixed("execute"),
-    endpoints: &[endpoints::ENDPOINTS],
+    endpoints: &[endpoints::ENDPOINTS, relay::ENDPOINTS],
     ..Engine::SECRETS
 };

@@ -1,3 +1,4 @@
 //! Outgoing calls with secrets that the caller does not see.
 
 mod execute;
+mod relay;

@@ -19,6 +19,7 @@ mod linearizable;
 mod logins;
 mod readers;
 mod recover;
+mod relay;
 mod repeats;
 mod replace;
 mod rotations;

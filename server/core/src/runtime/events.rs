@@ -152,11 +152,6 @@ impl Events {
         self.notifier.send_replace(true);
     }
 
-    /// Whether the node stops.
-    pub fn is_stopped(&self) -> bool {
-        *self.notifier.borrow()
-    }
-
     /// Reserves a stream for `subject`. Returns `false` if it is at its limit.
     pub fn acquire_stream(&self, subject: &[u8]) -> bool {
         let mut streams = self.streams();

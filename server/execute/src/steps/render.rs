@@ -9,7 +9,7 @@ use keyward_egress::{AwsKey, Code, HttpRequest, Placement, Rendered, SlotValue, 
 use keyward_outbound::egress::{Alpn, Call, RequestBody, Response};
 use zeroize::Zeroize as _;
 
-use super::{Matched, Running};
+use super::{Matched, MatchedSlot, Running};
 
 /// A request as rules see it, given the placements of one slot as text.
 pub fn http_target<'a>(request: &'a HttpRequest, placements: &'a [String]) -> Target<'a> {
@@ -70,6 +70,7 @@ impl Running {
             };
             values.insert(slot, value);
         }
+        self.note_body_placements(request);
         let now = self.worker().app.barrier.now();
         let rendered = request.render(&values, self.matched().terms(request), now).map_err(template_error)?;
         rendered.derived.iter().for_each(|derived| self.also_redact(&derived.slot, derived.bytes.expose()));
@@ -96,6 +97,17 @@ impl Running {
             Err(failure) => {
                 self.report.may_have_sent = false;
                 Err(self.failed(failure))
+            }
+        }
+    }
+
+    /// The intent of a relayed call is recorded before its body is read.
+    fn note_body_placements(&mut self, request: &HttpRequest) {
+        let is_in_body = |slot: &MatchedSlot| request.placements(&slot.name).contains(&Placement::Body);
+        let found: Vec<_> = self.matched().slots().iter().map(is_in_body).collect();
+        for (slot, is_in_body) in self.record.egress().slots.iter_mut().zip(found) {
+            if is_in_body && !matches!(slot.placement, "query" | "path") {
+                slot.placement = Placement::Body.kind();
             }
         }
     }

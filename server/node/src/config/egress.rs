@@ -6,11 +6,23 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 /// Settings of calls that use a secret. Those of the node that makes a call apply.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Egress {
     /// Networks and addresses, other than public ones, that egress rules may name.
     pub private_networks: Vec<String>,
+    /// A relayed call ends when no data has moved for this many seconds.
+    pub stream_idle_timeout_s: u64,
+}
+
+/// The greatest `stream_idle_timeout_s`: a day.
+const STREAM_IDLE_S_MAX: u64 = 86_400;
+
+impl Default for Egress {
+    fn default() -> Self {
+        // A language model may think for ten minutes before its first byte.
+        Self { private_networks: Vec::new(), stream_idle_timeout_s: 600 }
+    }
 }
 
 impl Egress {
@@ -20,6 +32,9 @@ impl Egress {
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
+        if !(1..=STREAM_IDLE_S_MAX).contains(&self.stream_idle_timeout_s) {
+            return Err(format!("egress.stream_idle_timeout_s must be between 1 and {STREAM_IDLE_S_MAX}"));
+        }
         match self.private_networks.iter().find(|entry| parse(entry).is_none()) {
             Some(entry) => Err(format!(
                 "egress.private_networks has \"{entry}\": each entry is one network or IP address, like \"10.0.0.0/8\""

@@ -38,6 +38,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("outbound.proxy_resolves_names", BOOLEAN),
     ("outbound.no_proxy", "a list of names, addresses and networks, like [\"corp.example\", \"10.0.0.0/8\"]"),
     ("egress.private_networks", "a list of networks, like [\"10.0.0.0/8\"]"),
+    ("egress.stream_idle_timeout_s", "a number of seconds, like 600"),
     ("lifecycle.retention_min_s", "a number of seconds, like 604800"),
     ("rotation.concurrency", "a number of rotations, like 20"),
     ("rotation.hook_destinations", "a list of names, addresses and networks, like [\"hooks.example\", \"10.0.0.0/8\"]"),

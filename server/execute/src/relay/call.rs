@@ -1,0 +1,113 @@
+//! The task that makes a relayed call, and ends it in every case with a record and a last frame.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use keyward_api::relay::{Failure, Frame};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::uses::UseWatch;
+use keyward_egress::HttpRequest;
+use keyward_outbound::egress::full_body;
+use tokio::time::timeout;
+
+use super::channel::Channel;
+use super::download;
+use super::slots::{Slots, allowed_in_body};
+use super::upload::Reader;
+use crate::endpoints::detail;
+use crate::steps::{Running, template_error};
+
+const IDLE: &str = "no data moved in either direction for the time in `egress.stream_idle_timeout_s`";
+const SHORT_SECRET: &str = "a secret of this call is too short to be recognised in a response, so it cannot be streamed: \
+                            use POST /v1/execute";
+
+/// A permitted call whose values are fetched.
+pub(super) struct Call {
+    pub(super) running: Running,
+    pub(super) request: HttpRequest,
+    pub(super) slots: Slots,
+    pub(super) watch: UseWatch,
+    pub(super) channel: Channel,
+}
+
+impl Call {
+    /// Makes the call. The end frame follows the record of the result.
+    pub(super) async fn run(self, body: Option<Reader>) {
+        let Self { mut running, request, mut slots, watch, channel } = self;
+        let idle_max = idle_max(&running);
+        slots.keep_matched(running.matched());
+        let sent = Cell::new(0);
+        // Leaving `select!` drops the exchange, which cancels the call at the target.
+        let result = tokio::select! {
+            biased;
+            () = channel.closed() => None,
+            refusal = watch.ended(|worker| slots.confirm(worker, &request)) => Some(Err(refusal)),
+            () = channel.idle(idle_max) => Some(Err(Refusal::explained(Problem::EGRESS_TIMEOUT, IDLE))),
+            result = exchange(&mut running, request.clone(), body, &channel, &sent) => Some(result),
+        };
+        running.report.bytes_out = sent.get();
+        // Without a result, it is recorded as cancelled.
+        let Some(result) = result else { return drop(running) };
+        let last = match running.finish(result).await {
+            Ok(()) => Frame::End,
+            Err(refusal) => {
+                let Problem { status, code, .. } = refusal.problem();
+                Frame::Error(Failure { status, code: code.to_owned(), detail: detail(&refusal) })
+            }
+        };
+        drop(timeout(idle_max, channel.send(&last)).await);
+    }
+}
+
+fn idle_max(running: &Running) -> Duration {
+    Duration::from_secs(running.worker().app.config.egress.stream_idle_timeout_s)
+}
+
+/// Sends the request and passes on the response. `sent` counts the bytes of the request's body.
+async fn exchange(
+    running: &mut Running,
+    mut request: HttpRequest,
+    mut reader: Option<Reader>,
+    channel: &Channel,
+    sent: &Cell<u64>,
+) -> Result<(), Refusal> {
+    let idle_max = idle_max(running);
+    let mut reservation = running.worker().app.gate.body_reservation(true);
+    if let Some(body) = &mut reader {
+        let slots = allowed_in_body(running.matched());
+        // The messages of gRPC have lengths, and a stream of them may end only after an answer.
+        let is_searched = !slots.is_empty() && !body.is_grpc;
+        if (is_searched || request.needs_body(running.matched().terms(&request)).map_err(template_error)?)
+            && let Some(whole) = body.whole(channel, &mut reservation).await?
+        {
+            request.set_body(&whole, &slots).map_err(template_error)?;
+            reader = None;
+        }
+    }
+    let rendered = running.render(&request)?;
+    drop(rendered.derived);
+    if running.has_short_secret() {
+        return Err(Refusal::explained(Problem::EGRESS_NOT_ALLOWED, SHORT_SECRET));
+    }
+    let (body, upload) = match reader {
+        Some(reader) => {
+            let (body, upload) = reader.pass_on(channel, sent);
+            (body, Some(upload))
+        }
+        None => {
+            let body = rendered.body.unwrap_or_default();
+            sent.set(body.len() as u64);
+            (full_body(body), None)
+        }
+    };
+    let download = async {
+        let response = running.send(rendered.head.map(|()| body), idle_max).await?;
+        download::pass_on(running, &request, response, channel).await
+    };
+    tokio::select! {
+        biased;
+        Some(Err(refusal)) = OptionFuture::from(upload) => Err(refusal),
+        result = download => result,
+    }
+}

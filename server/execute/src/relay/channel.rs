@@ -1,0 +1,80 @@
+//! The frames to the caller, and the clock that notices silence.
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body::{Body, Frame as HttpFrame};
+use keyward_api::relay::{Frame, PING_INTERVAL};
+use keyward_wire::response::{BoxError, Stream};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+
+/// Frames queued for the connection. The queue is short, so that a slow caller slows the target.
+const FRAMES_MAX: usize = 2;
+
+/// The sending end of a response.
+pub(super) struct Channel {
+    sender: mpsc::Sender<Bytes>,
+    /// The last time that data moved, in either direction.
+    moved: Cell<Instant>,
+    /// The last time that a frame was queued.
+    sent: Cell<Instant>,
+}
+
+impl Channel {
+    /// Returns a channel, and the body of the response that it feeds.
+    pub(super) fn open() -> (Self, Stream) {
+        let ((sender, receiver), now) = (mpsc::channel(FRAMES_MAX), Instant::now());
+        (Self { sender, moved: Cell::new(now), sent: Cell::new(now) }, Box::pin(Frames(receiver)))
+    }
+
+    /// Queues a frame, and waits for room. If the caller is gone, [`Channel::closed`] tells.
+    pub(super) async fn send(&self, frame: &Frame) {
+        drop(self.sender.send(frame.encode()).await);
+        self.note_progress();
+        self.sent.set(self.moved.get());
+    }
+
+    /// Notes that data has moved.
+    pub(super) fn note_progress(&self) {
+        self.moved.set(Instant::now());
+    }
+
+    /// Returns when the caller has disconnected.
+    pub(super) async fn closed(&self) {
+        self.sender.closed().await;
+    }
+
+    /// Returns when no data has moved for `idle_max`. Until then it sends pings, which keep proxies from closing the
+    /// connection, and fail if the caller is gone.
+    pub(super) async fn idle(&self, idle_max: Duration) {
+        loop {
+            sleep_until((self.moved.get() + idle_max).min(self.sent.get() + PING_INTERVAL)).await;
+            let now = Instant::now();
+            if now >= self.moved.get() + idle_max {
+                return;
+            }
+            if now >= self.sent.get() + PING_INTERVAL {
+                drop(self.sender.try_send(Frame::Ping.encode()));
+                self.sent.set(now);
+            }
+        }
+    }
+}
+
+struct Frames(mpsc::Receiver<Bytes>);
+
+impl Body for Frames {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<HttpFrame<Bytes>, BoxError>>> {
+        self.0.poll_recv(context).map(|frame| frame.map(|frame| Ok(HttpFrame::data(frame))))
+    }
+}

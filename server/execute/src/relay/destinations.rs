@@ -1,0 +1,44 @@
+//! `POST /v1/execute/destinations`: tells a proxy which requests to relay.
+
+use keyward_api::egress::{Connector, Rule, Scheme};
+use keyward_api::relay::{Destination, Destinations, DestinationsRequest};
+use keyward_core::audit::references;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::uses;
+use keyward_egress::rule::DEFAULT_METHODS;
+use keyward_wire::response::ApiResponse;
+
+use super::slots::rules_of;
+use crate::rules::SecretRules;
+use crate::steps::parse_uri;
+
+pub(super) fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let request: DestinationsRequest = super::read_request(context)?;
+    let (uri, purpose) = (parse_uri(&request.uri)?, request.purpose.as_deref());
+    let secret = references::of_uri(&*context.keys()?, &uri.to_string());
+    context.update_audit(|audit| audit.set_secret(secret));
+    let rules = rules_of(context.worker, &uri)?;
+    let mut destinations = Vec::new();
+    for rule in rules.iter().flat_map(SecretRules::all).filter(|rule| rule.connector == Connector::Http) {
+        if context.may_use(&uri, &uses::Destination::new(Connector::Http.as_str(), &rule.host, rule.port), purpose)? {
+            destinations.push(describe(rule));
+        }
+    }
+    if destinations.is_empty() && !context.may_use(&uri, &uses::Destination::UNSPECIFIED, purpose)? {
+        return Err(Refusal::Denied);
+    }
+    Ok(ApiResponse::bare(200, &serde_json::json!(Destinations { destinations })))
+}
+
+fn describe(rule: &Rule) -> Destination {
+    Destination {
+        rule: rule.id.clone(),
+        scheme: rule.scheme.unwrap_or(Scheme::Https).name().to_owned(),
+        host: rule.host.clone(),
+        port: rule.port,
+        methods: if rule.methods.is_empty() { DEFAULT_METHODS.map(str::to_owned).into() } else { rule.methods.clone() },
+        path_prefix: rule.path_prefix.as_deref().unwrap_or("/").to_owned(),
+        placements: rule.placements.clone(),
+    }
+}

@@ -1,0 +1,130 @@
+//! The slots that take part in a relayed request, and the one that signs it.
+
+use keyward_api::egress::{Rule, Sign};
+use keyward_api::execute::{AwsV4, Hmac};
+use keyward_api::relay::RequestHead;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
+use keyward_egress::rule::{Mismatch, Target};
+use keyward_egress::{HttpRequest, Placement};
+use keyward_model::SecretUri;
+
+use crate::rules::{self, MatchedRule, SecretRules};
+use crate::steps::{Matched, SlotUse, http_target, parse_uri};
+
+/// The slots of one request.
+pub(super) struct Slots(Vec<Slot>);
+
+struct Slot {
+    name: String,
+    uri: SecretUri,
+    /// The places in the head that hold its placeholder, and its signature.
+    placements: Vec<String>,
+    /// Whether its rule would put the value into the body.
+    may_be_in_body: bool,
+    /// Known once the rules are matched.
+    classification: u8,
+}
+
+impl Slots {
+    /// Selects the slots, and lets one sign `request` if its rule says so: a program cannot ask for that.
+    ///
+    /// It looks at rules before the decision. No error depends on them, and the steps match them again afterwards.
+    pub(super) fn select(worker: &Worker, head: &RequestHead, request: &mut HttpRequest) -> Result<Self, Refusal> {
+        let mut slots = Vec::with_capacity(head.slots.len());
+        for (name, slot) in &head.slots {
+            let (uri, placed) = (parse_uri(&slot.uri)?, placements(request, name));
+            let rule = find_rule(worker, &uri, &http_target(request, &placed), 0)?.ok();
+            let signature = rule.as_ref().and_then(|rule| signature(rule, request, placed.is_empty()));
+            if let Some(sign) = signature.filter(|_| request.signer().is_none()) {
+                request.sign_with(name, sign);
+            }
+            let may_be_in_body = head.body_bytes != Some(0) && rule.is_some_and(|rule| lists(&rule, &Placement::Body));
+            slots.push(Slot { name: name.clone(), uri, placements: Vec::new(), may_be_in_body, classification: 0 });
+        }
+        for slot in &mut slots {
+            slot.placements = placements(request, &slot.name);
+        }
+        // An idle slot must not cost a use, or impose its restrictions, when the request is about another.
+        if slots.iter().any(Slot::is_placed) {
+            slots.retain(|slot| slot.is_placed() || slot.may_be_in_body);
+        }
+        Ok(Self(slots))
+    }
+
+    /// The slots as the steps take them.
+    pub(super) fn uses<'a>(&'a self, head: &'a RequestHead, request: &'a HttpRequest) -> Vec<SlotUse<'a>> {
+        let is_any_placed = self.0.iter().any(Slot::is_placed);
+        let one = |slot: &'a Slot| SlotUse {
+            name: &slot.name,
+            uri: slot.uri.clone(),
+            required: slot.is_placed() || !is_any_placed,
+            all_keys: matches!(request.signer(), Some((name, Sign::AwsV4(_))) if name == slot.name),
+            grant: head.slots.get(&slot.name).and_then(|given| given.grant.as_ref()).map(|handle| handle.expose()),
+            target: http_target(request, &slot.placements),
+        };
+        self.0.iter().map(one).collect()
+    }
+
+    /// Forgets the optional slots that were denied.
+    pub(super) fn keep_matched(&mut self, matched: &Matched) {
+        self.0.retain_mut(|slot| {
+            let found = matched.slots().iter().find(|found| found.name == slot.name);
+            found.inspect(|found| slot.classification = found.classification).is_some()
+        });
+    }
+
+    /// Checks that a rule of each secret still allows the call.
+    pub(super) fn confirm(&self, worker: &Worker, request: &HttpRequest) -> Result<(), Refusal> {
+        self.0.iter().try_for_each(|slot| {
+            let rule = find_rule(worker, &slot.uri, &http_target(request, &slot.placements), slot.classification)?;
+            rule.map(drop).map_err(rules::not_allowed)
+        })
+    }
+}
+
+impl Slot {
+    fn is_placed(&self) -> bool {
+        !self.placements.is_empty()
+    }
+}
+
+/// The slots whose rules allow their values in the body.
+pub(super) fn allowed_in_body(matched: &Matched) -> Vec<&str> {
+    matched.slots().iter().filter(|slot| lists(&slot.rule, &Placement::Body)).map(|slot| slot.name.as_str()).collect()
+}
+
+/// The signature that a rule makes of a request. `is_idle` is whether the slot's placeholder is absent.
+fn signature(rule: &Rule, request: &HttpRequest, is_idle: bool) -> Option<Sign> {
+    let fixes_scope =
+        matches!(&rule.sign, Some(Sign::AwsV4(scope)) if scope.region.is_some() && scope.service.is_some());
+    if lists(rule, &Placement::SignAwsV4) && (request.is_aws_signed() || (is_idle && fixes_scope)) {
+        return Some(Sign::AwsV4(AwsV4::default()));
+    }
+    let is_wanted = is_idle || matches!(rule.sign, Some(Sign::Hmac(_)));
+    (lists(rule, &Placement::SignHmac) && is_wanted).then(|| Sign::Hmac(Hmac::default()))
+}
+
+fn lists(rule: &Rule, placement: &Placement) -> bool {
+    rule.placements.contains(&placement.to_string())
+}
+
+fn placements(request: &HttpRequest, slot: &str) -> Vec<String> {
+    request.placements(slot).iter().map(ToString::to_string).collect()
+}
+
+fn find_rule(
+    worker: &Worker,
+    uri: &SecretUri,
+    target: &Target<'_>,
+    classification: u8,
+) -> Result<Result<MatchedRule, Mismatch>, Refusal> {
+    Ok(rules_of(worker, uri)?.map_or(Err(Mismatch::NoRules), |rules| rules.find(target, classification)))
+}
+
+/// The rules of the secret at `uri`; `None` if there is no such mount.
+pub(super) fn rules_of(worker: &Worker, uri: &SecretUri) -> Result<Option<SecretRules>, Refusal> {
+    let tables = worker.tables()?;
+    let mount = tables.mounts.get(&format!("{}/", uri.mount()));
+    mount.map(|mount| SecretRules::of(worker, mount, &uri.stored_path())).transpose()
+}

@@ -1,0 +1,156 @@
+//! The body of the program's request: read from the caller's frames, and passed to the target.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Bytes, BytesMut};
+use http::header::CONTENT_TYPE;
+use http_body::{Body, Frame as HttpFrame};
+use http_body_util::BodyExt as _;
+use keyward_api::relay::{Frame, Parser, RequestHead};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::request::upload::Upload;
+use keyward_egress::EGRESS_BODY_BYTES_MAX;
+use keyward_node::limits::BodyReservation;
+use keyward_outbound::egress::{BodyError, RequestBody};
+use tokio::sync::mpsc;
+
+use super::channel::Channel;
+
+const BROKEN: &str = "the frames of the request are malformed, or stop before the end frame";
+const WRONG_LENGTH: &str = "the body of the request does not have its stated length";
+
+/// The frames that follow the head of a request.
+pub(super) struct Reader {
+    /// Whether the body consists of gRPC messages.
+    pub(super) is_grpc: bool,
+    upload: Rc<Upload>,
+    parser: Parser,
+    input: Bytes,
+    /// The bytes still to come, if the head states a length.
+    remaining: Option<u64>,
+    /// Frames that were read ahead, last first.
+    ahead: Vec<Frame>,
+}
+
+impl Reader {
+    pub(super) fn new(upload: Rc<Upload>, head: &RequestHead) -> Self {
+        let is_grpc =
+            head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        Self {
+            is_grpc,
+            upload,
+            parser: Parser::after_head(),
+            input: Bytes::new(),
+            remaining: head.body_bytes,
+            ahead: Vec::new(),
+        }
+    }
+
+    /// Returns the whole body if it is short enough to be held and has no trailers. Otherwise it stays to be passed on.
+    pub(super) async fn whole(
+        &mut self,
+        channel: &Channel,
+        reservation: &mut BodyReservation,
+    ) -> Result<Option<Bytes>, Refusal> {
+        if self.remaining.is_some_and(|length| length > EGRESS_BODY_BYTES_MAX as u64) {
+            return Ok(None);
+        }
+        let mut body = BytesMut::new();
+        loop {
+            match self.next(channel).await? {
+                Frame::End => return Ok(Some(body.freeze())),
+                Frame::Data(data) if body.len() + data.len() <= EGRESS_BODY_BYTES_MAX => body.extend_from_slice(&data),
+                frame => {
+                    self.ahead = vec![frame, Frame::Data(body.freeze())];
+                    return Ok(None);
+                }
+            }
+            if !reservation.grow_to(body.len()) {
+                return Err(Refusal::Unavailable("too many request bodies are in flight; try again".into()));
+            }
+        }
+    }
+
+    /// Returns the body for the target, and the future that fills it and counts its bytes in `sent`.
+    pub(super) fn pass_on<'a>(
+        mut self,
+        channel: &'a Channel,
+        sent: &'a Cell<u64>,
+    ) -> (RequestBody, impl Future<Output = Result<(), Refusal>> + 'a) {
+        let (sender, receiver) = mpsc::channel(1);
+        let fill = async move {
+            loop {
+                let frame = self.next(channel).await?;
+                let is_last = matches!(frame, Frame::End);
+                let bytes = if let Frame::Data(data) = &frame { data.len() as u64 } else { 0 };
+                // After an early response the rest is discarded: many programs read only when they have sent all.
+                if sender.send(frame).await.is_ok() {
+                    sent.set(sent.get() + bytes);
+                }
+                if is_last {
+                    return Ok(());
+                }
+            }
+        };
+        (Passed { receiver, has_ended: false }.boxed_unsync(), fill)
+    }
+
+    /// The next data, trailers or end.
+    async fn next(&mut self, channel: &Channel) -> Result<Frame, Refusal> {
+        if let Some(frame) = self.ahead.pop() {
+            return Ok(frame);
+        }
+        let invalid = |text| Refusal::explained(Problem::INVALID_FIELD, text);
+        loop {
+            match self.parser.next(&mut self.input).map_err(|_| invalid(BROKEN))? {
+                Some(Frame::Data(data)) => {
+                    let after = |before: u64| before.checked_sub(data.len() as u64).ok_or(invalid(WRONG_LENGTH));
+                    self.remaining = self.remaining.map(after).transpose()?;
+                    channel.note_progress();
+                    return Ok(Frame::Data(data));
+                }
+                Some(Frame::Ping) => {}
+                Some(Frame::Head(_) | Frame::Error(_)) => return Err(invalid(BROKEN)),
+                Some(_) if self.remaining.is_some_and(|bytes| bytes > 0) => return Err(invalid(WRONG_LENGTH)),
+                Some(frame) => return Ok(frame),
+                None => {
+                    let chunk = poll_fn(|context| self.upload.poll_chunk(context)).await;
+                    self.input = chunk.and_then(Result::ok).ok_or(invalid(BROKEN))?;
+                }
+            }
+        }
+    }
+}
+
+/// Fails unless it gets the end frame, so that the target does not take a part for the whole.
+struct Passed {
+    receiver: mpsc::Receiver<Frame>,
+    has_ended: bool,
+}
+
+impl Body for Passed {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<HttpFrame<Bytes>, BodyError>>> {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        Poll::Ready(match ready!(self.receiver.poll_recv(context)) {
+            Some(Frame::Data(data)) => Some(Ok(HttpFrame::data(data))),
+            Some(Frame::Trailers(trailers)) => Some(Ok(HttpFrame::trailers(trailers))),
+            Some(_) => {
+                self.has_ended = true;
+                None
+            }
+            None => Some(Err(BROKEN.into())),
+        })
+    }
+}
