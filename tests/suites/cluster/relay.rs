@@ -14,7 +14,7 @@ fn start() -> Cluster {
     let mut cluster = Cluster::without_nodes();
     for _ in 0..2 {
         let node = cluster.add();
-        let settings = "workers = 1\negress.private_networks = ['127.0.0.1']".parse::<toml::Table>().unwrap();
+        let settings = "egress.private_networks = ['127.0.0.1']".parse::<toml::Table>().unwrap();
         cluster.nodes[node].configure(|table| table.extend(settings));
     }
     cluster.restart(0);
