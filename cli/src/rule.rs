@@ -56,6 +56,8 @@ pub(crate) fn native(method: &str, path: &str, body: Option<&Value>) -> Option<S
         _ if path == "leases" || path.starts_with("leases/") => {
             Some("# leases of one's own need no rule but that for their role\n".to_owned())
         }
+        "sys/egress-rules" => Some("# a listing shows the egress rules that the token may read\n".to_owned()),
+        _ if path.starts_with("sys/egress-test/") => Some(block("GET", &path.replacen("egress-test", "egress", 1))),
         "events" => Some("# events for readable secrets need no rule\n".to_owned()),
         _ if path == "grants" || path.starts_with("grants/") => Some("# grants of one's own need no rule\n".to_owned()),
         "policies/explain" | "policies/who-can" | "policies/validate" => Some(block("GET", POLICIES)),
@@ -95,6 +97,7 @@ mod tests {
             ("POST", "grants/batch", json!({"items": [uri("a"), uri("b")]}), &["secret/data/a", "secret/data/b"]),
             ("POST", "policies/explain", uri("a"), &["sys/authz/policies"]),
             ("POST", "policies/rollback", Value::Null, &["sys/authz/policies"]),
+            ("POST", "sys/egress-test/secret/a", Value::Null, &["sys/egress/secret/a"]),
             ("GET", "grants", Value::Null, &[]),
         ] {
             let policy = keyward_policy::parse(&native(method, path, Some(&body)).unwrap()).unwrap();

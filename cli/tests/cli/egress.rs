@@ -96,6 +96,11 @@ fn rules_are_allowed_listed_tested_and_removed() {
     shows("egress allow none/key http://TARGET/ -in=body", 2, "must begin with a mount");
     shows("egress list", 0, "commands id");
 
+    let token = run("token create -policy=default -field=token").expect(0).out;
+    let variables = [("KEYWARD_ADDR", address.as_str()), ("KEYWARD_TOKEN", token.trim())];
+    let denied = Run::of(home, &["egress", "test", "secret/a", &format!("http://{target}/")], "", &variables).expect(2);
+    assert!(denied.err.contains(r#"path "sys/egress/secret/a" { capabilities = ["read"] }"#), "{}", denied.err);
+
     for listener in listeners {
         listener.set_nonblocking(true).unwrap();
         assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);

@@ -6,6 +6,7 @@
 
 mod certificate;
 mod egress_request;
+mod egress_rule;
 mod relay;
 mod snapshot;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 pub use certificate::certificate;
 pub use egress_request::egress_request;
+pub use egress_rule::egress_rule;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use keyward_auth::jose::{Jwt, KeySet, Leeway};
 use keyward_backup::destination::Name;
@@ -60,6 +62,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "connectors", run: connectors, corpus: connector_inputs },
     Target { name: "database", run: database, corpus: database_texts },
     Target { name: "egress_request", run: egress_request, corpus: egress_request::corpus },
+    Target { name: "egress_rule", run: egress_rule, corpus: egress_rule::corpus },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },
     Target { name: "certificate", run: certificate, corpus: certificate::corpus },

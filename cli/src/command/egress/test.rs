@@ -3,10 +3,10 @@
 use clap::Args;
 use keyward_api::egress::{TestRequest, TestResult};
 use keyward_model::text::printable;
-use keyward_sdk::Client;
+use keyward_sdk::{Client, Error, Refusal};
 use serde_json::json;
 
-use super::{Name, data, print_result, resolve};
+use super::{Name, data, print_result, resolve, route};
 use crate::command::Session;
 use crate::error::CliError;
 
@@ -44,8 +44,15 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments)
         bind_dn: arguments.bind_dn.clone(),
         command_id: arguments.command.clone(),
     };
-    let route = format!("sys/egress-test/{}", resolve(client, &arguments.name.name)?);
-    let result: TestResult = data(client.post(&route, &request).map(Some))?;
+    let path = resolve(client, &arguments.name.name)?;
+    let response = client.post(&format!("sys/egress-test/{path}"), &request).map_err(|error| match error {
+        // Policies see a read of the rules, and the hint must name that.
+        Error::Refused(refusal) if refusal.status == 403 => {
+            Error::Refused(Refusal { method: "GET", path: route(&path), ..refusal })
+        }
+        other => other,
+    });
+    let result: TestResult = data(response.map(Some))?;
     let [rules_of, rule, code, detail] = [&result.rules_of, &result.rule, &result.code, &result.detail]
         .map(|text| printable(text.as_deref().unwrap_or_default()));
     let message = match (result.allowed, rules_of.as_str()) {
