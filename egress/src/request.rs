@@ -17,6 +17,7 @@ use std::fmt;
 
 use http::{HeaderName, Method};
 use keyward_api::execute::Sign;
+use percent_encoding::percent_decode;
 
 pub use self::call::{EGRESS_HEADERS_BYTES_MAX, EGRESS_HEADERS_MAX};
 use self::headers::Header;
@@ -26,7 +27,7 @@ pub use self::render::{Rendered, Terms};
 use crate::error::{Code, Error, invalid};
 use crate::placement::Placement;
 use crate::template::{self, Part, SLOT_REFERENCES_MAX, Template};
-use crate::url::{Parameter, Url};
+use crate::url::Url;
 
 /// The longest body that is held in memory: that of a call, or a relayed one that is searched or signed.
 pub const EGRESS_BODY_BYTES_MAX: usize = 1 << 20;
@@ -102,7 +103,7 @@ impl HttpRequest {
 
     /// The checks that both constructors need.
     fn validate(&self) -> Result<(), Error> {
-        self.url.query().iter().try_for_each(refuse_method_override)?;
+        self.url.query().iter().flat_map(|parameter| parameter.text.texts()).try_for_each(refuse_method_override)?;
         for header in self.headers.iter().filter(|header| header.has_slot() || header.name == "content-type") {
             if self.headers.iter().filter(|other| other.name == header.name).count() > 1 {
                 return Err(Code::DuplicateHeader.error(format!("the header `{}` must be given once", header.name)));
@@ -159,8 +160,10 @@ fn parse_method(text: &str) -> Result<Method, Error> {
 }
 
 /// Rails, Laravel, Symfony and Spring take `_method` for the method. PHP reads `.method` as that name, too.
-fn refuse_method_override(parameter: &Parameter) -> Result<(), Error> {
-    if ["_method", ".method"].iter().any(|name| parameter.name.trim_start().eq_ignore_ascii_case(name)) {
+fn refuse_method_override(field: &[u8]) -> Result<(), Error> {
+    let encoded = field.split(|&byte| byte == b'=').next().unwrap_or_default();
+    let mut name = percent_decode(encoded).skip_while(|byte| b" +".contains(byte));
+    if matches!(name.next(), Some(b'_' | b'.')) && name.map(|byte| byte.to_ascii_lowercase()).eq(*b"method") {
         return Err(Code::EgressNotAllowed.error("the parameter `_method` could change the method, and is never sent"));
     }
     Ok(())

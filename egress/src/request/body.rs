@@ -38,23 +38,28 @@ impl Format {
 
     pub(super) fn check(self, body: &Template) -> Result<(), Error> {
         match self {
-            Self::Json if body.as_literal().is_none() => {
+            Self::Json if body.references().next().is_some() => {
                 body.require_filter(&Filter::Json, "json", "a JSON body")?;
                 check_json(body)
             }
             Self::Form => {
                 body.require_filter(&Filter::UrlEncode, "urlencode", "a form")?;
-                body.for_each_piece(b'&', |field| {
-                    // Most fields are skipped unparsed: a form can have half a million.
-                    if field.as_literal().is_some_and(|text| text.len() < "_method".len()) {
-                        return Ok(());
-                    }
-                    super::refuse_method_override(&Parameter::parse(field)?)
-                })
+                check_form(body)
             }
             Self::Json | Self::Raw => Ok(()),
         }
     }
+}
+
+/// Parses only the fields beside a slot: a form can have a million.
+fn check_form(body: &Template) -> Result<(), Error> {
+    let is_separator = |byte: &u8| *byte == b'&';
+    body.texts().flat_map(|text| text.split(is_separator)).try_for_each(super::refuse_method_override)?;
+    let ends = body.map_texts(|text| match (text.iter().position(is_separator), text.iter().rposition(is_separator)) {
+        (Some(first), Some(last)) => [&text[..first], &text[last..]].concat(),
+        _ => text.to_vec(),
+    });
+    ends.for_each_piece(b'&', |field| Parameter::parse(field).map(drop))
 }
 
 /// Requires that each slot stands in a string that is no member's name, and not in an escape, which would change the

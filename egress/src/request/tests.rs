@@ -6,6 +6,7 @@ use keyward_model::{SecretBytes, Timestamp};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::url::Parameter;
 use crate::value::{SLOT_VALUE_BYTES_MAX, SlotValue, Values};
 
 pub(crate) const NOW: Timestamp = Timestamp(1_700_000_000_000_000_000);
@@ -155,7 +156,7 @@ fn faults_of_a_call_have_their_codes() {
                 .map(|body| in_body(JSON, body)),
             )
             .chain([
-                in_body(FORM, "a=1&{{slot:key|urlencode}}"),
+                in_body(FORM, "a=1&b=2&{{slot:key|urlencode}}=3&c=4"),
                 json!({ "method": key }),
                 json!({ "url": "{{slot:key}}://a.example/" }),
             ]);
