@@ -5,6 +5,7 @@ mod answers;
 mod effects;
 mod faults;
 mod refusals;
+mod signing;
 
 use std::cell::RefCell;
 use std::fs;
