@@ -1,12 +1,13 @@
 //! A registered statement on MySQL or MariaDB. There is no handler for `LOAD DATA LOCAL`, so no file is sent.
 
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use keyward_trust::Authorities;
 use mysql_async::consts::ColumnType;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Column, Conn, DriverError, Error, IoError, Opts, OptsBuilder, Params, Row, SslOpts, Value};
+use tokio::runtime::Handle;
 use tokio::time::{timeout, timeout_at};
 
 use super::{Cell, Failure, Login, Parameter, Query, Rows, json, number};
@@ -24,8 +25,10 @@ const BINARY_CHARACTER_SET: u16 = 63;
 pub struct Server<'a> {
     /// The name that its certificate must have.
     pub host: &'a str,
-    /// An address that has passed the address filter.
-    pub address: SocketAddr,
+    /// Its port.
+    pub port: u16,
+    /// Its addresses, which have passed the address filter. The name is not resolved again.
+    pub addresses: Vec<IpAddr>,
     /// The authorities of its certificate.
     pub authorities: &'a Authorities,
 }
@@ -37,25 +40,41 @@ pub struct Server<'a> {
 pub async fn run(server: &Server<'_>, login: &Login<'_>, query: &Query<'_>) -> Result<Rows, Failure> {
     let options = options(server, login, query);
     let opened = timeout_at(query.deadline, Conn::new(options.clone())).await.map_err(|_| Failure::Timeout)?;
-    let mut connection = opened.map_err(|error| login_failure(&error))?;
-    let result = timeout_at(query.deadline, transact(&mut connection, query)).await.unwrap_or(Err(Failure::Timeout));
-    let to_kill = matches!(result, Err(Failure::Timeout)).then(|| connection.id());
-    tokio::spawn(async move {
-        // A connection that is merely dropped reads the rest of its result, however long that takes.
-        timeout(CLOSE_MAX, connection.disconnect()).await.ok();
-        if let Some(id) = to_kill {
-            timeout(KILL_MAX, kill(options, id)).await.ok();
-        }
-    });
+    let connection = opened.map_err(|error| login_failure(&error))?;
+    let mut session = Session { connection: None, to_kill: Some(options) };
+    let work = transact(session.connection.insert(connection), query);
+    let result = timeout_at(query.deadline, work).await.map_err(|_| Failure::Timeout)?;
+    session.to_kill = None;
     result
+}
+
+/// Closes its connection on drop, also if the call is abandoned.
+struct Session {
+    connection: Option<Conn>,
+    /// The options for a second connection, while the statement may be running.
+    to_kill: Option<Opts>,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        let (Some(connection), Ok(runtime)) = (self.connection.take(), Handle::try_current()) else { return };
+        let (id, to_kill) = (connection.id(), self.to_kill.take());
+        runtime.spawn(async move {
+            // A connection that is merely dropped reads the rest of its result, however long that takes.
+            timeout(CLOSE_MAX, connection.disconnect()).await.ok();
+            if let Some(options) = to_kill {
+                timeout(KILL_MAX, kill(options, id)).await.ok();
+            }
+        });
+    }
 }
 
 fn options(server: &Server<'_>, login: &Login<'_>, query: &Query<'_>) -> Opts {
     let roots = server.authorities.certificates().iter().map(|certificate| certificate.to_vec().into()).collect();
     OptsBuilder::default()
         .ip_or_hostname(server.host)
-        .resolved_ips(Some(vec![server.address.ip()]))
-        .tcp_port(server.address.port())
+        .resolved_ips(Some(server.addresses.clone()))
+        .tcp_port(server.port)
         // Otherwise the driver connects to a Unix socket that the server names.
         .prefer_socket(false)
         // Otherwise it asks for these two, and panics if the answer is no number.

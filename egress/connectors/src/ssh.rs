@@ -18,10 +18,8 @@ pub use self::credential::{Credential, is_private_key};
 pub use self::host_key::HostKey;
 use crate::{Failure, broken};
 
-/// The most bytes of standard output and standard error together.
-pub const OUTPUT_BYTES_MAX: usize = 256 * 1024;
-/// The most output that is discarded while the exit status is awaited.
-pub const DISCARDED_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The most output that is read while the exit status is awaited.
+pub const RECEIVED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 const PIPE_BYTES: usize = 64 * 1024;
 const STANDARD_ERROR: u32 = 1;
@@ -36,7 +34,7 @@ pub struct Call<'a> {
     pub credential: &'a Credential,
     /// The command line, from [`Template::render`].
     pub command: &'a str,
-    /// The most output to keep; at most [`OUTPUT_BYTES_MAX`].
+    /// The most bytes to keep of each output stream.
     pub bytes_max: usize,
 }
 
@@ -131,7 +129,6 @@ async fn execute(handle: &Handle<Pinned>, call: &Call<'_>) -> Result<Outcome, Fa
     channel.exec(true, call.command).await.map_err(broken)?;
     channel.eof().await.map_err(broken)?;
     let (mut outcome, mut received, mut has_ended) = (Outcome::default(), 0, false);
-    let bytes_max = call.bytes_max.min(OUTPUT_BYTES_MAX);
     while let Some(message) = channel.wait().await {
         let (output, data) = match message {
             ChannelMsg::Data { data } => (&mut outcome.stdout, data),
@@ -147,11 +144,11 @@ async fn execute(handle: &Handle<Pinned>, call: &Call<'_>) -> Result<Outcome, Fa
                 continue;
             }
         };
-        let kept = data.len().min(bytes_max.saturating_sub(received));
+        let kept = data.len().min(call.bytes_max - output.bytes.len());
         output.bytes.extend_from_slice(&data[..kept]);
         output.truncated |= kept < data.len();
         received += data.len();
-        if received > bytes_max + DISCARDED_BYTES_MAX {
+        if received > RECEIVED_BYTES_MAX {
             (outcome.stdout.truncated, outcome.stderr.truncated) = (true, true);
             return Ok(outcome);
         }
