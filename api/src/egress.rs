@@ -65,7 +65,7 @@ pub struct Rule {
     /// HTTP: where the secret may stand: `header:NAME`, `query:NAME`, `body`, `path`, `sign:aws-v4`, `sign:hmac`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub placements: Vec<String>,
-    /// HTTP: if not empty, the only JSON Pointers that a response may return.
+    /// If not empty, the only JSON Pointers that a response may return.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub json_allow: Vec<String>,
     /// HTTP: keeps `Range` and `If-Range`, with which a caller can fetch an echoed secret in pieces.

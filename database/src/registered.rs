@@ -69,6 +69,8 @@ pub struct Rows {
 pub enum Cell {
     /// A value that JSON can express.
     Json(Value),
+    /// The text of a JSON column. It is not parsed, so that a secret that is JSON itself can still be found.
+    Document(String),
     /// A binary value.
     Bytes(Vec<u8>),
 }
@@ -134,11 +136,6 @@ impl Rows {
 /// A JSON number, or the text itself for `NaN` and the infinities.
 fn number(text: &str) -> Value {
     text.parse().map_or_else(|_| text.into(), Value::Number)
-}
-
-/// The value of a JSON column, or its text if it is nested too deeply.
-fn json(text: &str) -> Value {
-    serde_json::from_str(text).unwrap_or_else(|_| text.into())
 }
 
 pub(crate) fn fuzz(text: &str) {

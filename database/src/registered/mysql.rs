@@ -10,7 +10,7 @@ use mysql_async::{Column, Conn, DriverError, Error, IoError, Opts, OptsBuilder, 
 use tokio::runtime::Handle;
 use tokio::time::{timeout, timeout_at};
 
-use super::{Cell, Failure, Login, Parameter, Query, Rows, json, number};
+use super::{Cell, Failure, Login, Parameter, Query, Rows, number};
 use crate::connection::root_cause;
 
 /// The least bound on a packet. It also holds for the parameters that are sent.
@@ -193,7 +193,7 @@ fn cell(value: Value, column: &Column) -> Cell {
         }
         Value::Bytes(bytes) => match (kind, String::from_utf8(bytes)) {
             (_, Err(error)) => return Cell::Bytes(error.into_bytes()),
-            (ColumnType::MYSQL_TYPE_JSON, Ok(text)) => json(&text),
+            (ColumnType::MYSQL_TYPE_JSON, Ok(text)) => return Cell::Document(text),
             (ColumnType::MYSQL_TYPE_NEWDECIMAL | ColumnType::MYSQL_TYPE_DECIMAL, Ok(text)) => text.into(),
             (_, Ok(text)) if column.character_set() == BINARY_CHARACTER_SET => return Cell::Bytes(text.into_bytes()),
             (_, Ok(text)) => text.into(),

@@ -76,6 +76,7 @@ pub fn normalize_rule(mut rule: Rule) -> Result<Rule, String> {
     require(has_valid_size, &format!("`max_response_bytes` must be from 1 to {RESPONSE_BYTES_MAX}"))?;
     networks(&mut rule)?;
     tls(&mut rule.tls)?;
+    pointers(&mut rule)?;
     match rule.connector {
         Connector::Http => http(&mut rule)?,
         Connector::Sql => {
@@ -124,13 +125,12 @@ pub fn describe_error(error: &serde_json::Error) -> String {
 /// A member of another connector would look like a restriction, and be none.
 fn check_members(rule: &Rule) -> Result<(), String> {
     use Connector::{Http, Ldap, Sql, Ssh};
-    let members: [(&str, bool, &[Connector]); 18] = [
+    let members: [(&str, bool, &[Connector]); 17] = [
         ("scheme", rule.scheme.is_some(), &[Http, Ldap]),
         ("tls", !rule.tls.is_default(), &[Http, Sql, Ldap]),
         ("methods", !rule.methods.is_empty(), &[Http]),
         ("path_prefix", rule.path_prefix.is_some(), &[Http]),
         ("placements", !rule.placements.is_empty(), &[Http]),
-        ("json_allow", !rule.json_allow.is_empty(), &[Http]),
         ("ranges", rule.ranges, &[Http]),
         ("yields_credential", rule.yields_credential, &[Http]),
         ("capture_to", rule.capture_to.is_some(), &[Http]),
@@ -223,6 +223,16 @@ fn tls(tls: &mut Tls) -> Result<(), String> {
     Ok(())
 }
 
+fn pointers(rule: &mut Rule) -> Result<(), String> {
+    let is_pointer = |pointer: &String| pointer.starts_with('/') && pointer.len() <= TEXT_BYTES_MAX;
+    require(rule.json_allow.iter().all(is_pointer), "each of `json_allow` must be a JSON Pointer, like `/id`")?;
+    map_distinct(&mut rule.json_allow, |pointer| Ok(pointer.to_owned()))?;
+    if !rule.json_allow.is_empty() {
+        rule.response_mode = rule.response_mode.max(ResponseMode::JsonAllow);
+    }
+    Ok(())
+}
+
 fn http(rule: &mut Rule) -> Result<(), String> {
     match *rule.scheme.get_or_insert(Scheme::Https) {
         Scheme::Https => {}
@@ -242,12 +252,6 @@ fn http(rule: &mut Rule) -> Result<(), String> {
         let is_listed = rule.placements.iter().any(|placement| placement == sign.placement());
         require(is_listed, &format!("`sign` needs the placement `{}`", sign.placement()))?;
         check_sign(sign).map_err(|error| error.detail)?;
-    }
-    let is_pointer = |pointer: &String| pointer.starts_with('/') && pointer.len() <= TEXT_BYTES_MAX;
-    require(rule.json_allow.iter().all(is_pointer), "each of `json_allow` must be a JSON Pointer, like `/id`")?;
-    map_distinct(&mut rule.json_allow, |pointer| Ok(pointer.to_owned()))?;
-    if !rule.json_allow.is_empty() {
-        rule.response_mode = rule.response_mode.max(ResponseMode::JsonAllow);
     }
     if let Some(target) = &mut rule.capture_to {
         let uri = SecretUri::parse(target, if target.ends_with('/') { Form::Prefix } else { Form::Secret });

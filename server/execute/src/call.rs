@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::answer::{Selected, Selection, allowed_pointers, is_pointer};
 use crate::capture::Capture;
 use crate::connector::{Outgoing, Reply, ReplyBody, Wanted};
+use crate::connectors::{Ldap, Sql, Ssh};
 use crate::http::Http;
 use crate::steps::{Approved, Matched, Running, SlotUse, parse_uri, template_error};
 
@@ -65,9 +66,9 @@ impl<'a> Call<'a> {
         }
         let outgoing: Box<dyn Outgoing> = match call {
             ApiCall::Http(call) => Box::new(Http::parse(call, slots)?),
-            ApiCall::Sql(_) | ApiCall::Ldap(_) | ApiCall::Ssh(_) => {
-                return Err(Refusal::Problem(Problem::INVALID_FIELD));
-            }
+            ApiCall::Sql(call) => Box::new(Sql::new(call, slots)?),
+            ApiCall::Ldap(call) => Box::new(Ldap::new(call, slots)?),
+            ApiCall::Ssh(call) => Box::new(Ssh::new(call, slots)?),
         };
         let capture = capture.as_ref().map(|capture| Capture::parse(context, capture)).transpose()?;
         let mut headers: Vec<_> = response.headers.iter().map(|name| name.to_ascii_lowercase()).collect();

@@ -4,6 +4,7 @@ mod answer;
 mod call;
 mod capture;
 mod connector;
+mod connectors;
 mod endpoints;
 mod http;
 pub mod metrics;

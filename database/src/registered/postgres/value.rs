@@ -3,7 +3,7 @@
 use serde_json::Value;
 use tokio_postgres::types::{Kind, Type};
 
-use crate::registered::{Cell, json, number};
+use crate::registered::{Cell, number};
 
 /// PostgreSQL's own limit on the dimensions of an array.
 const DIMENSIONS_MAX: usize = 6;
@@ -16,6 +16,9 @@ pub(super) fn cell(oid: u32, bytes: &[u8]) -> Cell {
         && let Some(bytes) = text.strip_prefix("\\x").and_then(|digits| hex::decode(digits).ok())
     {
         return Cell::Bytes(bytes);
+    }
+    if known == Type::JSON || known == Type::JSONB {
+        return Cell::Document(text.to_owned());
     }
     Cell::Json(match known.kind() {
         Kind::Array(element) if *element != Type::BOX => {
@@ -30,7 +33,6 @@ fn scalar(known: &Type, text: &str) -> Value {
     match *known {
         Type::BOOL => (text == "t").into(),
         Type::INT2 | Type::INT4 | Type::INT8 | Type::OID | Type::FLOAT4 | Type::FLOAT8 => number(text),
-        Type::JSON | Type::JSONB => json(text),
         Type::TIMESTAMP | Type::TIMESTAMPTZ => {
             // RFC 3339 wants the minutes of an offset.
             let has_hours_only = matches!(text.as_bytes(), [.., b'+' | b'-', _, _]);

@@ -26,7 +26,7 @@ impl<'a> Template<'a> {
     /// Parses a template.
     ///
     /// # Errors
-    /// The message continues "the command …".
+    /// The message continues "the template …".
     pub fn parse(text: &'a str) -> Result<Self, &'static str> {
         if text.trim().is_empty() || text.len() > TEMPLATE_BYTES_MAX || text.contains(char::is_control) {
             return Err("must be one line of at most 4 KiB");

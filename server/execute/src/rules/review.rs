@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use keyward_api::egress::{Argument, Command, Driver, Rule, Scheme, Statement, ValueType};
+use keyward_api::egress::{Argument, Command, Driver, Rule, Scheme, Statement, TlsVersion, ValueType};
 use keyward_cedar::Attributes;
 use keyward_connectors::Typed;
 use keyward_connectors::ssh::{HostKey, Template};
@@ -23,6 +23,8 @@ use crate::network;
 
 /// The most parameters of a statement.
 const PARAMETERS_MAX: usize = 64;
+/// The greatest `max_rows`.
+const ROWS_MAX: u32 = 100_000;
 
 /// Checks rules and returns their canonical forms, in which every parameter and argument has a type.
 pub(super) fn normalize(rules: Vec<Rule>) -> Result<Vec<Rule>, Refusal> {
@@ -102,6 +104,9 @@ fn check_literal(filter: &Filter, rule: &Rule) -> Result<(), Blocked> {
 
 fn complete(rule: &mut Rule) -> Result<(), String> {
     let kind = if rule.driver == Some(Driver::Mysql) { Kind::MySql } else { Kind::Postgres };
+    if kind == Kind::MySql && (!rule.tls.spki_pins.is_empty() || rule.tls.min == TlsVersion::V1_3) {
+        return Err("the MySQL driver cannot enforce `spki_pins` or `min`: restrict `ca_pem` instead".into());
+    }
     for statement in &mut rule.statements {
         complete_statement(kind, statement).map_err(|message| format!("the statement `{}` {message}", statement.id))?;
     }
@@ -119,6 +124,7 @@ fn complete(rule: &mut Rule) -> Result<(), String> {
 }
 
 fn complete_statement(kind: Kind, statement: &mut Statement) -> Result<(), String> {
+    statement.text = statement.text.trim_start_matches('\u{feff}').trim().to_owned();
     let count = count_parameters(kind, &statement.text)?;
     if count > PARAMETERS_MAX {
         return Err(format!("has more than {PARAMETERS_MAX} parameters"));
@@ -129,7 +135,10 @@ fn complete_statement(kind: Kind, statement: &mut Statement) -> Result<(), Strin
     if statement.params.len() != count {
         return Err(format!("has {count} parameters, but `params` gives {} types", statement.params.len()));
     }
-    if statement.max_rows == Some(0) { Err("needs a `max_rows` of at least 1".into()) } else { Ok(()) }
+    if statement.max_rows.is_some_and(|rows| !(1..=ROWS_MAX).contains(&rows)) {
+        return Err(format!("needs a `max_rows` from 1 to {ROWS_MAX}"));
+    }
+    Ok(())
 }
 
 /// Also puts the arguments into the order of the template.
