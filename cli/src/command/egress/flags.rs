@@ -49,7 +49,7 @@ pub(super) struct Flags {
     #[arg(long, value_name = "METHOD", value_delimiter = ',', help_heading = "HTTP")]
     method: Vec<String>,
     /// Return only the value at this JSON Pointer; may be repeated
-    #[arg(long, value_name = "POINTER", help_heading = "HTTP")]
+    #[arg(long, value_name = "POINTER")]
     json_allow: Vec<String>,
     /// Keep `Range` headers, with which a caller can fetch an echoed secret in pieces
     #[arg(long, help_heading = "HTTP")]
