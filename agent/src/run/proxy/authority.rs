@@ -56,7 +56,9 @@ impl Authority {
         }
         let key = KeyPair::generate()?;
         let mut params = parameters(vec![host.to_owned()], self.created)?;
-        params.distinguished_name.push(DnType::CommonName, "keyward run proxy");
+        // No common name: beside an IP address, GnuTLS would check it against the constraints for DNS names.
+        params.distinguished_name.remove(DnType::CommonName);
+        params.distinguished_name.push(DnType::OrganizationName, "keyward run");
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;

@@ -2,9 +2,10 @@
 
 use clap::Args;
 use keyward_agent::run::{Format, Use, Uses, find_user, is_variable};
+use keyward_api::Hidden;
 use keyward_sdk::Client;
 
-use crate::command::{Session, secret};
+use crate::command::{Session, grant, secret};
 use crate::error::CliError;
 
 /// Does not quote the argument, which may be a value that was given by mistake.
@@ -25,6 +26,9 @@ pub(super) struct UseArguments {
     /// Why the secrets are used; rules may require it, and the audit log records it
     #[arg(long, value_name = "WORD", requires = "uses")]
     purpose: Option<String>,
+    /// Present the newest stored grant to use each secret; every request consumes one use
+    #[arg(long, requires = "uses")]
+    with_grants: bool,
     /// Also admit this user at the proxy, for a program that changes its user
     #[arg(long, value_name = "USER", requires = "uses", value_parser = user)]
     proxy_user: Option<u32>,
@@ -65,12 +69,19 @@ impl UseArguments {
     /// A name is invalid, or a grant is missing.
     pub(super) fn resolve(
         &self,
-        _session: &Session,
-        client: Client,
+        session: &Session,
+        mut client: Client,
         mut secrets: Vec<Use>,
     ) -> Result<(Client, Option<Uses>), CliError> {
         for used in &mut secrets {
             used.uri = secret::pointer(&client, &used.uri)?.to_string();
+            if self.with_grants {
+                let (handle, signer) = grant::stored_for_use(session, &client, &used.uri, self.purpose.as_deref())?;
+                used.grant = Some(Hidden(handle));
+                if signer.is_some() {
+                    client = client.with_dpop(signer);
+                }
+            }
         }
         let uses = Uses { secrets, only: self.only, purpose: self.purpose.clone(), user: self.proxy_user };
         Ok((client, Some(uses).filter(|uses| !uses.secrets.is_empty())))

@@ -61,9 +61,7 @@ fn boto3_with_minio() {
     fixture.put("s3", &json!({"access_key_id": minio::KEY_ID, "secret_access_key": minio::SECRET}));
     let script = format!("{python:?} {:?} {}", suite::data("clients/proxied/s3.py"), minio::BUCKET);
     for (port, ca_pem) in [(port.parse().unwrap(), None), (tls_port, Some(ca_pem.as_str()))] {
-        let mut rule = rule("127.0.0.1", port, ca_pem, "/backups", "sign:aws-v4");
-        rule["sign"] = json!({"region": "us-east-1", "service": "s3"});
-        fixture.allow("s3", &[rule]);
+        fixture.allow("s3", &[rule("127.0.0.1", port, ca_pem, "/backups", "sign:aws-v4")]);
         // With `-only`, a client that missed the endpoint or the keys reaches no other host.
         let mut command = fixture.script(&["-use=S3=secret/s3", "-only"], &script);
         assert_eq!(Outcome::of(command.env("AWS_EC2_METADATA_DISABLED", "true")).success(), "done\n");

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
-use keyward_tests::disguise::{self, Finder};
+use keyward_tests::disguise::Finder;
 use keyward_tests::server::binary;
 use keyward_tests::target::{Received, Target};
 use keyward_tests::{prerequisite, suite};
@@ -45,11 +45,9 @@ fn no_byte_of_the_credential_reaches_the_program_or_the_proxy() {
     }
     let target = Target::tls();
     let fixture = Fixture::with_targets(&[&target]);
-    let forms =
-        ["plain", "hex", "upper-case%20hex", "spaced%20hex", "percent-encoded", "UTF-16", "base64", "base64url"];
-    let known = disguise::forms(KEY.as_bytes());
-    let forms = forms.iter().filter(|form| known.iter().any(|(name, _)| *name == form.replace("%20", " ")));
-    let mut queries: Vec<_> = forms.map(|form| format!("reflect?as={form}&chunk=5")).collect();
+    // The echo of Basic authentication below is in base64.
+    let forms = ["plain", "hex", "upper-case%20hex", "spaced%20hex", "percent-encoded", "UTF-16"];
+    let mut queries: Vec<_> = forms.iter().map(|form| format!("reflect?as={form}&chunk=5")).collect();
     queries.extend(["echo", "echo?encoding=gzip", "reflect?in=header", "reflect?in=trailer"].map(String::from));
     let urls: String =
         queries.iter().map(|query| format!(" '{}'", target.named_url(&format!("/v1/{query}")))).collect();

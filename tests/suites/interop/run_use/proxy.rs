@@ -13,7 +13,7 @@ use super::{CURL, Fixture, KEY, Outcome, REDACTED, Running, USE, assert_got_key}
 #[test]
 fn requests_for_a_secret_are_relayed_and_others_are_not() {
     let Some(_) = prerequisite::program("curl") else { return };
-    let (tls, plain, other, other_plain) = (Target::tls(), Target::plain(), Target::tls(), Target::plain());
+    let (tls, plain, other) = (Target::tls(), Target::plain(), Target::plain());
     let fixture = Fixture::with_targets(&[&tls, &plain]);
     let (url, plain_url) = (tls.named_url("/v1/reflect"), plain.named_url("/v1/reflect"));
     let script = format!(
@@ -31,8 +31,9 @@ fn requests_for_a_secret_are_relayed_and_others_are_not() {
     assert_got_key(&plain, 2);
 
     // The user's own authorities are still trusted, by the program and by the proxy.
-    fs::write(fixture.file("own.pem"), [tls.ca_pem(), other.ca_pem()].concat()).unwrap();
-    let others = [other.url("/a"), other_plain.url("/a"), tls.named_url("/v2/a")];
+    fs::write(fixture.file("own.pem"), tls.ca_pem()).unwrap();
+    // The rule names `localhost`, so the address is another host.
+    let others = [tls.url("/v1/a"), other.url("/a"), tls.named_url("/v2/a")];
     let script = format!("for url in {}; do curl -s -w ' %{{http_code}}\n' $url || :; done", others.join(" "));
     let with_flags = |flags: &[&str], script: &str| {
         Outcome::of(fixture.script(flags, script).env("CURL_CA_BUNDLE", fixture.file("own.pem")))
@@ -47,7 +48,7 @@ fn requests_for_a_secret_are_relayed_and_others_are_not() {
     for refused in [with_flags(&[USE, "-only"], &script), nested(&[USE, "-only"])] {
         assert_eq!(refused.err.matches("refused by -only").count(), 3, "{refused:?}");
     }
-    assert_eq!((other.received().len(), other_plain.received().len(), tls.received().len()), (2, 2, 4));
+    assert_eq!((other.received().len(), tls.received().len()), (2, 6));
 
     let status = |options: &str| {
         let run = fixture.run(&[USE], &format!("{CURL} -w '%{{http_code}} %{{http_connect}}' {options} || :"));
@@ -61,7 +62,7 @@ fn requests_for_a_secret_are_relayed_and_others_are_not() {
     assert!(status(&format!("-H 'Host: 127.0.0.1:{}' {url}", other.port())).out.ends_with("421 200"));
     assert!(status(&format!("-x http://keyward:wrong@${{HTTPS_PROXY#*@}} {url}")).out.ends_with("000 407"));
     assert!(status(&format!("-x http://${{HTTPS_PROXY#*@}} {plain_url}")).out.ends_with("407 000"));
-    assert_eq!((tls.received().len(), plain.received().len()), (4, 2));
+    assert_eq!((tls.received().len(), plain.received().len()), (6, 2));
     let broken = fixture.run(&[USE], &format!("{CURL} {}", tls.named_url("/v1/break")));
     assert!(broken.code != 0 || broken.out.starts_with("keyward: "), "{broken:?}");
     assert!(broken.err.contains("EGRESS_PROTOCOL_ERROR"), "{broken:?}");
