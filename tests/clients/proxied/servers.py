@@ -23,8 +23,8 @@ class Git(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self):
         body = self.body()
-        pair = base64.b64decode(self.headers.get("Authorization", "").removeprefix("Basic ")).decode()
-        user, _, password = pair.partition(":")
+        scheme, _, encoded = self.headers.get("Authorization", "").partition(" ")
+        user, _, password = base64.b64decode(encoded if scheme == "Basic" else "").decode().partition(":")
         if password != os.environ["GIT_PASSWORD"]:
             return self.respond(401, [("WWW-Authenticate", 'Basic realm="git"')], b"")
         path, _, query = self.path.partition("?")

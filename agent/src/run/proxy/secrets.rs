@@ -31,9 +31,9 @@ impl Secrets {
         let mut secrets = Vec::new();
         for used in &uses.secrets {
             let request = DestinationsRequest { uri: used.uri.clone(), purpose: uses.purpose.clone() };
-            let destinations = client.destinations(&request)?.destinations;
+            let name = printable(&used.name);
+            let destinations = client.destinations(&request).map_err(|error| name_denied(error, &name))?.destinations;
             if destinations.is_empty() {
-                let name = printable(&used.name);
                 return Err(Error::NotFound(
                     format!("`{name}` has no egress rule for HTTP under which you may use it"),
                     Some(format!("add one: `keyward egress allow {name} https://HOST/ -in=header:authorization`")),
@@ -87,6 +87,16 @@ impl Secrets {
 
 pub(super) fn signs_for_aws(destination: &Destination) -> bool {
     destination.placements.iter().any(|placement| placement == "sign:aws-v4")
+}
+
+/// Names the secret in a denial, since a run may have several.
+fn name_denied(mut error: Error, name: &str) -> Error {
+    if let Error::Refused(refusal) = &mut error
+        && refusal.is("ACCESS_DENIED")
+    {
+        refusal.details.detail = Some(format!("it may not use `{name}`: that needs `update` on its `execute/` path"));
+    }
+    error
 }
 
 fn has_placeholder<B>(request: &Request<B>, placeholder: &str) -> bool {

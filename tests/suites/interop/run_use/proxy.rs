@@ -59,6 +59,7 @@ fn requests_for_a_secret_are_relayed_and_others_are_not() {
     assert!(outside.out.ends_with("403 200") && outside.out.contains("(EGRESS_NOT_ALLOWED)"), "{outside:?}");
     assert!(outside.err.starts_with("keyward: GET https://localhost:") && outside.err.lines().count() == 1);
     assert!(status(&format!("-H \"X-Key: $KEY\" {url}")).out.ends_with("403 200"));
+    assert!(status(&format!("--http1.1 -H 'Upgrade: websocket' {url}")).out.ends_with("400 200"));
     assert!(status(&format!("-H 'Host: 127.0.0.1:{}' {url}", other.port())).out.ends_with("421 200"));
     assert!(status(&format!("-x http://keyward:wrong@${{HTTPS_PROXY#*@}} {url}")).out.ends_with("000 407"));
     assert!(status(&format!("-x http://${{HTTPS_PROXY#*@}} {plain_url}")).out.ends_with("407 000"));
@@ -68,8 +69,12 @@ fn requests_for_a_secret_are_relayed_and_others_are_not() {
     assert!(broken.err.contains("EGRESS_PROTOCOL_ERROR"), "{broken:?}");
 
     fixture.put("no-rule", &json!({"key": KEY}));
+    let policy = r#"path "execute/secret/*" { capabilities = ["update"] }
+                    path "execute/secret/denied" { capabilities = ["deny"] }"#;
+    fixture.server.client().put("sys/policies/acl/agent", &json!({"policy": policy})).expect(204);
     for (flags, code, text) in [
         (&["-use=KEY=secret/no-rule#key"][..], 2, "keyward egress allow secret/no-rule"),
+        (&[USE, "-use=OTHER=secret/denied#key"], 2, "may not use `secret/denied`"),
         (&["-use=KEY=hunter2"], 1, "holds no value"),
         (&[USE, "-placeholder=KEY={4}"], 1, "at least 16"),
         (&[USE, "-placeholder=OTHER=sk-"], 1, "no -use has this name"),
