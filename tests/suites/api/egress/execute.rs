@@ -21,7 +21,8 @@ use tempfile::TempDir;
 const VALUE: &str = "sk_live_51Hx/9+QzV8pLm3Nw7Rt";
 const URI: &str = "keyward+kv2://secret/pay/key#value";
 
-/// A durable server that may call loopback, a target, and a caller who may use secrets but not read them.
+/// A durable server with one API thread that may call loopback, a target, and a caller who may use secrets but not read
+/// them.
 struct Fixture {
     server: Server,
     home: TempDir,
@@ -39,7 +40,7 @@ impl Fixture {
         let (data, files) = (home.path().join("data"), home.path().join("files"));
         fs::create_dir(&files).unwrap();
         let config = format!(
-            "data = {data:?}\n[listen]\naddress = '127.0.0.1:0'\ntls = 'plain'\n[egress]\n\
+            "data = {data:?}\n[listen]\nworkers = 1\naddress = '127.0.0.1:0'\ntls = 'plain'\n[egress]\n\
              private_networks = ['127.0.0.0/8']\n[enforcement]\nyaml_vault_path = {files:?}\nfile_mount_path = {files:?}\n"
         );
         fs::write(home.path().join("keyward.toml"), config).unwrap();

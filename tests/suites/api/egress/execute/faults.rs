@@ -63,10 +63,7 @@ fn a_slow_target_delays_only_its_own_calls(fixture: &mut Fixture) {
         let hanging: Vec<_> = (0..8).map(start).collect();
         await_active(&fixture.target, 8);
         fixture.fails("ok", &json!({ "timeout_ms": 100 }), "RATE_LIMITED");
-        // Each has its own connection, so together they reach every thread of the server.
-        for _ in 0..8 {
-            assert_eq!(fixture.answer("ok", &using("pay/second"))["status"], 200);
-        }
+        assert_eq!(fixture.answer("ok", &using("pay/second"))["status"], 200);
         assert!(hanging.iter().all(|call| !call.is_finished()));
         (0..8).for_each(|_| fixture.target.release());
         assert!(hanging.into_iter().all(|call| call.join().unwrap() == 200));

@@ -46,8 +46,9 @@ fn malformed_calls_are_refused(fixture: &Fixture) {
 fn dry_runs_agree_with_calls(fixture: &mut Fixture, other: &Target) {
     fixture.store("pay/denied", &json!({ "value": VALUE }));
     fixture.store("bare", &json!({ "value": VALUE }));
-    fixture.store("pay/far", &json!({ "value": VALUE }));
-    fixture.allow("secret/pay/far", &json!({ "cidrs": ["127.0.0.2/32"] }));
+    let own = fixture.server.address.clone();
+    fixture.allow("secret/pay/own", &json!({ "port": own.rsplit(':').next().unwrap().parse::<u16>().unwrap() }));
+    let to_itself = merged(using("pay/own"), &json!({ "request": { "url": format!("{own}/v1/sys/health") } }));
     let (grant, shown) = fixture.grant(1);
     let dry_run = |changes: &Value| fixture.answer("ok", &merged(json!({ "dry_run": true }), changes));
     assert_eq!(dry_run(&grant), json!({ "would_permit": true, "errors": [] }));
@@ -61,7 +62,7 @@ fn dry_runs_agree_with_calls(fixture: &mut Fixture, other: &Target) {
         (json!({ "request": { "url": fixture.target.url("/v2/ok") } }), "EGRESS_NOT_ALLOWED", "path"),
         (header("X-Key", "{{slot:key}}"), "EGRESS_NOT_ALLOWED", "part of the request"),
         (using("bare"), "EGRESS_NOT_ALLOWED", "no egress rule"),
-        (using("pay/far"), "EGRESS_ADDRESS_BLOCKED", "networks of the rule"),
+        (to_itself, "EGRESS_ADDRESS_BLOCKED", "of this server"),
         (using("pay/denied"), "ACCESS_DENIED", "Policy"),
         (json!({ "grants": { "key": "kgr1_unknown" } }), "GRANT_NOT_FOUND", "grant"),
         (merged(optional, &header("Authorization", "{{slot:key}}{{slot:extra}}")), "SLOT_UNSET", "extra"),
