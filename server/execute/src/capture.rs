@@ -78,7 +78,9 @@ impl Capture {
             let denied = self.audit.borrow().clone();
             context.update_audit(|own| {
                 own.denied_access.clone_from(&denied.denied_access);
+                let call = own.details.as_mut().and_then(|details| details.egress.take());
                 own.copy_resource_from(denied);
+                own.details.get_or_insert_default().egress = call;
             });
         })
     }

@@ -72,7 +72,9 @@ fn dry_runs_agree_with_calls(fixture: &mut Fixture, other: &Target) {
             "Policy",
         ),
     ] {
-        let (problem, dry) = (fixture.fails("ok", &changes, code), dry_run(&changes));
+        let problem = fixture.fails("ok", &changes, code);
+        assert_eq!(fixture.records().pop().unwrap()["code"], code);
+        let dry = dry_run(&changes);
         let [error] = &dry["errors"].as_array().unwrap()[..] else { panic!("{changes}: {dry}") };
         assert_eq!((&dry["would_permit"], &error["code"]), (&json!(false), &json!(code)));
         assert_eq!(&error["detail"], problem.get("detail").unwrap_or(&problem["title"]));
