@@ -1,4 +1,5 @@
 //! Outgoing calls with secrets that the caller does not see.
 
+mod connectors;
 mod execute;
 mod relay;
