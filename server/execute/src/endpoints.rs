@@ -2,10 +2,13 @@
 
 use futures_util::future::join_all;
 use keyward_api::execute::{self as api, Batch, DryRun, Execute, STEPS_MAX, StepAnswer};
+use keyward_cedar::Action;
 use keyward_core::error::{Detail, Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler, RunsOn};
+use keyward_model::SecretUri;
 use keyward_model::event::{EventKind, EventOutcome};
+use keyward_wire::fields::Params;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::call::{Call, RESPONSE_BYTES_MAX, TIMEOUT_MAX};
 use crate::metrics::Metrics;
-use crate::steps::{Approved, Permitted, Plan, SlotRefusal};
+use crate::steps::{Approved, Permitted, Plan, SlotRefusal, parse_uri};
 
 const BAD_STEPS: &str = "`steps` must have 1 to 20 calls";
 const TWO_PURPOSES: &str = "a batch is one decision, so its steps must have the same `purpose`";
@@ -25,6 +28,7 @@ pub(crate) const CALLS_OUT: Endpoint = Endpoint {
     guard: Guard::Custom,
     runs_on: RunsOn::AnyNodeUnlessCommand,
     audit: AuditSpec::new(EventKind::SecretPermit, "use", ""),
+    first_secret: Some(first_secret),
     ..Endpoint::WRITE
 };
 
@@ -42,6 +46,14 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         ..CALLS_OUT
     },
 ];
+
+/// The secret of the first slot of a call, a batch or a stream, or the one that the body names.
+fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
+    let body = params.body()?.raw();
+    let call = body.get("steps").map_or(Some(body), |steps| steps.elements().next())?;
+    let slot = call.get("slots").map_or(Some(call), |slots| Some(slots.members().next()?.1))?;
+    Some((parse_uri(&slot.get("uri")?.string()?).ok()?, Action::Use))
+}
 
 async fn execute(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let began = Instant::now();

@@ -48,6 +48,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         verbs: &[Operation::Update],
         guard: Guard::Custom,
         audit: AuditSpec::new(EventKind::SysRead, "use", ""),
+        first_secret: CALLS_OUT.first_secret,
         handler: Handler::Sync(|context, _| destinations::list(context)),
         ..Endpoint::READ
     },
