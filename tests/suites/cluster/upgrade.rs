@@ -90,6 +90,9 @@ fn upgrade_from(format: u32) {
     write_policy(&cluster, r#"capabilities = ["read"]"#).expect(204);
     let refused = cluster.client(cluster.await_leader(&ALL).0).put("sys/egress/secret/", &json!({ "rules": [] }));
     assert!(refused.expect(400).text().contains("needs format 8"));
+    let grant = json!({ "uri": "keyward+kv2://secret/a", "action": "use" });
+    let refused = cluster.client(cluster.await_leader(&ALL).0).post("grants", &grant);
+    assert!(refused.expect(400).text().contains("needs format 8"));
     assert_eq!(reported_formats(&cluster), Some(formats(format, format)));
 
     cluster.stop(rolled_back);

@@ -23,7 +23,7 @@ use keyward_model::event::Ulid;
 use keyward_model::secret_uri::{Selector, escape, unescape};
 use keyward_model::{Id, SecretUri, Timestamp};
 use keyward_policy::{Acl, AclRequest, Operation, Verdict};
-pub use obligations::Redaction;
+pub(crate) use obligations::response_mode;
 pub(crate) use principal::principal;
 
 use crate::audit::denial::Outcome;

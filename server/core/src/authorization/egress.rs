@@ -1,5 +1,4 @@
-//! The rights for outgoing calls: to have the server send a value that the caller does not see (`use`), and to manage
-//! egress rules.
+//! The ACL side of the action `use`, which has the server send a value that the caller does not see.
 //!
 //! | ACL policies | `use` |
 //! |---|---|
@@ -13,18 +12,17 @@
 
 use std::borrow::Cow;
 
-use keyward_cedar::{Action, Sender};
+use keyward_cedar::Action;
 use keyward_policy::{AclRequest, Destination, Operation, Verdict};
 
 use super::database;
 use super::decision::attributes;
 use super::rights::Rights;
-use super::secret::Authorizer;
 use crate::audit::denial::Outcome;
 use crate::error::Refusal;
 use crate::request::Request;
 use crate::request::access::AccessRequest;
-use crate::tables::mounts::{Mount, MountTable};
+use crate::tables::mounts::MountTable;
 
 /// The first segment of the ACL paths for `use`.
 const EXECUTE: &str = "execute";
@@ -109,41 +107,5 @@ impl Rights<'_> {
             }
         }
         Ok(allowing)
-    }
-}
-
-impl Authorizer<'_> {
-    /// Requires the right to the egress rules of a secret, a role or a folder (empty, or with a trailing slash):
-    /// `operation` on `sys/egress/<mount>/<path>`, or a rule with `administer`. Adds the decision to the audit record.
-    ///
-    /// # Errors
-    /// It is denied.
-    pub fn require_egress_rules(self, mount: &Mount, path: &str, operation: Operation) -> Result<(), Refusal> {
-        let (rights, question) = (self.rights()?, rules_question(mount, path, operation));
-        let verdict = rights.acl(&question.acl_request());
-        self.require_question(&verdict, question, None)
-    }
-
-    /// Whether [`Authorizer::require_egress_rules`] would succeed. Does not change the audit record.
-    ///
-    /// # Errors
-    /// The server is sealed, or a row cannot be read.
-    pub fn may_manage_egress_rules(self, mount: &Mount, path: &str, operation: Operation) -> Result<bool, Refusal> {
-        self.permits_question(rules_question(mount, path, operation))
-    }
-}
-
-fn rules_question(mount: &Mount, path: &str, operation: Operation) -> AccessRequest<'static> {
-    AccessRequest {
-        action: Action::Administer,
-        scheme: None,
-        mount: mount.path.trim_end_matches('/').to_owned().into(),
-        path: path.to_owned().into(),
-        key: None,
-        selector: None,
-        purpose: None,
-        destination: None,
-        sender: Sender::Unbound,
-        acl: (operation, format!("sys/egress/{}{path}", mount.path).into()),
     }
 }

@@ -18,6 +18,7 @@ mod watch;
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use keyward_api::execute::ResponseMode;
 use keyward_cedar::Action;
 use keyward_model::SecretUri;
 pub use keyward_policy::Destination;
@@ -27,7 +28,6 @@ pub use self::watch::UseWatch;
 use crate::audit::record::AuditContext;
 use crate::audit::references::References;
 use crate::authorization::database::RoleOperation;
-pub use crate::authorization::decision::Redaction;
 use crate::authorization::decision::Ruling;
 use crate::authorization::secret::{Authorization, Read, Reason, Terms, VersionSelector};
 use crate::error::{ItemError, Problem, Refusal};
@@ -113,7 +113,7 @@ pub struct PermittedUse {
     /// From 0 (public) to 4 (critical); 4 if the secret does not exist.
     pub classification: u8,
     /// The strictest response mode that an obligation of a rule demands.
-    pub redaction: Redaction,
+    pub response_mode: ResponseMode,
     /// The presented grant; after [`UseBatch::consume`], in its new state.
     pub grant: Option<Grant>,
     /// Whether [`Uses::authorization`] is available. False only for a role whose right rests on `creds/` alone.

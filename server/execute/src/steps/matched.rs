@@ -2,7 +2,7 @@
 
 use keyward_api::egress::{Connector, ResponseMode, Rule, Scheme};
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::pipeline::uses::{Destination, PermittedUse, Redaction};
+use keyward_core::pipeline::uses::{Destination, PermittedUse};
 use keyward_core::runtime::worker::Worker;
 use keyward_egress::rule::{Mismatch, Networks, Target};
 use keyward_model::Id;
@@ -172,11 +172,7 @@ impl MatchedSlot {
         if Destination::new(rule.connector.as_str(), host, port) != *decided {
             return Err(not_allowed(Mismatch::Host));
         }
-        let obliged = match permitted.redaction {
-            Redaction::Redacted => ResponseMode::Redacted,
-            Redaction::JsonAllow => ResponseMode::JsonAllow,
-            Redaction::StatusOnly => ResponseMode::StatusOnly,
-        };
+        let obliged = permitted.response_mode;
         let is_listed =
             classification >= JSON_ALLOW_CLASSIFICATION || rule.yields_credential || !rule.json_allow.is_empty();
         let implied = if is_listed { ResponseMode::JsonAllow } else { ResponseMode::Redacted };

@@ -2,23 +2,11 @@
 
 use std::borrow::Cow;
 
+use keyward_api::execute::ResponseMode;
 use keyward_cedar::{Action, Obligation};
 use serde::Deserialize;
 
 use crate::request::access::AccessRequest;
-
-/// How much of a target's response a caller gets. Later variants are stricter.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Redaction {
-    /// All of it, without the secrets.
-    #[default]
-    Redacted,
-    /// Only listed members of a JSON body.
-    JsonAllow,
-    /// Only the status.
-    StatusOnly,
-}
 
 /// A Keyward-specific obligation.
 #[derive(Deserialize)]
@@ -38,16 +26,14 @@ impl CustomObligation {
     }
 
     /// The mode of a well-formed `redact` obligation.
-    fn redaction(&self) -> Option<Redaction> {
-        Redaction::deserialize(&self.mode).ok().filter(|_| self.name == "redact")
+    fn response_mode(&self) -> Option<ResponseMode> {
+        ResponseMode::deserialize(&self.mode).ok().filter(|_| self.name == "redact")
     }
 }
 
-impl Redaction {
-    /// The strictest mode that one of the obligations demands.
-    pub(crate) fn demanded_by(obligations: &[Obligation]) -> Self {
-        obligations.iter().filter_map(|it| CustomObligation::parse(it)?.redaction()).max().unwrap_or_default()
-    }
+/// The strictest response mode that one of the obligations demands.
+pub(crate) fn response_mode(obligations: &[Obligation]) -> ResponseMode {
+    obligations.iter().filter_map(|it| CustomObligation::parse(it)?.response_mode()).max().unwrap_or_default()
 }
 
 /// Whether all obligations can be met. An unknown obligation cannot.
@@ -59,7 +45,7 @@ pub(super) fn can_be_met(obligations: &[Obligation], question: &AccessRequest<'_
             "audit_full" => true,
             // These actions disclose the value to the caller.
             "egress_only" => !matches!(question.action, Action::Read | Action::IssueLease | Action::RenewLease),
-            "redact" => question.action == Action::Use && custom.redaction().is_some(),
+            "redact" => question.action == Action::Use && custom.response_mode().is_some(),
             // A lease discloses both keys.
             "keys" if question.action == Action::IssueLease => {
                 ["username", "password"].iter().all(|key| custom.keys.iter().any(|known| known == key))

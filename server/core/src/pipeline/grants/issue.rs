@@ -23,6 +23,10 @@ use crate::pipeline::context::Context;
 use crate::pipeline::grants::GrantState;
 use crate::request::access::AccessRequest;
 
+/// The error for a grant that an older release would misread.
+const OLDER_MEMBERS: &str = "a grant for `use` needs format 8 of the data, which not every member knows: \
+                             `keyward operator formats` shows where to upgrade";
+
 /// The parameters of a requested grant.
 #[derive(Debug)]
 pub struct GrantParams {
@@ -179,10 +183,13 @@ pub async fn write(
     let (keys, request) = (context.keys()?, context.audit().borrow().clone());
     let grants = context
         .write(|draft| {
-            formats::require(draft, if context.permit.sender().x5t().is_some() { client::FORMAT } else { FORMAT })?;
             if approved.iter().any(|approved| approved.grant.action == Action::Use.name()) {
-                formats::require(draft, USE_FORMAT)?;
+                formats::require(draft, USE_FORMAT).map_err(|refusal| match refusal {
+                    Refusal::Malformed(_) => Refusal::explained(Problem::INVALID_FIELD, OLDER_MEMBERS),
+                    other => other,
+                })?;
             }
+            formats::require(draft, if context.permit.sender().x5t().is_some() { client::FORMAT } else { FORMAT })?;
             let mut written = Vec::with_capacity(approved.len());
             for (approved, handle) in approved.iter().zip(&handles) {
                 let key = handle.key();

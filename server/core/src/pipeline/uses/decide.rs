@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use keyward_cedar::{Action, Effect};
 
-use super::{Destination, Entry, PermittedUse, Question, Redaction, USE_ITEMS_MAX, UseBatch, UseItem};
+use super::{Destination, Entry, PermittedUse, Question, USE_ITEMS_MAX, UseBatch, UseItem};
 use crate::audit::denial::Outcome;
 use crate::audit::references::{self, References};
 use crate::authorization::database;
@@ -202,7 +202,7 @@ impl PermittedUse {
             path: access.path.to_string(),
             references: references.clone(),
             classification: attributes(worker, &tables.mounts, &access)?.classification,
-            redaction: Redaction::demanded_by(ruling.obligations()),
+            response_mode: decision::response_mode(ruling.obligations()),
             grant: None,
             grant_key: None,
             may_fetch,
@@ -216,7 +216,7 @@ impl PermittedUse {
     pub(super) fn covers(&self, earlier: &Self) -> bool {
         self.mount.id == earlier.mount.id
             && self.classification <= earlier.classification
-            && self.redaction <= earlier.redaction
+            && self.response_mode <= earlier.response_mode
             && (self.may_fetch || !earlier.may_fetch)
             && (self.may_issue || !earlier.may_issue)
     }
