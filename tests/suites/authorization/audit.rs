@@ -29,6 +29,7 @@ pub(crate) enum Claim {
     },
     GrantUsed {
         reference: String,
+        action: &'static str,
     },
 }
 
@@ -88,7 +89,7 @@ impl Records {
 fn check_claim(claim: &Claim, purpose: bool, records: &[Record]) -> Option<Fault> {
     let (outcome, acts) = match claim {
         Claim::Done { reference, action } => ("success", vec![(reference, *action)]),
-        Claim::GrantUsed { reference } => ("success", vec![(reference, "read")]),
+        Claim::GrantUsed { reference, action } => ("success", vec![(reference, *action)]),
         Claim::Refused { one_of } => ("deny", one_of.iter().map(|(reference, action)| (reference, *action)).collect()),
     };
     let is_about = |record: &Record| acts.iter().any(|(reference, _)| record.resource_ref == **reference);

@@ -112,6 +112,18 @@ pub(crate) fn kinds() -> Vec<Kind> {
                 Some(Condition::UntilLongAgo),
             ),
         ),
+        ("use by ACL", none().path("execute/dev/", &["update"]).deny("data/")),
+        ("ACL deny on execute", by_rule(None).path("data/", &["read"]).deny("execute/prod/")),
+        (
+            "destination",
+            none().rule(Permit, &["use"], "dev/", Some(Condition::Destination(true))).rule(
+                Permit,
+                &["use"],
+                "prod/",
+                Some(Condition::Destination(false)),
+            ),
+        ),
+        ("egress rules only", none().path("egress/dev/", CAPABILITIES)),
         ("sender binding without a proof", by_rule(Some(Condition::SenderBinding))),
     ];
     let others = [

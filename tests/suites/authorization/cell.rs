@@ -199,6 +199,8 @@ impl Cell<'_> {
 
 fn status(response: &Response) -> Status {
     match response.status {
+        200 if response.body.starts_with(b"{\"would_permit\":false") => Status::Failed,
+        200 if response.body.starts_with(b"{\"results\":[{\"answer\"") => Status::Done,
         200 if response.body.starts_with(b"{\"results\"") => match response.json()["results"][0]["status"].as_str() {
             Some("done") => Status::Done,
             Some("refused") => Status::Refused,

@@ -7,7 +7,9 @@ use keyward_tests::database::{Database, Product};
 use keyward_tests::server::{ROOT, Server};
 use serde_json::{Value, json};
 
+use crate::fixture::egress_rules;
 use crate::http::Request;
+use crate::routes::egress;
 
 /// A mount with the dynamic role `app` and the static role `fixed`.
 pub(crate) struct Mount {
@@ -118,6 +120,7 @@ fn no_route_to_a_database_role_differs() {
             check_cell(&mut root, &mut client, caller, mount, action);
         }
     }
+    check_uses(&mut root);
     check_static_role(&mut root);
     leases::check(&server, &database, &MOUNTS[0]);
     MOUNTS.iter().for_each(|mount| leases::bad_requests_are_refused(&mut root, mount));
@@ -174,6 +177,29 @@ fn check_cell(root: &mut Client, client: &mut Client, caller: &Caller, mount: &M
             "{} {uri}: {who}",
             caller.name
         );
+    }
+}
+
+/// Calls that send a password. A right that rests on a read holds only for the kind of role that the route is for.
+fn check_uses(root: &mut Client) {
+    activate(root, &[rule("use-rule", "allow", "use"), rule("use-denied", "allow", "use")]);
+    for mount in &MOUNTS {
+        root.put(&format!("sys/egress/{}/", mount.name), &egress_rules("test")).expect(200);
+    }
+    let callers: [(&str, &[(&str, &str)], &[Action]); 5] = [
+        ("use-acl", &[("execute/*", "update")], &[Issue, Read]),
+        ("use-rule", &[], &[Issue, Read]),
+        ("use-denied", &[("+/creds/app", "deny"), ("+/static-creds/fixed", "deny")], &[]),
+        ("use-dynamic", &[("+/creds/*", "read")], &[Issue]),
+        ("use-static", &[("+/static-creds/*", "read")], &[Read]),
+    ];
+    for (name, acl, may) in callers {
+        let mut client = token(root, name, acl);
+        for (mount, action) in MOUNTS.iter().flat_map(|mount| [(mount, Issue), (mount, Read)]) {
+            let uri = mount.uri(action);
+            let text = client.post("execute", &egress::call(&format!("{uri}#password"))).text();
+            assert_eq!(text.contains("Bearer [REDACTED"), may.contains(&action), "{name} {uri}: {text}");
+        }
     }
 }
 

@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use keyward_tests::client::Response;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::server::{ROOT, Server};
+use keyward_tests::target;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -35,6 +36,9 @@ pub(crate) const PROD: &str = "prod/inner/a";
 /// The stem of the `egressOnly` secret, which only [`KV2`] has.
 pub(crate) const EGRESS: &str = "dev/e";
 const STEMS: [&str; 5] = [DEV, PROD, "dev/b", "prod/a", EGRESS];
+
+/// The server that outgoing calls go to.
+pub(crate) static DESTINATION: LazyLock<target::Target> = LazyLock::new(target::Target::plain);
 
 #[derive(PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Mount {
@@ -166,6 +170,7 @@ impl Fixture {
         enable_mounts(&root, &store);
         let opened = Sender::new(&nodes[0]).send_until(&login, &Request::get("events"), "id: ").expect(200).text();
         let first_event = opened.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
+        MOUNTS.iter().for_each(|mount| root.allow_egress(&Target::new(mount, "", "")));
         for secret in secrets.iter_mut().filter(|secret| !secret.mount.is_read_only()) {
             write_secret(&root, secret);
         }
@@ -262,16 +267,28 @@ impl<'a> Root<'a> {
         self.post(&secret.kv("aliases"), &body);
     }
 
+    pub(crate) fn allow_egress(&self, target: &Target) {
+        self.post(&format!("sys/egress/{}/{}", target.mount.name, target.path), &egress_rules("test"));
+    }
+
     pub(crate) fn mark_egress_only(&self, secret: &Target) {
         let body = json!({ "classification": 2, "egressOnly": true });
         self.post(&format!("secrets/{}/classification", secret.id), &body);
     }
 }
 
+/// A list with one egress rule, for [`DESTINATION`].
+pub(crate) fn egress_rules(id: &str) -> Value {
+    let rule = json!({ "id": id, "connector": "http", "scheme": "http", "host": "127.0.0.1", "host_ip": true,
+        "port": DESTINATION.port(), "network": "private", "cidrs": ["127.0.0.1/32"], "placements": ["header:authorization"] });
+    json!({ "rules": [rule] })
+}
+
 fn start_cluster(size: usize, files: &Path) -> Cluster {
     let settings = format!(
         "[enforcement]\nyaml_vault_path = {files:?}\nfile_mount_path = {files:?}\n\
-         [lifecycle]\nretention_min_s = 0\n[audit]\ndurability = \"kernel\"\n"
+         [lifecycle]\nretention_min_s = 0\n[audit]\ndurability = \"kernel\"\n\
+         [egress]\nprivate_networks = [\"127.0.0.1/32\"]\n"
     );
     let mut cluster = Cluster::without_nodes();
     for _ in 0..size {
@@ -331,7 +348,8 @@ fn write_secret(root: &Root<'_>, secret: &mut Target) {
         root.stage(secret, &secret.value(3));
         root.set_alias(secret, "next", 3);
         root.set_alias(secret, &secret.marker("alias"), 1);
-        // So that the lists of schedules and of overdue secrets have it.
+        // So that the lists of egress rules, of schedules and of overdue secrets have it.
+        root.allow_egress(secret);
         root.post("rotations/schedule", &json!({ "uri": secret.uri(), "max_age": "1s" }));
     }
     if secret.stem == EGRESS {

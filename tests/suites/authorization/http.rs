@@ -89,7 +89,11 @@ impl fmt::Display for Request {
         for (name, value) in self.headers.iter().filter(|(name, _)| *name != "Content-Type") {
             write!(out, " [{name}: {value}]")?;
         }
-        self.body.as_ref().map_or(Ok(()), |body| write!(out, " {}", std::str::from_utf8(body).unwrap_or("<backup>")))
+        match &self.body {
+            Some(_) if self.target.starts_with("/v1/sys/restore") => write!(out, " <backup>"),
+            Some(body) => write!(out, " {}", String::from_utf8_lossy(body)),
+            None => Ok(()),
+        }
     }
 }
 

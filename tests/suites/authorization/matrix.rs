@@ -18,6 +18,18 @@ use crate::state::CURRENT;
 /// Concurrent requests share a round of Raft, so more threads than cores pay off.
 const THREADS: usize = 20;
 const NODES: [&str; 2] = ["leader", "follower"];
+/// In a sample, a caller tries one in this many routes.
+const ROUTES_PER_SAMPLE: usize = 3;
+/// The callers that try every route on every mount in a sample too, so that each is both allowed and refused.
+const UNSAMPLED_CALLERS: [&str; 2] = ["ACL allow", "permit only"];
+
+/// The part of the product of callers, routes and mounts that is run.
+#[derive(Clone, Copy)]
+pub(crate) enum Extent {
+    All,
+    /// Neighbouring callers try different routes, each on one mount. The number shifts the choice.
+    Sample(usize),
+}
 
 /// Callers and the routes that one thread runs for them, in order.
 struct Job<'a> {
@@ -25,8 +37,8 @@ struct Job<'a> {
     routes: Vec<&'a Route>,
 }
 
-/// Starts a cluster of `size` nodes and runs every cell.
-pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mount]) -> Report {
+/// Starts a cluster of `size` nodes and runs the cells.
+pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mount], extent: Extent) -> Report {
     let fixture = Fixture::start(size);
     let root = Root::new(&fixture.root, &fixture.nodes[0]);
     let callers = callers::enroll(&root, kinds);
@@ -38,7 +50,7 @@ pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mo
 
     // Lists and events are compared before scratch secrets appear in them.
     let reads = of_kind(|check| !matches!(check, Check::Write(_) | Check::Restore));
-    let mut cells = run_jobs(&shared, mounts, &for_each_caller(reads).collect::<Vec<_>>());
+    let mut cells = run_jobs(&shared, mounts, extent, &for_each_caller(reads).collect::<Vec<_>>());
 
     for secret in shared.secrets.iter().filter(|secret| !secret.mount.is_read_only()) {
         root.write(&Target::new(secret.mount, secret.stem, PROBE_SUFFIX), &json!({ KEY: CURRENT }));
@@ -46,7 +58,7 @@ pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mo
     let restores =
         Job { callers: callers.iter().enumerate().collect(), routes: of_kind(|check| matches!(check, Check::Restore)) };
     let writes = for_each_caller(of_kind(|check| matches!(check, Check::Write(_))));
-    cells.extend(run_jobs(&shared, mounts, &std::iter::once(restores).chain(writes).collect::<Vec<_>>()));
+    cells.extend(run_jobs(&shared, mounts, extent, &std::iter::once(restores).chain(writes).collect::<Vec<_>>()));
 
     // The records of a write reach the audit file when the write is applied, so one more write follows the last cell.
     root.write(&Target::new(KV2, DEV, PROBE_SUFFIX), &json!({ KEY: CURRENT }));
@@ -59,7 +71,7 @@ pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mo
     Report(audited.collect())
 }
 
-fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcome, Expectation)> {
+fn run_jobs(shared: &Shared, mounts: &[&Mount], extent: Extent, jobs: &[Job<'_>]) -> Vec<(Outcome, Expectation)> {
     let next = AtomicUsize::new(0);
     let work = || {
         let root = Root::new(&shared.root, &shared.nodes[0]);
@@ -69,7 +81,7 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
             let pairs =
                 job.callers.iter().flat_map(|row| job.routes.iter().enumerate().map(move |column| (*row, column)));
             for ((row, caller), (column, route)) in pairs {
-                let cell_targets = targets_for_cell(route, caller, row + column, shared.nodes.len());
+                let cell_targets = targets_for_cell(route, caller, extent, row + column, shared.nodes.len());
                 for (mount, stem, node) in cell_targets.into_iter().filter(|target| mounts.contains(&target.0)) {
                     let mut run = || {
                         let outcome = Outcome {
@@ -86,9 +98,13 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
                         let (sender, comparing) = (Sender::new(&shared.nodes[node]), &connections[node]);
                         Cell { route, oracle, root: &root, sender, comparing, mount, stem, outcome }.run(&mut pool)
                     };
-                    // A busy machine can cause an election, and 503 says nothing about authorization.
+                    // A busy machine can cause an election or a queue of calls, which say nothing about authorization.
                     let cell = run();
-                    cells.push(if cell.0.response.starts_with("503") { run() } else { cell });
+                    cells.push(if ["503", "429"].iter().any(|status| cell.0.response.starts_with(status)) {
+                        run()
+                    } else {
+                        cell
+                    });
                 }
             }
         }
@@ -100,19 +116,34 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
     })
 }
 
+impl Extent {
+    /// The mounts on which a caller tries a route.
+    fn mounts(self, route: &Route, caller: &Caller, turn: usize) -> Vec<&'static Mount> {
+        let mounts: Vec<_> = route.mounts().collect();
+        match self {
+            Self::Sample(shift) if !UNSAMPLED_CALLERS.contains(&caller.kind.name.as_str()) => {
+                let (round, place) = ((turn + shift) / ROUTES_PER_SAMPLE, (turn + shift) % ROUTES_PER_SAMPLE);
+                if place == 0 { vec![mounts[round % mounts.len()]] } else { Vec::new() }
+            }
+            _ => mounts,
+        }
+    }
+}
+
 /// Returns the mount, target and node of each cell for a caller and a route.
 ///
 /// The short run omits targets that the caller's policy treats alike, and alternates between the nodes.
 fn targets_for_cell(
     route: &Route,
     caller: &Caller,
+    extent: Extent,
     turn: usize,
     nodes: usize,
 ) -> Vec<(&'static Mount, &'static str, usize)> {
     let (policy, is_long) = (&caller.kind.policy, suite::long());
     let is_broad = is_long || (caller.kind.credential.is_valid() && policy.permits_broadly());
     let mut cell_targets = Vec::new();
-    for mount in route.mounts() {
+    for mount in extent.mounts(route, caller, turn) {
         let mut stems = match &route.check {
             Check::List(listing) => listing.folders.to_vec(),
             Check::Operator | Check::Development if !is_broad && caller.kind.credential == Credential::Token => {
@@ -125,7 +156,7 @@ fn targets_for_cell(
             stems.truncate(1);
         }
         let opens_value = route.action == "read" && !matches!(route.check, Check::List(_));
-        stems.extend((mount == KV2 && opens_value && is_broad).then_some(EGRESS));
+        stems.extend((mount == KV2 && ((opens_value && is_broad) || route.action == "use")).then_some(EGRESS));
         for stem in stems {
             let next = (turn + cell_targets.len()) % nodes;
             cell_targets.extend((0..nodes).filter(|node| is_long || *node == next).map(|node| (mount, stem, node)));

@@ -13,6 +13,8 @@
 //! | detailed metadata | show labels by an ACL path that names `detailed-metadata/` | [`Oracle::detailed_labels`] |
 //! | labels of a copy | copy labels to a new secret without the right to `POST metadata/` | [`Oracle::labels_of_new_secret`] |
 //! | expiry | give a new pending version an expiry without the right to delete | [`Oracle::versions_not_denied`] |
+//! | use | send a value by `update` on `execute/`, also beside a `deny` on `data/`, or by the rule action | [`Oracle::usage`] |
+//! | egress rules | show and change them by a right on `sys/egress/`, or by the rule action `administer` | [`Oracle::by_policy`] |
 //!
 //! An ACL `deny` on the route's own path and a forbidding rule override each of them.
 
@@ -36,7 +38,8 @@ impl Context {
     pub(crate) const NATIVE: Self = Self { channel: "native", ..Self::VAULT };
     pub(crate) const PURPOSE: Self = Self { purpose: true, ..Self::NATIVE };
     pub(crate) const KEY: Self = Self { key: true, ..Self::NATIVE };
-    pub(crate) const ALL: [Self; 4] = [Self::VAULT, Self::NATIVE, Self::PURPOSE, Self::KEY];
+    pub(crate) const KEY_PURPOSE: Self = Self { purpose: true, ..Self::KEY };
+    pub(crate) const ALL: [Self; 5] = [Self::VAULT, Self::NATIVE, Self::PURPOSE, Self::KEY, Self::KEY_PURPOSE];
 
     /// Whether the rule's condition holds; `None` if that does not depend on the context.
     fn meets(self, rule: &Rule) -> Option<bool> {
@@ -114,6 +117,24 @@ impl Oracle<'_> {
             Verdict::Either => self.change(target, change),
             decided => decided,
         }
+    }
+
+    /// Whether the caller may have the value sent: by a right to use, or because an ACL policy lets it read the value.
+    pub(crate) fn usage(&self, target: &Target, selector: Selector) -> Verdict {
+        if !self.caller.kind.credential.is_valid()
+            || self.is_denied(target, "execute")
+            || self.has_rule(Effect::Forbid, "use", target, selector)
+        {
+            return Verdict::Refused;
+        }
+        let by_rule = self.has_rule(Effect::Permit, "use", target, selector) && !self.is_denied(target, "data");
+        // The read may succeed by a rule although the parameter rules of the ACL policy reject it.
+        let by_acl = match self.by_acl(target, "data", "read") {
+            Verdict::Either if !self.has_rule(Effect::Permit, "read", target, selector) => Verdict::Allowed,
+            by_acl => by_acl,
+        };
+        let by_read = by_acl.and(self.value(target, selector).verdict());
+        self.by_acl(target, "execute", "update").or(Verdict::of(by_rule)).or(by_read)
     }
 
     pub(crate) fn wrapped_value(&self, target: &Target) -> Verdict {
@@ -220,6 +241,7 @@ impl Oracle<'_> {
         let holds = |rule: &Rule| match (rule.condition, selector) {
             (None | Some(Condition::SinceLongAgo), _) => true,
             (Some(Condition::UntilLongAgo), _) => false,
+            (Some(Condition::Destination(is_called)), _) => is_called,
             (Some(Condition::SenderBinding), _) => self.caller.kind.credential == Credential::ProvenToken,
             (Some(Condition::VersionPinned), _) => matches!(selector, Selector::Version(_)),
             (Some(Condition::Alias(name)), Selector::Current) => name == "current",

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::fixture::{KEY, MOUNTS, Mount};
+use crate::fixture::{DESTINATION, KEY, MOUNTS, Mount};
 use crate::state::OLD;
 
 /// The purpose that requests state and that conditions require.
@@ -20,7 +20,10 @@ pub(crate) const ACTIONS: &[&str] = &[
     "list",
     "owner-update",
     "administer",
+    "use",
 ];
+/// The families whose ACL paths are outside the mount, with the prefix that precedes the mount there.
+const OUTSIDE: [(&str, &str); 2] = [("execute/", "execute/"), ("egress/", "sys/egress/")];
 /// The entity metadata `project` of callers with a templated policy. It contains a slash on purpose.
 pub(crate) const PROJECT: &str = "prod/inner";
 
@@ -30,7 +33,7 @@ pub(crate) struct Policy {
     pub(crate) rules: Vec<Rule>,
 }
 
-/// One `path "<mount>/<prefix>*"` block, in the layout of KV version 2.
+/// One `path "<mount>/<prefix>*"` block, in the layout of KV version 2, or one of a family in [`OUTSIDE`].
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct AclPath {
     pub(crate) prefix: String,
@@ -73,6 +76,8 @@ pub(crate) enum Condition {
     Key,
     Channel(&'static str),
     Alias(&'static str),
+    /// The call goes to [`DESTINATION`], or to another port.
+    Destination(bool),
     VersionPinned,
     SenderBinding,
     SinceLongAgo,
@@ -139,7 +144,9 @@ impl Policy {
 
     /// Returns the block that governs a path below the mount: the one with the longest prefix.
     pub(crate) fn deciding(&self, mount: &Mount, path: &str) -> Option<AclPath> {
-        let matching = self.paths(mount).into_iter().filter(|block| path.starts_with(&block.prefix));
+        let is_outside = OUTSIDE.iter().any(|(family, _)| path.starts_with(family));
+        let matches = |block: &AclPath| path.starts_with(&block.prefix) && !(is_outside && block.prefix.is_empty());
+        let matching = self.paths(mount).into_iter().filter(matches);
         matching.max_by_key(|block| block.prefix.len())
     }
 
@@ -183,7 +190,9 @@ impl Policy {
         let mut paths = json!({ "sys/restore/secrets": { "capabilities": ["update"] } });
         for mount in MOUNTS {
             for block in self.paths(mount) {
-                paths[format!("{}/{}*", mount.name, block.prefix)] = block.render();
+                let outside = OUTSIDE.iter().find_map(|(family, top)| Some((*top, block.prefix.strip_prefix(family)?)));
+                let (top, prefix) = outside.unwrap_or(("", &block.prefix));
+                paths[format!("{top}{}/{prefix}*", mount.name)] = block.render();
             }
         }
         json!({ "path": paths }).to_string()
@@ -252,6 +261,10 @@ impl Condition {
             Self::Key => json!({ "keys": [KEY] }),
             Self::Channel(channel) => json!({ "channel": [channel] }),
             Self::Alias(alias) => json!({ "aliases": [alias] }),
+            Self::Destination(is_called) => {
+                let port = if is_called { DESTINATION.port() } else { 1 };
+                json!({ "destination": { "hosts": ["127.0.0.1"], "ports": [port] } })
+            }
             Self::VersionPinned => json!({ "versionPinned": true }),
             Self::SenderBinding => json!({ "senderBinding": "dpop" }),
             Self::SinceLongAgo => json!({ "notBefore": LONG_AGO }),

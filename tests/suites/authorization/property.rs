@@ -19,6 +19,8 @@ const FAMILIES: &[&str] = &[
     "delete",
     "undelete",
     "destroy",
+    "execute",
+    "egress",
 ];
 
 pub(crate) fn kind(rng: &mut SeededRng, number: usize) -> Kind {
@@ -83,7 +85,10 @@ fn with_rule(rng: &mut SeededRng, policy: Policy) -> Policy {
         of_reads.push(Condition::VersionPinned);
     }
     let folder = pick(rng, FOLDERS);
-    match rng.below(3) {
+    match rng.below(4) {
+        3 if effect == Effect::Permit => {
+            policy.rule(effect, &["use"], folder, Some(Condition::Destination(rng.below(2) == 0)))
+        }
         0 => policy.rule(effect, &["read"], folder, Some(pick(rng, &of_reads))),
         1 => policy.rule(effect, &subset(rng, ACTIONS), folder, Some(pick(rng, &conditions))),
         _ => policy.rule(effect, &subset(rng, ACTIONS), folder, None),

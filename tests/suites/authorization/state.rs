@@ -32,6 +32,8 @@ pub(crate) enum Setup {
     Native,
     /// As [`Setup::Native`], and version 1 is disabled.
     VersionDisabled,
+    /// As [`Setup::Plain`], with egress rules of its own, which the state includes.
+    EgressRules,
     /// As [`Setup::Plain`]. Here and below, the state includes that of the newest rotation.
     Rotatable,
     /// Version 3 is the canary of a rotation.
@@ -103,6 +105,7 @@ fn prepare(root: &Root<'_>, target: &Target, setup: Setup) {
             prepare(root, target, Setup::Labelled);
             root.mark_egress_only(target);
         }
+        Setup::EgressRules => root.allow_egress(target),
         Setup::Native => root.set_alias(target, "stable", 2),
         Setup::VersionDisabled => drop(root.post(&format!("secrets/{}/versions/1/disable", target.id), &json!({}))),
     }
@@ -131,6 +134,10 @@ fn read_state(root: &Root<'_>, target: &Target, setup: Setup) -> State {
     if matches!(setup, Setup::Rotatable | Setup::Canary | Setup::Promoted) {
         let rotation = root.send(&Request::get("rotations/latest").query("uri", &target.uri())).json();
         state.insert("rotation".to_owned(), json!([rotation["state"], rotation["canary"]]));
+    }
+    if setup == Setup::EgressRules {
+        let mut found = root.get(&format!("sys/egress/{}/{}", target.mount.name, target.path));
+        state.insert("egress".to_owned(), found["data"]["own"]["rules"].take());
     }
     if matches!(setup, Setup::Native | Setup::VersionDisabled) {
         let secret = root.get(&format!("secrets/{}", target.id));

@@ -13,7 +13,7 @@ use crate::http::Request;
 use crate::oracle::Verdict;
 use crate::policy::{Constraint, Selector};
 use crate::report::Fault;
-use crate::routes::{Expected, Listing, Scope, Steps};
+use crate::routes::{Expected, Listing, Scope, Steps, egress};
 
 /// More pages than the fixture has secrets.
 const PAGES_MAX: usize = 100;
@@ -44,7 +44,7 @@ impl Cell<'_> {
         }
         let mut claims = self.claims(status(&first), &[(&secret, route.action)]);
         if matches!(steps, Steps::UseGrant | Steps::RenewAndUseGrant) && result == Status::Done {
-            claims.push(Claim::GrantUsed { reference: shared.reference(self.root, &secret) });
+            claims.push(Claim::GrantUsed { reference: shared.reference(self.root, &secret), action: route.action });
         }
         claims
     }
@@ -56,6 +56,11 @@ impl Cell<'_> {
             Steps::Unwrap => {
                 let login = Login::bearer(first.json()["wrap_info"]["token"].as_str().unwrap());
                 Some(self.comparing.send(&login, &Request::post("sys/wrapping/unwrap", &json!({}))))
+            }
+            Steps::UseGrant if self.route.action == "use" => {
+                let mut call = egress::call(first.json()["uri"].as_str().unwrap());
+                call["grants"] = json!({ "key": first.json()["handle"] });
+                Some(self.send(&Request::post("execute", &call)))
             }
             Steps::UseGrant => {
                 let grant = first.json();

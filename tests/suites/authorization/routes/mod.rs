@@ -12,6 +12,8 @@ mod operator;
 
 mod schedules;
 
+pub(crate) mod egress;
+
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
@@ -114,10 +116,18 @@ pub(crate) struct Other {
 }
 
 pub(crate) fn all() -> Vec<Route> {
-    [reads::routes, listings::routes, writes::routes, copies::routes, schedules::routes, operator::routes]
-        .into_iter()
-        .flat_map(|routes| routes())
-        .collect()
+    [
+        reads::routes,
+        listings::routes,
+        writes::routes,
+        copies::routes,
+        schedules::routes,
+        egress::routes,
+        operator::routes,
+    ]
+    .into_iter()
+    .flat_map(|routes| routes())
+    .collect()
 }
 
 impl Route {

@@ -12,7 +12,7 @@ use crate::policy::Selector;
 use crate::state::{NEW, Setup};
 
 const CREATED: &[&str] = &["current", "v1"];
-const UPDATED: &[&str] = &["current", "v3"];
+pub(super) const UPDATED: &[&str] = &["current", "v3"];
 const REMOVED: &[&str] = &["current", "v1", "v2"];
 
 pub(super) fn routes() -> Vec<Route> {
@@ -151,7 +151,13 @@ fn bulk_writes() -> Vec<Route> {
         routes.extend([
             bulk.route("set, new", kv2, "write", set("", Some(0)), create(Some(0))),
             bulk.route("set", kv2, "write", set("", Some(2)), update(Some(2))),
-            bulk.route("set of a key", kv2, "write", set("#value", Some(2)), write(Setup::Plain, UPDATED, set_key)),
+            bulk.route(
+                "set of a key",
+                kv2,
+                "write",
+                set("#value", Some(2)),
+                write(Setup::Plain, UPDATED, |oracle, secret| set_key(oracle, secret, Some(2))),
+            ),
             bulk.route("delete", kv2, "delete", delete, like(Change::delete(), Setup::Plain, &["v2"])),
             bulk.route(
                 "delete of a version",
@@ -226,8 +232,8 @@ fn native_delete(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
 }
 
 /// Setting one key keeps the others: it equals a `PATCH`, or a read and a write.
-fn set_key(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
-    let write = Change::write("update", NEW, Some(2));
+pub(super) fn set_key(oracle: &Oracle<'_>, secret: &Target, cas: Option<u64>) -> Verdict {
+    let write = Change::write("update", NEW, cas);
     let patch = Change { verb: "PATCH", capability: "patch", ..write.clone() };
     let read_and_write = oracle.value(secret, Selector::Current).verdict().and(oracle.change(secret, &write));
     oracle.change(secret, &patch).or(read_and_write)
