@@ -3,3 +3,4 @@
 mod connectors;
 mod execute;
 mod relay;
+mod rights;
