@@ -86,7 +86,7 @@ pub fn find_user(text: &str) -> Option<u32> {
 /// A running proxy. It serves until this process ends.
 pub(super) struct Proxy {
     environment: Environment,
-    /// Holds nothing secret: certificates, the script for Node, and a socket.
+    /// Holds nothing secret: certificates, the script for Node, settings of Wget, and a socket.
     _directory: TempDir,
 }
 

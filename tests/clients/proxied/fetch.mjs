@@ -3,6 +3,7 @@ import http from 'node:http';
 import http2 from 'node:http2';
 import https from 'node:https';
 import { text } from 'node:stream/consumers';
+import tls from 'node:tls';
 
 const headers = { authorization: `Bearer ${process.env.KEY}` };
 for (const url of process.argv.slice(2).map((argument) => new URL(argument))) {
@@ -11,6 +12,7 @@ for (const url of process.argv.slice(2).map((argument) => new URL(argument))) {
   console.log('fetch', await (await fetch(url, { headers })).text());
   console.log('get', await text(await get()));
   console.log('agent', await text(await get(new library.Agent({ keepAlive: true }))));
+  console.log('own-ca', await text(await get(new library.Agent({ ca: tls.rootCertificates[0] }))));
   const session = http2.connect(url);
   console.log('http2', await text(session.request({ ...headers, ':path': url.pathname })));
   session.close();

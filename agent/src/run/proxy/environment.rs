@@ -12,6 +12,7 @@ use super::{git, trust};
 
 const BUNDLE_FILE: &str = "ca-bundle.pem";
 const NODE_FILE: &str = "node.cjs";
+const WGET_FILE: &str = "wgetrc";
 const PROXY_VARIABLES: [&str; 5] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "KEYWARD_RUN_PROXY"];
 
 /// Variables to set, or with `None` to remove.
@@ -32,14 +33,17 @@ pub(super) struct Setup<'a> {
 
 impl Setup<'_> {
     /// The names and contents of the files.
-    pub(super) fn files(&self, authorities: &str, own_authority: &str) -> [(&'static str, String); 4] {
+    pub(super) fn files(&self, authorities: &str, own_authority: &str) -> [(&'static str, String); 5] {
         let origins = self.secrets.destinations().map(|(_, found)| json!({"host": found.host, "port": found.port}));
-        let node = json!({"port": self.address.port(), "only": self.only, "origins": origins.collect::<Vec<_>>()});
+        let origins: Vec<_> = origins.collect();
+        let node = json!({"port": self.address.port(), "only": self.only, "origins": origins, "ca": own_authority});
+        let wget = trust::wget_settings(self.inherited).unwrap_or_default();
         [
             ("ca.pem", own_authority.to_owned()),
             (BUNDLE_FILE, [own_authority, authorities].concat()),
             (NODE_FILE, include_str!("node.cjs").to_owned()),
             ("node.json", node.to_string()),
+            (WGET_FILE, format!("{wget}\nca_certificate = {}\n", self.bundle())),
         ]
     }
 
@@ -56,6 +60,9 @@ impl Setup<'_> {
         // Git's variable would override the user's `http.sslCAInfo` for other hosts.
         for name in trust::VARIABLES.into_iter().filter(|name| *name != trust::GIT_VARIABLE || self.has(name)) {
             set(name, &self.bundle());
+        }
+        if trust::wget_settings(self.inherited).is_some() {
+            set(trust::WGET_VARIABLE, &format!("{}/{WGET_FILE}", self.directory));
         }
 
         let script = format!("{}/{NODE_FILE}", self.directory).replace('\\', "\\\\").replace('"', "\\\"");
@@ -74,6 +81,11 @@ impl Setup<'_> {
         for secret in &self.secrets.0 {
             environment.insert(secret.variable.clone(), Some(secret.slot.placeholder.as_str().into()));
         }
+        // A sandbox keeps these, and removes the user's other variables.
+        let names: Vec<_> =
+            environment.iter().filter_map(|(name, value)| value.as_ref().map(|_| name.as_str())).collect();
+        let names = names.join(" ");
+        environment.insert("KEYWARD_RUN_VARIABLES".into(), Some(names.into()));
         environment
     }
 
@@ -177,6 +189,13 @@ mod tests {
         assert_eq!(set["GIT_CONFIG_KEY_3"], "credential.https://git.example/team/.helper");
         assert_eq!(set["NODE_OPTIONS"], "--require \"/tmp/a b/node.cjs\" --no-warnings");
         assert!(!set.contains_key("AWS_ACCESS_KEY_ID"));
+    }
+
+    #[test]
+    fn private_settings_of_wget_are_not_copied() {
+        let private = tempfile::NamedTempFile::new().unwrap();
+        let inherited = [("SYSTEM_WGETRC", private.path().to_str().unwrap())];
+        assert!(!environment("https://a.example/", "body", false, &inherited).contains_key("SYSTEM_WGETRC"));
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub(super) fn configuration(setup: &Setup<'_>) -> Vec<(String, String)> {
         if destination.placements.iter().any(|placement| placement == "header:authorization") {
             let key = format!("credential.{url}.helper");
             entries.extend([(key.clone(), String::new()), (key, helper(&secret.slot.placeholder))]);
+            // Git LFS otherwise asks for credentials without the path, which the helper's URL does not match.
+            entries.push((format!("credential.{url}.useHttpPath"), "true".into()));
         }
         urls.extend([format!("{origin}/"), url]);
     }

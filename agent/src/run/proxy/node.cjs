@@ -6,7 +6,7 @@ const net = require('net');
 const tls = require('tls');
 const { Duplex } = require('stream');
 
-const { port: proxyPort, only, origins } = require('./node.json');
+const { port: proxyPort, only, origins, ca } = require('./node.json');
 const connectDirectly = net.connect;
 const startTls = tls.connect;
 const HEAD_BYTES_MAX = 16384;
@@ -109,7 +109,9 @@ function plain(original) {
 
 net.connect = net.createConnection = plain(net.connect);
 http.Agent.prototype.createConnection = plain(http.Agent.prototype.createConnection);
-tls.connect = function connect(...list) {
+tls.connect = function connect(...given) {
+  // A program's own authorities, like npm's `cafile`, replace those of NODE_EXTRA_CA_CERTS.
+  const list = given.map((item) => (item && item.ca ? { ...item, ca: [].concat(item.ca, ca) } : item));
   const [options, listener] = normalize(list);
   const authority = destination(options);
   if (!authority) return startTls.apply(this, list);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use base64::Engine as _;
@@ -30,6 +31,8 @@ pub(super) const VARIABLES: [&str; 13] = [
     GIT_VARIABLE,
 ];
 pub(super) const GIT_VARIABLE: &str = "GIT_SSL_CAINFO";
+/// Names the settings that Wget reads before the user's. Built with GnuTLS, it ignores all of `VARIABLES`.
+pub(super) const WGET_VARIABLE: &str = "SYSTEM_WGETRC";
 /// The system's bundle on common distributions. With `SSL_CERT_FILE` set, most clients still trust it.
 const SYSTEM_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -59,6 +62,15 @@ pub(super) fn authorities(inherited: Inherited<'_>, reporter: &mut dyn Reporter)
         pem.push_str(&format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")));
     }
     pem
+}
+
+/// The system's settings of Wget. `None` if not everybody may read them: they may hold a password.
+pub(super) fn wget_settings(inherited: Inherited<'_>) -> Option<String> {
+    let path = inherited(WGET_VARIABLE).unwrap_or_else(|| "/etc/wgetrc".into());
+    match fs::metadata(&path) {
+        Ok(metadata) => fs::read_to_string(&path).ok().filter(|_| metadata.mode() & 0o004 != 0),
+        Err(_) => Some(String::new()),
+    }
 }
 
 /// Reads a file or, as requests allows, a directory.

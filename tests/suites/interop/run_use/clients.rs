@@ -30,7 +30,17 @@ fn python_libraries() {
 #[test]
 fn node() {
     let Some(node) = prerequisite::require("npm", prerequisite::find_program("node")) else { return };
-    fetch(&format!("{node:?} {:?}", suite::data("clients/proxied/fetch.mjs")), &["fetch", "get", "agent", "http2"]);
+    fetch(
+        &format!("{node:?} {:?}", suite::data("clients/proxied/fetch.mjs")),
+        &["fetch", "get", "agent", "own-ca", "http2"],
+    );
+}
+
+#[test]
+fn wget() {
+    let Some(_) = prerequisite::program("wget") else { return };
+    let script = r#"sh -ec 'for url; do printf "wget "; wget -nv -O- --header "Authorization: Bearer $KEY" $url; echo; done' sh"#;
+    fetch(script, &["wget"]);
 }
 
 #[test]

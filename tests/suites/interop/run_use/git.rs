@@ -34,13 +34,14 @@ fn git_clones_and_pushes_and_other_helpers_see_nothing() {
         r#"git clone -q {origin}/team/app.git one; cd one
            head -c {PUSH_BYTES} /dev/urandom >large; git add large; git commit -qm large; git push -q origin HEAD
            cd ..; git clone -q {origin}/team/app.git two; cmp one/large two/large
-           git config own.entry
+           git config own.entry; git config --get-urlmatch credential.useHttpPath {origin}/team/app.git/info/lfs
            fill() {{ echo url=$1 | git credential fill | grep -e ^username -e ^password | sed "s/$KEY/KEY/" | xargs; }}
            fill {origin}/team/app.git; fill https://bob@127.0.0.1:{port}/team/app.git; fill {origin}/other/app.git"#
     );
     let mut command = fixture.script(&[USE], &script);
     command.envs([("GIT_CONFIG_COUNT", "1"), ("GIT_CONFIG_KEY_0", "own.entry"), ("GIT_CONFIG_VALUE_0", "kept")]);
-    let expected = "kept\nusername=x-access-token password=KEY\nusername=bob password=KEY\nusername=me password=mine\n";
+    let expected =
+        "kept\ntrue\nusername=x-access-token password=KEY\nusername=bob password=KEY\nusername=me password=mine\n";
     assert_eq!(Outcome::of(&mut command).success(), expected);
     assert_eq!(suite::read(fixture.file(".git-credentials")), stored);
 
@@ -58,7 +59,7 @@ fn the_guide_works_with_its_sandbox() {
     let block = |start: &str| page.split(start).nth(1).unwrap().split("```").next().unwrap().to_owned();
     fs::write(fixture.file("sandbox.sh"), block("```sh\n")).unwrap();
     fs::write(fixture.file("agent.hcl"), block("```hcl\n")).unwrap();
-    fs::write(fixture.file("token.txt"), KEY).unwrap();
+    fs::write(fixture.file("token.txt"), format!("{KEY}\n")).unwrap();
     fs::write(fixture.file(".keyward-token"), &fixture.token).unwrap();
     let (origin, authority) =
         (format!("https://127.0.0.1:{port}"), "-in=header:authorization -target-ca-cert=server.pem");
