@@ -62,6 +62,9 @@ pub struct Rule {
     /// HTTP: the whole segments with which the path begins. Default: `/`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path_prefix: Option<String>,
+    /// HTTP: allows `%2F` in the path.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub encoded_slashes: bool,
     /// HTTP: where the secret may stand: `header:NAME`, `query:NAME`, `body`, `path`, `sign:aws-v4`, `sign:hmac`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub placements: Vec<String>,

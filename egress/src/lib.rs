@@ -1,6 +1,7 @@
 //! Egress rules, request templates and request signatures. No I/O.
 
 mod error;
+mod method_override;
 mod placement;
 mod request;
 pub mod rule;

@@ -17,7 +17,6 @@ use std::fmt;
 
 use http::{HeaderName, Method};
 use keyward_api::execute::Sign;
-use percent_encoding::percent_decode;
 
 pub use self::call::{EGRESS_HEADERS_BYTES_MAX, EGRESS_HEADERS_MAX};
 use self::headers::Header;
@@ -25,6 +24,7 @@ use self::relayed::Relay;
 pub use self::relayed::{Placeholder, RELAYED_HEADERS_BYTES_MAX, RELAYED_HEADERS_MAX};
 pub use self::render::{Rendered, Terms};
 use crate::error::{Code, Error, invalid};
+use crate::method_override;
 use crate::placement::Placement;
 use crate::template::{self, Part, SLOT_REFERENCES_MAX, Template};
 use crate::url::Url;
@@ -103,15 +103,13 @@ impl HttpRequest {
 
     /// The checks that both constructors need.
     fn validate(&self) -> Result<(), Error> {
-        self.url.query().iter().flat_map(|parameter| parameter.text.texts()).try_for_each(refuse_method_override)?;
         for header in self.headers.iter().filter(|header| header.has_slot() || header.name == "content-type") {
             if self.headers.iter().filter(|other| other.name == header.name).count() > 1 {
                 return Err(Code::DuplicateHeader.error(format!("the header `{}` must be given once", header.name)));
             }
         }
         if let Some(body) = &self.body {
-            let start = if let Some(Part::Text(text)) = body.parts().first() { text.as_slice() } else { &[] };
-            self.body_format(start).check(body)?;
+            self.check_body(body)?;
         }
         let mut counts = BTreeMap::<&str, usize>::new();
         for (slot, _) in self.uses() {
@@ -122,6 +120,24 @@ impl HttpRequest {
             }
         }
         Ok(())
+    }
+
+    fn check_body(&self, body: &Template) -> Result<(), Error> {
+        // The value would be part of compressed data, and the target could echo pieces of it that escape redaction.
+        if self.has_encoded_body() {
+            body.require_literal("a body with a `Content-Encoding`")?;
+        }
+        let start = if let Some(Part::Text(text)) = body.parts().first() { text.as_slice() } else { &[] };
+        // Rack takes the body of a POST without a media type for a form.
+        if self.method == Method::POST && self.header_text("content-type").is_none_or(|text| text.is_empty()) {
+            method_override::refuse(body)?;
+        }
+        self.body_format(start).check(body)
+    }
+
+    fn has_encoded_body(&self) -> bool {
+        let mut codings = self.headers.iter().filter(|header| header.name == "content-encoding");
+        codings.any(|header| !header.value.outline().eq_ignore_ascii_case("identity"))
     }
 
     fn body_format(&self, start: &[u8]) -> body::Format {
@@ -157,16 +173,6 @@ fn parse_method(text: &str) -> Result<Method, Error> {
         return Err(Code::EgressNotAllowed.error(format!("the method {method} is never allowed")));
     }
     Ok(method)
-}
-
-/// Rails, Laravel, Symfony and Spring take `_method` for the method. PHP reads `.method` as that name, too.
-fn refuse_method_override(field: &[u8]) -> Result<(), Error> {
-    let encoded = field.split(|&byte| byte == b'=').next().unwrap_or_default();
-    let mut name = percent_decode(encoded).skip_while(|byte| b" +".contains(byte));
-    if matches!(name.next(), Some(b'_' | b'.')) && name.map(|byte| byte.to_ascii_lowercase()).eq(*b"method") {
-        return Err(Code::EgressNotAllowed.error("the parameter `_method` could change the method, and is never sent"));
-    }
-    Ok(())
 }
 
 fn check_body_length(length: usize) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! A strict parser of HTTP URLs. It refuses what parsers disagree about, so that a rule and the target see the same.
 
-mod host;
-mod path;
+pub(crate) mod host;
+pub(crate) mod path;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +11,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 
 pub use self::host::Host;
 use crate::error::{Code, Error, invalid};
+use crate::method_override;
 use crate::template::{Reference, Template};
 use crate::value::{Buffer, Derived, Values};
 
@@ -48,7 +49,7 @@ impl Url {
     ///
     /// # Errors
     /// `INVALID_FIELD` with the reason: another scheme, user information, a fragment, an ambiguous host, a dot
-    /// segment, an encoded slash, and so on.
+    /// segment, and so on. `EGRESS_NOT_ALLOWED` for a parameter that overrides the method.
     pub fn parse(text: &str) -> Result<Self, Error> {
         Self::of_template(&Template::literal(text.as_bytes()))
     }
@@ -121,6 +122,7 @@ impl Url {
         path::check(&path)?;
         let mut parameters = Vec::new();
         if let Some(query) = query {
+            method_override::refuse(&query)?;
             query.map_texts(encode).for_each_piece(b'&', |text| {
                 parameters.push(Parameter::parse(text)?);
                 Ok(())

@@ -47,6 +47,8 @@ fn rules_are_allowed_listed_tested_and_removed() {
     shows("egress test secret/pay/key http://OTHER/v1/", 2, "another port");
     shows("egress test secret/pay/key http://TARGET/v1/ -in=body -field=reason", 2, "placement");
     shows("egress test secret/pay/key http://TARGET/v1/../v2/", 2, "segment");
+    shows("egress test secret/pay/key http://TARGET/v1/?_method=PUT", 2, "could change the method");
+    shows("egress test secret/pay/key http://TARGET/v1/?k={{slot:key}}", 2, "without references");
     shows("egress remove secret/pay/key 127.0.0.1", 2, "inherits the rule from secret/pay/");
 
     let certificate = rcgen::generate_simple_self_signed(["x".to_owned()]).unwrap();
@@ -70,7 +72,7 @@ fn rules_are_allowed_listed_tested_and_removed() {
     let mut folder = listed("secret/pay/")[0].take();
     assert_eq!(folder["rules"].as_array().unwrap().len(), 7);
     folder["rules"].as_array_mut().unwrap().truncate(2);
-    fs::write(home.join("rules.json"), folder.to_string()).unwrap();
+    fs::write(home.join("rules.json"), json!([folder]).to_string()).unwrap();
     shows("egress allow secret/pay/ -file=rules.json -overwrite", 0, "removed rule");
     assert_eq!(listed("secret/")[0]["rules"], folder["rules"]);
     shows("egress remove secret/pay/ http://TARGET/v1/", 0, "removed rule `127.0.0.1`");

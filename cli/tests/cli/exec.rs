@@ -44,6 +44,14 @@ fn the_guide_and_the_flags_work_on_a_development_server() {
         call("x", &format!("-d @{}", file.display())).expect(0);
         assert_eq!(target.last().body, content);
     }
+    let allow = format!("egress allow secret/prod/pay/stripe {}", target.url("/v1/"));
+    assert!(call("a%2Fb/x", "").expect(2).err.contains("-encoded-slashes"));
+    run(&format!("{allow} -encoded-slashes -in=body")).expect(0);
+    assert!(call("a%2F../x", "").expect(2).err.contains("segment"));
+    fs::write(&file, "\u{feff}k={{slot:key|urlencode}}\r\n").unwrap();
+    call("a%2Fb/x", &format!("-body-template={}", file.display())).expect(0);
+    assert_eq!(target.last().text(), format!("k={KEY}"));
+
     let captured = call("echo", "-capture=/method=secret/app/token#value").expect(0);
     assert!(captured.out.is_empty() && captured.err.contains("stored as version 1"), "{}", captured.err);
     assert_eq!(run("kv get -field=value secret/app/token").expect(0).out, "POST");

@@ -1,6 +1,7 @@
 //! The positions in a body at which a slot may stand.
 
 use crate::error::{Code, Error};
+use crate::method_override;
 use crate::template::{Filter, Part, Template};
 use crate::url::Parameter;
 
@@ -18,7 +19,8 @@ impl Format {
         let Some(content_type) = content_type else {
             return if matches!(start.trim_ascii_start().first(), Some(b'{' | b'[')) { Self::Json } else { Self::Raw };
         };
-        let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+        // PHP and Rack also end it at a comma, and PHP at a space.
+        let media_type = content_type.split([';', ',', ' ', '\t']).next().unwrap_or_default().to_ascii_lowercase();
         if media_type == "application/x-www-form-urlencoded" {
             Self::Form
         } else if media_type.ends_with("json") || media_type.starts_with("application/x-amz-json") {
@@ -54,7 +56,7 @@ impl Format {
 /// Parses only the fields beside a slot: a form can have a million.
 fn check_form(body: &Template) -> Result<(), Error> {
     let is_separator = |byte: &u8| *byte == b'&';
-    body.texts().flat_map(|text| text.split(is_separator)).try_for_each(super::refuse_method_override)?;
+    method_override::refuse(body)?;
     let ends = body.map_texts(|text| match (text.iter().position(is_separator), text.iter().rposition(is_separator)) {
         (Some(first), Some(last)) => [&text[..first], &text[last..]].concat(),
         _ => text.to_vec(),

@@ -49,8 +49,12 @@ impl HttpRequest {
             return Err(invalid("only one slot can sign a request"));
         }
         if let Some(slot) = slots.keys().find(|slot| uses.iter().all(|(used, _)| *used != slot.as_str())) {
-            let hint = if request.has_suspicious_literal { ": a `value` is sent as it is; use `template`" } else { "" };
-            return Err(Code::SlotUnused.of_slot(slot, format_args!("is declared but not used{hint}")));
+            let hint = if request.has_suspicious_literal {
+                "a `value` is sent as it is; use `template`".to_owned()
+            } else {
+                format!("write {OPENING}{slot}}}}} where its value belongs, or let it sign")
+            };
+            return Err(Code::SlotUnused.of_slot(slot, format_args!("is declared but not used: {hint}")));
         }
         request.validate()?;
         Ok(request)

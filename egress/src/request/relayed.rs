@@ -101,7 +101,7 @@ impl HttpRequest {
     /// `PAYLOAD_TOO_LARGE`, or a placeholder where no value can stand.
     pub fn set_body(&mut self, body: &[u8], slots: &[&str]) -> Result<(), Error> {
         check_body_length(body.len())?;
-        let is_encoded = self.header_text("content-encoding").is_some_and(|coding| coding != "identity");
+        let is_encoded = self.has_encoded_body();
         let placeholders = self.relay.iter().flat_map(|relay| &relay.placeholders);
         let wanted: Vec<_> = placeholders.filter(|one| !is_encoded && slots.contains(&one.slot.as_str())).collect();
         self.body = Some(find(body, &wanted, self.body_format(body).filter().as_ref())?);

@@ -157,6 +157,7 @@ fn faults_of_a_call_have_their_codes() {
             )
             .chain([
                 in_body(FORM, "a=1&b=2&{{slot:key|urlencode}}=3&c=4"),
+                json!({ "headers": [{ "name": "Content-Encoding", "value": "deflate" }], "body": { "template": key } }),
                 json!({ "method": key }),
                 json!({ "url": "{{slot:key}}://a.example/" }),
             ]);
@@ -173,7 +174,14 @@ fn faults_of_a_call_have_their_codes() {
         beside_key("X-HTTP-Method-Override", "DELETE"),
         beside_key("X_Original_URL", "/admin"),
         in_url("?a={{slot:key}}&%5Fmethod=DELETE"),
+        in_url("?a={{slot:key}}&b=1;_method=DELETE"),
+        in_url("?a={{slot:key}}&%24httpMethod=DELETE"),
+        in_url("?a={{slot:key}}&_HttpMethod=DELETE"),
+        in_url("?a={{slot:key}}&[_method]=DELETE"),
+        in_url("?a={{slot:key}}&_method%00a=DELETE"),
         in_body(FORM, "a={{slot:key|urlencode}}&_method=DELETE"),
+        in_body("application/x-www-form-urlencoded,a", "a={{slot:key|urlencode}}&_method=DELETE"),
+        json!({ "body": { "template": "a={{slot:key}}&_method=DELETE" } }),
     ];
     let invalid = vec![
         json!({ "method": "GET /" }),

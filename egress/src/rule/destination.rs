@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use keyward_api::egress::{Connector, Driver, Network, Rule, Scheme};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::{host, networks};
 
@@ -71,7 +71,7 @@ impl Destination {
         };
         let host = host::normalize(host, host::without_brackets(host).parse::<IpAddr>().is_ok())?;
         let path = match (connector, path.strip_prefix('/').unwrap_or(path)) {
-            (Connector::Http, below) => Some(format!("/{below}")),
+            (Connector::Http, below) => Some(format!("/{}", utf8_percent_encode(below, CONTROLS))),
             (_, "") => None,
             (Connector::Ssh, _) => return Err("the URL of SSH has no path"),
             (_, name) => Some(decode(name)?),

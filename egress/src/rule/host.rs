@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use crate::url::host::{is_label, is_name};
+
 /// The highest classification of a secret to which a rule with a wildcard applies.
 pub const WILDCARD_CLASSIFICATION_MAX: u8 = 1;
 
@@ -42,10 +44,7 @@ pub(super) fn normalize(host: &str, is_ip: bool) -> Result<String, &'static str>
     if name.contains('*') {
         return Err("a wildcard must be the whole first label of `host`, as in `*.example.com`");
     }
-    // Resolvers read a name whose last label is a number as an IPv4 address.
-    let last = name.rsplit('.').next().unwrap_or(name);
-    let is_number = last.bytes().all(|byte| byte.is_ascii_digit()) || last.starts_with("0x");
-    if name.len() > 253 || !name.split('.').all(is_label) || is_number {
+    if !is_name(name) {
         return Err("`host` must be a DNS name or an IP address, without scheme, port or final dot");
     }
     if is_wildcard(&host) {
@@ -69,13 +68,6 @@ fn is_registry_suffix(name: &str) -> bool {
     let is_whole =
         |suffix: psl::Suffix<'_>| suffix.typ() == Some(psl::Type::Icann) && suffix.as_bytes().len() == name.len();
     psl::suffix(name.as_bytes()).is_some_and(is_whole)
-}
-
-fn is_label(label: &str) -> bool {
-    (1..=63).contains(&label.len())
-        && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-        && !label.starts_with('-')
-        && !label.ends_with('-')
 }
 
 pub(super) fn without_brackets(host: &str) -> &str {

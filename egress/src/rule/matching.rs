@@ -5,6 +5,7 @@ use percent_encoding::percent_decode_str;
 
 use super::host::{self, WILDCARD_CLASSIFICATION_MAX};
 use super::{Mismatch, distinguished_name};
+use crate::url::path::has_encoded_slash;
 
 /// The methods of a rule that lists none.
 pub const DEFAULT_METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
@@ -22,7 +23,7 @@ pub enum Target<'a> {
         port: u16,
         /// The method.
         method: Option<&'a str>,
-        /// The path as it is sent, without the query. The URL parser has refused dot segments and encoded slashes.
+        /// The path as it is sent, without the query. The URL parser has refused dot segments.
         path: &'a str,
         /// The placements of this secret, such as `header:authorization`.
         placements: &'a [String],
@@ -107,6 +108,7 @@ fn compare(rule: &Rule, target: &Target<'_>, classification: u8) -> Result<(), M
         Target::Http { scheme, host, port, method, path, placements } => {
             server(Connector::Http, host, rule.scheme.unwrap_or(Scheme::Https) == scheme, port)?;
             require(is_below(path, rule.path_prefix.as_deref().unwrap_or("/")), Mismatch::Path)?;
+            require(rule.encoded_slashes || !has_encoded_slash(path), Mismatch::EncodedSlash)?;
             require(method.is_none_or(|method| has_method(rule, method)), Mismatch::Method)?;
             require(placements.iter().all(|placement| rule.placements.contains(placement)), Mismatch::Placement)?;
         }
@@ -142,7 +144,8 @@ fn has_method(rule: &Rule, method: &str) -> bool {
     if rule.methods.is_empty() { DEFAULT_METHODS.contains(&method) } else { rule.methods.iter().any(|it| it == method) }
 }
 
-/// Compares whole segments, decoded, so that an escape cannot avoid a stricter rule with a longer prefix.
+/// Compares whole segments, decoded, so that an escape cannot avoid a stricter rule with a longer prefix. An
+/// encoded slash ends no segment, so the path is below the prefix whether the target decodes it or not.
 fn is_below(path: &str, prefix: &str) -> bool {
     let mut segments = path.split('/');
     let mut is_next =

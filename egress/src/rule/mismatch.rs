@@ -21,6 +21,8 @@ pub enum Mismatch {
     Port,
     /// The path is outside the prefixes.
     Path,
+    /// The path has `%2F`, and the rule lacks `encoded_slashes`.
+    EncodedSlash,
     /// The database differs.
     Database,
     /// The user differs.
@@ -68,6 +70,11 @@ impl Mismatch {
             Self::Scheme => ("scheme", "the egress rules for this host have another scheme"),
             Self::Port => ("port", "the egress rules for this host have another port"),
             Self::Path => ("path", "the path is outside the `path_prefix` of the egress rules for this host"),
+            Self::EncodedSlash => (
+                "encoded_slash",
+                "the path has an encoded slash, which the egress rule does not allow: see `-encoded-slashes` of \
+                 `keyward egress allow`",
+            ),
             Self::Database => ("database", "the egress rules for this host have another database"),
             Self::User => ("user", "the egress rules for this host have another user"),
             Self::BindDn => ("bind_dn", "the egress rules for this host have another `bind_dn`"),

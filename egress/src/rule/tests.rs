@@ -113,7 +113,10 @@ fn mistakes_are_refused_with_their_cause() {
         (http(&json!({ "placements": ["header:host"] })), "cannot hold a secret"),
         (http(&json!({ "placements": vec!["body"; 65] })), "more than 64"),
         (http(&json!({ "path_prefix": "v1/" })), "must begin"),
-        (http(&json!({ "path_prefix": "/v1/%2e%2E/" })), "dot segment"),
+        (http(&json!({ "path_prefix": "/v1/%2e%2E/" })), "`..` segment"),
+        (http(&json!({ "path_prefix": "/v1/..;/" })), "`..` segment"),
+        (http(&json!({ "path_prefix": "/a%2F..", "encoded_slashes": true })), "`..` segment"),
+        (http(&json!({ "path_prefix": "/100%" })), "hexadecimal"),
         (http(&json!({ "path_prefix": "/a%2Fb" })), "encoded slash"),
         (http(&json!({ "path_prefix": "/v1/*" })), "no wildcards"),
         (http(&json!({ "network": "private" })), "needs `cidrs`"),
@@ -187,6 +190,28 @@ fn a_request_gets_the_most_specific_rule_or_the_closest_reason() {
     }
     assert_eq!(request(&rules, "PUT https://eu.example.com/v1/wild/a body", 2), Err(Mismatch::Wildcard));
     assert_eq!(request(&[], "GET https://api.example.com/ body", 0), Err(Mismatch::NoRules));
+}
+
+#[test]
+fn encoded_slashes_need_the_rule_and_end_no_segment() {
+    let open = |id, prefix| http(&json!({ "id": id, "path_prefix": prefix, "encoded_slashes": true }));
+    let closed = http(&json!({ "id": "closed", "path_prefix": "/b%C3%BCcher/" }));
+    let rules = rules(json!([open("npm", "/npm/"), open("project", "/projects/team%2Fapp"), closed])).unwrap();
+    for (path, expected) in [
+        ("/npm/@team%2fapp", Ok("npm")),
+        ("/npm%2f@team", Err(Mismatch::Path)),
+        ("/projects/team%2fapp/files/a%2Fb", Ok("project")),
+        ("/projects/team%2Fapp%2Fother", Err(Mismatch::Path)),
+        ("/projects/team/app", Err(Mismatch::Path)),
+        ("/bücher/a", Ok("closed")),
+        ("/bücher/a%2fb", Err(Mismatch::EncodedSlash)),
+        ("/bücher/a%2Fb", Err(Mismatch::EncodedSlash)),
+    ] {
+        let line = format!("GET https://api.example.com{path} header:authorization");
+        assert_eq!(request(&rules, &line, 0), expected.map(str::to_owned), "{path}");
+    }
+    let typed = Destination::parse("https://api.example.com/bücher/").unwrap();
+    assert_eq!(typed, Destination::of(&rules[2]));
 }
 
 #[test]

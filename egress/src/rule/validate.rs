@@ -12,9 +12,10 @@ use keyward_api::egress::{Connector, Network, ResponseMode, Rule, Scheme, Tls};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
 use keyward_trust::Authorities;
-use percent_encoding::percent_decode_str;
 
 use super::{distinguished_name, host};
+use crate::template::Template;
+use crate::url::path;
 use crate::{Placement, check_sign};
 
 /// The most rules of one secret or folder.
@@ -125,12 +126,13 @@ pub fn describe_error(error: &serde_json::Error) -> String {
 /// A member of another connector would look like a restriction, and be none.
 fn check_members(rule: &Rule) -> Result<(), String> {
     use Connector::{Http, Ldap, Sql, Ssh};
-    let members: [(&str, bool, &[Connector]); 17] = [
+    let members: [(&str, bool, &[Connector]); 18] = [
         ("scheme", rule.scheme.is_some(), &[Http, Ldap]),
         ("tls", !rule.tls.is_default(), &[Http, Sql, Ldap]),
         ("methods", !rule.methods.is_empty(), &[Http]),
         ("path_prefix", rule.path_prefix.is_some(), &[Http]),
         ("placements", !rule.placements.is_empty(), &[Http]),
+        ("encoded_slashes", rule.encoded_slashes, &[Http]),
         ("ranges", rule.ranges, &[Http]),
         ("yields_credential", rule.yields_credential, &[Http]),
         ("capture_to", rule.capture_to.is_some(), &[Http]),
@@ -239,7 +241,7 @@ fn http(rule: &mut Rule) -> Result<(), String> {
         Scheme::Http => require(rule.tls.is_default(), "`tls` does not apply to plain HTTP")?,
         Scheme::Ldaps | Scheme::Ldap => return Err("`scheme` must be `https` or `http`".into()),
     }
-    check_path(rule.path_prefix.get_or_insert_with(|| "/".to_owned()))?;
+    check_path(rule.path_prefix.get_or_insert_with(|| "/".to_owned()), rule.encoded_slashes)?;
     map_distinct(&mut rule.methods, method)?;
     require(
         !rule.placements.is_empty(),
@@ -261,16 +263,18 @@ fn http(rule: &mut Rule) -> Result<(), String> {
     Ok(())
 }
 
-fn check_path(prefix: &str) -> Result<(), String> {
+/// Refuses a prefix that no valid URL has.
+fn check_path(prefix: &str, allows_encoded_slashes: bool) -> Result<(), String> {
     require(!prefix.contains('*'), "`path_prefix` has no wildcards: it covers every path below it")?;
     let is_character = |byte: u8| byte.is_ascii_graphic() && !b"?#\\{}".contains(&byte);
-    let is_segment = |segment| {
-        let decoded: Vec<u8> = percent_decode_str(segment).collect();
-        !matches!(decoded.as_slice(), b"." | b"..") && !decoded.iter().any(|byte| b"/\\".contains(byte))
-    };
     require(
-        prefix.starts_with('/') && prefix.bytes().all(is_character) && prefix.split('/').all(is_segment),
-        "`path_prefix` must begin with `/`, and have no query, space, dot segment or encoded slash",
+        prefix.starts_with('/') && prefix.bytes().all(is_character),
+        "`path_prefix` must begin with `/`, and have no query, space, brace, backslash or text outside ASCII",
+    )?;
+    path::check(&Template::literal(prefix.as_bytes())).map_err(|error| format!("`path_prefix`: {}", error.detail))?;
+    require(
+        allows_encoded_slashes || !path::has_encoded_slash(prefix),
+        "`path_prefix` has an encoded slash, which needs `encoded_slashes` (-encoded-slashes)",
     )
 }
 

@@ -30,22 +30,10 @@ impl Host {
             return Err(invalid("the host is not ASCII: write an international name in its `xn--` form"));
         }
         let text = text.to_ascii_lowercase();
-        let is_label = |label: &str| {
-            (1..=LABEL_BYTES_MAX).contains(&label.len())
-                && !label.starts_with('-')
-                && !label.ends_with('-')
-                && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-        };
-        if text.len() > NAME_BYTES_MAX || !text.split('.').all(is_label) {
+        if !has_valid_labels(&text) {
             return Err(invalid("the host is not a DNS name: letters, digits and hyphens, with no dot at the end"));
         }
-        // `inet_aton` and browsers take a name that ends in a number for an address.
-        let last = text.rsplit('.').next().unwrap_or_default();
-        let is_number = match last.strip_prefix("0x") {
-            Some(digits) => digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
-            None => last.bytes().all(|byte| byte.is_ascii_digit()),
-        };
-        if is_number {
+        if ends_in_number(&text) {
             let ip = text.parse::<Ipv4Addr>();
             return ip.map(Self::of_ip).map_err(|_| invalid("a numeric host must be four decimal numbers with dots"));
         }
@@ -65,6 +53,31 @@ impl Host {
     /// The address, if the host is one.
     pub fn ip(&self) -> Option<IpAddr> {
         self.ip
+    }
+}
+
+/// Whether a text in lower case is a DNS name that no resolver takes for an address.
+pub(crate) fn is_name(text: &str) -> bool {
+    has_valid_labels(text) && !ends_in_number(text)
+}
+
+pub(crate) fn is_label(label: &str) -> bool {
+    (1..=LABEL_BYTES_MAX).contains(&label.len())
+        && !label.starts_with('-')
+        && !label.ends_with('-')
+        && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+fn has_valid_labels(text: &str) -> bool {
+    text.len() <= NAME_BYTES_MAX && text.split('.').all(is_label)
+}
+
+/// `inet_aton` and browsers take such a name for an address.
+fn ends_in_number(text: &str) -> bool {
+    let last = text.rsplit('.').next().unwrap_or_default();
+    match last.strip_prefix("0x") {
+        Some(digits) => digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        None => last.bytes().all(|byte| byte.is_ascii_digit()),
     }
 }
 

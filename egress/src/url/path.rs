@@ -8,7 +8,8 @@ use crate::template::{Filter, Template};
 /// A segment must stop changing after this many rounds of percent-decoding.
 const DECODINGS_MAX: usize = 4;
 
-pub(super) fn check(path: &Template) -> Result<(), Error> {
+/// A slash may be encoded once. Rules decide about such a path: see [`has_encoded_slash`].
+pub(crate) fn check(path: &Template) -> Result<(), Error> {
     path.require_filter(&Filter::UrlEncode, "urlencode", "the path")?;
     if !path.texts().all(has_whole_escapes) {
         return Err(invalid("the path has a `%` without two hexadecimal digits: write `%25`"));
@@ -19,8 +20,14 @@ pub(super) fn check(path: &Template) -> Result<(), Error> {
         {
             return Err(Code::SlotPlacementForbidden.of_slot(&reference.slot, "cannot share a segment with `%25`"));
         }
-        check_segment(segment.outline().into_bytes())
+        let decoded: Vec<u8> = percent_decode(segment.outline().as_bytes()).collect();
+        decoded.split(|&byte| byte == b'/').try_for_each(|piece| check_segment(piece.to_vec()))
     })
+}
+
+/// Whether a path that has passed [`check`] has a slash that only some targets take for a separator.
+pub(crate) fn has_encoded_slash(path: &str) -> bool {
+    path.contains("%2F") || path.contains("%2f")
 }
 
 /// Checks a value after `urlencode`. Whatever surrounds it, its segment then passes [`check`].
@@ -37,8 +44,9 @@ pub(super) fn has_whole_escapes(text: &[u8]) -> bool {
     text.split(|&byte| byte == b'%').skip(1).all(is_escape)
 }
 
+/// Checks a segment that has been decoded once.
 fn check_segment(mut segment: Vec<u8>) -> Result<(), Error> {
-    for _ in 0..DECODINGS_MAX {
+    for _ in 1..DECODINGS_MAX {
         let decoded: Vec<u8> = percent_decode(&segment).collect();
         if decoded == segment {
             return check_decoded(&decoded);
@@ -50,7 +58,7 @@ fn check_segment(mut segment: Vec<u8>) -> Result<(), Error> {
 
 fn check_decoded(segment: &[u8]) -> Result<(), Error> {
     if segment.iter().any(|byte| b"/\\".contains(byte)) {
-        return Err(invalid("the path has an encoded slash or backslash"));
+        return Err(invalid("the path has an encoded backslash, or a slash that is encoded more than once"));
     }
     // Lax decoders take these for the start of a long form of an ASCII character, such as `%c0%ae` for a dot.
     let is_overlong = |pair: &[u8]| matches!(pair, [0xc0 | 0xc1, _] | [0xe0 | 0xf0, 0x80 | 0x81]);

@@ -60,7 +60,9 @@ fn check(request: &HttpRequest) {
     // The last filter of a reference in a path encodes, and so does S3's signature: both can make the URL too long.
     if uri.path().len() < 4096 {
         let again = Url::parse(&format!("https://a.example{}", uri.path())).expect("a rendered path is strict");
-        assert_eq!(again.path().split('/').count(), parsed.path().split('/').count());
+        // S3's signature decodes slashes.
+        let slashes = |url: &Url| url.path().to_ascii_lowercase().replace("%2f", "/").matches('/').count();
+        assert_eq!(slashes(&again), slashes(parsed));
     }
     let has_value = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(VALUE);
     assert!(!has_value(uri.path().as_bytes()) || placements.contains(&Placement::Path));
@@ -75,7 +77,7 @@ fn check(request: &HttpRequest) {
 
 pub(crate) fn corpus() -> Vec<Vec<u8>> {
     [
-        "https://a.example:8443/v1/x%20y/..a;b?q=1&k={{slot:key}}\n\n\nauthorization:Basic {{slot:key|basic:u}}",
+        "https://a.example:8443/v1/x%20y%2Fz/..a;b?q=1&k={{slot:key}}\n\n\nauthorization:Basic {{slot:key|basic:u}}",
         "http://[::1]:80/bot{{slot:key|urlencode}}/%252e\n\n{\"a\":\"\\u0041{{slot:key|hex|json}}\"}\ncontent-type:application/json",
         "https://127.0.0.1/\n{timestamp}.{header:id}.{target}{body}\na=1&b={{slot:key|urlencode}}\nid:1\ncontent-type:application/x-www-form-urlencoded",
         "https://a.example/PLACEHOLDER01234?k=PLACEHOLDER01234\n\n[\"PLACEHOLDER01234\"]\nauthorization:Basic dTpQTEFDRUhPTERFUjAxMjM0\nconnection:a, te\nte:trailers\ncontent-length:20",

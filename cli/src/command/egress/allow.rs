@@ -142,8 +142,17 @@ fn is_same_destination(old: &Rule, new: &Rule) -> bool {
 
 fn read_rules(file: &str) -> Result<Vec<Rule>, CliError> {
     let invalid = |message: String| CliError::Usage(printable(&format!("`{file}`: {message}")));
-    let document = serde_json::from_str::<Document>(&input::document(file)?);
-    let rules = document.map_err(|error| invalid(rule::describe_error(&error)))?.rules.into_iter().enumerate();
+    let text = input::document(file)?;
+    // `egress list` prints an array of lists.
+    let documents = if text.trim_start().starts_with('[') {
+        serde_json::from_str::<Vec<Document>>(&text)
+    } else {
+        serde_json::from_str::<Document>(&text).map(|document| vec![document])
+    };
+    let documents = documents.map_err(|error| invalid(rule::describe_error(&error)))?;
+    let [document] = <[Document; 1]>::try_from(documents)
+        .map_err(|_| invalid("it must hold the rules of exactly one secret or folder".into()))?;
+    let rules = document.rules.into_iter().enumerate();
     let numbered = |(at, rule)| rule::normalize_rule(rule).map_err(|text| invalid(format!("rule {}: {text}", at + 1)));
     rules.map(numbered).collect()
 }

@@ -51,6 +51,9 @@ pub(super) struct Flags {
     /// Return only the value at this JSON Pointer; may be repeated
     #[arg(long, value_name = "POINTER")]
     json_allow: Vec<String>,
+    /// Allow %2F in the path, as GitLab's API and npm's scoped packages need
+    #[arg(long, help_heading = "HTTP")]
+    encoded_slashes: bool,
     /// Keep `Range` headers, with which a caller can fetch an echoed secret in pieces
     #[arg(long, help_heading = "HTTP")]
     ranges: bool,
@@ -150,6 +153,7 @@ impl Flags {
         rule.placements.extend_from_slice(&self.placements);
         rule.methods.extend_from_slice(&self.method);
         rule.json_allow.extend_from_slice(&self.json_allow);
+        rule.encoded_slashes |= self.encoded_slashes;
         rule.ranges |= self.ranges;
         rule.yields_credential |= self.yields_credential;
         set(&mut rule.capture_to, self.capture_to.clone());

@@ -55,9 +55,10 @@ impl Http {
     /// A header is malformed, or a file cannot be read.
     pub(super) fn call(&self) -> Result<Call, CliError> {
         let mut headers = self.request_header.iter().map(|line| header(line)).collect::<Result<Vec<_>, _>>()?;
-        let (body, content_type) = self.body()?.unzip();
-        let has_type = headers.iter().any(|header| header.name.eq_ignore_ascii_case("content-type"));
-        if let Some(content_type) = content_type.filter(|_| !has_type) {
+        let given = headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-type"));
+        let given = given.map(|header| header.value.clone().unwrap_or_default().to_ascii_lowercase());
+        let (body, content_type) = self.body(given.as_deref())?.unzip();
+        if let Some(content_type) = content_type.filter(|_| given.is_none()) {
             headers.push(header(&format!("Content-Type: {content_type}"))?);
         }
         Ok(Call::Http(HttpCall { method: self.method.to_ascii_uppercase(), url: self.url.clone(), headers, body }))
@@ -87,13 +88,17 @@ impl Http {
     }
 
     /// The body with its default content type.
-    fn body(&self) -> Result<Option<(Body, &'static str)>, CliError> {
+    fn body(&self, given_type: Option<&str>) -> Result<Option<(Body, &'static str)>, CliError> {
         const FORM: &str = "application/x-www-form-urlencoded";
         const JSON: &str = "application/json";
         if let Some(file) = &self.body_template {
             let text = input::document(file)?;
-            let is_json = serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok();
-            return Ok(Some((Body::Template(text.to_string()), if is_json { JSON } else { FORM })));
+            let is_json = text.trim_start().starts_with(['{', '[']) && !text.starts_with(SLOT_REFERENCE);
+            let default_type = if is_json { JSON } else { FORM };
+            // An editor's final line break would become part of the last value of a form.
+            let is_form = given_type.unwrap_or(default_type).starts_with(FORM);
+            let text = if is_form { text.trim_end_matches(['\r', '\n']) } else { text.as_str() };
+            return Ok(Some((Body::Template(text.to_owned()), default_type)));
         }
         Ok(Some(match (self.json_body.as_deref(), self.data.as_slice()) {
             (Some(json), _) => match json.strip_prefix('@') {

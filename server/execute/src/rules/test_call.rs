@@ -57,6 +57,10 @@ fn destination(url: &str) -> Result<Destination, Refusal> {
     if !url.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("http")) {
         return Destination::parse(url).map_err(Refusal::malformed);
     }
+    // Read as text, a reference would hide its placement from the test.
+    if url.contains("{{") {
+        return Err(Refusal::malformed("give the URL without references to slots, and name their placements with -in"));
+    }
     let url = Url::parse(url).map_err(|error| Refusal::malformed(error.detail))?;
     Ok(Destination {
         connector: Connector::Http,
