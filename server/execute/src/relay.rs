@@ -61,7 +61,7 @@ async fn open(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mut head: RequestHead = read_request(context)?;
     let upload = context.request.upload.as_ref().ok_or(Refusal::Problem(Problem::UNSUPPORTED_MEDIA_TYPE))?;
     let mut request = parse_request(&mut head)?;
-    let slots = Slots::select(context.worker, &head, &mut request)?;
+    let slots = Slots::select(context, &head, &mut request)?;
     let (running, watch) = start(context, &head, &request, &slots).await?;
 
     let (worker, (channel, frames)) = (Rc::clone(running.worker()), Channel::open());

@@ -1,9 +1,10 @@
 //! The egress rules of secrets and folders: their rows, their inheritance and their endpoints.
 //!
 //! A list of rules belongs to a mount id and a path, not to a secret, so it also works for external stores and database
-//! roles. The nearest list replaces the others. A folder's list applies to a secret only while its author may change
+//! roles. The nearest list replaces the others. A folder's rule applies to a secret only while its author may change
 //! the rules of that secret.
 
+mod authors;
 mod cache;
 mod change;
 mod endpoints;
@@ -12,19 +13,17 @@ mod review;
 mod rows;
 mod test_call;
 
-use std::cell::RefCell;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use keyward_api::egress::{Rule, RuleStatus};
-use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::decision::EGRESS_RULES_PATH;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_egress::rule::{self, Mismatch, Target};
 use keyward_model::Id;
-use keyward_policy::Operation;
+use keyward_model::secret_uri::URI_BYTES_MAX;
 
 pub use self::change::change;
 pub use self::endpoints::{AUDIT_OBJECT, ENDPOINTS};
@@ -33,7 +32,11 @@ pub use self::rows::forget_mount;
 
 /// The rules that apply to one secret.
 #[derive(Debug)]
-pub struct SecretRules(Result<Arc<StoredList>, Mismatch>);
+pub struct SecretRules {
+    list: Result<Arc<StoredList>, Mismatch>,
+    /// The rules of the folder whose authors may not change those of the secret.
+    excluded: Vec<Rule>,
+}
 
 /// A rule that allows a call. It stays valid while the rules change.
 #[derive(Clone, Debug)]
@@ -49,17 +52,22 @@ impl SecretRules {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn of(worker: &Worker, mount: &Mount, path: &str) -> Result<Self, Refusal> {
-        Ok(Self(match nearest(worker, mount, path)? {
-            None => Err(Mismatch::NoRules),
-            Some(list) if list.rules.is_empty() => Err(Mismatch::NoRules),
-            Some(list) if list.path != path && !author_may_change(worker, &list, mount, path)? => Err(Mismatch::Author),
-            Some(list) => Ok(list),
-        }))
+        let Some(list) = nearest(worker, mount, path)?.filter(|list| !list.rules.is_empty()) else {
+            return Ok(Self { list: Err(Mismatch::NoRules), excluded: Vec::new() });
+        };
+        let ids = if list.path == path { Vec::new() } else { authors::excluded(worker, &list, mount, path)? };
+        if ids.is_empty() {
+            return Ok(Self { list: Ok(Arc::clone(&list)), excluded: Vec::new() });
+        }
+        let (excluded, rules): (Vec<Rule>, Vec<Rule>) =
+            list.rules.iter().cloned().partition(|rule| ids.contains(&rule.id.as_str()));
+        let rest = StoredList { rules, ..StoredList::clone(&list) };
+        Ok(Self { list: if rest.rules.is_empty() { Err(Mismatch::Author) } else { Ok(Arc::new(rest)) }, excluded })
     }
 
     /// All of them, in their order.
     pub fn all(&self) -> &[Rule] {
-        self.0.as_ref().map_or(&[], |list| &list.rules)
+        self.list.as_ref().map_or(&[], |list| &list.rules)
     }
 
     /// Returns the rule that allows a call with a secret of this classification.
@@ -67,8 +75,10 @@ impl SecretRules {
     /// # Errors
     /// The reason why none does; [`not_allowed`] makes it a response.
     pub fn find(&self, target: &Target<'_>, classification: u8) -> Result<MatchedRule, Mismatch> {
-        let list = self.0.as_ref().map_err(|mismatch| *mismatch)?;
-        let found = rule::find(&list.rules, target, classification)?;
+        let list = self.list.as_ref().map_err(|mismatch| *mismatch)?;
+        let found = rule::find(&list.rules, target, classification).map_err(|mismatch| {
+            if rule::find(&self.excluded, target, classification).is_ok() { Mismatch::Author } else { mismatch }
+        })?;
         let index = list.rules.iter().position(|rule| std::ptr::eq(rule, found)).ok_or(Mismatch::NoRules)?;
         Ok(MatchedRule { list: Arc::clone(list), index })
     }
@@ -111,28 +121,25 @@ fn nearest(worker: &Worker, mount: &Mount, path: &str) -> Result<Option<Arc<Stor
 
 /// The list of the nearest enclosing folder that has one.
 fn inherited(worker: &Worker, mount: &Mount, path: &str) -> Result<Option<Arc<StoredList>>, Refusal> {
+    // Each folder costs a lookup.
+    if path.len() > URI_BYTES_MAX {
+        return Err(Refusal::malformed("the path is too long for a URI, so no call can name it"));
+    }
     let ends = path.rmatch_indices('/').map(|(at, _)| at + 1).chain([0]).filter(|end| *end < path.len());
     ends.map(|end| cache::list(worker, mount.id, &path[..end])).find_map(Result::transpose).transpose()
-}
-
-/// Whether the author of `list` may now change the rules of `path`.
-fn author_may_change(worker: &Worker, list: &StoredList, mount: &Mount, path: &str) -> Result<bool, Refusal> {
-    let (author, unused) = (list.author.caller(worker)?, AuditContext::new(Id::ZERO, list.set_at, None, "system"));
-    let unused = RefCell::new(unused);
-    Ok(author.authorizer(worker, &unused).rights()?.allows(Operation::Update, &acl_path(&mount.path, path)))
 }
 
 /// The rules of `path`, given its own list.
 fn status(worker: &Worker, mount: &Mount, path: &str, own: Option<&StoredList>) -> Result<RuleStatus, Refusal> {
     let (inherited, mut warnings) = (inherited(worker, mount, path)?, Vec::new());
-    if let Some(list) = own.or(inherited.as_deref()).filter(|list| is_folder(&list.path) && !list.rules.is_empty())
-        && !author_may_change(worker, list, mount, path)?
-    {
-        warnings.push(format!(
-            "the rules of `{}{}` do not apply here, because their author may not change the rules of this path: \
-             someone who may must set them again",
-            mount.path, list.path
-        ));
+    if let Some(list) = own.or(inherited.as_deref()).filter(|list| is_folder(&list.path)) {
+        warnings.extend(authors::excluded(worker, list, mount, path)?.into_iter().map(|id| {
+            format!(
+                "rule `{id}` of `{}{}` does not apply here, because its author may not change the rules of this \
+                 path: someone who may must remove it and add it again",
+                mount.path, list.path
+            )
+        }));
     }
     Ok(RuleStatus {
         path: format!("{}{path}", mount.path),

@@ -212,6 +212,12 @@ fn changing_rules_is_a_right_of_its_own() {
 
         root.set_policy("team", r#"path "sys/egress/secret/prod/*" { capabilities = ["read"] }"#).await;
         assert_eq!(statuses(team).await, [403, 403, 200, 200, 403]);
+        for (capabilities, sees_inherited) in [(r#""update""#, false), (r#""update", "read""#, true)] {
+            let policy = format!(r#"path "sys/egress/secret/dev/a" {{ capabilities = [{capabilities}] }}"#);
+            root.set_policy("team", &policy).await;
+            let shown = team.ok("PUT", "sys/egress/secret/dev/a", rules(&[])).await;
+            assert_eq!(shown.to_string().contains("a.example"), sees_inherited, "{shown}");
+        }
         root.set_policy("team", &format!(r#"path "sys/egress/secret/prod/*" {{ {all} }}"#)).await;
         assert_eq!(statuses(team).await, [200; 5]);
         assert_eq!([team.allow("secret/prod/", &[]).await, team.allow("secret/", &[]).await], [200, 403]);
@@ -237,6 +243,13 @@ fn changing_rules_is_a_right_of_its_own() {
         root.set_policy("team", r#"path "sys/egress/secret/prod/a" { capabilities = ["deny"] }"#).await;
         assert_eq!(statuses(team).await, [403; 5]);
         assert_eq!(verdict(worker, "secret/prod/a", "a.example"), "author");
+
+        // The cost of a path grows with the square of its depth.
+        root.set_policy("team", "# nothing").await;
+        for (depth, status) in [(100, 200), (600, 400), (2000, 403)] {
+            let path = format!("sys/egress/secret/prod/{}a", "a/".repeat(depth));
+            assert_eq!(team.send("GET", &path, Value::Null).await.0, status, "{depth}");
+        }
     });
 }
 
@@ -250,7 +263,16 @@ fn a_folder_reaches_only_the_secrets_whose_rules_its_author_may_change() {
         let verdicts = || ["secret/prod/a", "secret/prod/hsm"].map(|name| verdict(worker, name, "a.example"));
         assert_eq!(Caller { worker, token: &token }.allow("secret/prod/", &["a.example"]).await, 200);
         assert_eq!(verdicts(), ["allowed", "author"]);
-        assert!(root.get("sys/egress/secret/prod/hsm").await["warnings"][0].as_str().unwrap().contains("their author"));
+        assert!(root.get("sys/egress/secret/prod/hsm").await["warnings"][0].as_str().unwrap().contains("its author"));
+
+        // Somebody who adds a rule or repeats the list does not become the author of the others.
+        for _ in 0..2 {
+            assert_eq!(root.allow("secret/prod/", &["a.example", "b.example"]).await, 200);
+            assert_eq!(verdicts(), ["allowed", "author"]);
+            assert_eq!(verdict(worker, "secret/prod/hsm", "b.example"), "allowed");
+        }
+        root.allow("secret/prod/", &["a.example"]).await;
+        assert_eq!(verdicts(), ["allowed", "author"]);
 
         // The rules outlive the token, but not the right.
         root.ok("POST", "auth/token/revoke", json!({ "token": token })).await;

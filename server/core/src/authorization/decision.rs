@@ -39,6 +39,10 @@ use crate::tables::rules::active::ActiveRules;
 /// The ACL paths of egress rules begin with this, then a mount and a path. For rules, each access is `administer`.
 pub const EGRESS_RULES_PATH: &str = "sys/egress/";
 
+/// The most bytes in the paths of all folders around a secret. Each is an entity for rules, so their size grows with
+/// the square of the path's length.
+const FOLDER_BYTES_MAX: usize = 1 << 20;
+
 /// The result of an authorization decision.
 #[derive(Clone, Debug)]
 pub struct Ruling {
@@ -335,6 +339,9 @@ impl RuleEvaluator<'_> {
             && !allowed.iter().any(|name| name.trim_end_matches('/') == question.mount)
         {
             return Ok(RuleVerdict::Denied(Outcome::OtherMount));
+        }
+        if question.path.match_indices('/').map(|(end, _)| end).sum::<usize>() > FOLDER_BYTES_MAX {
+            return Ok(RuleVerdict::Denied(Outcome::Forbidden));
         }
         let (mut mount, mut path) = (String::new(), String::new());
         escape(&question.mount, &mut mount);

@@ -4,8 +4,10 @@
 //! |---|---|
 //! | `deny` on `execute/<mount>/<path>` | denied, whatever a rule says |
 //! | `update` there, by a pattern that begins with `execute` | allowed |
-//! | `update` there by another wildcard, and `read` on the secret's value | allowed |
-//! | only `read` on the secret's value | allowed if that read would succeed, so never for `egressOnly` |
+//! | `read` on the secret's value | allowed if that read would succeed, so never for `egressOnly` |
+//!
+//! A wildcard such as `*` gives nothing here: it also covers `sys/egress/`, so its holder could have a secret that it
+//! may not read sent to its own server.
 //!
 //! Rules apply on top, as for every [action](super::decision). Calls are decided by
 //! [`pipeline::uses`](crate::pipeline::uses).
@@ -92,7 +94,7 @@ impl Rights<'_> {
         question: &AccessRequest<'q>,
         request: Option<&Request>,
     ) -> Result<Vec<AccessRequest<'q>>, Refusal> {
-        let (mounts, by_wildcard) = (self.mounts(), self.acl(&question.acl_request()).allowed);
+        let mounts = self.mounts();
         let mut allowing = Vec::new();
         for read in question.disclosing_reads(mounts) {
             let verdict = self.acl(&read.acl_request());
@@ -102,7 +104,7 @@ impl Rights<'_> {
                 }
                 None => Ok(!attributes(self.worker(), mounts, &read)?.egress_only),
             };
-            if verdict.allowed && (by_wildcard || would_succeed()?) {
+            if verdict.allowed && would_succeed()? {
                 allowing.push(read);
             }
         }

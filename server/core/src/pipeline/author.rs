@@ -21,7 +21,7 @@ use crate::request::{Head, Request};
 use crate::runtime::worker::Worker;
 
 /// The caller who stored a setting.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Author {
     token: Token,
     source: IpAddr,
@@ -66,6 +66,11 @@ impl Author {
     /// The display name of their token.
     pub fn name(&self) -> &str {
         &self.token.display_name
+    }
+
+    /// Whether both used one token in the same way, and so have the same rights.
+    pub fn is_same_as(&self, other: &Self) -> bool {
+        matches!((serde_json::to_vec(self), serde_json::to_vec(other)), (Ok(one), Ok(other)) if one == other)
     }
 
     /// The author as the caller of a request that arrives now.

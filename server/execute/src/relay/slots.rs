@@ -1,9 +1,11 @@
 //! The slots that take part in a relayed request, and the one that signs it.
 
-use keyward_api::egress::{Rule, Sign};
+use keyward_api::egress::{Connector, Rule, Sign};
 use keyward_api::execute::{AwsV4, Hmac};
 use keyward_api::relay::RequestHead;
 use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::uses::{Destination, UseBatch, UseItem};
 use keyward_core::runtime::worker::Worker;
 use keyward_egress::rule::{Mismatch, Target};
 use keyward_egress::{HttpRequest, Placement};
@@ -29,12 +31,21 @@ struct Slot {
 impl Slots {
     /// Selects the slots, and lets one sign `request` if its rule says so: a program cannot ask for that.
     ///
-    /// It looks at rules before the decision. No error depends on them, and the steps match them again afterwards.
-    pub(super) fn select(worker: &Worker, head: &RequestHead, request: &mut HttpRequest) -> Result<Self, Refusal> {
+    /// It looks at rules before the decision, and the steps match them again afterwards. A rule counts only if the
+    /// caller may use its secret, because a denial lists the slots that took part.
+    pub(super) fn select(
+        context: &Context<'_>,
+        head: &RequestHead,
+        request: &mut HttpRequest,
+    ) -> Result<Self, Refusal> {
         let mut slots = Vec::with_capacity(head.slots.len());
         for (name, slot) in &head.slots {
             let (uri, placed) = (parse_uri(&slot.uri)?, placements(request, name));
-            let rule = find_rule(worker, &uri, &http_target(request, &placed), 0)?.ok();
+            let target = http_target(request, &placed);
+            let mut rule = find_rule(context.worker, &uri, &target, 0)?.ok().filter(|rule| affects_selection(rule));
+            if rule.is_some() && !may_use(context, head, name, &uri, &target)? {
+                rule = None;
+            }
             let signature = rule.as_ref().and_then(|rule| signature(rule, request, placed.is_empty()));
             if let Some(sign) = signature.filter(|_| request.signer().is_none()) {
                 request.sign_with(name, sign);
@@ -92,6 +103,26 @@ impl Slot {
 /// The slots whose rules allow their values in the body.
 pub(super) fn allowed_in_body(matched: &Matched) -> Vec<&str> {
     matched.slots().iter().filter(|slot| lists(&slot.rule, &Placement::Body)).map(|slot| slot.name.as_str()).collect()
+}
+
+/// Whether a rule can make a slot take part without a placeholder in the head.
+fn affects_selection(rule: &Rule) -> bool {
+    [Placement::Body, Placement::SignAwsV4, Placement::SignHmac].iter().any(|placement| lists(rule, placement))
+}
+
+/// Decides one slot, without effects.
+fn may_use(
+    context: &Context<'_>,
+    head: &RequestHead,
+    name: &str,
+    uri: &SecretUri,
+    target: &Target<'_>,
+) -> Result<bool, Refusal> {
+    let Target::Http { host, port, .. } = *target else { return Ok(false) };
+    let destination = Destination::new(Connector::Http.as_str(), host, port);
+    let grant = head.slots.get(name).and_then(|slot| slot.grant.as_ref()).map(|handle| handle.expose());
+    let item = UseItem { grant, ..UseItem::new(uri, &destination) };
+    Ok(UseBatch::decide(context, head.purpose.as_deref(), &[item])?.is_permitted())
 }
 
 /// The signature that a rule makes of a request. `is_idle` is whether the slot's placeholder is absent.

@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::endpoints::{parse_body, respond};
 use super::rows::{self, StoredList};
-use super::{author_may_change, cache, is_folder, review, status};
+use super::{acl_path, authors, cache, is_folder, review, status};
 
 /// Handles a permitted `PUT` or `DELETE` of the rules at `path`.
 ///
@@ -39,16 +39,25 @@ async fn set(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<Ap
     let before = cache::list(worker, mount.id, path)?;
     let warnings = review::review(context, mount, path, &rules, before.as_ref().map_or(&[], |list| &list.rules))?;
     let (author, set_at) = (Author::of(context)?, worker.app.barrier.effective_now());
-    let mut list = StoredList { mount: mount.id, path: path.to_owned(), rules, version: 0, author, set_at, bytes: 0 };
-    if is_folder(path) && !list.rules.is_empty() && !author_may_change(worker, &list, mount, path)? {
+    let kept = match before.as_deref().filter(|_| is_folder(path)) {
+        Some(before) => authors::kept(worker, mount, before, &rules, &author)?,
+        None => Vec::new(),
+    };
+    let mut list =
+        StoredList { mount: mount.id, path: path.to_owned(), rules, version: 0, author, kept, set_at, bytes: 0 };
+    if is_folder(path) && !list.rules.is_empty() && !authors::may_change(worker, &list.author, mount, path)? {
         let message = "your right to change these rules depends on this request, so they would apply to no secret";
         return Err(Refusal::Forbidden(message.into()));
     }
-    let mut shown = status(worker, mount, path, Some(&list))?;
+    let mut shown = status_after(context, mount, path, Some(&list))?;
     shown.warnings.extend(warnings);
     let decide = |draft: &mut Draft<'_>| {
         let old = expect(draft, mount, path, cas)?;
-        // A folder's list is written again, because its author may differ.
+        if cas.is_some() && old.as_ref().map(|old| old.version) != before.as_ref().map(|before| before.version) {
+            // The authors were taken from another list than the one that the caller has read.
+            return Err(changed());
+        }
+        // A folder's list is written again, because its authors may differ.
         if let Some(old) = old.as_ref().filter(|old| old.rules == list.rules && !is_folder(path)) {
             return Ok(old.describe(mount));
         }
@@ -67,7 +76,7 @@ async fn remove(context: &Context<'_>, mount: &Mount, path: &str) -> Result<ApiR
     }
     let cas = context.params.string("cas")?.map(|text| text.parse()).transpose();
     let cas = cas.map_err(|_| Refusal::malformed("`cas` must be the `version` of the rules"))?;
-    let shown = status(context.worker, mount, path, None)?;
+    let shown = status_after(context, mount, path, None)?;
     let decide = |draft: &mut Draft<'_>| {
         let absent = Refusal::AbsentBecause("this path has no egress rules of its own".into());
         audit_change(context, Some(&expect(draft, mount, path, cas)?.ok_or(absent)?), None);
@@ -80,9 +89,27 @@ async fn remove(context: &Context<'_>, mount: &Mount, path: &str) -> Result<ApiR
 fn expect(draft: &mut Draft<'_>, mount: &Mount, path: &str, cas: Option<u64>) -> Result<Option<StoredList>, Refusal> {
     let list = rows::get(draft, mount.id, path)?;
     if cas.is_some_and(|cas| cas != list.as_ref().map_or(0, |list| list.version)) {
-        return Err(Refusal::explained(Problem::CAS_MISMATCH, "the egress rules changed since they were read"));
+        return Err(changed());
     }
     Ok(list)
+}
+
+fn changed() -> Refusal {
+    Refusal::explained(Problem::CAS_MISMATCH, "the egress rules changed since they were read")
+}
+
+/// The response to a change. Only a caller who may read the rules of `path` sees those that it inherits.
+fn status_after(
+    context: &Context<'_>,
+    mount: &Mount,
+    path: &str,
+    own: Option<&StoredList>,
+) -> Result<RuleStatus, Refusal> {
+    let shown = status(context.worker, mount, path, own)?;
+    if context.rights()?.allows(Operation::Read, &acl_path(&mount.path, path)) {
+        return Ok(shown);
+    }
+    Ok(RuleStatus { inherited: None, warnings: Vec::new(), ..shown })
 }
 
 fn audit_change(context: &Context<'_>, before: Option<&StoredList>, after: Option<&StoredList>) {

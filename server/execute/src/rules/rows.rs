@@ -17,18 +17,28 @@ pub(super) const PREFIX: &[u8] = b"~egress/";
 const FORMAT: u32 = 8;
 
 /// The rules that are set at a path.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct StoredList {
     pub(super) mount: Id,
     /// The path below the mount. A folder is empty or ends with a slash.
     pub(super) path: String,
     pub(super) rules: Vec<Rule>,
     pub(super) version: u64,
+    /// The caller who last changed the list, and the author of each rule that `kept` does not name.
     pub(super) author: Author,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) kept: Vec<Kept>,
     pub(super) set_at: Timestamp,
     /// The size of its row.
     #[serde(skip)]
     pub(super) bytes: usize,
+}
+
+/// Rules of a folder that later changes of its list have left as they were.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Kept {
+    pub(super) author: Author,
+    pub(super) ids: Vec<String>,
 }
 
 impl StoredList {

@@ -212,6 +212,14 @@ fn refused_calls_send_nothing() {
     two["slots"]["other"] =
         json!({"uri": "keyward+kv2://secret/app/status#value", "placeholder": "another-placeholder"});
     assert_eq!(setup.open(&two).finish().text(), r#"{"ok":true}"#);
+
+    // A denial does not show whether a secret has a rule that signs.
+    let signing = setup.allow("signing", SECRET, &json!({"placements": ["sign:hmac"]}));
+    let [with_rule, without] = [&*signing, absent].map(|uri| {
+        two["slots"]["other"]["uri"] = json!(uri);
+        Exchange::open(&setup.server.address, &stranger, &two).permitted().unwrap_err()["errors"].take()
+    });
+    assert!(with_rule.is_array() && with_rule == without, "{with_rule} {without}");
 }
 
 #[test]

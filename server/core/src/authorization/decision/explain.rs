@@ -57,8 +57,9 @@ impl Worker {
         };
         let by_wildcard =
             rights.policies().decide(&AclRequest { operation, path, parameters: Some(question), wrap_ttl }).allowed;
-        let other_route = (by_wildcard && !acl.allowed).then(|| {
-            format!("a wildcard allows {path} only as far as the secret's `metadata/` and `data/` are allowed: name the path in a policy")
+        let other_route = (by_wildcard && !acl.allowed).then(|| match question.action {
+            Action::Use => format!("a wildcard does not allow {path}: name the path in a policy"),
+            _ => format!("a wildcard allows {path} only as far as the secret's `metadata/` and `data/` are allowed: name the path in a policy"),
         });
         // If the only rules are guards, they matter only for requests that ACL policies allow.
         if matches!(depth, ExplainDepth::Brief) && !tables.guarded && !acl.allowed {

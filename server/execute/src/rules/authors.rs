@@ -1,0 +1,74 @@
+//! The authors of a folder's rules. A rule applies to a secret only while its author may change that secret's rules.
+//!
+//! A change of one rule sends the whole list again. If that made the caller the author of all, an administrator would
+//! unknowingly extend somebody else's rule to secrets that were closed to it.
+
+use std::cell::RefCell;
+
+use keyward_api::egress::Rule;
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::author::Author;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Id;
+use keyward_policy::Operation;
+
+use super::acl_path;
+use super::rows::{Kept, StoredList};
+
+/// Whether `author` may now change the rules of `path`.
+pub(super) fn may_change(worker: &Worker, author: &Author, mount: &Mount, path: &str) -> Result<bool, Refusal> {
+    let unused = RefCell::new(AuditContext::new(Id::ZERO, worker.app.barrier.now(), None, "system"));
+    let caller = author.caller(worker)?;
+    Ok(caller.authorizer(worker, &unused).rights()?.allows(Operation::Update, &acl_path(&mount.path, path)))
+}
+
+/// The ids of the rules of a folder that do not apply to `path`.
+pub(super) fn excluded<'a>(
+    worker: &Worker,
+    list: &'a StoredList,
+    mount: &Mount,
+    path: &str,
+) -> Result<Vec<&'a str>, Refusal> {
+    let mut ids = Vec::new();
+    for (author, rules) in by_author(list) {
+        if !may_change(worker, author, mount, path)? {
+            ids.extend(rules.into_iter().map(|rule| rule.id.as_str()));
+        }
+    }
+    Ok(ids)
+}
+
+/// The rules that keep their authors when `caller` replaces a folder's list `before` by `rules`. Repeating a list takes
+/// over the rules of those who have lost the right to the folder.
+pub(super) fn kept(
+    worker: &Worker,
+    mount: &Mount,
+    before: &StoredList,
+    rules: &[Rule],
+    caller: &Author,
+) -> Result<Vec<Kept>, Refusal> {
+    let (is_repeated, mut kept) = (before.rules == rules, Vec::new());
+    for (author, own) in by_author(before) {
+        let ids: Vec<_> = own.into_iter().filter(|rule| rules.contains(rule)).map(|rule| rule.id.clone()).collect();
+        let is_taken_over =
+            author.is_same_as(caller) || (is_repeated && !may_change(worker, author, mount, &before.path)?);
+        if !ids.is_empty() && !is_taken_over {
+            kept.push(Kept { author: author.clone(), ids });
+        }
+    }
+    Ok(kept)
+}
+
+/// Each author who has rules in the list, with these.
+fn by_author(list: &StoredList) -> Vec<(&Author, Vec<&Rule>)> {
+    let mut groups: Vec<_> = list.kept.iter().map(|kept| (&kept.author, Vec::new())).collect();
+    groups.push((&list.author, Vec::new()));
+    for rule in &list.rules {
+        let at = list.kept.iter().position(|kept| kept.ids.contains(&rule.id)).unwrap_or(list.kept.len());
+        groups[at].1.push(rule);
+    }
+    groups.retain(|(_, rules)| !rules.is_empty());
+    groups
+}
