@@ -122,7 +122,7 @@ fn acl_policies_give_the_right_to_use_with_and_without_rules() {
         ("reader-never-user", &[READ, ("execute/*", "deny")], [false, false]),
         ("writer", &[("secret/*", "update")], [false, false]),
         ("wildcard-writer", &[("*", "update")], [false, false]),
-        ("wildcard-and-reader", &[("*", "update"), READ], [true, true]),
+        ("wildcard-and-reader", &[("*", "update"), READ], [true, false]),
         ("read-on-execute", &[("execute/secret/prod/*", "read")], [false, false]),
     ];
     let mut callers = cases.map(|(name, acl, _)| fixture.caller(name, acl));
@@ -150,9 +150,13 @@ fn acl_policies_give_the_right_to_use_with_and_without_rules() {
     user.put("sys/egress/secret/prod/open", &json!({ "rules": [] })).expect(403);
 
     // A reader whom a rule forbids to read could not make the call itself.
-    fixture.activate("other", &json!([rule("reader", "deny", "read"), rule("user", "deny", "read")]).to_string());
+    fixture.activate(
+        "other",
+        &json!(["reader", "user", "wildcard-and-reader"].map(|name| rule(name, "deny", "read"))).to_string(),
+    );
     let call = fixture.call(0, &["open#value"]);
     assert!(!fixture.is_permitted(&mut callers[3], &call) && fixture.is_permitted(&mut callers[1], &call));
+    assert!(!fixture.is_permitted(&mut callers[7], &call), "a wildcard does not get around that rule");
 
     one_decision_covers_all_slots(&mut fixture);
     parameter_rules_see_the_version_of_an_alias(&mut fixture);
