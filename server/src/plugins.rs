@@ -60,7 +60,13 @@ pub static REGISTRY: Registry = Registry {
         keyward_usage::JOBS,
     ],
     workflows: &[&sys::mounts::closing::WORKFLOW, &keyward_secrets::migration::WORKFLOW],
-    calls: &[audit_heads::SUBMIT, key_files::ENROL, status::REPORT_BACKUP, keyward_usage::READERS],
+    calls: &[
+        audit_heads::SUBMIT,
+        key_files::ENROL,
+        status::REPORT_BACKUP,
+        keyward_usage::READERS,
+        keyward_execute::relay::CANCEL,
+    ],
 };
 
 /// The backends that renew and revoke leased credentials.

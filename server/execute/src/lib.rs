@@ -9,7 +9,7 @@ mod endpoints;
 mod http;
 pub mod metrics;
 pub mod network;
-mod relay;
+pub mod relay;
 pub mod rules;
 pub mod steps;
 

@@ -4,6 +4,7 @@
 //! the call and feeds the response, so that timeouts and the end of a right also reach a caller who reads nothing.
 
 mod call;
+mod cancel;
 mod channel;
 mod destinations;
 mod download;
@@ -28,6 +29,8 @@ use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde::de::DeserializeOwned;
 
 use self::call::Call;
+pub use self::cancel::CANCEL;
+use self::cancel::Cancellation;
 use self::channel::Channel;
 use self::slots::Slots;
 use self::upload::Reader;
@@ -64,7 +67,8 @@ async fn open(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let slots = Slots::select(context, &head, &mut request)?;
     let (running, watch) = start(context, &head, &request, &slots).await?;
 
-    let (worker, (channel, frames)) = (Rc::clone(running.worker()), Channel::open());
+    let worker = Rc::clone(running.worker());
+    let (channel, frames) = Channel::open(Cancellation::new(&worker.app, context.request.id));
     let body = (head.body_bytes != Some(0)).then(|| Reader::new(Rc::clone(upload), &head));
     let call = Call { running, request, slots, watch, channel };
     // Tracked, so that a stopping node waits for the record of the result.

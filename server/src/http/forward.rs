@@ -282,7 +282,8 @@ async fn forward_to_leader(
     request: &Request,
     until: Instant,
 ) -> Result<Response<Body>, ForwardReason> {
-    let linked = if is_relayed(&line.method, &line.uri) {
+    let is_relayed = is_relayed(&line.method, &line.uri);
+    let linked = if is_relayed {
         timeout_at(until, node_call::relay_link(worker, leader)).await
     } else {
         timeout_at(until, node_call::link(worker, leader)).await
@@ -294,7 +295,11 @@ async fn forward_to_leader(
     if sent.is_err() {
         worker.app.traffic.link_failures.increment();
     }
-    sent?.ok_or(ForwardReason::NotLeader)
+    let response = sent?.ok_or(ForwardReason::NotLeader)?;
+    if is_relayed && response.body().whole().is_none() {
+        return Ok(response.map(|frames| relayed::response(frames, worker, leader, request.id)));
+    }
+    Ok(response)
 }
 
 /// Sends a request over a link and waits for the response. Returns `None` if the peer is not the leader.

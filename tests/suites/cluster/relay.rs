@@ -15,7 +15,11 @@ fn start() -> Cluster {
     for _ in 0..2 {
         let node = cluster.add();
         let settings = "egress.private_networks = ['127.0.0.1']".parse::<toml::Table>().unwrap();
-        cluster.nodes[node].configure(|table| table.extend(settings));
+        cluster.nodes[node].configure(|table| {
+            table.extend(settings);
+            // All streams then share one link.
+            table["listen"].as_table_mut().unwrap().insert("workers".to_owned(), 1.into());
+        });
     }
     cluster.restart(0);
     cluster.root = cluster.server(0).initialise();
@@ -54,6 +58,17 @@ fn streams_pass_through_a_follower_and_do_not_block_each_other() {
     assert_eq!(target.received().len(), STALLED + 2);
     let lookup = root.post("auth/token/lookup", &json!({ "token": counted })).expect(200).json();
     assert_eq!(lookup["data"]["num_uses"], 100 - STALLED - 1);
+
+    // The follower learns only from the decision that this call needs the leader.
+    let grant = root.post("grants", &json!({"uri": uri, "action": "use", "purpose": "push", "max_uses": 1})).json();
+    let mut granted = post(&uri, &target.url("/mirror"));
+    granted["slots"]["key"]["grant"] = grant["handle"].clone();
+    assert!(grant["handle"].is_string(), "{grant}");
+    let mut exchange = open(&cluster.root, &granted);
+    exchange.writer.data("once");
+    exchange.writer.end();
+    assert_eq!(exchange.finish().text(), "once");
+    assert_eq!(open(&cluster.root, &granted).finish().code(), "GRANT_EXHAUSTED");
 
     drop(stalled);
     drop(open(counted, &head(&uri, "GET", &target.url("/events"))).permitted());

@@ -12,12 +12,15 @@ use keyward_wire::response::{BoxError, Stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
+use super::cancel::Cancellation;
+
 /// Frames queued for the connection. The queue is short, so that a slow caller slows the target.
 const FRAMES_MAX: usize = 2;
 
 /// The sending end of a response.
 pub(super) struct Channel {
     sender: mpsc::Sender<Bytes>,
+    cancellation: Cancellation,
     /// The last time that data moved, in either direction.
     moved: Cell<Instant>,
     /// The last time that a frame was queued.
@@ -26,9 +29,9 @@ pub(super) struct Channel {
 
 impl Channel {
     /// Returns a channel, and the body of the response that it feeds.
-    pub(super) fn open() -> (Self, Stream) {
+    pub(super) fn open(cancellation: Cancellation) -> (Self, Stream) {
         let ((sender, receiver), now) = (mpsc::channel(FRAMES_MAX), Instant::now());
-        (Self { sender, moved: Cell::new(now), sent: Cell::new(now) }, Box::pin(Frames(receiver)))
+        (Self { sender, cancellation, moved: Cell::new(now), sent: Cell::new(now) }, Box::pin(Frames(receiver)))
     }
 
     /// Queues a frame, and waits for room. If the caller is gone, [`Channel::closed`] tells.
@@ -45,7 +48,15 @@ impl Channel {
 
     /// Returns when the caller has disconnected.
     pub(super) async fn closed(&self) {
-        self.sender.closed().await;
+        tokio::select! {
+            () = self.sender.closed() => {}
+            () = self.cancellation.wait() => {}
+        }
+    }
+
+    /// Notes that the caller has disconnected.
+    pub(super) fn close(&self) {
+        self.cancellation.cancel();
     }
 
     /// Returns when no data has moved for `idle_max`. Until then it sends pings, which keep proxies from closing the

@@ -1,7 +1,7 @@
 //! The body of the program's request: read from the caller's frames, and passed to the target.
 
 use std::cell::Cell;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -117,10 +117,14 @@ impl Reader {
                 Some(Frame::Head(_) | Frame::Error(_)) => return Err(invalid(BROKEN)),
                 Some(_) if self.remaining.is_some_and(|bytes| bytes > 0) => return Err(invalid(WRONG_LENGTH)),
                 Some(frame) => return Ok(frame),
-                None => {
-                    let chunk = poll_fn(|context| self.upload.poll_chunk(context)).await;
-                    self.input = chunk.and_then(Result::ok).ok_or(invalid(BROKEN))?;
-                }
+                None => match poll_fn(|context| self.upload.poll_chunk(context)).await.ok_or(invalid(BROKEN))? {
+                    Ok(chunk) => self.input = chunk,
+                    // The connection broke, which cancels the call and this future.
+                    Err(_) => {
+                        channel.close();
+                        return pending().await;
+                    }
+                },
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The body of a relayed request on its way to the leader. Only the head is sent until the leader has permitted the
+//! The bodies of a relayed request that the leader serves. Only the head is sent until the leader has permitted the
 //! call, so that the request can still go to another node.
 
 use std::pin::Pin;
@@ -9,6 +9,10 @@ use bytes::Bytes;
 use hyper::body::Frame as HttpFrame;
 use keyward_api::relay::Frame;
 use keyward_core::request::upload::Upload;
+use keyward_core::runtime::node_call::call_leader;
+use keyward_core::runtime::worker::Worker;
+use keyward_execute::relay::CANCEL;
+use keyward_model::Id;
 use keyward_wire::response::{Body, BoxError};
 use tokio::sync::oneshot;
 
@@ -53,5 +57,45 @@ impl hyper::body::Body for Relayed {
         }
         let Some(rest) = &self.rest else { return Poll::Ready(None) };
         rest.poll_chunk(context).map_ok(HttpFrame::data).map_err(BoxError::from)
+    }
+}
+
+/// The leader's response.
+struct Response {
+    frames: Body,
+    /// `None` once the response has ended.
+    worker: Option<Rc<Worker>>,
+    leader: u64,
+    request: Id,
+}
+
+/// Passes on the leader's `frames`, and cancels the call if they are dropped before their end.
+pub(super) fn response(frames: Body, worker: &Worker, leader: u64, request: Id) -> Body {
+    Body::stream(Box::pin(Response { frames, worker: worker.handle(), leader, request }))
+}
+
+impl hyper::body::Body for Response {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<HttpFrame<Bytes>, BoxError>>> {
+        let frame = ready!(Pin::new(&mut self.frames).poll_frame(context));
+        if !matches!(frame, Some(Ok(_))) {
+            self.worker = None;
+        }
+        Poll::Ready(frame)
+    }
+}
+
+impl Drop for Response {
+    fn drop(&mut self) {
+        // A stopping node drops its tasks, and its links tell the leader.
+        if let Some(worker) = self.worker.take().filter(|worker| !*worker.app.events.notifier().borrow()) {
+            let (leader, request) = (self.leader, self.request.to_uuid());
+            drop(tokio::task::spawn_local(async move { call_leader(&worker, leader, &CANCEL, request.into()).await }));
+        }
     }
 }

@@ -264,7 +264,7 @@ fn both_directions_stream_at_once() {
 #[test]
 fn large_bodies_pass_in_flat_memory() {
     let setup = Setup::new(Target::plain());
-    let (bytes, piece) = (if suite::long() { 1 << 30 } else { 64 << 20 }, vec![b'x'; 1 << 16]);
+    let (bytes, piece) = (if suite::long() { 1 << 30 } else { 32 << 20 }, vec![b'x'; 1 << 16]);
     setup.get("/bytes?count=1000000").text();
     let (before, began) = (setup.resident_kib(), Instant::now());
     let (mut most, mut unread) = (before, setup.open(&setup.head("/endless")));

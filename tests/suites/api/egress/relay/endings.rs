@@ -36,6 +36,12 @@ fn faults_of_either_side_abort_the_other() {
             await_result(&mut setup, "EGRESS_CANCELLED");
         }
 
+        assert_eq!(setup.get("/x").code(), "");
+        let mut upload = setup.post("/mirror");
+        assert_eq!(upload.status(), 200);
+        drop(upload);
+        await_result(&mut setup, "EGRESS_CANCELLED");
+
         let mut cut = setup.post("/x");
         cut.writer.data("a part");
         suite::wait_for("the target has the part", WAIT, || (setup.target.last().body == b"a part").then_some(()));
