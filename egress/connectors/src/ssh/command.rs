@@ -82,7 +82,7 @@ fn check(argument: &Argument, value: &Value, before: &str) -> Result<String, Str
     }
     if !argument.values.is_empty() {
         let is_listed = argument.values.contains(&text);
-        return if is_listed { Ok(text) } else { Err(format!("must be one of [{}]", argument.values.join(", "))) };
+        return if is_listed { Ok(text) } else { Err("is none of its registered values".to_owned()) };
     }
     // Quotes stop the shell, but the program would still read an option.
     if text.starts_with('-') && !before.ends_with(" -- ") && !before.ends_with('=') {
@@ -107,6 +107,7 @@ fn quote(text: &str, line: &mut String) {
 fn check_before_argument(text: &str) -> Result<(), &'static str> {
     const QUOTED: &str = "has an argument within quotes or after a backslash; arguments are quoted for you";
     const NESTED: &str = "has an argument after one of ` $( ${ (( [ << #, where quoting it is not safe";
+    const TWICE: &str = "has an argument after `>&`, whose file name Bash expands twice; write `> FILE 2>&1`";
     let (mut rest, mut quote) = (text.as_bytes(), None);
     while let Some((&next, after)) = rest.split_first() {
         rest = after;
@@ -118,11 +119,17 @@ fn check_before_argument(text: &str) -> Result<(), &'static str> {
             (_, b'$' | b'`', _) | (None, b'#' | b'[', _) | (None, b'<', Some(b'<')) | (None, b'(', Some(b'(')) => {
                 return Err(NESTED);
             }
+            (None, b'>', Some(b'&')) if !starts_with_descriptor(&after[1..]) => return Err(TWICE),
             (None, b'\'' | b'"', _) => quote = Some(next),
             _ => {}
         }
     }
     if quote.is_some() { Err(QUOTED) } else { Ok(()) }
+}
+
+/// Whether `text` starts with a whole word that names or closes a file descriptor.
+fn starts_with_descriptor(text: &[u8]) -> bool {
+    matches!(text, [b'0'..=b'9' | b'-', b' ' | b';' | b'|' | b'&' | b')', ..])
 }
 
 fn is_name(text: &str) -> bool {
@@ -161,6 +168,16 @@ mod tests {
         }
         for template in ["", "a {{arg:}}", "a {{arg:b", "a {{slot:key}}"] {
             assert!(Template::parse(template).is_err(), "{template}");
+        }
+    }
+
+    #[test]
+    fn an_argument_is_no_part_of_a_word_that_is_expanded_twice() {
+        for before in [">&", ">& ", ">& /var/log/", "1>&2", ">&-", ">& 'a b'"] {
+            assert!(render(&format!("job {before}{{{{arg:a}}}}"), &[], "x").unwrap_err().contains("twice"), "{before}");
+        }
+        for template in ["job > {{arg:a}} 2>&1", "job 2>&1 | grep {{arg:a}}", "a >&2; b '>&' {{arg:a}}"] {
+            assert!(render(template, &[], "x").is_ok(), "{template}");
         }
     }
 
