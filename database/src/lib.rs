@@ -29,9 +29,11 @@ pub use settings::{CONNECTIONS_MAX, Kind, PasswordAuthentication, Settings, Tls}
 pub use statements::STATEMENTS_BYTES_MAX;
 pub use url::{HOSTS_MAX, URL_BYTES_MAX, addresses, mask_password};
 
-/// Runs the parsers of connection URLs and statements on arbitrary text, and asserts their invariants.
+/// Runs the parsers of connection URLs, statements and responses on arbitrary bytes, and asserts their invariants.
 #[doc(hidden)]
-pub fn fuzz_parsers(text: &str) {
+pub fn fuzz_parsers(bytes: &[u8]) {
+    let text = &String::from_utf8_lossy(bytes);
+    registered::postgres::fuzz_response(bytes);
     registered::fuzz(text);
     for kind in [Kind::Postgres, Kind::MySql] {
         url::fuzz(kind, text);

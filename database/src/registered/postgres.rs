@@ -77,6 +77,8 @@ fn encode(query: &Query<'_>, out: &mut BytesMut) -> std::io::Result<()> {
     let types = query.parameters.iter().map(|parameter| match parameter {
         // The server infers these two, so that text can stand for a date or a UUID.
         Parameter::Null | Parameter::Text(_) => 0,
+        // The type of a literal. No `bigint` is converted for a function or operator that takes an `integer`.
+        Parameter::Integer(number) if i32::try_from(*number).is_ok() => Type::INT4.oid(),
         Parameter::Integer(_) => Type::INT8.oid(),
         Parameter::Number(_) => Type::NUMERIC.oid(),
         Parameter::Boolean(_) => Type::BOOL.oid(),
@@ -141,4 +143,19 @@ fn cells(row: &DataRowBody, types: &[u32]) -> Result<Vec<Cell>, Failure> {
         Some(range) => row.buffer().get(range).map(|bytes| value::cell(*oid, bytes)).ok_or(Failure::Protocol),
     };
     ranges.into_iter().zip(types).map(cell).collect()
+}
+
+/// Reads `bytes` as the server's response to a statement.
+pub(crate) fn fuzz_response(bytes: &[u8]) {
+    use std::task::{Context, Poll, Waker};
+
+    for write in [false, true] {
+        let deadline = tokio::time::Instant::now();
+        let query = Query { text: "", parameters: &[], write, rows_max: 2, bytes_max: 1000, deadline };
+        let mut session = Session::new(tokio::io::join(bytes, tokio::io::sink()));
+        let read = std::pin::pin!(read_rows(&mut session, &query));
+        if let Poll::Ready(Ok(rows)) = read.poll(&mut Context::from_waker(Waker::noop())) {
+            assert!(rows.rows.len() <= query.rows_max && rows.bytes <= query.bytes_max);
+        }
+    }
 }

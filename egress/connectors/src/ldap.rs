@@ -180,9 +180,18 @@ fn result_code(message: &[u8], id: u8, expected: u8) -> Result<u32, Failure> {
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {
-    result_code(bytes, 3, SEARCH_DONE).ok();
-    if let Some(entry) = operation(bytes, 3).and_then(|(_, content)| Entry::read(content)) {
-        assert!(entry.attributes.iter().all(|(name, _)| !name.eq_ignore_ascii_case("userPassword")));
+    use std::task::{Context, Poll, Waker};
+
+    // The input is all that the directory sends, and then the content of one entry's message.
+    let done = b"\x30\x0c\x02\x01\x03\x65\x07\x0a\x01\x00\x04\x00\x04\x00";
+    let framed = [element(SEQUENCE, &[bytes]).as_slice(), done.as_slice()].concat();
+    for mut stream in [bytes, framed.as_slice()] {
+        let read = std::pin::pin!(read_entries(&mut stream, 3, 2, 1000));
+        if let Poll::Ready(Ok(outcome)) = read.poll(&mut Context::from_waker(Waker::noop())) {
+            assert!(outcome.entries.len() <= 2 && outcome.bytes <= 1000);
+            let mut attributes = outcome.entries.iter().flat_map(|entry| &entry.attributes);
+            assert!(attributes.all(|(name, _)| !name.eq_ignore_ascii_case("userPassword")));
+        }
     }
     search::encode_filter(&String::from_utf8_lossy(bytes)).ok();
 }

@@ -158,7 +158,7 @@ fn destination_texts() -> Vec<Vec<u8>> {
 
 /// Fuzzes the parsers for the connection URLs and statements of databases.
 pub fn database(bytes: &[u8]) {
-    keyward_database::fuzz_parsers(&String::from_utf8_lossy(bytes));
+    keyward_database::fuzz_parsers(bytes);
 }
 
 /// Fuzzes LDAP's responses and filters, and SSH's command templates and host keys.
@@ -186,6 +186,10 @@ fn database_texts() -> Vec<Vec<u8>> {
         r#"CREATE USER `{{name}}` BY '{{password}}'; SET @a = "b\" '{{password}}'"; /*! "{{password}}" */ # c"#,
         r#"["A '{{password}}'; B", "C"]"#,
         r#"{{a,NULL},{"b \"","2020-01-02 03:04:05+00"}}"#,
+        // PostgreSQL's responses: a column of the type `bytea` with one row, and an error.
+        "T\0\0\0\x1a\0\x01a\0\0\0\0\0\0\0\0\0\0\x11\0\0\0\0\0\0\0\0\
+         D\0\0\0\x0e\0\x01\0\0\0\x04\\x61C\0\0\0\x0dSELECT 1\0Z\0\0\0\x05T",
+        "1\0\0\0\x04E\0\0\0\x0cC42601\0\0",
     ]
     .map(Vec::from)
     .into()

@@ -28,8 +28,12 @@ pub(super) struct Header {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
+    pub(super) fn new(stream: S) -> Self {
+        Self(BufReader::new(stream))
+    }
+
     pub(super) async fn open(stream: S, login: &Login<'_>) -> Result<Self, Failure> {
-        let mut session = Self(BufReader::new(stream));
+        let mut session = Self::new(stream);
         let fixed = [("user", login.user), ("client_encoding", "UTF8"), ("application_name", "keyward")];
         let parameters = fixed.into_iter().chain(login.database.map(|database| ("database", database)));
         session.send(|out| frontend::startup_message(parameters, out)).await?;

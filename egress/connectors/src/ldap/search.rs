@@ -18,10 +18,13 @@ pub const FILTER_DEPTH_MAX: usize = 16;
 const SEARCH_REQUEST: u8 = 0x63;
 /// Asks for no attributes.
 const NO_ATTRIBUTES: &str = "1.1";
-/// Attributes with passwords, their hashes or keys, in lower case.
+/// Attributes with passwords, their hashes or keys, in lower case. An access log repeats them in `reqMod` and `reqOld`.
 const WITHHELD: &str = "userpassword unicodepwd ms-mcs-admpwd authpassword unixuserpassword userpkcs12 pwdhistory \
     passwordhistory olcrootpw nsslapd-rootpw sambantpassword sambalmpassword sambapasswordhistory ipanthash dbcspwd \
-    ntpwdhistory lmpwdhistory supplementalcredentials msds-managedpassword msfve-recoverypassword mslaps-password";
+    ntpwdhistory lmpwdhistory supplementalcredentials msds-managedpassword msfve-recoverypassword mslaps-password \
+    olcsyncrepl olcdbaclbind olcdbidassertbind oathsecret reqmod reqold nsds5replicacredentials \
+    nsmultiplexorcredentials ipatokenotpkey sambacleartextpassword sambapreviouscleartextpassword ntpassword \
+    lmpassword mssfu30password trustauthincoming trustauthoutgoing msfve-keypackage mskds-rootkeydata";
 const WITHHELD_PREFIXES: [&str; 2] = ["krb", "mslaps-encrypted"];
 
 /// A search that may be sent.
@@ -133,6 +136,8 @@ mod tests {
             "(2.5.4.35=a)",
             "(&(cn=a)(!(|(unicodePwd>=a))))",
             "(krbPrincipalKey=a*)",
+            "(reqMod=userPassword:= a*)",
+            "(olcSyncrepl=*credentials=a*)",
             "(ms-Mcs-AdmPwd~=a)",
             "(userPassword:2.5.13.18:=a)",
             "(:2.5.13.18:=a)",
