@@ -51,6 +51,11 @@ fn unsafe_value(text: &'static str) -> Refusal {
     Refusal::explained(Problem::SLOT_VALUE_UNSAFE, text)
 }
 
+/// Says which parameter or argument does not fit the registered statement or command.
+fn invalid_value(text: String) -> Refusal {
+    Refusal::Described(Problem::INVALID_FIELD, text.into())
+}
+
 async fn connect(running: &mut Running) -> Result<Box<dyn Stream>, Refusal> {
     let connected = running.addresses().connect().await;
     connected.map_err(|failure| running.failed(failure))

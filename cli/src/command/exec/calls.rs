@@ -1,5 +1,7 @@
 //! `exec sql`, `exec ldap` and `exec ssh`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, ValueEnum};
 use keyward_api::execute::{Call, LdapCall, LdapOperation, LdapScope, LdapSearch, SqlCall, SshCall};
 use keyward_model::text::printable;
@@ -118,14 +120,19 @@ impl Ssh {
     /// The command. Arguments are sent as text, which the server converts to their registered types.
     ///
     /// # Errors
-    /// The target has no user or host, or an argument no name.
+    /// The target has no user or host, or an argument has no name or is given twice.
     pub(super) fn call(&self) -> Result<Call, CliError> {
         let url = format!("ssh://{}", self.target.strip_prefix("ssh://").unwrap_or(&self.target));
         let (user, host, port) = authority(&url, &[("ssh", 22)])
             .filter(|(user, ..)| !user.is_empty())
             .ok_or_else(|| not_a("USER@HOST[:PORT]", &self.target))?;
-        let argument = |text: &String| pair("the command", text).map(|(name, value)| (name.to_owned(), value.into()));
-        let args = self.arguments.iter().map(argument).collect::<Result<_, _>>()?;
+        let mut args = BTreeMap::new();
+        for text in &self.arguments {
+            let (name, value) = pair("the command", text)?;
+            if args.insert(name.to_owned(), Value::from(value)).is_some() {
+                return Err(CliError::Usage(format!("the argument `{}` is given twice", printable(name))));
+            }
+        }
         Ok(Call::Ssh(SshCall { host, port, user, command_id: self.command.clone(), args }))
     }
 }

@@ -79,26 +79,40 @@ fn body(output: &mut Output, connector: Connector, answer: &Answer) -> Result<()
     match (answer.body_encoding, connector) {
         (BodyEncoding::Suppressed, _) => Ok(()),
         (BodyEncoding::Text, _) => text(output, body.as_str().unwrap_or_default()),
-        (BodyEncoding::Base64, _) if output.out_sink() == Sink::Terminal => {
-            output.hint("the body is binary: redirect it to a file");
-            Ok(())
-        }
-        (BodyEncoding::Base64, _) => {
-            let bytes = STANDARD.decode(body.as_str().unwrap_or_default());
-            output.bytes(&bytes.map_err(|_| CliError::Unexpected("its body is not Base64".into()))?)
-        }
+        (BodyEncoding::Base64, _) => binary(output, body),
         (BodyEncoding::Json, Connector::Sql) if body["columns"][0].is_string() => {
             let cells = |row: &Value| row.as_array().into_iter().flatten().map(cell).collect::<Vec<_>>();
             let (columns, rows) = (cells(&body["columns"]), body["rows"].as_array().into_iter().flatten().map(cells));
             output.rows(body, &columns.iter().map(String::as_str).collect::<Vec<_>>(), &rows.collect::<Vec<_>>())
         }
-        (BodyEncoding::Json, Connector::Ssh) if body["stdout"].is_string() => {
-            text(output, body["stdout"].as_str().unwrap_or_default())?;
-            body["stderr"].as_str().unwrap_or_default().lines().for_each(|line| output.hint(&printable(line)));
+        (BodyEncoding::Json, Connector::Ssh) if !body["stdout"].is_null() => {
+            match body["stdout"].as_str() {
+                Some(stdout) => text(output, stdout)?,
+                None => binary(output, &body["stdout"]["base64"])?,
+            }
+            let stderr = match body["stderr"].as_str() {
+                Some(stderr) => stderr.to_owned(),
+                None => String::from_utf8_lossy(&decode(&body["stderr"]["base64"])?).into_owned(),
+            };
+            stderr.lines().for_each(|line| output.hint(&printable(line)));
             Ok(())
         }
         (BodyEncoding::Json, _) => text(output, &format!("{body:#}\n")),
     }
+}
+
+/// Prints the bytes of a Base64 string, but not to a terminal.
+fn binary(output: &mut Output, encoded: &Value) -> Result<(), CliError> {
+    if output.out_sink() == Sink::Terminal {
+        output.hint("the body is binary: redirect it to a file");
+        return Ok(());
+    }
+    output.bytes(&decode(encoded)?)
+}
+
+fn decode(encoded: &Value) -> Result<Vec<u8>, CliError> {
+    let bytes = STANDARD.decode(encoded.as_str().unwrap_or_default());
+    bytes.map_err(|_| CliError::Unexpected("its body is not Base64".into()))
 }
 
 /// Prints a text unchanged to a pipe. A terminal gets no control characters from the target, except for the layout.
@@ -119,9 +133,15 @@ fn notes(request: &Execute, answer: &Answer) -> Vec<String> {
         }
         (Connector::Http, status) => notes.push(format!("HTTP {status}")),
         (_, 0) => {}
+        (Connector::Sql, _) if answer.body["sqlstate_class"] == "28" => {
+            notes.push("the database refused the login".into());
+        }
         (Connector::Sql, _) => notes.push("the statement failed".into()),
         (Connector::Ldap, code) => notes.push(format!("LDAP result code {code}")),
-        (Connector::Ssh, status) => notes.push(format!("the command exited with {status}")),
+        (Connector::Ssh, status) => notes.push(match answer.body["signal"].as_str() {
+            Some(signal) => format!("the command was ended by the signal {signal}"),
+            None => format!("the command exited with {status}"),
+        }),
     }
     for (name, values) in &answer.headers {
         notes.extend(values.iter().map(|value| format!("{name}: {value}")));

@@ -13,7 +13,7 @@ use keyward_outbound::egress::{Failure, FailureKind};
 use keyward_trust::Authorities;
 use serde_json::{Value, json};
 
-use super::{BROKEN, NO_TLS};
+use super::{BROKEN, NO_TLS, invalid_value};
 use crate::connector::{Outgoing, Reply, ReplyBody, Sending, Wanted};
 use crate::steps::{Matched, Running};
 
@@ -44,7 +44,7 @@ impl<'a> Sql<'a> {
         let statement = statement.ok_or(Refusal::Problem(Problem::EGRESS_NOT_ALLOWED))?;
         let (types, values) = (&statement.params, &self.call.params);
         if types.len() != values.len() {
-            return Err(Refusal::malformed(format!("`params` must have the length {}", types.len())));
+            return Err(invalid_value(format!("the number of parameters must be {}", types.len())));
         }
         let mut parameters = Vec::new();
         for (number, (value_type, value)) in (1..).zip(types.iter().zip(values)) {
@@ -56,7 +56,7 @@ impl<'a> Sql<'a> {
                 None if value.is_null() => Parameter::Null,
                 None => {
                     let expected = value_type.name();
-                    return Err(Refusal::malformed(format!("parameter {number} must be of the type {expected}")));
+                    return Err(invalid_value(format!("parameter {number} must be of the type {expected}")));
                 }
             });
         }

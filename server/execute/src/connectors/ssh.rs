@@ -14,7 +14,7 @@ use keyward_redact::{Hits, Redactor, is_too_short};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::{BROKEN, text_of, unsafe_value};
+use super::{BROKEN, invalid_value, text_of, unsafe_value};
 use crate::connector::{Outgoing, Reply, ReplyBody, Sending, Wanted};
 use crate::steps::{Matched, Running};
 
@@ -45,7 +45,7 @@ impl<'a> Ssh<'a> {
         let command = command.ok_or(Refusal::Problem(Problem::EGRESS_NOT_ALLOWED))?;
         let template =
             Template::parse(&command.template).map_err(|_| Refusal::internal("a stored command is invalid"))?;
-        template.render(&command.args, &self.call.args).map_err(Refusal::malformed)
+        template.render(&command.args, &self.call.args).map_err(invalid_value)
     }
 
     async fn credential(&self, running: &mut Running) -> Result<Credential, Refusal> {

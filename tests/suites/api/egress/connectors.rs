@@ -4,7 +4,7 @@ mod ldap;
 mod sql;
 mod ssh;
 
-use std::process::Command;
+use std::process::{Command, Output};
 
 use keyward_tests::client::{Client, Response};
 use keyward_tests::disguise::Finder;
@@ -16,6 +16,7 @@ struct Fixture {
     server: Server,
     root: Client,
     caller: Client,
+    caller_token: String,
     connector: &'static str,
     /// The bodies of all responses to the caller.
     seen: String,
@@ -30,8 +31,9 @@ impl Fixture {
         let policy = r#"path "execute/*" { capabilities = ["update"] }"#;
         root.put("sys/policies/acl/user", &json!({ "policy": policy })).expect(204);
         let created = root.post("auth/token/create", &json!({ "policies": ["user"] })).expect(200).json();
-        let caller = root.with_token(created["auth"]["client_token"].as_str().unwrap());
-        Self { server, root, caller, connector, seen: String::new() }
+        let caller_token = created["auth"]["client_token"].as_str().unwrap().to_owned();
+        let caller = root.with_token(&caller_token);
+        Self { server, root, caller, caller_token, connector, seen: String::new() }
     }
 
     /// Writes `secret/t/NAME`.
@@ -81,6 +83,29 @@ impl Fixture {
     fn fails(&mut self, secret: &str, request: &Value, code: &str) {
         let problem = self.call(secret, request);
         assert_eq!(problem["code"], code, "{secret}, {request}: {problem}");
+    }
+
+    /// Runs `keyward egress allow`, with `file` as the content of the file `trusted`.
+    #[track_caller]
+    fn allow_by_command(&self, arguments: &[&str], file: &str) {
+        let output = self.keyward(ROOT, &[&["egress", "allow"], arguments].concat(), file);
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    /// Runs `keyward exec` as the caller. Returns the exit code, standard output and standard error.
+    fn exec(&mut self, arguments: &[&str]) -> (i32, Vec<u8>, String) {
+        let output = self.keyward(&self.caller_token, &[&["exec", self.connector], arguments].concat(), "");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        self.seen.extend([&*String::from_utf8_lossy(&output.stdout), stderr.as_str()]);
+        (output.status.code().unwrap(), output.stdout, stderr)
+    }
+
+    fn keyward(&self, token: &str, arguments: &[&str], file: &str) -> Output {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::write(home.path().join("trusted"), file).unwrap();
+        let mut command = Command::new(server::binary());
+        command.args(arguments).current_dir(home.path()).env_clear().env("HOME", home.path());
+        command.env("KEYWARD_ADDR", &self.server.address).env("KEYWARD_TOKEN", token).output().unwrap()
     }
 
     /// Searches the log and all responses for `secrets`.

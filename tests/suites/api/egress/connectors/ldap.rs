@@ -76,5 +76,14 @@ fn binds_and_searches_stay_within_the_rule() {
     assert_eq!(it.body("good", &search(json!({}))), Value::Null);
     it.allow(&rule, &json!({ "search_base": null }));
     it.fails("good", &search(json!({})), "EGRESS_NOT_ALLOWED");
+
+    let (url, bind_dn) = (format!("ldaps://127.0.0.1:{port}"), format!("-bind-dn={SERVICE}"));
+    let within = format!("-search-base={PEOPLE}");
+    it.allow_by_command(&["secret/t/good", &url, &bind_dn, &within, "-target-ca-cert=trusted"], &slapd.ca());
+    let base = format!("-base={PEOPLE}");
+    let (code, stdout, stderr) = it.exec(&[&url, "(uid=alice)", "cn", "-secret=secret/t/good", &bind_dn, &base]);
+    assert_eq!(code, 0, "{stderr}");
+    let found: Value = serde_json::from_slice(&stdout).unwrap();
+    assert_eq!(found["entries"][0]["attributes"], json!({ "cn": ["alice"] }));
     it.assert_no_leak(&[PASSWORD, ALICE_PASSWORD]);
 }

@@ -35,6 +35,7 @@ fn registered_statements_run_on_postgres() {
     it.fixture.allow(&it.rule(json!({ "text": "SELECT 1" })), &pinned);
     it.fixture.fails("admin", &request(&json!([])), "EGRESS_TLS_FAILED");
     it.check_roles();
+    it.check_commands();
     it.fixture.assert_no_leak(&[PASSWORD]);
 }
 
@@ -66,6 +67,8 @@ fn check_mysql(product: Product) {
     let rule = it.rule(json!({ "text": "SELECT 1" }));
     it.fixture.refuses_rule(&rule, &json!({ "tls": { "min": "1.3" } }), "cannot enforce");
     it.check_common();
+    it.check_roles();
+    it.check_commands();
     it.fixture.assert_no_leak(&[PASSWORD]);
 }
 
@@ -179,9 +182,28 @@ impl Sql {
         it.fails("admin", &call, "EGRESS_TLS_FAILED");
     }
 
+    /// In PostgreSQL, `left` takes no `bigint`.
+    fn check_commands(&mut self) {
+        let url = format!("{}://127.0.0.1:{}/{DATABASE}", self.choose("postgres", "mysql"), self.database.port());
+        let statement = format!("-statement=cut=SELECT left('abcdef', {}) AS t", self.choose("$1", "?"));
+        let rule = ["secret/t/admin", &url, &statement, "-params=cut=integer", "-target-ca-cert=trusted"];
+        self.fixture.allow_by_command(&rule, &self.database.ca());
+        let (code, stdout, stderr) = self.fixture.exec(&["cut", "2", "-secret=secret/t/admin"]);
+        assert_eq!((code, String::from_utf8(stdout).unwrap().lines().last()), (0, Some("ab")), "{stderr}");
+        let (code, _, stderr) = self.fixture.exec(&["cut", "two", "-secret=secret/t/admin"]);
+        assert!(code == 2 && stderr.contains("1 must be of the type integer"), "{stderr}");
+    }
+
     fn check_roles(&mut self) {
-        self.database.sql("CREATE ROLE fixed LOGIN");
-        let create = format!("CREATE ROLE \"{{{{name}}}}\" LOGIN PASSWORD '{{{{password}}}}' IN ROLE {ROLE}");
+        let create = if self.database.product == Product::Postgres {
+            self.database.sql("CREATE ROLE fixed LOGIN");
+            format!("CREATE ROLE \"{{{{name}}}}\" LOGIN PASSWORD '{{{{password}}}}' IN ROLE {ROLE}")
+        } else {
+            let grant = format!("GRANT SELECT ON {DATABASE}.* TO");
+            self.database.sql("CREATE USER fixed@'%'");
+            self.database.sql(&format!("{grant} fixed@'%'"));
+            format!("CREATE USER '{{{{name}}}}'@'%' IDENTIFIED BY '{{{{password}}}}'; {grant} '{{{{name}}}}'@'%'")
+        };
         for (path, body) in [
             ("sys/mounts/db", json!({ "type": "database" })),
             ("db/config/main", self.database.config()),
@@ -191,7 +213,10 @@ impl Sql {
             let response = self.fixture.root.post(path, &body);
             assert!(response.status < 300, "{path}: {}", response.text());
         }
-        let (rule, call) = (self.rule(json!({ "text": "SELECT session_user" })), request(&json!([])));
+        let (rule, call) = (
+            self.rule(json!({ "text": self.choose("SELECT session_user", "SELECT current_user") })),
+            request(&json!([])),
+        );
         for (role, prefix) in [("web", "fixed"), ("job", "v-")] {
             self.fixture.try_allow(&format!("db/{role}"), &rule, &json!({})).expect(200);
             let body = self.fixture.body(&format!("keyward+db://db/{role}"), &call);

@@ -87,6 +87,16 @@ fn only_registered_commands_run_on_the_pinned_host() {
     it.store("rsa", &json!({ "private_key": format!("\u{feff}{}", rsa.replace('\n', " \r\n")) }));
     assert_eq!(it.body("rsa", &say("a"))["stdout"], "a");
 
+    let target = format!("ssh://{}@127.0.0.1:{}", sshd.user, sshd.port());
+    let command = r"-command=bytes=printf '\377%s' {{arg:text}}; printf 'bad\377' >&2; kill -9 $$";
+    it.allow_by_command(&["secret/t/plain", &target, "-host-key=@trusted", command], &host_keys[0]);
+    let secret = "-secret=secret/t/plain";
+    let (code, stdout, stderr) = it.exec(&[&target, "bytes", "text=a b", secret]);
+    assert_eq!((code, stdout), (3, b"\xffa b".to_vec()), "{stderr}");
+    assert!(stderr.contains("bad") && stderr.contains("the signal KILL"), "{stderr}");
+    assert!(it.exec(&[&target, "bytes", secret]).2.contains("`text` is missing"));
+    assert!(it.exec(&[&target, "bytes", "text=a", "text=b", secret]).2.contains("given twice"));
+
     let mut secrets = vec![line, PASSPHRASE];
     if let Some(password) = prerequisite::require("namespaces", sshd.password.as_ref().ok_or("no password login")) {
         it.store("password", &json!({ "username": sshd.user, "password": password }));
