@@ -8,6 +8,7 @@ mod authority;
 mod crash;
 mod databases;
 mod egress;
+mod egress_speed;
 mod events;
 mod faults;
 mod grants;

@@ -4,8 +4,8 @@
 use crate::sources::product_sources;
 
 /// The crates below `server/` that serve requests.
-const SEARCHED: [&str; 8] =
-    ["src", "node/src", "peers/src", "core/src", "secrets/src", "auth/src", "cluster/src", "backup/src"];
+const SEARCHED: [&str; 9] =
+    ["execute/src", "src", "node/src", "peers/src", "core/src", "secrets/src", "auth/src", "cluster/src", "backup/src"];
 const STORE: [&str; 2] = ["secrets/src/store.rs", "secrets/src/store/"];
 
 /// Patterns, and the paths that may contain them besides the store.
@@ -28,8 +28,8 @@ const RULES: [(&[&str], &[&str]); 6] = [
             "src/sys/openapi.rs",
         ],
     ),
-    // No API uses a secret on the caller's behalf yet.
-    (&["Reason::Egress"], &["core/src/authorization/secret/"]),
+    // Only the decision about a use may open an `egressOnly` value.
+    (&["Reason::Egress"], &["core/src/authorization/secret/", "core/src/pipeline/uses.rs"]),
     (
         &["Table::Secrets", "Table::SecretIds", ".secret(&", "SecretRecord::decode"],
         &[
@@ -38,6 +38,7 @@ const RULES: [(&[&str], &[&str]); 6] = [
             "core/src/runtime/events/position.rs", // writes a name into a command
             "backup/src/format/manifest.rs",       // counts rows
             "backup/src/format/unpack.rs",         // checks offline that rows decrypt
+            "execute/src/steps/render.rs",         // `Running::secret` returns a value that the store has read
         ],
     ),
     (
