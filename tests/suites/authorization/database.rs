@@ -186,7 +186,7 @@ fn check_uses(root: &mut Client) {
     for mount in &MOUNTS {
         root.put(&format!("sys/egress/{}/", mount.name), &egress_rules("test")).expect(200);
     }
-    let callers: [(&str, &[(&str, &str)], &[Action]); 5] = [
+    let callers: [(&str, &[_], &[Action]); 5] = [
         ("use-acl", &[("execute/*", "update")], &[Issue, Read]),
         ("use-rule", &[], &[Issue, Read]),
         ("use-denied", &[("+/creds/app", "deny"), ("+/static-creds/fixed", "deny")], &[]),

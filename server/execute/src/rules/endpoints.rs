@@ -65,7 +65,7 @@ const READ: Endpoint = Endpoint {
 struct RulesCall {
     /// `None` if the path names no mount with secrets, which only a permitted caller learns.
     mount: Option<Arc<Mount>>,
-    path: String,
+    secret_path: String,
     acl_path: String,
     operation: Operation,
     is_test: bool,
@@ -90,7 +90,7 @@ fn parse(
     let is_test = route == "egress-test";
     Ok(Box::new(RulesCall {
         mount: found.map(|(mount, _)| Arc::clone(mount)),
-        path: found.map(|(_, path)| path).unwrap_or_default().to_owned(),
+        secret_path: found.map(|(_, path)| path).unwrap_or_default().to_owned(),
         acl_path: acl_path(name, ""),
         operation: if is_test { Operation::Read } else { request.operation },
         is_test,
@@ -101,7 +101,8 @@ impl RulesCall {
     async fn run(&self, context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         const NO_MOUNT: &str = "the path must begin with a mount of secrets or database roles, and a slash";
         const NO_ROLE: &str = "name a role as `MOUNT/ROLE`, or all roles as `MOUNT/`";
-        let (mount, path) = (self.mount.as_ref().ok_or_else(|| Refusal::malformed(NO_MOUNT))?, self.path.as_str());
+        let (mount, path) =
+            (self.mount.as_ref().ok_or_else(|| Refusal::malformed(NO_MOUNT))?, self.secret_path.as_str());
         if canonical_folder(path).is_none() {
             return Err(Refusal::malformed("the path has an empty segment"));
         }

@@ -114,7 +114,7 @@ fn acl_policies_give_the_right_to_use_with_and_without_rules() {
     const NO_READ: (&str, &str) = ("secret/data/prod/*", "deny");
     let mut fixture = Fixture::start();
     // For each policy: whether it may use `open` and `closed`.
-    let cases: [(&str, &[(&str, &str)], [bool; 2]); 9] = [
+    let cases: [(&str, &[_], [bool; 2]); 9] = [
         ("nothing", &[], [false, false]),
         ("user", &[USE], [true, true]),
         ("user-never-reader", &[USE, NO_READ], [true, true]),
@@ -228,7 +228,7 @@ fn rules_see_destination_purpose_and_key() {
     );
     fixture.activate("cedar", &cedar);
 
-    let cases: [(&str, &[(&str, &str)], [bool; 2]); 5] = [
+    let cases: [(&str, &[_], [bool; 2]); 5] = [
         ("json", &[], [true, false]),
         ("cedar", &[], [true, false]),
         ("except", &[("execute/secret/*", "update")], [false, true]),
