@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use keyward_model::{Clock as _, Secret, SystemClock, Timestamp};
+use keyward_policy::Destination;
 use keyward_sdk::{Client, DpopSigner};
 use keyward_wire::duration;
 
@@ -63,7 +64,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     }
 }
 
-/// The handle of the newest stored grant for using `uri`, and the key that it is bound to.
+/// The handle of the newest stored grant for using `uri` at the destination `to`, and the key that it is bound to.
 ///
 /// # Errors
 /// There is none, or the stored grants cannot be read.
@@ -72,11 +73,13 @@ pub(super) fn stored_for_use(
     client: &Client,
     uri: &str,
     purpose: Option<&str>,
+    to: Option<&Destination>,
 ) -> Result<(Secret<String>, Option<Arc<DpopSigner>>), CliError> {
     let grant = store::newest(store::GrantStore::of(&session.env)?.read()?, now(), |grant| {
         (grant.address.as_str(), grant.action.as_str(), grant.uri.as_str())
             == (client.base().as_str(), destination::USE, uri)
             && (purpose.is_none() || purpose == grant.purpose.as_deref())
+            && to.zip(grant.destination.as_ref()).is_none_or(|(to, granted)| to == granted)
     });
     let grant = grant.ok_or_else(|| {
         let name = secret::format_server_uri(uri);

@@ -59,7 +59,9 @@ fn the_guide_and_the_flags_work_on_a_development_server() {
     let sent = target.received().len();
     assert!(call("x", "-field=stauts").expect(1).err.contains("stauts"));
     assert!(call("x", "-grant=key").expect(2).err.contains("no grant for using"));
-    run(&format!("grant create secret/prod/pay/stripe -key=value -destination={}", target.url(""))).expect(0);
+    for to in [&target, &other] {
+        run(&format!("grant create secret/prod/pay/stripe -key=value -destination={}", to.url(""))).expect(0);
+    }
     assert_eq!(call("x", "-grant=key -field=status").expect(0).out, "200");
     call("x", "-grant=key").expect(2);
     assert_eq!(target.received().len(), sent + 1);

@@ -6,6 +6,7 @@ use clap::Args;
 use keyward_api::Hidden;
 use keyward_api::execute::{Call, Capture, Execute, ResponseMode, Slot};
 use keyward_model::text::printable;
+use keyward_policy::Destination;
 use keyward_sdk::Client;
 use keyward_wire::duration;
 
@@ -97,7 +98,8 @@ impl Options {
             let handle = if is_from_input {
                 Hidden::new(input::secret("grant's handle")?.as_str())
             } else {
-                let (handle, signer) = grant::stored_for_use(session, &client, &slot.uri, self.purpose.as_deref())?;
+                let (purpose, to) = (self.purpose.as_deref(), destination(&request.call));
+                let (handle, signer) = grant::stored_for_use(session, &client, &slot.uri, purpose, to.as_ref())?;
                 if signer.is_some() {
                     client = client.with_dpop(signer);
                 }
@@ -106,6 +108,16 @@ impl Options {
             request.grants.insert(name.to_owned(), handle);
         }
         Ok(client)
+    }
+}
+
+/// The destination of a call. That of a statement is in its rule, which only the server has.
+fn destination(call: &Call) -> Option<Destination> {
+    match call {
+        Call::Http(call) => grant::destination::parse(&call.url).ok(),
+        Call::Ldap(call) => Destination::parse("ldap", &call.host, call.port),
+        Call::Ssh(call) => Destination::parse("ssh", &call.host, call.port),
+        Call::Sql(_) => None,
     }
 }
 

@@ -9,6 +9,7 @@ use keyward_api::Hidden;
 use keyward_api::grants::{Grant, GrantBatch};
 use keyward_model::text::printable;
 use keyward_model::{Secret, SecretUri, Timestamp};
+use keyward_policy::Destination;
 use keyward_sdk::{DpopSigner, Refusal};
 use serde_json::{Map, Value, json};
 
@@ -149,6 +150,7 @@ pub(super) fn keep(
         address: address.to_owned(),
         uri: grant.uri.clone()?,
         action: grant.action.clone()?,
+        destination: grant.destination.as_ref().and_then(|to| Destination::parse(&to.connector, &to.host, to.port)),
         purpose: grant.purpose.clone(),
         grant_id: grant.grant_id.clone()?,
         handle: grant.handle.clone()?.0,

@@ -51,7 +51,11 @@ impl DestinationFlag {
     }
 }
 
-fn parse(text: &str) -> Result<Destination, String> {
+/// Reads the destination of a URL.
+///
+/// # Errors
+/// It has an unknown scheme, or no valid host.
+pub(crate) fn parse(text: &str) -> Result<Destination, String> {
     let destination = || {
         let (scheme, rest) = text.trim().split_once("://")?;
         let (_, connector, default_port) = SCHEMES.iter().find(|(known, ..)| known.eq_ignore_ascii_case(scheme))?;

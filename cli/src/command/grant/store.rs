@@ -9,6 +9,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Secret, Timestamp};
+use keyward_policy::Destination;
 use keyward_sdk::DpopSigner;
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,9 @@ pub(super) struct StoredGrant {
     pub(super) uri: String,
     /// The permitted action.
     pub(super) action: String,
+    /// The only destination that a grant for `use` is valid for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) destination: Option<Destination>,
     /// The declared purpose.
     pub(super) purpose: Option<String>,
     /// Its public id.
@@ -208,6 +212,7 @@ mod tests {
             address: "http://a/".into(),
             uri: "keyward+kv2://secret/a".into(),
             action: "read".into(),
+            destination: None,
             purpose: None,
             grant_id: id.into(),
             handle: Secret::new("kgr1_x".into()),

@@ -76,7 +76,8 @@ impl UseArguments {
         for used in &mut secrets {
             used.uri = secret::pointer(&client, &used.uri)?.to_string();
             if self.with_grants {
-                let (handle, signer) = grant::stored_for_use(session, &client, &used.uri, self.purpose.as_deref())?;
+                let (handle, signer) =
+                    grant::stored_for_use(session, &client, &used.uri, self.purpose.as_deref(), None)?;
                 used.grant = Some(Hidden(handle));
                 if signer.is_some() {
                     client = client.with_dpop(signer);

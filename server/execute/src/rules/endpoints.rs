@@ -137,7 +137,7 @@ impl Call for RulesCall {
     }
 
     fn secret(&self) -> (&str, Option<Id>) {
-        (&self.path, None)
+        (&self.secret_path, None)
     }
 
     fn read(&self) -> Option<Read> {
