@@ -3,8 +3,41 @@
 //! Encoders disagree about which characters they escape, so no list of encoded forms is complete. Each character of a
 //! pattern may therefore appear in any form.
 
-/// The named character references that encoders write.
-const ENTITIES: [(&[u8], u8); 5] = [(b"amp", b'&'), (b"lt", b'<'), (b"gt", b'>'), (b"quot", b'"'), (b"apos", b'\'')];
+/// The named character references that encoders write, sorted.
+const ENTITIES: [(&[u8], u8); 32] = [
+    (b"Hat;", b'^'),
+    (b"NewLine;", b'\n'),
+    (b"Tab;", b'\t'),
+    (b"amp;", b'&'),
+    (b"apos;", b'\''),
+    (b"ast;", b'*'),
+    (b"bsol;", b'\\'),
+    (b"colon;", b':'),
+    (b"comma;", b','),
+    (b"commat;", b'@'),
+    (b"dollar;", b'$'),
+    (b"equals;", b'='),
+    (b"excl;", b'!'),
+    (b"grave;", b'`'),
+    (b"gt;", b'>'),
+    (b"lbrace;", b'{'),
+    (b"lbrack;", b'['),
+    (b"lowbar;", b'_'),
+    (b"lpar;", b'('),
+    (b"lt;", b'<'),
+    (b"num;", b'#'),
+    (b"percnt;", b'%'),
+    (b"period;", b'.'),
+    (b"plus;", b'+'),
+    (b"quest;", b'?'),
+    (b"quot;", b'"'),
+    (b"rcub;", b'}'),
+    (b"rpar;", b')'),
+    (b"rsqb;", b']'),
+    (b"semi;", b';'),
+    (b"sol;", b'/'),
+    (b"vert;", b'|'),
+];
 /// The longest text between `&` and `;`, as in `#x0010FFFF`.
 const ENTITY_BYTES_MAX: usize = 10;
 
@@ -131,12 +164,11 @@ impl Cursor<'_> {
                 [b'#', digits @ .., b';'] => return number(digits, 10),
                 [b'#'] | [b'#', b'x' | b'X'] => {}
                 [b'#', .., last] if last.is_ascii_hexdigit() => {}
-                [name @ .., b';'] => {
-                    let entity = ENTITIES.iter().find(|(known, _)| *known == name);
-                    return entity.map(|(_, byte)| u32::from(*byte)).ok_or(Stop::Invalid);
-                }
-                begun if ENTITIES.iter().any(|(known, _)| known.starts_with(begun)) => {}
-                _ => break,
+                begun => match ENTITIES.get(ENTITIES.partition_point(|(known, _)| *known < begun)) {
+                    Some((known, byte)) if *known == begun => return Ok(u32::from(*byte)),
+                    Some((known, _)) if known.starts_with(begun) => {}
+                    _ => break,
+                },
             }
         }
         Err(Stop::Invalid)

@@ -12,6 +12,7 @@
 //! assert_eq!(hits.of("key"), 1);
 //! ```
 
+mod charset;
 mod decoder;
 mod escape;
 mod filter;
@@ -22,6 +23,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+pub use charset::has_searchable_charset;
 pub use decoder::{Corrupt, Decoder};
 pub use pattern::{RELIABLE_BYTES_MIN, is_too_short};
 pub use redactor::{Builder, Hits, Redactor, Replacement};

@@ -19,7 +19,7 @@ pub fn is_too_short(value: &[u8]) -> bool {
 /// Decides which bytes are equal, and which may stand between two bytes of a pattern.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Alphabet {
-    /// A space may be written as `+`.
+    /// Forms write a space as `+`, and read `+` as a space.
     Text,
     /// Both alphabets of RFC 4648, with line breaks.
     Base64,
@@ -32,6 +32,7 @@ impl Alphabet {
     pub(crate) const fn variant(self, byte: u8) -> u8 {
         match (self, byte) {
             (Self::Text, b' ') => b'+',
+            (Self::Text, b'+') => b' ',
             (Self::Base64, b'+') => b'-',
             (Self::Base64, b'/') => b'_',
             (Self::Hex, _) => byte.to_ascii_uppercase(),
@@ -74,17 +75,25 @@ pub(crate) fn patterns(slot: usize, value: &[u8]) -> Vec<Pattern> {
     for line in trimmed.split(|byte| matches!(byte, b'\r' | b'\n')).filter(|line| !is_too_short(line)) {
         list.push(Alphabet::Text, line.trim_ascii().to_vec());
     }
+    // The names of headers and hosts lose their case.
+    list.push(Alphabet::Text, trimmed.to_ascii_lowercase());
+    list.push(Alphabet::Text, trimmed.to_ascii_uppercase());
+    // CSV, SQL and YAML double a quote.
+    list.push(Alphabet::Text, prefixed(trimmed, b'"', b'"'));
+    list.push(Alphabet::Text, prefixed(trimmed, b'\'', b'\''));
+    let mut inner: Vec<_> = PERCENT_STYLES.iter().map(|style| style.encode(trimmed)).collect();
     if let Ok(text) = str::from_utf8(trimmed) {
-        list.push(Alphabet::Text, text.encode_utf16().flat_map(u16::to_le_bytes).collect());
-        list.push(Alphabet::Text, text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+        list.charsets(text);
         let mut json = Zeroizing::new(Vec::new());
         if serde_json::to_writer(&mut *json, text).is_ok() {
-            list.base64(&json[1..json.len() - 1]);
+            let json = &json[1..json.len() - 1];
+            // PHP also escapes slashes.
+            inner.extend([json.to_vec(), prefixed(json, b'/', b'\\')].map(Zeroizing::new));
         }
     }
-    for digits in [b"0123456789ABCDEF", b"0123456789abcdef"] {
-        for style in [Percent::All, Percent::Reserved, Percent::Form] {
-            list.base64(&style.encode(trimmed, digits));
+    for (index, form) in inner.iter().enumerate() {
+        if form.as_slice() != trimmed && !inner[..index].contains(form) {
+            list.base64(form);
         }
     }
     list.digests(value);
@@ -92,6 +101,13 @@ pub(crate) fn patterns(slot: usize, value: &[u8]) -> Vec<Pattern> {
         list.digests(trimmed);
     }
     list.patterns
+}
+
+/// Returns `value` with `prefix` before each `special` byte.
+fn prefixed(value: &[u8], special: u8, prefix: u8) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(value.len() * 2);
+    bytes.extend(value.iter().flat_map(|&byte| (byte == special).then_some(prefix).into_iter().chain([byte])));
+    bytes
 }
 
 struct PatternList {
@@ -108,6 +124,16 @@ impl PatternList {
         let pattern = Pattern { slot: self.slot, alphabet, bytes: Zeroizing::new(bytes), required };
         if required >= PREFIX_BYTES && !self.patterns.contains(&pattern) {
             self.patterns.push(pattern);
+        }
+    }
+
+    fn charsets(&mut self, text: &str) {
+        self.push(Alphabet::Text, text.encode_utf16().flat_map(u16::to_le_bytes).collect());
+        self.push(Alphabet::Text, text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+        if !text.is_ascii() {
+            // Written as Latin-1, and mistaken for it.
+            self.push(Alphabet::Text, text.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect());
+            self.push(Alphabet::Text, text.bytes().map(char::from).collect::<String>().into_bytes());
         }
     }
 
@@ -138,26 +164,45 @@ impl PatternList {
     }
 }
 
-/// Which bytes a percent encoder escapes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Percent {
-    All,
-    /// All but the unreserved characters of RFC 3986.
-    Reserved,
-    /// The same, with `+` for a space.
-    Form,
+const UPPER: &[u8; 16] = b"0123456789ABCDEF";
+const LOWER: &[u8; 16] = b"0123456789abcdef";
+/// The search cannot decode escapes inside base64, so the common encoders are listed.
+const PERCENT_STYLES: [Percent; 11] = [
+    Percent { kept: None, space: b"%20", digits: UPPER },
+    Percent { kept: None, space: b"%20", digits: LOWER },
+    // RFC 3986, and the forms of Go and Python.
+    Percent { kept: Some(b"-._~"), space: b"%20", digits: UPPER },
+    Percent { kept: Some(b"-._~"), space: b"%20", digits: LOWER },
+    Percent { kept: Some(b"-._~"), space: b"+", digits: UPPER },
+    Percent { kept: Some(b"-._~"), space: b"+", digits: LOWER },
+    // Python's `quote`.
+    Percent { kept: Some(b"-._~/"), space: b"%20", digits: UPPER },
+    // JavaScript's `encodeURIComponent`.
+    Percent { kept: Some(b"-._~!*'()"), space: b"%20", digits: UPPER },
+    // The forms of Java and JavaScript, of PHP, and of .NET.
+    Percent { kept: Some(b"-._*"), space: b"+", digits: UPPER },
+    Percent { kept: Some(b"-._"), space: b"+", digits: UPPER },
+    Percent { kept: Some(b"-._!*()"), space: b"+", digits: LOWER },
+];
+
+/// A percent encoder.
+struct Percent {
+    /// The bytes that it keeps besides letters and digits; `None` if it escapes even those.
+    kept: Option<&'static [u8]>,
+    space: &'static [u8],
+    digits: &'static [u8; 16],
 }
 
 impl Percent {
-    fn encode(self, value: &[u8], digits: &[u8; 16]) -> Zeroizing<Vec<u8>> {
+    fn encode(&self, value: &[u8]) -> Zeroizing<Vec<u8>> {
         let mut encoded = Zeroizing::new(Vec::with_capacity(value.len() * 3));
         for &byte in value {
-            if self != Self::All && (byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)) {
+            if self.kept.is_some_and(|kept| byte.is_ascii_alphanumeric() || kept.contains(&byte)) {
                 encoded.push(byte);
-            } else if self == Self::Form && byte == b' ' {
-                encoded.push(b'+');
+            } else if byte == b' ' {
+                encoded.extend_from_slice(self.space);
             } else {
-                encoded.extend([b'%', digits[usize::from(byte >> 4)], digits[usize::from(byte & 15)]]);
+                encoded.extend([b'%', self.digits[usize::from(byte >> 4)], self.digits[usize::from(byte & 15)]]);
             }
         }
         encoded

@@ -92,6 +92,8 @@ pub(crate) struct Progress {
     pub(crate) searched: usize,
     /// The text before this position has been written or replaced. It is never before `searched`.
     pub(crate) written: usize,
+    /// The length of the text at the last search.
+    pub(crate) seen: usize,
     /// The slot of the last replacement.
     last_slot: usize,
     /// Whether the search was too costly, so that all further text is replaced.
@@ -103,6 +105,8 @@ pub(crate) struct Output<'a> {
     pub(crate) bytes: &'a mut Vec<u8>,
     pub(crate) hits: &'a mut Hits,
     pub(crate) replacement: Replacement,
+    /// Only replacements before this position in `bytes` are counted.
+    pub(crate) counted_end: usize,
 }
 
 impl Redactor {
@@ -113,13 +117,13 @@ impl Redactor {
 
     /// Whether `text` contains a value in any form.
     pub fn contains(&self, text: &[u8]) -> bool {
-        Search::new(&self.patterns, &self.filter, text, true).next(0).is_some()
+        Search::new(&self.patterns, &self.filter, text, 0, true).next(0).is_some()
     }
 
     /// Returns `text` with each match replaced by `[REDACTED:<slot>]`.
     pub fn redact(&self, text: &[u8], hits: &mut Hits) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(text.len());
-        let mut output = Output { bytes: &mut bytes, hits, replacement: Replacement::Marker };
+        let mut output = Output { bytes: &mut bytes, hits, replacement: Replacement::Marker, counted_end: usize::MAX };
         self.advance(text, true, &mut Progress::default(), &mut output);
         bytes
     }
@@ -157,7 +161,8 @@ impl Redactor {
 
     /// Redacts `text` from where `progress` stands, up to its end or to a tail that begins a pattern.
     pub(crate) fn advance(&self, text: &[u8], is_last: bool, progress: &mut Progress, output: &mut Output<'_>) {
-        let mut search = Search::new(&self.patterns, &self.filter, text, is_last);
+        let mut search = Search::new(&self.patterns, &self.filter, text, progress.seen, is_last);
+        progress.seen = text.len();
         let mut cleared = text.len();
         while !progress.is_abandoned {
             let (start, end, slot) = match search.next(progress.searched) {
@@ -200,8 +205,10 @@ impl Redactor {
         // Overlapping forms of one value are one hit.
         if span.start >= progress.written || slot != progress.last_slot {
             let name = &self.slots[slot];
+            if output.bytes.len() < output.counted_end {
+                output.hits.add(name, 1);
+            }
             output.bytes.extend_from_slice(format!("[REDACTED:{name}]").as_bytes());
-            output.hits.add(name, 1);
         }
         if output.replacement == Replacement::SameLength {
             output.bytes.resize(same_length, b'*');

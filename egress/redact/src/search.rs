@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use crate::escape::{Escape, Escapes, begins_escape};
 use crate::filter::{Filter, GROUPS};
-use crate::pattern::Pattern;
+use crate::pattern::{Alphabet, Pattern};
 
 /// The bytes before a line break that show whether it wraps encoded data. Encoders wrap after 60 or more.
 pub(crate) const CONTEXT_BYTES: usize = 32;
 /// After this many matching bytes, a line break counts as wrapping whatever precedes it.
 const CERTAIN_BYTES: usize = 8;
-/// Comparisons for each byte of text, and for any text. Only a long, repetitive secret can need more.
+/// The deepest indentation of a wrapped line.
+const INDENT_MAX: u8 = 16;
+/// A slot's comparisons for each new byte of text, and for any text. Only a long, repetitive secret can need more.
 const STEPS_PER_BYTE: usize = 64;
 const STEPS_MIN: usize = 1 << 16;
 
@@ -31,15 +33,20 @@ pub(crate) struct Search<'a> {
     text: &'a [u8],
     /// Whether no more text follows.
     is_last: bool,
-    steps_left: usize,
+    steps_max: usize,
+    /// By slot. With one count for all, a caller could use it up with a value of its own, and see from the place where
+    /// the search ends how many bytes of another value it has guessed.
+    steps: Vec<usize>,
 }
 
 /// The bytes skipped since the last matching one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Gap {
     None,
+    Separator,
     CarriageReturn,
-    Complete,
+    /// A line break, and so many spaces.
+    Indent(u8),
 }
 
 /// The progress of one reading of the text.
@@ -61,8 +68,10 @@ struct Comparison {
 }
 
 impl<'a> Search<'a> {
-    pub(crate) fn new(patterns: &'a [Pattern], filter: &'a Filter, text: &'a [u8], is_last: bool) -> Self {
-        Self { patterns, filter, text, is_last, steps_left: STEPS_MIN + STEPS_PER_BYTE * text.len() }
+    /// The first `seen` bytes of `text` were part of an earlier search.
+    pub(crate) fn new(patterns: &'a [Pattern], filter: &'a Filter, text: &'a [u8], seen: usize, is_last: bool) -> Self {
+        let steps_max = STEPS_MIN + STEPS_PER_BYTE * (text.len() - seen);
+        Self { patterns, filter, text, is_last, steps_max, steps: Vec::new() }
     }
 
     /// Finds the first occurrence that starts at `from` or later.
@@ -92,12 +101,16 @@ impl<'a> Search<'a> {
 
     /// Follows every reading of the text at `start`. Returns `None` if the steps run out.
     fn compare(&mut self, pattern: &Pattern, start: usize) -> Option<Comparison> {
+        self.steps.resize(self.steps.len().max(pattern.slot + 1), 0);
         let mut comparison = Comparison::default();
         // Readings differ only if the pattern has a byte that begins escapes, so these rarely allocate.
         let (mut others, mut seen) = (Vec::new(), BTreeSet::new());
         let mut current = Some(State { index: 0, at: start, gap: Gap::None });
         while let Some(state) = current.take().or_else(|| others.pop()) {
-            self.steps_left = self.steps_left.checked_sub(1)?;
+            self.steps[pattern.slot] += 1;
+            if self.steps[pattern.slot] > self.steps_max {
+                return None;
+            }
             if state.index >= pattern.required && state.gap == Gap::None {
                 comparison.end = comparison.end.max(Some(state.at));
             }
@@ -136,21 +149,25 @@ impl<'a> Search<'a> {
         if byte == expected || byte == alphabet.variant(expected) {
             return Some(State { index: index + 1, at, gap: Gap::None });
         }
-        let wraps = || alphabet.may_wrap(index) && (index >= CERTAIN_BYTES || self.follows_encoded_line(state.at));
+        let wraps =
+            || alphabet.may_wrap(index) && (index >= CERTAIN_BYTES || self.follows_encoded_line(alphabet, state.at));
         let gap = match (state.gap, byte) {
-            (Gap::None, b'\r') if wraps() => Gap::CarriageReturn,
-            (Gap::None, b'\n') if wraps() => Gap::Complete,
-            (Gap::CarriageReturn, b'\n') => Gap::Complete,
-            (Gap::None, _) if alphabet.separators(index).contains(&byte) => Gap::Complete,
+            (Gap::None | Gap::Separator, b'\r') if wraps() => Gap::CarriageReturn,
+            (Gap::None | Gap::Separator, b'\n') if wraps() => Gap::Indent(0),
+            (Gap::CarriageReturn, b'\n') => Gap::Indent(0),
+            (Gap::Indent(depth), b' ' | b'\t') if depth < INDENT_MAX => Gap::Indent(depth + 1),
+            (Gap::None, _) if alphabet.separators(index).contains(&byte) => Gap::Separator,
             _ => return None,
         };
         Some(State { index, at, gap })
     }
 
     /// Without this check, a stream would hold back the end of every line whose last character begins a pattern.
-    fn follows_encoded_line(&self, at: usize) -> bool {
+    fn follows_encoded_line(&self, alphabet: Alphabet, at: usize) -> bool {
         let is_encoded = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/-_%\\&#;".contains(byte);
-        at.checked_sub(CONTEXT_BYTES).is_some_and(|from| self.text[from..at].iter().rev().all(is_encoded))
+        let is_pair = |byte: &u8| byte.is_ascii_hexdigit() || b": ".contains(byte);
+        let Some(line) = at.checked_sub(CONTEXT_BYTES).map(|from| &self.text[from..at]) else { return false };
+        line.iter().rev().all(is_encoded) || (alphabet == Alphabet::Hex && line.iter().rev().all(is_pair))
     }
 }
 

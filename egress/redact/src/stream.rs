@@ -15,6 +15,8 @@ pub struct Stream {
     buffer: Zeroizing<Vec<u8>>,
     progress: Progress,
     hits: Hits,
+    /// The bytes of further output in which replacements are counted.
+    counted_bytes: usize,
 }
 
 impl Stream {
@@ -26,7 +28,16 @@ impl Stream {
             buffer: Zeroizing::default(),
             progress: Progress::default(),
             hits: Hits::default(),
+            counted_bytes: usize::MAX,
         }
+    }
+
+    /// For a body that is read until its output exceeds `bytes_max`: later replacements are not counted. A held tail
+    /// makes the reader take another chunk, whose hits would tell that the tail begins a secret.
+    #[must_use]
+    pub fn counting_up_to(mut self, bytes_max: usize) -> Self {
+        self.counted_bytes = bytes_max.saturating_add(1);
+        self
     }
 
     /// Takes the next chunk, and appends the text that is now cleared to `output`.
@@ -47,11 +58,15 @@ impl Stream {
     }
 
     fn advance(&mut self, is_last: bool, bytes: &mut Vec<u8>) {
-        let mut output = Output { bytes, hits: &mut self.hits, replacement: self.replacement };
+        let before = bytes.len();
+        let counted_end = before.saturating_add(self.counted_bytes);
+        let mut output = Output { bytes, hits: &mut self.hits, replacement: self.replacement, counted_end };
         self.redactor.advance(&self.buffer, is_last, &mut self.progress, &mut output);
+        self.counted_bytes = self.counted_bytes.saturating_sub(output.bytes.len() - before);
         let obsolete = self.progress.searched.saturating_sub(CONTEXT_BYTES);
         self.buffer.drain(..obsolete);
         self.progress.searched -= obsolete;
         self.progress.written -= obsolete;
+        self.progress.seen -= obsolete;
     }
 }

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::json;
 
-use crate::{Corrupt, Decoder, Hits, Redactor, Replacement, Stream, is_too_short};
+use crate::{Corrupt, Decoder, Hits, Redactor, Replacement, Stream, has_searchable_charset, is_too_short};
 
 const SECRET: &str = "sk/live+Zq9 <&>\"'\\%41é😀 0123456789";
 const MARKER: &str = "[REDACTED:key]";
@@ -113,6 +113,83 @@ fn wrapped_base64_is_found_at_every_offset() {
             assert!(output.iter().filter(|byte| **byte == b'*').count() > SECRET.len() - 4, "{text}");
         }
     }
+}
+
+#[test]
+fn the_habits_of_common_encoders_are_known() {
+    let value = "aB/c+d_e~f*g'h\"i!j(k é0123";
+    let keeping = |kept: &str| percent(value, |byte| byte.is_ascii_alphanumeric() || kept.as_bytes().contains(&byte));
+    let latin1: Vec<u8> = value.chars().map(|c| u8::try_from(c).unwrap()).collect();
+    let texts = [
+        STANDARD.encode(keeping("-._~/")),
+        STANDARD.encode(keeping("-._~!*'()")),
+        STANDARD.encode(keeping("-._*").replace("%20", "+")),
+        STANDARD.encode(keeping("-._").replace("%20", "+")),
+        STANDARD.encode(json(value).replace('/', "\\/")),
+        "aB&sol;c&plus;d&lowbar;e~f&ast;g&apos;h&quot;i&excl;j&lpar;k é0123".to_owned(),
+        value.replace('"', "\"\""),
+        value.replace('\'', "''"),
+        value.replace('+', " "),
+        value.to_ascii_lowercase(),
+        value.to_ascii_uppercase(),
+        value.bytes().map(char::from).collect(),
+    ];
+    for text in texts.into_iter().map(String::into_bytes).chain([latin1]) {
+        let (output, _) = streamed(&redactor(value), Replacement::Marker, &text, 1);
+        assert_eq!(output, MARKER.as_bytes(), "{}", text.escape_ascii());
+    }
+}
+
+#[test]
+fn indented_lines_are_joined() {
+    let redactor = redactor(SECRET);
+    for offset in 0..48 {
+        let data = format!("{}{SECRET}", ".".repeat(offset));
+        let pairs = |separator: &str| data.bytes().map(|byte| format!("{byte:02x}{separator}")).collect::<String>();
+        // As YAML, openssl and od write them.
+        for (encoded, width) in [(STANDARD.encode(&data), 64), (pairs(":"), 45), (pairs(" "), 48)] {
+            let text = encoded.as_bytes().chunks(width).collect::<Vec<_>>().join(&b"\n    "[..]);
+            assert_eq!(streamed(&redactor, Replacement::Marker, &text, 5).1.total(), 1, "{}", text.escape_ascii());
+        }
+    }
+}
+
+#[test]
+fn a_body_in_another_charset_cannot_be_searched() {
+    for kind in ["", "text/html", "text/plain; charset=\"UTF-8\"", "text/xml;charset=ISO_8859-1;a=b"] {
+        assert!(has_searchable_charset(kind.as_bytes()), "{kind}");
+    }
+    for charset in ["UTF-16", "utf-32le", "IBM037", "utf-7", "utf-8; CHARSET = cp500", "utf-8, a/b;charset=utf-16"] {
+        assert!(!has_searchable_charset(format!("application/json; charset={charset}").as_bytes()), "{charset}");
+    }
+}
+
+#[test]
+fn hits_beyond_a_limit_do_not_tell_whether_a_tail_was_held() {
+    let hits = |first: &str, bytes_max: usize| {
+        let mut stream = Stream::new(redactor(SECRET), Replacement::Marker).counting_up_to(bytes_max);
+        let mut output = Vec::new();
+        for chunk in [first, &format!(" {SECRET}")] {
+            if output.len() <= bytes_max {
+                stream.push(chunk.as_bytes(), &mut output);
+            }
+        }
+        stream.hits().total()
+    };
+    for guess in ["sk/l", "sk/x"] {
+        assert_eq!([hits(guess, 3), hits(guess, 5)], [0, 1], "{guess}");
+    }
+}
+
+#[test]
+fn the_cost_of_one_value_does_not_measure_a_guess_of_another() {
+    let own = format!("{}b", "a".repeat(2_000));
+    let redactor = Redactor::builder().add("key", b"0123456789abcdef").add("own", own.as_bytes()).build();
+    let lengths = ["0123456789 ", "012345678x "].map(|guess| {
+        let text = guess.repeat(5_000) + &"a".repeat(20_000);
+        redactor.redact(text.as_bytes(), &mut Hits::default()).len()
+    });
+    assert!(lengths[0] == lengths[1] && lengths[0] < 60_000, "{lengths:?}");
 }
 
 #[test]

@@ -97,9 +97,12 @@ impl Header {
             text.push(b":");
             password.render(values, derived, &mut text, template::check_basic)?;
         }
-        derived.extend(self.value.references().map(|reference| Derived::new(&reference.slot, text.bytes())));
+        let encoded = Filter::Base64.apply(text.bytes());
+        for reference in self.value.references() {
+            derived.extend([&text, &encoded].map(|form| Derived::new(&reference.slot, form.bytes())));
+        }
         let mut header = Buffer::of(b"Basic ");
-        header.push(Filter::Base64.apply(text.bytes()).bytes());
+        header.push(encoded.bytes());
         value(header, true)
     }
 }

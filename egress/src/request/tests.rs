@@ -285,7 +285,8 @@ fn relayed_basic_authentication_is_decoded_and_encoded_again() {
     for (pair, value, sent) in [("git:@", "p:w", "git:p:w"), ("@:", "token", "token:"), ("@", "u:p", "u:p")] {
         assert_eq!(placements(&request(pair)), ["header:authorization"]);
         let rendered = render(&request(pair), value).unwrap();
-        assert_eq!((header(&rendered, "authorization"), derived(&rendered)), (Some(&*basic(sent)), vec![sent]));
+        assert_eq!(header(&rendered, "authorization"), Some(&*basic(sent)));
+        assert_eq!(derived(&rendered), [sent, &basic(sent)["Basic ".len()..]]);
     }
     assert_eq!(header(&render(&request("own:pair"), "").unwrap(), "authorization"), Some(&*basic("own:pair")));
     for (pair, value) in [("@:x", "a:b"), ("git:@", "token\n")] {

@@ -54,10 +54,12 @@ impl Http {
         }
         let (bytes, is_truncated) = body::read(running, &response.headers, response.body, wanted.bytes_max).await?;
         let is_json = response.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).is_some_and(is_json);
+        let is_whole = bytes.is_some() && !is_truncated;
         reply.body = bytes.map_or(ReplyBody::Withheld, |bytes| ReplyBody::Bytes { bytes, is_json });
         reply.is_truncated = is_truncated;
         if !is_status_only {
-            reply.headers = headers::select(running, self.request.url(), response.status, &response.headers, wanted);
+            reply.headers =
+                headers::select(running, self.request.url(), response.status, &response.headers, wanted, is_whole);
         }
         Ok(reply)
     }

@@ -42,7 +42,8 @@ fn addresses_are_classified_at_the_edges_of_each_network() {
         (
             Err(Blocked::Metadata),
             "100.100.100.200 168.63.129.16 192.0.0.192 fd00:ec2::254 fd00:ec2::23 fd20:ce::254 ::ffff:168.63.129.16 \
-             64:ff9b::100.100.100.200 2002:a83f:8110::",
+             64:ff9b::100.100.100.200 2002:a83f:8110:: fd00:42::42 fd00:c1::a9fe:a9fe fd00:100::100:200 \
+             fd00:a9fe:a9fe::1",
         ),
     ] {
         let widest = Filter { is_development: true, private_networks: networks("0.0.0.0/0 ::/0"), ..Filter::default() };

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use http::HeaderMap;
-use http::header::{CONTENT_ENCODING, TRANSFER_ENCODING};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, TRANSFER_ENCODING};
 use http_body_util::BodyExt as _;
 use keyward_core::error::Refusal;
 use keyward_outbound::egress::ResponseBody;
-use keyward_redact::{Corrupt, Decoder, Replacement, Stream};
+use keyward_redact::{Corrupt, Decoder, Replacement, Stream, has_searchable_charset};
 use tokio::time::{Instant, timeout_at};
 
 use crate::steps::{ECHOES_MAX, Running};
@@ -45,7 +45,7 @@ pub(super) async fn read(
     bytes_max: usize,
 ) -> Result<(Option<Vec<u8>>, bool), Refusal> {
     let Some(decoder) = decoder(headers) else { return Ok((None, false)) };
-    let stream = Stream::new(running.redactor(), Replacement::Marker);
+    let stream = Stream::new(running.redactor(), Replacement::Marker).counting_up_to(bytes_max);
     let mut reader =
         Reader { decoder, stream, output: Vec::new(), bytes_max, received: 0, decoded: 0, next_turn: TURN_BYTES };
     let end = loop {
@@ -76,10 +76,11 @@ pub(super) async fn read(
     Ok((is_returned.then_some(reader.output), end == End::Truncated))
 }
 
-/// `None` if the body has a coding that cannot be removed. The client removes only `chunked`.
+/// `None` if the body has a coding or character set that cannot be searched. The client removes only `chunked`.
 fn decoder(headers: &HeaderMap) -> Option<Decoder> {
     let is_plain = headers.get_all(TRANSFER_ENCODING).iter().all(|it| it.as_bytes().eq_ignore_ascii_case(b"chunked"));
-    Decoder::new(headers.get_all(CONTENT_ENCODING).iter().map(|it| it.as_bytes())).filter(|_| is_plain)
+    let is_searchable = headers.get_all(CONTENT_TYPE).iter().all(|it| has_searchable_charset(it.as_bytes()));
+    Decoder::new(headers.get_all(CONTENT_ENCODING).iter().map(|it| it.as_bytes())).filter(|_| is_plain && is_searchable)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use http::{HeaderMap, StatusCode};
 use keyward_egress::Url;
-use keyward_redact::Hits;
 
 use crate::connector::Wanted;
 use crate::steps::Running;
@@ -22,33 +21,36 @@ const NEVER: [&str; 9] = [
     "transfer-encoding",
 ];
 
-/// Returns the wanted headers, redacted. Call it after the body has been read.
+/// Returns the wanted headers, redacted. Call it after the body has been read; `is_whole` is whether all of it was searched.
 pub(super) fn select(
     running: &mut Running,
     url: &Url,
     status: StatusCode,
     headers: &HeaderMap,
     wanted: &Wanted,
+    is_whole: bool,
 ) -> BTreeMap<String, Vec<String>> {
     let yields_credential = running.matched().slots().iter().any(|slot| slot.rule.yields_credential);
-    let has_echo = running.report.hits.total() > 0;
+    let is_clean = is_whole && running.report.hits.total() == 0;
     let is_allowed = |name: &&String| match name.as_str() {
         "content-type" => true,
         // Any header can hold the new credential.
         _ if yields_credential || wanted.captures => false,
-        // Often a hash of the body.
-        "etag" => !has_echo,
+        // Hashes of the body, with which a caller could test guesses of an echo at leisure.
+        name if matches!(name, "etag" | "x-goog-hash") || name.starts_with("x-amz-checksum-") => is_clean,
         name => !NEVER.contains(&name),
     };
     let mut selected = BTreeMap::<_, Vec<_>>::new();
     for name in wanted.headers.iter().filter(is_allowed) {
         for value in headers.get_all(name) {
-            let redactor = running.redactor();
-            let mut text = redactor.redact(value.as_bytes(), &mut running.report.hits);
-            if name == "location" && status.is_redirection() {
-                text = redactor.redact(origin(value.as_bytes(), url).as_bytes(), &mut Hits::default());
-            }
-            selected.entry(name.clone()).or_default().push(String::from_utf8_lossy(&text).into_owned());
+            let redacted = running.redactor().redact(value.as_bytes(), &mut running.report.hits);
+            // Reduced only after redaction, since the cut could fall within an echo.
+            let text = if name == "location" && status.is_redirection() {
+                origin(&redacted, url)
+            } else {
+                String::from_utf8_lossy(&redacted).into_owned()
+            };
+            selected.entry(name.clone()).or_default().push(text);
         }
     }
     selected

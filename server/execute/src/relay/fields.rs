@@ -1,8 +1,8 @@
 //! The headers and trailers of a response, as the program gets them.
 
-use http::header::{CONNECTION, CONTENT_ENCODING, TRANSFER_ENCODING};
+use http::header::{CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue};
-use keyward_redact::{Decoder, Hits, Redactor};
+use keyward_redact::{Decoder, Hits, Redactor, has_searchable_charset};
 
 /// Fields that are never passed on.
 const DROPPED: [&str; 12] = [
@@ -30,6 +30,7 @@ pub(super) fn decoder(headers: &HeaderMap) -> Option<Decoder> {
     let values = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
     let is_only = |name, plain: &[u8]| values(name).all(|value| value.trim_ascii().eq_ignore_ascii_case(plain));
     let is_readable = is_only(TRANSFER_ENCODING.as_str(), b"chunked")
+        && values(CONTENT_TYPE.as_str()).all(has_searchable_charset)
         && is_only("grpc-encoding", b"identity")
         && is_only("connect-content-encoding", b"identity");
     Decoder::new(values(CONTENT_ENCODING.as_str())).filter(|_| is_readable)
@@ -84,7 +85,12 @@ mod tests {
     #[test]
     fn only_known_encodings_are_read() {
         assert!(decoder(&fields(&[("transfer-encoding", "Chunked"), ("content-encoding", "br")])).is_some());
-        for field in [("content-encoding", "zstd"), ("transfer-encoding", "gzip, chunked"), ("grpc-encoding", "gzip")] {
+        for field in [
+            ("content-encoding", "zstd"),
+            ("transfer-encoding", "gzip, chunked"),
+            ("grpc-encoding", "gzip"),
+            ("content-type", "text/plain; charset=utf-32"),
+        ] {
             assert!(decoder(&fields(&[field])).is_none(), "{field:?}");
         }
     }

@@ -19,7 +19,7 @@ fn a_caller_uses_a_secret_that_it_cannot_read() {
     fixture.classify("pay/key", 2);
     fixture.post("secrets/read", &[], &json!({ "uri": URI })).expect(403);
     call_is_recorded(&mut fixture);
-    echoes_are_redacted(&fixture);
+    echoes_are_redacted(&mut fixture);
     answers_are_cut_after_redaction(&mut fixture);
     modes_restrict_answers(&mut fixture);
     every_provider_gives_values(&mut fixture);
@@ -61,7 +61,7 @@ fn call_is_recorded(fixture: &mut Fixture) {
     assert_eq!(fixture.metric(r#"echo_total{connector="http"}"#), 1);
 }
 
-fn echoes_are_redacted(fixture: &Fixture) {
+fn echoes_are_redacted(fixture: &mut Fixture) {
     for query in
         ["", "as=hex&chunk=1", "as=percent-encoded&encoding=gzip&chunk=3", "as=UTF-16&encoding=br", "encoding=deflate"]
     {
@@ -75,8 +75,13 @@ fn echoes_are_redacted(fixture: &Fixture) {
     let basic =
         json!({ "request": { "headers": [{ "name": "Authorization", "template": "Basic {{slot:key|basic:ann}}" }] } });
     assert_eq!(fixture.answer("reflect", &basic)["body"], format!("before Basic {MARKER} after"));
-    // Neither body can be searched.
-    for query in ["encoding=zstd", "set=content-encoding:gzip"] {
+    // The origin of this location would end within the value.
+    fixture.store("pay/slash", &json!({ "value": "first-half/second-half" }));
+    let location = merged(json!({ "response": { "headers": ["location"] } }), &using("pay/slash"));
+    let answer = fixture.answer("ok?status=302&set=location:https://u:first-half/second-half@a.example/", &location);
+    assert_eq!(answer["headers"], json!({ "location": ["https://a.example"] }));
+    // These bodies cannot be searched.
+    for query in ["encoding=zstd", "set=content-encoding:gzip", "set=content-type:text/plain;charset=utf-32"] {
         let answer = fixture.answer(&format!("reflect?{query}"), &json!({}));
         assert_eq!((&answer["body"], &answer["body_encoding"]), (&Value::Null, &json!("suppressed")), "{query}");
     }
