@@ -61,8 +61,8 @@ impl Mismatch {
             Self::NoRules => ("no_rules", "the secret has no egress rule: add one with `keyward egress allow`"),
             Self::Author => (
                 "author",
-                "the secret inherits the egress rules of a folder, whose author may not change the rules of this \
-                 secret: someone who may must set them again",
+                "the secret inherits an egress rule of a folder, whose author may not change the rules of this \
+                 secret: someone who may must remove it and add it again",
             ),
             Self::Connector => ("connector", "no egress rule of the secret is for this connector"),
             Self::RuleId => ("rule_id", "no egress rule of the secret has the id in `dsn_ref`"),
