@@ -15,6 +15,7 @@
 //! | `stall` | the head and `partial`, then nothing |
 //! | `break` | the head and `partial`, then an abort |
 //! | `early` | 413 without reading the request's body |
+//! | `accept` | 202 at once; the request's body is read afterwards |
 //! | `sink` | `{"bytes":N}`; the request's body is counted and not recorded |
 //! | any other | `{"ok":true}`, or the query's `body=TEXT` |
 //!

@@ -59,6 +59,11 @@ impl HttpRequest {
         Ok(self.body.is_none() && self.resolve_signer(terms)?.is_some_and(|(_, signer)| signer.needs_body()))
     }
 
+    /// Whether a relayed request may have this trailer. Some servers merge trailers into the headers.
+    pub fn allows_trailer(name: &http::HeaderName) -> bool {
+        headers::may_hold_secret(name)
+    }
+
     /// Inserts `values`, and signs at the time `now`.
     ///
     /// # Errors

@@ -32,12 +32,13 @@ pub fn full_body(bytes: Bytes) -> RequestBody {
 
 /// The body of a response: data as it was sent, then optionally trailers. It has no timeout.
 ///
-/// Dropping it before its end cancels the call. An upload that is still running ends with it.
+/// Dropping it before its end cancels the call. An upload that is still running goes on until it is dropped.
 pub struct ResponseBody {
     incoming: Incoming,
     upload: Arc<Progress>,
-    /// `None` after the end or an error.
+    /// `None` after an error, and once it is back in the pool.
     connection: Option<Connection>,
+    has_ended: bool,
     pool: Arc<Pool>,
     runtime: Handle,
 }
@@ -114,7 +115,7 @@ impl Body for Upload {
 
 impl ResponseBody {
     pub(super) fn new(incoming: Incoming, upload: Arc<Progress>, connection: Connection, pool: Arc<Pool>) -> Self {
-        Self { incoming, upload, connection: Some(connection), pool, runtime: Handle::current() }
+        Self { incoming, upload, connection: Some(connection), has_ended: false, pool, runtime: Handle::current() }
     }
 
     /// Returns the connection to the pool, if the request is complete too.
@@ -123,7 +124,7 @@ impl ResponseBody {
             let upload = self.upload.state();
             upload.is_complete && !upload.is_broken
         };
-        if let Some(connection) = self.connection.take().filter(|_| is_reusable) {
+        if let Some(connection) = self.connection.take_if(|_| is_reusable) {
             self.pool.put(&self.runtime, connection);
         }
     }
@@ -139,6 +140,7 @@ impl Body for ResponseBody {
             Some(Ok(frame)) => Poll::Ready(Some(Ok(frame))),
             // hyper also reports an end if an HTTP/2 stream is reset with `NO_ERROR` before its end.
             None if !is_http2 || self.incoming.is_end_stream() => {
+                self.has_ended = true;
                 self.finish();
                 Poll::Ready(None)
             }
@@ -161,7 +163,7 @@ impl Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
-        if self.incoming.is_end_stream() {
+        if self.has_ended || self.incoming.is_end_stream() {
             self.finish();
         }
     }

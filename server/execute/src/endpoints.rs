@@ -105,11 +105,11 @@ async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             results.append(&mut to_json(&StepAnswer::Skipped(true))?);
             continue;
         }
-        plan.describe(context, index)?;
         let deadline = (Instant::now() + call.timeout()).min(began + TIMEOUT_MAX);
         let bytes_left = RESPONSE_BYTES_MAX.saturating_sub(results.len());
         let send = async |running: &mut _| call.send(context, running, deadline, bytes_left).await;
-        let answer = match approved {
+        // After a seal, an error for the whole batch would invite a retry of the steps that were sent.
+        let answer = match plan.describe(context, index).and(approved) {
             Ok(_) if deadline <= Instant::now() => Err(Refusal::explained(Problem::EGRESS_TIMEOUT, LATE_STEP)),
             Ok(approved) => Box::pin(permitted.run(approved, deadline, send)).await,
             Err(refusal) => Err(refusal),

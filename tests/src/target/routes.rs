@@ -44,6 +44,18 @@ pub(super) async fn respond(
             status = 413;
             whole("too large")
         }
+        "accept" => {
+            let exchange = Arc::clone(&exchange);
+            drop(tokio::spawn(async move {
+                while let Some(frame) = incoming.frame().await {
+                    let Ok(frame) = frame else { return };
+                    exchange.record(&frame);
+                }
+                exchange.update(|received| received.is_complete = true);
+            }));
+            status = 202;
+            whole("accepted")
+        }
         "mirror" => {
             if let Some(names) = exchange.update(|received| received.headers.get("trailer").cloned()) {
                 headers.insert("trailer", names);

@@ -22,6 +22,10 @@ fn start() -> Cluster {
         });
     }
     cluster.restart(0);
+    cluster.nodes[1].configure(|table| {
+        let settings = table.entry("cluster").or_insert(toml::Table::new().into());
+        settings.as_table_mut().unwrap().insert("stale_max_s".to_owned(), 0.into());
+    });
     cluster.root = cluster.server(0).initialise();
     cluster.client(0).put("sys/mounts/secret", &json!({"type": "kv-v2"})).expect(204);
     let token = cluster.join_token(0, &json!({}));
@@ -76,6 +80,10 @@ fn streams_pass_through_a_follower_and_do_not_block_each_other() {
 
     let mut broken = open(counted, &head(&uri, "GET", &target.url("/events")));
     assert_eq!(broken.status(), 200);
+    let mut local = open(&cluster.root, &head(&uri, "GET", &target.url("/events")));
+    assert_eq!(local.status(), 200);
     cluster.kill(0);
     assert_eq!(broken.finish().code(), "BROKEN");
+    // Without a leader, the follower would never learn of a revocation.
+    assert_eq!(local.finish().code(), "UNAVAILABLE");
 }

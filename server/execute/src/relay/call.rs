@@ -9,6 +9,7 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::uses::UseWatch;
 use keyward_egress::HttpRequest;
 use keyward_outbound::egress::full_body;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::channel::Channel;
@@ -90,9 +91,12 @@ async fn exchange(
     if running.has_short_secret() {
         return Err(Refusal::explained(Problem::EGRESS_NOT_ALLOWED, SHORT_SECRET));
     }
+    // A stream of gRPC messages may end only after the response.
+    let is_grpc = reader.as_ref().is_some_and(|reader| reader.is_grpc);
+    let (in_use, upload_ended) = oneshot::channel();
     let (body, upload) = match reader {
         Some(reader) => {
-            let (body, upload) = reader.pass_on(channel, sent);
+            let (body, upload) = reader.pass_on(channel, sent, in_use);
             (body, Some(upload))
         }
         None => {
@@ -101,9 +105,16 @@ async fn exchange(
             (full_body(body), None)
         }
     };
+    let awaits_upload = upload.is_some() && !is_grpc;
     let download = async {
         let response = running.send(rendered.head.map(|()| body), idle_max).await?;
-        download::pass_on(running, &request, response, channel).await
+        let is_accepted = response.status.is_success();
+        let _keeps_connection = download::pass_on(running, &request, response, channel).await?;
+        // A target may accept a request first and read its body afterwards.
+        if is_accepted && awaits_upload {
+            let _has_ended = upload_ended.await;
+        }
+        Ok::<_, Refusal>(())
     };
     tokio::select! {
         biased;

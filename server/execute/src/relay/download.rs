@@ -30,13 +30,13 @@ const UNREADABLE: &str = "its response has an encoding that cannot be searched f
 const CORRUPT: &str = "its compressed response is corrupt";
 const TOO_LONG: &str = "its response is longer than the rule's `max_response_bytes`";
 
-/// Sends the head, the data and the trailers of a response.
+/// Sends the head, the data and the trailers of a response. Returns its body, which keeps the connection open.
 pub(super) async fn pass_on(
     running: &mut Running,
     request: &HttpRequest,
     response: Response,
     channel: &Channel,
-) -> Result<(), Refusal> {
+) -> Result<ResponseBody, Refusal> {
     let Response { status, headers, body, .. } = response;
     let has_body =
         request.method() != Method::HEAD && !matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
@@ -55,7 +55,7 @@ pub(super) async fn pass_on(
     head.headers.extend(kept_length.map(|length| (CONTENT_LENGTH, length)));
     if !has_body {
         channel.send(&Frame::head(&head)).await;
-        return Ok(());
+        return Ok(body);
     }
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let is_framed = keeps_length || FRAMED_TYPES.iter().any(|framed| kind.starts_with(framed));
@@ -95,7 +95,7 @@ pub(super) async fn pass_on(
         running.check_echoes()?;
         channel.send(&Frame::Trailers(trailers)).await;
     }
-    Ok(())
+    Ok(body.body)
 }
 
 fn is_number(text: &[u8]) -> bool {

@@ -13,15 +13,16 @@ use http_body_util::BodyExt as _;
 use keyward_api::relay::{Frame, Parser, RequestHead};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::request::upload::Upload;
-use keyward_egress::EGRESS_BODY_BYTES_MAX;
+use keyward_egress::{EGRESS_BODY_BYTES_MAX, HttpRequest};
 use keyward_node::limits::BodyReservation;
 use keyward_outbound::egress::{BodyError, RequestBody};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::channel::Channel;
 
 const BROKEN: &str = "the frames of the request are malformed, or stop before the end frame";
 const WRONG_LENGTH: &str = "the body of the request does not have its stated length";
+const BAD_TRAILER: &str = "a trailer could change the method, host, path, range or framing, and is never sent";
 
 /// The frames that follow the head of a request.
 pub(super) struct Reader {
@@ -75,11 +76,13 @@ impl Reader {
         }
     }
 
-    /// Returns the body for the target, and the future that fills it and counts its bytes in `sent`.
+    /// Returns the body for the target, and the future that fills it and counts its bytes in `sent`. `in_use` is
+    /// dropped when the connection has taken the whole body, or takes no more.
     pub(super) fn pass_on<'a>(
         mut self,
         channel: &'a Channel,
         sent: &'a Cell<u64>,
+        in_use: oneshot::Sender<()>,
     ) -> (RequestBody, impl Future<Output = Result<(), Refusal>> + 'a) {
         let (sender, receiver) = mpsc::channel(1);
         let fill = async move {
@@ -96,7 +99,7 @@ impl Reader {
                 }
             }
         };
-        (Passed { receiver, has_ended: false }.boxed_unsync(), fill)
+        (Passed { receiver, has_ended: false, _in_use: in_use }.boxed_unsync(), fill)
     }
 
     /// The next data, trailers or end.
@@ -112,6 +115,9 @@ impl Reader {
                     self.remaining = self.remaining.map(after).transpose()?;
                     channel.note_progress();
                     return Ok(Frame::Data(data));
+                }
+                Some(Frame::Trailers(trailers)) if !trailers.keys().all(HttpRequest::allows_trailer) => {
+                    return Err(Refusal::explained(Problem::EGRESS_NOT_ALLOWED, BAD_TRAILER));
                 }
                 Some(Frame::Ping) => {}
                 Some(Frame::Head(_) | Frame::Error(_)) => return Err(invalid(BROKEN)),
@@ -134,6 +140,7 @@ impl Reader {
 struct Passed {
     receiver: mpsc::Receiver<Frame>,
     has_ended: bool,
+    _in_use: oneshot::Sender<()>,
 }
 
 impl Body for Passed {

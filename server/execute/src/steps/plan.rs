@@ -179,9 +179,6 @@ impl<'a> PlannedCall<'a> {
 
     /// Makes `audit` name this call and its first secret.
     pub(super) fn describe(&self, worker: &Worker, audit: &mut AuditContext) -> Result<(), Refusal> {
-        if let Some(first) = self.slots.first() {
-            audit.set_secret(references::of_uri(&*worker.app.barrier.keyring()?, &first.uri.to_string()));
-        }
         audit.details.get_or_insert_default().egress = Some(Egress {
             execution_id: self.id.clone().into(),
             connector: self.connector.as_str(),
@@ -189,6 +186,9 @@ impl<'a> PlannedCall<'a> {
             method: self.method,
             ..Egress::default()
         });
+        if let Some(first) = self.slots.first() {
+            audit.set_secret(references::of_uri(&*worker.app.barrier.keyring()?, &first.uri.to_string()));
+        }
         Ok(())
     }
 }

@@ -250,6 +250,20 @@ fn both_directions_stream_at_once() {
         let early = early.finish();
         assert_eq!((&early.head["status"], &*early.text()), (&json!(413), "too large"));
 
+        let mut accepted = setup.post("/accept");
+        accepted.writer.data("the first part");
+        assert_eq!(accepted.status(), 202);
+        accepted.expect_data("accepted");
+        accepted.writer.data(" and the rest");
+        accepted.writer.end();
+        assert_eq!(accepted.finish().code(), "");
+        suite::wait_for("the target has the whole body", WAIT, || setup.target.last().is_complete.then_some(()));
+        assert_eq!(setup.target.last().text(), "the first part and the rest");
+
+        let mut overriding = setup.post("/x");
+        overriding.writer.frame(b'T', br#"[["x-http-method-override","DELETE"]]"#).unwrap();
+        assert_eq!(overriding.finish().code(), "EGRESS_NOT_ALLOWED");
+
         // More than the limit of buffered calls, each with its own pace.
         let mut streams: Vec<_> = (0..20).map(|_| setup.open(&setup.head("/events?count=2"))).collect();
         for stream in &mut streams {

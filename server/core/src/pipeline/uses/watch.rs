@@ -18,6 +18,10 @@ use crate::runtime::worker::Worker;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Maximum wait for a change. Expiry, rules about the time and changes of an entity are not announced.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The least time without a leader that ends a stream, so that an election does not.
+const CUT_OFF_MIN: Duration = Duration::from_secs(5);
+
+const CUT_OFF: &str = "this node has lost contact with its cluster, and cannot tell whether the use is still permitted";
 
 /// The rights that an open stream rests on. It borrows nothing, and stays on its thread.
 pub struct UseWatch {
@@ -45,7 +49,31 @@ impl Uses {
 impl UseWatch {
     /// Returns the reason once the stream must end: about a second after the change, at the latest. `also` runs with
     /// each check, for the caller's own conditions. Poll one future for the whole stream; it costs nothing per chunk.
-    pub async fn ended(&self, mut also: impl FnMut(&Worker) -> Result<(), Refusal>) -> Refusal {
+    pub async fn ended(&self, also: impl FnMut(&Worker) -> Result<(), Refusal>) -> Refusal {
+        tokio::select! {
+            refusal = self.refused(also) => refusal,
+            () = self.cut_off() => Refusal::Unavailable(CUT_OFF.into()),
+        }
+    }
+
+    /// Returns when the node's state is too old to show a revocation.
+    async fn cut_off(&self) {
+        let app = &self.worker.app;
+        let wait_max = Duration::from_secs(app.config.cluster.stale_max_s).max(CUT_OFF_MIN);
+        loop {
+            sleep(CHECK_INTERVAL_MAX).await;
+            let is_current = async {
+                while app.barrier.node().read_point().await.is_err() {
+                    sleep(CHECK_INTERVAL_MAX).await;
+                }
+            };
+            if timeout(wait_max, is_current).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn refused(&self, mut also: impl FnMut(&Worker) -> Result<(), Refusal>) -> Refusal {
         let mut notifier = self.worker.app.events.notifier();
         loop {
             sleep(CHECK_INTERVAL_MIN).await;

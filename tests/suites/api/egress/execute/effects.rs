@@ -1,5 +1,8 @@
 //! Calls that change something here: captured values, grants, idempotency keys and rates. Batches.
 
+use std::time::Duration;
+
+use keyward_tests::suite;
 use keyward_tests::target::Target;
 use serde_json::{Value, json};
 
@@ -21,6 +24,26 @@ fn effects_happen_once_and_only_if_permitted() {
     assert!(responses[2].header("retry-after").is_some());
     assert_eq!((fixture.uses_remaining(&shown), fixture.target.received().len()), (json!(3), before + 2));
     fixture.assert_no_leak(&[TOKEN]);
+    a_seal_keeps_the_answers_of_a_batch(&mut fixture);
+}
+
+fn a_seal_keeps_the_answers_of_a_batch(fixture: &mut Fixture) {
+    fixture.allow("secret/pay/", &json!({}));
+    let steps = ["hang", "ok", "ok"].map(|path| fixture.call(path, &json!({})));
+    let (mut caller, sent) = (fixture.caller(), fixture.target.received().len());
+    let batch = std::thread::spawn(move || caller.post("execute/batch", &json!({ "steps": steps })).json());
+    let has_arrived = || (fixture.target.received().len() > sent).then_some(());
+    suite::wait_for("the first step is sent", Duration::from_secs(20), has_arrived);
+    fixture.root.put("sys/seal", &json!({})).expect(204);
+    fixture.target.release();
+    let batch = batch.join().unwrap();
+    let results = &batch["results"];
+    assert_eq!(
+        json!([results[0]["answer"]["status"], results[1]["error"]["code"], results[2]["skipped"]]),
+        json!([200, "SEALED", true]),
+        "{batch}"
+    );
+    assert_eq!(fixture.target.received().len(), sent + 1);
 }
 
 fn credentials_are_captured(fixture: &mut Fixture) {

@@ -84,13 +84,17 @@ fn faults_of_either_side_abort_the_other() {
 fn a_stream_ends_with_its_token_right_or_rule() {
     let mut setup = Setup::new(Target::tls());
     let (revoked, ruled) = (setup.new_token("use"), setup.allow("ruled", SECRET, &Value::Null));
+    let stricter = setup.allow("stricter", SECRET, &Value::Null);
     let of_token = waiting(&setup, &revoked, &setup.uri);
     let of_rule = waiting(&setup, &setup.token, &ruled);
+    let of_mode = waiting(&setup, &setup.token, &stricter);
     let mut of_right = waiting(&setup, &setup.token, &setup.uri);
     setup.root.post("auth/token/revoke", &json!({ "token": revoked })).expect(204);
     setup.root.put("sys/egress/secret/app/ruled", &json!({"rules": []})).expect(200);
     assert_eq!(of_token.finish().error["status"], 401);
     assert_eq!(of_rule.finish().code(), "EGRESS_NOT_ALLOWED");
+    setup.allow("stricter", SECRET, &json!({"response_mode": "status_only"}));
+    assert_eq!(of_mode.finish().code(), "EGRESS_NOT_ALLOWED");
     suite::wait_for("one call is left", WAIT, || (setup.target.active() == 1).then_some(()));
     setup.target.release();
     of_right.expect_data("data: 1\n\n");
