@@ -29,7 +29,7 @@ mod render;
 mod running;
 mod start;
 
-pub use self::matched::{Approved, Matched, MatchedSlot};
+pub use self::matched::{Approved, Matched, MatchedSlot, least_mode};
 pub use self::plan::{Decided, Permitted, Plan, SlotRefusal, SlotUse, parse_uri};
 pub use self::record::Report;
 pub use self::render::{http_target, template_error};

@@ -1,9 +1,9 @@
 //! The slots that take part in a relayed request, and the one that signs it.
 
-use keyward_api::egress::{Connector, Rule, Sign};
+use keyward_api::egress::{Connector, ResponseMode, Rule, Sign};
 use keyward_api::execute::{AwsV4, Hmac};
 use keyward_api::relay::RequestHead;
-use keyward_core::error::Refusal;
+use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::uses::{Destination, UseBatch, UseItem};
 use keyward_core::runtime::worker::Worker;
@@ -11,8 +11,9 @@ use keyward_egress::rule::{Mismatch, Target};
 use keyward_egress::{HttpRequest, Placement};
 use keyward_model::SecretUri;
 
+use super::STRICT_MODE;
 use crate::rules::{self, MatchedRule, SecretRules};
-use crate::steps::{Matched, SlotUse, http_target, parse_uri};
+use crate::steps::{Matched, SlotUse, http_target, least_mode, parse_uri};
 
 /// The slots of one request.
 pub(super) struct Slots(Vec<Slot>);
@@ -85,11 +86,15 @@ impl Slots {
         });
     }
 
-    /// Checks that a rule of each secret still allows the call.
+    /// Checks that a rule of each secret still allows the call as a stream.
     pub(super) fn confirm(&self, worker: &Worker, request: &HttpRequest) -> Result<(), Refusal> {
         self.0.iter().try_for_each(|slot| {
             let rule = find_rule(worker, &slot.uri, &http_target(request, &slot.placements), slot.classification)?;
-            rule.map(drop).map_err(rules::not_allowed)
+            let rule = rule.map_err(rules::not_allowed)?;
+            if least_mode(&rule, slot.classification) != ResponseMode::Redacted {
+                return Err(Refusal::explained(Problem::EGRESS_NOT_ALLOWED, STRICT_MODE));
+            }
+            Ok(())
         })
     }
 }

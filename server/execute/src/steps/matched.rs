@@ -172,14 +172,17 @@ impl MatchedSlot {
         if Destination::new(rule.connector.as_str(), host, port) != *decided {
             return Err(not_allowed(Mismatch::Host));
         }
-        let obliged = permitted.response_mode;
-        let is_listed =
-            classification >= JSON_ALLOW_CLASSIFICATION || rule.yields_credential || !rule.json_allow.is_empty();
-        let implied = if is_listed { ResponseMode::JsonAllow } else { ResponseMode::Redacted };
-        let (mode, secret) =
-            (rule.response_mode.max(obliged).max(implied), (permitted.mount.id, permitted.path.clone()));
+        let mode = least_mode(&rule, classification).max(permitted.response_mode);
+        let secret = (permitted.mount.id, permitted.path.clone());
         Ok(Self { name: slot.name.to_owned(), rule, classification, mode, secret, position })
     }
+}
+
+/// The least strict mode that a rule allows for a secret of this classification.
+pub fn least_mode(rule: &Rule, classification: u8) -> ResponseMode {
+    let is_listed =
+        classification >= JSON_ALLOW_CLASSIFICATION || rule.yields_credential || !rule.json_allow.is_empty();
+    rule.response_mode.max(if is_listed { ResponseMode::JsonAllow } else { ResponseMode::Redacted })
 }
 
 /// The destination of a call that names only a rule. The decision needs it, so this must not fail for a lack of rules:

@@ -23,8 +23,8 @@ fn effects_happen_once_and_only_if_permitted() {
     assert_eq!(responses.each_ref().map(|response| response.status), [200, 200, 429]);
     assert!(responses[2].header("retry-after").is_some());
     assert_eq!((fixture.uses_remaining(&shown), fixture.target.received().len()), (json!(3), before + 2));
-    fixture.assert_no_leak(&[TOKEN]);
     a_seal_keeps_the_answers_of_a_batch(&mut fixture);
+    fixture.assert_no_leak(&[TOKEN]);
 }
 
 fn a_seal_keeps_the_answers_of_a_batch(fixture: &mut Fixture) {
@@ -44,6 +44,8 @@ fn a_seal_keeps_the_answers_of_a_batch(fixture: &mut Fixture) {
         "{batch}"
     );
     assert_eq!(fixture.target.received().len(), sent + 1);
+    // The restart unseals it.
+    fixture.crash();
 }
 
 fn credentials_are_captured(fixture: &mut Fixture) {
