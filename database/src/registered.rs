@@ -108,6 +108,15 @@ impl Failure {
             _ => Self::Protocol,
         }
     }
+
+    /// The failure of a `COMMIT`. Only errors of the data or of a trigger prove a rollback: after a shutdown or a lost
+    /// connection, the transaction may have been committed.
+    fn of_commit(self) -> Self {
+        match self {
+            Self::Rejected(class) if !["22", "23", "40", "42", "P0"].contains(&class.as_str()) => Self::Protocol,
+            other => other,
+        }
+    }
 }
 
 impl Query<'_> {

@@ -94,7 +94,7 @@ async fn transact(connection: &mut Conn, query: &Query<'_>) -> Result<Rows, Fail
     let rows = read_rows(connection, query).await?;
     if query.write {
         query.check_deadline()?;
-        connection.query_drop("COMMIT").await.map_err(|error| failure(&error))?;
+        connection.query_drop("COMMIT").await.map_err(|error| failure(&error).of_commit())?;
     }
     Ok(rows)
 }

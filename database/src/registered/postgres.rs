@@ -67,7 +67,7 @@ async fn transact<S: AsyncRead + AsyncWrite + Unpin>(
     let rows = read_rows(session, query).await?;
     if query.write {
         query.check_deadline()?;
-        session.run_simple("COMMIT").await?;
+        session.run_simple("COMMIT").await.map_err(Failure::of_commit)?;
     }
     Ok(rows)
 }

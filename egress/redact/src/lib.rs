@@ -20,6 +20,7 @@ mod pattern;
 mod redactor;
 mod search;
 mod stream;
+mod tail;
 #[cfg(test)]
 mod tests;
 

@@ -7,6 +7,7 @@ use md5::{Digest as _, Md5};
 use zeroize::Zeroizing;
 
 use crate::filter::PREFIX_BYTES;
+use crate::tail::Delimiter;
 
 /// A shorter value occurs in responses by chance, and can be guessed from whether it is redacted.
 pub const RELIABLE_BYTES_MIN: usize = 12;
@@ -59,6 +60,7 @@ pub(crate) struct Pattern {
     pub(crate) bytes: Zeroizing<Vec<u8>>,
     /// A match needs this many bytes. The others depend on what follows the value, and are replaced if present.
     pub(crate) required: usize,
+    pub(crate) delimiter: Delimiter,
 }
 
 /// Returns the patterns of `value`.
@@ -121,7 +123,8 @@ impl PatternList {
     }
 
     fn push_with_optional_end(&mut self, alphabet: Alphabet, required: usize, bytes: Vec<u8>) {
-        let pattern = Pattern { slot: self.slot, alphabet, bytes: Zeroizing::new(bytes), required };
+        let delimiter = Delimiter::of(alphabet, &bytes);
+        let pattern = Pattern { slot: self.slot, alphabet, bytes: Zeroizing::new(bytes), required, delimiter };
         if required >= PREFIX_BYTES && !self.patterns.contains(&pattern) {
             self.patterns.push(pattern);
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::escape::{Escape, Escapes, begins_escape};
 use crate::filter::{Filter, GROUPS};
 use crate::pattern::{Alphabet, Pattern};
+use crate::tail::{Delimiter, begins_tail};
 
 /// The bytes before a line break that show whether it wraps encoded data. Encoders wrap after 60 or more.
 pub(crate) const CONTEXT_BYTES: usize = 32;
@@ -14,13 +15,14 @@ const CERTAIN_BYTES: usize = 8;
 const INDENT_MAX: u8 = 16;
 /// A slot's comparisons for each new byte of text, and for any text. Only a long, repetitive secret can need more.
 const STEPS_PER_BYTE: usize = 64;
+const STEPS_PER_HELD_BYTE: usize = 4;
 const STEPS_MIN: usize = 1 << 16;
 
 /// The first occurrence of a pattern.
 pub(crate) enum Found {
     /// The longest match at `start`.
     Match { start: usize, end: usize, slot: usize },
-    /// The rest of the text begins a pattern.
+    /// The rest of the text begins a pattern, or [looks like it](crate::tail).
     Prefix { start: usize },
     /// The search was abandoned, so nothing from `start` on is known to be free of the secret.
     TooCostly { start: usize, slot: usize },
@@ -37,6 +39,8 @@ pub(crate) struct Search<'a> {
     /// By slot. With one count for all, a caller could use it up with a value of its own, and see from the place where
     /// the search ends how many bytes of another value it has guessed.
     steps: Vec<usize>,
+    /// [`Delimiter::tail_start`] of each delimiter, once it is needed.
+    tail_starts: [Option<usize>; 3],
 }
 
 /// The bytes skipped since the last matching one.
@@ -65,20 +69,22 @@ struct Comparison {
     end: Option<usize>,
     /// Whether more text could give a match, or a longer one.
     is_open: bool,
+    /// The last position at which the matching bytes [begin a tail](begins_tail).
+    tail: Option<usize>,
 }
 
 impl<'a> Search<'a> {
     /// The first `seen` bytes of `text` were part of an earlier search.
     pub(crate) fn new(patterns: &'a [Pattern], filter: &'a Filter, text: &'a [u8], seen: usize, is_last: bool) -> Self {
-        let steps_max = STEPS_MIN + STEPS_PER_BYTE * (text.len() - seen);
-        Self { patterns, filter, text, is_last, steps_max, steps: Vec::new() }
+        let steps_max = STEPS_MIN + STEPS_PER_BYTE * (text.len() - seen) + STEPS_PER_HELD_BYTE * seen;
+        Self { patterns, filter, text, is_last, steps_max, steps: Vec::new(), tail_starts: [None; 3] }
     }
 
     /// Finds the first occurrence that starts at `from` or later.
     pub(crate) fn next(&mut self, mut from: usize) -> Option<Found> {
         loop {
             let (start, mut groups) = self.filter.next(self.text, from)?;
-            let mut longest = None;
+            let (mut longest, mut is_held) = (None, false);
             while groups != 0 {
                 let group = groups.trailing_zeros() as usize;
                 groups &= groups - 1;
@@ -89,14 +95,24 @@ impl<'a> Search<'a> {
                     if comparison.is_open && !self.is_last {
                         return Some(Found::Prefix { start });
                     }
+                    is_held |= comparison.tail.is_some_and(|at| self.is_in_tail(at, pattern.delimiter));
                     longest = longest.max(comparison.end.map(|end| (end, pattern.slot)));
                 }
             }
             if let Some((end, slot)) = longest {
                 return Some(Found::Match { start, end, slot });
             }
+            if is_held {
+                return Some(Found::Prefix { start });
+            }
             from = start + 1;
         }
+    }
+
+    /// Whether more text may follow, and there is no `delimiter` from `at` on.
+    fn is_in_tail(&mut self, at: usize, delimiter: Delimiter) -> bool {
+        !self.is_last
+            && at >= *self.tail_starts[delimiter as usize].get_or_insert_with(|| delimiter.tail_start(self.text))
     }
 
     /// Follows every reading of the text at `start`. Returns `None` if the steps run out.
@@ -113,6 +129,9 @@ impl<'a> Search<'a> {
             }
             if state.index >= pattern.required && state.gap == Gap::None {
                 comparison.end = comparison.end.max(Some(state.at));
+            }
+            if state.gap == Gap::None && begins_tail(pattern.alphabet, &pattern.bytes[..state.index]) {
+                comparison.tail = comparison.tail.max(Some(state.at));
             }
             if state.index == pattern.bytes.len() {
                 continue;

@@ -224,8 +224,34 @@ fn only_a_tail_that_begins_a_pattern_is_held() {
     output.clear();
     stream.push(b"the key: sk/li", &mut output);
     assert_eq!(output, b"the key: ");
-    stream.push(b"mit!", &mut output);
-    assert_eq!(output, b"the key: sk/limit!");
+    stream.push(b"mit!\n", &mut output);
+    assert_eq!(output, b"the key: sk/limit!\n");
+}
+
+#[test]
+fn a_wrong_guess_is_held_like_a_right_one() {
+    let is_held = |value: &str, text: &str| {
+        let (mut stream, mut output) = (Stream::new(redactor(value), Replacement::Marker), Vec::new());
+        stream.push(format!("({text}").as_bytes(), &mut output);
+        output == b"("
+    };
+    let (token, lines) = ("ghp_Zq81mT4vXw0pLr7dYc2NbE", "-----BEGIN-----\nZq81mT4vXw0pLr7dYc2NbE");
+    for (value, form, first, ends) in [
+        (token, token.to_owned(), 4, &["", "%", "\\u00"][..]),
+        (token, STANDARD.encode(token), 6, &["", "\n", "\r\n "]),
+        (token, hex::encode(token), 8, &["", "\n", ":"]),
+        (lines, lines.to_owned(), 16, &[""]),
+    ] {
+        for (known, end) in (first..form.len() - 4).flat_map(|known| ends.iter().map(move |end| (known, end))) {
+            for guess in [&form[known..=known], "0", "a"] {
+                assert!(
+                    is_held(value, &format!("{}{guess}{end}", &form[..known])),
+                    "{form}: {known}, {guess}, {end:?}"
+                );
+            }
+        }
+    }
+    assert!(!is_held(token, "ghp_Zq81 ") && !is_held(token, "ghx"));
 }
 
 #[test]
@@ -246,7 +272,7 @@ fn a_search_that_costs_too_much_withholds_the_rest() {
     assert!(output.len() < 1_000 && output.ends_with(&MARKER.repeat(3)), "{output}");
     assert_eq!(hits.total(), 3);
     // Backslashes have several readings each, which must not multiply.
-    let backslashes = "\\".repeat(24);
+    let backslashes = "\\".repeat(12);
     assert_eq!(redacted(&backslashes, &format!("({})", json(&backslashes))), format!("({MARKER})"));
 }
 

@@ -21,6 +21,7 @@
 
 mod account;
 mod fetch;
+mod guessing;
 mod limits;
 mod matched;
 mod plan;

@@ -112,6 +112,8 @@ pub struct PermittedUse {
     pub references: References,
     /// From 0 (public) to 4 (critical); 4 if the secret does not exist.
     pub classification: u8,
+    /// Whether no caller may read the secret.
+    pub is_egress_only: bool,
     /// The strictest response mode that an obligation of a rule demands.
     pub response_mode: ResponseMode,
     /// The presented grant; after [`UseBatch::consume`], in its new state.

@@ -8,6 +8,7 @@ use keyward_egress::rule::{Mismatch, Networks, Target};
 use keyward_model::Id;
 use keyward_outbound::egress::{self, Vetted};
 
+use super::guessing::can_guess;
 use super::plan::{Decided, SlotRefusal, SlotUse};
 use crate::metrics::Metrics;
 use crate::network;
@@ -58,11 +59,15 @@ impl Matched {
     pub(super) fn new(decided: &Decided<'_>, index: usize) -> Result<Self, SlotRefusal> {
         let refused = |slot: Option<&str>, refusal| SlotRefusal { call: index, slot: slot.map(str::to_owned), refusal };
         let call = decided.plan.call(index).map_err(|refusal| refused(None, refusal))?;
-        let mut slots = Vec::with_capacity(call.slots.len());
+        let (mut slots, mut secrets) = (Vec::with_capacity(call.slots.len()), Vec::new());
         for (position, slot) in call.slots.iter().enumerate() {
             let Some(permitted) = decided.batch.get(call.first_item + position) else { continue };
             let matched = MatchedSlot::new(decided.context.worker, &call.destination, slot, position, permitted);
             slots.push(matched.map_err(|refusal| refused(Some(slot.name), refusal))?);
+            secrets.push((&slot.uri, permitted));
+        }
+        if can_guess(decided, &secrets).map_err(|refusal| refused(None, refusal))? {
+            slots.iter_mut().for_each(|slot| slot.mode = ResponseMode::StatusOnly);
         }
         let Some(first) = slots.first() else {
             let why = "all slots are optional and denied, and a call must use a secret";

@@ -45,7 +45,7 @@ pub struct SlotUse<'a> {
 /// The parsed calls of one request.
 #[derive(Debug)]
 pub struct Plan<'a> {
-    purpose: Option<&'a str>,
+    pub(super) purpose: Option<&'a str>,
     calls: Vec<PlannedCall<'a>>,
 }
 

@@ -188,6 +188,7 @@ impl PermittedUse {
         let permits = ruling.rules.as_ref().is_some_and(|rules| rules.effect == Effect::Permit);
         let by_rule = permits && rights.rule_evaluator().is_some_and(|it| it.denied_route(&access).is_none());
         let by_acl = rights.names_use(&access);
+        let attributes = attributes(worker, &tables.mounts, &access)?;
         let (may_fetch, may_issue) = if !mount.is_database() {
             (true, false)
         } else if by_rule || by_acl {
@@ -201,7 +202,8 @@ impl PermittedUse {
             mount: Arc::clone(mount),
             path: access.path.to_string(),
             references: references.clone(),
-            classification: attributes(worker, &tables.mounts, &access)?.classification,
+            classification: attributes.classification,
+            is_egress_only: attributes.egress_only,
             response_mode: decision::response_mode(ruling.obligations()),
             grant: None,
             grant_key: None,

@@ -22,6 +22,7 @@ fn a_caller_uses_a_secret_that_it_cannot_read() {
     echoes_are_redacted(&mut fixture);
     answers_are_cut_after_redaction(&mut fixture);
     modes_restrict_answers(&mut fixture);
+    a_secret_of_the_caller_tests_no_guess(&mut fixture);
     every_provider_gives_values(&mut fixture);
     fixture.assert_no_leak(&[]);
 }
@@ -158,6 +159,18 @@ fn modes_restrict_answers(fixture: &mut Fixture) {
     let draft = format!("policies/drafts/{}/activate", draft.expect(201).json()["id"].as_str().unwrap());
     fixture.root.post(&draft, &json!({})).expect(200);
     assert_eq!(shown(fixture.answer("echo", &json!({}))), nothing);
+}
+
+fn a_secret_of_the_caller_tests_no_guess(fixture: &mut Fixture) {
+    for (path, mode) in [("pay/guess", "redacted"), ("tokens/guess", "status_only")] {
+        fixture.store(path, &json!({ "value": "padding-padding s" }));
+        fixture.allow(&format!("secret/{path}"), &json!({}));
+        let headers = json!([{ "name": "Authorization", "template": "{{slot:own}}, padding-padding {{slot:key}}" }]);
+        let own = json!({ "uri": format!("keyward+kv2://secret/{path}#value") });
+        let answer = fixture.answer("reflect", &json!({ "slots": { "own": own }, "request": { "headers": headers } }));
+        assert_eq!(answer["response_mode"], mode, "{answer}");
+        assert_eq!(answer["redactions"]["own"] == 0, mode == "status_only", "{answer}");
+    }
 }
 
 fn every_provider_gives_values(fixture: &mut Fixture) {

@@ -1,0 +1,39 @@
+//! Keeps a caller from testing guesses with a secret of its own.
+//!
+//! A caller who can write one secret of a call can store a guess in it. Whether that is redacted where it overlaps the
+//! echo of another secret confirms the guess, so the caller could find the other byte by byte.
+
+use keyward_core::authorization::secret::{Change, Read, Reason, VersionSelector};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::uses::PermittedUse;
+use keyward_model::{SecretBytes, SecretUri};
+
+use super::plan::Decided;
+
+/// Whether the caller may write the value of one slot, and may not read that of another.
+pub(super) fn can_guess(decided: &Decided<'_>, slots: &[(&SecretUri, &PermittedUse)]) -> Result<bool, Refusal> {
+    // A root token can send any secret anywhere.
+    if slots.iter().all(|(uri, _)| *uri == slots[0].0) || decided.context.session()?.token.is_root() {
+        return Ok(false);
+    }
+    let authorizer = decided.context.authorizer()?.with_purpose(decided.plan.purpose);
+    let (mut writable, mut hidden) = (Vec::new(), Vec::new());
+    for &(uri, PermittedUse { mount, path, is_egress_only, .. }) in slots {
+        let empty = || SecretBytes::new(b"{}".to_vec());
+        let key = uri.key().map(str::to_owned);
+        let set_key = Change::SetKey { key: key.clone().unwrap_or_default(), value: empty(), cas: None };
+        for change in [Change::write(empty(), None), set_key].into_iter().filter(|_| !mount.is_database()) {
+            writable.extend(authorizer.try_authorize(mount, path, change)?.map(|_| uri));
+        }
+        let version = match uri.selector() {
+            // Policies may allow only some versions, so a pinned one counts as hidden.
+            Some(_) => None,
+            None => Some(VersionSelector::Current).filter(|_| !is_egress_only),
+        };
+        let read = version.map(|version| Read { version, key, reason: Reason::Disclose });
+        if read.map(|read| authorizer.try_authorize(mount, path, read)).transpose()?.flatten().is_none() {
+            hidden.push(uri);
+        }
+    }
+    Ok(writable.iter().any(|own| hidden.iter().any(|other| own != other)))
+}
