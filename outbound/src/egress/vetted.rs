@@ -89,7 +89,7 @@ impl Vetted {
     /// Checks the same addresses against another rule, for a call with several secrets.
     ///
     /// # Errors
-    /// That rule does not allow one of them.
+    /// The rule does not allow one of the addresses.
     pub fn check(&self, filter: &Filter, network: Network<'_>) -> Result<(), Blocked> {
         self.addresses.iter().try_for_each(|to| filter.check(*to, network, self.is_plain).map(drop))
     }

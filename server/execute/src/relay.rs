@@ -58,7 +58,8 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
 ];
 
 const STRICT_MODE: &str = "the secret's rule, classification or policy allows only the status or listed members of a \
-                           response, which a stream cannot give: use POST /v1/execute";
+                           response, which a stream cannot give: use POST /v1/execute. The same holds if the \
+                           caller may write one secret of the call and not read another";
 
 async fn open(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mut head: RequestHead = read_request(context)?;
