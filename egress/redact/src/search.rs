@@ -84,7 +84,7 @@ impl<'a> Search<'a> {
     pub(crate) fn next(&mut self, mut from: usize) -> Option<Found> {
         loop {
             let (start, mut groups) = self.filter.next(self.text, from)?;
-            let (mut longest, mut is_held) = (None, false);
+            let (mut longest, mut held) = (None, None);
             while groups != 0 {
                 let group = groups.trailing_zeros() as usize;
                 groups &= groups - 1;
@@ -95,15 +95,16 @@ impl<'a> Search<'a> {
                     if comparison.is_open && !self.is_last {
                         return Some(Found::Prefix { start });
                     }
-                    is_held |= comparison.tail.is_some_and(|at| self.is_in_tail(at, pattern.delimiter));
+                    held = held.max(comparison.tail.filter(|at| self.is_in_tail(*at, pattern.delimiter)));
                     longest = longest.max(comparison.end.map(|end| (end, pattern.slot)));
                 }
             }
+            // A value's first line is a match by itself, and must wait with the tail of its next line.
+            if held.is_some() && held >= longest.map(|(end, _)| end) {
+                return Some(Found::Prefix { start });
+            }
             if let Some((end, slot)) = longest {
                 return Some(Found::Match { start, end, slot });
-            }
-            if is_held {
-                return Some(Found::Prefix { start });
             }
             from = start + 1;
         }

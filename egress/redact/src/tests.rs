@@ -169,7 +169,7 @@ fn hits_beyond_a_limit_do_not_tell_whether_a_tail_was_held() {
     let hits = |first: &str, bytes_max: usize| {
         let mut stream = Stream::new(redactor(SECRET), Replacement::Marker).counting_up_to(bytes_max);
         let mut output = Vec::new();
-        for chunk in [first, &format!(" {SECRET}")] {
+        for chunk in [first, &format!(" {SECRET}\n")] {
             if output.len() <= bytes_max {
                 stream.push(chunk.as_bytes(), &mut output);
             }
@@ -266,7 +266,7 @@ fn json_strings_names_and_numbers_are_redacted() {
 #[test]
 fn a_search_that_costs_too_much_withholds_the_rest() {
     let redactor = redactor(&format!("{}b", "a".repeat(16_000)));
-    let text = format!("start {} end", "a".repeat(100_000));
+    let text = format!("start {} {}", "a".repeat(100_000), "z".repeat(100_000));
     let (output, hits) = streamed(&redactor, Replacement::Marker, text.as_bytes(), 50_000);
     let output = String::from_utf8(output).unwrap();
     assert!(output.len() < 1_000 && output.ends_with(&MARKER.repeat(3)), "{output}");

@@ -162,6 +162,7 @@ fn modes_restrict_answers(fixture: &mut Fixture) {
 }
 
 fn a_secret_of_the_caller_tests_no_guess(fixture: &mut Fixture) {
+    fixture.allow("secret/pay/", &json!({}));
     for (path, mode) in [("pay/guess", "redacted"), ("tokens/guess", "status_only")] {
         fixture.store(path, &json!({ "value": "padding-padding s" }));
         fixture.allow(&format!("secret/{path}"), &json!({}));
