@@ -162,13 +162,14 @@ fn modes_restrict_answers(fixture: &mut Fixture) {
 }
 
 fn a_secret_of_the_caller_tests_no_guess(fixture: &mut Fixture) {
-    fixture.allow("secret/pay/", &json!({}));
+    fixture.store("pay/hidden", &json!({ "value": VALUE }));
     for (path, mode) in [("pay/guess", "redacted"), ("tokens/guess", "status_only")] {
         fixture.store(path, &json!({ "value": "padding-padding s" }));
         fixture.allow(&format!("secret/{path}"), &json!({}));
         let headers = json!([{ "name": "Authorization", "template": "{{slot:own}}, padding-padding {{slot:key}}" }]);
         let own = json!({ "uri": format!("keyward+kv2://secret/{path}#value") });
-        let answer = fixture.answer("reflect", &json!({ "slots": { "own": own }, "request": { "headers": headers } }));
+        let changes = json!({ "slots": { "own": own }, "request": { "headers": headers } });
+        let answer = fixture.answer("reflect", &merged(changes, &using("pay/hidden")));
         assert_eq!(answer["response_mode"], mode, "{answer}");
         assert_eq!(answer["redactions"]["own"] == 0, mode == "status_only", "{answer}");
     }
