@@ -66,7 +66,24 @@ pub(crate) struct Escapes {
 
 impl Escapes {
     /// Decodes the text at `at`, where the byte `first` stands.
+    #[inline]
     pub(crate) fn at(text: &[u8], at: usize, first: u8) -> Self {
+        let single =
+            |byte: u8| Self { found: [Some(Escape { value: byte.into(), end: at + 2 }), None], ..Self::default() };
+        // The usual cases of JSON, URLs and binary data need no decoder.
+        match (first, text.get(at + 1..at + 3)) {
+            (b'\\', Some(&[b'n', _])) => single(b'\n'),
+            (b'\\', Some(&[byte @ (b'"' | b'/'), _])) => single(byte),
+            (b'\\', Some(&[byte, _])) if !byte.is_ascii() => Self::default(),
+            (b'%', Some(&[byte, _])) if !byte.is_ascii_hexdigit() => Self::default(),
+            (b'&', Some(&[a, b])) if a != b'#' && !(a.is_ascii_alphabetic() && b.is_ascii_alphabetic()) => {
+                Self::default()
+            }
+            _ => Self::decode(text, at, first),
+        }
+    }
+
+    fn decode(text: &[u8], at: usize, first: u8) -> Self {
         let mut escapes = Self::default();
         let (mut first, mut cursor) = (first, Cursor { text, at: at + 1, outer: None });
         for found in &mut escapes.found {

@@ -101,25 +101,37 @@ impl Filter {
     }
 
     /// Returns those of `groups` whose prefix from `index` on may be at `at`, in any reading of the escapes.
-    fn narrow(&self, text: &[u8], at: usize, index: usize, groups: u64) -> u64 {
-        let Some(&first) = text.get(at).filter(|_| groups != 0 && index < PREFIX_BYTES) else { return groups };
+    #[inline]
+    fn narrow(&self, text: &[u8], mut at: usize, mut index: usize, mut groups: u64) -> u64 {
+        let mut gaps = 0;
+        while let Some(&byte) = text.get(at).filter(|_| groups != 0 && index < PREFIX_BYTES) {
+            if begins_escape(byte) {
+                return gaps | self.narrow_at_escape(text, at, index, groups);
+            }
+            let row = &self.rows[usize::from(byte)];
+            gaps |= groups & row.undecided[index];
+            (at, index, groups) = (at + 1, index + 1, groups & row.equal[index]);
+        }
+        gaps | groups
+    }
+
+    fn narrow_at_escape(&self, text: &[u8], at: usize, index: usize, groups: u64) -> u64 {
+        let first = text[at];
         let follow = |byte: u8, end: usize| {
             let row = &self.rows[usize::from(byte)];
             let gap = if begins_escape(byte) { 0 } else { groups & row.undecided[index] };
             gap | self.narrow(text, end, index + 1, groups & row.equal[index])
         };
+        let escapes = Escapes::at(text, at, first);
+        if escapes.is_incomplete {
+            return groups;
+        }
         let mut left = follow(first, at + 1);
-        if begins_escape(first) {
-            let escapes = Escapes::at(text, at, first);
-            if escapes.is_incomplete {
-                return groups;
-            }
-            for escape in escapes.found.iter().flatten() {
-                left |= match u8::try_from(escape.value) {
-                    Ok(byte) if byte.is_ascii() => follow(byte, escape.end),
-                    _ => groups & self.non_ascii[index],
-                };
-            }
+        for escape in escapes.found.iter().flatten() {
+            left |= match u8::try_from(escape.value) {
+                Ok(byte) if byte.is_ascii() => follow(byte, escape.end),
+                _ => groups & self.non_ascii[index],
+            };
         }
         left
     }
