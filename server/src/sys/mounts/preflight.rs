@@ -38,10 +38,15 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
         }
         Some(_) => may_read(&format!("data/{rest}")),
     };
-    if !rights.has_access_under(&mount.path) && !is_permitted() {
+    let mut info = if rights.has_access_under(&mount.path) || is_permitted() {
+        mount.info()
+    } else if mount.has_egress_rules() && rights.has_access_under(&format!("execute/{}", mount.path)) {
+        // A caller who may only use secrets needs the scheme of their URIs.
+        let info = mount.info();
+        json!({ "type": info["type"], "options": info["options"], "scheme": info["scheme"] })
+    } else {
         return Err(refused());
-    }
-    let mut info = mount.info();
+    };
     info["path"] = json!(mount.path.strip_prefix("auth/").unwrap_or(&mount.path));
     Ok(context.with_parameter_warnings(ApiResponse::data(&info), &[PATH]))
 }

@@ -193,6 +193,10 @@ fn every_provider_gives_values(fixture: &mut Fixture) {
     ] {
         fixture.root.post(&format!("sys/mounts/{mount}"), &json!({ "type": kind, "store": settings })).expect(204);
         fixture.allow(&format!("{mount}/"), &json!({}));
+        // The command line builds the URI from this.
+        let shown = fixture.caller().get(&format!("sys/internal/ui/mounts/{mount}")).expect(200).json();
+        assert_eq!(shown["data"]["scheme"], uri.split("://").next().unwrap());
+        assert!(shown["data"].get("accessor").is_none(), "{shown}");
         let answer = fixture.answer("reflect", &json!({ "slots": { "key": { "uri": uri } } }));
         assert_eq!(answer["body"], format!("before {MARKER} after"), "{uri}");
         assert_eq!(fixture.target.last().header("authorization"), Some(&*format!("Bearer {mount}-{VALUE}")));
