@@ -36,7 +36,6 @@ mod database;
 use keyward_tests::suite::{self, SeededRng};
 
 use crate::fixture::{KV2, MOUNTS};
-use crate::matrix::Extent;
 use crate::oracle::Verdict;
 
 #[test]
@@ -48,11 +47,7 @@ fn no_route_differs_from_the_plain_kv_route() {
     mounts.retain(|mount| is_selected("KEYWARD_MOUNT", mount.name));
     let has_every_caller = kinds.len() == every_caller;
 
-    let is_narrowed =
-        ["KEYWARD_CALLER", "KEYWARD_ROUTE", "KEYWARD_MOUNT"].into_iter().any(|name| std::env::var(name).is_ok());
-    let shift = std::env::var("KEYWARD_SEED").ok().and_then(|seed| seed.parse::<u64>().ok()).unwrap_or(1) % 1000;
-    let extent = if suite::long() || is_narrowed { Extent::All } else { Extent::Sample(shift as usize) };
-    let report = matrix::run(3, kinds, &routes, &mounts, extent);
+    let report = matrix::run(3, kinds, &routes, &mounts);
     report.assert_no_cell_differs("matrix");
 
     // A route that the oracle always refuses, or always allows, would prove nothing.
@@ -81,7 +76,7 @@ fn no_route_differs_under_random_policies() {
     routes.retain(|route| !route.supported.is_empty() && is_selected("KEYWARD_ROUTE", &route.name));
     let second = MOUNTS[1 + rng.below(MOUNTS.len() as u64 - 1) as usize];
     let mounts = if suite::long() { MOUNTS } else { &[KV2, second] };
-    matrix::run(1, kinds, &routes, mounts, Extent::All).assert_no_cell_differs("random");
+    matrix::run(1, kinds, &routes, mounts).assert_no_cell_differs("random");
 }
 
 /// Whether `name` contains the text of the environment variable, or the variable is not set.

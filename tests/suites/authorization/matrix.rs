@@ -18,18 +18,6 @@ use crate::state::CURRENT;
 /// Concurrent requests share a round of Raft, so more threads than cores pay off.
 const THREADS: usize = 20;
 const NODES: [&str; 2] = ["leader", "follower"];
-/// In a sample, a caller tries one in this many routes.
-const ROUTES_PER_SAMPLE: usize = 3;
-/// The callers that try every route on every mount in a sample too, so that each is both allowed and refused.
-const UNSAMPLED_CALLERS: [&str; 2] = ["ACL allow", "permit only"];
-
-/// The part of the product of callers, routes and mounts that is run.
-#[derive(Clone, Copy)]
-pub(crate) enum Extent {
-    All,
-    /// Neighbouring callers try different routes, each on one mount. The number shifts the choice.
-    Sample(usize),
-}
 
 /// Callers and the routes that one thread runs for them, in order.
 struct Job<'a> {
@@ -37,8 +25,8 @@ struct Job<'a> {
     routes: Vec<&'a Route>,
 }
 
-/// Starts a cluster of `size` nodes and runs the cells.
-pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mount], extent: Extent) -> Report {
+/// Starts a cluster of `size` nodes and runs every cell.
+pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mount]) -> Report {
     let fixture = Fixture::start(size);
     let root = Root::new(&fixture.root, &fixture.nodes[0]);
     let callers = callers::enroll(&root, kinds);
@@ -50,7 +38,7 @@ pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mo
 
     // Lists and events are compared before scratch secrets appear in them.
     let reads = of_kind(|check| !matches!(check, Check::Write(_) | Check::Restore));
-    let mut cells = run_jobs(&shared, mounts, extent, &for_each_caller(reads).collect::<Vec<_>>());
+    let mut cells = run_jobs(&shared, mounts, &for_each_caller(reads).collect::<Vec<_>>());
 
     for secret in shared.secrets.iter().filter(|secret| !secret.mount.is_read_only()) {
         root.write(&Target::new(secret.mount, secret.stem, PROBE_SUFFIX), &json!({ KEY: CURRENT }));
@@ -58,7 +46,7 @@ pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mo
     let restores =
         Job { callers: callers.iter().enumerate().collect(), routes: of_kind(|check| matches!(check, Check::Restore)) };
     let writes = for_each_caller(of_kind(|check| matches!(check, Check::Write(_))));
-    cells.extend(run_jobs(&shared, mounts, extent, &std::iter::once(restores).chain(writes).collect::<Vec<_>>()));
+    cells.extend(run_jobs(&shared, mounts, &std::iter::once(restores).chain(writes).collect::<Vec<_>>()));
 
     // The records of a write reach the audit file when the write is applied, so one more write follows the last cell.
     root.write(&Target::new(KV2, DEV, PROBE_SUFFIX), &json!({ KEY: CURRENT }));
@@ -71,7 +59,7 @@ pub(crate) fn run(size: usize, kinds: Vec<Kind>, routes: &[Route], mounts: &[&Mo
     Report(audited.collect())
 }
 
-fn run_jobs(shared: &Shared, mounts: &[&Mount], extent: Extent, jobs: &[Job<'_>]) -> Vec<(Outcome, Expectation)> {
+fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcome, Expectation)> {
     let next = AtomicUsize::new(0);
     let work = || {
         let root = Root::new(&shared.root, &shared.nodes[0]);
@@ -81,7 +69,7 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], extent: Extent, jobs: &[Job<'_>]
             let pairs =
                 job.callers.iter().flat_map(|row| job.routes.iter().enumerate().map(move |column| (*row, column)));
             for ((row, caller), (column, route)) in pairs {
-                let cell_targets = targets_for_cell(route, caller, extent, row + column, shared.nodes.len());
+                let cell_targets = targets_for_cell(route, caller, row + column, shared.nodes.len());
                 for (mount, stem, node) in cell_targets.into_iter().filter(|target| mounts.contains(&target.0)) {
                     let mut run = || {
                         let outcome = Outcome {
@@ -116,34 +104,19 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], extent: Extent, jobs: &[Job<'_>]
     })
 }
 
-impl Extent {
-    /// The mounts on which a caller tries a route.
-    fn mounts(self, route: &Route, caller: &Caller, turn: usize) -> Vec<&'static Mount> {
-        let mounts: Vec<_> = route.mounts().collect();
-        match self {
-            Self::Sample(shift) if !UNSAMPLED_CALLERS.contains(&caller.kind.name.as_str()) => {
-                let (round, place) = ((turn + shift) / ROUTES_PER_SAMPLE, (turn + shift) % ROUTES_PER_SAMPLE);
-                if place == 0 { vec![mounts[round % mounts.len()]] } else { Vec::new() }
-            }
-            _ => mounts,
-        }
-    }
-}
-
 /// Returns the mount, target and node of each cell for a caller and a route.
 ///
 /// The short run omits targets that the caller's policy treats alike, and alternates between the nodes.
 fn targets_for_cell(
     route: &Route,
     caller: &Caller,
-    extent: Extent,
     turn: usize,
     nodes: usize,
 ) -> Vec<(&'static Mount, &'static str, usize)> {
     let (policy, is_long) = (&caller.kind.policy, suite::long());
     let is_broad = is_long || (caller.kind.credential.is_valid() && policy.permits_broadly());
     let mut cell_targets = Vec::new();
-    for mount in extent.mounts(route, caller, turn) {
+    for mount in route.mounts() {
         let mut stems = match &route.check {
             Check::List(listing) => listing.folders.to_vec(),
             Check::Operator | Check::Development if !is_broad && caller.kind.credential == Credential::Token => {
