@@ -4,11 +4,11 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_model::text::quoted;
 use keyward_sdk::{Client, Error, GRANT_HEADER, Interceptor, Method, Request, Trust};
 use reqwest::Url;
 use reqwest::header::HeaderName;
 
-use crate::output::quoted;
 use crate::rule;
 
 /// The settings of a dry run.

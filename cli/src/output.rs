@@ -348,16 +348,6 @@ pub(crate) fn text_cell(text: Option<&str>) -> String {
     text.map_or_else(|| cell(&Value::Null), printable)
 }
 
-/// Quotes `text` as one shell word.
-pub(crate) fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,%+@=".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
-}
-
 /// Resolves the `-field` names of tokens and wrapping tokens, and `data` for all of `shown`.
 fn envelope_field(body: &Value, display_value: &Value, field: &str) -> Option<Value> {
     let (auth, wrap) = (&body["auth"], &body["wrap_info"]);

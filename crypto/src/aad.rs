@@ -25,6 +25,8 @@ pub(crate) enum Kind {
     Capsule = 4,
     /// A token's contents, under the sealed-token key.
     Token = 5,
+    /// A cookie of the console, under the sealed-token key.
+    Cookie = 6,
 }
 
 /// Inline capacity. Enough for a row of any table with a short name, which avoids an allocation.

@@ -5,12 +5,11 @@ use clap::Args;
 use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, escape};
-use keyward_model::text::printable;
+use keyward_model::text::{printable, quoted};
 use keyward_sdk::{Client, Error};
 
 use super::trim;
 use crate::error::CliError;
-use crate::output::quoted;
 
 /// The URI prefix of secrets in the server's own KV mounts.
 const OWN: &str = "keyward+kv2://";

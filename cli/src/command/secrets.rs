@@ -5,13 +5,14 @@ mod store;
 use clap::{Args, Subcommand};
 use keyward_api::decode;
 use keyward_api::mounts::{MountEntry, MountTable};
+use keyward_model::text::quoted;
 use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
 use super::{Session, mount, trim};
 use crate::error::CliError;
 use crate::input;
-use crate::output::{cell, quoted, text_cell};
+use crate::output::{cell, text_cell};
 
 /// Members of a JSON object.
 type Members = Map<String, Value>;

@@ -174,7 +174,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
             hints.push(format!("a policy that allows it: {}", rule::line(refusal.method, &refusal.path)));
         }
         if let Some((mount, path)) = refusal.path.split_once("/data/").filter(|_| refusal.method == "GET") {
-            let name = crate::output::quoted(&format!("{mount}/{path}"));
+            let name = keyward_model::text::quoted(&format!("{mount}/{path}"));
             hints.push(format!("ask a person for one read: `keyward access request {name} -wait`"));
         }
         hints.extend(origin.map(|origin| format!("the token comes from {origin}")));

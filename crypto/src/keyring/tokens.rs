@@ -1,4 +1,4 @@
-//! Self-contained tokens, encrypted under a dedicated key that epoch rotation does not affect.
+//! Self-contained tokens and cookies, encrypted under a dedicated key that epoch rotation does not affect.
 //!
 //! Blob: suite (1), kind (1), salt (32), ciphertext, tag (16).
 
@@ -17,7 +17,16 @@ const LABEL: &str = "sealed token";
 impl Keyring {
     /// Encrypts a token's contents. Only keyrings of this data domain can decrypt it.
     pub fn seal_token(&self, plaintext: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
-        let aad = Aad::new(self.domain, Kind::Token);
+        self.seal_for_client(Kind::Token, plaintext, entropy)
+    }
+
+    /// Encrypts a cookie of the console. The result is not valid as a token.
+    pub fn seal_cookie(&self, plaintext: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
+        self.seal_for_client(Kind::Cookie, plaintext, entropy)
+    }
+
+    fn seal_for_client(&self, kind: Kind, plaintext: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
+        let aad = Aad::new(self.domain, kind);
         let salt = self.hedge.hedge(entropy, LABEL, [aad.as_bytes(), plaintext]);
         let mut out = Vec::with_capacity(2 + SALT + plaintext.len() + TAG);
         out.extend_from_slice(&[SUITE, TOKEN]);
@@ -32,10 +41,22 @@ impl Keyring {
     /// [`CryptoError::Integrity`] if it was not sealed by this keyring; otherwise [`CryptoError::Malformed`] or
     /// [`CryptoError::UnknownSuite`].
     pub fn open_token(&self, sealed: &[u8]) -> Result<SecretBytes, CryptoError> {
+        self.open_from_client(Kind::Token, sealed)
+    }
+
+    /// Decrypts the output of [`Keyring::seal_cookie`].
+    ///
+    /// # Errors
+    /// As for [`Keyring::open_token`].
+    pub fn open_cookie(&self, sealed: &[u8]) -> Result<SecretBytes, CryptoError> {
+        self.open_from_client(Kind::Cookie, sealed)
+    }
+
+    fn open_from_client(&self, kind: Kind, sealed: &[u8]) -> Result<SecretBytes, CryptoError> {
         let rest = strip_header(sealed, TOKEN)?;
         let (salt, sealed) = rest.split_first_chunk::<SALT>().ok_or(CryptoError::Malformed)?;
         let key = OnceKey::new(self.sealed_tokens.derive(LABEL, salt));
-        key.open(Aad::new(self.domain, Kind::Token).as_bytes(), sealed)
+        key.open(Aad::new(self.domain, kind).as_bytes(), sealed)
     }
 }
 
@@ -45,6 +66,16 @@ mod tests {
 
     use super::*;
     use crate::RootKey;
+
+    #[test]
+    fn cookies_and_tokens_are_not_interchangeable() {
+        let entropy = SeededEntropy::new(5);
+        let ring = Keyring::generate(Id([7; 16]), Timestamp(0), &entropy);
+        let (cookie, token) = (ring.seal_cookie(b"facts", &entropy), ring.seal_token(b"facts", &entropy));
+        assert_eq!(ring.open_cookie(&cookie).unwrap().expose(), b"facts");
+        assert_eq!(ring.open_token(&cookie).unwrap_err(), CryptoError::Integrity);
+        assert_eq!(ring.open_cookie(&token).unwrap_err(), CryptoError::Integrity);
+    }
 
     #[test]
     fn sealed_token_survives_rotation_and_needs_same_keyring() {

@@ -55,6 +55,8 @@ pub struct Config {
     pub data: PathBuf,
     /// The API listener.
     pub listen: Listen,
+    /// The web console.
+    pub console: Console,
     /// The seal that protects the root key.
     pub seal: Seal,
     /// The audit trail.
@@ -176,6 +178,14 @@ pub struct Lifecycle {
     pub retention_min_s: u32,
 }
 
+/// The web console.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Console {
+    /// Whether this node serves `/ui/`.
+    pub enabled: bool,
+}
+
 /// Read counts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -282,6 +292,7 @@ impl Default for Config {
             data: PathBuf::from("keyward-data"),
             listen: Listen::default(),
             seal: Seal::default(),
+            console: Console::default(),
             audit: Audit::default(),
             telemetry: Telemetry::default(),
             backup: Backup::default(),
@@ -323,6 +334,12 @@ impl Default for Seal {
 impl Default for Lifecycle {
     fn default() -> Self {
         Self { retention_min_s: 7 * 86_400 }
+    }
+}
+
+impl Default for Console {
+    fn default() -> Self {
+        Self { enabled: true }
     }
 }
 

@@ -71,7 +71,7 @@ fn choose(client: &Client, wanted: &SecretUri) -> Result<Access, CliError> {
     }
     let last = list(client, &[("own", "true")])?.into_iter().find(|access| requested(access, wanted).is_some());
     let mut hints: Vec<_> = last.iter().map(describe::state).collect();
-    let name = crate::output::quoted(&secret::name(wanted));
+    let name = keyward_model::text::quoted(&secret::name(wanted));
     hints.push(format!("ask for one: keyward break-glass request {name} -reason=… -ticket=…"));
     let message = format!("you have no active emergency access to {name}; nothing was read");
     Err(CliError::Absent(message, Some(hints.join("\n"))))

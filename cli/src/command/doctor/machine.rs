@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use keyward_model::text::quoted;
 use keyward_model::{Clock as _, SystemClock};
 use keyward_node::config::{Config, SealKind};
 use keyward_node::key_file::KeyFileError;
@@ -18,7 +19,6 @@ use super::{Arguments, node};
 use crate::command::server::configuration;
 use crate::env::LocalServer;
 use crate::error::CliError;
-use crate::output::quoted;
 
 /// The maximum search depth in the data directory.
 const DEPTH_MAX: usize = 3;

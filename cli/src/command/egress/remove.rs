@@ -3,13 +3,12 @@
 use clap::Args;
 use keyward_api::egress::{Rule, RuleStatus};
 use keyward_egress::rule::Destination;
-use keyward_model::text::printable;
+use keyward_model::text::{printable, quoted};
 use keyward_sdk::Client;
 
 use super::{Changed, Name, own_rules, report, resolve, update};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::quoted;
 
 /// Arguments of `egress remove`.
 #[derive(Args, Debug)]

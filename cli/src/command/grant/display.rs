@@ -1,10 +1,11 @@
 //! Formatting of grants for display.
 
+use keyward_model::text::quoted;
 use keyward_model::{SecretUri, Timestamp};
 
 use super::secret;
 use super::store::StoredGrant;
-use crate::output::{duration, quoted, text_cell};
+use crate::output::{duration, text_cell};
 
 /// The word for a grant without a use limit.
 pub(super) const UNLIMITED: &str = "unlimited";

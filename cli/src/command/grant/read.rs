@@ -2,7 +2,7 @@
 
 use clap::Args;
 use keyward_api::grants::GrantedRead;
-use keyward_model::text::printable;
+use keyward_model::text::{printable, quoted};
 use keyward_model::{Secret, SecretUri, Timestamp};
 use keyward_sdk::{Fault, Refusal};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use super::{Purpose, display, now, secret};
 use crate::command::Session;
 use crate::error::{CliError, lower, server_hints};
 use crate::input;
-use crate::output::{Format, duration, quoted};
+use crate::output::{Format, duration};
 
 /// Arguments of `grant read`.
 #[derive(Args, Debug)]

@@ -2,10 +2,10 @@
 
 use keyward_api::rotations::{Rotation, State};
 use keyward_model::Timestamp;
-use keyward_model::text::printable;
+use keyward_model::text::{printable, quoted};
 
 use super::wait::Goal;
-use crate::output::{ago, quoted};
+use crate::output::ago;
 
 /// The lines of `rotate status`.
 pub(super) fn status(rotation: &Rotation) -> Vec<String> {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_core::tables::mounts::SystemLeases;
+use keyward_model::text::quoted;
 use keyward_node::config::{Config, Tls};
 use keyward_node::{files, telemetry};
 use keyward_sdk::Method;
@@ -23,7 +24,6 @@ use self::settings::Settings;
 use super::{DEV_FOLDER, dev_client, dev_config, memory_folder, print_stdout, remove_stale_dev_data, until_stopped};
 use crate::env::{Environment, LocalServer};
 use crate::error::CliError;
-use crate::output::quoted;
 use crate::program::Program;
 
 /// The free space that `storage "inmem"` needs in `/dev/shm`, which has only 64 MiB in many containers.

@@ -28,7 +28,8 @@ label! {
         Grants = "grants", Leases = "leases", Policies = "policies", Rotations = "rotations", Execute = "execute",
         BreakGlass = "break_glass",
         Bulk = "bulk", Events = "events", Audit = "audit", Reports = "reports", Health = "sys.health",
-        Metrics = "sys.metrics", Backup = "sys.backup", Sys = "sys.other", Api = "api", Unknown = "unknown",
+        Metrics = "sys.metrics", Backup = "sys.backup", Sys = "sys.other", Api = "api", Console = "console",
+        Unknown = "unknown",
     }
 }
 

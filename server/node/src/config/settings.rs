@@ -74,6 +74,7 @@ const SETTINGS: &[(&str, &str)] = &[
         "a list of names, addresses and networks, like [\"hooks.slack.com\", \"10.0.0.0/8\"]",
     ),
     ("usage.enabled", BOOLEAN),
+    ("console.enabled", BOOLEAN),
     ("limits.body_bytes_max", "a number of bytes, like 33554432"),
     ("limits.header_bytes_max", "a number of bytes, like 65536"),
     ("limits.connections_max", "a number of connections, like 10000"),

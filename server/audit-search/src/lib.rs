@@ -1,0 +1,1 @@
+//! Searches the audit files of all members.
