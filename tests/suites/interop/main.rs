@@ -5,6 +5,7 @@
 
 mod agent;
 mod clients;
+mod console;
 mod database;
 mod kafka;
 mod migrate;
