@@ -1,0 +1,199 @@
+// The behaviour of all pages, selected by attributes:
+//
+//   form[method=post]  Sent by fetch. An error appears in the form, which keeps its input.
+//   data-target        On a form or its button: the selector of the element that gets a fragment.
+//   data-confirm       On a form or its button: a question to ask first.
+//   data-unsaved       On a form: warns before its input is lost.
+//   data-load          Its content becomes the fragment at this address.
+//   data-secret        Removed after a while, and when the page is left.
+//   data-copy          On a button: copies the text of the element before it.
+//
+// Events: "keyward:content" on inserted HTML; "keyward:refused" on a form, with the error's `code` and a `retry` function.
+"use strict";
+
+const keyward = (() => {
+  const SECRET_VISIBLE_MS = 60_000;
+  const UNITS = [["year", 31_536_000], ["month", 2_592_000], ["day", 86_400], ["hour", 3600], ["minute", 60]];
+  const root = document.documentElement;
+  const session = () => document.querySelector("meta[name=csrf-token]");
+  const unsaved = new Set();
+
+  function element(tag, properties, ...children) {
+    const created = Object.assign(document.createElement(tag), properties);
+    created.append(...children);
+    return created;
+  }
+
+  function announce(text) {
+    document.getElementById("announcements").textContent = text;
+  }
+
+  /** Sends a request; a POST if it has a body. Repeats it if the same person has logged in again in another tab. */
+  async function send(address, body) {
+    const attempt = (to, form) =>
+      fetch(to, { method: form ? "POST" : "GET", body: form, headers: { "X-Keyward-CSRF": session()?.content ?? "none" } });
+    const response = await attempt(address, body);
+    if (response.status !== 401 || !session()) return response;
+    const current = await attempt("session");
+    const [person, token] = current.ok ? await current.json() : [];
+    if (person !== session().dataset.person || token === session().content) return response;
+    session().content = token;
+    return attempt(address, body);
+  }
+
+  function showTime(time) {
+    const date = new Date(time.dateTime);
+    const two = (number) => String(number).padStart(2, "0");
+    const local = `${date.getFullYear()}-${two(date.getMonth() + 1)}-${two(date.getDate())} ${date.toTimeString().slice(0, 8)}`;
+    if (!("relative" in time.dataset)) {
+      time.textContent = local;
+      return;
+    }
+    const seconds = (date - Date.now()) / 1000;
+    const [unit, length] = UNITS.find(([, size]) => Math.abs(seconds) >= (size > 86_400 ? 3 * size : size)) ?? [];
+    const soon = seconds > 5 ? "in under a minute" : "just now";
+    time.textContent = unit ? new Intl.RelativeTimeFormat("en").format(Math.round(seconds / length), unit) : soon;
+    time.title = `${local} (${time.dateTime})`;
+  }
+
+  function prepare(container) {
+    container.querySelectorAll("time[datetime]").forEach(showTime);
+    container.querySelectorAll("[data-load]").forEach(load);
+    container.querySelectorAll("[data-secret]").forEach((secret) => setTimeout(() => secret.remove(), SECRET_VISIBLE_MS));
+    // A keyboard can scroll only what it can focus.
+    for (const region of container.querySelectorAll(".scroll")) {
+      if (region.scrollWidth > region.clientWidth) region.tabIndex = 0;
+    }
+    container.dispatchEvent(new CustomEvent("keyward:content", { bubbles: true }));
+  }
+
+  /** Shows a response in `target`. Only the console's own HTML is parsed: a proxy may answer with anything. */
+  async function show(target, response) {
+    const isOwn = response?.headers.get("Content-Type")?.startsWith("text/html") && response.headers.has("Content-Security-Policy");
+    if (isOwn) {
+      target.innerHTML = await response.text();
+    } else {
+      const cause = response ? `The server answered with status ${response.status}.` : "The server did not answer.";
+      target.replaceChildren(element("div", { className: "notice bad" }, `${cause} If you made a change, check whether it took effect.`));
+    }
+    if (response?.status === 401 && session()) {
+      const link = element("a", { href: "login", target: "_blank" }, "Log in again in a new tab");
+      target.querySelector(".notice")?.append(element("p", {}, link, ", then repeat this here."));
+    }
+    prepare(target);
+  }
+
+  async function load(target) {
+    target.setAttribute("aria-busy", "true");
+    await show(target, await send(target.dataset.load).catch(() => null));
+    target.removeAttribute("aria-busy");
+  }
+
+  function ask(question, label) {
+    const buttons = [element("button", { value: "" }, "Cancel"), element("button", { value: "yes", className: "primary" }, label)];
+    const form = element("form", { method: "dialog", className: "stack" }, element("p", { id: "question" }, question));
+    form.append(element("div", { className: "actions" }, ...buttons));
+    const dialog = document.body.appendChild(element("dialog", {}, form));
+    dialog.setAttribute("aria-labelledby", "question");
+    dialog.showModal();
+    return new Promise((resolve) => {
+      dialog.addEventListener("close", () => {
+        dialog.remove();
+        resolve(dialog.returnValue === "yes");
+      });
+    });
+  }
+
+  /** Shows the error of a response in a form. */
+  async function refuse(form, response, retry) {
+    const error = form.appendChild(element("div", { className: "form-error", role: "alert" }));
+    await show(error, response);
+    error.scrollIntoView({ block: "nearest" });
+    const code = error.querySelector("[data-code]")?.dataset.code;
+    form.dispatchEvent(new CustomEvent("keyward:refused", { bubbles: true, detail: { code, retry } }));
+  }
+
+  async function submit(form, button) {
+    if (form.hasAttribute("aria-busy")) return;
+    form.querySelector(":scope > .form-error")?.remove();
+    form.setAttribute("aria-busy", "true");
+    const address = button?.getAttribute("formaction") ?? form.getAttribute("action");
+    const response = await send(address, new URLSearchParams(new FormData(form, button))).catch(() => null);
+    const next = response?.headers.get("X-Keyward-Location");
+    if (next) {
+      unsaved.delete(form);
+      location.assign(next);
+      return;
+    }
+    form.removeAttribute("aria-busy");
+    if (!response?.ok) return refuse(form, response, () => submit(form, button));
+    const selector = button?.dataset.target ?? form.dataset.target;
+    const target = selector ? document.querySelector(selector) : form.parentElement;
+    await show(target, response);
+    if (!target.hasAttribute("tabindex")) target.tabIndex = -1;
+    (target.querySelector("[autofocus]") ?? target).focus();
+  }
+
+  /** Copies a text, or the promise of one: Safari permits that only during the click. */
+  async function copy(text, button) {
+    if (!navigator.clipboard) throw new Error("Browsers permit copying only over HTTPS.");
+    const blob = Promise.resolve(text).then((value) => new Blob([value], { type: "text/plain" }));
+    await navigator.clipboard.write([new ClipboardItem({ "text/plain": blob })]);
+    flash(button, "Copied");
+  }
+
+  function flash(button, text) {
+    const label = button.firstChild;
+    button.dataset.label ??= label.textContent;
+    label.textContent = text;
+    announce(text);
+    setTimeout(() => (label.textContent = button.dataset.label), 2000);
+  }
+
+  function switchTheme() {
+    const isDark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+    root.dataset.theme = isDark ? "light" : "dark";
+    localStorage.setItem("keyward-theme", root.dataset.theme);
+  }
+
+  document.addEventListener("submit", async (event) => {
+    const { target: form, submitter: button } = event;
+    if (event.defaultPrevented || form.getAttribute("method") !== "post") return;
+    event.preventDefault();
+    const question = button?.dataset.confirm ?? form.dataset.confirm;
+    if (!question || (await ask(question, button?.firstChild?.textContent ?? "Continue"))) await submit(form, button);
+  });
+  document.addEventListener("click", ({ target }) => {
+    const button = target.closest("button");
+    if (button?.matches("[data-copy]")) copy(button.previousElementSibling.textContent, button).catch(() => flash(button, "Not copied"));
+    if (button?.matches("[data-theme-switch]")) switchTheme();
+  });
+  document.addEventListener("input", ({ target }) => {
+    if (target.form?.matches("[data-unsaved]")) unsaved.add(target.form);
+  });
+  document.addEventListener("keydown", (event) => {
+    const search = document.getElementById("search");
+    if (event.key !== "/" || !search || event.target.matches("input, textarea, select")) return;
+    event.preventDefault();
+    search.select();
+  });
+  document.addEventListener("DOMContentLoaded", () => {
+    prepare(document.body);
+    const current = document.querySelector(".side [aria-current]");
+    if (current) current.parentElement.scrollLeft = current.offsetLeft - 60;
+  });
+  addEventListener("beforeunload", (event) => {
+    if ([...unsaved].some((form) => form.isConnected)) event.preventDefault();
+  });
+  addEventListener("pagehide", () => document.querySelectorAll("[data-secret]").forEach((secret) => secret.remove()));
+  addEventListener("pageshow", (event) => event.persisted && location.reload());
+
+  try {
+    const theme = localStorage.getItem("keyward-theme");
+    if (theme) root.dataset.theme = theme;
+  } catch {
+    // The browser blocks storage; the system's theme applies.
+  }
+
+  return { announce, copy, element, prepare, refuse, send, show, submit };
+})();

@@ -1,0 +1,211 @@
+//! Requests to the API, and their errors.
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use keyward_api::error::{Problem, messages};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+/// Everything but the unreserved characters of RFC 3986.
+pub(crate) const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The same for a path.
+pub(crate) const PATH: &AsciiSet = &SEGMENT.remove(b'/');
+
+/// A request below `/v1/`. Everything that is appended to it is escaped.
+pub(crate) struct Call {
+    method: Method,
+    path: String,
+    query: String,
+    headers: HeaderMap,
+    body: Option<Value>,
+    /// A GET route may not make this call.
+    pub(crate) changes: bool,
+}
+
+impl Call {
+    fn new(method: Method, path: &str, changes: bool) -> Self {
+        let call =
+            Self { method, path: "/v1/".into(), query: String::new(), headers: HeaderMap::new(), body: None, changes };
+        call.path(path)
+    }
+
+    pub(crate) fn get(path: &str) -> Self {
+        Self::new(Method::GET, path, false)
+    }
+
+    /// Lists a folder of Vault's API.
+    pub(crate) fn list(path: &str) -> Self {
+        Self::get(path).query("list", true)
+    }
+
+    /// A POST that changes nothing, such as a search.
+    pub(crate) fn ask(path: &str) -> Self {
+        Self::new(Method::POST, path, false)
+    }
+
+    pub(crate) fn post(path: &str) -> Self {
+        Self::new(Method::POST, path, true)
+    }
+
+    pub(crate) fn put(path: &str) -> Self {
+        Self::new(Method::PUT, path, true)
+    }
+
+    /// A JSON merge patch.
+    pub(crate) fn patch(path: &str) -> Self {
+        Self::new(Method::PATCH, path, true)
+    }
+
+    pub(crate) fn delete(path: &str) -> Self {
+        Self::new(Method::DELETE, path, true)
+    }
+
+    /// Appends a path, after a slash if it has none there. Its slashes separate segments.
+    pub(crate) fn path(self, path: &str) -> Self {
+        self.append(path, PATH)
+    }
+
+    /// Appends one segment, such as an id.
+    pub(crate) fn segment(self, segment: &str) -> Self {
+        self.append(segment, SEGMENT)
+    }
+
+    fn append(mut self, text: &str, escaped: &'static AsciiSet) -> Self {
+        if !self.path.ends_with('/') {
+            self.path.push('/');
+        }
+        self.path.extend(utf8_percent_encode(text, escaped));
+        self
+    }
+
+    /// Adds a parameter to the query, unless its value is empty.
+    pub(crate) fn query(mut self, name: &str, value: impl Display) -> Self {
+        push_parameter(&mut self.query, name, &value.to_string(), SEGMENT);
+        self
+    }
+
+    /// Adds a header, unless its value is empty.
+    pub(crate) fn header(mut self, name: &'static str, value: &str) -> Result<Self, Failure> {
+        if !value.is_empty() {
+            let value =
+                HeaderValue::from_str(value).map_err(|_| Failure::invalid("The text has a control character."))?;
+            self.headers.insert(HeaderName::from_static(name), value);
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn body(self, body: Value) -> Self {
+        Self { body: Some(body), ..self }
+    }
+
+    pub(crate) fn into_request(self, token: Option<&str>) -> Result<http::Request<Bytes>, Failure> {
+        let kind = if self.method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        let call = self.header("content-type", kind)?.header("x-vault-token", token.unwrap_or_default())?;
+        let mut request = http::Request::new(call.body.map(|body| Bytes::from(body.to_string())).unwrap_or_default());
+        let uri = format!("{}{}", call.path, call.query).parse();
+        *request.uri_mut() = uri.map_err(|_| Failure::invalid("The name is too long."))?;
+        (*request.method_mut(), *request.headers_mut()) = (call.method, call.headers);
+        Ok(request)
+    }
+}
+
+/// Appends `?name=value` or `&name=value`, unless the value is empty.
+pub(crate) fn push_parameter(target: &mut String, name: &str, value: &str, escaped: &'static AsciiSet) {
+    if !value.is_empty() {
+        target.push(if target.contains('?') { '&' } else { '?' });
+        target.push_str(name);
+        target.push('=');
+        target.extend(utf8_percent_encode(value, escaped));
+    }
+}
+
+/// An error of the API, or of the input to a page.
+#[derive(Clone)]
+pub(crate) struct Failure {
+    pub(crate) status: StatusCode,
+    /// The code of a problem document, or empty.
+    pub(crate) code: String,
+    pub(crate) message: String,
+    /// How to make the request succeed, or empty.
+    pub(crate) hint: String,
+    /// The body of the API's response, or null.
+    pub(crate) body: Value,
+}
+
+/// The code of the failure that ends a session.
+const INVALID_TOKEN: &str = "INVALID_TOKEN";
+
+impl Failure {
+    pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self { status, code: String::new(), message: message.into(), hint: String::new(), body: Value::Null }
+    }
+
+    /// The input is wrong.
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub(crate) fn with_hint(self, hint: impl Into<String>) -> Self {
+        Self { hint: hint.into(), ..self }
+    }
+
+    pub(crate) fn from_response(status: StatusCode, body: Value) -> Self {
+        let problem = Problem::from_body(&body).unwrap_or_default();
+        let text = messages(&body).join("\n");
+        // Vault's API joins several errors as "2 errors occurred:", followed by a list.
+        let lines = text.lines().map(|line| line.trim().trim_start_matches("* "));
+        let lines: Vec<_> = lines.filter(|line| !line.is_empty() && !line.ends_with(" occurred:")).collect();
+        let is_invalid = status == StatusCode::FORBIDDEN && lines == ["permission denied", "invalid token"];
+        let code = if is_invalid { INVALID_TOKEN.to_owned() } else { problem.code.unwrap_or_default() };
+        let (status, message) = match (status.is_redirection(), lines.is_empty()) {
+            (true, _) => (StatusCode::BAD_REQUEST, "A path cannot have an empty part, \".\" or \"..\".".to_owned()),
+            (false, true) => (status, status.canonical_reason().unwrap_or("The request failed").to_owned()),
+            (false, false) => (status, lines.join("; ")),
+        };
+        Self { status, code, message, hint: problem.hint.unwrap_or_default(), body }
+    }
+
+    pub(crate) fn is_denied(&self) -> bool {
+        self.status == StatusCode::FORBIDDEN
+    }
+
+    pub(crate) fn is_absent(&self) -> bool {
+        self.status == StatusCode::NOT_FOUND
+    }
+
+    pub(crate) fn is_invalid_token(&self) -> bool {
+        self.code == INVALID_TOKEN
+    }
+}
+
+impl From<askama::Error> for Failure {
+    fn from(error: askama::Error) -> Self {
+        tracing::error!(%error, "a page of the console could not be rendered");
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "The page could not be rendered.")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn names_cannot_change_the_target() {
+        let call =
+            Call::get("secret").path("data").path("a b/c?d#e%").segment("x/y").query("q", "1&2+3").query("e", "");
+        let request = call.into_request(None).ok().unwrap();
+        assert_eq!(request.uri(), "/v1/secret/data/a%20b/c%3Fd%23e%25/x%2Fy?q=1%262%2B3");
+    }
+
+    #[test]
+    fn invalid_token_is_recognised_in_vaults_errors() {
+        let failure = |text: &str| Failure::from_response(StatusCode::FORBIDDEN, json!({ "errors": [text] }));
+        assert!(failure("2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n").is_invalid_token());
+        let denied = failure("1 error occurred:\n\t* permission denied\n\n");
+        assert_eq!((denied.is_invalid_token(), denied.message.as_str()), (false, "permission denied"));
+    }
+}

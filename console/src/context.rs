@@ -1,0 +1,144 @@
+//! One request of a browser: its parameters, its session, and its way to the API.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use keyward_model::text::pasted;
+use keyward_model::{Secret, Timestamp};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::Server;
+use crate::call::{Call, Failure};
+use crate::session::Session;
+use crate::view::Link;
+
+/// Maximum number of parameters in a query and a form together.
+const PARAMETERS_MAX: usize = 10_000;
+
+/// The input of a handler.
+pub(crate) struct Context {
+    pub(crate) server: Arc<dyn Server>,
+    /// `None` only on a public route.
+    pub(crate) session: Option<Session>,
+    pub(crate) method: Method,
+    /// The escaped path below `/ui/`.
+    pub(crate) path: String,
+    pub(crate) headers: HeaderMap,
+    parameters: Vec<(String, Secret<String>)>,
+    /// The API has rejected the token of the session.
+    session_ended: AtomicBool,
+    set_cookies: Mutex<Vec<HeaderValue>>,
+}
+
+impl Context {
+    pub(crate) fn new(server: Arc<dyn Server>, method: Method, path: String, headers: HeaderMap) -> Self {
+        let (parameters, session_ended, set_cookies) = Default::default();
+        let mut context = Self { server, session: None, method, path, headers, parameters, session_ended, set_cookies };
+        context.session = Session::read(&context);
+        context
+    }
+
+    /// Adds the parameters of a query or a form.
+    pub(crate) fn read_parameters(&mut self, encoded: &[u8]) -> Result<(), Failure> {
+        for (name, value) in form_urlencoded::parse(encoded) {
+            if self.parameters.len() == PARAMETERS_MAX {
+                return Err(Failure::invalid(format!("A form has at most {PARAMETERS_MAX} fields.")));
+            }
+            self.parameters.push((name.into_owned(), Secret::new(value.into_owned())));
+        }
+        Ok(())
+    }
+
+    /// All values of a parameter of the query or the form, exactly as sent.
+    pub(crate) fn params<'a>(&'a self, name: &str) -> Vec<&'a str> {
+        self.parameters.iter().filter(|(key, _)| key == name).map(|(_, value)| value.expose().as_str()).collect()
+    }
+
+    /// A parameter exactly as sent; empty if it is absent.
+    pub(crate) fn param(&self, name: &str) -> &str {
+        self.parameters.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.expose())
+    }
+
+    /// A parameter that a person typed or pasted, without the space around it.
+    pub(crate) fn typed(&self, name: &str) -> &str {
+        pasted(self.param(name))
+    }
+
+    /// A request header; empty if it is absent or not text.
+    pub(crate) fn header(&self, name: &str) -> &str {
+        self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    }
+
+    /// The link to this page with one parameter replaced, as for the next page of a list. Only for GET routes.
+    pub(crate) fn link_with(&self, name: &str, value: &str) -> Link {
+        let others = self.parameters.iter().filter(|(key, _)| key != name);
+        others.fold(Link::to(&self.path), |link, (key, value)| link.with(key, value.expose())).with(name, value)
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        self.server.now()
+    }
+
+    /// Returns 128 random bits in hexadecimal.
+    pub(crate) fn random_text(&self) -> String {
+        let mut bytes = [0; 16];
+        self.server.random(&mut bytes);
+        hex::encode(bytes)
+    }
+
+    /// Calls the API as the person of the session, and returns the body of the response; null if it has none.
+    pub(crate) async fn send(&self, call: Call) -> Result<Value, Failure> {
+        let token = self.session.as_ref().map(Session::token);
+        let result = self.send_as(token, call).await;
+        if token.is_some() && result.as_ref().is_err_and(Failure::is_invalid_token) {
+            self.session_ended.store(true, Ordering::Relaxed);
+        }
+        result
+    }
+
+    /// Calls the API with another token, or with none.
+    pub(crate) async fn send_as(&self, token: Option<&str>, call: Call) -> Result<Value, Failure> {
+        // Any site can make a browser follow a link.
+        if call.changes && self.method != Method::POST {
+            return Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, "Opening a page cannot change anything."));
+        }
+        let response = self.server.send(call.into_request(token)?).await;
+        let body = serde_json::from_slice(response.body()).unwrap_or_default();
+        if response.status().is_success() { Ok(body) } else { Err(Failure::from_response(response.status(), body)) }
+    }
+
+    /// Calls the native API, and decodes the body of the response.
+    pub(crate) async fn decode<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T, Failure> {
+        Ok(keyward_api::decode(&self.send(call).await?))
+    }
+
+    /// Calls Vault's API, and decodes the `data` of the response.
+    pub(crate) async fn data<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T, Failure> {
+        Ok(keyward_api::decode(&self.send(call).await?["data"]))
+    }
+
+    /// Whether the person has each capability on each path of a policy. Asking first spares the audit log a denial. All are
+    /// true if the person may not ask; the call itself decides in any case.
+    pub(crate) async fn permits<const N: usize>(&self, wanted: [(&str, &str); N]) -> [bool; N] {
+        let paths: Vec<_> = wanted.iter().map(|(_, path)| *path).collect();
+        let Ok(body) = self.send(Call::ask("sys/capabilities-self").body(json!({ "paths": paths }))).await else {
+            return [true; N];
+        };
+        let has = |held: &Vec<Value>, capability: &str| held.iter().any(|one| one == capability || one == "root");
+        wanted.map(|(capability, path)| body["data"][path].as_array().is_none_or(|held| has(held, capability)))
+    }
+
+    pub(crate) fn has_session_ended(&self) -> bool {
+        self.session_ended.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn push_set_cookie(&self, value: HeaderValue) {
+        self.set_cookies.lock().unwrap_or_else(PoisonError::into_inner).push(value);
+    }
+
+    pub(crate) fn take_set_cookies(&self) -> Vec<HeaderValue> {
+        std::mem::take(&mut self.set_cookies.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

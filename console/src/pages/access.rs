@@ -1,0 +1,5 @@
+//! Access.
+
+use crate::routes::Route;
+
+pub(super) const ROUTES: &[Route] = &[];

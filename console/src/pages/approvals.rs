@@ -1,0 +1,5 @@
+//! Approvals.
+
+use crate::routes::Route;
+
+pub(super) const ROUTES: &[Route] = &[];

@@ -1,0 +1,5 @@
+//! Audit.
+
+use crate::routes::Route;
+
+pub(super) const ROUTES: &[Route] = &[];

@@ -1,0 +1,5 @@
+//! Browse.
+
+use crate::routes::Route;
+
+pub(super) const ROUTES: &[Route] = &[];

@@ -1,0 +1,5 @@
+//! Cluster.
+
+use crate::routes::Route;
+
+pub(super) const ROUTES: &[Route] = &[];

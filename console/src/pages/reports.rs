@@ -1,0 +1,5 @@
+//! Reports.
+
+use crate::routes::Route;
+
+pub(super) const ROUTES: &[Route] = &[];

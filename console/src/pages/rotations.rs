@@ -1,0 +1,5 @@
+//! Rotations.
+
+use crate::routes::Route;
+
+pub(super) const ROUTES: &[Route] = &[];

@@ -1,0 +1,5 @@
+//! Secret.
+
+use crate::routes::Route;
+
+pub(super) const ROUTES: &[Route] = &[];

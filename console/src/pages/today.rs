@@ -1,0 +1,5 @@
+//! Today.
+
+use crate::routes::Route;
+
+pub(super) const ROUTES: &[Route] = &[];

@@ -1,0 +1,131 @@
+//! Small values that templates print: links, commands, times and numbers.
+
+use std::fmt::{self, Display};
+
+use askama::filters::HtmlSafe;
+use keyward_model::Timestamp;
+use keyward_model::text::{printable, quoted};
+
+use crate::call::{PATH, push_parameter};
+
+/// A link to a page. It is relative, so that it works below any path prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Link(String);
+
+impl Link {
+    pub(crate) fn to(page: &str) -> Self {
+        Self(page.to_owned())
+    }
+
+    /// Adds a parameter, unless its value is empty.
+    pub(crate) fn with(mut self, name: &str, value: impl Display) -> Self {
+        let name = percent_encoding::utf8_percent_encode(name, PATH).to_string();
+        push_parameter(&mut self.0, &name, &value.to_string(), PATH);
+        self
+    }
+
+    /// The page of a secret; `path` includes the mount.
+    pub(crate) fn secret(path: impl Display) -> Self {
+        Self::to("secret").with("path", path)
+    }
+}
+
+impl Display for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The command line that does the same as a page. Arguments are quoted for a shell.
+#[derive(Clone, Debug)]
+pub(crate) struct Command(String);
+
+impl Command {
+    /// Starts with `keyward` and these words.
+    pub(crate) fn new(words: &str) -> Self {
+        Self(format!("keyward {words}"))
+    }
+
+    /// Adds `-name=value`, unless the value is empty. Flags go before arguments.
+    pub(crate) fn flag(self, name: &str, value: impl Display) -> Self {
+        let value = value.to_string();
+        if value.is_empty() { self } else { Self(format!("{} -{name}={}", self.0, word(&value))) }
+    }
+
+    /// Adds an argument, unless it is empty.
+    pub(crate) fn arg(self, value: impl Display) -> Self {
+        let value = value.to_string();
+        let end_of_flags = if value.starts_with('-') { " --" } else { "" };
+        if value.is_empty() { self } else { Self(format!("{}{end_of_flags} {}", self.0, word(&value))) }
+    }
+}
+
+fn word(text: &str) -> String {
+    quoted(&printable(text))
+}
+
+impl Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A time. The script shows it in the browser's zone; a missing one is a dash.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Time {
+    at: Option<Timestamp>,
+    is_relative: bool,
+}
+
+impl Time {
+    /// Shows an RFC 3339 time as "3 hours ago" or "in 2 days".
+    pub(crate) fn relative(text: &str) -> Self {
+        Self { at: Timestamp::parse_rfc3339(text), is_relative: true }
+    }
+
+    /// Shows an RFC 3339 time as date and time of day.
+    pub(crate) fn exact(text: &str) -> Self {
+        Self { at: Timestamp::parse_rfc3339(text), is_relative: false }
+    }
+}
+
+impl Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(at) = self.at else { return f.write_str("<span class=\"muted\">–</span>") };
+        let text = Timestamp(0).plus_seconds(at.seconds()).rfc3339();
+        let relative = if self.is_relative { " data-relative" } else { "" };
+        write!(f, "<time datetime=\"{text}\" title=\"{text}\"{relative}>{text}</time>")
+    }
+}
+
+impl HtmlSafe for Time {}
+
+/// A whole number with commas between thousands.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Count(pub(crate) u64);
+
+impl Display for Count {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            0..1000 => write!(f, "{}", self.0),
+            _ => write!(f, "{},{:03}", Self(self.0 / 1000), self.0 % 1000),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_text_in_links_and_commands() {
+        assert_eq!(Link::secret("kv/a b&c#d+").with("v", "").to_string(), "secret?path=kv/a%20b%26c%23d%2B");
+        let command = Command::new("kv get").flag("field", "it's").arg("-$(x)");
+        assert_eq!(command.to_string(), r"keyward kv get -field='it'\''s' -- '-$(x)'");
+    }
+
+    #[test]
+    fn counts_have_commas() {
+        assert_eq!([999, 1000, 1_002_030].map(|n| Count(n).to_string()), ["999", "1,000", "1,002,030"]);
+    }
+}
