@@ -1,1 +1,37 @@
 //! The checks of `keyward doctor` that need only the responses of the API. No I/O.
+//!
+//! The command line and the console each fill a [`Survey`], and [`check`] turns it into a [`Report`].
+
+pub mod text;
+
+mod audit;
+mod backups;
+mod cluster;
+mod failure;
+mod leases;
+mod node;
+mod notifications;
+mod report;
+mod survey;
+
+#[cfg(test)]
+mod tests;
+
+pub use self::failure::{Cause, Failure};
+pub use self::node::{LOG, RESERVE_BYTES, space as check_space};
+pub use self::report::{Check, Finding, Report, Status};
+pub use self::survey::{Node, Survey};
+
+/// Runs all checks on the responses.
+pub fn check(survey: &Survey, report: &mut Report) {
+    for node in &survey.nodes {
+        node::check(node, report);
+        audit::check(node, report);
+    }
+    cluster::check(survey, report);
+    if let Some(status) = &survey.backups {
+        backups::check(status, report);
+    }
+    leases::check(survey, report);
+    notifications::check(survey, report);
+}

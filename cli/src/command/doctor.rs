@@ -1,34 +1,18 @@
 //! `doctor`: checks this machine, the server and its cluster. It only reads.
 //!
-//! `survey` queries the nodes. `node`, `cluster`, `audit`, `backups`, `leases` and `notifications` check the responses,
-//! `machine` the local files; `report` prints.
+//! `survey` queries the nodes, `keyward_doctor` checks the responses and `machine` the local files; `report` prints.
 
 mod report;
 
 mod survey;
 
-mod node;
-
-mod cluster;
-
-mod audit;
-
-mod backups;
-
-mod leases;
-
-mod notifications;
-
 mod machine;
-
-#[cfg(test)]
-mod tests;
 
 use std::path::PathBuf;
 
+use keyward_doctor::Report;
+
 use self::machine::Machine;
-use self::report::Report;
-use self::survey::Survey;
 use super::Session;
 use crate::error::CliError;
 
@@ -37,6 +21,9 @@ pub(crate) const USAGE: u8 = 3;
 
 /// The default request timeout; longer than a node waits for a leader.
 const TIMEOUT: &str = "5s";
+
+// The checks cannot depend on the server, so they have their own constant.
+const _: () = assert!(keyward_doctor::RESERVE_BYTES == keyward_server::boot::RESERVE_BYTES);
 
 /// Arguments of `doctor`.
 #[derive(clap::Args, Debug)]
@@ -72,27 +59,14 @@ fn examine(session: &mut Session, arguments: &Arguments) -> Result<u8, CliError>
     let address = session.address();
     let local = session.env.local_server_at(&keyward_sdk::parse_address(&address)?);
     let survey = match session.client() {
-        Ok(client) => Survey::collect(&client.plain()),
+        Ok(client) => survey::collect(&client.plain()),
         // A missing CA file may be the problem itself; the other files can still be checked.
-        Err(error @ CliError::Local(_)) => Survey::failed(&address.value, error),
+        Err(error @ CliError::Local(_)) => survey::failed(&address.value, &error),
         Err(error) => return Err(error),
     };
     let mut report = Report::default();
-    check_survey(&survey, &mut report);
+    keyward_doctor::check(&survey, &mut report);
     Machine::find(arguments, local).check(&survey, &mut report);
-    report.print(&mut session.output)?;
-    Ok(report.exit_code())
-}
-
-fn check_survey(survey: &Survey, report: &mut Report) {
-    for node in &survey.nodes {
-        node::check(node, report);
-        audit::check(node, report);
-    }
-    cluster::check(survey, report);
-    if let Some(status) = &survey.backups {
-        backups::check(status, report);
-    }
-    leases::check(survey, report);
-    notifications::check(survey, report);
+    report::print(&mut report, &mut session.output)?;
+    Ok(report::exit_code(&report))
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use keyward_doctor::{Check, LOG, Report, Status, Survey, check_space};
 use keyward_model::text::quoted;
 use keyward_model::{Clock as _, SystemClock};
 use keyward_node::config::{Config, SealKind};
@@ -13,9 +14,8 @@ use keyward_node::key_file::KeyFileError;
 use keyward_node::{files, key_file};
 use keyward_server::boot;
 
-use super::report::{Check, Report, Status, split};
-use super::survey::Survey;
-use super::{Arguments, node};
+use super::Arguments;
+use super::report::split;
 use crate::command::server::configuration;
 use crate::env::LocalServer;
 use crate::error::CliError;
@@ -52,7 +52,7 @@ impl Machine {
         folder(&config.data, report);
         let lacks_space = survey.nodes.iter().find(|node| node.is_entry && node.metric("disk_free_bytes").is_none());
         if let (Some(entry), Ok(space)) = (lacks_space, files::space(&config.data)) {
-            node::space(space, None, report).on(entry.name.as_deref());
+            check_space(space.free, space.size, None, report).on(entry.name.as_deref());
         }
     }
 
@@ -158,7 +158,7 @@ fn folder(data: &Path, report: &mut Report) {
     if (1..parts.len()).contains(&missing.len()) {
         let (what, why) =
             (format!("{shown} lacks {}", missing.join(", ")), "the server needs all parts of its directory");
-        report.fail(Check::Data, &what, why, node::LOG).see("incidents/damaged-file");
+        report.fail(Check::Data, &what, why, LOG).see("incidents/damaged-file");
     }
     // A volume may belong to root while the server writes to it as a member of its group.
     let owner = fs::metadata(data.join("state")).ok().filter(|_| found.uid() == 0).unwrap_or_else(|| found.clone());

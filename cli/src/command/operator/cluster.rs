@@ -2,6 +2,7 @@
 
 use clap::Args;
 use keyward_api::cluster::{self as api, Members};
+use keyward_doctor::text::round_trip;
 use keyward_model::text::printable;
 use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
@@ -117,11 +118,6 @@ fn problem(member: &api::Member) -> Option<String> {
         (None, Some(error)) => Some(format!("{name} is unreachable: {error}")),
         (None, None) => None,
     }
-}
-
-/// Formats a round trip, with a decimal only if it is short.
-pub(crate) fn round_trip(ms: f64) -> String {
-    if ms < 10.0 { format!("{ms:.1} ms") } else { format!("{ms:.0} ms") }
 }
 
 /// The headers of the members table.

@@ -1,17 +1,17 @@
 //! Checks of one node: connection, seal, clock, disk, data, certificates.
 
-use keyward_node::files::DiskSpace;
-use keyward_sdk::Fault;
-use keyward_server::boot::RESERVE_BYTES;
+use serde_json::json;
 
-use super::report::{Check, Finding, Report, Status, size, span, split};
-use super::survey::Node;
-use crate::command::operator::cells::number;
-use crate::error::CliError;
+use crate::failure::Cause;
+use crate::report::{Check, Finding, Report, Status};
+use crate::survey::Node;
+use crate::text::{size, span};
 
 /// Clock skew thresholds for a warning and a failure. Nodes tolerate five minutes.
 const CLOCK_WARN_S: u64 = 5;
 const CLOCK_FAIL_S: u64 = 300;
+/// The free space below which a server takes no writes.
+pub const RESERVE_BYTES: u64 = 192 << 20;
 /// A disk is low below 1 GiB, and below a tenth of its size unless that is more than 10 GiB.
 const DISK_LOW_BYTES: (u64, u64) = (1 << 30, 10 << 30);
 /// A flush of the log that takes longer is slow.
@@ -20,11 +20,11 @@ const FLUSH_SLOW_S: f64 = 1.0;
 const CERTIFICATE_WARN_S: i64 = 14 * 86_400;
 
 /// The command that shows a server's log.
-pub(super) const LOG: &str = "journalctl -u keyward -n 50";
+pub const LOG: &str = "journalctl -u keyward -n 50";
 const DISK_FIX: &str =
     "du -sh /var/lib/keyward/*    # the data directory; archive old audit files, or enlarge the disk";
 
-pub(super) fn check(node: &Node, report: &mut Report) {
+pub(crate) fn check(node: &Node, report: &mut Report) {
     connection(node, report);
     clock(node, report);
     if node.is_reachable() {
@@ -42,21 +42,21 @@ fn connection(node: &Node, report: &mut Report) {
         report.ok(Check::Server, &what).on(name);
         return;
     };
-    let (what, hints) = split(error);
+    let (what, hints) = (error.what.clone(), error.hints.clone());
     let why = "clients with these settings cannot connect";
-    match node.fault() {
-        Some(fault @ (Fault::UnknownAuthority | Fault::WrongName | Fault::Expired)) => {
+    match &error.cause {
+        fault @ (Cause::UnknownAuthority | Cause::WrongName | Cause::Expired) => {
             let hints = hints
                 + match fault {
-                    Fault::UnknownAuthority => "keyward print ca    # on the server: prints that file",
-                    Fault::WrongName => "systemctl restart keyward    # after adding the name to listen.names",
+                    Cause::UnknownAuthority => "keyward print ca    # on the server: prints that file",
+                    Cause::WrongName => "systemctl restart keyward    # after adding the name to listen.names",
                     _ => "systemctl reload keyward    # on the server: renews the certificate, or reads its new files",
                 };
             report.fail(Check::Certificates, &what, why, &hints).on(name).see("incidents/untrusted-certificate");
         }
         // The peer check decides whether another member is down or only unreachable from here.
         _ if !node.is_entry => {}
-        Some(Fault::ConnectionRefused | Fault::Timeout | Fault::NoRoute) => {
+        Cause::Down => {
             let origin = hints.lines().last().unwrap_or_default();
             let fix = format!("{LOG}    # on its machine: why it stopped\nsystemctl start keyward\n{origin}");
             let why = "the server is down, hangs or has another address: its clients get no secrets";
@@ -85,7 +85,7 @@ fn seal(node: &Node, report: &mut Report) {
             }
             "keyfile" => "on its machine, as a user who can read the key file".to_owned(),
             "shamir" => {
-                format!("once for each share: {} of {} are entered", number(seal.progress), number(seal.threshold))
+                format!("once for each share: {} of {} are entered", json!(seal.progress), json!(seal.threshold))
             }
             _ => "asks for the passphrase".to_owned(),
         };
@@ -112,33 +112,27 @@ fn clock(node: &Node, report: &mut Report) {
 }
 
 /// Checks the free space of a data directory. `is_full` is the server's own verdict, if available.
-pub(super) fn space(space: DiskSpace, is_full: Option<bool>, report: &mut Report) -> &mut Finding {
-    let what = format!("{} of {} free", size(space.free), size(space.size));
+pub fn space(free: u64, total: u64, is_full: Option<bool>, report: &mut Report) -> &mut Finding {
+    let what = format!("{} of {} free", size(free), size(total));
     let why = format!("a node takes no writes below {}, and no reads when nothing is left", size(RESERVE_BYTES));
-    if is_full.unwrap_or(space.free < RESERVE_BYTES) {
+    if is_full.unwrap_or(free < RESERVE_BYTES) {
         report.fail(Check::Disk, &what, &why, DISK_FIX).see("incidents/full-disk")
-    } else if space.free < (space.size / 10).clamp(DISK_LOW_BYTES.0, DISK_LOW_BYTES.1) {
+    } else if free < (total / 10).clamp(DISK_LOW_BYTES.0, DISK_LOW_BYTES.1) {
         report.warn(Check::Disk, &what, &why, DISK_FIX).see("incidents/full-disk")
     } else {
         report.ok(Check::Disk, &what)
     }
 }
 
-/// Whether a request was refused because the node cannot record it.
-pub(super) fn is_audit_failure(error: &CliError) -> bool {
-    let is_match = |text: &String| text.contains("audit record could not be written");
-    matches!(error, CliError::Refused(refusal) if refusal.errors.iter().any(is_match))
-}
-
 fn disk(node: &Node, report: &mut Report) {
     let name = node.name.as_deref();
     let is_full = node.metric("disk_full").map(|full| full > 0.0);
     if let Some((free, size)) = node.metric("disk_free_bytes").zip(node.metric("disk_size_bytes")) {
-        space(DiskSpace { free: free as u64, size: size as u64 }, is_full, report).on(name);
+        space(free as u64, size as u64, is_full, report).on(name);
     } else if is_full == Some(true) {
         report.fail(Check::Disk, "full", "the node takes no writes", DISK_FIX).on(name).see("incidents/full-disk");
     }
-    if node.error.as_ref().is_some_and(is_audit_failure) || node.metric("audit_late") > Some(0.0) {
+    if node.cause() == Some(&Cause::Audit) || node.metric("audit_late") > Some(0.0) {
         let why = "the disk is full or failing, and the node refuses what it cannot record";
         report.fail(Check::Disk, "the audit cannot be written", why, DISK_FIX).on(name).see("incidents/full-disk");
     }

@@ -1,7 +1,8 @@
 //! The check of notifications that wait, from the metrics.
 
-use super::report::{Check, Report, span};
-use super::survey::Survey;
+use crate::report::{Check, Report};
+use crate::survey::Survey;
+use crate::text::span;
 
 /// The age that a few retries do not explain.
 const LATE_S: u64 = 60;
@@ -9,7 +10,7 @@ const LATE_S: u64 = 60;
 const STUCK_S: u64 = 5 * 60;
 
 /// Reports nothing for an installation without channels, unless requests wait for an approval.
-pub(super) fn check(survey: &Survey, report: &mut Report) {
+pub(crate) fn check(survey: &Survey, report: &mut Report) {
     // All unsealed nodes report the same state.
     let Some(metrics) = survey.nodes.iter().filter(|node| node.is_unsealed()).find_map(|node| node.metrics.as_ref())
     else {

@@ -1,7 +1,8 @@
 //! The check of leases that have ended and are not revoked, from the metrics.
 
-use super::report::{Check, Report, span};
-use super::survey::Survey;
+use crate::report::{Check, Report};
+use crate::survey::Survey;
+use crate::text::span;
 
 /// The metrics overstate an age by up to a minute, so a younger lease may just have ended.
 const LATE_S: u64 = 2 * 60;
@@ -9,7 +10,7 @@ const LATE_S: u64 = 2 * 60;
 const STUCK_S: u64 = 15 * 60;
 
 /// Reports nothing if there are no leases of credentials.
-pub(super) fn check(survey: &Survey, report: &mut Report) {
+pub(crate) fn check(survey: &Survey, report: &mut Report) {
     // All unsealed nodes report the same state.
     let Some(metrics) = survey.nodes.iter().filter(|node| node.is_unsealed()).find_map(|node| node.metrics.as_ref())
     else {

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use keyward_api::cluster::Member;
 
-use super::node::{LOG, is_audit_failure};
-use super::report::{Check, Report, count, span, split};
-use super::survey::{Node, Survey};
-use crate::command::operator::cluster::round_trip;
-use crate::error::CliError;
+use crate::failure::Cause;
+use crate::node::LOG;
+use crate::report::{Check, Report};
+use crate::survey::{Node, Survey};
+use crate::text::{count, round_trip, span};
 
 /// A member that lags by more log entries gets a warning.
 const LAG_MAX: u64 = 10_000;
 /// A leader timeout of fewer round trips gets a warning.
 const ROUND_TRIPS_MIN: f64 = 3.0;
 
-pub(super) fn check(survey: &Survey, report: &mut Report) {
+pub(crate) fn check(survey: &Survey, report: &mut Report) {
     failed_requests(survey, report);
     seals(survey, report);
     leader(survey, report);
@@ -42,7 +42,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     };
     use Check::{Backups, Certificates, Clock, Data, Disk, Lag, Leader, Peers, Rehearsal, Seal, Versions};
     for check in [Seal, Leader, Peers, Lag, Clock, Disk, Data, Certificates, Versions, Backups, Rehearsal] {
-        report.skip(check, reason);
+        let lacks_clock = check == Clock && survey.is_from_within;
+        report.skip(check, if lacks_clock { "needs the clock of another machine" } else { reason });
     }
 }
 
@@ -53,14 +54,14 @@ fn failed_requests(survey: &Survey, report: &mut Report) {
     let mut denied = BTreeSet::new();
     let mut reported = BTreeSet::new();
     for (name, error) in of_nodes.chain(survey.errors.iter().map(|error| (None, error))) {
-        match error {
-            CliError::Refused(refusal) if matches!(refusal.status, 401 | 403) => {
-                denied.insert(refusal.path.as_str());
+        match &error.cause {
+            Cause::Denied(path) => {
+                denied.insert(path.as_str());
             }
-            _ if is_audit_failure(error) && report.has(Check::Disk) => {}
-            _ if reported.insert((name, split(error).0)) => {
+            Cause::Audit if report.has(Check::Disk) => {}
+            _ if reported.insert((name, &error.what)) => {
                 let why = "the node reports its status, but fails other requests; its disk may hang";
-                report.fail(Check::Server, &split(error).0, why, LOG).on(name).see("incidents/README");
+                report.fail(Check::Server, &error.what, why, LOG).on(name).see("incidents/README");
             }
             _ => {}
         }
@@ -150,7 +151,7 @@ fn peer(survey: &Survey, member: &Member, report: &mut Report) {
         }
         let what = format!("does not answer{}", since.unwrap_or_default());
         report.fail(Check::Peers, &what, "the cluster has one vote less", &fix).see("incidents/lost-node")
-    } else if !runs && survey.members().len() > 1 {
+    } else if !runs && survey.members().len() > 1 && !survey.is_from_within {
         let what = format!(
             "is in the cluster, but cannot be checked from here at {}",
             member.api_address.as_deref().unwrap_or_default()
@@ -223,16 +224,23 @@ fn lag(survey: &Survey, report: &mut Report) {
 }
 
 fn versions(survey: &Survey, report: &mut Report) {
-    let release = |node: &Node| {
-        let version = node.seal.keyward_version.as_deref()?;
-        Some(match node.seal.keyward_formats.known {
-            Some(known) => format!("{version} (formats 1 to {known})"),
-            None => format!("{version} (an earlier build)"),
-        })
+    let release = |version: &str, known: Option<u64>| match known {
+        Some(known) => format!("{version} (formats 1 to {known})"),
+        None => format!("{version} (an earlier build)"),
     };
-    let releases: BTreeSet<String> = survey.nodes.iter().filter_map(release).collect();
+    let of_node = |node: &Node| {
+        Some((node.name.clone(), release(node.seal.keyward_version.as_deref()?, node.seal.keyward_formats.known)))
+    };
+    let of_member =
+        |member: &Member| Some((Some(survey.name(member)), release(member.version.as_deref()?, member.format)));
+    let all: Vec<(Option<String>, String)> = if survey.is_from_within && survey.members().len() > 1 {
+        survey.members().iter().filter_map(of_member).collect()
+    } else {
+        survey.nodes.iter().filter_map(of_node).collect()
+    };
+    let releases: BTreeSet<&String> = all.iter().map(|(_, release)| release).collect();
     if releases.len() > 1 {
-        let each = survey.nodes.iter().filter_map(|node| Some(format!("{} {}", node.name.as_ref()?, release(node)?)));
+        let each = all.iter().filter_map(|(name, release)| Some(format!("{} {release}", name.as_ref()?)));
         let what = format!("releases differ: {}", Vec::from_iter(each).join(", "));
         let why = "nodes may behave differently, and new features need all nodes upgraded";
         report

@@ -1,15 +1,16 @@
 //! Checks of a node's audit sinks, of its retention and of its export of traces, from its metrics.
 
-use super::node::LOG;
-use super::report::{Check, Report, count, size, span};
-use super::survey::Node;
+use crate::node::LOG;
+use crate::report::{Check, Report};
+use crate::survey::Node;
+use crate::text::{count, size, span};
 
 /// The lag at which the alert fires.
 const LAG_MAX_S: u64 = 300;
 const PAGE: &str = "incidents/audit-sink";
 
 /// Reports nothing about features that are not configured.
-pub(super) fn check(node: &Node, report: &mut Report) {
+pub(crate) fn check(node: &Node, report: &mut Report) {
     buffer(node, report);
     for (sink, up) in node.by_sink("audit_sink_up") {
         delivery(node, sink, up > 0, report);

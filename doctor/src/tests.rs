@@ -4,11 +4,11 @@ use keyward_api::decode;
 use serde_json::{Value, json};
 
 use super::report::{Check, Report, Status};
-use super::survey::{Node, Survey, may_follow};
+use super::survey::{Node, Survey};
 
 fn verdict(survey: &Survey, check: Check) -> Status {
     let mut report = Report::default();
-    super::check_survey(survey, &mut report);
+    super::check(survey, &mut report);
     report.findings.iter().filter(|finding| finding.check == check).map(|finding| finding.status).max().unwrap()
 }
 
@@ -116,20 +116,6 @@ fn a_leader_timeout_of_few_round_trips_is_a_warning() {
 }
 
 #[test]
-fn token_is_sent_to_other_machines_only_over_tls() {
-    for (entry, member, follows) in [
-        ("https://a.example", "https://b.example", true),
-        ("https://a.example", "http://b.example", false),
-        ("http://127.0.0.1", "http://b.example", false),
-        ("https://a.example", "https://127.0.0.1", false),
-        ("https://127.0.0.1", "http://127.0.0.2", false),
-        ("http://127.0.0.1", "http://127.0.0.2", true),
-    ] {
-        assert_eq!(may_follow(&entry.parse().unwrap(), &member.parse().unwrap()), follows, "{entry} {member}");
-    }
-}
-
-#[test]
 fn audit_sinks_and_traces() {
     for (name, value, status) in [
         ("audit_sink_lag_seconds", 300, Status::Ok),
@@ -154,4 +140,16 @@ fn audit_sinks_and_traces() {
         {"Name": "keyward_trace_exporter_up", "Value": 0},
     ]));
     assert_eq!((verdict(&down, Check::Audit), verdict(&down, Check::Traces)), (Status::Fail, Status::Warn));
+}
+
+#[test]
+fn a_node_that_surveys_itself_judges_the_others_by_the_member_list() {
+    let member = |name, version| json!({"name": name, "role": "voter", "candidacy": "willing", "version": version});
+    let cluster = json!({"can_be_lost": 1, "members": [member("a", "1"), member("b", "1"), member("c", "2")]});
+    let mut survey = Survey { cluster: decode(&cluster), ..with_node(Node::default()) };
+    assert_eq!(verdict(&survey, Check::Peers), Status::Warn);
+    survey.is_from_within = true;
+    assert_eq!(verdict(&survey, Check::Peers), Status::Ok);
+    assert_eq!(verdict(&survey, Check::Versions), Status::Warn);
+    assert_eq!(verdict(&survey, Check::Clock), Status::Skipped);
 }

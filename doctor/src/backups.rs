@@ -2,7 +2,8 @@
 
 use keyward_api::backup::BackupStatus;
 
-use super::report::{Check, Report, span};
+use crate::report::{Check, Report};
+use crate::text::span;
 
 /// Without a schedule, a backup is old after two days: a daily job has missed one.
 const BACKUP_OLD_S: u64 = 2 * 86_400;
@@ -10,7 +11,7 @@ const BACKUP_OLD_S: u64 = 2 * 86_400;
 const REHEARSAL_OLD_S: u64 = 35 * 86_400;
 const PAGE: &str = "scheduled-backups";
 
-pub(super) fn check(status: &BackupStatus, report: &mut Report) {
+pub(crate) fn check(status: &BackupStatus, report: &mut Report) {
     backup(status, report);
     rehearsal(status, report);
 }

@@ -1,0 +1,44 @@
+//! A request that failed, in the terms that the checks distinguish.
+
+/// A failed request.
+#[derive(Debug)]
+pub struct Failure {
+    /// The message, on one line.
+    pub what: String,
+    /// Hints, each with a line end.
+    pub hints: String,
+    /// The kind of failure.
+    pub cause: Cause,
+}
+
+/// The kinds of failure that lead to different findings.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The token is invalid, or may not read this path.
+    Denied(String),
+    /// The node refused the request because it cannot record it.
+    Audit,
+    /// The connection was refused, timed out or has no route.
+    Down,
+    /// The certificate is signed by an unknown CA.
+    UnknownAuthority,
+    /// The certificate is for another name.
+    WrongName,
+    /// The certificate has expired or is not yet valid.
+    Expired,
+    /// Any other failure.
+    Other,
+}
+
+impl Cause {
+    /// Classifies the error response to a request for `path`.
+    pub fn of_refusal(status: u16, path: &str, errors: &[String]) -> Self {
+        if matches!(status, 401 | 403) {
+            Self::Denied(path.to_owned())
+        } else if errors.iter().any(|text| text.contains("audit record could not be written")) {
+            Self::Audit
+        } else {
+            Self::Other
+        }
+    }
+}
