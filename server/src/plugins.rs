@@ -79,6 +79,8 @@ pub static REGISTRY: Registry = Registry {
         keyward_usage::decisions::DECISIONS,
         keyward_execute::relay::CANCEL,
         keyward_reports::PAGE,
+        keyward_audit_search::SEARCH,
+        keyward_audit_search::CHAIN,
     ],
 };
 

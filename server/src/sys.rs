@@ -74,6 +74,7 @@ pub static ENGINE: Engine = Engine {
         readers::ENDPOINTS,
         keyward_reports::ENDPOINTS,
         audit::ENDPOINTS,
+        keyward_audit_search::ENDPOINTS,
     ],
     importers: &[
         mounts::import::MOUNT,

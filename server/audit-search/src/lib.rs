@@ -1,1 +1,48 @@
-//! Searches the audit files of all members.
+//! Searches the audit files of all members, newest first, and checks the newest part of each chain.
+//!
+//! Requests and responses hold references and hashes, never names: only `audit/resolve` translates them.
+//!
+//! | module | content |
+//! |---|---|
+//! | `search`, `input`, `cursor` | `sys/audit-search`, its parameters, and where the next page begins |
+//! | `filter`, `scan` | the records that match; one member's files, read backwards within a budget |
+//! | `merge` | one page from the answers of all members |
+//! | `chain` | `sys/audit-chain` |
+//! | `members` | calls to the members, and the limit of work on each |
+
+mod chain;
+mod cursor;
+mod filter;
+mod input;
+mod members;
+mod merge;
+mod scan;
+mod search;
+
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, SYS_QUERY, SYS_READ};
+use keyward_model::event::EventKind;
+
+pub use self::chain::CHAIN;
+pub use self::search::SEARCH;
+
+/// The action in the records of these endpoints.
+const READ_ACTION: &str = "audit_read";
+
+/// The endpoints below `sys/`.
+pub const ENDPOINTS: &[Endpoint] = &[
+    // Like `audit/resolve` it needs `update`, so that a policy that reads all of `sys/` does not show who did what.
+    Endpoint {
+        name: "audit.search",
+        pattern: "audit-search",
+        audit: AuditSpec { object: Some("audit search"), ..AuditSpec::new(EventKind::SysRead, READ_ACTION, "system") },
+        handler: Handler::Async(|context, _| Box::pin(search::respond(context))),
+        ..SYS_QUERY
+    },
+    Endpoint {
+        name: "audit.chain",
+        pattern: "audit-chain",
+        audit: AuditSpec { object: Some("audit chain"), ..AuditSpec::new(EventKind::SysRead, READ_ACTION, "system") },
+        handler: Handler::Async(|context, _| Box::pin(chain::respond(context))),
+        ..SYS_READ
+    },
+];

@@ -1,3 +1,6 @@
+use std::fs::File;
+use std::io::Read as _;
+use std::os::unix::fs::FileExt as _;
 use std::rc::Rc;
 
 use keyward_audit::search::{Filter, Search};
@@ -111,6 +114,52 @@ fn resolves_token_by_accessor_hash() {
 }
 
 #[test]
+fn searches_records_and_checks_the_chain() {
+    on_a_node(async |worker, clock| {
+        let created = send_request(worker, "root", "POST", "auth/token/create", r#"{"policies": ["default"]}"#).await.1;
+        let (token, accessor) = (created["auth"]["client_token"].as_str().unwrap(), &created["auth"]["accessor"]);
+        assert_eq!(send_request(worker, "root", "POST", "secret/data/a", r#"{"data": {"a": "b"}}"#).await.0, 200);
+        for caller in ["root", token, "root"] {
+            clock.advance(3600);
+            send_request(worker, caller, "GET", "secret/data/a", "").await;
+        }
+        let refs = data(worker, "audit/resolve", &json!({"uri": "secret/a"})).await["refs"].take();
+        let outcomes = async |mut query: Value| {
+            let mut found = Vec::new();
+            loop {
+                let page = data(worker, "sys/audit-search", &query).await;
+                assert_eq!(page["missing"], json!([]));
+                found.extend(page["records"].as_array().unwrap().iter().map(|row| row["record"]["outcome"].clone()));
+                if page["next"].is_null() {
+                    return found;
+                }
+                query["after"] = page["next"].clone();
+            }
+        };
+        let reads = outcomes(json!({"refs": refs, "actions": "read", "limit": 1})).await;
+        assert_eq!(reads, ["success", "deny", "success"]);
+        assert_eq!(outcomes(json!({"refs": refs, "since": "90m", "until": "30m"})).await, ["deny"]);
+        assert_eq!(outcomes(json!({"accessor": accessor})).await, ["deny"]);
+        assert_eq!(outcomes(json!({"denied": true})).await, ["deny"]);
+        assert_eq!(send_request(worker, token, "POST", "sys/audit-search", "{}").await.0, 403);
+        assert_eq!(send_request(worker, token, "GET", "sys/audit-chain", "").await.0, 403);
+
+        let checked = async || {
+            send_request(worker, "root", "GET", "sys/audit-chain", "").await.1["data"]["members"][0]["checked"].take()
+        };
+        let intact = checked().await;
+        assert_eq!((&intact["ok"], &intact["first"]), (&json!(true), &json!(1)), "{intact}");
+        let (_, path, end) = worker.app.journal().tail();
+        let mut text = String::new();
+        File::open(&path).unwrap().take(end).read_to_string(&mut text).unwrap();
+        let file = File::options().write(true).open(&path).unwrap();
+        file.write_all_at(b"okay", text.find(r#""deny""#).unwrap() as u64 + 1).unwrap();
+        let edited = checked().await;
+        assert_eq!((&edited["ok"], &edited["findings"][0]["kind"]), (&json!(false), &json!("hash_mismatch")));
+    });
+}
+
+#[test]
 fn rejects_invalid_requests() {
     on_a_node(async |worker, _| {
         let many: Vec<String> = (0..257).map(|n| format!("rr1.1.{n}")).collect();
@@ -121,6 +170,12 @@ fn rejects_invalid_requests() {
             ("POST", "sys/audit-hash/none", json!({"input": "x"}), 400, "unknown audit backend \"none/\""),
             ("POST", "sys/audit-hash/file", json!({}), 400, "the \"input\" parameter is empty"),
             ("GET", "sys/audit-hash/file", json!({}), 405, ""),
+            ("POST", "sys/audit-search", json!({"secret": "a"}), 400, "unknown parameter"),
+            ("POST", "sys/audit-search", json!({"refs": ["secret/a"]}), 400, "takes references"),
+            ("POST", "sys/audit-search", json!({"refs": []}), 400, "1 to 64 items"),
+            ("POST", "sys/audit-search", json!({"accessor": " "}), 400, "`accessor` must have"),
+            ("POST", "sys/audit-search", json!({"since": "1h", "until": "2h"}), 400, "must be before"),
+            ("POST", "sys/audit-search", json!({"after": "x"}), 400, "previous page"),
             ("POST", "audit/other", json!({}), 404, "no handler for route"),
         ] {
             let (found, response) = send_request(worker, "root", method, path, &body.to_string()).await;

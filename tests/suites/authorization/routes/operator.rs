@@ -35,6 +35,8 @@ pub(super) fn routes() -> Vec<Route> {
         refused("POST", "sys/storage/raft/snapshot-force", OWN_KV2, None),
         refused("POST", "audit/resolve", OWN_KV2, Some(json!({ "uri": "secret/dev/" }))),
         refused("GET", "audit/records", OWN_KV2, None),
+        refused("POST", "sys/audit-search", OWN_KV2, Some(json!({ "limit": 1 }))),
+        refused("GET", "sys/audit-chain", OWN_KV2, None),
         Route { check: Check::Development, ..refused("GET", "/api/secrets/audit", OWN_KV2, None) },
     ];
     for step in ["plan", "copy", "verify", "switch", "back", "cancel", "finish"] {

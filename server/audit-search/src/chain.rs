@@ -1,0 +1,116 @@
+//! `sys/audit-chain`: each member checks the newest records of its own stream, and says which these were.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use futures_util::future::join_all;
+use keyward_audit::verify::{Expected, Head, Range, verify_dump};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::node_call::NodeCall;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::event::EventKind;
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::filter::{Filter, Prefilter};
+use crate::members::{self, Cause};
+use crate::scan::lines_before;
+
+/// The end of the newest file that is checked.
+const CHECKED_BYTES_MAX: u64 = 4 << 20;
+/// Findings that are listed for a member.
+const CHAIN_FINDINGS_MAX: usize = 10;
+
+/// The call by which a member has another check its stream.
+pub const CHAIN: NodeCall = NodeCall {
+    path: "/node/audit-chain",
+    handler: |worker, _, _| Box::pin(async move { members::response(&check_own(worker).await) }),
+};
+
+#[derive(Serialize, Deserialize)]
+struct Chain {
+    stream: String,
+    /// `seq` of the last record.
+    head: u64,
+    /// The last checkpoint among the checked records.
+    checkpoint: Option<Place>,
+    /// `None` if the newest file has no record yet.
+    checked: Option<Checked>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Place {
+    seq: u64,
+    ts: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Checked {
+    first: u64,
+    last: u64,
+    first_ts: Option<String>,
+    ok: bool,
+    findings: Vec<Value>,
+}
+
+pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let worker: &Worker = context.worker;
+    let checks = members::all(worker)?.into_iter().map(|(member, name)| async move {
+        let is_own = member == worker.app.cluster.number();
+        (name, if is_own { check_own(worker).await } else { members::ask(worker, member, &CHAIN, &()).await })
+    });
+    let (mut chains, mut missing) = (Vec::new(), Vec::new());
+    for (name, result) in join_all(checks).await {
+        match result {
+            Ok(Chain { stream, head, checkpoint, checked }) => chains.push(
+                json!({ "name": name, "stream": stream, "head": head, "checkpoint": checkpoint, "checked": checked }),
+            ),
+            Err(cause) => missing.push(json!({ "name": name, "cause": cause })),
+        }
+    }
+    Ok(ApiResponse::data(&json!({ "members": chains, "missing": missing })))
+}
+
+async fn check_own(worker: &Worker) -> Result<Chain, Cause> {
+    let journal = worker.app.journal();
+    // The head comes first, so that it is among the records before the tail.
+    let ((seq, hash), (last, path, end)) = (journal.head(), journal.tail());
+    let head = Head { stream: journal.stream().into(), seq, hash, key: Some(journal.public_key()), ts: None };
+    members::read_files(&worker.app, move || check(head, last, &path, end)).await
+}
+
+/// Checks that the records before `end` lead to the head that the server has in memory.
+fn check(head: Head, last: u64, path: &Path, end: u64) -> io::Result<Chain> {
+    let mut chain = Chain { stream: head.stream.clone(), head: last, checkpoint: None, checked: None };
+    if end == 0 {
+        return Ok(chain);
+    }
+    let mut buffer = Vec::new();
+    let (_, lines) = lines_before(&File::open(path)?, end, CHECKED_BYTES_MAX, &mut buffer)?;
+    let place = |line: &[u8]| serde_json::from_slice::<Place>(line).ok();
+    let checkpoints = Filter { event: Some(EventKind::AuditCheckpoint.name().to_owned()), ..Filter::default() };
+    chain.checkpoint = Prefilter::new(&checkpoints).candidates(lines).pop().and_then(|line| place(&lines[line]));
+
+    let expected = Expected {
+        stream: Some(head.stream.clone()),
+        keys: head.key.into_iter().collect(),
+        heads: vec![head],
+        range: Range { first: lines.split(|byte| *byte == b'\n').find_map(place).map(|it| it.seq), ..Range::default() },
+    };
+    let report = verify_dump(lines, &expected)?;
+    let stream = report.streams.first().ok_or_else(|| io::Error::other("the newest file has no record"))?;
+    // A dump may have these, an audit file may not.
+    let has_extra_lines = report.dump.as_ref().is_some_and(|dump| dump.skipped + dump.duplicates > 0);
+    let findings = stream.errors.iter().take(CHAIN_FINDINGS_MAX).map(|it| json!({ "seq": it.seq, "kind": it.kind }));
+    chain.checked = Some(Checked {
+        first: stream.first,
+        last: stream.last,
+        first_ts: stream.first_ts.clone(),
+        ok: report.ok && !has_extra_lines && stream.last == last,
+        findings: findings.collect(),
+    });
+    Ok(chain)
+}

@@ -1,0 +1,97 @@
+//! The records that a search matches. Text searches rule out most lines before any is parsed.
+
+use std::ops::Range;
+
+use keyward_audit::search::RESOLVE_ACTION;
+use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
+use memchr::memmem::{self, Finder};
+use memchr::{memchr, memchr_iter, memrchr};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::READ_ACTION;
+
+/// Empty lists match everything; of the values in one list, any may match.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Filter {
+    pub(crate) refs: Vec<String>,
+    pub(crate) token_hash: Option<String>,
+    pub(crate) subject: Option<String>,
+    pub(crate) actions: Vec<String>,
+    pub(crate) event: Option<String>,
+    pub(crate) denied: bool,
+    /// Inclusive.
+    pub(crate) since: Option<Timestamp>,
+    /// Exclusive.
+    pub(crate) until: Option<Timestamp>,
+}
+
+impl Filter {
+    pub(crate) fn includes(&self, time: Timestamp) -> bool {
+        self.since.is_none_or(|since| time >= since) && self.until.is_none_or(|until| time < until)
+    }
+
+    /// Checks everything but the time.
+    pub(crate) fn matches(&self, record: &Value) -> bool {
+        let is = |wanted: Option<&str>, value: &Value| wanted.is_none_or(|wanted| value == wanted);
+        let among = |wanted: &[String], value: &Value| wanted.is_empty() || wanted.iter().any(|one| value == one);
+        let mut slots = record["egress"]["slots"].as_array().into_iter().flatten();
+        let denied = record["outcome"] == "deny";
+        // Searches would otherwise mostly find each other.
+        let of_search = record["action"] == RESOLVE_ACTION || record["action"] == READ_ACTION;
+        (among(&self.refs, &record["resource_ref"]) || slots.any(|slot| among(&self.refs, &slot["resource_ref"])))
+            && (is(self.token_hash.as_deref(), &record["auth"]["token_jti_hash"])
+                || is(self.token_hash.as_deref(), &record["subject"]["id"]))
+            && is(self.subject.as_deref(), &record["subject"]["id"])
+            && among(&self.actions, &record["action"])
+            && is(self.event.as_deref(), &record["event"])
+            && (denied || !self.denied)
+            && (denied || !of_search || !self.actions.is_empty())
+            && (self.event.is_some() || record["event"] != EventKind::AuditCheckpoint.name())
+    }
+}
+
+/// The texts that a matching line must have: one of each group. The rarest group comes first.
+pub(crate) struct Prefilter(Vec<Vec<Finder<'static>>>);
+
+impl Prefilter {
+    pub(crate) fn new(filter: &Filter) -> Self {
+        let groups: [Vec<String>; 6] = [
+            filter.refs.clone(),
+            filter.token_hash.iter().cloned().collect(),
+            filter.subject.iter().cloned().collect(),
+            filter.denied.then(|| r#""outcome":"deny""#.to_owned()).into_iter().collect(),
+            filter.event.iter().map(|event| format!(r#""event":"{event}""#)).collect(),
+            filter.actions.iter().map(|action| format!(r#""action":"{action}""#)).collect(),
+        ];
+        let finders = |texts: &Vec<String>| texts.iter().map(|text| Finder::new(text).into_owned()).collect();
+        Self(groups.iter().filter(|texts| !texts.is_empty()).map(finders).collect())
+    }
+
+    /// The lines that may match, in order and without their newlines. `lines` ends with a newline.
+    pub(crate) fn candidates(&self, lines: &[u8]) -> Vec<Range<usize>> {
+        let Some((rarest, others)) = self.0.split_first() else {
+            let mut start = 0;
+            return memchr_iter(b'\n', lines).map(|end| std::mem::replace(&mut start, end + 1)..end).collect();
+        };
+        let line_at = |at: usize| {
+            let start = memrchr(b'\n', &lines[..at]).map_or(0, |newline| newline + 1);
+            start..memchr(b'\n', &lines[at..]).map_or(lines.len(), |length| at + length)
+        };
+        let mut found: Vec<_> = rarest.iter().flat_map(|text| text.find_iter(lines)).map(line_at).collect();
+        found.sort_unstable_by_key(|line| line.start);
+        found.dedup();
+        found.retain(|line| {
+            others.iter().all(|group| group.iter().any(|text| text.find(&lines[line.clone()]).is_some()))
+        });
+        found
+    }
+}
+
+/// The time of a record. Fields are sorted, so the last `ts` is the record's own.
+pub(crate) fn time_of(line: &[u8]) -> Option<Timestamp> {
+    const NAME: &[u8] = br#","ts":""#;
+    let rest = &line[memmem::rfind(line, NAME)? + NAME.len()..];
+    Timestamp::parse_rfc3339(std::str::from_utf8(&rest[..memchr(b'"', rest)?]).ok()?)
+}

@@ -1,0 +1,104 @@
+//! The parameters of a search. An unknown or blank one is an error, since it would silently widen the search.
+
+use keyward_core::audit::token_name::TokenAuditId;
+use keyward_core::error::Refusal;
+use keyward_model::Timestamp;
+use keyward_model::text::pasted;
+use keyward_wire::duration;
+use keyward_wire::fields::Params;
+
+use crate::cursor::Cursor;
+use crate::filter::Filter;
+
+const KNOWN: [&str; 11] =
+    ["refs", "accessor", "token_hash", "subject", "actions", "event", "denied", "since", "until", "limit", "after"];
+/// The records of a page without `limit`.
+const PAGE_RECORDS_DEFAULT: usize = 100;
+const PAGE_RECORDS_MAX: usize = 500;
+// With these limits a query fits into a call to another member.
+const SEARCH_REFS_MAX: usize = 64;
+const SEARCH_ACTIONS_MAX: usize = 8;
+const WORD_BYTES_MAX: usize = 40;
+const SUBJECT_BYTES_MAX: usize = 128;
+
+pub(crate) struct Input {
+    pub(crate) filter: Filter,
+    pub(crate) limit: usize,
+    pub(crate) after: Option<Cursor>,
+}
+
+impl Input {
+    pub(crate) fn read(params: &Params<'_>, now: Timestamp) -> Result<Self, Refusal> {
+        if params.names().iter().any(|name| !KNOWN.contains(&name.as_ref())) {
+            return Err(Refusal::malformed(format!("unknown parameter: a search takes {}", KNOWN.join(", "))));
+        }
+        let one = |name: &str, bytes_max: usize| -> Result<Option<String>, Refusal> {
+            params.string(name)?.map(|text| word(name, &text, bytes_max)).transpose()
+        };
+        let list = |name: &str, count_max: usize| -> Result<Vec<String>, Refusal> {
+            let Some(texts) = params.strings(name)? else { return Ok(Vec::new()) };
+            if !(1..=count_max).contains(&texts.len()) {
+                return Err(Refusal::malformed(format!("`{name}` must have 1 to {count_max} items")));
+            }
+            texts.iter().map(|text| word(name, text, WORD_BYTES_MAX)).collect()
+        };
+        let time = |name: &str| -> Result<Option<Timestamp>, Refusal> {
+            params.string(name)?.map(|text| time_of(name, pasted(&text), now)).transpose()
+        };
+
+        let refs = list("refs", SEARCH_REFS_MAX)?;
+        if refs.iter().any(|reference| !reference.starts_with("rr1.")) {
+            return Err(Refusal::malformed("`refs` takes references (rr1.…): `audit/resolve` returns those of a path"));
+        }
+        let token_hash = match (one("accessor", SUBJECT_BYTES_MAX)?, one("token_hash", WORD_BYTES_MAX)?) {
+            (Some(_), Some(_)) => return Err(Refusal::malformed("specify only one of `accessor` and `token_hash`")),
+            (Some(accessor), None) => Some(TokenAuditId::of(&accessor).hex),
+            (None, hash) => hash,
+        };
+        let invalid = || Refusal::malformed("`after` must be the `next` of the previous page");
+        let after = params.string("after")?.map(|text| Cursor::decode(&text).ok_or_else(invalid)).transpose()?;
+        let (since, until) = match &after {
+            Some(cursor) => cursor.period,
+            None => (time("since")?, time("until")?),
+        };
+        if since.zip(until).is_some_and(|(since, until)| since >= until) {
+            return Err(Refusal::malformed("`since` must be before `until`"));
+        }
+        let limit = params.int("limit")?.map_or(Some(PAGE_RECORDS_DEFAULT), |limit| usize::try_from(limit).ok());
+        let limit = limit.filter(|limit| (1..=PAGE_RECORDS_MAX).contains(limit));
+        let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_RECORDS_MAX}")))?;
+        let filter = Filter {
+            refs,
+            token_hash,
+            subject: one("subject", SUBJECT_BYTES_MAX)?,
+            actions: list("actions", SEARCH_ACTIONS_MAX)?.iter().map(|action| action.to_ascii_lowercase()).collect(),
+            event: one("event", WORD_BYTES_MAX)?.map(|event| event.to_ascii_uppercase()),
+            denied: params.bool("denied")?.unwrap_or_default(),
+            since,
+            until,
+        };
+        Ok(Self { filter, limit, after })
+    }
+}
+
+/// Accepts a text that a record holds without escapes, so that a text search finds it.
+fn word(name: &str, text: &str, bytes_max: usize) -> Result<String, Refusal> {
+    let text = pasted(text);
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\".contains(&byte));
+    if is_plain && (1..=bytes_max).contains(&text.len()) {
+        return Ok(text.to_owned());
+    }
+    Err(Refusal::malformed(format!("`{name}` must have 1 to {bytes_max} ASCII characters, without spaces or quotes")))
+}
+
+/// Parses a time, a date, or a duration before now.
+fn time_of(name: &str, text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
+    let time = Timestamp::parse_rfc3339(text).or_else(|| Timestamp::parse_rfc3339(&format!("{text}T00:00:00Z")));
+    // A bare number would be seconds, where people mean days or a year.
+    let ago = duration::parse(text).ok().filter(|nanos| *nanos > 0 && text.ends_with(char::is_alphabetic));
+    time.or_else(|| ago.map(|nanos| Timestamp(now.0.saturating_sub(nanos)))).ok_or_else(|| {
+        Refusal::malformed(format!(
+            "`{name}` must be a duration like 30d or 12h, a date like 2026-01-31, or a time like 2026-01-31T08:00:00Z"
+        ))
+    })
+}

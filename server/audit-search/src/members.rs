@@ -1,0 +1,96 @@
+//! Calls the other members, and limits the work that a member does on its files.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyward_core::error::Refusal;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::node_call::{self, NodeCall, NodeResponse};
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_peers::rows;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// Searches and checks that a node runs at a time.
+const AUDIT_READERS_MAX: usize = 2;
+/// The time for which a further one waits.
+const AUDIT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Time for a member to answer on a fast network, including its wait.
+const AUDIT_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Size limit of an answer.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+/// The reason why the records of a member are missing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Cause {
+    NoAnswer,
+    OlderRelease,
+    Busy,
+    Unreadable,
+}
+
+/// The numbers and names of all members.
+pub(crate) fn all(worker: &Worker) -> Result<Vec<(u64, String)>, Refusal> {
+    let cluster = &worker.app.cluster;
+    let others = rows::nodes(worker.reader())?.into_iter().filter(|(number, _)| *number != cluster.number());
+    let mut members: Vec<_> = others.map(|(number, row)| (number, row.name)).collect();
+    members.push((cluster.number(), cluster.name().to_owned()));
+    members.sort_unstable();
+    Ok(members)
+}
+
+/// Calls another member.
+pub(crate) async fn ask<T: DeserializeOwned>(
+    worker: &Worker,
+    member: u64,
+    call: &NodeCall,
+    query: &impl Serialize,
+) -> Result<T, Cause> {
+    let body = serde_json::to_vec(query).map_err(|_| Cause::NoAnswer)?;
+    let response = node_call::call_member(worker, member, call, body.into(), (AUDIT_ANSWER_TIMEOUT, ANSWER_BYTES_MAX));
+    let response = response.await.ok_or(Cause::NoAnswer)?;
+    match response.status {
+        200 => serde_json::from_slice(&response.body).unwrap_or(Err(Cause::NoAnswer)),
+        node_call::NOT_LEADER => Err(Cause::OlderRelease),
+        _ => Err(Cause::NoAnswer),
+    }
+}
+
+/// The response to [`ask`].
+pub(crate) fn response<T: Serialize>(answer: &Result<T, Cause>) -> NodeResponse {
+    match serde_json::to_vec(answer) {
+        Ok(body) => NodeResponse { status: 200, body: body.into() },
+        Err(_) => NodeResponse::status(500),
+    }
+}
+
+struct Turns(Arc<Semaphore>);
+
+impl NodeState for Turns {
+    fn new(_: &App) -> Self {
+        Self(Arc::new(Semaphore::new(AUDIT_READERS_MAX)))
+    }
+}
+
+/// Runs `read` on a thread for blocking work, when it is its turn.
+pub(crate) async fn read_files<T: Send + 'static>(
+    app: &App,
+    read: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Cause> {
+    let turn = timeout(AUDIT_WAIT_MAX, Arc::clone(&app.state::<Turns>().0).acquire_owned()).await;
+    let turn = turn.ok().and_then(Result::ok).ok_or(Cause::Busy)?;
+    // The thread holds the turn, since it goes on if the caller goes away.
+    let result = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        read()
+    });
+    result.await.map_err(io::Error::other).and_then(|result| result).map_err(|error| {
+        tracing::warn!(error = %error, "the audit files cannot be read");
+        Cause::Unreadable
+    })
+}

@@ -1,0 +1,213 @@
+//! Reads the audit files of one member backwards, until it has enough records or its budget is spent.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use keyward_audit::{follow, journal};
+use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
+use memchr::{memchr, memrchr};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::filter::{Filter, Prefilter, time_of};
+
+/// Bytes that are read at once. No record is longer than 64 KiB.
+const CHUNK_BYTES: u64 = if cfg!(test) { 2 << 10 } else { 256 << 10 };
+/// A member stops when its records have this size.
+const FOUND_BYTES_MAX: usize = 2 << 20;
+/// A file is skipped if it begins this long after the period, in seconds. A clock may have been set back.
+const CLOCK_SKEW_S: i64 = 600;
+
+/// A place in a member's files: the stream, the first `seq` of the file, and an offset. The search goes on before it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Position(pub(crate) String, pub(crate) u64, pub(crate) u64);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Query {
+    pub(crate) filter: Filter,
+    /// `None` for the newest record.
+    pub(crate) before: Option<Position>,
+    pub(crate) limit: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Hit {
+    pub(crate) time: Timestamp,
+    /// A search from here finds this record first.
+    pub(crate) end: Position,
+    pub(crate) record: Value,
+}
+
+#[derive(Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Answer {
+    /// Last in the files first.
+    pub(crate) hits: Vec<Hit>,
+    /// Set if there are records left to search.
+    pub(crate) next: Option<Position>,
+    /// The time of the last record that was read, whether it matches or not.
+    pub(crate) reached: Option<Timestamp>,
+    /// Lines that may have matched, but are no records.
+    pub(crate) damaged: u64,
+    /// The time of the oldest record, if the period begins earlier and older files were removed.
+    pub(crate) begins: Option<Timestamp>,
+}
+
+/// The files of a member at one moment.
+pub(crate) struct Files {
+    pub(crate) dir: PathBuf,
+    /// The stream that the member writes.
+    pub(crate) stream: String,
+    /// The file that it writes, and the size of the records in it.
+    pub(crate) tail: (PathBuf, u64),
+}
+
+struct Scan<'a> {
+    query: &'a Query,
+    prefilter: Prefilter,
+    checkpoints: Prefilter,
+    buffer: Vec<u8>,
+    found_bytes: usize,
+    answer: Answer,
+}
+
+enum Step {
+    /// The search goes on before this offset.
+    Continue(u64),
+    /// The answer is full; the next search goes on before this offset.
+    Full(u64),
+    /// All earlier records of the stream are older than the period.
+    TooOld,
+}
+
+/// Searches the files. `is_late` is asked after each step, so that every search makes progress.
+pub(crate) fn scan(files: &Files, query: &Query, is_late: impl Fn() -> bool) -> io::Result<Answer> {
+    let checkpoints = Filter { event: Some(EventKind::AuditCheckpoint.name().to_owned()), ..Filter::default() };
+    let mut scan = Scan {
+        query,
+        prefilter: Prefilter::new(&query.filter),
+        checkpoints: Prefilter::new(&checkpoints),
+        buffer: Vec::new(),
+        found_bytes: 0,
+        answer: Answer::default(),
+    };
+    let rank = |stream: &str, first: u64| (stream == files.stream, stream.to_owned(), first);
+    let mut streams = follow::streams(&files.dir)?;
+    streams.sort_by_key(|stream| rank(stream, 0));
+    'streams: for stream in streams.iter().rev() {
+        let mut segments = journal::segments(&files.dir, stream)?;
+        // A file after the tail was begun during this search.
+        if let Some(tail) = segments.iter().position(|(_, path)| path.file_name() == files.tail.0.file_name()) {
+            segments.truncate(tail + 1);
+        }
+        if query.before.as_ref().is_some_and(|before| rank(stream, 0) > rank(&before.0, 0)) {
+            continue;
+        }
+        let mut begins = None;
+        for (first, path) in segments.iter().rev() {
+            let before = query.before.as_ref().filter(|before| before.0 == *stream);
+            if before.is_some_and(|before| *first > before.1) {
+                continue;
+            }
+            let Some(file) = open(path)? else { break };
+            let mut end = file.metadata()?.len();
+            if path.file_name() == files.tail.0.file_name() {
+                end = end.min(files.tail.1);
+            }
+            if let Some(before) = before.filter(|before| before.1 == *first) {
+                end = end.min(before.2);
+            }
+            let at = |offset: u64| Position(stream.clone(), *first, offset);
+            let first_time = first_time(&file)?;
+            begins = first_time.filter(|_| *first > 1);
+            let after_period = |(time, until): (Timestamp, Timestamp)| time.plus_seconds(-CLOCK_SKEW_S) > until;
+            let is_skipped = first_time.zip(query.filter.until).is_some_and(after_period);
+            while end > 0 {
+                let step = if is_skipped { Step::Continue(0) } else { scan.chunk(&file, end, &at)? };
+                match step {
+                    Step::TooOld => continue 'streams,
+                    Step::Continue(offset) if !is_late() => end = offset,
+                    Step::Continue(offset) | Step::Full(offset) => {
+                        return Ok(Answer { next: Some(at(offset)), ..scan.answer });
+                    }
+                }
+            }
+        }
+        let begins = begins.filter(|begins| query.filter.since.is_none_or(|since| since < *begins));
+        scan.answer.begins = scan.answer.begins.max(begins);
+    }
+    Ok(scan.answer)
+}
+
+impl Scan<'_> {
+    /// Searches the complete lines of the chunk that ends at `end`.
+    fn chunk(&mut self, file: &File, end: u64, at: &impl Fn(u64) -> Position) -> io::Result<Step> {
+        let Query { filter, limit, .. } = self.query;
+        let (start, lines) = lines_before(file, end, CHUNK_BYTES, &mut self.buffer)?;
+        for range in self.prefilter.candidates(lines).into_iter().rev() {
+            let line = &lines[range.clone()];
+            let time = time_of(line);
+            if time.is_some_and(|time| !filter.includes(time)) {
+                continue;
+            }
+            let (Some(time), Ok(record @ Value::Object(_))) = (time, serde_json::from_slice::<Value>(line)) else {
+                self.answer.damaged += 1;
+                continue;
+            };
+            if !filter.matches(&record) {
+                continue;
+            }
+            self.answer.hits.push(Hit { time, end: at(start + range.end as u64 + 1), record });
+            self.found_bytes += line.len();
+            if self.answer.hits.len() >= *limit || self.found_bytes >= FOUND_BYTES_MAX {
+                self.answer.reached = Some(time);
+                return Ok(Step::Full(start + range.start as u64));
+            }
+        }
+        let first_line = &lines[..memchr(b'\n', lines).unwrap_or_default()];
+        self.answer.reached = time_of(first_line).or(self.answer.reached);
+        // Records are not strictly in the order of time, but a checkpoint has the latest time of all before it.
+        if let Some(since) = filter.since.filter(|since| self.answer.reached.is_some_and(|time| time < *since)) {
+            let mut checkpoints = self.checkpoints.candidates(lines).into_iter();
+            if checkpoints.any(|line| time_of(&lines[line]).is_some_and(|time| time < since)) {
+                return Ok(Step::TooOld);
+            }
+        }
+        Ok(Step::Continue(start))
+    }
+}
+
+/// Reads the complete lines in the `bytes` before `end`. Returns them with their offset, which is less than `end`.
+pub(crate) fn lines_before<'a>(
+    file: &File,
+    end: u64,
+    bytes: u64,
+    buffer: &'a mut Vec<u8>,
+) -> io::Result<(u64, &'a [u8])> {
+    let start = end.saturating_sub(bytes);
+    buffer.resize((end - start) as usize, 0);
+    file.read_exact_at(buffer, start)?;
+    let to = memrchr(b'\n', buffer).map_or(0, |newline| newline + 1);
+    let from = if start == 0 { 0 } else { memchr(b'\n', buffer).map_or(0, |newline| newline + 1) };
+    // A line that fills the whole chunk is no record.
+    Ok(if from == buffer.len() { (start, &[]) } else { (start + from as u64, &buffer[from..to]) })
+}
+
+/// Opens a file, unless retention has just removed it.
+fn open(path: &Path) -> io::Result<Option<File>> {
+    match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+fn first_time(file: &File) -> io::Result<Option<Timestamp>> {
+    let mut line = Vec::new();
+    BufReader::new(file.take(CHUNK_BYTES)).read_until(b'\n', &mut line)?;
+    Ok(time_of(&line))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,67 @@
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::*;
+
+fn at(seconds: u64) -> Timestamp {
+    Timestamp(0).plus_seconds(seconds as i64 * 100)
+}
+
+/// Every tenth record is a checkpoint, and every seventh is about `rr1.1.a`.
+fn line(n: u64) -> String {
+    let event = if n.is_multiple_of(10) { "AUDIT_CHECKPOINT" } else { "SECRET_PERMIT" };
+    let reference = if n.is_multiple_of(7) { "rr1.1.a" } else { "rr1.1.ab" };
+    format!("{}\n", json!({ "event": event, "resource_ref": reference, "seq": n, "ts": at(n).rfc3339() }))
+}
+
+/// Records 101 to 400 in three files; the second ends with zeros, as after a crash.
+fn files(dir: &TempDir) -> Files {
+    let mut tail = (PathBuf::new(), 0);
+    for (first, zeros) in [(101, 0), (201, 5000), (301, 100)] {
+        let text: String = (first..first + 100).map(line).collect();
+        tail = (dir.path().join(format!("n-0001.{first:020}.jsonl")), text.len() as u64);
+        std::fs::write(&tail.0, text + &"\0".repeat(zeros)).unwrap();
+    }
+    Files { dir: dir.path().to_owned(), stream: "n-0001".into(), tail }
+}
+
+/// Follows the positions to the end. Returns the records' `seq` and the last answer.
+fn all(files: &Files, filter: &Filter, limit: usize, is_late: bool) -> (Vec<u64>, Answer) {
+    let (mut query, mut found) = (Query { filter: filter.clone(), before: None, limit }, Vec::new());
+    loop {
+        let answer = scan(files, &query, || is_late).unwrap();
+        found.extend(answer.hits.iter().map(|hit| hit.record["seq"].as_u64().unwrap()));
+        if answer.next.is_none() {
+            return (found, answer);
+        }
+        assert_ne!(query.before, answer.next);
+        query.before = answer.next;
+    }
+}
+
+#[test]
+fn pages_hold_each_match_once_whatever_ends_them() {
+    let dir = TempDir::new().unwrap();
+    let files = files(&dir);
+    for (limit, is_late) in [(1000, false), (3, false), (1000, true), (1, true)] {
+        let (found, last) = all(&files, &Filter::default(), limit, is_late);
+        assert_eq!(found, (101..=400).rev().filter(|n| n % 10 != 0).collect::<Vec<_>>());
+        assert_eq!((last.begins, last.damaged), (Some(at(101)), 0));
+
+        let filter =
+            Filter { refs: vec!["rr1.1.a".into()], since: Some(at(154)), until: Some(at(252)), ..Filter::default() };
+        let (found, last) = all(&files, &filter, limit, is_late);
+        assert_eq!(found, (154..252).rev().filter(|n| n % 7 == 0 && n % 10 != 0).collect::<Vec<_>>());
+        assert_eq!(last.begins, None);
+    }
+}
+
+#[test]
+fn counts_damaged_lines_and_goes_on() {
+    let dir = TempDir::new().unwrap();
+    let files = files(&dir);
+    let text = [line(1), "x".repeat(3 * CHUNK_BYTES as usize), "\n{\"seq\n".into(), line(2)].concat();
+    std::fs::write(dir.path().join(format!("n-0000.{:020}.jsonl", 1)), text).unwrap();
+    let (found, last) = all(&files, &Filter::default(), 1000, false);
+    assert!(found.ends_with(&[101, 2, 1]) && last.damaged > 0, "{found:?}");
+}

@@ -1,0 +1,106 @@
+//! `sys/audit-search`: asks every member for its newest matching records.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Timestamp;
+use keyward_peers::rows;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use crate::cursor::Cursor;
+use crate::input::Input;
+use crate::members::{self, Cause};
+use crate::merge::merge;
+use crate::scan::{Answer, Files, Query, scan};
+
+/// The time for which a member reads its files for one page.
+const SEARCH_TIME_MAX: Duration = Duration::from_millis(700);
+
+/// The call by which a member has another search its files.
+pub const SEARCH: NodeCall =
+    NodeCall { path: "/node/audit-search", handler: |worker, _, body| Box::pin(answer_member(worker, body)) };
+
+pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let worker: &Worker = context.worker;
+    let Input { filter, limit, after } = Input::read(context.params, worker.app.barrier.now())?;
+    context.update_audit(|audit| audit.resource_ref = filter.refs.first().cloned());
+    let (is_first_page, mut cursor) = (after.is_none(), after.unwrap_or_default());
+    let members = members::all(worker)?;
+    let name = |member: u64| members.iter().find(|(number, _)| *number == member).map(|(_, name)| name);
+
+    let queries = members.iter().filter_map(|(member, _)| {
+        let before = cursor.positions.get(member).cloned();
+        (is_first_page || before.is_some()).then(|| (*member, Query { filter: filter.clone(), before, limit }))
+    });
+    let results = join_all(queries.map(|(member, query)| async move { (member, ask(worker, member, query).await) }));
+    let (mut answers, mut damaged, mut beginnings) = (Vec::new(), Vec::new(), Vec::new());
+    let results = results.await;
+    // Without any answer, an empty page could be taken for the result.
+    if !results.is_empty() && results.iter().all(|(_, result)| result.is_err()) {
+        let is_busy = results.iter().any(|(_, result)| matches!(result, Err(Cause::Busy)));
+        let unavailable = Refusal::Unavailable("no member could search its audit files".into());
+        return Err(if is_busy { Refusal::TooMany(1) } else { unavailable });
+    }
+    for (member, result) in results {
+        match result {
+            Ok(answer) => {
+                if answer.damaged > 0 {
+                    damaged.push(json!({ "name": name(member), "lines": answer.damaged }));
+                }
+                beginnings.extend(answer.begins.map(|time| json!({ "name": name(member), "time": time.rfc3339() })));
+                answers.push((member, answer));
+            }
+            Err(cause) => {
+                cursor.missing.insert(member, cause);
+            }
+        }
+    }
+    let page = merge(answers, limit, cursor.writes);
+    let missing = cursor.missing.iter().map(|(member, cause)| json!({ "name": name(*member), "cause": cause }));
+    let missing: Vec<_> = missing.collect();
+    let period = (filter.since, filter.until);
+    let next = Cursor { period, positions: page.positions, missing: cursor.missing, writes: page.writes };
+    let next = (!next.positions.is_empty()).then(|| next.encode()).transpose();
+    let records = page.records.into_iter().map(|(member, record)| json!({ "member": name(member), "record": record }));
+    // A removed member took its files with it.
+    let removed = rows::last_removal(worker.reader())?.filter(|time| filter.since.is_none_or(|since| since < *time));
+    Ok(ApiResponse::data(&json!({
+        "records": records.collect::<Vec<_>>(),
+        "next": next.map_err(|error| Refusal::internal(error.to_string()))?,
+        "reached": page.reached.map(Timestamp::rfc3339),
+        "missing": missing,
+        "damaged": damaged,
+        "beginnings": beginnings,
+        "member_removed": removed.map(Timestamp::rfc3339),
+    })))
+}
+
+async fn ask(worker: &Worker, member: u64, query: Query) -> Result<Answer, Cause> {
+    if member == worker.app.cluster.number() {
+        search_own(worker, query).await
+    } else {
+        members::ask(worker, member, &SEARCH, &query).await
+    }
+}
+
+async fn answer_member(worker: &Worker, body: Bytes) -> NodeResponse {
+    let Ok(query) = serde_json::from_slice(&body) else { return NodeResponse::status(400) };
+    members::response(&search_own(worker, query).await)
+}
+
+async fn search_own(worker: &Worker, query: Query) -> Result<Answer, Cause> {
+    let app = &worker.app;
+    let (_, path, end) = app.journal().tail();
+    let files = Files { dir: app.config.data.join("audit"), stream: app.journal().stream().into(), tail: (path, end) };
+    let search = move || {
+        let started = Instant::now();
+        scan(&files, &query, || started.elapsed() >= SEARCH_TIME_MAX)
+    };
+    members::read_files(app, search).await
+}
