@@ -76,7 +76,7 @@ const keyward = (() => {
       const cause = response ? `The server answered with status ${response.status}.` : "The server did not answer.";
       target.replaceChildren(element("div", { className: "notice bad" }, `${cause} If you made a change, check whether it took effect.`));
     }
-    if (response?.status === 401 && session()) {
+    if (target.querySelector("[data-code=SESSION_ENDED]")) {
       const link = element("a", { href: "login", target: "_blank" }, "Log in again in a new tab");
       target.querySelector(".notice")?.append(element("p", {}, link, ", then repeat this here."));
     }

@@ -82,8 +82,10 @@ pub fn router() -> axum::Router {
             let method = if route.is_post { MethodFilter::POST } else { MethodFilter::GET };
             router.route(&format!("{PREFIX}{}", route.name), on(method, move |request| serve(route, request)))
         });
+        let to_console = get(async || (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, "ui/")]));
         router
-            .route("/ui", get(async || (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, "ui/")])))
+            .route("/", to_console.clone())
+            .route("/ui", to_console)
             .route("/ui/assets/{name}", get(async |request: Request| with_headers(assets::serve(request.uri()))))
             .fallback(|request| serve(UNKNOWN, request))
     });
@@ -135,7 +137,7 @@ fn check_origin(context: &Context) -> Result<(), Failure> {
 }
 
 fn session_ended() -> Failure {
-    Failure::new(StatusCode::UNAUTHORIZED, "Your session has ended.")
+    Failure { code: "SESSION_ENDED".into(), ..Failure::new(StatusCode::UNAUTHORIZED, "Your session has ended.") }
 }
 
 fn without_session(context: &Context) -> Outcome {

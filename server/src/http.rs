@@ -4,6 +4,8 @@ pub mod forward;
 
 pub mod serve;
 
+mod console;
+
 mod routes;
 
 mod request_meter;

@@ -384,9 +384,12 @@ fn greet_dev(running: &Running) {
     let address = running.app.address();
     let token = running.root_token.as_ref().map_or("", |token| token.expose().as_str());
     let unseal_key = running.unseal_key.as_ref().map(|key| STANDARD.encode(key.expose())).unwrap_or_default();
+    let console =
+        if running.app.config.console.enabled { format!("Console:    {address}/ui/\n") } else { String::new() };
     let text = format!(
         "Keyward {} development server: everything is in memory and gone when it stops. Never use it for real secrets.\n\n\
          Address:    {address}\n\
+         {console}\
          Unseal key: {unseal_key}\n\
          Root token: {token}\n\n\
          In another terminal:\n\

@@ -52,8 +52,8 @@ use super::plain;
 use crate::http::forward::{self, RequestLine};
 use crate::http::request_meter::RequestMeter;
 use crate::http::request_timer::RequestTimer;
-use crate::http::routes;
 use crate::http::spans::{self, RequestSpan};
+use crate::http::{console, routes};
 
 /// Stack size of a worker thread. Futures live on the heap, and recursion depth is bounded. Unoptimised, Cedar needs
 /// about 100 KiB for each level of an expression.
@@ -396,8 +396,11 @@ async fn handle(
     let id = Id::random(worker.app.barrier.entropy());
     let head = request.method() == Method::HEAD;
     let router = Registry::of(&worker.app).router(request.uri().path());
+    let is_console = console::serves(&worker.app, &request);
     if router.is_some() {
         meter.family = RouteFamily::Api;
+    } else if is_console {
+        meter.family = RouteFamily::Console;
     }
     let is_native = router.is_some() || is_native(request.uri().path());
     let api = if is_native { Api::Native } else { Api::Vault };
@@ -415,13 +418,14 @@ async fn handle(
     // Do this before reading and handling the request, so that an authenticated client waiting for a result is not
     // evicted.
     let is_authenticated = permit.protect_if(|| has_token(worker, request.headers(), source));
-    let head_of = if router.is_some() { Head::routed } else { Head::read };
+    let head_of = if router.is_some() || is_console { Head::routed } else { Head::read };
     let mut response = match read(worker, request, id, source, is_authenticated, head_of).await {
         Ok(mut request) => {
             forward::strip(&mut request.headers);
             request.dpop = evidence;
             request.certificate = certificate;
             match router {
+                None if is_console => Box::pin(console::dispatch(worker, &line, &request)).await,
                 None => forward::dispatch(worker, &line, meter.follow(request)).await,
                 Some(router) => Box::pin(routes::dispatch(worker, router, &line, &request)).await,
             }

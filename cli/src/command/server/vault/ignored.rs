@@ -24,7 +24,7 @@ const HINTS: [(&str, &str); 13] = [
 ];
 
 /// Variables that configure Vault's server, without their prefix.
-const VARIABLES: [&str; 16] = [
+const VARIABLES: [&str; 15] = [
     "RAFT_AUTOPILOT_DISABLE",
     "RAFT_DISABLE_MAP_POPULATE",
     "RAFT_FREELIST_SYNC",
@@ -40,7 +40,6 @@ const VARIABLES: [&str; 16] = [
     "LICENSE_PATH",
     "LOG_FORMAT",
     "PLUGIN_TMPDIR",
-    "UI",
 ];
 
 /// Returns a warning for each unused setting and each variable without effect.

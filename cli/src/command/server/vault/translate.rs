@@ -37,6 +37,8 @@ pub(super) fn config(
     };
     let [redirect, advertise, cluster_addr] =
         ["redirect_addr", "advertise_addr", "cluster_addr"].map(|name| format!("{storage}.{name}"));
+    let is_true = |text: &str| matches!(text.to_lowercase().as_str(), "true" | "t" | "1");
+    config.console.enabled = first(&["UI"], &["ui"]).is_some_and(|(_, text)| is_true(&text));
     let cluster = &mut config.cluster;
     if let Some((name, text)) =
         first(&["API_ADDR", "REDIRECT_ADDR", "ADVERTISE_ADDR"], &["api_addr", &redirect, &advertise])
@@ -202,6 +204,8 @@ mod tests {
         ];
         let (config, warnings) = translated(&[file], &variables).unwrap();
         assert_eq!((config.data, config.listen.open_metrics), ("/other".into(), true));
+        assert!(config.console.enabled);
+        assert!(!translated(&[file], &[("VAULT_UI", "false")]).unwrap().0.console.enabled);
         assert_eq!(config.cluster.advertise.unwrap(), "vault-0.vault-internal:8201");
         assert!(warnings.contains("VAULT_RAFT_AUTOPILOT_DISABLE") && warnings.contains("labels"), "{warnings}");
         assert!(!warnings.contains("mlock") && !warnings.contains("listener"), "{warnings}");
