@@ -8,6 +8,7 @@ mod call;
 mod context;
 mod cookies;
 mod pages;
+mod paging;
 mod reply;
 mod routes;
 mod session;

@@ -1,5 +1,121 @@
-//! Approvals.
+//! The inbox of requests that need a second person.
 
+mod break_glass;
+mod wording;
+
+use askama::Template;
+use keyward_api::approvals::{Answer, PATH, Request, RequestPage};
+use serde_json::json;
+
+use self::wording::visible;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::paging::{ROWS_MAX, strictly};
+use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
+use crate::view::{Command, Link, Time};
 
-pub(super) const ROUTES: &[Route] = &[];
+pub(super) const ROUTES: &[Route] = &[
+    Route::get("approvals", |context| Box::pin(inbox(context))),
+    Route::get("approval", |context| Box::pin(show(context))),
+    Route::post("approval-answer", |context| Box::pin(answer(context))),
+    Route::post("approval-activate", |context| Box::pin(activate(context))),
+    Route::get("break-glass", |context| Box::pin(break_glass::page(context))),
+    Route::post("break-glass-request", |context| Box::pin(break_glass::request(context))),
+    Route::post("break-glass-read", |context| Box::pin(break_glass::read(context))),
+    Route::post("break-glass-close", |context| Box::pin(break_glass::close(context))),
+    Route::post("break-glass-review", |context| Box::pin(break_glass::review(context))),
+];
+
+#[derive(Template)]
+#[template(path = "approvals/inbox.html")]
+struct Inbox<'a> {
+    is_all: bool,
+    kind: &'a str,
+    /// The heading and the requests of each list that has any.
+    groups: Vec<(&'static str, Vec<Request>)>,
+    next: Option<Link>,
+}
+
+impl Inbox<'_> {
+    fn is_shown(&self, kind: &str) -> bool {
+        self.kind == kind
+    }
+}
+
+#[derive(Template)]
+#[template(path = "approvals/request.html")]
+struct Shown<'a> {
+    request: &'a Request,
+    /// Whether it still takes approvals.
+    is_waiting: bool,
+    may_reject: bool,
+    may_withdraw: bool,
+}
+
+async fn inbox(context: &Context) -> Outcome {
+    let (is_all, kind) = (!context.param("all").is_empty(), context.param("kind"));
+    let call = Call::get(PATH).query("all", is_all).query("kind", kind).query("limit", ROWS_MAX);
+    let page: RequestPage = strictly(&context.send(call.query("after", context.param("after"))).await?["data"])?;
+    let (yours, others): (Vec<_>, Vec<_>) = page.requests.into_iter().partition(|request| request.may_approve);
+    let (open, ended): (Vec<_>, Vec<_>) = others.into_iter().partition(|request| request.open);
+    let mut groups = vec![("Waiting for you", yours), ("Open, for others to act on", open), ("Ended", ended)];
+    groups.retain(|(_, requests)| !requests.is_empty());
+    let next = page.next.map(|after| context.link_with("after", &after));
+    let command = Command::new(if is_all { "approvals list -all" } else { "approvals list" }).flag("kind", kind);
+    Ok(Page::new("Approvals", &Inbox { is_all, kind, groups, next })?.command(command).reply())
+}
+
+async fn show(context: &Context) -> Outcome {
+    let id = context.typed("id");
+    if id.is_empty() {
+        return Ok(Reply::done(Link::to("approvals"), ""));
+    }
+    let request: Request = strictly(&context.send(Call::get(PATH).segment(id)).await?["data"])?;
+    let is_waiting = request.open && request.approvals.len() < request.approvals_needed as usize;
+    // An emergency access that is approved is closed instead.
+    let may_end = request.open && (request.kind != "break_glass" || request.state == "pending");
+    let is_own = if may_end && !request.may_approve { is_own(context, &request).await } else { Some(false) };
+    let may_withdraw = may_end && is_own != Some(false) && !matches!(request.kind.as_str(), "identity" | "rollback");
+    let may_reject = may_end && is_own != Some(true) && request.kind != "identity";
+    let shown = Shown { request: &request, is_waiting, may_reject, may_withdraw };
+    let page = Page::new(wording::title(&request.kind), &shown)?.below("Approvals", Link::to("approvals"));
+    let command = if request.may_approve { "approvals approve" } else { "approvals show" };
+    Ok(page.command(Command::new(command).arg(&request.id)).reply())
+}
+
+/// Whether the person made the request; `None` if that is unknown. It only selects buttons.
+async fn is_own(context: &Context, request: &Request) -> Option<bool> {
+    let token = context.send(Call::get("auth/token/lookup-self")).await.ok()?;
+    let entity = token["data"]["entity_id"].as_str().filter(|id| !id.is_empty());
+    let requester = request.requester.entity_id.as_deref();
+    (entity.is_some() || requester.is_some()).then_some(entity == requester)
+}
+
+async fn answer(context: &Context) -> Outcome {
+    let (verb, reason) = (context.param("answer"), context.typed("reason").to_owned());
+    let answer = match verb {
+        "approve" => Answer { sha256: context.param("sha256").to_owned(), reason },
+        "reject" if reason.is_empty() => return Err(Failure::invalid("Say in the comment why you reject it.")),
+        "reject" => Answer { reason, ..Answer::default() },
+        "withdraw" => Answer::default(),
+        _ => return Err(Failure::invalid("Approve, reject or withdraw the request.")),
+    };
+    if verb == "approve" && !context.typed("code").is_empty() {
+        context.send(Call::post("sys/mfa/verify").body(json!({ "code": context.typed("code") }))).await?;
+    }
+    let call = Call::post(PATH).segment(context.param("id")).path(verb).body(json!(answer));
+    let request: Request = strictly(&context.send(call).await?["data"])?;
+    let notice = match verb {
+        "approve" => wording::after_approval(&request),
+        "reject" => "You rejected the request.".to_owned(),
+        _ => "You withdrew the request.".to_owned(),
+    };
+    Ok(Reply::done(Link::to("approval").with("id", context.param("id")), notice))
+}
+
+async fn activate(context: &Context) -> Outcome {
+    let id = context.param("id");
+    context.send(Call::post("policies/drafts").segment(id).path("activate").body(json!({}))).await?;
+    Ok(Reply::done(Link::to("approval").with("id", id), "The rules are in force."))
+}

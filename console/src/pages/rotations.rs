@@ -1,5 +1,17 @@
-//! Rotations.
+//! Rotations: the lists, one rotation with its steps, and the start of a new one.
+
+mod detail;
+mod lists;
+mod progress;
+mod start;
 
 use crate::routes::Route;
 
-pub(super) const ROUTES: &[Route] = &[];
+pub(super) const ROUTES: &[Route] = &[
+    Route::get("rotations", |context| Box::pin(async { lists::page(context) })),
+    Route::get("rotations-list", |context| Box::pin(lists::fragment(context))),
+    Route::get("rotation", |context| Box::pin(detail::page(context))),
+    Route::post("rotation-step", |context| Box::pin(detail::step(context))),
+    Route::get("rotation-new", |context| Box::pin(async { start::form(context) })),
+    Route::post("rotation-start", |context| Box::pin(start::start(context))),
+];

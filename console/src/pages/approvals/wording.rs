@@ -1,0 +1,78 @@
+//! Requests in words.
+
+use keyward_api::approvals::Request;
+
+/// The name in the API and the title of each kind of request.
+pub(super) const KINDS: [(&str, &str); 6] = [
+    ("break_glass", "Emergency access"),
+    ("access", "Access request"),
+    ("change", "Change"),
+    ("draft", "Change of rules"),
+    ("rollback", "Rollback of rules"),
+    ("identity", "Identity note"),
+];
+
+pub(super) fn title(kind: &str) -> &'static str {
+    KINDS.iter().find(|(name, _)| *name == kind).map_or("Request", |(_, title)| title)
+}
+
+/// The tone of the state of any kind of request.
+pub(super) fn tone(state: &str) -> &'static str {
+    match state {
+        "pending" | "in_review" | "unconfirmed" | "closed" => "warn",
+        "approved" | "active" | "confirmed" | "collected" | "reviewed" => "ok",
+        "rejected" | "overdue" => "bad",
+        _ => "",
+    }
+}
+
+/// Escapes the characters with which a requester could hide or reorder the text that an approver reads.
+pub(super) fn visible(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        let is_format = matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')
+            || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}');
+        if is_format || (c.is_control() && c != '\t') { shown.extend(c.escape_default()) } else { shown.push(c) }
+    }
+    shown
+}
+
+/// The result of an approval. Most kinds are not in effect until somebody takes another step.
+pub(super) fn after_approval(request: &Request) -> String {
+    let (given, needed) = (request.approvals.len(), request.approvals_needed as usize);
+    if request.open && given < needed {
+        return format!("Your approval is recorded. The request has {given} of {needed}, and still waits.");
+    }
+    "You approved the request.".to_owned()
+}
+
+/// The step that follows the approvals.
+pub(super) fn next_step(request: &Request) -> Option<&'static str> {
+    match (request.kind.as_str(), request.state.as_str()) {
+        ("change", "approved") => Some("The change is not made yet. The requester now repeats it, exactly as before."),
+        ("draft", "approved") => Some("The rules are not in force until the draft is activated."),
+        ("access", "approved") => Some("The requester can now collect the grant."),
+        ("break_glass", "active") => Some("The requester can now read."),
+        ("break_glass", "closed" | "overdue") => Some("The access has ended, and needs a review."),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_api::approvals::Approval;
+
+    use super::*;
+
+    #[test]
+    fn a_requester_cannot_hide_or_reorder_text() {
+        assert_eq!(visible("é\tx\u{202e}y\r\u{200b}"), "é\tx\\u{202e}y\\r\\u{200b}");
+    }
+
+    #[test]
+    fn one_of_two_approvals_is_not_reported_as_approved() {
+        let request =
+            Request { open: true, approvals: vec![Approval::default()], approvals_needed: 2, ..Request::default() };
+        assert!(after_approval(&request).ends_with("1 of 2, and still waits."));
+    }
+}

@@ -1,0 +1,103 @@
+//! One rotation, and its steps.
+
+use askama::Template;
+use http::StatusCode;
+use keyward_api::rotations::{LATEST, Rotation, State, Step, StepRequest};
+use serde_json::json;
+
+use super::lists::target;
+use super::progress;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::paging::strictly;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Count, Link, Time};
+
+#[derive(Template)]
+#[template(path = "rotations/detail.html")]
+struct Detail<'a> {
+    rotation: &'a Rotation,
+    /// The steps that its state allows.
+    steps: &'static [Step],
+    /// Both versions are readable.
+    is_overlapping: bool,
+    /// The step that gives up a failing call, if there is one.
+    give_up: Option<Step>,
+}
+
+pub(super) async fn page(context: &Context) -> Outcome {
+    let call = match (context.typed("id"), context.param("path")) {
+        ("", "") => return Ok(Reply::done(Link::to("rotations"), "")),
+        ("", path) => Call::get("rotations").path(LATEST).query("path", path),
+        (id, _) => Call::get("rotations").segment(id),
+    };
+    let rotation: Rotation = strictly(&context.send(call).await?)?;
+    let steps: &[Step] = match rotation.state {
+        State::Preparing => &[Step::Abort],
+        State::Ready | State::Canary => &[Step::Promote, Step::Abort],
+        State::Promoted | State::OverlapDone => &[Step::Complete, Step::Rollback],
+        _ => &[],
+    };
+    let is_failing = rotation.pending.as_ref().is_some_and(|pending| pending.failures > 0);
+    let give_up = match rotation.state {
+        State::Completing => Some(Step::Complete),
+        State::RollingBack => Some(Step::Rollback),
+        State::Aborted | State::Failed => Some(Step::Abort),
+        _ => None,
+    };
+    let is_overlapping = steps.contains(&Step::Complete);
+    let detail = Detail { rotation: &rotation, steps, is_overlapping, give_up: give_up.filter(|_| is_failing) };
+    let page = Page::new(format!("Rotation of {}", rotation.path), &detail)?.below("Rotations", Link::to("rotations"));
+    let page = page.command(Command::new("rotate status").arg(&rotation.id));
+    let command = |step: &Step| Command::new("rotate").arg(step.name()).arg(&rotation.id);
+    Ok(steps.iter().map(command).fold(page, Page::command).reply())
+}
+
+pub(super) async fn step(context: &Context) -> Outcome {
+    let steps = [Step::Promote, Step::Complete, Step::Rollback, Step::Abort];
+    let step = steps.into_iter().find(|step| step.name() == context.param("step"));
+    let step = step.ok_or_else(|| Failure::invalid("A rotation has no such step."))?;
+    let reason = Some(context.typed("reason").to_owned()).filter(|reason| !reason.is_empty());
+    let force = !context.param("force").is_empty();
+    if force && reason.is_none() {
+        return Err(Failure::invalid("Give a reason for not waiting."));
+    }
+    let call = Call::post("rotations").segment(context.param("id")).path(step.name());
+    let body = json!(StepRequest { force, reason, ..StepRequest::default() });
+    let rotation: Rotation = strictly(&context.send(call.body(body)).await?)?;
+    let notice = result(&rotation, step)?;
+    Ok(Reply::done(Link::to("rotation").with("id", &rotation.id), notice))
+}
+
+/// Says what a step achieved. The API also accepts a step that then fails or is not done yet.
+fn result(rotation: &Rotation, step: Step) -> Result<String, Failure> {
+    let from = rotation.from_version;
+    match (step, rotation.state) {
+        _ if rotation.pending.is_some() => Ok("The step is accepted, but not done yet.".to_owned()),
+        (Step::Promote, State::Promoted | State::OverlapDone | State::Completed) => {
+            Ok("The new version is current.".to_owned())
+        }
+        (Step::Complete, State::Completed) => Ok(format!("The rotation is complete. Version {from} is retired.")),
+        (Step::Rollback, State::RolledBack) => Ok("The rotation is rolled back. The old value is current.".to_owned()),
+        (Step::Abort, State::Aborted) => Ok(format!("The rotation is aborted. Version {from} stays current.")),
+        (_, state) => {
+            let message = format!("The step did not succeed. The rotation's state is: {}.", progress::label(&state));
+            Err(Failure::new(StatusCode::CONFLICT, message).with_hint(progress::problem(rotation).unwrap_or_default()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_api::rotations::Pending;
+
+    use super::*;
+
+    #[test]
+    fn an_accepted_step_is_not_always_a_success() {
+        let failed = Rotation { state: State::Failed, ..Rotation::default() };
+        assert!(result(&failed, Step::Promote).is_err());
+        let waiting = Rotation { state: State::Ready, pending: Some(Pending::default()), ..Rotation::default() };
+        assert!(result(&waiting, Step::Promote).ok().unwrap().contains("not done yet"));
+    }
+}

@@ -1,0 +1,160 @@
+//! The lists of rotations, of overdue secrets and of schedules.
+
+use askama::Template;
+use keyward_api::rotations::Rotation;
+use keyward_api::schedules::{Deadline, Schedule, Settings};
+use keyward_model::secret_uri;
+
+use super::progress;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::paging::{self, Rows};
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Link, Time};
+
+/// The value of `show` and the heading of each list.
+const LISTS: [(&str, &str); 5] = [
+    ("running", "In progress"),
+    ("failed", "Failed in the last 30 days"),
+    ("overdue", "Overdue"),
+    ("schedules", "Schedules"),
+    ("all", "All rotations"),
+];
+
+#[derive(Template)]
+#[template(path = "rotations/page.html")]
+struct Overview<'a> {
+    show: &'a str,
+    path: &'a str,
+    cards: Vec<(&'static str, Link)>,
+}
+
+impl Overview<'_> {
+    fn is_shown(&self, name: &str) -> bool {
+        self.show == name
+    }
+}
+
+#[derive(Template)]
+#[template(path = "rotations/rotations.html")]
+struct Rotations<'a> {
+    show: &'a str,
+    rows: Vec<Rotation>,
+    next: Option<Link>,
+}
+
+#[derive(Template)]
+#[template(path = "rotations/overdue.html")]
+struct Overdue {
+    rows: Vec<Deadline>,
+    next: Option<Link>,
+}
+
+#[derive(Template)]
+#[template(path = "rotations/schedules.html")]
+struct Schedules {
+    rows: Vec<Schedule>,
+    next: Option<Link>,
+}
+
+pub(super) fn page(context: &Context) -> Outcome {
+    let path = context.typed("path").trim_matches('/');
+    let show = LISTS.iter().map(|(name, _)| *name).find(|name| *name == context.param("show")).unwrap_or_default();
+    let after = if show.is_empty() { "" } else { context.param("after") };
+    let shown = LISTS.iter().filter(|(name, _)| if show.is_empty() { *name != "all" } else { *name == show });
+    let link = |name: &str| Link::to("rotations-list").with("show", name).with("path", path).with("after", after);
+    let cards = shown.map(|(name, heading)| (*heading, link(name))).collect();
+    let page = Page::new("Rotations", &Overview { show, path, cards })?;
+    let folder = if path.is_empty() { String::new() } else { format!("{path}/") };
+    let command = |words: &str| Command::new(words).arg(&folder);
+    let page = match show {
+        "running" => page.command(command("rotate list")),
+        "failed" => page.command(command("rotate list -state=failed")),
+        "overdue" => page.command(command("rotate overdue")),
+        "schedules" => page.command(command("rotate schedule list")),
+        "all" => page.command(command("rotate list -all")),
+        _ => page.command(command("rotate list")).command(command("rotate overdue")),
+    };
+    Ok(page.action("Start a rotation", Link::to("rotation-new")).reply())
+}
+
+pub(super) async fn fragment(context: &Context) -> Outcome {
+    let (show, path, after) = (context.param("show"), context.param("path"), context.param("after"));
+    let link = |after: String| Link::to("rotations").with("show", show).with("path", path).with("after", after);
+    match show {
+        "overdue" => {
+            let prefix = folder_uri(path)?;
+            let call = || Call::get("rotations/overdue").query("prefix", &prefix);
+            let Rows::<Deadline> { mut rows, next } = paging::fill(context, call, "overdue", after).await?;
+            rows.sort_by(|a, b| a.deadline.cmp(&b.deadline));
+            Reply::fragment(&Overdue { rows, next: next.map(link) })
+        }
+        "schedules" => {
+            let prefix = folder_uri(path)?;
+            let call = || Call::get("rotations/schedules").query("prefix", &prefix);
+            let Rows::<Schedule> { mut rows, next } = paging::fill(context, call, "schedules", after).await?;
+            rows.sort_by(|a, b| a.path.cmp(&b.path));
+            Reply::fragment(&Schedules { rows, next: next.map(link) })
+        }
+        _ => {
+            let (filter, value) = match show {
+                "running" => ("active", "true"),
+                "failed" => ("state", "failed"),
+                _ => ("state", ""),
+            };
+            let call = || Call::get("rotations").query("path", path).query(filter, value);
+            let Rows { rows, next } = paging::fill(context, call, "rotations", after).await?;
+            Reply::fragment(&Rotations { show, rows, next: next.map(link) })
+        }
+    }
+}
+
+/// The URI of a mount or folder; empty for none.
+fn folder_uri(path: &str) -> Result<String, Failure> {
+    let uri = match path.split_once('/') {
+        _ if path.is_empty() => Some(String::new()),
+        Some((mount, folder)) => secret_uri::kv2(mount, &format!("{folder}/")),
+        None => secret_uri::check_mount(path).ok().map(|()| format!("keyward+kv2://{path}/")),
+    };
+    uri.ok_or_else(|| Failure::invalid("Name a mount or a folder, such as secret/prod."))
+}
+
+/// The page of a secret, a folder or a static role.
+pub(super) fn target(path: &str) -> Link {
+    if path.ends_with('/') {
+        Link::to("secrets").with("path", path)
+    } else if path.contains("/static-roles/") {
+        Link::to("rotations").with("show", "all").with("path", path)
+    } else {
+        Link::secret(path)
+    }
+}
+
+/// When a schedule rotates, in words.
+fn timing(settings: &Settings) -> String {
+    let when = match (&settings.interval, &settings.cron) {
+        _ if settings.paused => return "Paused".to_owned(),
+        (Some(interval), _) => format!("Every {interval}"),
+        (None, Some(cron)) => format!("At {cron} (UTC)"),
+        (None, None) => return "Never; it only sets a maximum age".to_owned(),
+    };
+    let window = settings.window.as_ref().and_then(|window| {
+        let recurring = window.cron.as_ref().zip(window.duration.as_ref());
+        let once = window.from.as_ref().zip(window.until.as_ref());
+        let recurring = recurring.map(|(cron, duration)| format!(", within {duration} of {cron} (UTC)"));
+        recurring.or_else(|| once.map(|(from, until)| format!(", from {from} until {until}")))
+    });
+    when + &window.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mounts_and_folders_become_prefixes() {
+        let uris = ["", "secret", "secret/a b", "No Mount"].map(|path| folder_uri(path).ok());
+        let expected = [Some(""), Some("keyward+kv2://secret/"), Some("keyward+kv2://secret/a%20b/"), None];
+        assert_eq!(uris.each_ref().map(Option::as_deref), expected);
+    }
+}

@@ -1,0 +1,57 @@
+//! The start of a rotation.
+
+use askama::Template;
+use keyward_api::Hidden;
+use keyward_api::rotations::{Canary, Hooks, NewValue, Rotation, StartRequest, State, Ticket};
+use serde_json::json;
+
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::paging::strictly;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Link};
+
+#[derive(Template)]
+#[template(path = "rotations/new.html")]
+struct Form<'a> {
+    path: &'a str,
+}
+
+pub(super) fn form(context: &Context) -> Outcome {
+    let path = context.param("path");
+    let command = Command::new("rotate start -generate").arg(if path.is_empty() { "MOUNT/NAME" } else { path });
+    Ok(Page::new("Start a rotation", &Form { path })?
+        .below("Rotations", Link::to("rotations"))
+        .command(command)
+        .reply())
+}
+
+pub(super) async fn start(context: &Context) -> Outcome {
+    let text = |name: &str| Some(context.typed(name).to_owned()).filter(|text| !text.is_empty());
+    let seconds = |name: &str| {
+        let parsed = text(name).map(|seconds| seconds.parse::<u32>()).transpose();
+        parsed.map_err(|_| Failure::invalid("A duration is a number of seconds."))
+    };
+    let keys = context.typed("keys").split(',').map(str::trim).filter(|key| !key.is_empty());
+    let hooks = Hooks { apply: text("apply"), revoke: text("revoke") };
+    let request = StartRequest {
+        path: Some(context.typed("path").trim_start_matches('/').to_owned()),
+        keys: keys.map(str::to_owned).collect(),
+        // Browsers send the line ends of a text area as CRLF.
+        value: Some(context.param("value"))
+            .filter(|value| !value.is_empty())
+            .map(|value| NewValue::Text(Hidden::new(value.replace("\r\n", "\n")))),
+        canary: seconds("canary")?.map(|min_seconds| Canary { min_seconds, ..Canary::default() }),
+        overlap_seconds: seconds("overlap")?,
+        hooks: Some(hooks).filter(|hooks| *hooks != Hooks::default()),
+        auto_promote: text("auto_promote").map(|_| true),
+        reason: text("reason"),
+        ticket: text("ticket").map(|id| Ticket { id }),
+        ..StartRequest::default()
+    };
+    let rotation: Rotation = strictly(&context.send(Call::post("rotations").body(json!(request))).await?)?;
+    // The page of the rotation shows why it failed.
+    let has_failed = matches!(rotation.state, State::Failed | State::RollingBack | State::RolledBack);
+    let notice = if has_failed { "" } else { "The rotation has started." };
+    Ok(Reply::done(Link::to("rotation").with("id", &rotation.id), notice))
+}
