@@ -1,5 +1,44 @@
-//! Browse.
+//! Finding secrets: folders, search, and environments side by side. No page here fetches a value.
+
+mod environments;
+mod folder;
+mod listing;
+pub(super) mod mounts;
+mod open;
+mod places;
+mod principals;
+mod search;
 
 use crate::routes::Route;
+use crate::view::Link;
 
-pub(super) const ROUTES: &[Route] = &[];
+pub(super) const ROUTES: &[Route] = &[
+    Route::get("secrets", |context| Box::pin(folder::page(context))),
+    Route::get("secrets-open", |context| Box::pin(open::open(context))),
+    Route::get("search", |context| Box::pin(search::page(context))),
+    Route::get("search-secrets", |context| Box::pin(search::results(context))),
+    Route::get("search-principals", |context| Box::pin(principals::results(context))),
+    Route::get("environments", |context| Box::pin(environments::page(context))),
+    Route::get("environments-table", |context| Box::pin(environments::table(context))),
+];
+
+/// The page of a folder, if the path ends with a slash, and otherwise of a secret.
+pub(super) fn link_to(path: &str) -> Link {
+    if path.ends_with('/') { Link::to("secrets").with("path", path) } else { Link::secret(path) }
+}
+
+/// The report of the principals that read a secret or a folder.
+fn readers_link(path: &str) -> Link {
+    Link::to("reports").with("report", "reads").with("by", "principal").with("prefix", path)
+}
+
+/// Splits a path after its last slash.
+fn split_name(path: &str) -> (&str, &str) {
+    path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
+}
+
+/// A path with a slash at its end, unless it is empty.
+fn as_folder(path: &str) -> String {
+    let path = path.trim_start_matches('/');
+    if path.is_empty() || path.ends_with('/') { path.to_owned() } else { format!("{path}/") }
+}

@@ -1,5 +1,192 @@
-//! Reports.
+//! The reports. The page has the filters; the rows are a fragment, because a report may examine every secret.
 
+mod chart;
+mod query;
+mod rows;
+mod table;
+
+use askama::Template;
+use http::StatusCode;
+use keyward_api::reports::{Denials, PAGE_ROWS_MAX, Report, Summary};
+use serde::de::DeserializeOwned;
+
+use self::chart::Chart;
+use self::query::{Kind, Query};
+use self::rows::{Links, Row};
+use self::table::{Cell, Column};
+use super::browse::mounts::Mounts;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
+use crate::view::{Count, Link, Time};
 
-pub(super) const ROUTES: &[Route] = &[];
+/// Rows on one page.
+const PAGE_ROWS: usize = 50;
+/// The first rows of a report, from which its charts are made.
+const CHARTED_ROWS_MAX: usize = 2000;
+/// The first rows of a report, in which a principal is looked for. The API has no such filter.
+pub(super) const SEARCHED_ROWS_MAX: usize = 10_000;
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::get("reports", |context| Box::pin(page(context))),
+    Route::get("report-rows", |context| Box::pin(fragment(context))),
+];
+
+#[derive(Template)]
+#[template(path = "reports/page.html")]
+struct Filters<'a> {
+    query: &'a Query<'a>,
+    /// `None` until a required filter is given.
+    rows: Option<Link>,
+    audit: Option<Link>,
+}
+
+#[derive(Template)]
+#[template(path = "reports/rows.html")]
+struct Rows<'a> {
+    kind: Kind,
+    summary: &'a Summary,
+    warnings: Vec<String>,
+    /// The start of the period, and the time of the report.
+    period: (Option<Time>, Time),
+    charts: Vec<Chart>,
+    /// The number of rows in the charts, if the report has more.
+    charted: Option<Count>,
+    columns: &'static [Column],
+    rows: Vec<Vec<Cell>>,
+    range: String,
+    previous: Option<Link>,
+    next: Option<Link>,
+}
+
+/// Asks for a report. Decoding is strict, so that no other response reads as an empty report.
+pub(super) async fn fetch<R: DeserializeOwned>(context: &Context, call: Call) -> Result<Report<R>, Failure> {
+    let body = context.send(call).await?;
+    serde::Deserialize::deserialize(&body["data"])
+        .map_err(|_| Failure::new(StatusCode::BAD_GATEWAY, "The response is not a report."))
+}
+
+/// A report about one principal.
+pub(super) fn principal_link(report: &str, principal: &str) -> Link {
+    Link::to("reports").with("report", report).with("principal", principal)
+}
+
+/// The page that explains a denial. Without a secret or a known principal, only the audit log can.
+pub(super) fn explain_link(row: &Denials) -> Link {
+    match row.secret.as_ref().filter(|_| is_known(&row.principal)) {
+        Some(path) => {
+            Link::to("explain").with("principal", &row.principal).with("path", path).with("action", &row.action)
+        }
+        None => Link::to("audit").with("secret", row.secret.as_deref().unwrap_or_default()).with("denied", true),
+    }
+}
+
+/// Whether this names a principal, unlike `(others)` and `(no valid token)`.
+fn is_known(principal: &str) -> bool {
+    !principal.starts_with('(')
+}
+
+async fn page(context: &Context) -> Outcome {
+    let query = Query::read(context)?;
+    let is_complete = query.kind != Kind::Exposure || !query.principal.is_empty();
+    let rows = is_complete.then(|| query.link("report-rows").with("skip", context.param("skip")));
+    let view = Filters { query: &query, rows, audit: query.audit_link() };
+    Ok(Page::new("Reports", &view)?.command(query.command()).reply())
+}
+
+async fn fragment(context: &Context) -> Outcome {
+    use keyward_api::{break_glass, reports as api};
+
+    let query = Query::read(context)?;
+    match query.kind {
+        Kind::ReadsByPrincipal => show::<api::PrincipalReads>(context, &query).await,
+        Kind::ReadsBySecret => show::<api::SecretReads>(context, &query).await,
+        Kind::Denied => show::<Denials>(context, &query).await,
+        Kind::BreakGlass => show::<break_glass::ReportRow>(context, &query).await,
+        Kind::RotationsByOwner => show::<api::OwnerRotations>(context, &query).await,
+        Kind::RotationsBySecret | Kind::Stale => show::<api::SecretAge>(context, &query).await,
+        Kind::Unowned => show::<api::UnownedSecret>(context, &query).await,
+        Kind::Unread => show::<api::UnreadSecret>(context, &query).await,
+        Kind::Exposure => show::<api::Exposure>(context, &query).await,
+    }
+}
+
+async fn show<R: Row>(context: &Context, query: &Query<'_>) -> Outcome {
+    // The API's cursors expire, and a link to a page should not.
+    let skip = context.param("skip").parse().unwrap_or(0).min(PAGE_ROWS_MAX - PAGE_ROWS);
+    let is_filtered = query.kind != Kind::Exposure && !query.principal.is_empty();
+    let limit = if is_filtered { SEARCHED_ROWS_MAX } else { CHARTED_ROWS_MAX.max(skip + PAGE_ROWS) };
+    let Report { summary, mut rows, next } = fetch::<R>(context, query.call().query("limit", limit)).await?;
+    let mounts = Mounts::read(context).await?;
+
+    let (mut total, mut warnings) = (summary.total, summary.gaps.clone());
+    if summary.incomplete && warnings.is_empty() {
+        warnings.push("some counts may be missing".to_owned());
+    }
+    if is_filtered {
+        if next.is_some() {
+            let searched = Count(rows.len() as u64);
+            warnings.push(format!("only the first {searched} rows were searched for the principal; name a folder"));
+        }
+        retain_principal(&mut rows, query.principal);
+        total = rows.len() as u64;
+    }
+    let links = Links { query, mounts: &mounts };
+    let shown: Vec<_> = rows.iter().skip(skip).take(PAGE_ROWS).map(|row| row.cells(&links)).collect();
+    let end = skip + shown.len();
+    let page = |skip: usize| query.link("reports").with("skip", skip);
+    Reply::fragment(&Rows {
+        kind: query.kind,
+        warnings,
+        period: (summary.since.as_deref().map(Time::exact), Time::exact(&summary.generated_at)),
+        summary: &summary,
+        charts: if skip == 0 && rows.len() > 1 { R::charts(&rows) } else { Vec::new() },
+        charted: ((rows.len() as u64) < total).then_some(Count(rows.len() as u64)),
+        columns: R::COLUMNS,
+        range: format!("{}–{} of {}", Count(skip as u64 + 1), Count(end as u64), Count(total)),
+        previous: (skip > 0).then(|| page(skip.saturating_sub(PAGE_ROWS))),
+        next: (!shown.is_empty() && (end as u64) < total && end < PAGE_ROWS_MAX).then(|| page(end)),
+        rows: shown,
+    })
+}
+
+/// Keeps the rows of the principal with this name, or else of those whose names contain it.
+fn retain_principal<R: Row>(rows: &mut Vec<R>, name: &str) {
+    let (is_exact, part) = (rows.iter().any(|row| row.principal() == name), name.to_lowercase());
+    rows.retain(|row| if is_exact { row.principal() == name } else { row.principal().to_lowercase().contains(&part) });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn denial(principal: &str) -> Denials {
+        let (principal, secret, action) = (principal.to_owned(), Some("kv/a b".to_owned()), "read".to_owned());
+        Denials {
+            principal,
+            secret,
+            route: None,
+            action,
+            reason: String::new(),
+            denials: 1,
+            last_denied: String::new(),
+        }
+    }
+
+    #[test]
+    fn a_whole_name_selects_one_principal() {
+        for (name, count) in [("token-ci", 1), ("CI", 2), ("web", 0)] {
+            let mut rows = vec![denial("token-ci"), denial("token-ci-2")];
+            retain_principal(&mut rows, name);
+            assert_eq!(rows.len(), count, "{name}");
+        }
+    }
+
+    #[test]
+    fn denials_without_a_principal_lead_to_the_audit_log() {
+        let link = |principal| explain_link(&denial(principal)).to_string();
+        assert_eq!(link("token-ci"), "explain?principal=token-ci&path=kv/a%20b&action=read");
+        assert_eq!(link("(no valid token)"), "audit?secret=kv/a%20b&denied=true");
+    }
+}

@@ -1,0 +1,192 @@
+//! Sibling folders or mounts side by side.
+
+mod matrix;
+
+use askama::Template;
+
+use self::matrix::{Column, Matrix, State};
+use super::mounts::Mounts;
+use super::open::typed_path;
+use super::{as_folder, link_to, listing, places};
+use crate::call::Failure;
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Link};
+
+/// Environments in one table.
+const ENVIRONMENTS_MAX: usize = 6;
+/// The `path` whose environments are the mounts.
+const ALL_MOUNTS: &str = "/";
+/// The usual names of environments, in the order in which a change passes them.
+const STAGES: [&str; 13] = [
+    "local",
+    "sandbox",
+    "dev",
+    "development",
+    "test",
+    "qa",
+    "uat",
+    "stage",
+    "staging",
+    "preprod",
+    "prod",
+    "production",
+    "live",
+];
+
+#[derive(Template)]
+#[template(path = "browse/environments.html")]
+struct Environments<'a> {
+    path: &'a str,
+    folder: &'a str,
+    mounts: Vec<&'a str>,
+    /// The folders to choose from, and whether they are chosen.
+    choices: Vec<(&'a str, bool)>,
+    table: Option<Link>,
+}
+
+#[derive(Template)]
+#[template(path = "browse/matrix.html")]
+struct Table<'a> {
+    matrix: Matrix<'a>,
+    /// The link to this comparison without its folder.
+    top: Link,
+    folder: &'a str,
+    next: Option<Link>,
+}
+
+impl Table<'_> {
+    fn folder_link(&self, name: &str) -> Link {
+        self.top.clone().with("folder", format!("{}{name}", self.folder))
+    }
+}
+
+/// The position of a name such as `prod/` or `kv-prod` among the stages.
+fn stage(name: &str) -> Option<usize> {
+    name.split(['-', '_', '.', '/']).find_map(|word| STAGES.iter().position(|stage| stage.eq_ignore_ascii_case(word)))
+}
+
+/// The comparison for a folder: with its counterparts if it is in an environment, and otherwise of its subfolders.
+pub(super) fn link_from(path: &str) -> Link {
+    let mut start = 0;
+    for segment in path.split_inclusive('/') {
+        if stage(segment).is_some() {
+            let parent = if start == 0 { ALL_MOUNTS } else { &path[..start] };
+            return Link::to("environments").with("path", parent).with("folder", &path[start + segment.len()..]);
+        }
+        start += segment.len();
+    }
+    Link::to("environments").with("path", path)
+}
+
+/// The folder that holds the environments; empty for the mounts.
+fn parent(context: &Context, mounts: &Mounts) -> String {
+    if context.typed("path").is_empty() && mounts.0.iter().filter(|mount| stage(&mount.path).is_some()).count() < 2 {
+        return mounts.find("secret/").or(mounts.0.first()).map(|mount| mount.path.clone()).unwrap_or_default();
+    }
+    as_folder(&typed_path(context.typed("path")))
+}
+
+/// The folders or mounts in `parent`, known stages first.
+async fn siblings(context: &Context, mounts: &Mounts, parent: &str) -> Result<Vec<String>, Failure> {
+    let mut names: Vec<String> = Vec::new();
+    if let Some(mount) = mounts.find(parent) {
+        let folder = mount.relative(parent);
+        let listing = match context.permits([("list", &mount.route("metadata", folder))]).await {
+            [true] => Some(listing::list(context, mount, folder, "").await?),
+            [false] => None,
+        };
+        match listing {
+            Some(listing) => names.extend(listing.entries.into_iter().map(|entry| entry.name)),
+            None => {
+                for place in places::below(context, mounts, parent).await {
+                    names.extend(place.path[parent.len()..].split_inclusive('/').next().map(str::to_owned));
+                }
+            }
+        }
+    } else {
+        names.extend(mounts.0.iter().filter_map(|mount| mount.path.strip_prefix(parent)).map(str::to_owned));
+        if names.is_empty() && !parent.is_empty() {
+            mounts.require(parent)?;
+        }
+    }
+    names.retain(|name| name.ends_with('/'));
+    names.sort_by_key(|name| (stage(name).unwrap_or(usize::MAX), name.clone()));
+    names.dedup();
+    Ok(names)
+}
+
+/// The environments to compare: those asked for, or else the known stages, or else the first ones.
+fn choose<'a>(siblings: &'a [String], asked: &[&str]) -> Vec<&'a str> {
+    let all = || siblings.iter().map(String::as_str);
+    let asked: Vec<_> = all().filter(|name| asked.contains(name)).collect();
+    if !asked.is_empty() {
+        return asked;
+    }
+    let has_stages = all().filter_map(stage).count() > 1;
+    all().filter(|name| !has_stages || stage(name).is_some()).take(ENVIRONMENTS_MAX).collect()
+}
+
+fn comparison(page: &str, parent: &str, chosen: &[&str]) -> Link {
+    let link = Link::to(page).with("path", if parent.is_empty() { ALL_MOUNTS } else { parent });
+    chosen.iter().fold(link, |link, name| link.with("env", name))
+}
+
+pub(super) async fn page(context: &Context) -> Outcome {
+    let mounts = Mounts::read(context).await?;
+    let (parent, folder) = (parent(context, &mounts), as_folder(context.typed("folder")));
+    let siblings = siblings(context, &mounts, &parent).await?;
+    let chosen = choose(&siblings, &context.params("env"));
+    let table = comparison("environments-table", &parent, &chosen).with("folder", &folder);
+    let view = Environments {
+        path: if parent.is_empty() { ALL_MOUNTS } else { &parent },
+        folder: &folder,
+        mounts: mounts.0.iter().map(|mount| mount.path.as_str()).collect(),
+        choices: siblings.iter().map(|name| (name.as_str(), chosen.contains(&name.as_str()))).collect(),
+        table: (!chosen.is_empty()).then(|| table.with("after", context.param("after"))),
+    };
+    let mut page = Page::new("Environments", &view)?;
+    for name in chosen.iter().take(ENVIRONMENTS_MAX) {
+        page = page.command(Command::new("kv list").arg(format!("{parent}{name}{folder}")));
+    }
+    Ok(if chosen.is_empty() { page.command(Command::new("secrets list")) } else { page }.reply())
+}
+
+pub(super) async fn table(context: &Context) -> Outcome {
+    let (parent, folder, chosen) = (as_folder(context.param("path")), context.param("folder"), context.params("env"));
+    if chosen.len() > ENVIRONMENTS_MAX {
+        return Err(Failure::invalid(format!("Choose at most {ENVIRONMENTS_MAX} environments.")));
+    }
+    let mounts = Mounts::read(context).await?;
+    let mut columns = Vec::new();
+    for name in &chosen {
+        let path = format!("{parent}{name}{folder}");
+        let (mount, link) = (mounts.require(&path)?, link_to(&path));
+        columns.push(Column { name: name.trim_end_matches('/'), mount, path, link, problem: None });
+    }
+    let matrix = Matrix::read(context, columns, context.param("after")).await;
+    let top = comparison("environments", &parent, &chosen);
+    let next = matrix.last.as_ref().map(|last| top.clone().with("folder", folder).with("after", last));
+    Reply::fragment(&Table { matrix, top, folder, next })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_is_compared_with_its_counterparts() {
+        let link = |path| link_from(path).to_string();
+        assert_eq!(link("kv/prod/shop/"), "environments?path=kv/&folder=shop/");
+        assert_eq!(link("kv-prod/shop/"), "environments?path=/&folder=shop/");
+        assert_eq!(link("kv/products/"), "environments?path=kv/products/");
+    }
+
+    #[test]
+    fn known_stages_are_chosen_unless_others_are_asked_for() {
+        let siblings = ["dev/", "prod/", "shared/"].map(String::from);
+        assert_eq!(choose(&siblings, &["gone/"]), ["dev/", "prod/"]);
+        assert_eq!(choose(&siblings, &["shared/", "prod/"]), ["prod/", "shared/"]);
+        assert_eq!(choose(&siblings[1..], &[]), ["prod/", "shared/"]);
+    }
+}

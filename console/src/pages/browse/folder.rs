@@ -1,0 +1,109 @@
+//! The mounts, and the folders below them.
+
+use askama::Template;
+
+use super::listing::{self, Details};
+use super::mounts::{Mount, Mounts};
+use super::places::{self, Place};
+use super::{as_folder, environments, link_to, readers_link};
+use crate::context::Context;
+use crate::reply::{Outcome, Page};
+use crate::view::{Command, Link};
+
+#[derive(Template)]
+#[template(path = "browse/mounts.html")]
+struct Top<'a> {
+    mounts: &'a [Mount],
+    places: Vec<Place>,
+    path: &'a str,
+}
+
+#[derive(Template)]
+#[template(path = "browse/folder.html")]
+struct Folder<'a> {
+    path: &'a str,
+    mount: &'a Mount,
+    rows: Vec<Row>,
+    has_details: bool,
+    first: Option<Link>,
+    next: Option<Link>,
+}
+
+#[derive(Template)]
+#[template(path = "browse/unlisted.html")]
+struct Unlisted<'a> {
+    path: &'a str,
+    /// The path of the missing right.
+    route: String,
+    places: Vec<Place>,
+}
+
+struct Row {
+    name: String,
+    link: Link,
+    readers: Link,
+    is_folder: bool,
+    details: Option<Details>,
+}
+
+pub(super) async fn page(context: &Context) -> Outcome {
+    let (mounts, path) = (Mounts::read(context).await?, as_folder(context.param("path")));
+    // The name of a mount may have several segments.
+    if path.is_empty() || mounts.0.iter().any(|mount| mount.path != path && mount.path.starts_with(&path)) {
+        let top = Top { mounts: &mounts.0, places: places::below(context, &mounts, "").await, path: "" };
+        return Ok(Page::new("Secrets", &top)?.command(Command::new("secrets list")).reply());
+    }
+    let mount = mounts.require(&path)?;
+    let (folder, after) = (mount.relative(&path), context.param("after"));
+    let mut trail = vec![(mount.path.trim_end_matches('/'), mount.path.as_str())];
+    let mut end = mount.path.len();
+    for segment in folder.split_terminator('/') {
+        end += segment.len() + 1;
+        trail.push((segment, &path[..end]));
+    }
+    let title = format!("{}/", trail.pop().unwrap_or_default().0);
+
+    let mut page = match listing::list(context, mount, folder, after).await {
+        Ok(listing) => {
+            let last = listing.entries.last().filter(|_| listing.has_more);
+            let next = last.map(|last| context.link_with("after", &last.name));
+            let first = (!after.is_empty()).then(|| link_to(&path));
+            let rows = rows(context, mount, &path, listing.entries).await;
+            let (has_details, has_rows) = (rows.iter().any(|row| row.details.is_some()), !rows.is_empty());
+            let page = Page::new(title, &Folder { path: &path, mount, rows, has_details, first, next })?;
+            if has_rows { page.action("Compare environments", environments::link_from(&path)) } else { page }
+        }
+        Err(failure) if failure.is_denied() => {
+            let places = places::below(context, &mounts, &path).await;
+            Page::new(title, &Unlisted { path: &path, route: mount.route("metadata", folder), places })?
+        }
+        Err(failure) => return Err(failure),
+    };
+    page = page.below("Secrets", Link::to("secrets"));
+    for (label, path) in trail {
+        page = page.below(label, link_to(path));
+    }
+    // A policy may permit only some names, so the button does not depend on a guess.
+    page = page.action("New secret", Link::to("secret-new").with("path", &path));
+    Ok(page.command(Command::new("kv list").arg(&path)).reply())
+}
+
+/// The rows of a page, folders first.
+async fn rows(context: &Context, mount: &Mount, folder: &str, entries: Vec<listing::Entry>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for listing::Entry { name, details } in entries {
+        let path = format!("{folder}{name}");
+        let (link, readers) = (link_to(&path), readers_link(&path));
+        rows.push(Row { is_folder: name.ends_with('/'), name, link, readers, details });
+    }
+    rows.sort_by_key(|row| !row.is_folder);
+    let mut wanted = Vec::new();
+    for row in &mut rows {
+        if mount.has_local_metadata() && !row.is_folder && row.details.is_none() {
+            let path = format!("{}{}", mount.relative(folder), row.name);
+            wanted.push((mount.route("metadata", &path), &mut row.details));
+        }
+    }
+    listing::fill_details(context, wanted).await;
+    rows
+}

@@ -1,0 +1,76 @@
+//! The KV mounts that a person can see.
+
+use http::StatusCode;
+use serde_json::Value;
+
+use crate::call::{Call, Failure};
+use crate::context::Context;
+
+/// A KV mount.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Mount {
+    /// With a slash at its end.
+    pub(super) path: String,
+    pub(super) is_versioned: bool,
+    /// The type of its external store; empty if this server stores the secrets.
+    pub(super) provider: String,
+    pub(super) description: String,
+    scheme: String,
+}
+
+impl Mount {
+    fn from_json(path: &str, info: &Value) -> Option<Self> {
+        let text = |name: &str| info[name].as_str().unwrap_or_default().to_owned();
+        matches!(info["type"].as_str(), Some("kv" | "generic")).then(|| Self {
+            path: path.to_owned(),
+            is_versioned: info["options"]["version"] == "2",
+            provider: text("provider"),
+            description: text("description"),
+            scheme: info["scheme"].as_str().unwrap_or("keyward+kv2").to_owned(),
+        })
+    }
+
+    /// The API path of `path` below the mount. Only version 2 has a `route`, such as `metadata`.
+    pub(super) fn route(&self, route: &str, path: &str) -> String {
+        if self.is_versioned { format!("{}{route}/{path}", self.path) } else { format!("{}{path}", self.path) }
+    }
+
+    /// The part of `path` below the mount.
+    pub(super) fn relative<'a>(&self, path: &'a str) -> &'a str {
+        path.strip_prefix(&self.path).unwrap_or_default()
+    }
+
+    pub(super) fn uri(&self) -> String {
+        format!("{}://{}", self.scheme, self.path)
+    }
+
+    /// Whether this server has the metadata of its secrets, so that reading it for a whole page is cheap.
+    pub(super) fn has_local_metadata(&self) -> bool {
+        self.is_versioned && self.provider.is_empty()
+    }
+}
+
+/// The mounts in which the person has any right, by path.
+pub(crate) struct Mounts(pub(super) Vec<Mount>);
+
+impl Mounts {
+    pub(crate) async fn read(context: &Context) -> Result<Self, Failure> {
+        let body = context.send(Call::get("sys/internal/ui/mounts")).await?;
+        let all = body["data"]["secret"].as_object().into_iter().flatten();
+        let mut mounts: Vec<_> = all.filter_map(|(path, info)| Mount::from_json(path, info)).collect();
+        mounts.sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(Self(mounts))
+    }
+
+    /// The mount of a path, or the mount that the path names without its slash.
+    pub(crate) fn find(&self, path: &str) -> Option<&Mount> {
+        self.0.iter().find(|mount| path.starts_with(&mount.path) || mount.path.strip_suffix('/') == Some(path))
+    }
+
+    pub(super) fn require(&self, path: &str) -> Result<&Mount, Failure> {
+        self.find(path).ok_or_else(|| {
+            Failure::new(StatusCode::NOT_FOUND, format!("No KV mount in which you have a right contains {path}."))
+                .with_hint("A path begins with its mount, as in secret/prod/db.")
+        })
+    }
+}

@@ -1,0 +1,130 @@
+//! The search for secrets by name.
+
+use askama::Template;
+use serde_json::{Value, json};
+
+use super::listing::PAGE_NAMES;
+use super::mounts::{Mount, Mounts};
+use super::open::{Target, probe, typed_path};
+use super::{link_to, readers_link, split_name};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Link};
+
+/// Requests for one page of results. Each examines a bounded number of secrets.
+const SEARCH_CALLS_MAX: usize = 12;
+
+#[derive(Template)]
+#[template(path = "browse/search.html")]
+struct Search<'a> {
+    query: &'a str,
+    secrets: Link,
+    principals: Option<Link>,
+}
+
+#[derive(Template)]
+#[template(path = "browse/found.html")]
+struct Results {
+    path: String,
+    found: Vec<Found>,
+    /// Mounts that could not be searched.
+    unavailable: Vec<String>,
+    next: Option<Link>,
+}
+
+struct Found {
+    folder: String,
+    name: String,
+    link: Link,
+    readers: Link,
+    who_can: Link,
+}
+
+impl Found {
+    fn new(path: &str) -> Self {
+        let (folder, name) = split_name(path);
+        Self {
+            folder: folder.to_owned(),
+            name: name.to_owned(),
+            link: Link::secret(path),
+            readers: readers_link(path),
+            who_can: Link::to("who-can").with("path", path),
+        }
+    }
+}
+
+/// The mount that a query begins with, and the part of a name to look for.
+fn split<'a>(mounts: &'a Mounts, query: &'a str) -> (Option<&'a Mount>, &'a str) {
+    let mount = mounts.find(query).filter(|mount| query.starts_with(&mount.path));
+    (mount, mount.map_or(query, |mount| mount.relative(query)).trim_matches('*'))
+}
+
+pub(super) async fn page(context: &Context) -> Outcome {
+    let query = typed_path(context.typed("q"));
+    if query.is_empty() {
+        return Ok(Reply::done(Link::to("secrets"), ""));
+    }
+    let mounts = Mounts::read(context).await?;
+    let (mount, name) = split(&mounts, &query);
+    let (scope, after) = (context.param("in"), context.param("after"));
+    let is_first = scope.is_empty() && after.is_empty();
+    if let Some(mount) = mount.filter(|_| is_first && !query.ends_with('*'))
+        && (query.ends_with('/') || probe(context, mount, mount.relative(&query)).await == Target::Secret)
+    {
+        return Ok(Reply::done(link_to(&query), ""));
+    }
+    let search = Search {
+        query: &query,
+        secrets: Link::to("search-secrets").with("q", &query).with("in", scope).with("after", after),
+        principals: (is_first && mount.is_none()).then(|| Link::to("search-principals").with("q", &query)),
+    };
+    let command = Command::new("kv search").arg(name).arg(mount.map_or("", |mount| &mount.path));
+    Ok(Page::new("Search", &search)?.command(command).reply())
+}
+
+pub(super) async fn results(context: &Context) -> Outcome {
+    let (mounts, query) = (Mounts::read(context).await?, context.param("q"));
+    let (mount, name) = split(&mounts, query);
+    // Without a prefix, the API searches only the mounts that have versions.
+    let mut scopes = vec![mount];
+    if mount.is_none() {
+        scopes.extend(mounts.0.iter().filter(|mount| !mount.is_versioned).map(Some));
+    }
+    let path_of = |scope: Option<&Mount>| scope.map(|mount| mount.path.clone()).unwrap_or_default();
+    let mut index = scopes.iter().position(|scope| path_of(*scope) == context.param("in")).unwrap_or(0);
+    let mut after = context.param("after").to_owned();
+    let path = if mount.is_some() { query.trim_end_matches('*').to_owned() } else { String::new() };
+    let mut results = Results { path, found: Vec::new(), unavailable: Vec::new(), next: None };
+    for _ in 0..SEARCH_CALLS_MAX {
+        let Some(scope) = scopes.get(index).filter(|_| results.found.len() < PAGE_NAMES) else { break };
+        let body = match ask(context, *scope, name, &after, PAGE_NAMES - results.found.len()).await {
+            Err(_) if index > 0 => json!({ "unavailable": [path_of(*scope)] }),
+            body => body?,
+        };
+        let items = |member: &str| body[member].as_array().into_iter().flatten();
+        results.found.extend(items("secrets").filter_map(|secret| secret["path"].as_str()).map(Found::new));
+        results.unavailable.extend(items("unavailable").filter_map(Value::as_str).map(str::to_owned));
+        after = body["next"].as_str().unwrap_or_default().to_owned();
+        index += usize::from(after.is_empty());
+    }
+    let next = Link::to("search").with("q", query).with("after", after);
+    results.next = scopes.get(index).map(|scope| next.with("in", path_of(*scope)));
+    Reply::fragment(&results)
+}
+
+async fn ask(
+    context: &Context,
+    mount: Option<&Mount>,
+    name: &str,
+    after: &str,
+    limit: usize,
+) -> Result<Value, Failure> {
+    let mut body = json!({ "limit": limit });
+    for (member, value) in [("name", name), ("after", after), ("prefix", &mount.map(Mount::uri).unwrap_or_default())] {
+        if !value.is_empty() {
+            body[member] = value.into();
+        }
+    }
+    context.send(Call::ask("secrets/search").body(body)).await
+}
