@@ -1,0 +1,150 @@
+
+// The page of a secret and its editor. A value is fetched for one action, and kept in no variable after it.
+(() => {
+  const GENERATED_LENGTH = 40;
+  const ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+  const input = (row, name) => row.querySelector(`[name^="${name}."]`);
+  const changed = (control) => control.dispatchEvent(new Event("input", { bubbles: true }));
+  let addedRows = 0;
+
+  /** Fetches the field of a button's row, or the whole value. After a refusal, which the form shows, it gives null. */
+  async function fetchValue(button) {
+    const { form } = button;
+    const body = new URLSearchParams({ field: button.closest("[data-field]")?.dataset.field ?? "" });
+    for (const name of ["path", "version", "purpose", "ticket"]) body.set(name, form.elements[name]?.value ?? "");
+    form.querySelector(":scope > .form-error")?.remove();
+    const response = await keyward.send("secret-value", body).catch(() => null);
+    if (!response?.ok) {
+      await keyward.refuse(form, response, () => button.click());
+      return null;
+    }
+    form.querySelector("[data-refused]").hidden = true;
+    const value = await response.json();
+    const listed = form.querySelector("[data-version]")?.dataset.version;
+    if (listed && value.version && listed !== String(value.version)) {
+      note(form, "warn", `This is the value of version ${value.version}, which has become current since you opened the page.`);
+    }
+    return value;
+  }
+
+  function note(form, tone, text) {
+    const notice = keyward.element("p", { className: `notice ${tone}` }, text);
+    form.append(keyward.element("div", { className: "form-error", role: "alert" }, notice));
+  }
+
+  async function reveal(button) {
+    const cell = button.closest("[data-field]").querySelector(".value");
+    if (cell.querySelector("[data-secret]")) return cell.querySelector("[data-secret]").remove();
+    const value = await fetchValue(button);
+    if (!value || cell.querySelector("[data-secret]")) return;
+    const shown = keyward.element("div", {}, keyward.element("pre", { translate: false }, value.text));
+    const remark = value.text === "" ? "empty text" : value.kind === "text" ? value.format === "crlf" && "CRLF line ends" : value.kind;
+    if (remark) shown.append(keyward.element("span", { className: "hint" }, remark));
+    shown.dataset.secret = "";
+    cell.append(shown);
+    if (shown.firstChild.scrollHeight > shown.firstChild.clientHeight) shown.firstChild.tabIndex = 0;
+    keyward.prepare(cell);
+    keyward.announce("The value is shown for a minute.");
+    button.firstChild.textContent = "Hide";
+    const observer = new MutationObserver(() => {
+      button.firstChild.textContent = "Reveal";
+      observer.disconnect();
+    });
+    observer.observe(cell, { childList: true });
+  }
+
+  async function copyValue(button) {
+    if (!navigator.clipboard) {
+      button.form.querySelector(":scope > .form-error")?.remove();
+      return note(button.form, "bad", "Browsers permit copying only over HTTPS. Use Reveal instead.");
+    }
+    const fetched = fetchValue(button);
+    try {
+      await keyward.copy(fetched.then((value) => value?.text ?? Promise.reject(new Error("refused"))), button);
+    } catch {
+      if (await fetched) note(button.form, "bad", "The browser did not permit copying. The clipboard is unchanged.");
+    }
+  }
+
+  async function fill(button) {
+    const row = button.closest(".field");
+    const value = await fetchValue(button);
+    if (!value) return;
+    const area = input(row, "value");
+    area.value = value.editable;
+    input(row, "format").value = value.format;
+    changed(area);
+    area.focus();
+  }
+
+  function generate(button) {
+    // Bytes beyond the last whole multiple of the alphabet would favour its first letters.
+    const limit = 256 - (256 % ALPHABET.length);
+    let text = "";
+    while (text.length < GENERATED_LENGTH) {
+      const [byte] = crypto.getRandomValues(new Uint8Array(1));
+      if (byte < limit) text += ALPHABET[byte % ALPHABET.length];
+    }
+    const row = button.closest(".field");
+    input(row, "value").value = text;
+    input(row, "format").value = "text";
+    changed(input(row, "value"));
+  }
+
+  function addRow() {
+    const row = document.getElementById("new-field").content.firstElementChild.cloneNode(true);
+    addedRows += 1;
+    for (const control of row.querySelectorAll("[name]")) control.name += addedRows;
+    document.getElementById("added").append(row);
+    input(row, "name").focus();
+  }
+
+  function discardRow(button) {
+    const row = button.closest(".field");
+    changed(input(row, "value"));
+    button.form.querySelector("[data-add]").focus();
+    row.remove();
+  }
+
+  /** Only what was reviewed can be saved. */
+  function dropReview() {
+    document.getElementById("review")?.replaceChildren();
+  }
+
+  const ACTIONS = { reveal, copyValue, fill, generate, add: addRow, discard: discardRow };
+  document.addEventListener("click", ({ target }) => {
+    const button = target.closest(".fields button");
+    const name = button && Object.keys(ACTIONS).find((key) => key in button.dataset);
+    if (name) ACTIONS[name](button);
+  });
+  document.addEventListener("input", ({ target }) => {
+    if (!target.form?.matches(".editor")) return;
+    dropReview();
+    if (target.form.hasAttribute("aria-busy")) target.form.dataset.stale = "";
+    if (!target.name.startsWith("action.")) return;
+    for (const part of target.closest(".field").querySelectorAll("[data-when-set]")) part.hidden = target.value !== "set";
+  });
+  document.addEventListener("submit", ({ target }) => {
+    if (!target.hasAttribute("aria-busy")) delete target.dataset.stale;
+  }, true);
+  // A text area turns CRLF into LF, so the type has to remember it.
+  document.addEventListener("paste", ({ target, clipboardData }) => {
+    const format = target.matches?.(".field textarea") && input(target.closest(".field"), "format");
+    if (format?.value === "same" && clipboardData.getData("text").trim().includes("\r\n")) format.value = "crlf";
+  });
+  document.addEventListener("keyward:refused", ({ target: form, detail }) => {
+    if (detail.code === "CONFLICT") dropReview();
+    const help = detail.code === "READ_REFUSED" && form.querySelector("[data-refused]");
+    if (!help) return;
+    help.hidden = false;
+    form.querySelector(".justification").open = true;
+  });
+  document.addEventListener("keyward:content", ({ target }) => {
+    if (target.id === "review" && "stale" in target.closest("form").dataset) dropReview();
+    if (target.id === "fields") target.closest("form").querySelector("[data-refused]").hidden = true;
+    for (const readers of target.querySelectorAll("template[data-readers]")) {
+      document.querySelector(`[data-readers-of="${readers.dataset.readers}"]`)?.replaceChildren(readers.content);
+    }
+  });
+  addEventListener("pagehide", () => document.querySelectorAll(".editor textarea").forEach((area) => (area.value = "")));
+})();

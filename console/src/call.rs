@@ -19,7 +19,7 @@ pub(crate) struct Call {
     path: String,
     query: String,
     headers: HeaderMap,
-    body: Option<Value>,
+    body: Option<String>,
     /// A GET route may not make this call.
     pub(crate) changes: bool,
 }
@@ -97,13 +97,18 @@ impl Call {
     }
 
     pub(crate) fn body(self, body: Value) -> Self {
+        self.raw_body(body.to_string())
+    }
+
+    /// Sets a body that is JSON already.
+    pub(crate) fn raw_body(self, body: String) -> Self {
         Self { body: Some(body), ..self }
     }
 
     pub(crate) fn into_request(self, token: Option<&str>) -> Result<http::Request<Bytes>, Failure> {
         let kind = if self.method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let call = self.header("content-type", kind)?.header("x-vault-token", token.unwrap_or_default())?;
-        let mut request = http::Request::new(call.body.map(|body| Bytes::from(body.to_string())).unwrap_or_default());
+        let mut request = http::Request::new(call.body.map(Bytes::from).unwrap_or_default());
         let uri = format!("{}{}", call.path, call.query).parse();
         *request.uri_mut() = uri.map_err(|_| Failure::invalid("The name is too long."))?;
         (*request.method_mut(), *request.headers_mut()) = (call.method, call.headers);

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use keyward_model::text::pasted;
 use keyward_model::{Secret, Timestamp};
@@ -56,6 +57,11 @@ impl Context {
         self.parameters.iter().filter(|(key, _)| key == name).map(|(_, value)| value.expose().as_str()).collect()
     }
 
+    /// The names and values of all parameters, exactly as sent.
+    pub(crate) fn all_params(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.parameters.iter().map(|(name, value)| (name.as_str(), value.expose().as_str()))
+    }
+
     /// A parameter exactly as sent; empty if it is absent.
     pub(crate) fn param(&self, name: &str) -> &str {
         self.parameters.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.expose())
@@ -90,8 +96,13 @@ impl Context {
 
     /// Calls the API as the person of the session, and returns the body of the response; null if it has none.
     pub(crate) async fn send(&self, call: Call) -> Result<Value, Failure> {
+        Ok(serde_json::from_slice(&self.send_raw(call).await?).unwrap_or_default())
+    }
+
+    /// Like [`Self::send`], but returns the body as it came.
+    pub(crate) async fn send_raw(&self, call: Call) -> Result<Bytes, Failure> {
         let token = self.session.as_ref().map(Session::token);
-        let result = self.send_as(token, call).await;
+        let result = self.exchange(token, call).await;
         if token.is_some() && result.as_ref().is_err_and(Failure::is_invalid_token) {
             self.session_ended.store(true, Ordering::Relaxed);
         }
@@ -100,13 +111,19 @@ impl Context {
 
     /// Calls the API with another token, or with none.
     pub(crate) async fn send_as(&self, token: Option<&str>, call: Call) -> Result<Value, Failure> {
+        Ok(serde_json::from_slice(&self.exchange(token, call).await?).unwrap_or_default())
+    }
+
+    async fn exchange(&self, token: Option<&str>, call: Call) -> Result<Bytes, Failure> {
         // Any site can make a browser follow a link.
         if call.changes && self.method != Method::POST {
             return Err(Failure::new(StatusCode::METHOD_NOT_ALLOWED, "Opening a page cannot change anything."));
         }
         let response = self.server.send(call.into_request(token)?).await;
-        let body = serde_json::from_slice(response.body()).unwrap_or_default();
-        if response.status().is_success() { Ok(body) } else { Err(Failure::from_response(response.status(), body)) }
+        if response.status().is_success() {
+            return Ok(response.into_body());
+        }
+        Err(Failure::from_response(response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
     }
 
     /// Calls the native API, and decodes the body of the response.

@@ -1,0 +1,346 @@
+//! The changes that a person has typed, and how they apply to a value.
+//!
+//! Fields are kept as JSON text, so numbers and nested values that nobody touched are written back as they were read.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::{RawValue, to_raw_value};
+
+/// The most fields that one form changes, and that a page lists.
+pub(super) const FIELDS_MAX: usize = 500;
+
+/// The value of a secret. It must not be logged.
+pub(super) type Fields = BTreeMap<String, Box<RawValue>>;
+
+/// How typed text becomes a JSON value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    /// The type and the line ends of the old value; text if there is none.
+    Same,
+    /// A string with LF line ends.
+    Text,
+    /// A string with CRLF line ends.
+    Crlf,
+    /// Any JSON value.
+    Json,
+}
+
+impl Format {
+    /// The value of the form's option.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Same => "same",
+            Self::Text => "text",
+            Self::Crlf => "crlf",
+            Self::Json => "json",
+        }
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        [Self::Same, Self::Text, Self::Crlf, Self::Json].into_iter().find(|format| format.name() == name)
+    }
+}
+
+/// The text of a string, or the JSON of any other value.
+pub(super) fn text(value: &RawValue) -> String {
+    string(value).unwrap_or_else(|| value.get().to_owned())
+}
+
+/// The text and format that give `value` again after a text area has turned all line ends into LF.
+pub(super) fn editable(value: &RawValue) -> (String, Format) {
+    match string(value) {
+        Some(text) if !text.contains(['\r', '\0']) => (text, Format::Text),
+        Some(text) if !text.contains('\0') && is_crlf(&text) => (with_lf(&text), Format::Crlf),
+        _ => (value.get().to_owned(), Format::Json),
+    }
+}
+
+fn string(value: &RawValue) -> Option<String> {
+    serde_json::from_str(value.get()).ok()
+}
+
+fn with_lf(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
+fn with_crlf(text: &str) -> String {
+    with_lf(text).replace('\n', "\r\n")
+}
+
+fn is_crlf(text: &str) -> bool {
+    text.contains('\r') && with_crlf(text) == text
+}
+
+/// The JSON type, in a person's words.
+pub(super) fn kind(value: &RawValue) -> &'static str {
+    match value.get().as_bytes().first() {
+        Some(b'"') => "text",
+        Some(b'{') => "object",
+        Some(b'[') => "list",
+        Some(b't' | b'f') => "boolean",
+        Some(b'n') => "null",
+        _ => "number",
+    }
+}
+
+/// Describes a value without showing it, with the details that are easy to miss in a form.
+fn describe(value: &RawValue) -> String {
+    let Some(text) = string(value) else { return kind(value).to_owned() };
+    let mut parts = vec![match text.chars().count() {
+        0 => return "empty text".to_owned(),
+        1 => "text, 1 character".to_owned(),
+        count => format!("text, {count} characters"),
+    }];
+    let lines = text.lines().count();
+    parts.extend((lines > 1).then(|| format!("{lines} lines")));
+    parts.extend(is_crlf(&text).then(|| "CRLF".to_owned()));
+    parts.extend(text.starts_with('\u{feff}').then(|| "begins with a byte order mark".to_owned()));
+    parts.extend(text.starts_with(char::is_whitespace).then(|| "begins with white space".to_owned()));
+    parts.extend(text.ends_with('\n').then(|| "ends with a line break".to_owned()));
+    parts.extend(text.ends_with([' ', '\t']).then(|| "ends with a space".to_owned()));
+    parts.join(", ")
+}
+
+enum Edit {
+    Set(String, Format),
+    Remove,
+}
+
+/// The fields to set and to remove. All others stay.
+pub(super) struct Draft(BTreeMap<String, Edit>);
+
+/// The effect of a draft on one field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    Added,
+    Changed,
+    Removed,
+    /// Set without knowledge of the old value.
+    Set,
+    Unchanged,
+}
+
+impl Effect {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Added => "added",
+            Self::Changed => "changed",
+            Self::Removed => "removed",
+            Self::Set => "set",
+            Self::Unchanged => "unchanged",
+        }
+    }
+}
+
+/// One line of the difference. It holds no value.
+pub(super) struct Change {
+    pub(super) name: String,
+    pub(super) effect: Effect,
+    /// The old type; empty if there is none.
+    pub(super) before: &'static str,
+    /// A description of a new value; empty if there is none.
+    pub(super) after: String,
+}
+
+impl Draft {
+    /// Reads the rows of the form. The inputs of row `N` are `name.N` or `field.N`, `action.N`, `format.N` and
+    /// `value.N`. `field` is the name of an existing field as a JSON string, which survives HTML unchanged.
+    ///
+    /// # Errors
+    /// A sentence that names the row at fault.
+    pub(super) fn parse<'a>(inputs: impl Iterator<Item = (&'a str, &'a str)>) -> Result<Self, String> {
+        let mut rows: BTreeMap<&str, BTreeMap<&str, &str>> = BTreeMap::new();
+        for (input, value) in inputs {
+            if let Some((input, row)) = input.split_once('.') {
+                rows.entry(row).or_default().insert(input, value);
+            }
+        }
+        let mut edits = BTreeMap::new();
+        for row in rows.values() {
+            let input = |name: &str| row.get(name).copied().unwrap_or_default();
+            let name = match row.get("field") {
+                Some(field) => serde_json::from_str(field).map_err(|_| "A field of the form has no valid name.")?,
+                None if !input("name").trim().is_empty() => input("name").trim().to_owned(),
+                None if input("value").is_empty() => continue,
+                None => return Err("A value has no name. Name its field, or clear it.".to_owned()),
+            };
+            let edit = match (input("action"), Format::parse(input("format"))) {
+                ("keep", _) => continue,
+                ("remove", _) => Edit::Remove,
+                ("set", Some(format)) => Edit::Set(input("value").to_owned(), format),
+                _ => return Err(format!("The form has no valid action or type for “{name}”.")),
+            };
+            if edits.contains_key(&name) {
+                return Err(format!("The field “{name}” is in the form twice."));
+            }
+            if edits.len() == FIELDS_MAX {
+                return Err(format!("One form changes at most {FIELDS_MAX} fields."));
+            }
+            edits.insert(name, edit);
+        }
+        Ok(Self(edits))
+    }
+
+    /// The new value, and how it differs from `old`.
+    ///
+    /// # Errors
+    /// A sentence that names a field whose text does not fit its type.
+    pub(super) fn apply(&self, mut fields: Fields) -> Result<(Fields, Vec<Change>), String> {
+        let untouched = fields.iter().filter(|(name, _)| !self.0.contains_key(*name));
+        let untouched: Vec<_> = untouched
+            .map(|(name, old)| Change {
+                name: name.clone(),
+                effect: Effect::Unchanged,
+                before: kind(old),
+                after: String::new(),
+            })
+            .collect();
+        let mut changes = Vec::new();
+        for (name, edit) in &self.0 {
+            let old = fields.remove(name);
+            let new = match edit {
+                Edit::Set(typed, format) => Some(encode(name, typed, *format, old.as_deref())?),
+                Edit::Remove => None,
+            };
+            let effect = match (&old, &new) {
+                (None, None) => continue,
+                (None, Some(_)) => Effect::Added,
+                (Some(_), None) => Effect::Removed,
+                (Some(old), Some(new)) if old.get() == new.get() => Effect::Unchanged,
+                (Some(_), Some(_)) => Effect::Changed,
+            };
+            let after = new.as_deref().filter(|_| effect != Effect::Unchanged).map(describe).unwrap_or_default();
+            changes.push(Change { name: name.clone(), effect, before: old.as_deref().map_or("", kind), after });
+            fields.extend(new.map(|new| (name.clone(), new)));
+        }
+        changes.extend(untouched);
+        Ok((fields, changes))
+    }
+
+    /// The draft as a JSON merge patch, for a person who may change a value but not read it.
+    ///
+    /// # Errors
+    /// A sentence that names a field whose text is not valid, or that a merge patch would not store as typed.
+    pub(super) fn patch(&self) -> Result<(Fields, Vec<Change>), String> {
+        let (mut patch, mut changes) = (Fields::new(), Vec::new());
+        for (name, edit) in &self.0 {
+            let (value, effect, after) = match edit {
+                Edit::Remove => (RawValue::NULL.to_owned(), Effect::Removed, String::new()),
+                Edit::Set(typed, format) => {
+                    let value = encode(name, typed, *format, None)?;
+                    if matches!(kind(&value), "null" | "object") {
+                        return Err(format!(
+                            "Setting “{name}” to null or an object needs the right to read the secret."
+                        ));
+                    }
+                    let after = describe(&value);
+                    (value, Effect::Set, after)
+                }
+            };
+            patch.insert(name.clone(), value);
+            changes.push(Change { name: name.clone(), effect, before: "", after });
+        }
+        Ok((patch, changes))
+    }
+}
+
+fn encode(name: &str, typed: &str, format: Format, old: Option<&RawValue>) -> Result<Box<RawValue>, String> {
+    let json = || serde_json::from_str::<Box<RawValue>>(typed.trim_start_matches('\u{feff}'));
+    let old_text = old.and_then(string);
+    let text = match (format, old) {
+        (Format::Json, _) => {
+            return json().map_err(|error| {
+                let (line, column) = (error.line(), error.column());
+                format!("The value of “{name}” is not valid JSON: see line {line}, column {column}.")
+            });
+        }
+        (Format::Same, Some(old)) if old_text.is_none() => {
+            return json().ok().filter(|new| kind(new) == kind(old)).ok_or_else(|| {
+                format!(
+                    "“{name}” has the type {}, and the new value does not. Correct it, or choose a type.",
+                    kind(old)
+                )
+            });
+        }
+        (Format::Same, _) if old_text.as_deref().is_some_and(is_crlf) => with_crlf(typed),
+        (Format::Crlf, _) => with_crlf(typed),
+        (Format::Same | Format::Text, _) => with_lf(typed),
+    };
+    match old {
+        // The old spelling stays, so that other escapes do not count as a change.
+        Some(old) if old_text.as_ref() == Some(&text) => Ok(old.to_owned()),
+        _ => to_raw_value(&text).map_err(|_| format!("The value of “{name}” cannot be written as JSON.")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: &str =
+        r#"{"big":123456789012345678901234567890,"f":1.10E5,"o":{"z":null,"a":1},"pem":"a\r\nb\r\n","port":5432}"#;
+
+    fn set(name: &str, format: &str, value: &str) -> Draft {
+        let inputs = [("name.0", name), ("action.0", "set"), ("format.0", format), ("value.0", value)];
+        Draft::parse(inputs.into_iter()).unwrap()
+    }
+
+    fn applied(draft: &Draft) -> Result<String, String> {
+        draft.apply(serde_json::from_str(OLD).unwrap()).map(|(fields, _)| serde_json::to_string(&fields).unwrap())
+    }
+
+    #[test]
+    fn untouched_fields_keep_their_text() {
+        assert_eq!(applied(&set("port", "same", "5433")).unwrap(), OLD.replace("5432", "5433"));
+    }
+
+    #[test]
+    fn a_new_value_keeps_the_type_and_line_ends_unless_told_otherwise() {
+        assert!(applied(&set("pem", "same", "c\nd")).unwrap().contains(r#""pem":"c\r\nd""#));
+        assert!(applied(&set("pem", "text", "c\r\nd")).unwrap().contains(r#""pem":"c\nd""#));
+        assert!(applied(&set("port", "text", "1")).unwrap().contains(r#""port":"1""#));
+        let refusal = applied(&set("port", "same", "hunter2")).unwrap_err();
+        assert!(refusal.contains("number") && !refusal.contains("hunter2"), "{refusal}");
+    }
+
+    #[test]
+    fn a_loaded_value_is_saved_unchanged() {
+        for json in [r#""a\nb""#, r#""a\r\nb""#, r#""a\r\nb\nc\r""#, r#""\u0000""#, r#""\u00e9 ""#, "1.10", "null"] {
+            let old = RawValue::from_string(json.to_owned()).unwrap();
+            let (typed, format) = editable(&old);
+            assert_eq!(encode("k", &with_lf(&typed), format, Some(&old)).unwrap().get(), json);
+        }
+    }
+
+    #[test]
+    fn the_difference_names_each_field_once() {
+        let inputs = [
+            ("field.0", "\"f\""),
+            ("action.0", "remove"),
+            ("field.1", "\"o\""),
+            ("action.1", "keep"),
+            ("name.2", " new "),
+            ("action.2", "set"),
+            ("format.2", "text"),
+            ("value.2", "x \n"),
+            ("name.3", ""),
+        ];
+        let (_, changes) = Draft::parse(inputs.into_iter()).unwrap().apply(serde_json::from_str(OLD).unwrap()).unwrap();
+        let changed: Vec<_> = changes.iter().filter(|change| change.effect != Effect::Unchanged).collect();
+        let changed: Vec<_> = changed.iter().map(|change| (&*change.name, change.effect, &*change.after)).collect();
+        assert_eq!(
+            changed,
+            [("f", Effect::Removed, ""), ("new", Effect::Added, "text, 3 characters, ends with a line break")]
+        );
+        assert_eq!(changes.len(), 6);
+    }
+
+    #[test]
+    fn unclear_forms_are_refused() {
+        let twice = [("field.0", "\"a\""), ("action.0", "remove"), ("name.1", "a"), ("action.1", "remove")];
+        assert!(Draft::parse(twice.into_iter()).is_err());
+        assert!(Draft::parse([("name.0", " "), ("value.0", "x")].into_iter()).is_err());
+        assert!(applied(&set("a", "json", "{")).is_err());
+        assert!(set("a", "json", "null").patch().is_err());
+    }
+}

@@ -1,0 +1,227 @@
+//! Creating and changing a secret. Values that stay are merged here and never reach the browser.
+
+use askama::Template;
+use serde_json::json;
+
+use super::draft::{Change, Draft, Effect, Fields};
+use super::place::{Place, conflict, is_cas_mismatch, needs, version_param};
+use super::value::{self, Names, with_ticket};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Link};
+
+#[derive(Template)]
+#[template(path = "secret/edit.html")]
+struct Editor<'a> {
+    path: &'a str,
+    is_new: bool,
+    names: Option<Names>,
+    /// The version that was current when the page was opened.
+    base: Option<u64>,
+    back: Link,
+}
+
+pub(super) async fn create(context: &Context) -> Outcome {
+    let path = context.param("path");
+    let folder = Link::to("secrets").with("path", path.rfind('/').map_or("", |end| &path[..=end]));
+    let path = if path.is_empty() || path.contains('/') { path.to_owned() } else { format!("{path}/") };
+    let editor = Editor { path: &path, is_new: true, names: None, base: None, back: folder.clone() };
+    let name = match path.as_str() {
+        "" => "secret/NAME".to_owned(),
+        folder if folder.ends_with('/') => format!("{folder}NAME"),
+        name => name.to_owned(),
+    };
+    let command = Command::new("kv put").flag("cas", 0).arg(name).arg("key=-");
+    Ok(Page::new("New secret", &editor)?.below("Secrets", folder).command(command).reply())
+}
+
+pub(super) async fn change(context: &Context) -> Outcome {
+    let place = Place::of(context).await?;
+    let names = Names::from_subkeys(context, &place, true).await;
+    let base = match &names {
+        Some(names) => names.version,
+        None => place.current_version(context).await?,
+    };
+    let editor = Editor { path: &place.path, is_new: false, names, base, back: place.link("secret") };
+    let command = Command::new(if place.is_versioned { "kv patch" } else { "kv put" });
+    let command = command.flag("cas", base.map(|base| base.to_string()).unwrap_or_default());
+    let page = place.trail(Page::new(format!("Edit {}", place.path), &editor)?);
+    Ok(page.command(command.arg(&place.path).arg("key=-")).reply())
+}
+
+/// The write that a form asks for, given the secret as it is now.
+struct Plan {
+    place: Place,
+    is_new: bool,
+    /// Whether `fields` is a merge patch and not the whole value.
+    is_patch: bool,
+    fields: Fields,
+    changes: Vec<Change>,
+    /// The version that the write replaces, if the mount has versions and it is known.
+    cas: Option<u64>,
+    warnings: Vec<String>,
+}
+
+impl Plan {
+    async fn new(context: &Context) -> Result<Self, Failure> {
+        let is_new = !context.param("new").is_empty();
+        let place = Place::find(context, if is_new { context.typed("path") } else { context.param("path") }).await?;
+        let draft = Draft::parse(context.all_params()).map_err(Failure::invalid)?;
+        let (fields, changes, warnings) = Default::default();
+        let mut plan = Self { place, is_new, is_patch: false, fields, changes, cas: None, warnings };
+        let old = if is_new {
+            plan.check_absence(context).await?;
+            Some(Fields::new())
+        } else if context.param("replace").is_empty() {
+            plan.read_current(context).await?
+        } else {
+            plan.cas = plan.place.current_version(context).await?;
+            plan.warnings.push("This replaces the whole value. Fields that are not listed here are removed.".into());
+            Some(Fields::new())
+        };
+        plan.is_patch = old.is_none();
+        (plan.fields, plan.changes) =
+            old.map_or_else(|| draft.patch(), |old| draft.apply(old)).map_err(Failure::invalid)?;
+        if plan.fields.is_empty() && !plan.is_patch {
+            return Err(Failure::invalid("A secret needs at least one field."));
+        }
+        if plan.cas.is_none() && !is_new {
+            plan.warnings.push("Saving cannot check whether somebody else has changed the secret meanwhile.".into());
+        }
+        if !plan.place.has_history() && !is_new {
+            plan.warnings.push("This mount keeps no versions: the old value cannot be restored.".into());
+        }
+        Ok(plan)
+    }
+
+    async fn check_absence(&mut self, context: &Context) -> Result<(), Failure> {
+        let exists = if self.place.is_versioned {
+            self.cas = Some(0);
+            self.place.current_version(context).await?.is_some_and(|version| version > 0)
+        } else {
+            // KV version 1 has no compare-and-swap, and only a read tells whether a secret exists.
+            match value::read(context, &self.place, None, None).await {
+                Ok(_) => true,
+                Err(failure) if failure.is_absent() => false,
+                Err(failure) if failure.is_denied() => {
+                    self.warnings.push("You may not read this path. If a secret is there, saving replaces it.".into());
+                    false
+                }
+                Err(failure) => return Err(failure),
+            }
+        };
+        if exists { Err(self.conflict()) } else { Ok(()) }
+    }
+
+    /// The current value; `None` if the person may patch it but not read it.
+    async fn read_current(&mut self, context: &Context) -> Result<Option<Fields>, Failure> {
+        let failure = match value::read(context, &self.place, None, None).await {
+            Ok(read) => {
+                self.cas = read.version;
+                return Ok(Some(read.fields));
+            }
+            Err(failure) => failure,
+        };
+        let has_no_value = failure.is_absent() || failure.status == http::StatusCode::GONE;
+        let data = self.place.api("data");
+        let may_patch = failure.is_denied()
+            && self.place.is_versioned
+            && context.permits([("patch", data.as_str())]).await == [true];
+        if !has_no_value && !may_patch {
+            return Err(value::explain(failure));
+        }
+        let deleted = failure.body["data"]["metadata"]["version"].as_u64();
+        self.cas = self.place.current_version(context).await?.or(deleted);
+        if may_patch {
+            self.warnings.push("You may not read the value. Its other fields stay, but are not listed.".into());
+            return Ok(None);
+        }
+        self.cas = self.cas.or(self.place.is_versioned.then_some(0));
+        self.warnings.push("The secret has no current value, so the new one has only the fields listed here.".into());
+        Ok(Some(Fields::new()))
+    }
+
+    /// The state that the person reviewed: the version, and how many fields it gave to the difference.
+    fn precondition(&self) -> String {
+        let old_fields = self.changes.iter().filter(|change| !change.before.is_empty()).count();
+        format!("{}:{old_fields}", self.cas.map(|cas| cas.to_string()).unwrap_or_default())
+    }
+
+    fn has_changes(&self) -> bool {
+        self.changes.iter().any(|change| change.effect != Effect::Unchanged)
+    }
+
+    fn can_stage(&self) -> bool {
+        !self.is_new && !self.is_patch && self.place.is_own() && self.place.uri().is_some()
+    }
+
+    fn conflict(&self) -> Failure {
+        if self.is_new {
+            let message = format!("{} exists already. Nothing was saved.", self.place.path);
+            return conflict(message, "Choose another name, or edit that secret.");
+        }
+        conflict(
+            "Somebody else has changed this secret since your review. Nothing was saved.",
+            "Your input is still here. Review it again to compare it with the present value.",
+        )
+    }
+}
+
+#[derive(Template)]
+#[template(path = "secret/review.html")]
+struct Review<'a> {
+    plan: &'a Plan,
+    /// The version that the person began with, and the newer one.
+    overtaken: Option<(u64, u64)>,
+}
+
+pub(super) async fn review(context: &Context) -> Outcome {
+    let plan = Plan::new(context).await?;
+    let overtaken = version_param(context, "base")?.zip(plan.cas).filter(|(base, current)| base != current);
+    Reply::fragment(&Review { plan: &plan, overtaken })
+}
+
+pub(super) async fn save(context: &Context) -> Outcome {
+    let plan = Plan::new(context).await?;
+    if context.param("reviewed") != plan.precondition() {
+        return Err(plan.conflict());
+    }
+    let (place, is_staged) = (&plan.place, !context.param("stage").is_empty());
+    let call = if !is_staged {
+        write_call(place, &plan.fields, plan.cas, plan.is_patch)?
+    } else if plan.can_stage() {
+        let (value, expected) = (json_text(&plan.fields)?, json!(plan.cas));
+        let call = Call::post("secrets").segment(&place.required_id(context).await?).path("versions");
+        call.raw_body(format!(r#"{{"status":"PENDING","expected_version":{expected},"value":{value}}}"#))
+    } else {
+        return Err(Failure::invalid("This change cannot be staged."));
+    };
+    let body = context.send(with_ticket(context, call)?).await.map_err(|failure| match failure {
+        failure if is_cas_mismatch(&failure) => plan.conflict(),
+        failure if is_staged && failure.code == "MALFORMED_JSON" => {
+            Failure::invalid("A staged version cannot hold a number beyond ±(2⁵³−1), or more than 31 levels.")
+                .with_hint("Nothing was saved. Save it as the current version, or change that field to text.")
+        }
+        failure => needs(failure, if plan.is_new { "create" } else { "update" }, &place.api("data")),
+    })?;
+    let notice = match body["version"].as_u64().or_else(|| body["data"]["version"].as_u64()) {
+        Some(version) if is_staged => format!("Version {version} is staged. Readers get it once you promote it."),
+        _ if plan.is_new => "The secret is created.".to_owned(),
+        Some(version) if place.has_history() => format!("Version {version} is saved, and is now current."),
+        _ => "The secret is saved.".to_owned(),
+    };
+    Ok(Reply::done(place.link("secret"), notice))
+}
+
+/// The call that makes `fields` the current value, or merges them into it.
+pub(super) fn write_call(place: &Place, fields: &Fields, cas: Option<u64>, is_patch: bool) -> Result<Call, Failure> {
+    let (path, data) = (place.api("data"), json_text(fields)?);
+    let options = cas.map_or_else(|| json!({}), |cas| json!({ "cas": cas }));
+    let body = if place.is_versioned { format!(r#"{{"options":{options},"data":{data}}}"#) } else { data };
+    Ok(if is_patch { Call::patch(&path) } else { Call::post(&path) }.raw_body(body))
+}
+
+fn json_text(fields: &Fields) -> Result<String, Failure> {
+    serde_json::to_string(fields).map_err(|_| Failure::invalid("The value cannot be written as JSON."))
+}

@@ -1,0 +1,116 @@
+//! Promoting, rolling back, deleting and undeleting. Each form names the state that the person saw.
+
+use keyward_model::Timestamp;
+use serde_json::json;
+
+use super::edit::write_call;
+use super::place::{Place, conflict, is_cas_mismatch, needs, version_param};
+use super::value;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Reply};
+
+const RELOAD: &str = "Nothing was changed. Reload the page, then decide again.";
+
+fn version(context: &Context) -> Result<u64, Failure> {
+    version_param(context, "version")?.ok_or_else(|| Failure::invalid("The form names no version."))
+}
+
+fn overtaken() -> Failure {
+    conflict("The current version has changed since you opened this page.", RELOAD)
+}
+
+/// Moves an alias, if it still points to `expected`. With `current`, this promotes or rolls back.
+pub(super) async fn move_alias(context: &Context) -> Outcome {
+    let place = Place::of(context).await?;
+    let (alias, version, expected) = (context.param("alias"), version(context)?, version_param(context, "expected")?);
+    let path = place.api("aliases");
+    let body = json!({"alias": alias, "version": version, "expected_previous_version": expected});
+    context.send(Call::post(&path).body(body)).await.map_err(|failure| {
+        if failure.message.contains("does not point to the expected version") {
+            return conflict(format!("The alias “{alias}” has moved since you opened this page."), RELOAD);
+        }
+        needs(failure, "update", &path)
+    })?;
+    Ok(Reply::done(place.link("secret"), format!("Version {version} is now {alias}.")))
+}
+
+/// Rolls back without aliases, by writing an older value as a new version.
+pub(super) async fn rewrite(context: &Context) -> Outcome {
+    let place = Place::of(context).await?;
+    let (version, expected) = (version(context)?, version_param(context, "expected")?);
+    if !place.has_history() {
+        return Err(Failure::invalid("This mount keeps no versions."));
+    }
+    let old = value::read(context, &place, Some(version), None).await.map_err(value::explain)?;
+    let written = context.send(write_call(&place, &old.fields, Some(expected.unwrap_or(0)), false)?).await;
+    let body = written.map_err(|failure| {
+        if is_cas_mismatch(&failure) { overtaken() } else { needs(failure, "update", &place.api("data")) }
+    })?;
+    let notice = format!("The value of version {version} is current again, as version {}.", body["data"]["version"]);
+    Ok(Reply::done(place.link("secret"), notice))
+}
+
+pub(super) async fn delete(context: &Context) -> Outcome {
+    let place = Place::of(context).await?;
+    let (data, by_number) = (place.api("data"), place.api("delete"));
+    if !place.has_history() {
+        context.send(Call::delete(&data)).await.map_err(|failure| needs(failure, "delete", &data))?;
+        return Ok(Reply::done(place.folder(), format!("{} is deleted.", place.path)));
+    }
+    let version = version(context)?;
+    // The question that the person answered depends on whether the version is the current one.
+    let current = place.current_version(context).await?;
+    if current != version_param(context, "expected")?.or(Some(0)) {
+        return Err(overtaken());
+    }
+    let sent = if current == Some(version) && context.permits([("update", by_number.as_str())]).await == [false] {
+        context.send(Call::delete(&data)).await.map_err(|failure| needs(failure, "delete", &data))
+    } else {
+        let call = Call::post(&by_number).body(json!({ "versions": [version] }));
+        context.send(call).await.map_err(|failure| needs(failure, "update", &by_number))
+    };
+    sent?;
+    if is_readable(context, &place, version).await? == Some(true) {
+        let message = format!("Version {version} is not deleted: the secret was changed at the same moment.");
+        return Err(conflict(message, "Reload the page, and check the newest version."));
+    }
+    Ok(Reply::done(place.link("secret"), format!("Version {version} is deleted. Undelete restores it.")))
+}
+
+pub(super) async fn undelete(context: &Context) -> Outcome {
+    let place = Place::of(context).await?;
+    let (version, path) = (version(context)?, place.api("undelete"));
+    if !place.has_history() {
+        return Err(Failure::invalid("This mount keeps no versions."));
+    }
+    let call = Call::post(&path).body(json!({ "versions": [version] }));
+    context.send(call).await.map_err(|failure| needs(failure, "update", &path))?;
+    // Vault's API also reports success for a version that it cannot restore.
+    if is_readable(context, &place, version).await? == Some(false) {
+        return Err(conflict(format!("Version {version} cannot be restored: it has expired or is erased."), RELOAD));
+    }
+    Ok(Reply::done(place.link("secret"), format!("Version {version} is restored.")))
+}
+
+/// Whether a version is neither deleted nor erased; `None` without metadata.
+async fn is_readable(context: &Context, place: &Place, version: u64) -> Result<Option<bool>, Failure> {
+    Ok(place.metadata(context).await?.map(|metadata| {
+        let entry = &metadata["versions"][version.to_string()];
+        let deleted = entry["deletion_time"].as_str().and_then(Timestamp::parse_expiry);
+        entry["destroyed"] == false && deleted.is_none_or(|time| time > context.now())
+    }))
+}
+
+/// Sets the owner or the description, whichever the form has.
+pub(super) async fn set_details(context: &Context) -> Outcome {
+    let place = Place::of(context).await?;
+    let (attribute, body) = if context.params("owner").is_empty() {
+        ("description", json!({ "description": Some(context.typed("description")).filter(|text| !text.is_empty()) }))
+    } else {
+        ("owner", json!({ "ownerTeam": context.typed("owner") }))
+    };
+    let call = Call::put("secrets").segment(&place.required_id(context).await?).path(attribute).body(body);
+    context.send(call).await.map_err(|failure| needs(failure, "update", &place.api("metadata")))?;
+    Ok(Reply::done(place.link("secret"), format!("The {attribute} is saved.")))
+}

@@ -1,0 +1,190 @@
+//! The page of one secret.
+
+use askama::Template;
+use keyward_api::kv::Aliases;
+use serde_json::Value;
+
+use super::place::{Place, optional, text, version_param};
+use super::timeline::{self, Entry, State};
+use super::value::Names;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Link, Time};
+
+/// Versions on one page of the timeline.
+const VERSIONS_PER_PAGE: usize = 20;
+const CLASSIFICATIONS: [&str; 5] = ["public", "internal", "confidential", "restricted", "critical"];
+/// Labels that repeat an attribute, which is shown in its own place.
+const ATTRIBUTE_LABELS: [&str; 3] = ["description", "owner_team", "classification"];
+
+/// The actions that the person's policies permit.
+struct Rights {
+    read_metadata: bool,
+    write: bool,
+    describe: bool,
+    move_aliases: bool,
+    delete_any: bool,
+    delete_current: bool,
+    undelete: bool,
+}
+
+impl Rights {
+    async fn ask(context: &Context, place: &Place) -> Self {
+        let wanted = [
+            ("read", "metadata"),
+            ("update", "data"),
+            ("patch", "data"),
+            ("update", "metadata"),
+            ("update", "aliases"),
+            ("update", "delete"),
+            ("delete", "data"),
+            ("update", "undelete"),
+        ];
+        let wanted = wanted.map(|(capability, family)| (capability, place.api(family)));
+        let held = context.permits(wanted.each_ref().map(|(capability, path)| (*capability, path.as_str()))).await;
+        let [read_metadata, update, patch, describe, move_aliases, delete_any, delete_current, undelete] = held;
+        let write = update || patch;
+        Self { read_metadata, write, describe, move_aliases, delete_any, delete_current, undelete }
+    }
+}
+
+/// The attributes of a secret.
+struct Details {
+    description: String,
+    owner: String,
+    classification: Option<&'static str>,
+    is_egress_only: bool,
+    /// Whether the native API can change the owner and the description.
+    is_editable: bool,
+    labels: Vec<(String, String)>,
+    changed: Time,
+    changed_by: String,
+}
+
+impl Details {
+    fn new(metadata: &Value, native: &Value) -> Self {
+        let custom = &metadata["custom_metadata"];
+        let labels = custom.as_object().into_iter().flatten();
+        let labels = labels.filter(|(name, _)| native.is_null() || !ATTRIBUTE_LABELS.contains(&name.as_str()));
+        let labels = labels.filter(|(name, _)| *name != "description");
+        let level = native["classification"].as_u64().and_then(|level| usize::try_from(level).ok());
+        Self {
+            description: text(&custom["description"]),
+            owner: text(&native["ownerTeam"]),
+            classification: level.and_then(|level| CLASSIFICATIONS.get(level).copied()),
+            is_egress_only: native["egressOnly"] == true,
+            is_editable: !native.is_null(),
+            labels: labels.map(|(name, value)| (name.clone(), text(value))).collect(),
+            changed: Time::relative(&text(&metadata["updated_time"])),
+            changed_by: text(&metadata["last_updated_by"]["actor"]),
+        }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "secret/overview.html")]
+struct Overview<'a> {
+    place: &'a Place,
+    may: &'a Rights,
+    /// `None` without metadata.
+    details: Option<Details>,
+    /// Why the metadata is missing, if a right is not the cause.
+    failure: Option<Failure>,
+    entries: Vec<Entry>,
+    older: Option<Link>,
+    current: Option<u64>,
+    /// The version that the person chose instead of the current one.
+    chosen: Option<u64>,
+    /// The state of the version on show, if it has no value.
+    unreadable: Option<State>,
+    names: Option<Names>,
+}
+
+impl Overview<'_> {
+    fn has_value(&self) -> bool {
+        self.unreadable.is_none() && !self.details.as_ref().is_some_and(|details| details.is_egress_only)
+    }
+
+    /// The name for making `entry` current.
+    fn verb(&self, entry: &Entry) -> &'static str {
+        if entry.state == State::Staged || Some(entry.number) > self.current { "Promote" } else { "Roll back" }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "secret/absent.html")]
+struct Absent<'a> {
+    place: &'a Place,
+}
+
+pub(super) async fn page(context: &Context) -> Outcome {
+    let path = context.param("path");
+    if path.ends_with('/') || !path.contains('/') {
+        return Ok(Reply::done(Link::to("secrets").with("path", path), ""));
+    }
+    let place = Place::of(context).await?;
+    let may = Rights::ask(context, &place).await;
+    let (mut metadata, mut failure) = (None, None);
+    if place.is_versioned && may.read_metadata {
+        match context.send(Call::get(&place.api("metadata"))).await {
+            Ok(mut body) => metadata = Some(body["data"].take()),
+            Err(error) if error.is_absent() => {
+                let page = Page::new(place.path.as_str(), &Absent { place: &place })?;
+                return Ok(place.trail(page).command(Command::new("kv put").arg(&place.path).arg("key=-")).reply());
+            }
+            Err(error) => failure = Some(error).filter(|error| !error.is_denied()),
+        }
+    }
+    let has_native = metadata.is_some() && place.is_own();
+    let (aliases, native, native_versions) =
+        if has_native { native_metadata(context, &place).await? } else { Default::default() };
+
+    let all = metadata.as_ref().map(|metadata| timeline::entries(metadata, &aliases, &native_versions, context.now()));
+    let mut entries = all.unwrap_or_default();
+    let current = metadata.as_ref().and_then(|metadata| metadata["current_version"].as_u64()).filter(|n| *n > 0);
+    let chosen = version_param(context, "version")?.filter(|chosen| place.is_versioned && Some(*chosen) != current);
+    let shown = entries.iter().find(|entry| Some(entry.number) == chosen.or(current));
+    let unreadable = shown.map(|entry| entry.state).filter(|state| !state.is_readable());
+    // Names count as a read. Of an older version, that would hold up a rotation, so they wait for a click.
+    let lists_names = chosen.is_none() && unreadable.is_none() && native["egressOnly"] != true;
+    let names = if lists_names { Names::from_subkeys(context, &place, false).await } else { None };
+
+    let before = version_param(context, "before")?;
+    entries.retain(|entry| before.is_none_or(|before| entry.number < before));
+    let has_older = entries.len() > VERSIONS_PER_PAGE;
+    entries.truncate(VERSIONS_PER_PAGE);
+    let older = entries.last().filter(|_| has_older).map(|last| context.link_with("before", &last.number.to_string()));
+
+    let details = metadata.as_ref().map(|metadata| Details::new(metadata, &native));
+    let view =
+        Overview { place: &place, may: &may, details, failure, entries, older, current, chosen, unreadable, names };
+    let version = chosen.map(|version| version.to_string()).unwrap_or_default();
+    let mut page = place.trail(Page::new(place.path.as_str(), &view)?);
+    page = page.command(Command::new("kv get").flag("version", version).arg(&place.path));
+    if metadata.is_some() {
+        page = page.command(Command::new("kv metadata get").arg(&place.path));
+        page = page.action("Audit log", Link::to("audit").with("secret", &place.path));
+    }
+    Ok(if may.write { page.action("Edit", place.link("secret-edit")) } else { page }.reply())
+}
+
+/// The aliases, and the native API's metadata and versions; those are null if it cannot name the secret.
+async fn native_metadata(context: &Context, place: &Place) -> Result<(Aliases, Value, Value), Failure> {
+    let body = place.aliases(context).await?;
+    let aliases = keyward_api::decode(&body);
+    let Some(id) = place.id(context, &body).await? else { return Ok((aliases, Value::Null, Value::Null)) };
+    let secret = || Call::get("secrets").segment(&id);
+    let aliases =
+        if body.is_null() { native_aliases(&or_null(context, secret().path("aliases")).await?) } else { aliases };
+    Ok((aliases, or_null(context, secret()).await?, or_null(context, secret().path("versions")).await?))
+}
+
+async fn or_null(context: &Context, call: Call) -> Result<Value, Failure> {
+    Ok(optional(context.send(call).await)?.unwrap_or_default())
+}
+
+fn native_aliases(body: &Value) -> Aliases {
+    let listed = body["aliases"].as_object().into_iter().flatten();
+    Aliases { aliases: listed.map(|(name, one)| (name.clone(), one["version"].as_u64())).collect() }
+}

@@ -1,0 +1,174 @@
+//! The parts of a secret's page that are loaded later: readers, access, rotation and egress rules.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use keyward_api::egress::{Rule, RuleList, RuleStatus};
+use keyward_api::policies::{PermittedSubject, WhoCanPage};
+use keyward_api::readers::{SecretReaders, VersionReader};
+use keyward_api::rotations::Rotation;
+use keyward_api::schedules::{Deadline, RotationStatus, Schedule, ScheduleStatus};
+use serde_json::json;
+
+use super::place::{Place, optional, text};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Reply};
+use crate::view::{Command, Count, Link, Time};
+
+/// Subjects in the lists of readers and of those who may read.
+const SUBJECTS_SHOWN: usize = 8;
+/// Readers named at one version of the timeline.
+const VERSION_READERS_SHOWN: usize = 3;
+/// A subject that has read a version within this time counts as still reading it.
+const STILL_READING_S: u64 = 86_400;
+
+#[derive(Template)]
+#[template(source = r#"{% import "parts.html" as parts %}{{ parts::denied(what, "read", path) }}"#, ext = "html")]
+struct Denied<'a> {
+    what: &'a str,
+    path: &'a str,
+}
+
+/// The calm note for a person without `read` on `path`, if that is so.
+async fn denied(context: &Context, what: &str, path: &str) -> Option<Outcome> {
+    (context.permits([("read", path)]).await == [false]).then(|| Reply::fragment(&Denied { what, path }))
+}
+
+#[derive(Template)]
+#[template(path = "secret/readers.html")]
+struct Readers<'a> {
+    place: &'a Place,
+    /// The latest read of each subject, with its reads of all versions.
+    subjects: Vec<VersionReader>,
+    more: usize,
+    /// The recent readers of each version: some names, and the number of the others.
+    recent: BTreeMap<u64, (Vec<&'a str>, usize)>,
+    gaps: &'a [String],
+}
+
+impl Readers<'_> {
+    fn reads(reader: &VersionReader) -> String {
+        format!("{} read{}", Count(reader.reads), if reader.reads == 1 { "" } else { "s" })
+    }
+}
+
+pub(super) async fn readers(context: &Context) -> Outcome {
+    let place = Place::of(context).await?;
+    if let Some(note) = denied(context, "who read it", &place.api("metadata")).await {
+        return note;
+    }
+    let all: SecretReaders = context.data(Call::get("sys/readers").path(&place.path)).await?;
+    let (mut subjects, mut positions) = (Vec::<VersionReader>::new(), BTreeMap::new());
+    let mut recent = BTreeMap::<u64, (Vec<&str>, usize)>::new();
+    for reader in &all.readers {
+        let position = *positions.entry(reader.subject.as_str()).or_insert(subjects.len());
+        match subjects.get_mut(position) {
+            Some(subject) => subject.reads += reader.reads,
+            None => subjects.push(reader.clone()),
+        }
+        if reader.seconds_ago < STILL_READING_S {
+            let (names, others) = recent.entry(reader.version).or_default();
+            if names.len() < VERSION_READERS_SHOWN { names.push(&reader.subject) } else { *others += 1 }
+        }
+    }
+    let more = subjects.len().saturating_sub(SUBJECTS_SHOWN);
+    subjects.truncate(SUBJECTS_SHOWN);
+    Reply::fragment(&Readers { place: &place, subjects, more, recent, gaps: &all.gaps })
+}
+
+#[derive(Template)]
+#[template(path = "secret/access.html")]
+struct Access<'a> {
+    place: &'a Place,
+    subjects: Vec<PermittedSubject>,
+    has_more: bool,
+}
+
+pub(super) async fn access(context: &Context) -> Outcome {
+    let place = Place::of(context).await?;
+    if let Some(note) = denied(context, "who can read it", "sys/authz/policies").await {
+        return note;
+    }
+    let body = json!({"uri": uri(&place)?, "action": "read"});
+    let page: WhoCanPage = context.decode(Call::ask("policies/who-can").body(body)).await?;
+    let has_more = page.next.is_some() || page.who.len() > SUBJECTS_SHOWN;
+    let subjects = page.who.iter().take(SUBJECTS_SHOWN).map(keyward_api::decode).collect();
+    Reply::fragment(&Access { place: &place, subjects, has_more })
+}
+
+fn uri(place: &Place) -> Result<String, Failure> {
+    place.uri().ok_or_else(|| Failure::invalid("This needs a secret with a URI."))
+}
+
+#[derive(Template)]
+#[template(path = "secret/rotation.html")]
+struct RotationView {
+    latest: Option<Rotation>,
+    schedule: Option<Schedule>,
+    deadline: Option<Deadline>,
+    start: Command,
+}
+
+impl RotationView {
+    fn status(deadline: &Deadline) -> (&'static str, &'static str) {
+        match deadline.rotation_status {
+            RotationStatus::Ok => ("ok", "on time"),
+            RotationStatus::Due => ("warn", "due"),
+            RotationStatus::Overdue => ("bad", "overdue"),
+            RotationStatus::InProgress => ("info", "in progress"),
+            RotationStatus::Failed => ("bad", "failed"),
+        }
+    }
+}
+
+pub(super) async fn rotation(context: &Context) -> Outcome {
+    let place = Place::of(context).await?;
+    if let Some(note) = denied(context, "its rotation", &place.api("metadata")).await {
+        return note;
+    }
+    let latest = optional(context.decode(Call::get("rotations/latest").query("path", &place.path)).await)?;
+    let status: Option<ScheduleStatus> = match place.uri().filter(|_| place.is_own()) {
+        Some(uri) => optional(context.decode(Call::get("rotations/schedule").query("uri", uri)).await)?,
+        None => None,
+    };
+    let ScheduleStatus { schedule, secret: deadline } = status.unwrap_or_default();
+    let start = Command::new("rotate start -generate").arg(&place.path);
+    Reply::fragment(&RotationView { latest, schedule, deadline, start })
+}
+
+#[derive(Template)]
+#[template(path = "secret/egress.html")]
+struct Egress {
+    list: Option<RuleList>,
+    is_inherited: bool,
+    warnings: Vec<String>,
+}
+
+impl Egress {
+    fn destination(rule: &Rule) -> String {
+        let scheme = json!(rule.scheme).as_str().map_or_else(|| text(&json!(rule.connector)), str::to_owned);
+        let port =
+            if (scheme.as_str(), rule.port) == ("https", 443) { String::new() } else { format!(":{}", rule.port) };
+        let database = rule.database.as_ref().map(|database| format!("/{database}"));
+        format!("{scheme}://{}{port}{}", rule.host, rule.path_prefix.clone().or(database).unwrap_or_default())
+    }
+
+    fn conditions(rule: &Rule) -> String {
+        let statements: Vec<_> = rule.statements.iter().map(|statement| statement.id.clone()).collect();
+        let commands: Vec<_> = rule.commands.iter().map(|command| command.id.clone()).collect();
+        let lists =
+            [("only", &rule.methods), ("in", &rule.placements), ("statements", &statements), ("commands", &commands)];
+        let given = lists.iter().filter(|(_, items)| !items.is_empty());
+        given.map(|(label, items)| format!("{label} {}", items.join(", "))).collect::<Vec<_>>().join("; ")
+    }
+}
+
+pub(super) async fn egress(context: &Context) -> Outcome {
+    let path = format!("sys/egress/{}", Place::of(context).await?.path);
+    if let Some(note) = denied(context, "its egress rules", &path).await {
+        return note;
+    }
+    let RuleStatus { own, inherited, warnings, .. } = context.data(Call::get(&path)).await?;
+    Reply::fragment(&Egress { is_inherited: own.is_none(), list: own.or(inherited), warnings })
+}

@@ -1,0 +1,118 @@
+//! The versions of a secret, with their aliases and states.
+
+use keyward_api::kv::{Aliases, SecretMetadata};
+use keyward_model::Timestamp;
+use serde_json::Value;
+
+use crate::view::Time;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Current,
+    /// Written, but never current.
+    Staged,
+    Earlier,
+    Disabled,
+    Deleted,
+    Expired,
+    Destroyed,
+}
+
+impl State {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Current => "current",
+            Self::Staged => "staged",
+            Self::Earlier => "earlier",
+            Self::Disabled => "disabled",
+            Self::Deleted => "deleted",
+            Self::Expired => "expired",
+            Self::Destroyed => "destroyed",
+        }
+    }
+
+    pub(super) const fn is_readable(self) -> bool {
+        matches!(self, Self::Current | Self::Staged | Self::Earlier)
+    }
+}
+
+/// One version.
+pub(super) struct Entry {
+    pub(super) number: u64,
+    pub(super) state: State,
+    /// The aliases that point to it, with `current` first.
+    pub(super) aliases: Vec<String>,
+    pub(super) written: Time,
+    pub(super) author: Option<String>,
+    pub(super) deleted_by: Option<String>,
+    /// When a readable version will be deleted.
+    pub(super) ends: Option<Time>,
+}
+
+impl Entry {
+    pub(super) fn has_alias(&self, name: &str) -> bool {
+        self.aliases.iter().any(|alias| alias == name)
+    }
+}
+
+/// Joins Vault's metadata with the aliases and the native list of versions, which may be empty. The newest is first.
+pub(super) fn entries(metadata: &Value, aliases: &Aliases, native: &Value, now: Timestamp) -> Vec<Entry> {
+    let current = metadata["current_version"].as_u64();
+    let native = native["versions"].as_array().into_iter().flatten();
+    let native: std::collections::BTreeMap<_, _> =
+        native.filter_map(|one| Some((one["version"].as_u64()?, one))).collect();
+    let has_passed = |time: &str| Timestamp::parse_expiry(time).is_some_and(|time| time <= now);
+    let SecretMetadata { versions } = keyward_api::decode(metadata);
+    let entries = versions.into_iter().filter_map(|(number, version)| {
+        let number: u64 = number.parse().ok()?;
+        let detail = |name: &str| native.get(&number).and_then(|one| one[name].as_str()).unwrap_or_default();
+        let is_current = current == Some(number);
+        let state = match detail("status") {
+            _ if version.destroyed => State::Destroyed,
+            _ if has_passed(&version.deletion_time) && has_passed(detail("expiresAt")) => State::Expired,
+            _ if has_passed(&version.deletion_time) => State::Deleted,
+            "DISABLED" => State::Disabled,
+            _ if is_current => State::Current,
+            "PENDING" => State::Staged,
+            _ => State::Earlier,
+        };
+        let others = aliases.aliases.iter().filter(|(name, to)| **to == Some(number) && *name != "current");
+        let names = is_current.then(|| "current".to_owned()).into_iter().chain(others.map(|(name, _)| name.clone()));
+        let will_end = state.is_readable() && !version.deletion_time.is_empty();
+        Some(Entry {
+            number,
+            state,
+            aliases: names.collect(),
+            written: Time::relative(version.created_time.as_deref().unwrap_or_default()),
+            author: version.created_by.actor,
+            deleted_by: version.deleted_by.actor,
+            ends: will_end.then(|| Time::relative(&version.deletion_time)),
+        })
+    });
+    let mut entries: Vec<_> = entries.collect();
+    entries.sort_by_key(|entry| std::cmp::Reverse(entry.number));
+    entries
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn versions_have_their_state_and_are_sorted_by_number() {
+        let (past, future) = ("2020-01-01T00:00:00Z", "2040-01-01T00:00:00Z");
+        let metadata = json!({"current_version": 9, "versions": {
+            "5": {"destroyed": true}, "6": {"deletion_time": past}, "7": {"deletion_time": past}, "8": {},
+            "9": {"deletion_time": future}, "10": {},
+        }});
+        let aliases = keyward_api::decode(&json!({"aliases": {"blue": 9, "current": 9, "next": 10}}));
+        let native = json!({"versions": [{"version": 6, "expiresAt": past}, {"version": 10, "status": "PENDING"}]});
+        let entries = entries(&metadata, &aliases, &native, Timestamp::parse_rfc3339("2030-01-01T00:00:00Z").unwrap());
+        let states: Vec<_> = entries.iter().map(|entry| entry.state.name()).collect();
+        assert_eq!(states, ["staged", "current", "earlier", "deleted", "expired", "destroyed"]);
+        assert_eq!(entries[1].aliases, ["current", "blue"]);
+        assert!(entries[1].ends.is_some());
+    }
+}
