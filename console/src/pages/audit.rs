@@ -1,5 +1,68 @@
-//! Audit.
+//! The search of the audit log, and the state of its chains.
 
+mod chain;
+mod filters;
+mod names;
+mod records;
+
+use askama::Template;
+use serde::Deserialize;
+
+use self::filters::{ACTIONS, Filters, PERIODS};
+use crate::context::Context;
+use crate::reply::{Outcome, Page};
 use crate::routes::Route;
+use crate::view::{Command, Link};
 
-pub(super) const ROUTES: &[Route] = &[];
+pub(super) const ROUTES: &[Route] = &[
+    Route::get("audit", |context| Box::pin(page(context))),
+    Route::get("audit-records", |context| Box::pin(records::fragment(context))),
+    Route::get("audit-chain", |context| Box::pin(chain::fragment(context))),
+];
+
+const SEARCH: &str = "sys/audit-search";
+const CHAIN: &str = "sys/audit-chain";
+const RESOLVE: &str = "audit/resolve";
+
+#[derive(Template)]
+#[template(path = "audit/page.html")]
+struct Search<'a> {
+    search: &'a Filters<'a>,
+    records: Link,
+    may_search: bool,
+    may_check: bool,
+}
+
+/// A member that did not answer.
+#[derive(Deserialize)]
+struct Missing {
+    name: Option<String>,
+    cause: String,
+}
+
+impl Missing {
+    fn name(&self) -> &str {
+        member_name(self.name.as_deref())
+    }
+
+    fn why(&self) -> &'static str {
+        match self.cause.as_str() {
+            "older_release" => "runs an older release",
+            "busy" => "was busy with other searches",
+            "unreadable" => "cannot read its audit files",
+            _ => "did not answer",
+        }
+    }
+}
+
+fn member_name(name: Option<&str>) -> &str {
+    name.unwrap_or("a former member")
+}
+
+async fn page(context: &Context) -> Outcome {
+    let [may_search, may_check] = context.permits([("update", SEARCH), ("read", CHAIN)]).await;
+    let search = Filters::read(context);
+    let records = search.link("audit-records").with("after", context.param("after"));
+    let page = Page::new("Audit", &Search { search: &search, records, may_search, may_check })?;
+    Ok(page.command(search.command()).command(Command::new("audit verify -cluster").arg("DIRECTORY")).reply())
+}

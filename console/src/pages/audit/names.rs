@@ -1,0 +1,80 @@
+//! The names behind the references in records, as far as the person may look them up.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use keyward_api::audit::{Resolved, ResolvedToken};
+use serde_json::{Value, json};
+
+use super::RESOLVE;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+
+const ENTITIES: &str = "identity/entity/id";
+/// The entities whose names are looked up for one page.
+const ENTITY_NAMES_MAX: usize = 20;
+
+#[derive(Default)]
+pub(super) struct Names {
+    resolved: Resolved,
+    entities: BTreeMap<String, String>,
+}
+
+impl Names {
+    /// Returns the references of a path. Keeps its name, which the server cannot find for a deleted secret.
+    pub(super) async fn references(&mut self, context: &Context, secret: &str) -> Result<Vec<String>, Failure> {
+        let found: Resolved = context.data(Call::ask(RESOLVE).body(json!({ "uri": secret }))).await?;
+        self.resolved.uris.extend(found.refs.iter().map(|one| (one.clone(), Some(secret.to_owned()))));
+        Ok(found.refs)
+    }
+
+    /// Looks up the secrets and tokens of these records, and the entities of tokens that no longer exist.
+    pub(super) async fn resolve(&mut self, context: &Context, records: &[&Value]) -> Result<(), Failure> {
+        let mut refs: BTreeSet<_> = records.iter().filter_map(|record| record["resource_ref"].as_str()).collect();
+        refs.retain(|one| !self.resolved.uris.contains_key(*one));
+        let tokens: BTreeSet<_> = records.iter().filter_map(|record| token_hash(record)).collect();
+        if !refs.is_empty() || !tokens.is_empty() {
+            let call = Call::ask(RESOLVE).body(json!({ "refs": refs, "tokens": tokens }));
+            let found: Resolved = context.data(call).await?;
+            self.resolved.uris.extend(found.uris);
+            self.resolved.tokens = found.tokens;
+        }
+        let unnamed = records.iter().filter(|record| self.token(record).is_none());
+        let ids: BTreeSet<_> = unnamed.filter_map(|record| entity_id(record)).collect();
+        let Some(first) = ids.first() else { return Ok(()) };
+        if context.permits([("read", &format!("{ENTITIES}/{first}"))]).await == [true] {
+            let mut lookups = Vec::new();
+            for id in ids.into_iter().take(ENTITY_NAMES_MAX) {
+                lookups.push(entity_name(context, id.to_owned()));
+            }
+            self.entities = join_all(lookups).await.into_iter().flatten().collect();
+        }
+        Ok(())
+    }
+
+    /// A URI, or a path with its mount.
+    pub(super) fn resource(&self, record: &Value) -> Option<&str> {
+        self.resolved.uris.get(record["resource_ref"].as_str()?)?.as_deref()
+    }
+
+    pub(super) fn token(&self, record: &Value) -> Option<&ResolvedToken> {
+        self.resolved.tokens.get(token_hash(record)?)?.as_ref()
+    }
+
+    pub(super) fn entity(&self, record: &Value) -> Option<&str> {
+        self.entities.get(entity_id(record)?).map(String::as_str)
+    }
+}
+
+async fn entity_name(context: &Context, id: String) -> Option<(String, String)> {
+    let body = context.send(Call::get(ENTITIES).segment(&id)).await.ok()?;
+    Some((id, body["data"]["name"].as_str()?.to_owned()))
+}
+
+fn token_hash(record: &Value) -> Option<&str> {
+    record["auth"]["token_jti_hash"].as_str()
+}
+
+pub(super) fn entity_id(record: &Value) -> Option<&str> {
+    record["subject"]["id"].as_str().filter(|_| record["subject"]["type"] == "entity")
+}
