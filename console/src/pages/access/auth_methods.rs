@@ -1,0 +1,138 @@
+//! Login methods, and their users and roles.
+
+use askama::Template;
+use http::StatusCode;
+use serde_json::Value;
+
+use super::Denied;
+use super::listing::{self, Listing, Named, text};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page};
+use crate::view::{Command, Link};
+
+const TITLE: &str = "Login methods";
+
+/// A mounted auth method.
+pub(super) struct Method {
+    /// Its path, without `auth/` and the last slash.
+    mount: String,
+    kind: String,
+    description: String,
+    accessor: String,
+}
+
+impl Method {
+    /// The API path of its users or roles.
+    pub(super) fn folder(&self) -> String {
+        let folder = match self.kind.as_str() {
+            "userpass" => "users",
+            "cert" => "certs",
+            "token" => "roles",
+            _ => "role",
+        };
+        format!("auth/{}/{folder}", self.mount)
+    }
+
+    fn noun(&self) -> &'static str {
+        if self.kind == "userpass" { "user" } else { "role" }
+    }
+
+    /// The name of a user or role in reports.
+    pub(super) fn principal(&self, name: &str) -> String {
+        format!("{} {} {name}", self.mount, self.noun())
+    }
+
+    fn link(&self) -> Link {
+        Link::to("auth-method").with("mount", &self.mount)
+    }
+
+    pub(super) fn account(&self, name: &str) -> Link {
+        Link::to("auth-account").with("mount", &self.mount).with("name", name)
+    }
+}
+
+pub(super) async fn read(context: &Context) -> Result<Vec<Method>, Failure> {
+    let methods: Value = context.data(Call::get("sys/auth")).await?;
+    let methods = methods.as_object().into_iter().flatten().map(|(path, method)| Method {
+        mount: path.trim_end_matches('/').to_owned(),
+        kind: text(&method["type"]),
+        description: text(&method["description"]),
+        accessor: text(&method["accessor"]),
+    });
+    Ok(methods.collect())
+}
+
+async fn named(context: &Context) -> Result<Method, Failure> {
+    let found = read(context).await?.into_iter().find(|method| method.mount == context.param("mount"));
+    found.ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, "There is no such login method."))
+}
+
+#[derive(Template)]
+#[template(path = "access/auth_methods.html")]
+struct List {
+    methods: Vec<Method>,
+}
+
+pub(super) async fn list(context: &Context) -> Outcome {
+    let command = Command::new("auth list");
+    if context.permits([("read", "sys/auth")]).await == [false] {
+        return Denied { what: "the login methods", capability: "read", path: "sys/auth" }.page(TITLE, command);
+    }
+    Ok(Page::new(TITLE, &List { methods: read(context).await? })?.command(command).reply())
+}
+
+#[derive(Template)]
+#[template(path = "access/auth_method.html")]
+struct Accounts<'a> {
+    method: &'a Method,
+    filter: &'a str,
+    /// A name, its policies, and the lifetime of its tokens.
+    rows: Vec<(&'a String, Vec<Named>, String)>,
+    next: Option<Link>,
+}
+
+pub(super) async fn show(context: &Context) -> Outcome {
+    let method = named(context).await?;
+    let (folder, title) = (method.folder(), format!("{}/", method.mount));
+    let command = Command::new("list").arg(&folder);
+    if context.permits([("list", &format!("{folder}/"))]).await == [false] {
+        return Denied { what: "its users and roles", capability: "list", path: &folder }.page(&title, command);
+    }
+    let page = Listing::read(context, &folder).await?;
+    let details = page.details(context, &folder).await?;
+    let rows = page.names.iter().zip(&details).map(|(name, one)| (name, listing::policies(one), lifetime(one)));
+    let accounts =
+        Accounts { method: &method, filter: context.typed("q"), rows: rows.collect(), next: page.next.clone() };
+    Ok(Page::new(title, &accounts)?.below(TITLE, Link::to("auth-methods")).command(command).reply())
+}
+
+fn lifetime(account: &Value) -> String {
+    match account["token_ttl"].as_u64() {
+        None => String::new(),
+        Some(0) => "default".into(),
+        Some(seconds) if seconds % 3600 == 0 => format!("{} h", seconds / 3600),
+        Some(seconds) if seconds % 60 == 0 => format!("{} min", seconds / 60),
+        Some(seconds) => format!("{seconds} s"),
+    }
+}
+
+#[derive(Template)]
+#[template(path = "access/auth_account.html")]
+struct Account {
+    principal: String,
+    policies: Vec<Named>,
+    settings: Vec<(String, String)>,
+}
+
+pub(super) async fn account(context: &Context) -> Outcome {
+    let (method, name) = (named(context).await?, context.param("name"));
+    let data: Value = context.data(Call::get(&method.folder()).path(name)).await?;
+    let mut settings = listing::settings(&data);
+    settings.retain(|(key, _)| !matches!(key.as_str(), "policies" | "token_policies"));
+    let account = Account { principal: method.principal(name), policies: listing::policies(&data), settings };
+    let page = Page::new(name, &account)?.below(TITLE, Link::to("auth-methods"));
+    let page = page.below(&method.mount, method.link());
+    let page = page.action("Test a request", Link::to("explain").with("principal", &account.principal));
+    Ok(page.command(Command::new("read").arg(format!("{}/{name}", method.folder()))).reply())
+}

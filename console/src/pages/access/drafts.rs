@@ -1,0 +1,163 @@
+//! A draft of rules: its effects, its replay, and its way into force.
+
+use askama::Template;
+use keyward_api::policies::Draft;
+use keyward_api::replay::Replay;
+use serde_json::{Value, json};
+
+use super::editor::{Line, difference};
+use super::listing::{ROWS, items, text};
+use super::rule_change::{Verdict, reworded};
+use super::rules;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Count, Link, Time};
+
+pub(super) fn link(id: &str) -> Link {
+    Link::to("rule-draft").with("id", id)
+}
+
+pub(super) fn call(id: &str, step: &str, body: Value) -> Call {
+    Call::post("policies/drafts").segment(id).path(step).body(body)
+}
+
+pub(super) async fn read(context: &Context, id: &str) -> Result<Value, Failure> {
+    context.send(Call::get("policies/drafts").segment(id)).await
+}
+
+/// A draft in a list.
+pub(super) struct Summary {
+    pub(super) id: String,
+    pub(super) documents: String,
+    pub(super) state: String,
+    pub(super) tone: &'static str,
+    pub(super) by: String,
+    pub(super) created: Time,
+}
+
+impl Summary {
+    pub(super) fn of(draft: &Value) -> Self {
+        let names: Vec<_> = items(&draft["changes"]).map(|change| text(&change["name"])).collect();
+        let state = text(&draft["state"]);
+        let tone = match state.as_str() {
+            "in_review" => "warn",
+            "approved" | "active" => "ok",
+            "rejected" => "bad",
+            _ => "",
+        };
+        let (id, by, created) = (text(&draft["id"]), text(&draft["by"]), Time::relative(&text(&draft["created"])));
+        Self { id, documents: names.join(", "), state: state.replace('_', " "), tone, by, created }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "access/rule_draft.html")]
+struct Details {
+    summary: Summary,
+    draft: Draft,
+    reason: String,
+    rejection: String,
+    is_open: bool,
+    /// Another version came into force after it was written.
+    is_outdated: bool,
+    may_change: bool,
+    documents: Vec<(String, Vec<Line>)>,
+    documents_omitted: usize,
+}
+
+pub(super) async fn show(context: &Context) -> Outcome {
+    let id = context.param("id");
+    let body = read(context, id).await?;
+    let draft: Draft = keyward_api::decode(&body);
+    let is_open = matches!(draft.state.as_str(), "draft" | "in_review" | "approved");
+    let active = context.send(Call::get("policies/active")).await?;
+    let mut documents = Vec::new();
+    for change in items(&body["changes"]).filter(|_| is_open).take(ROWS).collect::<Vec<_>>() {
+        let name = text(&change["name"]);
+        let before = rules::read(context, &name).await?.unwrap_or_default();
+        documents.push((name, difference(&before, &text(&change["text"]))));
+    }
+    let details = Details {
+        summary: Summary::of(&body),
+        reason: text(&body["reason"]),
+        rejection: text(&body["rejection"]["reason"]),
+        is_open,
+        is_outdated: is_open && body["base_version"] != active["version"],
+        may_change: rules::rights(context).await.1,
+        documents_omitted: items(&body["changes"]).count().saturating_sub(ROWS),
+        documents,
+        draft,
+    };
+    let page = Page::new("Draft of rules", &details)?.below("Rules", Link::to("rules"));
+    let page = page.command(Command::new("authz policy show").arg(id));
+    Ok(if is_open { page.command(Command::new("authz policy replay").arg(id)) } else { page }.reply())
+}
+
+fn content(draft: &Value) -> Value {
+    json!({ "changes": draft["changes"], "tests": items(&draft["tests"]).collect::<Vec<_>>() })
+}
+
+#[derive(Template)]
+#[template(path = "access/rule_effects.html")]
+struct Effects {
+    verdict: Verdict,
+}
+
+pub(super) async fn effects(context: &Context) -> Outcome {
+    let content = content(&read(context, context.param("id")).await?);
+    Reply::fragment(&Effects { verdict: Verdict::ask(context, &content).await? })
+}
+
+#[derive(Template)]
+#[template(path = "access/rule_replay.html")]
+struct Replayed {
+    replay: Replay,
+}
+
+pub(super) async fn replay(context: &Context) -> Outcome {
+    let call = Call::ask("policies/drafts").segment(context.param("id")).path("simulate").body(json!({}));
+    Reply::fragment(&Replayed { replay: context.decode(call).await? })
+}
+
+/// A button of the draft's page.
+pub(super) async fn step(context: &Context) -> Outcome {
+    let id = context.param("id");
+    let draft = read(context, id).await?;
+    if draft["content_sha256"] != context.param("sha256") {
+        return Err(Failure::invalid(
+            "The draft was edited after you opened it. Nothing was changed: reload the page.",
+        ));
+    }
+    match context.param("step") {
+        "withdraw" => {
+            context.send(call(id, "withdraw", json!({}))).await?;
+            Ok(Reply::done(Link::to("rules"), "The draft is withdrawn."))
+        }
+        "update" => {
+            let mut body = content(&draft);
+            body["base_version"] = context.send(Call::get("policies/active")).await?["version"].take();
+            context.send(Call::put("policies/drafts").segment(id).body(body)).await.map_err(reworded)?;
+            Ok(Reply::done(link(id), "The draft is now based on the version in force. It is not in force itself."))
+        }
+        _ => advance(context, id).await,
+    }
+}
+
+/// Submits or activates a draft, as the form's `step` says.
+pub(super) async fn advance(context: &Context, id: &str) -> Outcome {
+    match context.param("step") {
+        "submit" => {
+            let reason = context.typed("reason");
+            let body = if reason.is_empty() { json!({}) } else { json!({ "reason": reason }) };
+            context.send(call(id, "submit", body)).await.map_err(reworded)?;
+            Ok(Reply::done(link(id), "The change waits for approval. It is not in force."))
+        }
+        "activate" => {
+            let body = json!({ "force": context.param("force") == "true" });
+            let done = context.send(call(id, "activate", body)).await.map_err(reworded)?;
+            Ok(Reply::done(Link::to("rules"), format!("Version {} of the rules is in force.", text(&done["version"]))))
+        }
+        _ => Err(Failure::invalid("The form names no step.")),
+    }
+}

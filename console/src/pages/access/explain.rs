@@ -1,0 +1,181 @@
+//! Why a request is denied or allowed.
+
+use askama::Template;
+use keyward_api::policies::{AclMatch, Explanation};
+use serde_json::{Value, json};
+
+use super::listing::{self, text};
+use super::question::{Question, path_of, reworded};
+use super::{Denied, RULES_PATH};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Link};
+
+/// Maximum number of tokens that are looked up to find one by its name.
+const TOKENS_MAX: usize = 200;
+const ACCESSORS: &str = "auth/token/accessors";
+const KINDS: [&str; 5] = ["policy", "entity", "user", "group", "token"];
+
+#[derive(Template)]
+#[template(path = "access/explain.html")]
+struct Form<'a> {
+    principal: &'a str,
+    question: Question<'a>,
+    result: Option<Link>,
+}
+
+pub(super) fn page(context: &Context) -> Outcome {
+    let (principal, question) = (context.typed("principal"), Question::read(context));
+    let command = Command::new("authz explain");
+    let command = match subjects(principal).as_slice() {
+        _ if is_decision(principal) => command.arg(principal),
+        [subject] => question.command(command.flag("for", if subject == "self" { "" } else { subject })),
+        _ => question.command(command.flag("for", "SUBJECT")),
+    };
+    let is_complete = is_decision(principal) || !question.path.is_empty();
+    let result = is_complete.then(|| question.link("explain-result").with("principal", principal));
+    Ok(Page::new("Why was this denied?", &Form { principal, question, result })?.command(command).reply())
+}
+
+fn is_decision(principal: &str) -> bool {
+    principal.starts_with("ev_") && principal.len() > 20
+}
+
+/// The subjects of the API that a principal may be, in the order to try them.
+fn subjects(principal: &str) -> Vec<String> {
+    if matches!(principal, "" | "self") {
+        return vec!["self".into()];
+    }
+    if principal.split_once(':').is_some_and(|(kind, _)| KINDS.contains(&kind)) {
+        return vec![principal.to_owned()];
+    }
+    match login(principal) {
+        Some(("token", _)) => Vec::new(),
+        Some((mount, name)) => vec![format!("user:{mount}/{name}")],
+        None => ["user", "entity", "token"].map(|kind| format!("{kind}:{principal}")).into(),
+    }
+}
+
+/// The mount and name of a principal such as `approle role web`.
+fn login(principal: &str) -> Option<(&str, &str)> {
+    let (mount, rest) = principal.split_once(' ')?;
+    Some((mount, rest.strip_prefix("role ").or_else(|| rest.strip_prefix("user "))?))
+}
+
+/// Whether reports give this name to a token that belongs to no stored user or role.
+fn is_named(token: &Value, principal: &str) -> bool {
+    match login(principal) {
+        Some(("token", role)) => token["role"] == role,
+        Some((mount, name)) => token["display_name"] == format!("{}-{name}", mount.replace('/', "-")),
+        None => token["display_name"] == principal,
+    }
+}
+
+/// Searches the live tokens for one with this name, and returns its accessor.
+async fn find_token(context: &Context, principal: &str) -> Result<Option<String>, Failure> {
+    let (list, lookup) = ("auth/token/accessors/", "auth/token/lookup-accessor");
+    if context.permits([("list", list), ("sudo", list), ("update", lookup)]).await != [true; 3] {
+        return Ok(None);
+    }
+    for accessor in listing::names(context, ACCESSORS, "", None).await?.into_iter().take(TOKENS_MAX) {
+        // A token may have ended since it was listed.
+        let token = context.data::<Value>(Call::ask(lookup).body(json!({ "accessor": accessor }))).await;
+        if token.is_ok_and(|token| is_named(&token, principal)) {
+            return Ok(Some(accessor));
+        }
+    }
+    Ok(None)
+}
+
+#[derive(Template)]
+#[template(path = "access/explain_result.html")]
+struct Decision {
+    /// The principal as it was asked for.
+    who: String,
+    path: String,
+    /// How the principal was understood, or empty.
+    remark: String,
+    explanation: Explanation,
+    who_can: Link,
+}
+
+impl Decision {
+    fn is_allowed(&self) -> bool {
+        self.explanation.decision == "allow"
+    }
+
+    /// The tone and the words for the effect of a policy.
+    fn effect(&self, policy: &AclMatch) -> (&'static str, String) {
+        match (policy.effect.as_deref().unwrap_or_default(), &policy.rule) {
+            ("permit", _) => ("ok", "permits it".into()),
+            ("deny", _) => ("bad", "denies it".into()),
+            ("conditions", _) => ("warn", "has unmet conditions".into()),
+            ("overruled", _) => ("warn", "loses to a narrower path".into()),
+            (_, Some(_)) => ("warn", format!("lacks {}", self.explanation.acl.capability)),
+            (_, None) => ("", "has no rule for it".into()),
+        }
+    }
+}
+
+pub(super) async fn result(context: &Context) -> Outcome {
+    let (principal, question) = (context.typed("principal"), Question::read(context));
+    let is_about_others = !is_decision(principal) && subjects(principal) != ["self"];
+    if is_about_others && context.permits([("read", RULES_PATH)]).await == [false] {
+        return Reply::fragment(&Denied { what: "the decisions for others", capability: "read", path: RULES_PATH });
+    }
+    let (explanation, remark) = if is_decision(principal) {
+        let call = Call::ask("policies/explain").body(json!({ "decision_id": principal }));
+        (context.decode(call).await?, "The ACL policies are those of now, the rest is as of the denial.".into())
+    } else {
+        ask(context, principal, question.body(context).await?).await?
+    };
+    let uri = explanation.uri.as_ref().or(explanation.resource.as_ref());
+    let path = uri.map_or_else(|| question.path.to_owned(), |uri| path_of(uri));
+    let who = match (is_about_others, explanation.subject.as_str()) {
+        (true, _) => principal,
+        (false, "self") => "You",
+        (false, subject) => subject,
+    };
+    let who_can = Link::to("who-can").with("path", &path).with("action", &explanation.action);
+    Reply::fragment(&Decision { who: who.to_owned(), path, remark, explanation, who_can })
+}
+
+/// Asks about the first subject that exists, and says which one that was.
+async fn ask(context: &Context, principal: &str, mut body: Value) -> Result<(Explanation, String), Failure> {
+    for subject in subjects(principal) {
+        body["subject"] = subject.as_str().into();
+        let remark = match subject.split(':').next() {
+            Some("user") => "Decided for a new login. An older token keeps the policies that its login gave it.",
+            Some("entity") => "Decided for the entity and its groups, without the policies that a login adds.",
+            _ => "",
+        };
+        match context.decode(Call::ask("policies/explain").body(body.clone())).await {
+            Err(failure) if text(&failure.body["detail"]).ends_with("does not exist") => {}
+            result => return Ok((result.map_err(reworded)?, remark.into())),
+        }
+    }
+    let Some(accessor) = find_token(context, principal).await? else {
+        return Err(Failure::invalid(format!("No user, role, entity or live token was found for \"{principal}\"."))
+            .with_hint("Enter the accessor of the token, the decision id from its error, or policy:NAME."));
+    };
+    body["subject"] = format!("token:{accessor}").into();
+    let explanation = context.decode(Call::ask("policies/explain").body(body)).await.map_err(reworded)?;
+    Ok((explanation, format!("Decided for the token with the accessor {accessor}. Others may have the same name.")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_reports_become_subjects() {
+        assert_eq!(subjects("approle role deploy-bot"), ["user:approle/deploy-bot"]);
+        assert_eq!(subjects("eu/people user ann lee"), ["user:eu/people/ann lee"]);
+        assert_eq!(subjects("entity:service:prod:web"), ["entity:service:prod:web"]);
+        assert_eq!(subjects("ann"), ["user:ann", "entity:ann", "token:ann"]);
+        assert!(subjects("token role jobs").is_empty());
+        assert!(is_named(&json!({ "role": "jobs" }), "token role jobs"));
+        assert!(is_named(&json!({ "display_name": "oidc-ann" }), "oidc user ann"));
+    }
+}

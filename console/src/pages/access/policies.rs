@@ -1,0 +1,101 @@
+//! The list of ACL policies, and the page of one.
+
+use askama::Template;
+use http::StatusCode;
+use serde_json::Value;
+
+use super::Denied;
+use super::editor::{Editor, fingerprint};
+use super::listing::{self, Listing, Named};
+use super::outline;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page};
+use crate::view::{Command, Link};
+
+pub(super) const FOLDER: &str = "sys/policies/acl";
+/// Paths shown in a row of the list.
+const PATHS_SHOWN: usize = 3;
+const EXAMPLE: &str = "path \"secret/data/app/*\" {\n  capabilities = [\"read\"]\n}\n";
+
+#[derive(Template)]
+#[template(path = "access/policies.html")]
+struct List<'a> {
+    filter: &'a str,
+    /// A policy, its first paths, and the number of its others.
+    rows: Vec<(Named, Vec<String>, usize)>,
+    next: Option<Link>,
+}
+
+pub(super) async fn list(context: &Context) -> Outcome {
+    let command = Command::new("policy list");
+    let [may_list] = context.permits([("list", "sys/policies/acl/")]).await;
+    if !may_list {
+        return Denied { what: "the policies", capability: "list", path: FOLDER }.page("Policies", command);
+    }
+    let page = Listing::read(context, FOLDER).await?;
+    let details = page.details(context, FOLDER).await?;
+    let rows = page.names.iter().zip(&details).map(|(name, policy)| {
+        let paths = policy["policy"].as_str().and_then(outline::read).unwrap_or_default();
+        let more = paths.len().saturating_sub(PATHS_SHOWN);
+        (Named::on("policy", name), paths.into_keys().take(PATHS_SHOWN).collect(), more)
+    });
+    let list = List { filter: context.typed("q"), rows: rows.collect(), next: page.next.clone() };
+    Ok(Page::new("Policies", &list)?.action("New policy", Link::to("policy")).command(command).reply())
+}
+
+/// The `data` of a policy, if it exists.
+pub(super) async fn read(context: &Context, name: &str) -> Result<Option<Value>, Failure> {
+    match context.data(Call::get(FOLDER).path(name)).await {
+        Err(failure) if failure.is_absent() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+pub(super) async fn show(context: &Context) -> Outcome {
+    let name = context.typed("name").to_lowercase();
+    let mut editor = Editor {
+        kind: "policy",
+        name: &name,
+        text: EXAMPLE,
+        opened: fingerprint(None::<&str>),
+        draft: "",
+        may_delete: false,
+        read_only: String::new(),
+        facts: Vec::new(),
+        holders: None,
+    };
+    let write = Command::new("policy write").arg(if name.is_empty() { "NAME" } else { &name }).arg("FILE");
+    if name.is_empty() {
+        return Ok(Page::new("New policy", &editor)?.below("Policies", Link::to("policies")).command(write).reply());
+    }
+    let (path, command) = (format!("{FOLDER}/{name}"), Command::new("policy read").arg(&name));
+    let [may_read, may_write, may_delete] =
+        context.permits([("read", &path), ("update", &path), ("delete", &path)]).await;
+    if !may_read {
+        return Denied { what: "this policy", capability: "read", path: &path }.page(&name, command);
+    }
+    let Some(mut policy) = read(context, &name).await? else {
+        return Err(Failure::new(StatusCode::NOT_FOUND, format!("There is no policy \"{name}\"."))
+            .with_hint("A token may have it nevertheless, and gets no rights from it."));
+    };
+    let text = listing::text(&policy["policy"].take());
+    policy["name"].take();
+    editor.read_only = match name.as_str() {
+        "root" => "This policy is built in. It has no text, and permits everything.".into(),
+        "response-wrapping" => "This policy is built in, and cannot be changed.".into(),
+        _ if !may_write => format!("To change it, you need update on {path}."),
+        _ => String::new(),
+    };
+    let editor = Editor {
+        text: &text,
+        opened: fingerprint(Some(text.as_str())),
+        may_delete: may_delete && name != "default",
+        facts: listing::settings(&policy),
+        holders: Some(Link::to("policy-holders").with("name", &name)),
+        ..editor
+    };
+    let page = Page::new(&name, &editor)?.below("Policies", Link::to("policies"));
+    let page = page.action("Test a request", Link::to("explain").with("principal", format!("policy:{name}")));
+    Ok(page.command(command).command(write).reply())
+}

@@ -1,0 +1,183 @@
+//! Reviews, saves and deletes ACL policies.
+
+use askama::Template;
+use serde_json::{Value, json};
+
+use super::editor::{Edit, Finding, Line, conflict, difference, fingerprint};
+use super::holders::{self, Holders};
+use super::outline::{self, PathChange};
+use super::policies::{FOLDER, read};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Reply};
+use crate::view::Link;
+
+const DETAILED: &str = "sys/policies/detailed/acl";
+/// The `cas` of a policy that must not exist.
+const CAS_NEW: i64 = -1;
+/// No policy has this version. The server parses the text first, so a write with it is a dry run.
+const CAS_NEVER: i64 = -2;
+/// The settings that a write resets unless it repeats them.
+const OPTIONS: [&str; 4] =
+    ["expiration", "cas_required", "allow_wildcards_in_identity_templates", "allow_slashes_in_identity_templates"];
+
+#[derive(Template)]
+#[template(path = "access/policy_review.html")]
+struct Review {
+    edit: Edit,
+    errors: Vec<Finding>,
+    concurrent_change: &'static str,
+    /// The fingerprint of the text that was compared with.
+    current: String,
+    lines: Vec<Line>,
+    /// `None` if a text has no outline.
+    changes: Option<Vec<PathChange>>,
+    holders: Holders,
+}
+
+#[derive(Template)]
+#[template(path = "access/policy_waits.html")]
+struct Waits<'a> {
+    id: &'a str,
+}
+
+pub(super) async fn review(context: &Context) -> Outcome {
+    let edit = Edit::typed(context)?;
+    let errors = if edit.is_removal { None } else { check(context, &edit).await? };
+    let stored = read(context, &edit.name).await?;
+    let current = stored.as_ref().and_then(|policy| policy["policy"].as_str());
+    let before = current.unwrap_or_default();
+    let outlines = outline::read(before).zip(outline::read(edit.after()));
+    let lines = difference(before, edit.after());
+    let is_change = errors.is_none() && !lines.is_empty();
+    Reply::fragment(&Review {
+        concurrent_change: edit.concurrent_change(context, current),
+        current: fingerprint(current),
+        changes: outlines.map(|(before, after)| outline::compare(&before, &after)),
+        holders: if is_change { holders::find(context, &edit.name).await? } else { Holders::default() },
+        errors: errors.into_iter().collect(),
+        lines,
+        edit,
+    })
+}
+
+/// Has the server parse the text, and returns its error.
+async fn check(context: &Context, edit: &Edit) -> Result<Option<Finding>, Failure> {
+    let call = Call::put(FOLDER).path(&edit.name).body(json!({ "policy": edit.text, "cas": CAS_NEVER }));
+    match context.send(call).await {
+        Err(failure) if is_cas_mismatch(&failure) => Ok(None),
+        Err(failure) if failure.message.starts_with("failed to parse policy") => {
+            Ok(Some(locate(failure.body["errors"][0].as_str().unwrap_or(&failure.message), &edit.text)))
+        }
+        Err(failure) => Err(failure),
+        Ok(_) => Err(Failure::invalid("The server saved the policy, although it was only asked to check it.")),
+    }
+}
+
+fn is_cas_mismatch(failure: &Failure) -> bool {
+    failure.message.starts_with("check-and-set parameter")
+}
+
+/// Finds the line of an error. Vault's messages have a position, a line, or only the strings that they quote.
+fn locate(error: &str, text: &str) -> Finding {
+    let error = error.trim_start_matches("failed to parse policy: ");
+    let error = error.split_once("* ").filter(|(head, _)| head.contains(" occurred:")).map_or(error, |(_, list)| list);
+    let number = |text: &str| text.split(|c: char| !c.is_ascii_digit()).next()?.parse::<usize>().ok();
+    if let Some((position, message)) = error.strip_prefix("At ").and_then(|rest| rest.split_once(": ")) {
+        return Finding::new(message, text, number(position), position.split(':').nth(1).and_then(number));
+    }
+    let quoted = || {
+        let mut strings = error.split('"').skip(1).step_by(2).map(|string| format!("\"{string}\""));
+        let first = text.find(&strings.next()?)?;
+        let at = strings.fold(first, |at, string| text[at..].find(&string).map_or(at, |offset| at + offset));
+        Some(text[..at].matches('\n').count() + 1)
+    };
+    let line = error.split_once(" on line ").and_then(|(_, rest)| number(rest)).or_else(quoted);
+    Finding::new(error.trim(), text, line, None)
+}
+
+pub(super) async fn save(context: &Context) -> Outcome {
+    let edit = Edit::reviewed(context)?;
+    let stored = read_with_version(context, &edit.name).await?;
+    if fingerprint(stored.as_ref().and_then(|policy| policy["policy"].as_str())) != context.param("current") {
+        return Err(conflict());
+    }
+    let name = &edit.name;
+    let (call, to, notice) = if edit.is_removal {
+        (Call::delete(FOLDER).path(name), Link::to("policies"), format!("The policy {name} is deleted."))
+    } else {
+        let call = Call::put(FOLDER).path(name).body(write_body(&edit.text, stored.as_ref()));
+        (call, Link::to("policy").with("name", name), format!("The policy {name} is saved, and in force."))
+    };
+    match context.send(call).await {
+        Ok(body) => {
+            let warnings = super::listing::texts(&body["warnings"]);
+            Ok(Reply::done(to, warnings.iter().fold(notice, |notice, warning| format!("{notice} {warning}."))))
+        }
+        Err(failure) if is_cas_mismatch(&failure) => Err(conflict()),
+        Err(failure) => match approval_id(&failure) {
+            Some(id) => Reply::fragment(&Waits { id }),
+            None => Err(failure),
+        },
+    }
+}
+
+/// A policy that was never written with `cas` has its version only in the detailed list.
+async fn read_with_version(context: &Context, name: &str) -> Result<Option<Value>, Failure> {
+    let stored = read(context, name).await?;
+    if stored.as_ref().is_none_or(|policy| !policy["version"].is_null()) {
+        return Ok(stored);
+    }
+    let [may_list] = context.permits([("list", &format!("{DETAILED}/"))]).await;
+    if !may_list {
+        return Ok(stored);
+    }
+    match context.data::<Value>(Call::list(DETAILED)).await {
+        Ok(list) => Ok(list["key_info"].get(name).cloned()),
+        Err(failure) if failure.is_denied() => Ok(stored),
+        Err(failure) => Err(failure),
+    }
+}
+
+fn write_body(text: &str, stored: Option<&Value>) -> Value {
+    let Some(stored) = stored else { return json!({ "policy": text, "cas": CAS_NEW }) };
+    let mut body = json!({ "policy": text });
+    for (from, to) in OPTIONS.map(|option| (option, option)).into_iter().chain([("version", "cas")]) {
+        if let Some(value) = stored.get(from) {
+            body[to] = value.clone();
+        }
+    }
+    body
+}
+
+/// The request that a refused change has created.
+fn approval_id(failure: &Failure) -> Option<&str> {
+    let mut words = failure.message.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    words.find(|word| failure.is_denied() && word.starts_with("ch_"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_get_their_line() {
+        let text = "path \"b\" {}\npath \"a\" {\n  capabilities = [\"reed\"]\n}";
+        for (error, place) in [
+            ("At 3:1: error parsing list", "Line 3, column 1: "),
+            ("1 error occurred:\n\t* path \"a\": invalid key \"capa\" on line 2\n\n", "Line 2: "),
+            ("path \"a\": invalid capability \"reed\"", "Line 3: "),
+            ("too many rules", ""),
+        ] {
+            assert_eq!(locate(&format!("failed to parse policy: {error}"), text).place, place);
+        }
+    }
+
+    #[test]
+    fn a_write_keeps_the_options_and_names_the_version() {
+        let stored = json!({ "name": "a", "policy": "old", "version": 4, "expiration": "2030-01-01T00:00:00Z" });
+        let expected = json!({ "policy": "new", "cas": 4, "expiration": "2030-01-01T00:00:00Z" });
+        assert_eq!(write_body("new", Some(&stored)), expected);
+        assert_eq!(write_body("new", None)["cas"], CAS_NEW);
+    }
+}

@@ -1,0 +1,109 @@
+//! The secret and the action that `who-can` and `explain` ask about.
+
+use keyward_api::mounts::MountInfo;
+use keyward_model::secret_uri;
+use serde_json::{Value, json};
+
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::view::{Command, Link};
+
+const OWN_SCHEME: &str = "keyward+kv2";
+const ACTIONS: [&str; 16] = [
+    "read",
+    "use",
+    "list",
+    "read_metadata",
+    "write",
+    "promote",
+    "rotate",
+    "delete",
+    "undelete",
+    "destroy",
+    "owner_update",
+    "administer",
+    "break_glass",
+    "issue_lease",
+    "renew_lease",
+    "revoke_lease",
+];
+
+/// The fields of the form.
+pub(super) struct Question<'a> {
+    pub(super) path: &'a str,
+    pub(super) action: &'a str,
+    pub(super) purpose: &'a str,
+}
+
+impl<'a> Question<'a> {
+    pub(super) fn read(context: &'a Context) -> Self {
+        let action = match context.typed("action") {
+            "" => "read",
+            // Audit records and reports tell these apart; rules do not.
+            "write_metadata" => "write",
+            action => action,
+        };
+        Self { path: context.typed("path").trim_start_matches('/'), action, purpose: context.typed("purpose") }
+    }
+
+    /// The choices of the form. An unknown action of a link is among them, so that the form shows what was asked.
+    pub(super) fn actions(&self) -> Vec<&'a str> {
+        ACTIONS.into_iter().chain(Some(self.action).filter(|action| !ACTIONS.contains(action))).collect()
+    }
+
+    pub(super) fn is(&self, action: &str) -> bool {
+        self.action == action
+    }
+
+    pub(super) fn link(&self, page: &str) -> Link {
+        Link::to(page).with("path", self.path).with("action", self.action).with("purpose", self.purpose)
+    }
+
+    pub(super) fn command(&self, command: Command) -> Command {
+        let command = command.flag("action", if self.action == "read" { "" } else { self.action });
+        command.flag("purpose", self.purpose).arg(if self.path.is_empty() { "MOUNT/PATH" } else { self.path })
+    }
+
+    /// The body of the request to the API.
+    pub(super) async fn body(&self, context: &Context) -> Result<Value, Failure> {
+        let mut body = json!({ "uri": self.path, "action": self.action });
+        if !self.purpose.is_empty() {
+            body["purpose"] = self.purpose.into();
+        }
+        if self.path.contains("://") {
+            return Ok(body);
+        }
+        let (mount, mut path) = self.path.split_once('/').unwrap_or((self.path, ""));
+        // The question itself reports a missing mount or right.
+        let info: MountInfo = context.data(Call::get("sys/internal/ui/mounts").path(mount)).await.unwrap_or_default();
+        let is_database = info.kind == "database";
+        let scheme = info.scheme.as_deref().unwrap_or(if is_database { "keyward+db" } else { OWN_SCHEME });
+        if is_database && let Some((family, role)) = path.split_once('/') {
+            path = role;
+            if self.action == "read" && !family.starts_with("static-") {
+                body["action"] = "issue_lease".into();
+            }
+        }
+        let slash = if self.action == "list" && !path.is_empty() && !path.ends_with('/') { "/" } else { "" };
+        let mut uri = format!("{scheme}://{mount}/");
+        secret_uri::escape(&format!("{path}{slash}"), &mut uri);
+        body["uri"] = uri.into();
+        Ok(body)
+    }
+}
+
+/// A URI of the API as `mount/path`.
+pub(super) fn path_of(uri: &str) -> String {
+    match uri.split_once("://") {
+        Some((OWN_SCHEME, path)) => secret_uri::unescape(path).unwrap_or_else(|| path.to_owned()),
+        _ => uri.to_owned(),
+    }
+}
+
+/// Rewords the errors that speak of URIs, which the person did not type.
+pub(super) fn reworded(failure: Failure) -> Failure {
+    if failure.code != "TENANT_MOUNT_MISMATCH" {
+        return failure;
+    }
+    Failure::invalid("The path does not begin with a mount of secrets.").with_hint("Write it as in secret/prod/app/db.")
+}

@@ -1,0 +1,128 @@
+//! Reviews a change of rules, and saves it as a draft, submits it or puts it in force.
+
+use askama::Template;
+use keyward_api::policies::{Diagnostic, Effect, Validation, Warning};
+use serde_json::{Value, json};
+
+use super::editor::{Edit, Finding, Line, conflict, difference};
+use super::listing::{items, text};
+use super::question::path_of;
+use super::{drafts, rules};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Reply};
+
+/// Maximum number of gains, of losses, of errors and of warnings that are shown.
+const SHOWN_MAX: usize = 200;
+
+/// The server's judgement of a change.
+pub(super) struct Verdict {
+    pub(super) errors: Vec<Finding>,
+    pub(super) warnings: Vec<Finding>,
+    pub(super) effects: Vec<Right>,
+    pub(super) effects_omitted: usize,
+    pub(super) validation: Validation,
+}
+
+/// A right that is gained or lost.
+pub(super) struct Right {
+    pub(super) is_gain: bool,
+    pub(super) subject: String,
+    pub(super) action: String,
+    pub(super) path: String,
+    pub(super) why: String,
+}
+
+impl Verdict {
+    /// Validates the `changes` and `tests` of `content`.
+    pub(super) async fn ask(context: &Context, content: &Value) -> Result<Self, Failure> {
+        let validation: Validation = context.decode(Call::ask("policies/validate").body(content.clone())).await?;
+        let general = |message: &str| Finding::new(message, "", None, None);
+        let located = |found: &Diagnostic| {
+            let change = items(&content["changes"]).find(|change| change["name"] == found.name);
+            let source = change.and_then(|change| change["text"].as_str()).unwrap_or_default();
+            let number = |number: Option<u64>| number.and_then(|number| usize::try_from(number).ok());
+            Finding::new(&found.text, source, number(found.line), number(found.column))
+        };
+        let errors = validation.errors.iter().chain(&validation.lints).map(located);
+        let errors = errors.chain(validation.failed_tests.iter().map(|message| general(message)));
+        let warnings = validation.warnings.iter().filter_map(|warning| match warning {
+            Warning::General(message) => Some(general(message)),
+            Warning::Located(found) if validation.lints.iter().any(|lint| lint.text == found.text) => None,
+            Warning::Located(found) => Some(located(found)),
+        });
+        let right = |is_gain: bool, effect: &Effect| Right {
+            is_gain,
+            subject: effect.subject.clone().unwrap_or_default(),
+            action: effect.action.as_deref().unwrap_or_default().replace('_', " "),
+            path: path_of(effect.resource.as_deref().unwrap_or_default()),
+            why: effect.why.clone().unwrap_or_default(),
+        };
+        let (gains, loses) = (&validation.effects.gains, &validation.effects.loses);
+        let lost = loses.iter().take(SHOWN_MAX).map(|effect| right(false, effect));
+        let effects: Vec<_> = gains.iter().take(SHOWN_MAX).map(|effect| right(true, effect)).chain(lost).collect();
+        let (errors, warnings) = (errors.take(SHOWN_MAX).collect(), warnings.take(SHOWN_MAX).collect());
+        let effects_omitted = gains.len() + loses.len() - effects.len();
+        Ok(Self { errors, warnings, effects, effects_omitted, validation })
+    }
+}
+
+#[derive(Template)]
+#[template(path = "access/rule_review.html")]
+struct Review {
+    edit: Edit,
+    verdict: Verdict,
+    concurrent_change: &'static str,
+    lines: Vec<Line>,
+}
+
+/// The change of the form, with the other changes and the tests of the draft that it edits.
+async fn content(context: &Context, edit: &Edit) -> Result<Value, Failure> {
+    let id = context.param("draft");
+    let draft = if id.is_empty() { Value::Null } else { drafts::read(context, id).await? };
+    let mut changes: Vec<_> = items(&draft["changes"]).filter(|change| change["name"] != edit.name).cloned().collect();
+    changes.push(if edit.is_removal {
+        json!({ "name": edit.name, "remove": true })
+    } else {
+        json!({ "name": edit.name, "text": edit.text })
+    });
+    Ok(json!({ "changes": changes, "tests": items(&draft["tests"]).collect::<Vec<_>>() }))
+}
+
+pub(super) async fn review(context: &Context) -> Outcome {
+    let edit = Edit::typed(context)?;
+    let verdict = Verdict::ask(context, &content(context, &edit).await?).await?;
+    // Read second: a change in between then makes saving fail, instead of being overwritten unseen.
+    let current = if verdict.validation.valid { rules::read(context, &edit.name).await? } else { None };
+    let lines = difference(current.as_deref().unwrap_or_default(), edit.after());
+    let concurrent_change = edit.concurrent_change(context, current.as_deref());
+    Reply::fragment(&Review { edit, verdict, concurrent_change, lines })
+}
+
+pub(super) async fn save(context: &Context) -> Outcome {
+    let mut body = content(context, &Edit::reviewed(context)?).await?;
+    body["base_version"] = context.param("base_version").into();
+    let edited = context.param("draft");
+    let call =
+        if edited.is_empty() { Call::post("policies/drafts") } else { Call::put("policies/drafts").segment(edited) };
+    let id = text(&context.send(call.body(body)).await.map_err(reworded)?["id"]);
+    if context.param("step") == "draft" {
+        return Ok(Reply::done(drafts::link(&id), "The draft is saved. It is not in force."));
+    }
+    let outcome = drafts::advance(context, &id).await;
+    if outcome.is_err() && edited.is_empty() {
+        // The form still has the text. If this fails too, the list of rules shows the draft.
+        drop(context.send(drafts::call(&id, "withdraw", json!({}))).await);
+    }
+    outcome
+}
+
+/// Rewords the refusals that a person can resolve in the form.
+pub(super) fn reworded(failure: Failure) -> Failure {
+    match failure.code.as_str() {
+        "POLICY_VERSION_CONFLICT" => conflict(),
+        "POLICY_NEEDS_FORCE" => Failure::invalid("You would lose rights yourself. Nothing was changed.")
+            .with_hint("To go on anyway, tick the box that accepts this."),
+        _ => failure,
+    }
+}

@@ -1,0 +1,71 @@
+//! Who may do something with a secret.
+
+use askama::Template;
+use keyward_api::decode;
+use keyward_api::policies::{PermittedSubject, WhoCanPage};
+
+use super::listing::Named;
+use super::question::{Question, reworded};
+use super::{Denied, RULES_PATH};
+use crate::call::Call;
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Count, Link};
+
+#[derive(Template)]
+#[template(path = "access/who_can.html")]
+struct Form<'a> {
+    question: Question<'a>,
+    result: Link,
+}
+
+pub(super) fn page(context: &Context) -> Outcome {
+    let question = Question::read(context);
+    let command = question.command(Command::new("authz who-can"));
+    let result = question.link("who-can-result").with("after", context.param("after"));
+    Ok(Page::new("Who can", &Form { question, result })?.command(command).reply())
+}
+
+#[derive(Template)]
+#[template(path = "access/who_can_result.html")]
+struct Subjects<'a> {
+    question: Question<'a>,
+    action: String,
+    rows: Vec<Row>,
+    next: Option<Link>,
+}
+
+struct Row {
+    subject: String,
+    by: Named,
+    rule: String,
+    tokens: Option<Count>,
+    why: Option<Link>,
+}
+
+pub(super) async fn result(context: &Context) -> Outcome {
+    if context.permits([("read", RULES_PATH)]).await == [false] {
+        return Reply::fragment(&Denied { what: "who has access", capability: "read", path: RULES_PATH });
+    }
+    let question = Question::read(context);
+    let mut body = question.body(context).await?;
+    let action = super::listing::text(&body["action"]).replace('_', " ");
+    if !context.param("after").is_empty() {
+        body["after"] = context.param("after").into();
+    }
+    let page: WhoCanPage = context.decode(Call::ask("policies/who-can").body(body)).await.map_err(reworded)?;
+    let rows = page.who.iter().map(decode::<PermittedSubject>).map(|one| {
+        let policy = one.by.strip_prefix("ACL policy ");
+        let link = policy.map_or_else(|| Link::to("rules"), |name| Link::to("policy").with("name", name));
+        Row {
+            // A rule names a kind of caller, which `explain` cannot be asked about.
+            why: policy.map(|_| question.link("explain").with("principal", &one.subject)),
+            by: Named { name: one.by, link: Some(link) },
+            subject: one.subject,
+            rule: one.rule.unwrap_or_default(),
+            tokens: one.tokens.map(Count),
+        }
+    });
+    let (rows, next) = (rows.collect(), page.next.map(|after| question.link("who-can").with("after", after)));
+    Reply::fragment(&Subjects { question, action, rows, next })
+}
