@@ -17,6 +17,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
+pub use self::cluster::is_connected;
 pub use self::failure::{Cause, Failure};
 pub use self::node::{LOG, RESERVE_BYTES, space as check_space};
 pub use self::report::{Check, Finding, Report, Status};

@@ -1,5 +1,112 @@
-//! Today.
+//! Today: only what needs attention. Each part states either its items, or what it has checked.
 
+mod approvals;
+mod denials;
+mod health;
+mod rotations;
+mod start;
+
+use askama::Template;
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::call::Failure;
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
+use crate::view::{Command, Count, Link, Time};
 
-pub(super) const ROUTES: &[Route] = &[];
+pub(super) const ROUTES: &[Route] = &[
+    Route::get("today", |context| Box::pin(page(context))),
+    Route::get("today-rotations", |context| {
+        Box::pin(async { Reply::fragment(&Part::or_failed("Rotations", rotations::part(context).await)) })
+    }),
+    Route::get("today-denials", |context| {
+        Box::pin(async { Reply::fragment(&Part::or_failed("Denials", denials::part(context).await)) })
+    }),
+    Route::get("today-health", |context| {
+        Box::pin(async { Reply::fragment(&Part::or_failed("The cluster", health::part(context).await)) })
+    }),
+];
+
+/// Items that one part shows.
+const ITEMS_MAX: usize = 8;
+
+/// One subject of the page.
+#[derive(Template)]
+#[template(path = "today/part.html")]
+struct Part {
+    title: &'static str,
+    /// The page that shows all items.
+    all: Link,
+    /// The most urgent first.
+    items: Vec<Item>,
+    remarks: Vec<Remark>,
+}
+
+/// Something that needs attention.
+struct Item {
+    /// The tone and the text of its badge.
+    badge: (&'static str, &'static str),
+    title: String,
+    detail: String,
+    /// A time, with the words before it.
+    time: Option<(&'static str, Time)>,
+    /// The page on which to act, with the label of its button.
+    action: (&'static str, Link),
+}
+
+/// A line about what was checked.
+enum Remark {
+    Well(String),
+    /// The person may not see it.
+    Hidden(String),
+    /// The check failed or is incomplete, so the page cannot say that nothing needs attention.
+    Unsure(String),
+}
+
+impl Part {
+    const fn new(title: &'static str, all: Link) -> Self {
+        Self { title, all, items: Vec::new(), remarks: Vec::new() }
+    }
+
+    fn or_failed(subject: &'static str, part: Result<Self, Failure>) -> Self {
+        part.unwrap_or_else(|failure| {
+            let text = format!("{subject} could not be checked: {}", failure.message);
+            let remark = if failure.is_denied() { Remark::Hidden(text) } else { Remark::Unsure(text) };
+            Self { remarks: vec![remark], ..Self::new(subject, Link::to("today")) }
+        })
+    }
+
+    /// Adds a remark if the part has found nothing and has no other remark.
+    fn if_quiet(mut self, remark: Remark) -> Self {
+        if self.items.is_empty() && self.remarks.is_empty() {
+            self.remarks.push(remark);
+        }
+        self
+    }
+
+    fn total(&self) -> Count {
+        Count(self.items.len() as u64)
+    }
+}
+
+/// Decodes without defaults, so that no other response reads as "all is well".
+fn strict<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
+    T::deserialize(value).map_err(|_| Failure::new(StatusCode::BAD_GATEWAY, "the response has an unknown form"))
+}
+
+#[derive(Template)]
+#[template(path = "today/page.html")]
+struct Today {
+    approvals: Part,
+    start: start::Start,
+}
+
+async fn page(context: &Context) -> Outcome {
+    let approvals = Part::or_failed("Approvals", approvals::part(context).await);
+    let view = Today { approvals, start: start::find(context).await };
+    let commands = ["approvals list", "rotate overdue", "report denied -since=1d", "doctor"].map(Command::new);
+    Ok(commands.into_iter().fold(Page::new("Today", &view)?, Page::command).reply())
+}

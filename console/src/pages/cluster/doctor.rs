@@ -1,0 +1,99 @@
+//! Runs the checks of `keyward doctor` on the responses of the node that serves the console.
+
+use askama::Template;
+use keyward_api::error::messages;
+use keyward_doctor::{Cause, Check, Finding, Node, Report, Status, Survey};
+
+use super::{BACKUPS, MEMBERS, SEALS, denied, read};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Reply};
+
+const METRICS: &str = "sys/metrics";
+const SINKS: &str = "sys/audit-sinks";
+
+/// The result of the checks for one person.
+pub(in crate::pages) struct Diagnosis {
+    /// Failures first, then warnings.
+    pub(in crate::pages) findings: Vec<Finding>,
+    /// The paths that the checks need and that the person may not read.
+    pub(in crate::pages) denied: Vec<String>,
+    /// Whether the person may read any of those paths.
+    pub(in crate::pages) is_operator: bool,
+    has_peers: bool,
+}
+
+pub(in crate::pages) async fn diagnose(context: &Context) -> Result<Diagnosis, Failure> {
+    let survey = survey(context).await?;
+    let mut report = Report::default();
+    keyward_doctor::check(&survey, &mut report);
+    let errors = survey.nodes.iter().flat_map(|node| &node.error).chain(&survey.errors);
+    let denied: Vec<String> = errors
+        .filter_map(|error| if let Cause::Denied(path) = &error.cause { Some(path.clone()) } else { None })
+        .collect();
+    let mut findings = report.findings;
+    // A missing right is no fault of the cluster, and a node that serves this page is reachable.
+    findings
+        .retain(|finding| !matches!((finding.check, finding.status), (Check::Token, _) | (Check::Server, Status::Ok)));
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.status));
+    let is_operator = [METRICS, MEMBERS, BACKUPS, SEALS].iter().any(|path| !denied.iter().any(|other| other == path));
+    Ok(Diagnosis { findings, denied, is_operator, has_peers: survey.members().len() > 1 })
+}
+
+async fn survey(context: &Context) -> Result<Survey, Failure> {
+    let wanted = [METRICS, MEMBERS, BACKUPS, SEALS, SINKS].map(|path| ("read", path));
+    let [metrics, members, backups, seals, sinks] = context.permits(wanted).await;
+    let mut node = Node {
+        is_entry: true,
+        seal: context.decode(Call::get("sys/seal-status")).await?,
+        leader: context.decode(Call::get("sys/leader")).await.unwrap_or_default(),
+        now_s: context.now().seconds(),
+        ..Node::default()
+    };
+    let metrics = if metrics { context.decode(Call::get(METRICS)).await } else { Err(denied()) };
+    match metrics {
+        Ok(metrics) => node.metrics = metrics,
+        Err(failure) => node.error = Some(convert(METRICS, &failure)),
+    }
+    if node.has_sink_down() {
+        node.sinks = read(context, sinks, SINKS).await.unwrap_or_default();
+    }
+    let mut errors = Vec::new();
+    let mut note = |path: &str, failure: &Failure| errors.push(convert(path, failure));
+    let cluster = read(context, members, MEMBERS).await.inspect_err(|error| note(MEMBERS, error)).unwrap_or_default();
+    let backups = read(context, backups, BACKUPS).await.inspect_err(|error| note(BACKUPS, error)).ok();
+    let seals = read(context, seals, SEALS).await.inspect_err(|error| note(SEALS, error)).unwrap_or_default();
+    let seal = node.seal.clone();
+    Ok(Survey { nodes: vec![node], seal, cluster, backups, seals, errors, has_token: true, is_from_within: true })
+}
+
+fn convert(path: &str, failure: &Failure) -> keyward_doctor::Failure {
+    let errors: Vec<String> = messages(&failure.body).iter().map(ToString::to_string).collect();
+    let cause = Cause::of_refusal(failure.status.as_u16(), path, &errors);
+    keyward_doctor::Failure { what: format!("{path}: {}", failure.message), hints: String::new(), cause }
+}
+
+/// The tone and the text of a finding's badge.
+pub(in crate::pages) fn badge(finding: &Finding) -> (&'static str, &'static str) {
+    match finding.status {
+        Status::Fail => ("bad", "failure"),
+        Status::Warn => ("warn", "warning"),
+        Status::Ok => ("ok", "ok"),
+        Status::Skipped => ("", "skipped"),
+    }
+}
+
+#[derive(Template)]
+#[template(path = "cluster/findings.html")]
+struct Findings {
+    problems: Vec<Finding>,
+    others: Vec<Finding>,
+    denied: Vec<String>,
+    has_peers: bool,
+}
+
+pub(super) async fn fragment(context: &Context) -> Outcome {
+    let Diagnosis { findings, denied, has_peers, .. } = diagnose(context).await?;
+    let (problems, others) = findings.into_iter().partition(|finding| finding.status >= Status::Warn);
+    Reply::fragment(&Findings { problems, others, denied, has_peers })
+}

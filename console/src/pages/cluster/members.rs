@@ -1,0 +1,105 @@
+//! The members of the cluster, its seals and its encryption key.
+
+use askama::Template;
+use keyward_api::cluster::{Member, Members};
+use keyward_api::seals::{KeyStatus, Seals};
+use keyward_api::status::SealStatus;
+use keyward_doctor::text::{count, round_trip, span};
+
+use super::{MEMBERS, SEALS, or_dash, read};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page};
+use crate::view::{Command, Count, Time};
+
+const KEY: &str = "sys/key-status";
+
+#[derive(Template)]
+#[template(path = "cluster/members.html")]
+struct View {
+    /// Names and values.
+    figures: Vec<(&'static str, String)>,
+    members: Result<Vec<Row>, Failure>,
+    seal: SealStatus,
+    seals: Result<Vec<String>, Failure>,
+    key: Result<KeyStatus, Failure>,
+}
+
+struct Row {
+    name: String,
+    address: String,
+    role: String,
+    tone: &'static str,
+    state: &'static str,
+    cause: String,
+    lag: String,
+    round_trip: String,
+    release: String,
+    certificate: Time,
+}
+
+impl Row {
+    fn new(member: &Member) -> Self {
+        let (tone, state) = match member.candidacy.as_deref() {
+            _ if member.leader => ("ok", "leader"),
+            Some("barred") => ("warn", "cannot lead"),
+            _ if keyward_doctor::is_connected(member) => ("ok", "connected"),
+            _ => ("bad", "no contact"),
+        };
+        let silent =
+            member.last_heard_ms.filter(|_| tone == "bad").map(|ms| format!("last heard {} ago", span(ms / 1000)));
+        let causes = [silent, member.link_error.clone(), member.no_vote_reason.clone()];
+        Self {
+            name: or_dash(member.name.as_ref().or(member.raft_id.as_ref())),
+            address: or_dash(member.api_address.as_ref()),
+            role: or_dash(member.role.as_ref()),
+            tone,
+            state,
+            cause: causes.into_iter().flatten().collect::<Vec<_>>().join("; "),
+            lag: or_dash(member.lag.map(Count)),
+            round_trip: or_dash(member.round_trip_ms.map(round_trip)),
+            release: or_dash(member.version.as_ref()),
+            certificate: Time::relative(member.certificate_until.as_deref().unwrap_or_default()),
+        }
+    }
+}
+
+pub(super) async fn page(context: &Context) -> Outcome {
+    let [members, seals, key] = context.permits([MEMBERS, SEALS, KEY].map(|path| ("read", path))).await;
+    let seal: SealStatus = context.decode(Call::get("sys/seal-status")).await?;
+    let cluster: Result<Members, _> = read(context, members, MEMBERS).await;
+    let view = View {
+        figures: figures(&seal, cluster.as_ref().ok()),
+        members: cluster.map(|cluster| cluster.members.iter().map(Row::new).collect()),
+        seals: read(context, seals, SEALS).await.map(|seals| describe(&seals)),
+        key: read(context, key, KEY).await,
+        seal,
+    };
+    let commands = ["operator members", "doctor", "operator key-status"].map(Command::new);
+    Ok(commands.into_iter().fold(Page::new("Cluster", &view)?, Page::command).reply())
+}
+
+fn figures(seal: &SealStatus, cluster: Option<&Members>) -> Vec<(&'static str, String)> {
+    let mut figures = vec![("This node", if seal.sealed == Some(false) { "Unsealed" } else { "Sealed" }.to_owned())];
+    if let Some(cluster) = cluster {
+        let leader = cluster.members.iter().find(|member| member.leader).and_then(|member| member.name.as_deref());
+        figures.push(("Leader", leader.unwrap_or("None").to_owned()));
+        let voters = cluster.members.iter().filter(|member| member.is_voter()).count();
+        figures.push((
+            "Voters that can be lost",
+            or_dash(cluster.can_be_lost.map(|spare| format!("{spare} of {voters}"))),
+        ));
+    }
+    figures.push(("Release", or_dash(seal.keyward_version.as_ref())));
+    figures
+}
+
+fn describe(seals: &Seals) -> Vec<String> {
+    let each = seals.seals.iter().map(|seal| {
+        let shares =
+            seal.threshold.zip(seal.shares).map(|(needed, all)| format!(", {needed} of {}", count(all, "share")));
+        let retiring = if seal.retiring { " (retiring)" } else { "" };
+        format!("{}{}{retiring}", or_dash(seal.name.as_ref()), shares.unwrap_or_default())
+    });
+    each.collect()
+}

@@ -1,0 +1,42 @@
+//! Requests that wait for a second person.
+
+use keyward_api::approvals::{PATH, Request, RequestPage};
+
+use super::{Item, Part, Remark};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::view::{Link, Time};
+
+/// The newest open requests that are examined.
+const REQUESTS_MAX: usize = 100;
+
+pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
+    let mut page: RequestPage = context.data(Call::get(PATH).query("limit", REQUESTS_MAX)).await?;
+    page.requests.sort_by_key(|request| !request.may_approve);
+    let mut part = Part::new("Approvals", Link::to("approvals"));
+    part.items = page.requests.iter().filter_map(item).collect();
+    if page.next.is_some() {
+        part.remarks.push(Remark::Unsure("Only the newest open requests were checked.".into()));
+    }
+    Ok(part.if_quiet(Remark::Well("No request waits for you.".into())))
+}
+
+fn item(request: &Request) -> Option<Item> {
+    let (badge, label) = match request.state.as_str() {
+        _ if request.may_approve && request.kind == "break_glass" => (("bad", "emergency"), "Review"),
+        _ if request.may_approve => (("warn", "waits for you"), "Review"),
+        // One's own request, or one that needs another login.
+        "pending" => (("info", "pending"), "Open"),
+        "overdue" => (("bad", "review is late"), "Open"),
+        "closed" => (("info", "needs review"), "Open"),
+        _ => return None,
+    };
+    let Request { requester, reason, .. } = request;
+    Some(Item {
+        badge,
+        title: request.summary.clone(),
+        detail: if reason.is_empty() { requester.name.clone() } else { format!("{}: {reason}", requester.name) },
+        time: Some(("requested", Time::relative(&request.created_at))),
+        action: (label, Link::to("approval").with("id", &request.id)),
+    })
+}

@@ -1,0 +1,48 @@
+//! Warnings and failures of `doctor`, which include those about backups.
+
+use keyward_doctor::{Check, Finding, Status};
+
+use super::{Item, Part, Remark};
+use crate::call::Failure;
+use crate::context::Context;
+use crate::pages::cluster::doctor::{badge, diagnose};
+use crate::view::Link;
+
+pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
+    let diagnosis = diagnose(context).await?;
+    let mut part = Part::new("Cluster and backups", Link::to("cluster"));
+    if !diagnosis.is_operator {
+        return Ok(part.if_quiet(Remark::Hidden("Cluster and backups: you may not read their status.".into())));
+    }
+    part.items = diagnosis.findings.iter().filter(|finding| finding.status >= Status::Warn).map(item).collect();
+    if !diagnosis.denied.is_empty() {
+        let paths = diagnosis.denied.join(", ");
+        part.remarks.push(Remark::Hidden(format!("Some checks of the cluster need read on {paths}.")));
+    }
+    let backup = diagnosis.findings.iter().find(|finding| finding.check == Check::Backups);
+    let backup = backup.map(|finding| format!(", and {}", finding.what)).unwrap_or_default();
+    Ok(part.if_quiet(Remark::Well(format!("Doctor finds no problem from this node{backup}."))))
+}
+
+fn item(finding: &Finding) -> Item {
+    let page = match finding.check {
+        Check::Backups | Check::Rehearsal => "backups",
+        Check::Leases => "leases",
+        _ => "cluster#findings",
+    };
+    Item {
+        badge: badge(finding),
+        title: finding
+            .node
+            .as_ref()
+            .map_or_else(|| capitalised(&finding.what), |node| format!("{node}: {}", finding.what)),
+        detail: capitalised(finding.why.as_deref().unwrap_or_default()),
+        time: None,
+        action: ("Open", Link::to(page)),
+    }
+}
+
+fn capitalised(text: &str) -> String {
+    let mut characters = text.chars();
+    characters.next().into_iter().flat_map(char::to_uppercase).chain(characters).collect()
+}

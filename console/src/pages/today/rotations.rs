@@ -1,0 +1,111 @@
+//! Rotations that have failed or are stuck, and secrets that are overdue.
+
+use std::collections::BTreeSet;
+
+use keyward_api::rotations::{Rotation, RotationPage, State};
+use keyward_api::schedules::{Deadline, OverduePage, RotationStatus};
+use keyward_model::Timestamp;
+
+use super::{ITEMS_MAX, Item, Part, Remark, strict};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::view::{Count, Link, Time};
+
+/// Pages of the overdue report that are read. Each covers up to 10,000 secrets.
+const OVERDUE_PAGES_MAX: usize = 12;
+/// Rotations or overdue secrets in one response.
+const ROWS_MAX: usize = 1000;
+/// A failed rotation is shown for this long, unless another has followed.
+const FAILURE_SHOWN_S: i64 = 7 * 86_400;
+
+pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
+    let mut part = Part::new("Rotations", Link::to("rotations"));
+    let active: RotationPage =
+        context.decode(Call::get("rotations").query("active", true).query("limit", ROWS_MAX)).await?;
+    let mut rotations = failed(context).await?;
+    rotations.extend(active.rotations);
+    part.items = rotations.iter().filter_map(of_rotation).collect();
+
+    let (mut late, checked, is_complete) = overdue(context).await?;
+    late.retain(|late| !part.items.iter().any(|item| item.title == late.path));
+    late.sort_by(|a, b| a.deadline.cmp(&b.deadline));
+    part.items.extend(late.iter().map(of_deadline));
+    if !is_complete || active.next.is_some() {
+        part.remarks.push(Remark::Unsure(
+            "Not all secrets were checked. The command keyward rotate overdue checks all.".into(),
+        ));
+    }
+    Ok(part.if_quiet(match checked {
+        0 => Remark::Hidden("Rotations: there is no secret that you may list and whose metadata you may read.".into()),
+        1 => Remark::Well("The one secret that you may see is not overdue.".into()),
+        _ => Remark::Well(format!(
+            "No rotation is failed or overdue for the {} secrets that you may see.",
+            Count(checked)
+        )),
+    }))
+}
+
+/// The newest recent failures that no other rotation has followed.
+async fn failed(context: &Context) -> Result<Vec<Rotation>, Failure> {
+    let call = Call::get("rotations").query("state", State::Failed.name()).query("limit", ROWS_MAX);
+    let mut recent = context.decode::<RotationPage>(call).await?.rotations;
+    let (oldest, mut paths) = (context.now().seconds() - FAILURE_SHOWN_S, BTreeSet::new());
+    recent.retain(|rotation| {
+        let time = rotation.entered(State::Failed).and_then(Timestamp::parse_rfc3339);
+        time.is_some_and(|time| time.seconds() >= oldest) && paths.insert(rotation.path.clone())
+    });
+    let mut failed = Vec::new();
+    for (number, rotation) in recent.into_iter().enumerate() {
+        // A failure stays in the list unless it is known to be superseded.
+        let latest = Call::get("rotations/latest").query("path", &rotation.path);
+        let is_superseded = number < 2 * ITEMS_MAX
+            && context.decode::<Rotation>(latest).await.is_ok_and(|latest| latest.id != rotation.id);
+        if !is_superseded {
+            failed.push(rotation);
+        }
+    }
+    Ok(failed)
+}
+
+/// The late secrets, the number of those checked, and whether these are all.
+async fn overdue(context: &Context) -> Result<(Vec<Deadline>, u64, bool), Failure> {
+    let (mut late, mut checked, mut after) = (Vec::new(), 0, String::new());
+    for _ in 0..OVERDUE_PAGES_MAX {
+        let call = Call::get("rotations/overdue").query("limit", ROWS_MAX).query("after", &after);
+        let page: OverduePage = strict(&context.send(call).await?)?;
+        late.extend(page.overdue);
+        checked += page.checked;
+        let Some(next) = page.next else { return Ok((late, checked, true)) };
+        after = next;
+    }
+    Ok((late, checked, false))
+}
+
+fn of_rotation(rotation: &Rotation) -> Option<Item> {
+    let (badge, detail) = match &rotation.pending {
+        _ if rotation.state == State::Failed => (("bad", "failed"), rotation.error.clone()),
+        Some(pending) if pending.failures > 0 => (("warn", "retrying"), pending.cause.clone()),
+        _ if rotation.overdue => (("warn", "overdue"), Some("The rotation is past its deadline".to_owned())),
+        _ => return None,
+    };
+    Some(Item {
+        badge,
+        title: rotation.path.clone(),
+        detail: detail.unwrap_or_default(),
+        time: rotation.history.last().map(|last| ("last step", Time::relative(&last.time))),
+        action: ("Open", Link::to("rotation").with("id", &rotation.id)),
+    })
+}
+
+fn of_deadline(late: &Deadline) -> Item {
+    let owner = late.owner.as_ref().map_or_else(|| "No owner".to_owned(), |owner| format!("Owner: {owner}"));
+    // A static role has no page of its own.
+    let link = if late.path.contains("/static-roles/") { Link::to("rotations") } else { Link::secret(&late.path) };
+    Item {
+        badge: if late.rotation_status == RotationStatus::Failed { ("bad", "failed") } else { ("warn", "overdue") },
+        title: late.path.clone(),
+        detail: late.error.as_ref().map_or_else(|| owner.clone(), |error| format!("{owner} · {error}")),
+        time: Some(("last rotated", Time::relative(&late.last_rotated))),
+        action: ("Open", link),
+    }
+}
