@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use keyward_api::conditions::{Missing, STEP_UP_REQUIRED};
 use keyward_api::error::{Problem, messages};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -163,7 +164,11 @@ impl Failure {
         let lines = text.lines().map(|line| line.trim().trim_start_matches("* "));
         let lines: Vec<_> = lines.filter(|line| !line.is_empty() && !line.ends_with(" occurred:")).collect();
         let is_invalid = status == StatusCode::FORBIDDEN && lines == ["permission denied", "invalid token"];
-        let code = if is_invalid { INVALID_TOKEN.to_owned() } else { problem.code.unwrap_or_default() };
+        let code = match Missing::from_body(&body) {
+            _ if is_invalid => INVALID_TOKEN.to_owned(),
+            Some(Missing::SecondFactor) => STEP_UP_REQUIRED.to_owned(),
+            _ => problem.code.unwrap_or_default(),
+        };
         let (status, message) = match (status.is_redirection(), lines.is_empty()) {
             (true, _) => (StatusCode::BAD_REQUEST, "A path cannot have an empty part, \".\" or \"..\".".to_owned()),
             (false, true) => (status, status.canonical_reason().unwrap_or("The request failed").to_owned()),

@@ -33,6 +33,15 @@ impl Cookie {
 
     /// Sets the cookie, until the browser closes or for `seconds` at most.
     pub(crate) fn set(&self, context: &Context, content: &impl Serialize, seconds: i64) -> Result<(), Failure> {
+        self.write(context, content, seconds, "")
+    }
+
+    /// Sets a cookie that outlasts a restart of the browser. It must hold no credential.
+    pub(crate) fn set_lasting(&self, context: &Context, content: &impl Serialize, seconds: i64) -> Result<(), Failure> {
+        self.write(context, content, seconds, &format!("; Max-Age={seconds}"))
+    }
+
+    fn write(&self, context: &Context, content: &impl Serialize, seconds: i64, more: &str) -> Result<(), Failure> {
         let expiry = context.now().plus_seconds(seconds).seconds();
         let plaintext = Secret::new(serde_json::to_vec(&(self.name, expiry, content)).unwrap_or_default());
         let sealed = context.server.seal_cookie(plaintext.expose());
@@ -41,7 +50,7 @@ impl Cookie {
         if value.len() > COOKIE_BYTES_MAX {
             return Err(Failure::invalid("The token or text is too long for a cookie."));
         }
-        self.send(context, is_https(context), &value, "");
+        self.send(context, is_https(context), &value, more);
         Ok(())
     }
 

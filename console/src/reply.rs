@@ -121,6 +121,7 @@ impl Page {
         let layout = Layout {
             page: &self,
             session: context.session.as_ref().filter(|_| !context.has_session_ended() && !context.path.contains('/')),
+            renew_in_s: context.session.as_ref().and_then(|session| session.renew_in_s(context)),
             section: SECTIONS.iter().find(|section| section.contains(&context.path)),
             path: &context.path,
             query: if context.path == "search" { context.param("q") } else { "" },
@@ -137,6 +138,7 @@ impl Page {
 struct Layout<'a> {
     page: &'a Page,
     session: Option<&'a Session>,
+    renew_in_s: Option<i64>,
     section: Option<&'a Section>,
     path: &'a str,
     query: &'a str,

@@ -136,7 +136,7 @@ fn check_origin(context: &Context) -> Result<(), Failure> {
     Err(Failure::new(StatusCode::FORBIDDEN, "The request did not come from the console's script."))
 }
 
-fn session_ended() -> Failure {
+pub(crate) fn session_ended() -> Failure {
     Failure { code: "SESSION_ENDED".into(), ..Failure::new(StatusCode::UNAUTHORIZED, "Your session has ended.") }
 }
 

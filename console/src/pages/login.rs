@@ -1,43 +1,40 @@
-//! Logging in and out.
+//! Logging in and out, a person's own account, and unsealing.
 
-use askama::Template;
-use serde_json::json;
+mod account;
+mod attempt;
+mod credentials;
+mod factors;
+mod form;
+mod next;
+mod oidc;
+mod qr;
+mod second_factor;
+mod unseal;
 
-use crate::call::Call;
-use crate::context::Context;
-use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
-use crate::session::Session;
-use crate::view::Link;
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::get("login", |context| Box::pin(form(context))).public(),
-    Route::post("login", |context| Box::pin(log_in(context))).public(),
-    Route::post("logout", |context| Box::pin(log_out(context))),
-    Route::get("session", |context| Box::pin(session(context))),
+    Route::get("login", |context| Box::pin(form::show(context))).public(),
+    Route::post("login", |context| Box::pin(form::submit(context))).public(),
+    // Vault's path, so that redirect URIs stay valid. A mount may have several segments.
+    Route::get("vault/auth/{*callback}", |context| Box::pin(oidc::callback(context))).public(),
+    Route::post("login-oidc", |context| Box::pin(oidc::finish(context))).public(),
+    Route::get("login-factor", |context| Box::pin(second_factor::show(context))).public(),
+    Route::post("login-code", |context| Box::pin(second_factor::validate(context))).public(),
+    Route::post("login-enrol", |context| Box::pin(second_factor::enrol(context))).public(),
+    Route::post("login-confirm", |context| Box::pin(second_factor::confirm(context))).public(),
+    // Public, so that it also removes the cookie of a session that has ended or cannot be read.
+    Route::post("logout", |context| Box::pin(account::log_out(context))).public(),
+    Route::get("session", |context| Box::pin(account::session(context))),
+    Route::post("session-renew", |context| Box::pin(account::renew(context))),
+    Route::get("account", |context| Box::pin(account::show(context))),
+    Route::get("step-up", |context| Box::pin(factors::step_up_form(context))),
+    Route::post("step-up", |context| Box::pin(factors::step_up(context))),
+    Route::post("factor-enrol", |context| Box::pin(factors::enrol(context))),
+    Route::post("factor-confirm", |context| Box::pin(factors::confirm(context))),
+    Route::post("factor-remove", |context| Box::pin(factors::remove(context))),
+    Route::post("recovery-codes", |context| Box::pin(factors::replace_recovery_codes(context))),
+    Route::get("unseal", |context| Box::pin(unseal::show(context))).public(),
+    Route::post("unseal", |context| Box::pin(unseal::submit(context))).public(),
+    Route::post("unseal-reset", |context| Box::pin(unseal::reset(context))).public(),
 ];
-
-#[derive(Template)]
-#[template(path = "login/form.html")]
-struct Form;
-
-async fn form(_: &Context) -> Outcome {
-    Ok(Page::new("Log in", &Form)?.reply())
-}
-
-async fn log_in(context: &Context) -> Outcome {
-    let token = context.typed("token");
-    let body = context.send_as(Some(token), Call::get("auth/token/lookup-self")).await?;
-    Session::start(context, token, body["data"]["display_name"].as_str().unwrap_or_default().to_owned())?;
-    Ok(Reply::done(Link::to("today"), ""))
-}
-
-async fn log_out(context: &Context) -> Outcome {
-    Session::end(context);
-    Ok(Reply::done(Link::to("login"), "You are logged out."))
-}
-
-/// Lets a page continue after its person logged in again in another tab.
-async fn session(context: &Context) -> Outcome {
-    Ok(Reply::Json(json!(context.session.as_ref().map(|session| [&session.name, &session.csrf_token]))))
-}

@@ -1,0 +1,67 @@
+//! Logins with a token or a password.
+
+use keyward_api::Hidden;
+use keyward_api::mfa::ENROLMENT_METADATA;
+use keyward_api::token::TokenInfo;
+use serde_json::{Value, json};
+
+use super::attempt::{Attempt, limited_uses};
+use super::form::VISIBLE_MOUNTS;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Reply};
+
+pub(super) async fn token(context: &Context, attempt: Attempt) -> Outcome {
+    let token = context.typed("token").trim_matches(['"', '\'']);
+    // The API would take some other texts for a request without a token.
+    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(Failure::invalid("This is not a token: it is empty, or has a space or an unusual character."));
+    }
+    let found = match context.send_as(Some(token), Call::get("auth/token/lookup-self")).await {
+        // A token without the policy `default` may not look itself up.
+        Err(failure) if failure.is_denied() && !failure.is_invalid_token() => {
+            context.send_as(Some(token), Call::get(VISIBLE_MOUNTS)).await.map(|_| Value::Null)
+        }
+        found => found,
+    };
+    let found = found.map_err(|failure| match failure.is_denied() {
+        true => Failure::new(failure.status, "The token is not valid.")
+            .with_hint("It may be mistyped, expired, revoked, used up, or bound to another address."),
+        false => failure,
+    })?;
+    let info: TokenInfo = keyward_api::decode(&found["data"]);
+    if info.num_uses.is_some_and(|uses| uses != 0) {
+        return Err(limited_uses().with_hint("This check has spent one. Log in with a token that has no such limit."));
+    }
+    if found["data"]["meta"][ENROLMENT_METADATA].is_string() {
+        let failure = Failure::invalid("This token can only set up a second factor.");
+        return Err(failure.with_hint("Log in here with your password or single sign-on to do that."));
+    }
+    let is_root = info.policies.iter().flatten().any(|policy| policy == "root");
+    let name = if is_root { "root" } else { found["data"]["display_name"].as_str().unwrap_or("token") };
+    attempt.start(context, Hidden::new(token), name.to_owned(), None).await?;
+    Ok(Reply::done(attempt.next(), ""))
+}
+
+pub(super) async fn password(context: &Context, attempt: Attempt) -> Outcome {
+    let (mount, user, password) = (&attempt.choice.mount, context.typed("username"), context.param("password"));
+    if user.is_empty() || password.is_empty() {
+        return Err(Failure::invalid("Enter your user name and your password."));
+    }
+    let call = Call::post("auth").path(mount).path("login").segment(user).body(json!({ "password": password }));
+    let response = context.send_as(None, call).await.map_err(|failure| explain(failure, mount))?;
+    attempt.advance(context, &response).await
+}
+
+fn explain(failure: Failure, mount: &str) -> Failure {
+    if failure.is_absent() || failure.message.contains("invalid username or password") {
+        Failure::invalid("The user name or the password is wrong.")
+    } else if failure.is_denied() && failure.message == "permission denied" {
+        Failure::new(failure.status, "The login was refused.").with_hint(format!(
+            "Either there is no login method at auth/{mount}/, or the user is locked after failed logins, is disabled, or may \
+             not log in from this address."
+        ))
+    } else {
+        failure
+    }
+}

@@ -1,0 +1,105 @@
+//! The login page.
+
+use askama::Template;
+use keyward_api::mounts::VisibleMounts;
+
+use super::attempt::{Attempt, Choice, Method};
+use super::{credentials, next, oidc};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
+use crate::session::Session;
+use crate::view::{Command, Link};
+
+/// Lists the mounts that the caller may see, and refuses an invalid token. It needs no policy.
+pub(super) const VISIBLE_MOUNTS: &str = "sys/internal/ui/mounts";
+
+#[derive(Template)]
+#[template(path = "login/form.html")]
+struct Form<'a> {
+    /// The label, the link, and whether it is the current one.
+    tabs: Vec<(&'static str, Link, bool)>,
+    choice: &'a Choice,
+    /// The mounts of this method that are listed without a login.
+    mounts: Vec<String>,
+    has_options_open: bool,
+    next: Link,
+    /// The name in a session that is still valid.
+    present: Option<&'a str>,
+    has_ended: bool,
+    is_unrevoked: bool,
+}
+
+pub(super) async fn show(context: &Context) -> Outcome {
+    if context.server.is_sealed() {
+        return Ok(Reply::done(Link::to("unseal").with("next", context.param("next")), ""));
+    }
+    if context.session.is_some() {
+        drop(context.send(Call::get(VISIBLE_MOUNTS)).await);
+    }
+    let has_ended = context.has_session_ended();
+    if has_ended {
+        Session::end(context);
+    }
+    let listed = listed(context).await;
+    let choice = choose(context, &listed);
+    let method = choice.method;
+    let mounts: Vec<_> = listed.into_iter().filter(|one| one.method == method).map(|one| one.mount).collect();
+    let tab = |tab: Method| {
+        (tab.label(), Link::to("login").with("method", tab.name()).with("next", context.param("next")), tab == method)
+    };
+    let is_usual = choice.mount == mounts.first().map_or(method.name(), String::as_str);
+    let form = Form {
+        tabs: Method::ALL.map(tab).into(),
+        choice: &choice,
+        has_options_open: mounts.len() > 1 || !is_usual || !choice.role.is_empty(),
+        mounts,
+        next: next::parse(context.param("next")),
+        present: context.session.as_ref().filter(|_| !has_ended).map(|session| session.name.as_str()),
+        has_ended,
+        is_unrevoked: context.param("logout") == "unrevoked",
+    };
+    Ok(Page::new("Log in", &form)?.command(command(&choice)).reply())
+}
+
+pub(super) async fn submit(context: &Context) -> Outcome {
+    let method = match context.param("method") {
+        "" => Method::Token,
+        name => Method::parse(name).ok_or_else(|| Failure::invalid("The console has no such login method."))?,
+    };
+    let attempt =
+        Attempt::new(Choice::new(method, context.typed("mount"), context.typed("role")), context.param("next"));
+    match method {
+        Method::Token => credentials::token(context, attempt).await,
+        Method::Userpass => credentials::password(context, attempt).await,
+        Method::Oidc => oidc::begin(context, attempt).await,
+    }
+}
+
+/// The auth methods with `listing_visibility=unauth` that the console can use.
+async fn listed(context: &Context) -> Vec<Choice> {
+    let body = context.send_as(None, Call::get(VISIBLE_MOUNTS)).await.unwrap_or_default();
+    let mounts = keyward_api::decode::<VisibleMounts>(&body["data"]).auth.0.into_iter();
+    mounts.filter_map(|(path, mount)| Some(Choice::new(Method::parse(mount.kind.as_deref()?)?, &path, ""))).collect()
+}
+
+/// Takes the method and mount from the query, else from the last login, else from the listed ones.
+fn choose(context: &Context, listed: &[Choice]) -> Choice {
+    let (asked, last) = (Method::parse(context.param("method")), Choice::last(context));
+    let known = last.iter().chain(listed).find(|known| asked.is_none_or(|method| method == known.method));
+    match known.filter(|_| context.typed("mount").is_empty()) {
+        Some(known) => Choice::new(known.method, &known.mount, &known.role),
+        None => Choice::new(asked.unwrap_or(Method::Token), context.typed("mount"), context.typed("role")),
+    }
+}
+
+fn command(choice: &Choice) -> Command {
+    let (login, method) = (Command::new("login"), choice.method.name());
+    let path = if choice.mount == method { "" } else { choice.mount.as_str() };
+    match choice.method {
+        Method::Token => login,
+        Method::Userpass => login.flag("method", method).flag("path", path).arg("username=NAME"),
+        Method::Oidc if choice.role.is_empty() => login.flag("method", method).flag("path", path),
+        Method::Oidc => login.flag("method", method).flag("path", path).arg(format!("role={}", choice.role)),
+    }
+}
