@@ -14,7 +14,7 @@ use super::place::{Place, optional, text};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Reply};
-use crate::view::{Command, Count, Link, Time};
+use crate::view::{Count, Link, Time};
 
 /// Subjects in the lists of readers and of those who may read.
 const SUBJECTS_SHOWN: usize = 8;
@@ -107,7 +107,6 @@ struct RotationView {
     latest: Option<Rotation>,
     schedule: Option<Schedule>,
     deadline: Option<Deadline>,
-    start: Command,
 }
 
 impl RotationView {
@@ -133,8 +132,7 @@ pub(super) async fn rotation(context: &Context) -> Outcome {
         None => None,
     };
     let ScheduleStatus { schedule, secret: deadline } = status.unwrap_or_default();
-    let start = Command::new("rotate start -generate").arg(&place.path);
-    Reply::fragment(&RotationView { latest, schedule, deadline, start })
+    Reply::fragment(&RotationView { latest, schedule, deadline })
 }
 
 #[derive(Template)]
