@@ -23,6 +23,7 @@ struct Account<'a> {
     session: &'a Session,
     session_ends: Time,
     is_renewed: bool,
+    is_batch: bool,
     /// `None` if the person may not look it up.
     token: Option<Token>,
     factors: Option<Factors>,
@@ -102,6 +103,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
         session,
         session_ends: Time::relative(&Timestamp(0).plus_seconds(session.ends_at).rfc3339()),
         is_renewed: session.renew_in_s(context).is_some(),
+        is_batch: token.as_ref().is_some_and(|body| body["data"]["type"] == "batch"),
         token: token.map(|body| Token::new(&body["data"])),
         factors: status.as_ref().map(Factors::new),
     };

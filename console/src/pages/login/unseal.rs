@@ -22,6 +22,7 @@ struct Unseal<'a> {
     /// The seal of the last share, so that the next one is of the same kind.
     chosen: &'a str,
     has_key_file: bool,
+    was_wrong: bool,
     progress: u64,
     threshold: u64,
     since: Option<Time>,
@@ -36,9 +37,9 @@ async fn send(context: &Context, body: Value) -> Result<SealStatus, Failure> {
     Ok(keyward_api::decode(&context.send_as(None, Call::put("sys/unseal").body(body)).await?))
 }
 
-fn here(context: &Context) -> Reply {
+fn here(context: &Context) -> Link {
     let link = Link::to("unseal").with("with", context.param("with"));
-    Reply::done(link.with("next", next::parse(context.param("next"))), "")
+    link.with("next", next::parse(context.param("next")))
 }
 
 pub(super) async fn show(context: &Context) -> Outcome {
@@ -49,6 +50,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
         keys: KEYS.into_iter().filter(|(seal, _)| has(seal)).collect(),
         chosen: context.param("with"),
         has_key_file: has("keyfile"),
+        was_wrong: context.param("shares") == "wrong",
         progress: status.progress.unwrap_or_default(),
         threshold: status.threshold.unwrap_or_default(),
         since: status.keyward_sealed_since.as_deref().map(Time::relative),
@@ -66,36 +68,36 @@ pub(super) async fn submit(context: &Context) -> Outcome {
     let (seal, before) = (context.param("with"), status(context).await?);
     // The API would accept any key now.
     if before.sealed == Some(false) {
-        return Ok(here(context));
+        return Ok(Reply::done(here(context), ""));
     }
     let key = if seal == "passphrase" { context.param("key").trim() } else { share(context.typed("key")) };
-    let after = send(context, json!({ "key": key, "with": seal })).await.map_err(|failure| explain(failure, seal))?;
+    let after = match send(context, json!({ "key": key, "with": seal })).await {
+        Err(failure) if failure.message.contains("message authentication failed") => {
+            if seal == "passphrase" {
+                return Err(Failure::invalid("The passphrase is wrong."));
+            }
+            // The server has discarded all shares, so the page must show the new progress.
+            return Ok(Reply::done(here(context).with("shares", "wrong"), ""));
+        }
+        after => after?,
+    };
     if after.sealed == Some(false) {
         return Ok(Reply::done(next::parse(context.param("next")), "The node is unsealed."));
     }
     if (after.progress, &after.nonce) == (before.progress, &before.nonce) {
         return Err(Failure::invalid("This share was already entered.").with_hint("Enter another one."));
     }
-    Ok(here(context))
+    Ok(Reply::done(here(context), ""))
 }
 
 pub(super) async fn reset(context: &Context) -> Outcome {
     send(context, json!({ "reset": true })).await?;
-    Ok(here(context))
+    Ok(Reply::done(here(context), ""))
 }
 
 /// The share in a pasted line, such as `Unseal Key 1: …`.
 fn share(line: &str) -> &str {
     line.rsplit(':').next().unwrap_or(line).trim().trim_end_matches(',').trim_matches(['"', '\''])
-}
-
-fn explain(failure: Failure, seal: &str) -> Failure {
-    match (failure.message.contains("message authentication failed"), seal) {
-        (false, _) => failure,
-        (true, "passphrase") => Failure::invalid("The passphrase is wrong."),
-        (true, _) => Failure::invalid("A share is wrong, or belongs to another installation.")
-            .with_hint("The shares entered so far are discarded. Enter all of them again."),
-    }
 }
 
 #[cfg(test)]
