@@ -87,21 +87,20 @@ fn parent(context: &Context, mounts: &Mounts) -> String {
     as_folder(&typed_path(context.typed("path")))
 }
 
-/// The folders or mounts in `parent`, known stages first.
-async fn siblings(context: &Context, mounts: &Mounts, parent: &str) -> Result<Vec<String>, Failure> {
-    let mut names: Vec<String> = Vec::new();
+/// The folders or mounts in `parent`, known stages first. For a person who may list only below them, also the folder to
+/// begin with.
+async fn siblings(context: &Context, mounts: &Mounts, parent: &str) -> Result<(Vec<String>, String), Failure> {
+    let (mut names, mut start) = (Vec::new(), None::<String>);
     if let Some(mount) = mounts.find(parent) {
         let folder = mount.relative(parent);
-        let listing = match context.permits([("list", &mount.route("metadata", folder))]).await {
-            [true] => Some(listing::list(context, mount, folder, "").await?),
-            [false] => None,
-        };
-        match listing {
-            Some(listing) => names.extend(listing.entries.into_iter().map(|entry| entry.name)),
-            None => {
-                for place in places::below(context, mounts, parent).await {
-                    names.extend(place.path[parent.len()..].split_inclusive('/').next().map(str::to_owned));
-                }
+        if context.permits([("list", &mount.route("metadata", folder))]).await == [true] {
+            names.extend(listing::list(context, mount, folder, "").await?.entries.into_iter().map(|entry| entry.name));
+        } else {
+            for place in places::below(context, mounts, parent).await {
+                let path = place.path.strip_prefix(parent).filter(|path| place.may_list && path.ends_with('/'));
+                let Some((name, below)) = path.and_then(|path| path.split_once('/')) else { continue };
+                names.push(format!("{name}/"));
+                start = start.filter(|start| start.len() <= below.len()).or_else(|| Some(below.to_owned()));
             }
         }
     } else {
@@ -113,7 +112,7 @@ async fn siblings(context: &Context, mounts: &Mounts, parent: &str) -> Result<Ve
     names.retain(|name| name.ends_with('/'));
     names.sort_by_key(|name| (stage(name).unwrap_or(usize::MAX), name.clone()));
     names.dedup();
-    Ok(names)
+    Ok((names, start.unwrap_or_default()))
 }
 
 /// The environments to compare: those asked for, or else the known stages, or else the first ones.
@@ -135,7 +134,8 @@ fn comparison(page: &str, parent: &str, chosen: &[&str]) -> Link {
 pub(super) async fn page(context: &Context) -> Outcome {
     let mounts = Mounts::read(context).await?;
     let (parent, folder) = (parent(context, &mounts), as_folder(context.typed("folder")));
-    let siblings = siblings(context, &mounts, &parent).await?;
+    let (siblings, start) = siblings(context, &mounts, &parent).await?;
+    let folder = if folder.is_empty() { start } else { folder };
     let chosen = choose(&siblings, &context.params("env"));
     let table = comparison("environments-table", &parent, &chosen).with("folder", &folder);
     let view = Environments {

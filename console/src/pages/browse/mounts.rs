@@ -1,6 +1,7 @@
 //! The KV mounts that a person can see.
 
 use http::StatusCode;
+use keyward_model::secret_uri::{Form, SecretUri};
 use serde_json::Value;
 
 use crate::call::{Call, Failure};
@@ -40,8 +41,12 @@ impl Mount {
         path.strip_prefix(&self.path).unwrap_or_default()
     }
 
-    pub(super) fn uri(&self) -> String {
-        format!("{}://{}", self.scheme, self.path)
+    /// Its URI, by which a search names it. A mount such as `team/kv` has none.
+    pub(super) fn uri(&self) -> Option<String> {
+        let uri = format!("{}://{}", self.scheme, self.path);
+        SecretUri::parse(&format!("{uri}a/b"), Form::Secret)
+            .is_ok_and(|parsed| self.path.strip_suffix('/') == Some(parsed.mount()))
+            .then_some(uri)
     }
 
     /// Whether this server has the metadata of its secrets, so that reading it for a whole page is cheap.

@@ -51,8 +51,8 @@ pub(super) async fn below(context: &Context, mounts: &Mounts, folder: &str) -> V
     // The summary of the policies has neither rules nor patterns with `+`. A search finds their folders.
     if mounts.0.iter().any(|mount| mount.has_local_metadata() && !is_listed(&places, &mount.path)) {
         let mut query = json!({ "limit": PLACES_MAX });
-        if let Some(mount) = mounts.find(folder) {
-            query["prefix"] = mount.uri().into();
+        if let Some(uri) = mounts.find(folder).and_then(Mount::uri) {
+            query["prefix"] = uri.into();
         }
         let found = context.send(Call::ask("secrets/search").body(query)).await.unwrap_or_default();
         for path in found["secrets"].as_array().into_iter().flatten().filter_map(|secret| secret["path"].as_str()) {

@@ -98,16 +98,24 @@ pub(super) async fn results(context: &Context) -> Outcome {
     let mut results = Results { path, found: Vec::new(), unavailable: Vec::new(), next: None };
     for _ in 0..SEARCH_CALLS_MAX {
         let Some(scope) = scopes.get(index).filter(|_| results.found.len() < PAGE_NAMES) else { break };
+        if let Some(mount) = scope.filter(|mount| !mount.is_versioned && mount.uri().is_none()) {
+            results.unavailable.push(mount.path.clone());
+            index += 1;
+            continue;
+        }
         let body = match ask(context, *scope, name, &after, PAGE_NAMES - results.found.len()).await {
             Err(_) if index > 0 => json!({ "unavailable": [path_of(*scope)] }),
             body => body?,
         };
         let items = |member: &str| body[member].as_array().into_iter().flatten();
-        results.found.extend(items("secrets").filter_map(|secret| secret["path"].as_str()).map(Found::new));
+        // A mount without a URI is searched together with the others.
+        let paths = items("secrets").filter_map(|secret| secret["path"].as_str());
+        results.found.extend(paths.filter(|path| path.starts_with(&path_of(*scope))).map(Found::new));
         results.unavailable.extend(items("unavailable").filter_map(Value::as_str).map(str::to_owned));
         after = body["next"].as_str().unwrap_or_default().to_owned();
         index += usize::from(after.is_empty());
     }
+    results.found.sort_by(|a, b| (&a.folder, &a.name).cmp(&(&b.folder, &b.name)));
     let next = Link::to("search").with("q", query).with("after", after);
     results.next = scopes.get(index).map(|scope| next.with("in", path_of(*scope)));
     Reply::fragment(&results)
@@ -121,7 +129,9 @@ async fn ask(
     limit: usize,
 ) -> Result<Value, Failure> {
     let mut body = json!({ "limit": limit });
-    for (member, value) in [("name", name), ("after", after), ("prefix", &mount.map(Mount::uri).unwrap_or_default())] {
+    for (member, value) in
+        [("name", name), ("after", after), ("prefix", &mount.and_then(Mount::uri).unwrap_or_default())]
+    {
         if !value.is_empty() {
             body[member] = value.into();
         }

@@ -84,7 +84,7 @@ impl Kind {
             Self::Stale => "Values that have reached their maximum age, or that did not change in the period.",
             Self::Unowned => "Secrets without an owning team.",
             Self::Unread => "Secrets that existed for the whole period, and that nobody read in it.",
-            Self::Exposure => "The versions that one principal read, and whether they need a rotation.",
+            Self::Exposure => "The versions that one principal read, and which to rotate if its login has leaked.",
         }
     }
 
@@ -137,6 +137,9 @@ impl<'a> Query<'a> {
     pub(super) fn read(context: &'a Context) -> Result<Self, Failure> {
         let name = Some(context.typed("report")).filter(|name| !name.is_empty()).unwrap_or("reads");
         let (by, principal) = (context.typed("by"), context.typed("principal"));
+        // The usual question about one path is who read it.
+        let is_general = context.typed("report") == "reads" && context.typed("prefix").is_empty();
+        let by = if by.is_empty() && is_general { "secret" } else { by };
         let is_asked = |kind: &Kind| kind.name() == name && (by.is_empty() || kind.by().is_empty() || kind.by() == by);
         let kind = Kind::ALL.into_iter().find(is_asked).ok_or_else(|| Failure::invalid("There is no such report."))?;
         // Only `exposure` has the secrets that one principal read.
@@ -198,7 +201,8 @@ impl<'a> Query<'a> {
         };
         periods.extend(PERIODS.map(|(value, label)| (value, label.to_owned())));
         if periods.iter().all(|(value, _)| *value != self.period()) {
-            periods.push((self.period(), format!("Since {}", self.period())));
+            let start = if self.period().contains('-') { "Since" } else { "Last" };
+            periods.push((self.period(), format!("{start} {}", self.period())));
         }
         periods.into_iter().map(|(value, label)| (value, label, value == self.period())).collect()
     }

@@ -348,7 +348,7 @@ impl Row for Exposure {
         ("Version", NUMBER),
         ("Owner", ""),
         ("The value", ""),
-        ("Rotation", ""),
+        ("After a leak", ""),
         ("Reads", NUMBER),
         ("Last read", ""),
     ];
@@ -360,9 +360,9 @@ impl Row for Exposure {
             Cell::optional(self.owner.as_deref()),
             Cell::text(exposure_status(self.status)),
             if self.needs_rotation {
-                Cell::styled("badge warn", "needed")
+                Cell::styled("badge warn", "rotate")
             } else {
-                Cell::styled("muted", "not needed")
+                Cell::styled("muted", "no rotation")
             },
             Cell::count(self.reads),
             Cell::time(&self.last_read),
@@ -373,7 +373,7 @@ impl Row for Exposure {
         let exposed = rows.iter().map(|row| (owner(row.owner.as_ref()), u64::from(row.needs_rotation)));
         vec![
             Chart::new("Most read", rows.iter().map(|row| (row.secret.as_str(), row.reads))),
-            Chart::new("Versions that need a rotation, by owner", exposed).with_tone("warn"),
+            Chart::new("To rotate after a leak, by owner", exposed).with_tone("warn"),
         ]
     }
 }
