@@ -69,16 +69,7 @@ pub(super) async fn request(context: &Context) -> Outcome {
     if !context.typed("ticket").is_empty() {
         body["ticket"] = context.typed("ticket").into();
     }
-    let created = context.send(Call::post("break-glass").body(body)).await.map_err(|failure| {
-        if failure.is_denied() && failure.hint.is_empty() {
-            failure.with_hint(
-                "Only a rule with the action secrets:read-break-glass permits this, and only after a person's login.",
-            )
-        } else {
-            failure
-        }
-    });
-    let access: Access = strictly(&created?)?;
+    let access: Access = strictly(&context.send(Call::post("break-glass").body(body)).await?)?;
     let is_active = access.state == State::Active;
     Ok(done(&access, if is_active { "You can read now." } else { "Your request is sent, and waits for approval." }))
 }

@@ -16,7 +16,7 @@ use crate::view::{Command, Link, Time};
 const LISTS: [(&str, &str); 5] = [
     ("running", "In progress"),
     ("failed", "Failed in the last 30 days"),
-    ("overdue", "Overdue"),
+    ("overdue", "Overdue or exposed"),
     ("schedules", "Schedules"),
     ("all", "All rotations"),
 ];

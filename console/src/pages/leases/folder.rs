@@ -1,0 +1,131 @@
+//! The leases of all holders, by the path that issued them.
+
+use askama::Template;
+use futures_util::future::join_all;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::paging::{ROWS_MAX, strictly};
+use crate::reply::{Outcome, Reply};
+use crate::view::{Link, Time};
+
+/// Levels that the list descends by itself while a folder holds only one other.
+const DESCENTS_MAX: usize = 3;
+
+#[derive(Template)]
+#[template(path = "leases/folder.html")]
+struct Folder {
+    /// Empty, or with a slash at its end.
+    prefix: String,
+    trail: Vec<(String, Link)>,
+    folders: Vec<(String, Link)>,
+    leases: Vec<Listed>,
+    next: Option<Link>,
+}
+
+/// The result of `sys/leases/lookup`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Listed {
+    id: String,
+    issue_time: Option<String>,
+    expire_time: Option<String>,
+    revoke_error: Option<String>,
+}
+
+#[derive(Template)]
+#[template(path = "leases/denied.html")]
+struct Denied<'a> {
+    prefix: &'a str,
+}
+
+/// The requested folder: empty, or with a slash at its end.
+pub(super) fn prefix(context: &Context) -> String {
+    let prefix = context.typed("prefix").trim_matches('/');
+    if prefix.is_empty() { String::new() } else { format!("{prefix}/") }
+}
+
+pub(super) async fn fragment(context: &Context) -> Outcome {
+    let (mut prefix, after) = (prefix(context), context.param("after"));
+    let mut names = if may_list(context, &prefix).await {
+        names_in(context, &prefix, after).await?
+    } else {
+        let tops = if prefix.is_empty() { permitted_tops(context).await } else { Vec::new() };
+        if tops.is_empty() {
+            return Reply::fragment(&Denied { prefix: &prefix });
+        }
+        tops
+    };
+    for _ in 0..DESCENTS_MAX {
+        match names.as_slice() {
+            [only]
+                if only.ends_with('/') && after.is_empty() && may_list(context, &format!("{prefix}{only}")).await =>
+            {
+                prefix.push_str(only);
+            }
+            _ => break,
+        }
+        names = names_in(context, &prefix, "").await?;
+    }
+    let link = |prefix: &str| Link::to("leases").with("prefix", prefix);
+    let has_more = names.len() > ROWS_MAX;
+    names.truncate(ROWS_MAX);
+    let next = names.last().filter(|_| has_more).map(|last| link(&prefix).with("after", last));
+    let (folders, leases): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.ends_with('/'));
+    let [may_look_up] = context.permits([("update", "sys/leases/lookup")]).await;
+    let look_up = async |id: String| {
+        let call = Call::ask("sys/leases/lookup").body(json!({ "lease_id": id }));
+        // A lease that has just ended is listed without its times.
+        let found = if may_look_up { context.data::<Listed>(call).await.ok() } else { None };
+        Listed { id, ..found.unwrap_or_default() }
+    };
+    let lookups: Vec<_> = leases.iter().map(|name| look_up(format!("{prefix}{name}"))).collect();
+    let leases = join_all(lookups).await;
+    let folders = folders.into_iter().map(|name| (name.clone(), link(&format!("{prefix}{name}")))).collect();
+    let (mut trail, mut above) = (Vec::new(), String::new());
+    for name in prefix.split_terminator('/') {
+        above = format!("{above}{name}/");
+        trail.push((name.to_owned(), link(&above)));
+    }
+    Reply::fragment(&Folder { prefix, trail, folders, leases, next })
+}
+
+/// The names of one page, and one more if another page follows.
+async fn names_in(context: &Context, prefix: &str, after: &str) -> Result<Vec<String>, Failure> {
+    let call = Call::list("sys/leases/lookup").path(prefix).query("limit", ROWS_MAX + 1).query("after", after);
+    match context.send(call).await {
+        Ok(body) => strictly(&body["data"]["keys"]),
+        Err(failure) if failure.is_absent() => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+async fn may_list(context: &Context, prefix: &str) -> bool {
+    let path = format!("sys/leases/lookup/{prefix}");
+    context.permits([("list", &path), ("sudo", &path)]).await == [true; 2]
+}
+
+/// The mounts with leases that the person may list. Even an administrator with `*` may not list the top folder, since the
+/// default policy has a more specific path for it.
+async fn permitted_tops(context: &Context) -> Vec<String> {
+    let body = context.send(Call::get("sys/internal/ui/mounts")).await.unwrap_or_default();
+    let mounts = body["data"]["secret"].as_object().into_iter().flatten();
+    let mut candidates = vec!["auth/".to_owned()];
+    candidates.extend(mounts.filter(|(_, mount)| mount["type"] == "database").map(|(path, _)| path.clone()));
+    candidates.truncate(ROWS_MAX);
+    let mut tops = Vec::new();
+    for top in candidates {
+        if may_list(context, &top).await {
+            tops.push(top);
+        }
+    }
+    tops
+}
+
+/// The last part of a lease's id, shortened.
+fn short(id: &str) -> String {
+    let name = id.rsplit('/').next().unwrap_or(id);
+    name.char_indices().nth(24).map_or_else(|| name.to_owned(), |(end, _)| format!("{}…", &name[..end]))
+}
