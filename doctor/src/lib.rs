@@ -29,10 +29,11 @@ pub fn check(survey: &Survey, report: &mut Report) {
         node::check(node, report);
         audit::check(node, report);
     }
-    cluster::check(survey, report);
     if let Some(status) = &survey.backups {
         backups::check(status, report);
     }
+    // This reports as skipped the checks that have no finding so far.
+    cluster::check(survey, report);
     leases::check(survey, report);
     notifications::check(survey, report);
 }

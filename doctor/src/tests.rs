@@ -153,3 +153,11 @@ fn a_node_that_surveys_itself_judges_the_others_by_the_member_list() {
     assert_eq!(verdict(&survey, Check::Versions), Status::Warn);
     assert_eq!(verdict(&survey, Check::Clock), Status::Skipped);
 }
+
+#[test]
+fn a_check_that_ran_is_not_also_skipped() {
+    let mut report = Report::default();
+    super::check(&Survey { backups: decode(&json!({})), ..Survey::default() }, &mut report);
+    assert!(report.has(Check::Backups));
+    assert!(!report.findings.iter().any(|finding| finding.status == Status::Skipped && report.has(finding.check)));
+}

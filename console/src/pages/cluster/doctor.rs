@@ -87,13 +87,18 @@ pub(in crate::pages) fn badge(finding: &Finding) -> (&'static str, &'static str)
 #[template(path = "cluster/findings.html")]
 struct Findings {
     problems: Vec<Finding>,
-    others: Vec<Finding>,
+    healthy: Vec<Finding>,
+    /// The names of the checks that could not be run.
+    skipped: Vec<String>,
     denied: Vec<String>,
     has_peers: bool,
 }
 
 pub(super) async fn fragment(context: &Context) -> Outcome {
     let Diagnosis { findings, denied, has_peers, .. } = diagnose(context).await?;
-    let (problems, others) = findings.into_iter().partition(|finding| finding.status >= Status::Warn);
-    Reply::fragment(&Findings { problems, others, denied, has_peers })
+    let (problems, mut healthy): (_, Vec<_>) = findings.into_iter().partition(|finding| finding.status >= Status::Warn);
+    let skipped = healthy.iter().filter(|finding| finding.status == Status::Skipped);
+    let skipped = skipped.map(|finding| finding.check.name()).collect();
+    healthy.retain(|finding| finding.status == Status::Ok);
+    Reply::fragment(&Findings { problems, healthy, skipped, denied, has_peers })
 }

@@ -4,7 +4,7 @@ use askama::Template;
 use keyward_api::cluster::{Member, Members};
 use keyward_api::seals::{KeyStatus, Seals};
 use keyward_api::status::SealStatus;
-use keyward_doctor::text::{count, round_trip, span};
+use keyward_doctor::text::{round_trip, span};
 
 use super::{MEMBERS, SEALS, or_dash, read};
 use crate::call::{Call, Failure};
@@ -35,7 +35,6 @@ struct Row {
     lag: String,
     round_trip: String,
     release: String,
-    certificate: Time,
 }
 
 impl Row {
@@ -59,7 +58,6 @@ impl Row {
             lag: or_dash(member.lag.map(Count)),
             round_trip: or_dash(member.round_trip_ms.map(round_trip)),
             release: or_dash(member.version.as_ref()),
-            certificate: Time::relative(member.certificate_until.as_deref().unwrap_or_default()),
         }
     }
 }
@@ -67,7 +65,10 @@ impl Row {
 pub(super) async fn page(context: &Context) -> Outcome {
     let [members, seals, key] = context.permits([MEMBERS, SEALS, KEY].map(|path| ("read", path))).await;
     let seal: SealStatus = context.decode(Call::get("sys/seal-status")).await?;
-    let cluster: Result<Members, _> = read(context, members, MEMBERS).await;
+    let mut cluster: Result<Members, _> = read(context, members, MEMBERS).await;
+    if let Ok(cluster) = &mut cluster {
+        cluster.members.sort_by(|a, b| a.name.cmp(&b.name));
+    }
     let view = View {
         figures: figures(&seal, cluster.as_ref().ok()),
         members: cluster.map(|cluster| cluster.members.iter().map(Row::new).collect()),
@@ -96,8 +97,10 @@ fn figures(seal: &SealStatus, cluster: Option<&Members>) -> Vec<(&'static str, S
 
 fn describe(seals: &Seals) -> Vec<String> {
     let each = seals.seals.iter().map(|seal| {
-        let shares =
-            seal.threshold.zip(seal.shares).map(|(needed, all)| format!(", {needed} of {}", count(all, "share")));
+        let shares = seal
+            .threshold
+            .zip(seal.shares.filter(|all| *all > 1))
+            .map(|(needed, all)| format!(", {needed} of {all} shares"));
         let retiring = if seal.retiring { " (retiring)" } else { "" };
         format!("{}{}{retiring}", or_dash(seal.name.as_ref()), shares.unwrap_or_default())
     });

@@ -12,7 +12,7 @@ const REQUESTS_MAX: usize = 100;
 
 pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
     let mut page: RequestPage = context.data(Call::get(PATH).query("limit", REQUESTS_MAX)).await?;
-    page.requests.sort_by_key(|request| !request.may_approve);
+    page.requests.sort_by_key(|request| (!request.may_approve, request.kind != "break_glass"));
     let mut part = Part::new("Approvals", Link::to("approvals"));
     part.items = page.requests.iter().filter_map(item).collect();
     if page.next.is_some() {

@@ -12,7 +12,8 @@ pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
     let diagnosis = diagnose(context).await?;
     let mut part = Part::new("Cluster and backups", Link::to("cluster"));
     if !diagnosis.is_operator {
-        return Ok(part.if_quiet(Remark::Hidden("Cluster and backups: you may not read their status.".into())));
+        let text = "Cluster and backups need read on sys/metrics and sys/backups/status.";
+        return Ok(part.if_quiet(Remark::Hidden(text.into())));
     }
     part.items = diagnosis.findings.iter().filter(|finding| finding.status >= Status::Warn).map(item).collect();
     if !diagnosis.denied.is_empty() {

@@ -36,12 +36,9 @@ pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
         ));
     }
     Ok(part.if_quiet(match checked {
-        0 => Remark::Hidden("Rotations: there is no secret that you may list and whose metadata you may read.".into()),
+        0 => Remark::Hidden("Rotations: there is no secret that you may list.".into()),
         1 => Remark::Well("The one secret that you may see is not overdue.".into()),
-        _ => Remark::Well(format!(
-            "No rotation is failed or overdue for the {} secrets that you may see.",
-            Count(checked)
-        )),
+        _ => Remark::Well(format!("None of the {} secrets that you may see is overdue.", Count(checked))),
     }))
 }
 
