@@ -114,7 +114,6 @@ pub(super) fn conflict() -> Failure {
 }
 
 /// A line of a text, or with the number 0 a gap between lines.
-#[derive(Debug, PartialEq)]
 pub(super) struct Line {
     pub(super) number: usize,
     pub(super) sign: char,
@@ -169,7 +168,7 @@ mod tests {
 
     #[test]
     fn difference_numbers_lines_and_ignores_line_ends() {
-        assert_eq!(difference("a\r\nb", "a\nb\n"), []);
+        assert!(difference("a\r\nb", "a\nb\n").is_empty());
         let lines = difference("1\n2\n3\n4\n5", "1\n2\n3\n4\nfive");
         let lines: Vec<_> = lines.iter().map(|line| format!("{}{}{}", line.number, line.sign, line.text)).collect();
         assert_eq!(lines, ["3 3", "4 4", "5-5", "5+five"]);

@@ -41,7 +41,7 @@ pub(super) fn compare(before: &Outline, after: &Outline) -> Vec<PathChange> {
     let change = |path: &String| {
         let (old, new) = (before.get(path).unwrap_or(&none), after.get(path).unwrap_or(&none));
         let (had, has) = (old.granted(), new.granted());
-        let remark = match (old.capabilities.contains(DENY), new.capabilities.contains(DENY)) {
+        let remark = match (old.denies(), new.denies()) {
             (false, true) => "Now denied, also where another policy allows it",
             (true, false) => "No longer denied",
             _ if old.conditions != new.conditions && after.contains_key(path) => "Its conditions change",
@@ -55,8 +55,12 @@ pub(super) fn compare(before: &Outline, after: &Outline) -> Vec<PathChange> {
 }
 
 impl Rule {
+    pub(super) fn denies(&self) -> bool {
+        self.capabilities.contains(DENY)
+    }
+
     fn granted(&self) -> BTreeSet<String> {
-        if self.capabilities.contains(DENY) { BTreeSet::new() } else { self.capabilities.clone() }
+        if self.denies() { BTreeSet::new() } else { self.capabilities.clone() }
     }
 }
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::Denied;
 use super::editor::{Editor, fingerprint};
 use super::listing::{self, Listing, Named};
-use super::outline;
+use super::outline::{self, Rule};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Page};
@@ -23,7 +23,7 @@ const EXAMPLE: &str = "path \"secret/data/app/*\" {\n  capabilities = [\"read\"]
 struct List<'a> {
     filter: &'a str,
     /// A policy, its first paths, and the number of its others.
-    rows: Vec<(Named, Vec<String>, usize)>,
+    rows: Vec<(Named, Vec<(String, Rule)>, usize)>,
     next: Option<Link>,
 }
 
@@ -38,7 +38,7 @@ pub(super) async fn list(context: &Context) -> Outcome {
     let rows = page.names.iter().zip(&details).map(|(name, policy)| {
         let paths = policy["policy"].as_str().and_then(outline::read).unwrap_or_default();
         let more = paths.len().saturating_sub(PATHS_SHOWN);
-        (Named::on("policy", name), paths.into_keys().take(PATHS_SHOWN).collect(), more)
+        (Named::on("policy", name), paths.into_iter().take(PATHS_SHOWN).collect(), more)
     });
     let list = List { filter: context.typed("q"), rows: rows.collect(), next: page.next.clone() };
     Ok(Page::new("Policies", &list)?.action("New policy", Link::to("policy")).command(command).reply())
