@@ -21,6 +21,8 @@ pub(crate) struct Filter {
     pub(crate) actions: Vec<String>,
     pub(crate) event: Option<String>,
     pub(crate) denied: bool,
+    /// Leaves out successful reads of settings, status and tokens.
+    pub(crate) skip_status: bool,
     /// Inclusive.
     pub(crate) since: Option<Timestamp>,
     /// Exclusive.
@@ -38,6 +40,8 @@ impl Filter {
         let among = |wanted: &[String], value: &Value| wanted.is_empty() || wanted.iter().any(|one| value == one);
         let mut slots = record["egress"]["slots"].as_array().into_iter().flatten();
         let denied = record["outcome"] == "deny";
+        let is_status = record["outcome"] == "success"
+            && [EventKind::SysRead, EventKind::TokenRead].iter().any(|kind| record["event"] == kind.name());
         // Searches would otherwise mostly find each other.
         let of_search = record["action"] == RESOLVE_ACTION || record["action"] == READ_ACTION;
         (among(&self.refs, &record["resource_ref"]) || slots.any(|slot| among(&self.refs, &slot["resource_ref"])))
@@ -47,6 +51,7 @@ impl Filter {
             && among(&self.actions, &record["action"])
             && is(self.event.as_deref(), &record["event"])
             && (denied || !self.denied)
+            && !(is_status && self.skip_status)
             && (denied || !of_search || !self.actions.is_empty())
             && (self.event.is_some() || record["event"] != EventKind::AuditCheckpoint.name())
     }

@@ -10,8 +10,20 @@ use keyward_wire::fields::Params;
 use crate::cursor::Cursor;
 use crate::filter::Filter;
 
-const KNOWN: [&str; 11] =
-    ["refs", "accessor", "token_hash", "subject", "actions", "event", "denied", "since", "until", "limit", "after"];
+const KNOWN: [&str; 12] = [
+    "refs",
+    "accessor",
+    "token_hash",
+    "subject",
+    "actions",
+    "event",
+    "denied",
+    "skip_status",
+    "since",
+    "until",
+    "limit",
+    "after",
+];
 /// The records of a page without `limit`.
 const PAGE_RECORDS_DEFAULT: usize = 100;
 const PAGE_RECORDS_MAX: usize = 500;
@@ -74,6 +86,7 @@ impl Input {
             actions: list("actions", SEARCH_ACTIONS_MAX)?.iter().map(|action| action.to_ascii_lowercase()).collect(),
             event: one("event", WORD_BYTES_MAX)?.map(|event| event.to_ascii_uppercase()),
             denied: params.bool("denied")?.unwrap_or_default(),
+            skip_status: params.bool("skip_status")?.unwrap_or_default(),
             since,
             until,
         };

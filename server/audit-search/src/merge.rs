@@ -1,5 +1,6 @@
 //! Makes one page from the answers of all members.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use keyward_model::Timestamp;
@@ -55,8 +56,11 @@ pub(crate) fn merge(answers: Vec<(u64, Answer)>, limit: usize, mut writes: Vec<S
             break;
         }
         writes.extend(write);
-        records.push((source.member, hit.record));
+        records.push((hit.time, source.member, hit.record));
     }
+    // A file is not strictly in the order of time.
+    records.sort_by_key(|(time, ..)| Reverse(*time));
+    let records = records.into_iter().map(|(_, member, record)| (member, record)).collect();
     // Copies that would begin the next page.
     for source in &mut sources {
         source.hits.retain(|hit| write_id(&hit.record).is_none_or(|id| !writes.contains(&id)));

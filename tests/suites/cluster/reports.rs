@@ -88,7 +88,23 @@ fn any_node_reports_for_the_cluster_and_names_a_missing_one() {
     }
     assert_eq!(json!(secrets), json!(["secret/pay/db", "secret/pay/idle", "secret/web/db"]));
 
+    // The audit search has the read of each node, and the write that all of them recorded only once.
+    let refs = root.post("audit/resolve", &json!({ "uri": "secret/web/db" })).expect(200).json()["data"]["refs"].take();
+    let (mut query, mut events) = (json!({ "refs": refs, "limit": 2 }), Vec::new());
+    for node in (0..3).cycle() {
+        let page = cluster.client(node).post("sys/audit-search", &query).expect(200).json()["data"].take();
+        events.extend(page["records"].as_array().unwrap().iter().map(|hit| hit["record"]["event"].clone()));
+        if page["next"].is_null() {
+            break;
+        }
+        query["after"] = page["next"].clone();
+    }
+    let count = |event: &str| events.iter().filter(|one| **one == event).count();
+    assert_eq!((count("SECRET_PERMIT"), count("VERSION_CREATED")), (3, 1), "{events:?}");
+
     cluster.kill(other);
+    let page = cluster.client(asking).post("sys/audit-search", &json!({ "limit": 1 })).expect(200).json();
+    assert_eq!(page["data"]["missing"], json!([{ "name": format!("node{other}"), "cause": "no_answer" }]));
     let warning = format!("warning: the report is incomplete: node `node{other}` did not answer");
     for (line, code) in [("reads -by=principal", 0), ("unread", 3), ("exposure app", 3)] {
         let (got, _, err) = rows(&cluster, line);

@@ -21,6 +21,7 @@ pub(super) const PERIODS: &[(&str, &str)] = &[
 pub(super) const ACTIONS: &[(&str, &str)] = &[
     ("read", "Read"),
     ("use", "Use in a call"),
+    ("break_glass", "Break glass"),
     ("write", "Write"),
     ("promote", "Promote"),
     ("rotate", "Rotate"),
@@ -52,6 +53,8 @@ pub(super) struct Filters<'a> {
     pub(super) accessor: &'a str,
     /// The id of an entity, or the hash of a token, as in the `subject` of a record.
     pub(super) subject: &'a str,
+    /// Includes reads of settings and status even without any filter.
+    all: bool,
     now: Timestamp,
 }
 
@@ -72,6 +75,7 @@ impl<'a> Filters<'a> {
             until,
             accessor: context.typed("accessor"),
             subject: context.typed("subject"),
+            all: context.typed("all") == "true",
             now: context.now(),
         }
     }
@@ -82,6 +86,11 @@ impl<'a> Filters<'a> {
 
     pub(super) fn has_more(&self) -> bool {
         self.has_own_period() || !self.accessor.is_empty() || !self.subject.is_empty()
+    }
+
+    /// Without a filter, the console's own requests would fill the page.
+    pub(super) fn skips_status(&self) -> bool {
+        !self.all && !self.denied && [self.secret, self.action, self.accessor, self.subject] == [""; 4]
     }
 
     pub(super) fn has_other_action(&self) -> bool {
@@ -115,6 +124,7 @@ impl<'a> Filters<'a> {
             .with("until", self.until)
             .with("accessor", self.accessor)
             .with("subject", self.subject)
+            .with("all", if self.all { "true" } else { "" })
     }
 
     /// The body of a search, without the references of the secret.
@@ -131,6 +141,9 @@ impl<'a> Filters<'a> {
         let mut body = json!({ "denied": self.denied });
         for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
             body[name] = json!(text);
+        }
+        if self.skips_status() {
+            body["skip_status"] = json!(true);
         }
         body
     }

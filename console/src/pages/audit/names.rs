@@ -11,8 +11,6 @@ use crate::call::{Call, Failure};
 use crate::context::Context;
 
 const ENTITIES: &str = "identity/entity/id";
-/// The entities whose names are looked up for one page.
-const ENTITY_NAMES_MAX: usize = 20;
 
 #[derive(Default)]
 pub(super) struct Names {
@@ -28,7 +26,7 @@ impl Names {
         Ok(found.refs)
     }
 
-    /// Looks up the secrets and tokens of these records, and the entities of tokens that no longer exist.
+    /// Looks up the secrets and tokens of these records, and the entities of their callers.
     pub(super) async fn resolve(&mut self, context: &Context, records: &[&Value]) -> Result<(), Failure> {
         let mut refs: BTreeSet<_> = records.iter().filter_map(|record| record["resource_ref"].as_str()).collect();
         refs.retain(|one| !self.resolved.uris.contains_key(*one));
@@ -39,12 +37,11 @@ impl Names {
             self.resolved.uris.extend(found.uris);
             self.resolved.tokens = found.tokens;
         }
-        let unnamed = records.iter().filter(|record| self.token(record).is_none());
-        let ids: BTreeSet<_> = unnamed.filter_map(|record| entity_id(record)).collect();
+        let ids: BTreeSet<_> = records.iter().filter_map(|record| entity_id(record)).collect();
         let Some(first) = ids.first() else { return Ok(()) };
         if context.permits([("read", &format!("{ENTITIES}/{first}"))]).await == [true] {
             let mut lookups = Vec::new();
-            for id in ids.into_iter().take(ENTITY_NAMES_MAX) {
+            for id in ids {
                 lookups.push(entity_name(context, id.to_owned()));
             }
             self.entities = join_all(lookups).await.into_iter().flatten().collect();
@@ -68,7 +65,14 @@ impl Names {
 
 async fn entity_name(context: &Context, id: String) -> Option<(String, String)> {
     let body = context.send(Call::get(ENTITIES).segment(&id)).await.ok()?;
-    Some((id, body["data"]["name"].as_str()?.to_owned()))
+    Some((id, name_of(&body["data"])?.to_owned()))
+}
+
+/// An entity that a login created has a random name; its alias says who it is.
+fn name_of(entity: &Value) -> Option<&str> {
+    let alias = &entity["aliases"][0];
+    let of_alias = if alias["mount_type"] == "approle" { &alias["metadata"]["role_name"] } else { &alias["name"] };
+    entity["name"].as_str().filter(|name| !name.starts_with("entity_")).or(of_alias.as_str())
 }
 
 fn token_hash(record: &Value) -> Option<&str> {

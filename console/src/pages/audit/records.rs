@@ -56,6 +56,7 @@ struct Records<'a> {
     rows: Vec<Row<'a>>,
     found: &'a Found,
     may_resolve: bool,
+    is_folder: bool,
     /// The lookup of names failed.
     failure: Option<Failure>,
     /// The search without `data/`, if the path has it.
@@ -108,6 +109,7 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
         rows: found.records.iter().map(|hit| row(hit, &names)).collect(),
         found: &found,
         may_resolve,
+        is_folder: search.secret.ends_with('/'),
         failure,
         plain_path: (plain_path != search.secret).then(|| Link::to("audit").with("secret", plain_path)),
         newest: (!after.is_empty()).then(|| search.link("audit")),
@@ -128,10 +130,13 @@ fn row<'a>(hit: &'a Hit, names: &'a Names) -> Row<'a> {
     let reference = text("/resource_ref");
     let facts = [
         ("Event", text("/event")),
+        ("Action", text("/action")),
         ("Code", text("/code")),
+        ("Deciding rule", text("/determining/0")),
         ("Purpose", text("/purpose_of_use")),
         ("Alias", text("/alias")),
         ("Destination", text("/egress/destination")),
+        ("Token", token.map_or("", |token| &token.display_name)),
         ("Token accessor", token.map_or("", |token| &token.accessor)),
         ("Entity", entity_id(record).unwrap_or_default()),
         ("Request", text("/request_id")),
@@ -159,14 +164,16 @@ fn row<'a>(hit: &'a Hit, names: &'a Names) -> Row<'a> {
     }
 }
 
-/// The event says more than the action, except for requests about secrets.
+/// Prefers the event where the action would mislead: a request for approval, too, has the action `read`.
 fn action(action: &str, event: &str) -> String {
     let word = match (action, event) {
         ("administer", "SYS_READ") => "view",
-        ("administer", "SYS_CONFIG") => "configure",
-        ("administer", "AUTH_FAILURE" | "SECRET_DENY" | "SECRET_ERROR") => action,
-        ("" | "administer" | "create" | "renew" | "revoke", _) if !event.starts_with("SECRET_") => event,
-        _ => action,
+        ("" | "administer", "SYS_CONFIG") => "configure",
+        ("", _) => event,
+        (_, "SECRET_PERMIT" | "SECRET_DENY" | "SECRET_ERROR" | "AUTH_SUCCESS" | "AUTH_FAILURE" | "SYS_READ")
+        | (_, "SYS_CONFIG" | "LISTED" | "METADATA_READ")
+        | ("write", "VERSION_CREATED") => action,
+        _ => event,
     };
     word.to_lowercase().replace('_', " ")
 }
@@ -174,7 +181,7 @@ fn action(action: &str, event: &str) -> String {
 fn who(record: &Value, names: &Names) -> Cell {
     let id = record["subject"]["id"].as_str();
     let link = id.map(|id| Link::to("audit").with("subject", id));
-    let name = names.token(record).map(|token| token.display_name.as_str()).or_else(|| names.entity(record));
+    let name = names.entity(record).or_else(|| names.token(record).map(|token| token.display_name.as_str()));
     match (name.filter(|name| !name.is_empty()), id) {
         (Some(name), _) => Cell { text: name.to_owned(), is_id: false, link },
         (None, Some(id)) => {
@@ -229,5 +236,11 @@ mod tests {
         assert_eq!((row.who.text.as_str(), row.what.text.as_str()), ("token 0123456789abcd…", "rr1.1.BGu5QZxr…"));
         assert_eq!(row.same_resource.unwrap().to_string(), "audit?secret=rr1.1.BGu5QZxrFXEm9h0Pz3Yfnw");
         assert!(row.explain.is_none());
+    }
+
+    #[test]
+    fn a_request_for_approval_is_not_shown_as_a_read() {
+        assert_eq!(action("read", "APPROVAL_REQUESTED"), "approval requested");
+        assert_eq!(action("read", "SECRET_PERMIT"), "read");
     }
 }

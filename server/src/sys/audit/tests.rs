@@ -139,7 +139,9 @@ fn searches_records_and_checks_the_chain() {
         let reads = outcomes(json!({"refs": refs, "actions": "read", "limit": 1})).await;
         assert_eq!(reads, ["success", "deny", "success"]);
         assert_eq!(outcomes(json!({"refs": refs, "since": "90m", "until": "30m"})).await, ["deny"]);
-        assert_eq!(outcomes(json!({"accessor": accessor})).await, ["deny"]);
+        assert_eq!(send_request(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200);
+        assert_eq!(outcomes(json!({"accessor": accessor})).await, ["success", "deny"]);
+        assert_eq!(outcomes(json!({"accessor": accessor, "skip_status": true})).await, ["deny"]);
         assert_eq!(outcomes(json!({"denied": true})).await, ["deny"]);
         assert_eq!(send_request(worker, token, "POST", "sys/audit-search", "{}").await.0, 403);
         assert_eq!(send_request(worker, token, "GET", "sys/audit-chain", "").await.0, 403);
