@@ -1,0 +1,173 @@
+// Chromium, and the checks that apply to every page.
+
+import assert from 'node:assert/strict';
+import { existsSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { delimiter, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+
+// Only `require` finds packages through NODE_PATH.
+const require = createRequire(import.meta.url);
+const { chromium } = require('playwright-core');
+const axe = require('axe-core');
+
+/** A step takes a fraction of a second; the rest is for a busy machine. */
+const STEP_MS_MAX = 60_000;
+const IMAGES = fileURLToPath(new URL('../../docs/images/', import.meta.url));
+
+export const DESKTOP = { width: 1280, height: 800 };
+export const PHONE = { width: 375, height: 740 };
+
+/** Starts the Chromium on the PATH. It can resolve no name, and so reaches only the test's servers. */
+export function launch() {
+  const executablePath = process.env.PATH.split(delimiter)
+    .map((directory) => join(directory, 'chromium'))
+    .find(existsSync);
+  assert(executablePath, 'chromium is not on the PATH');
+  const args = [
+    '--disable-background-networking',
+    '--disable-component-update',
+    '--disable-gpu',
+    '--disable-quic',
+    '--disable-sync',
+    '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
+    '--no-proxy-server',
+  ];
+  return chromium.launch({ executablePath, args });
+}
+
+/** A browser profile with one tab. It collects `faults`: script errors, violations of the CSP, and requests that leave the console. */
+export class Visitor {
+  faults = [];
+
+  /** Opens an empty profile for the console of the server at `address`. `options` are those of Playwright's contexts. */
+  static async create(browser, address, options = {}) {
+    const visitor = new Visitor();
+    const baseURL = `${address}/ui/`;
+    const context = await browser.newContext({ baseURL, viewport: DESKTOP, locale: 'en-GB', timezoneId: 'UTC', ...options });
+    const fault = (text) => visitor.faults.push(text);
+    context.setDefaultTimeout(STEP_MS_MAX);
+    context.on('weberror', (error) => fault(`script error: ${error.error().stack}`));
+    context.on('console', (message) => {
+      // Chromium logs every status from 400 on, and a refusal is no fault.
+      const isRefusal = /^Failed to load resource: .* status of 4/.test(message.text()) && !message.location().url.includes('/assets/');
+      if (message.type() === 'error' && !isRefusal) fault(`${message.location().url}: ${message.text()}`);
+    });
+    context.on('request', (request) => {
+      if (!`${request.url()}/`.startsWith(baseURL)) fault(`request outside of the console: ${request.url()}`);
+    });
+    return Object.assign(visitor, { context, page: await context.newPage() });
+  }
+
+  /** Starts a session without the login page. */
+  async useToken(token) {
+    const response = await this.context.request.post('login', { form: { method: 'token', token }, headers: { 'X-Keyward-CSRF': 'none' } });
+    assert.equal(response.status(), 204, await response.text());
+  }
+
+  /** Opens a page and waits for its fragments. */
+  async open(link, status = 200) {
+    const response = await this.page.goto(link);
+    await this.settle();
+    assert.equal(response.status(), status, `${link}: ${await this.text()}`);
+  }
+
+  /** Waits until no form and no fragment is loading. */
+  settle() {
+    return this.page.locator('[aria-busy]').first().waitFor({ state: 'detached' });
+  }
+
+  /** Runs an action that leads to another page, and waits for that. Fails at once if a form shows an error instead. */
+  async navigate(action) {
+    await this.page.evaluate(() => {
+      document.documentElement.dataset.left = '';
+      document.querySelectorAll('.form-error').forEach((error) => error.remove());
+    });
+    await action();
+    await this.page.locator('html:not([data-left]), .form-error .notice').first().waitFor();
+    await this.page.waitForLoadState();
+    assert.deepEqual(await this.page.locator('.form-error').allInnerTexts(), []);
+    await this.settle();
+  }
+
+  /** Clicks the first link with this name in the content. */
+  follow(name) {
+    return this.navigate(() => this.main.getByRole('link', { name }).first().click());
+  }
+
+  /** Clicks the first button with this name in the content, and waits for the next page. */
+  submit(name) {
+    return this.navigate(() => this.button(name).click());
+  }
+
+  /** Like `submit`, for a button that must ask first. */
+  confirm(name) {
+    return this.navigate(async () => {
+      await this.button(name).click();
+      await this.page.getByRole('dialog').getByRole('button').last().click();
+    });
+  }
+
+  /** Clicks a button whose form must be refused, and returns the message. */
+  async refused(name) {
+    await this.button(name).click();
+    return this.page.locator('.form-error .notice').innerText();
+  }
+
+  get main() {
+    return this.page.locator('main');
+  }
+
+  /** The page and query, relative to the console. */
+  get link() {
+    return this.page.url().split('/ui/')[1];
+  }
+
+  button(name) {
+    return this.main.getByRole('button', { name }).first();
+  }
+
+  /** The first visible field with this label. */
+  field(label) {
+    return this.main.getByLabel(label).filter({ visible: true }).first();
+  }
+
+  text() {
+    return this.main.innerText();
+  }
+
+  /** Asserts that the content has each of these texts or patterns. */
+  async shows(...expected) {
+    const text = await this.text();
+    for (const part of expected) {
+      assert(typeof part === 'string' ? text.includes(part) : part.test(text), `${this.link} lacks ${part}:\n${text}`);
+    }
+  }
+
+  /** Adds serious and critical findings of axe to the faults: those of all rules, or of the named ones. */
+  async checkAccessibility(...rules) {
+    await this.page.evaluate(axe.source);
+    const options = { resultTypes: ['violations'], ...(rules.length > 0 && { runOnly: rules }) };
+    const violations = await this.page.evaluate(async (options) => (await window.axe.run(options)).violations, options);
+    for (const { id, nodes } of violations.filter(({ impact }) => ['serious', 'critical'].includes(impact))) {
+      this.faults.push(`${this.link}: axe ${id}: ${nodes[0].html} ${nodes[0].failureSummary}`);
+    }
+  }
+
+  /** Adds a fault if the page is wider than the window. */
+  async checkWidth() {
+    const excess = await this.page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
+    if (excess > 0) this.faults.push(`${this.link}: ${excess} px wider than the window`);
+  }
+
+  /** Writes docs/images/console-NAME.png if KEYWARD_SCREENSHOTS is set. */
+  async screenshot(name) {
+    if (process.env.KEYWARD_SCREENSHOTS) await this.page.screenshot({ path: join(IMAGES, `console-${name}.png`) });
+  }
+
+  /** Closes the profile, and fails if it had faults. */
+  async close() {
+    await this.context.close();
+    assert.deepEqual(this.faults, []);
+  }
+}
