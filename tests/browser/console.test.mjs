@@ -59,7 +59,7 @@ async function changeField(visitor, field, value) {
   await visitor.field(`Action for ${field}`).selectOption('Change');
   await visitor.field(`New value of ${field}`).fill(value);
   await visitor.button('Review changes').click();
-  await visitor.main.getByRole('heading', { name: 'Review' }).waitFor();
+  await visitor.main.getByRole('heading', { name: 'Review', exact: true }).waitFor();
 }
 
 before(async () => {
@@ -79,9 +79,7 @@ describe('pages', () => {
   it('all show their data and command, pass axe, and fit a phone', async (t) => {
     const rule = { effect: 'allow', principal: 'policy:analytics-prod', actions: ['secrets:read'], resources: ['secret/prod/shop/db'] };
     const draft = await root.post('policies/drafts', { changes: [{ name: 'analytics-reads-shop', text: JSON.stringify(rule) }] });
-    const entity = (await root.get('identity/entity/name/payments-dev')).data.id;
-    const group = (await root.get('identity/group/name/oncall')).data.id;
-    const all = pages({ ...seeded, entity, group, draft: draft.id });
+    const all = pages({ ...seeded, draft: draft.id });
     const visitor = await visit(t, 'platform-admin');
     const { page } = visitor;
     const linked = new Set();
@@ -118,6 +116,7 @@ describe('pages', () => {
     await visitor.shows('gateway', 'ledger');
     await visitor.screenshot('one-folder');
     await visitor.follow(/^db$/);
+    await visitor.button('Show field names').click();
     assert.equal(await reveal(visitor, 'password'), (await stored('staging/payments/db')).data.password);
     for (const address of ['search?q=db', 'environments?path=secret/', 'rotations', 'reports?report=reads&by=secret', 'cluster', 'policies']) {
       await visitor.page.goto(address);
@@ -132,7 +131,8 @@ describe('pages', () => {
     await visitor.button('Show field names').click();
     assert.equal(await reveal(visitor, 'password'), (await stored('prod/shop/mail')).data.password);
     await visitor.checkAccessibility();
-    await visitor.open('secret?path=secret/prod/shop/db', 403);
+    await visitor.open('secret?path=secret/prod/shop/db');
+    assert.match(await visitor.refused('Show field names'), /denied|may not|permi/i);
   });
 
   it('answer common questions with one search or three clicks', async (t) => {
@@ -328,7 +328,7 @@ describe('login', () => {
     await visitor.button('Show the QR code').click();
     const key = await visitor.page.locator('#key').innerText();
     await visitor.checkAccessibility();
-    await visitor.field('Code').fill(totp(key));
+    await visitor.field(/^Code/).fill(totp(key));
     await visitor.button('Confirm').click();
     await visitor.follow('Continue');
     await visitor.navigate(() => visitor.page.getByRole('button', { name: 'Log out' }).click());
@@ -336,10 +336,10 @@ describe('login', () => {
     await enterPassword(visitor, 'support-agent');
     await visitor.submit('Log in');
     await visitor.checkAccessibility();
-    await visitor.field('Code').fill(totp(key, 100));
+    await visitor.field(/^Code/).fill(totp(key, 100));
     assert.match(await visitor.refused('Log in'), /code/i);
     // Each code works once, and the server accepts that of the next period.
-    await visitor.field('Code').fill(totp(key, 1));
+    await visitor.field(/^Code/).fill(totp(key, 1));
     await visitor.submit('Log in');
     assert.equal(visitor.link, 'today');
     await visitor.page.getByRole('banner').getByText('support-agent').waitFor();
@@ -353,7 +353,7 @@ describe('login', () => {
     await visitor.open(address);
     const opened = new URL(visitor.page.url());
     await root.post('auth/token/revoke', { token });
-    assert.match(await visitor.refused('Reveal password'), /session has ended/);
+    assert.match(await visitor.refused('Show field names'), /session has ended/);
     await visitor.open(address);
     assert.match(visitor.link, /^login/);
     await enterPassword(visitor, 'payments-dev');
@@ -374,7 +374,7 @@ describe('the console', () => {
     await admin.get(`secret/data/${encoded}`);
     await root.put('sys/policies/acl/markup', { policy: `# ${MARKUP}\npath ${JSON.stringify(path)} { capabilities = ["read"] }` });
     const entity = (await root.post('identity/entity', { name: MARKUP_NAME, metadata: { note: MARKUP } })).data.id;
-    const group = (await root.post('identity/group', { name: MARKUP_NAME, member_entity_ids: [entity] })).data.id;
+    await root.post('identity/group', { name: MARKUP_NAME, member_entity_ids: [entity] });
     await root.post('sys/mounts/markup', { type: 'kv', description: MARKUP });
     const rotation = await admin.post('rotations', { path: 'secret/dev/shop/cache', reason: MARKUP });
     const bot = client(server.address, seeded.tokens['ci-deploy']);
@@ -398,8 +398,8 @@ describe('the console', () => {
       ['policy?name=markup', MARKUP],
       [link('explain', { principal: MARKUP, path }), MARKUP],
       ['entities', MARKUP_NAME],
-      [`entity?id=${entity}`, MARKUP],
-      [`group?id=${group}`, MARKUP_NAME],
+      [link('entity', { name: MARKUP_NAME }), MARKUP],
+      [link('group', { name: MARKUP_NAME }), MARKUP_NAME],
       ['reports?report=reads&by=secret&prefix=secret/dev/', MARKUP_NAME],
       [link('audit', { secret: path }), MARKUP_NAME],
       ['mounts', MARKUP],

@@ -2,7 +2,7 @@
 
 /**
  * Returns each page's link, a text that it must show to `platform-admin`, and the name of its screenshot if it has one.
- * `ids` has those of the seed, and of an `entity`, a `group` and a `draft`.
+ * `ids` has those of the seed, and of a `draft` of rules.
  */
 export const pages = (ids) => [
   ['today', 'secret/prod/platform/dns', 'today'],
@@ -35,9 +35,9 @@ export const pages = (ids) => [
   ['auth-method?mount=userpass', 'security-lead'],
   ['auth-account?mount=approle&name=ci-deploy', 'deploy'],
   ['entities', 'payments-dev'],
-  [`entity?id=${ids.entity}`, 'payments'],
+  ['entity?name=payments-dev', 'payments'],
   ['groups', 'oncall'],
-  [`group?id=${ids.group}`, 'payments-oncall'],
+  ['group?name=oncall', 'payments-oncall'],
   ['reports?report=reads&by=principal', 'approle role shop-web', 'reports'],
   ['reports?report=reads&by=secret', 'prod/shop/session'],
   ['reports?report=denied', 'approle role ci-deploy'],
