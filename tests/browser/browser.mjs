@@ -28,6 +28,7 @@ export function launch() {
     '--disable-background-networking',
     '--disable-component-update',
     '--disable-gpu',
+    '--disable-lcd-text',
     '--disable-quic',
     '--disable-sync',
     '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',

@@ -7,8 +7,11 @@ module.exports = [
   { rules: { eqeqeq: 'error', 'no-var': 'error', 'prefer-const': 'error' } },
   {
     files: ['console/assets/*.js'],
-    languageOptions: { globals: globals.browser },
+    // They are served as one script, in which base.js defines `keyward`.
+    languageOptions: { sourceType: 'script', globals: { ...globals.browser, keyward: 'readonly' } },
     rules: {
+      'no-redeclare': ['error', { builtinGlobals: false }],
+      'no-unused-vars': ['error', { varsIgnorePattern: '^keyward$' }],
       'no-console': 'error',
       'no-eval': 'error',
       'no-implied-eval': 'error',
