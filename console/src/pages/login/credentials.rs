@@ -17,6 +17,10 @@ pub(super) async fn token(context: &Context, attempt: Attempt) -> Outcome {
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Failure::invalid("This is not a token: it is empty, or has a space or an unusual character."));
     }
+    if is_wrapping_token(context, token).await {
+        let failure = Failure::invalid("This is a wrapping token, which cannot log in.");
+        return Err(failure.with_hint("It is still unused. Open it with `keyward unwrap`."));
+    }
     let found = match context.send_as(Some(token), Call::get("auth/token/lookup-self")).await {
         // A token without the policy `default` may not look itself up.
         Err(failure) if failure.is_denied() && !failure.is_invalid_token() => {
@@ -41,6 +45,14 @@ pub(super) async fn token(context: &Context, attempt: Attempt) -> Outcome {
     let name = if is_root { "root" } else { found["data"]["display_name"].as_str().unwrap_or("token") };
     attempt.start(context, Hidden::new(token), name.to_owned(), None).await?;
     Ok(Reply::done(attempt.next(), ""))
+}
+
+/// Looking itself up would spend a wrapping token, and its content would be lost. These calls spend no use.
+async fn is_wrapping_token(context: &Context, token: &str) -> bool {
+    // Most other tokens see this mount, which spares the audit log a failed lookup.
+    let mounts = context.send_as(Some(token), Call::get(VISIBLE_MOUNTS)).await;
+    mounts.is_ok_and(|body| body["data"]["auth"]["token/"].is_null())
+        && context.send_as(None, Call::ask("sys/wrapping/lookup").body(json!({ "token": token }))).await.is_ok()
 }
 
 pub(super) async fn password(context: &Context, attempt: Attempt) -> Outcome {

@@ -75,7 +75,7 @@ pub(super) fn with_ticket(context: &Context, call: Call) -> Result<Call, Failure
 
 /// Words the failure of a read for a person.
 pub(super) fn explain(failure: Failure) -> Failure {
-    if failure.is_denied() {
+    if failure.is_denied() && failure.code != keyward_api::conditions::STEP_UP_REQUIRED {
         let message = format!("The read was refused: {}", failure.message);
         Failure { code: READ_REFUSED.to_owned(), message, ..failure }
     } else if failure.is_absent() && failure.code.is_empty() {
