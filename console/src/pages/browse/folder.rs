@@ -47,11 +47,14 @@ struct Row {
 }
 
 pub(super) async fn page(context: &Context) -> Outcome {
-    let (mounts, path) = (Mounts::read(context).await?, as_folder(context.param("path")));
+    let (mut mounts, path) = (Mounts::read(context).await?, as_folder(context.param("path")));
     // The name of a mount may have several segments.
     if path.is_empty() || mounts.0.iter().any(|mount| mount.path != path && mount.path.starts_with(&path)) {
         let top = Top { mounts: &mounts.0, places: places::below(context, &mounts, "").await, path: "" };
         return Ok(Page::new("Secrets", &top)?.command(Command::new("secrets list")).reply());
+    }
+    if mounts.find(&path).is_none() {
+        mounts.add(context, &path).await;
     }
     let mount = mounts.require(&path)?;
     let (folder, after) = (mount.relative(&path), context.param("after"));

@@ -67,6 +67,13 @@ impl Mounts {
         Ok(Self(mounts))
     }
 
+    /// Adds the mount of a path. The list lacks the mounts in which only rules permit something.
+    pub(super) async fn add(&mut self, context: &Context, path: &str) {
+        if let Ok(body) = context.send(Call::get("sys/internal/ui/mounts").path(path)).await {
+            self.0.extend(body["data"]["path"].as_str().and_then(|path| Mount::from_json(path, &body["data"])));
+        }
+    }
+
     /// The mount of a path, or the mount that the path names without its slash.
     pub(crate) fn find(&self, path: &str) -> Option<&Mount> {
         self.0.iter().find(|mount| path.starts_with(&mount.path) || mount.path.strip_suffix('/') == Some(path))

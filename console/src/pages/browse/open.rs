@@ -24,7 +24,7 @@ pub(super) enum Target {
 pub(super) fn typed_path(text: &str) -> String {
     let unquoted = ['"', '\''].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
     let text = unquoted.unwrap_or(text);
-    match text.split_once("+kv2://") {
+    match text.split_once("://") {
         Some((_, rest)) => {
             percent_decode_str(rest.split(['#', '?']).next().unwrap_or_default()).decode_utf8_lossy().into_owned()
         }

@@ -49,7 +49,9 @@ pub(super) async fn below(context: &Context, mounts: &Mounts, folder: &str) -> V
         places.iter().any(|(place, may_list)| *may_list && place.ends_with(['/', '*']) && covers(place))
     };
     // The summary of the policies has neither rules nor patterns with `+`. A search finds their folders.
-    if mounts.0.iter().any(|mount| mount.has_local_metadata() && !is_listed(&places, &mount.path)) {
+    if mounts.0.is_empty()
+        || mounts.0.iter().any(|mount| mount.has_local_metadata() && !is_listed(&places, &mount.path))
+    {
         let mut query = json!({ "limit": PLACES_MAX });
         if let Some(uri) = mounts.find(folder).and_then(Mount::uri) {
             query["prefix"] = uri.into();

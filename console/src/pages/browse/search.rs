@@ -94,7 +94,7 @@ pub(super) async fn results(context: &Context) -> Outcome {
     let path_of = |scope: Option<&Mount>| scope.map(|mount| mount.path.clone()).unwrap_or_default();
     let mut index = scopes.iter().position(|scope| path_of(*scope) == context.param("in")).unwrap_or(0);
     let mut after = context.param("after").to_owned();
-    let path = if mount.is_some() { query.trim_end_matches('*').to_owned() } else { String::new() };
+    let path = if query.contains('/') { query.trim_end_matches('*').to_owned() } else { String::new() };
     let mut results = Results { path, found: Vec::new(), unavailable: Vec::new(), next: None };
     for _ in 0..SEARCH_CALLS_MAX {
         let Some(scope) = scopes.get(index).filter(|_| results.found.len() < PAGE_NAMES) else { break };
