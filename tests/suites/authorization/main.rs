@@ -33,6 +33,8 @@ mod coverage;
 
 mod database;
 
+mod console;
+
 use keyward_tests::suite::{self, SeededRng};
 
 use crate::fixture::{KV2, MOUNTS};

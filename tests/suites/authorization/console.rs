@@ -1,0 +1,215 @@
+//! The matrix for the console: each kind of caller on each of its routes. Sessions begin at the leader and are used at a
+//! follower.
+
+use std::collections::BTreeSet;
+
+use keyward_tests::client::{Client, Response};
+use keyward_tests::cluster::Cluster;
+use serde_json::{Value, json};
+
+/// Policies distinguish these folders. Each has one secret.
+const FOLDERS: [&str; 2] = ["open", "closed"];
+/// The parts of a secret that contain a marker.
+const PARTS: [&str; 4] = ["name", "key", "value", "label"];
+/// The only route that returns a value to these callers.
+const REVEAL: &str = "POST /ui/secret-value";
+/// Routes that change a secret with the parameters of [`parameters`].
+const WRITES: [&str; 6] = [
+    "POST /ui/secret-alias",
+    "POST /ui/secret-delete",
+    "POST /ui/secret-details",
+    "POST /ui/secret-rewrite",
+    "POST /ui/secret-save",
+    "POST /ui/secret-undelete",
+];
+const EVERYTHING: &str = r#""create", "read", "update", "patch", "delete", "list""#;
+
+/// The name of a caller, its capabilities by path, and the routes by which it can change the open secret.
+type Kind = (&'static str, &'static [(&'static str, &'static str)], &'static [&'static str]);
+
+const KINDS: [Kind; 6] = [
+    ("no rights", &[], &[]),
+    ("list only", &[("secret/metadata/*", r#""list""#)], &[]),
+    ("read without list", &[("secret/data/open/*", r#""read""#)], &[]),
+    ("metadata only", &[("secret/metadata/open/*", r#""read", "list""#)], &[]),
+    ("undelete only", &[("secret/undelete/open/*", r#""update""#)], &["POST /ui/secret-undelete"]),
+    ("one folder", &[("secret/+/open/*", EVERYTHING)], &WRITES),
+];
+
+/// A browser: its cookie and the token against forged requests.
+#[derive(Clone, Default)]
+struct Browser {
+    cookie: String,
+    csrf_token: String,
+}
+
+impl Browser {
+    fn log_in(node: &mut Client, token: &str) -> Self {
+        let mut browser = Self { csrf_token: "none".into(), ..Self::default() };
+        let response = browser.send(node, "POST /ui/login", &format!("method=token&token={token}")).expect(204);
+        let cookies = response.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("set-cookie"));
+        let session = cookies.map(|(_, value)| value).find(|value| value.starts_with("keyward-session=")).unwrap();
+        assert!(session.contains("; HttpOnly; SameSite=Strict") && !session.contains("Domain"), "{session}");
+        browser.cookie = session.split(';').next().unwrap().to_owned();
+        let session = browser.send(node, "GET /ui/session", "").expect(200).json();
+        Self { csrf_token: session[1].as_str().unwrap().to_owned(), ..browser }
+    }
+
+    fn send(&self, node: &mut Client, route: &str, parameters: &str) -> Response {
+        self.send_from(node, route, parameters, "same-origin")
+    }
+
+    fn send_from(&self, node: &mut Client, route: &str, parameters: &str, site: &str) -> Response {
+        let (verb, path) = route.split_once(' ').unwrap();
+        let headers = [("Cookie", &*self.cookie), ("X-Keyward-CSRF", &*self.csrf_token), ("Sec-Fetch-Site", site)];
+        let sent = match verb {
+            "GET" => node.send(verb, &format!("{path}?{parameters}"), &headers, None),
+            _ => node.send(verb, path, &headers, Some(parameters.as_bytes())),
+        };
+        sent.unwrap()
+    }
+}
+
+fn marker(folder: &str, part: &str) -> String {
+    format!("zq{part}of{folder}")
+}
+
+fn markers(text: &str) -> BTreeSet<String> {
+    FOLDERS.iter().flat_map(|folder| PARTS.map(|part| marker(folder, part))).filter(|one| text.contains(one)).collect()
+}
+
+fn name(folder: &str) -> String {
+    format!("{folder}/{}", marker(folder, "name"))
+}
+
+/// Every route except the one that would end the session.
+fn routes() -> Vec<String> {
+    let all =
+        keyward_console::paths().into_iter().map(|(verb, path)| format!("{verb} {path}").replace(['{', '*', '}'], ""));
+    all.filter(|route| route != "POST /ui/logout").collect()
+}
+
+/// Gives a secret the versions 1, 2 (deleted) and 3 (current), and a read.
+fn reset(root: &mut Client, folder: &str) {
+    let name = name(folder);
+    root.delete(&format!("secret/metadata/{name}")).expect(204);
+    for version in 1..=3 {
+        let data = json!({ marker(folder, "key"): format!("{}{version}", marker(folder, "value")) });
+        root.post(&format!("secret/data/{name}"), &json!({ "data": data })).expect(200);
+    }
+    root.post(&format!("secret/delete/{name}"), &json!({ "versions": [2] })).expect(204);
+    let labels = json!({ "custom_metadata": { "note": marker(folder, "label") } });
+    root.post(&format!("secret/metadata/{name}"), &labels).expect(204);
+    root.get(&format!("secret/data/{name}")).expect(200);
+}
+
+fn state(root: &mut Client, folder: &str) -> [Value; 2] {
+    let metadata = root.get(&format!("secret/metadata/{}", name(folder))).json()["data"].take();
+    [metadata, root.get(&format!("secret/aliases/{}", name(folder))).json()["data"].take()]
+}
+
+/// The objects that only an operator may change.
+fn settings(root: &mut Client) -> Vec<Value> {
+    let paths = ["sys/policies/detailed/acl?list=true", "sys/mounts", "sys/auth", "sys/approvals"];
+    paths.iter().map(|path| root.get(path).json()["data"].take()).collect()
+}
+
+/// The parameters of all routes at once, about a secret or a folder.
+fn parameters(route: &str, path: &str) -> String {
+    let version = if route.ends_with("undelete") { 2 } else { 1 };
+    format!(
+        "path=secret/{path}&secret=secret/{path}&prefix=secret/{path}&uri=keyward%2Bkv2://secret/{path}&q=zq\
+         &version={version}&expected=3&reviewed=3:1&alias=current&description=changed&report=reads&action=read\
+         &name.1=added&value.1=1&action.1=set&format.1=text&name=default&text=%23"
+    )
+}
+
+/// The markers that the plain KV routes show to a caller.
+fn oracle(caller: &mut Client) -> BTreeSet<String> {
+    let mut text = String::new();
+    for folder in FOLDERS {
+        text += &caller.list(&format!("secret/metadata/{folder}/")).text();
+        for family in ["data", "subkeys", "metadata"] {
+            text += &caller.get(&format!("secret/{family}/{}", name(folder))).text();
+        }
+    }
+    markers(&text)
+}
+
+#[test]
+fn no_route_of_the_console_differs_from_the_plain_kv_route() {
+    let cluster = Cluster::start(3);
+    let (mut root, mut follower) = (cluster.client(0), cluster.client(1));
+    for folder in FOLDERS {
+        reset(&mut root, folder);
+    }
+    let mut faults = Vec::new();
+    for (kind, rights, writes) in KINDS {
+        let rules = rights
+            .iter()
+            .map(|(path, capabilities)| format!("path \"{path}\" {{ capabilities = [{capabilities}] }}\n"));
+        root.put("sys/policies/acl/caller", &json!({ "policy": format!("# {kind}\n{}", rules.collect::<String>()) }))
+            .expect(204);
+        let token = root.post("auth/token/create", &json!({ "policies": ["caller"] })).expect(200).json();
+        let token = token["auth"]["client_token"].as_str().unwrap();
+        let (browser, allowed) = (Browser::log_in(&mut root, token), oracle(&mut root.with_token(token)));
+        let (settings_before, mut changing, mut has_revealed) = (settings(&mut root), BTreeSet::new(), false);
+        for folder in FOLDERS {
+            let mut before = state(&mut root, folder);
+            for route in routes() {
+                // Only pages take a folder.
+                let folder_path = route.starts_with("GET").then(|| format!("{folder}/"));
+                for path in [name(folder)].into_iter().chain(folder_path) {
+                    let parameters = parameters(&route, &path);
+                    let response = browser.send(&mut follower, &route, &parameters);
+                    let shown = &markers(&format!("{:?}{}", response.headers, response.text())) - &markers(&parameters);
+                    let has_value = shown.iter().any(|marker| marker.contains("value"));
+                    has_revealed |= has_value;
+                    if response.status == 500 || !shown.is_subset(&allowed) || (has_value && route != REVEAL) {
+                        faults.push(format!("{kind}: {route} on {path} gives {} with {shown:?}", response.status));
+                    }
+                }
+                if route.starts_with("POST") && state(&mut root, folder) != before {
+                    changing.insert((folder, route));
+                    reset(&mut root, folder);
+                    before = state(&mut root, folder);
+                }
+            }
+        }
+        let expected: BTreeSet<_> = writes.iter().map(|route| ("open", (*route).to_owned())).collect();
+        if changing != expected {
+            faults.push(format!("{kind}: changes are made by {changing:?}"));
+        }
+        assert_eq!(has_revealed, allowed.contains(&marker("open", "value")), "{kind}");
+        assert_eq!(settings(&mut root), settings_before, "{kind}");
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    forged_requests_do_nothing(&mut root, &mut follower);
+}
+
+/// Without a session nothing is shown; with root's, a request that another site could cause shows no value and changes
+/// nothing.
+fn forged_requests_do_nothing(root: &mut Client, follower: &mut Client) {
+    let token = root.token().to_owned();
+    let browser = Browser::log_in(root, &token);
+    let before = (state(root, "open"), settings(root));
+    let anonymous = Browser { cookie: format!("keyward-session={token}"), ..browser.clone() };
+    let guessing = Browser { csrf_token: "guess".into(), ..browser.clone() };
+    for route in routes() {
+        let parameters = parameters(&route, &name("open"));
+        let shown = |response: &Response| &markers(&response.text()) - &markers(&parameters);
+        assert_eq!(shown(&anonymous.send(follower, &route, &parameters)), BTreeSet::new(), "{route}");
+        let foreign = browser.send_from(follower, &route, &parameters, "same-site");
+        assert!(route.starts_with("GET") || foreign.status == 403, "{route}");
+        for response in [foreign, guessing.send(follower, &route, &parameters)] {
+            assert!(!shown(&response).contains(&marker("open", "value")), "{route}");
+            assert_eq!(response.header("cache-control"), Some("no-store"), "{route}");
+        }
+    }
+    assert_eq!((state(root, "open"), settings(root)), before);
+    // The cookie is no credential for the API, as a cookie or as a token.
+    let headers = [("Cookie", &*browser.cookie), ("X-Vault-Token", browser.cookie.split_once('=').unwrap().1)];
+    for header in headers {
+        follower.send("GET", "/v1/sys/mounts", &[header], None).unwrap().expect(403);
+    }
+}
