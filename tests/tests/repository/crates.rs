@@ -22,7 +22,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("database", &["crypto", "outbound"]),
     ("api", &["model"]),
     ("doctor", &["api"]),
-    ("console", &["doctor"]),
+    ("console", &["doctor", "policy"]),
     ("egress/redact", &["model"]),
     ("egress", &["api", "outbound"]),
     ("egress/connectors", &["egress"]),
