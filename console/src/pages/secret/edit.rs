@@ -44,10 +44,11 @@ pub(super) async fn change(context: &Context) -> Outcome {
         None => place.current_version(context).await?,
     };
     let editor = Editor { path: &place.path, is_new: false, names, base, back: place.link("secret") };
-    let command = Command::new(if place.is_versioned { "kv patch" } else { "kv put" });
-    let command = command.flag("cas", base.map(|base| base.to_string()).unwrap_or_default());
+    // In KV version 1 a write replaces all fields, so the example gives the whole value.
+    let (words, input) = if place.is_versioned { ("kv patch", "key=-") } else { ("kv put", "@value.json") };
+    let command = Command::new(words).flag("cas", base.map(|base| base.to_string()).unwrap_or_default());
     let page = place.trail(Page::new(format!("Edit {}", place.path), &editor)?);
-    Ok(page.command(command.arg(&place.path).arg("key=-")).reply())
+    Ok(page.command(command.arg(&place.path).arg(input)).reply())
 }
 
 /// The write that a form asks for, given the secret as it is now.
