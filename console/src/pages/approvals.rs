@@ -111,7 +111,10 @@ async fn answer(context: &Context) -> Outcome {
         "reject" => "You rejected the request.".to_owned(),
         _ => "You withdrew the request.".to_owned(),
     };
-    Ok(Reply::done(Link::to("approval").with("id", context.param("id")), notice))
+    // The server forgets a note once it is confirmed.
+    let is_gone = request.kind == "identity";
+    let to = if is_gone { Link::to("approvals") } else { Link::to("approval").with("id", context.param("id")) };
+    Ok(Reply::done(to, notice))
 }
 
 async fn activate(context: &Context) -> Outcome {
