@@ -67,9 +67,10 @@ impl Mounts {
         Ok(Self(mounts))
     }
 
-    /// Adds the mount of a path. The list lacks the mounts in which only rules permit something.
-    pub(super) async fn add(&mut self, context: &Context, path: &str) {
-        if let Ok(body) = context.send(Call::get("sys/internal/ui/mounts").path(path)).await {
+    /// Adds the mount of a folder. The list lacks the mounts in which only rules permit something.
+    pub(super) async fn add(&mut self, context: &Context, folder: &str) {
+        // The API answers for a secret that could be read, whether it exists or not.
+        if let Ok(body) = context.send(Call::get("sys/internal/ui/mounts").path(folder).path("any")).await {
             self.0.extend(body["data"]["path"].as_str().and_then(|path| Mount::from_json(path, &body["data"])));
         }
     }
