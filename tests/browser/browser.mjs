@@ -18,7 +18,7 @@ const IMAGES = fileURLToPath(new URL('../../docs/images/', import.meta.url));
 export const DESKTOP = { width: 1280, height: 800 };
 export const PHONE = { width: 375, height: 740 };
 
-/** Starts the Chromium on the PATH. It can resolve no name, and so reaches only the test's servers. */
+/** Starts the Chromium on the PATH. It resolves only `localhost`, and so reaches only the test's servers. */
 export function launch() {
   const executablePath = process.env.PATH.split(delimiter)
     .map((directory) => join(directory, 'chromium'))
@@ -27,11 +27,13 @@ export function launch() {
   const args = [
     '--disable-background-networking',
     '--disable-component-update',
+    // Each profile would otherwise render the address bar's suggestions, which takes a second.
+    '--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,MediaRouter,OptimizationHints,PaintHolding',
     '--disable-gpu',
     '--disable-lcd-text',
     '--disable-quic',
     '--disable-sync',
-    '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
+    '--host-resolver-rules=MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
     '--no-proxy-server',
   ];
   return chromium.launch({ executablePath, args });
@@ -40,6 +42,8 @@ export function launch() {
 /** A browser profile with one tab. It collects `faults`: script errors, violations of the CSP, and requests that leave the console. */
 export class Visitor {
   faults = [];
+  /** The beginnings of the addresses that it may request. */
+  sites = [];
 
   /** Opens an empty profile for the console of the server at `address`. `options` are those of Playwright's contexts. */
   static async create(browser, address, options = {}) {
@@ -47,6 +51,7 @@ export class Visitor {
     const baseURL = `${address}/ui/`;
     const context = await browser.newContext({ baseURL, viewport: DESKTOP, locale: 'en-GB', timezoneId: 'UTC', ...options });
     const fault = (text) => visitor.faults.push(text);
+    visitor.sites.push(baseURL);
     context.setDefaultTimeout(STEP_MS_MAX);
     context.on('weberror', (error) => fault(`script error: ${error.error().stack}`));
     context.on('console', (message) => {
@@ -55,7 +60,7 @@ export class Visitor {
       if (message.type() === 'error' && !isRefusal) fault(`${message.location().url}: ${message.text()}`);
     });
     context.on('request', (request) => {
-      if (!`${request.url()}/`.startsWith(baseURL)) fault(`request outside of the console: ${request.url()}`);
+      if (!visitor.sites.some((site) => `${request.url()}/`.startsWith(site))) fault(`request outside of the console: ${request.url()}`);
     });
     return Object.assign(visitor, { context, page: await context.newPage() });
   }

@@ -6,6 +6,7 @@ import { after, before, describe, it } from 'node:test';
 import { client } from './api.mjs';
 import { DESKTOP, PHONE, Visitor, launch } from './browser.mjs';
 import { pages } from './pages.mjs';
+import { startProvider } from './provider.mjs';
 import { PASSWORD, seed } from './seed.mjs';
 import { startProxy, startServer } from './server.mjs';
 import { totp } from './totp.mjs';
@@ -343,6 +344,24 @@ describe('login', () => {
     await visitor.submit('Log in');
     assert.equal(visitor.link, 'today');
     await visitor.page.getByRole('banner').getByText('support-agent').waitFor();
+  });
+
+  it('by OIDC comes back from another site to the requested page', async (t) => {
+    const provider = await startProvider('auditor');
+    t.after(provider.stop);
+    await root.post('sys/auth/oidc', { type: 'oidc' });
+    const credentials = { oidc_client_id: 'keyward', oidc_client_secret: 'example' };
+    await root.post('auth/oidc/config', { oidc_discovery_url: provider.issuer, ...credentials, default_role: 'staff' });
+    const allowed_redirect_uris = [`${server.address}/ui/vault/auth/oidc/oidc/callback`];
+    await root.post('auth/oidc/role/staff', { user_claim: 'sub', token_policies: ['security'], allowed_redirect_uris });
+    const visitor = await visit(t);
+    visitor.sites.push(`${provider.site}/`);
+    await visitor.open('policies');
+    await visitor.follow('Single sign-on');
+    await visitor.submit('Continue to the provider');
+    await visitor.main.getByRole('link', { name: 'Agree' }).click();
+    await visitor.page.getByRole('banner').getByText('auditor').waitFor();
+    assert.equal(visitor.link, 'policies');
   });
 
   it('returns to the same page after the session has ended', async (t) => {
