@@ -14,7 +14,8 @@ const PARTS: [&str; 4] = ["name", "key", "value", "label"];
 /// The only route that returns a value to these callers.
 const REVEAL: &str = "POST /ui/secret-value";
 /// Routes that change a secret with the parameters of [`parameters`].
-const WRITES: [&str; 6] = [
+const WRITES: [&str; 7] = [
+    "POST /ui/rotation-start",
     "POST /ui/secret-alias",
     "POST /ui/secret-delete",
     "POST /ui/secret-details",
@@ -92,6 +93,9 @@ fn routes() -> Vec<String> {
 /// Gives a secret the versions 1, 2 (deleted) and 3 (current), and a read.
 fn reset(root: &mut Client, folder: &str) {
     let name = name(folder);
+    for rotation in root.get("rotations?active=true").expect(200).json()["rotations"].as_array().unwrap() {
+        root.post(&format!("rotations/{}/abort", rotation["id"].as_str().unwrap()), &json!({})).expect(200);
+    }
     root.delete(&format!("secret/metadata/{name}")).expect(204);
     for version in 1..=3 {
         let data = json!({ marker(folder, "key"): format!("{}{version}", marker(folder, "value")) });
