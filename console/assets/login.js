@@ -59,6 +59,9 @@
   function finishSingleSignOn(form) {
     const again = document.getElementById("again");
     again.href = new URL(form.dataset.callback, location).href;
+    // Browsers resolve the icon's relative address again after the change.
+    const icon = document.querySelector("link[rel=icon]");
+    icon.setAttribute("href", icon.href);
     history.replaceState(null, "", again.href);
     keyward.submit(form);
   }

@@ -166,9 +166,9 @@ export class Visitor {
     if (excess > 0) this.faults.push(`${this.link}: ${excess} px wider than the window`);
   }
 
-  /** Writes docs/images/console-NAME.png if KEYWARD_SCREENSHOTS is set. */
+  /** Writes docs/images/NAME.png if KEYWARD_SCREENSHOTS is set. */
   async screenshot(name) {
-    if (process.env.KEYWARD_SCREENSHOTS) await this.page.screenshot({ path: join(IMAGES, `console-${name}.png`) });
+    if (process.env.KEYWARD_SCREENSHOTS) await this.page.screenshot({ path: join(IMAGES, `${name}.png`) });
   }
 
   /** Closes the profile, and fails if it had faults. */
