@@ -30,7 +30,6 @@ export function launch() {
     // Each profile would otherwise render the address bar's suggestions, which takes a second.
     '--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,MediaRouter,OptimizationHints,PaintHolding',
     '--disable-gpu',
-    '--disable-lcd-text',
     '--disable-quic',
     '--disable-sync',
     '--host-resolver-rules=MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
@@ -166,9 +165,9 @@ export class Visitor {
     if (excess > 0) this.faults.push(`${this.link}: ${excess} px wider than the window`);
   }
 
-  /** Writes docs/images/NAME.png if KEYWARD_SCREENSHOTS is set. */
+  /** Writes docs/images/console-NAME.png if KEYWARD_SCREENSHOTS is set. */
   async screenshot(name) {
-    if (process.env.KEYWARD_SCREENSHOTS) await this.page.screenshot({ path: join(IMAGES, `${name}.png`) });
+    if (process.env.KEYWARD_SCREENSHOTS) await this.page.screenshot({ path: join(IMAGES, `console-${name}.png`) });
   }
 
   /** Closes the profile, and fails if it had faults. */
