@@ -1,7 +1,7 @@
 // Chromium, and the checks that apply to every page.
 
 import assert from 'node:assert/strict';
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { delimiter, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -9,11 +9,24 @@ import { fileURLToPath } from 'node:url';
 // Only `require` finds packages through NODE_PATH.
 const require = createRequire(import.meta.url);
 const { chromium } = require('playwright-core');
-const axe = require('axe-core');
+const AXE = readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8');
 
 /** A step takes a fraction of a second; the rest is for a busy machine. */
 const STEP_MS_MAX = 60_000;
 const IMAGES = fileURLToPath(new URL('../../docs/images/', import.meta.url));
+/** These cost processor time in each profile or page, or use the network. The list replaces that of Playwright. */
+const DISABLED_FEATURES = [
+  'AutofillServerCommunication',
+  'MediaRouter',
+  'OptimizationHints',
+  'PaintHolding',
+  'RenderDocument',
+  'SpareRendererForSitePerProcess',
+  'Translate',
+  'WebUIOmniboxAimPopup',
+  'WebUIOmniboxFullPopup',
+  'WebUIOmniboxPopup',
+];
 
 export const DESKTOP = { width: 1280, height: 800 };
 export const PHONE = { width: 375, height: 740 };
@@ -27,13 +40,13 @@ export function launch() {
   const args = [
     '--disable-background-networking',
     '--disable-component-update',
-    // Each profile would otherwise render the address bar's suggestions, which takes a second.
-    '--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,MediaRouter,OptimizationHints,PaintHolding',
+    `--disable-features=${DISABLED_FEATURES}`,
     '--disable-gpu',
     '--disable-quic',
     '--disable-sync',
     '--host-resolver-rules=MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
     '--no-proxy-server',
+    '--process-per-site',
   ];
   return chromium.launch({ executablePath, args });
 }
@@ -151,7 +164,7 @@ export class Visitor {
 
   /** Adds serious and critical findings of axe to the faults: those of all rules, or of the named ones. */
   async checkAccessibility(...rules) {
-    await this.page.evaluate(axe.source);
+    await this.page.evaluate(AXE);
     const options = { resultTypes: ['violations'], ...(rules.length > 0 && { runOnly: rules }) };
     const violations = await this.page.evaluate(async (options) => (await window.axe.run(options)).violations, options);
     for (const { id, nodes } of violations.filter(({ impact }) => ['serious', 'critical'].includes(impact))) {
@@ -166,8 +179,8 @@ export class Visitor {
   }
 
   /** Writes docs/images/console-NAME.png if KEYWARD_SCREENSHOTS is set. */
-  async screenshot(name) {
-    if (process.env.KEYWARD_SCREENSHOTS) await this.page.screenshot({ path: join(IMAGES, `console-${name}.png`) });
+  async screenshot(name, options) {
+    if (process.env.KEYWARD_SCREENSHOTS) await this.page.screenshot({ path: join(IMAGES, `console-${name}.png`), ...options });
   }
 
   /** Closes the profile, and fails if it had faults. */

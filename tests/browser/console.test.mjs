@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
+import { setTimeout } from 'node:timers/promises';
 
 import { client } from './api.mjs';
 import { DESKTOP, PHONE, Visitor, launch } from './browser.mjs';
@@ -23,6 +24,15 @@ const link = (page, query) => `${page}?${new URLSearchParams(query)}`;
 const routeOf = (address) => new URL(address, `${server.address}/ui/`).pathname.replace('/ui/', '');
 const stored = async (name) => (await root.get(`secret/data/${name}`)).data;
 const write = (name, data) => root.post(`secret/data/${name}`, { data });
+
+/** Reads an API path until its response meets the condition, for a minute at most. */
+async function until(path, condition) {
+  const deadline = Date.now() + 60_000;
+  while (!condition(await root.get(path))) {
+    assert(Date.now() < deadline, `${path} does not meet ${condition}`);
+    await setTimeout(50);
+  }
+}
 
 /** Opens a browser profile that ends with the test `t`: with the session of a seeded user, or without one. */
 async function visit(t, user, options, address = server.address) {
@@ -70,6 +80,8 @@ before(async () => {
   for (const key of server.shares.slice(1)) await root.put('sys/unseal', { key });
   await root.post('sys/mounts/secret', { type: 'kv', options: { version: '2' }, description: 'Secrets of all teams' });
   seeded = await seed(server.address, server.rootToken);
+  await until('rotations/overdue', ({ overdue }) => overdue.length > 0);
+  await until('sys/backups/status', ({ data }) => data.last_backup);
   await server.run(['operator', 'rehearse', '-key-file=-'], server.shares.slice(1).join('\n'));
 });
 
@@ -165,7 +177,7 @@ describe('approvals', () => {
     await visitor.shows('payments-oncall', 'Checkout fails', 'INC-1842');
     await visitor.checkWidth();
     await visitor.checkAccessibility();
-    await visitor.screenshot('approval-phone');
+    await visitor.screenshot('approval-phone', { fullPage: true });
     await visitor.navigate(() => visitor.button('Approve').tap());
     assert.equal((await root.get(`break-glass/${seeded.breakGlass}`)).state, 'active');
   });
