@@ -38,7 +38,7 @@ pub(super) async fn create(context: &Context) -> Outcome {
 
 pub(super) async fn change(context: &Context) -> Outcome {
     let place = Place::of(context).await?;
-    let names = Names::from_subkeys(context, &place, true).await;
+    let names = Names::from_subkeys(context, &place).await;
     let base = match &names {
         Some(names) => names.version,
         None => place.current_version(context).await?,

@@ -6,7 +6,6 @@ use serde_json::Value;
 
 use super::place::{Place, optional, text, version_param};
 use super::timeline::{self, Entry, State};
-use super::value::Names;
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
@@ -98,7 +97,6 @@ struct Overview<'a> {
     chosen: Option<u64>,
     /// The state of the version on show, if it has no value.
     unreadable: Option<State>,
-    names: Option<Names>,
 }
 
 impl Overview<'_> {
@@ -146,9 +144,6 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let chosen = version_param(context, "version")?.filter(|chosen| place.is_versioned && Some(*chosen) != current);
     let shown = entries.iter().find(|entry| Some(entry.number) == chosen.or(current));
     let unreadable = shown.map(|entry| entry.state).filter(|state| !state.is_readable());
-    // Names count as a read. Of an older version, that would hold up a rotation, so they wait for a click.
-    let lists_names = chosen.is_none() && unreadable.is_none() && native["egressOnly"] != true;
-    let names = if lists_names { Names::from_subkeys(context, &place, false).await } else { None };
 
     let before = version_param(context, "before")?;
     entries.retain(|entry| before.is_none_or(|before| entry.number < before));
@@ -157,8 +152,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let older = entries.last().filter(|_| has_older).map(|last| context.link_with("before", &last.number.to_string()));
 
     let details = metadata.as_ref().map(|metadata| Details::new(metadata, &native));
-    let view =
-        Overview { place: &place, may: &may, details, failure, entries, older, current, chosen, unreadable, names };
+    let view = Overview { place: &place, may: &may, details, failure, entries, older, current, chosen, unreadable };
     let version = chosen.map(|version| version.to_string()).unwrap_or_default();
     let mut page = place.trail(Page::new(place.path.as_str(), &view)?);
     page = page.command(Command::new("kv get").flag("version", version).arg(&place.path));

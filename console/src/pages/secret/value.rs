@@ -125,15 +125,15 @@ impl Names {
         Self { names, left_out, version, is_editor }
     }
 
-    /// Asks for the names of the current version without its values; `None` if that is not possible.
-    pub(super) async fn from_subkeys(context: &Context, place: &Place, is_editor: bool) -> Option<Self> {
+    /// Asks for the names of the current version without its values, for the editor; `None` if that is not possible.
+    pub(super) async fn from_subkeys(context: &Context, place: &Place) -> Option<Self> {
         let path = place.api("subkeys");
         if !place.is_versioned || context.permits([("read", path.as_str())]).await == [false] {
             return None;
         }
         let body = context.send(Call::get(&path).query("depth", 1)).await.ok()?;
         let version = body["data"]["metadata"]["version"].as_u64();
-        Some(Self::new(body["data"]["subkeys"].as_object()?.keys(), version, is_editor))
+        Some(Self::new(body["data"]["subkeys"].as_object()?.keys(), version, true))
     }
 }
 
