@@ -60,8 +60,14 @@ async function search(visitor, text) {
   await visitor.navigate(() => visitor.page.keyboard.press('Enter'));
 }
 
-/** Reveals a field of the open secret, and returns the text that appears. */
+async function listFields(visitor) {
+  await visitor.button('Show field names').click();
+  await visitor.button(/^Reveal/).waitFor();
+}
+
+/** Lists the fields of the open secret, reveals one, and returns the text that appears. */
 async function reveal(visitor, field) {
+  await listFields(visitor);
   await visitor.button(`Reveal ${field}`).click();
   return visitor.main.getByRole('listitem').filter({ hasText: field }).locator('[data-secret] pre').textContent();
 }
@@ -102,6 +108,7 @@ describe('pages', () => {
         await visitor.open(address);
         await visitor.shows(text, 'On the command line');
         assert.deepEqual(await page.locator('[data-code]').allInnerTexts(), []);
+        if (picture === 'secret') await listFields(visitor);
         if (picture) await visitor.screenshot(picture);
         await visitor.checkAccessibility();
         for (const target of await page.locator('a[href]').evaluateAll((links) => links.map(({ href }) => href))) linked.add(routeOf(target));
@@ -129,7 +136,6 @@ describe('pages', () => {
     await visitor.shows('gateway', 'ledger');
     await visitor.screenshot('one-folder');
     await visitor.follow(/^db$/);
-    await visitor.button('Show field names').click();
     assert.equal(await reveal(visitor, 'password'), (await stored('staging/payments/db')).data.password);
     for (const address of ['search?q=db', 'environments?path=secret/', 'rotations', 'reports?report=reads&by=secret', 'cluster', 'policies']) {
       await visitor.page.goto(address);
@@ -141,7 +147,6 @@ describe('pages', () => {
   it('let a person who may list nothing open one secret', async (t) => {
     const visitor = await visit(t, 'support-agent');
     await visitor.open('secret?path=secret/prod/shop/mail');
-    await visitor.button('Show field names').click();
     assert.equal(await reveal(visitor, 'password'), (await stored('prod/shop/mail')).data.password);
     await visitor.checkAccessibility();
     await visitor.open('secret?path=secret/prod/shop/db');
@@ -260,16 +265,17 @@ describe('secrets', () => {
     }
     assert.deepEqual(containing(value), []);
 
-    const readsBefore = await reads();
+    // Of these pages only the editor has read, to list the fields. Listing and revealing are two more reads.
+    assert.equal(await reads(), 1);
     assert.equal(await reveal(visitor, 'password'), value);
-    assert.equal(await reads(), readsBefore + 1);
+    assert.equal(await reads(), 3);
     assert.deepEqual(containing(value).map(({ headers }) => headers['cache-control']), ['no-store']);
     assert.deepEqual(containing(other), []);
 
     await visitor.button('Copy key').click();
     await visitor.button('Copied').waitFor();
     assert.equal(await page.evaluate(() => navigator.clipboard.readText()), other);
-    assert.equal(await reads(), readsBefore + 2);
+    assert.equal(await reads(), 4);
     assert(!(await page.content()).includes(other));
 
     const inPage = await page.evaluate(async () => [{ ...sessionStorage }, history.state, await caches.keys(), await indexedDB.databases()]);
