@@ -36,7 +36,7 @@ pub(super) async fn list(context: &Context) -> Outcome {
     let page = Listing::read(context, FOLDER).await?;
     let details = page.details(context, FOLDER).await?;
     let rows = page.names.iter().zip(&details).map(|(name, policy)| {
-        let paths = policy["policy"].as_str().and_then(outline::read).unwrap_or_default();
+        let paths = policy["policy"].as_str().and_then(|text| outline::read(text, context.now())).unwrap_or_default();
         let more = paths.len().saturating_sub(PATHS_SHOWN);
         (Named::on("policy", name), paths.into_iter().take(PATHS_SHOWN).collect(), more)
     });

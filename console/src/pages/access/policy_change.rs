@@ -1,6 +1,7 @@
 //! Reviews, saves and deletes ACL policies.
 
 use askama::Template;
+use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::editor::{Edit, Finding, Line, conflict, difference, fingerprint};
@@ -15,8 +16,6 @@ use crate::view::Link;
 const DETAILED: &str = "sys/policies/detailed/acl";
 /// The `cas` of a policy that must not exist.
 const CAS_NEW: i64 = -1;
-/// No policy has this version. The server parses the text first, so a write with it is a dry run.
-const CAS_NEVER: i64 = -2;
 /// The settings that a write resets unless it repeats them.
 const OPTIONS: [&str; 4] =
     ["expiration", "cas_required", "allow_wildcards_in_identity_templates", "allow_slashes_in_identity_templates"];
@@ -30,7 +29,7 @@ struct Review {
     /// The fingerprint of the text that was compared with.
     current: String,
     lines: Vec<Line>,
-    /// `None` if a text has no outline.
+    /// `None` if a text cannot be parsed.
     changes: Option<Vec<PathChange>>,
     holders: Holders,
 }
@@ -43,35 +42,40 @@ struct Waits<'a> {
 
 pub(super) async fn review(context: &Context) -> Outcome {
     let edit = Edit::typed(context)?;
-    let errors = if edit.is_removal { None } else { check(context, &edit).await? };
+    require_changeable(context, &edit).await?;
     let stored = read(context, &edit.name).await?;
     let current = stored.as_ref().and_then(|policy| policy["policy"].as_str());
-    let before = current.unwrap_or_default();
-    let outlines = outline::read(before).zip(outline::read(edit.after()));
-    let lines = difference(before, edit.after());
-    let is_change = errors.is_none() && !lines.is_empty();
+    let (before, now) = (current.unwrap_or_default(), context.now());
+    let (after, error) = match keyward_policy::parse_strict(edit.after()) {
+        Ok(policy) => (Some(outline::of(policy, now)), None),
+        Err(error) => (None, Some(locate(&error.to_string(), &edit.text))),
+    };
+    let lines = if error.is_none() { difference(before, edit.after()) } else { Vec::new() };
     Reply::fragment(&Review {
         concurrent_change: edit.concurrent_change(context, current),
         current: fingerprint(current),
-        changes: outlines.map(|(before, after)| outline::compare(&before, &after)),
-        holders: if is_change { holders::find(context, &edit.name).await? } else { Holders::default() },
-        errors: errors.into_iter().collect(),
+        changes: after.and_then(|after| Some(outline::compare(&outline::read(before, now)?, &after))),
+        holders: if lines.is_empty() { Holders::default() } else { holders::find(context, &edit.name).await? },
+        errors: error.into_iter().collect(),
         lines,
         edit,
     })
 }
 
-/// Has the server parse the text, and returns its error.
-async fn check(context: &Context, edit: &Edit) -> Result<Option<Finding>, Failure> {
-    let call = Call::put(FOLDER).path(&edit.name).body(json!({ "policy": edit.text, "cas": CAS_NEVER }));
-    match context.send(call).await {
-        Err(failure) if is_cas_mismatch(&failure) => Ok(None),
-        Err(failure) if failure.message.starts_with("failed to parse policy") => {
-            Ok(Some(locate(failure.body["errors"][0].as_str().unwrap_or(&failure.message), &edit.text)))
-        }
-        Err(failure) => Err(failure),
-        Ok(_) => Err(Failure::invalid("The server saved the policy, although it was only asked to check it.")),
+/// Refuses at the review what saving would refuse, whatever the text is.
+async fn require_changeable(context: &Context, edit: &Edit) -> Result<(), Failure> {
+    let name = &edit.name;
+    if matches!(name.as_str(), "root" | "response-wrapping") {
+        return Err(Failure::invalid(format!("The policy {name} is built in, and cannot be changed.")));
     }
+    if name.ends_with('/') {
+        return Err(Failure::invalid("The name of a policy cannot end in a slash."));
+    }
+    let (capability, path) = (if edit.is_removal { "delete" } else { "update" }, format!("{FOLDER}/{name}"));
+    if context.permits([("read", &path), (capability, &path)]).await == [true; 2] {
+        return Ok(());
+    }
+    Err(Failure::new(StatusCode::FORBIDDEN, format!("For this change, you need read and {capability} on {path}.")))
 }
 
 fn is_cas_mismatch(failure: &Failure) -> bool {
@@ -92,7 +96,8 @@ fn locate(error: &str, text: &str) -> Finding {
         let at = strings.fold(first, |at, string| text[at..].find(&string).map_or(at, |offset| at + offset));
         Some(text[..at].matches('\n').count() + 1)
     };
-    let line = error.split_once(" on line ").and_then(|(_, rest)| number(rest)).or_else(quoted);
+    let repeated = || number(error.split_once(" was already set")?.0.rsplit_once(" at ")?.1);
+    let line = error.split_once(" on line ").and_then(|(_, rest)| number(rest)).or_else(repeated).or_else(quoted);
     Finding::new(error.trim(), text, line, None)
 }
 
@@ -162,15 +167,17 @@ mod tests {
 
     #[test]
     fn errors_get_their_line() {
-        let text = "path \"b\" {}\npath \"a\" {\n  capabilities = [\"reed\"]\n}";
-        for (error, place) in [
-            ("At 3:1: error parsing list", "Line 3, column 1: "),
-            ("1 error occurred:\n\t* path \"a\": invalid key \"capa\" on line 2\n\n", "Line 2: "),
-            ("path \"a\": invalid capability \"reed\"", "Line 3: "),
-            ("too many rules", ""),
+        for (line, place) in [
+            ("capabilities = [\"read\"] ?", "Line 3, column "),
+            ("capa = []", "Line 3: "),
+            ("capabilities = []\ncapabilities = []", "Line 4"),
+            ("capabilities = [\"reed\"]", "Line 3: "),
         ] {
-            assert_eq!(locate(&format!("failed to parse policy: {error}"), text).place, place);
+            let text = format!("path \"b\" {{}}\npath \"a\" {{\n{line}\n}}");
+            let found = locate(&keyward_policy::parse_strict(&text).unwrap_err().to_string(), &text);
+            assert!(found.place.starts_with(place), "{}{}", found.place, found.message);
         }
+        assert_eq!(locate("failed to parse policy: too many rules", "").place, "");
     }
 
     #[test]
