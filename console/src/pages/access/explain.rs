@@ -78,7 +78,7 @@ async fn find_token(context: &Context, principal: &str) -> Result<Option<String>
     if context.permits([("list", list), ("sudo", list), ("update", lookup)]).await != [true; 3] {
         return Ok(None);
     }
-    for accessor in listing::names(context, ACCESSORS, "", None).await?.into_iter().take(TOKENS_MAX) {
+    for accessor in listing::names(context, ACCESSORS, "", Some(TOKENS_MAX)).await?.into_iter().take(TOKENS_MAX) {
         // A token may have ended since it was listed.
         let token = context.data::<Value>(Call::ask(lookup).body(json!({ "accessor": accessor }))).await;
         if token.is_ok_and(|token| is_named(&token, principal)) {
@@ -156,8 +156,11 @@ async fn ask(context: &Context, principal: &str, mut body: Value) -> Result<(Exp
         }
     }
     let Some(accessor) = find_token(context, principal).await? else {
-        return Err(Failure::invalid(format!("No user, role, entity or live token was found for \"{principal}\"."))
-            .with_hint("Enter the accessor of the token, the decision id from its error, or policy:NAME."));
+        let message = format!("No user, role or entity is named \"{principal}\", and no token was found for it.");
+        return Err(Failure::invalid(message).with_hint(format!(
+            "Enter the accessor of the token, the decision id from its error, or policy:NAME. \
+             A search by name covers {TOKENS_MAX} tokens, and needs the right to list and look up accessors."
+        )));
     };
     body["subject"] = format!("token:{accessor}").into();
     let explanation = context.decode(Call::ask("policies/explain").body(body)).await.map_err(reworded)?;

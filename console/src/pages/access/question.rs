@@ -55,6 +55,13 @@ impl<'a> Question<'a> {
         self.action == action
     }
 
+    /// The name `secret/app`, if the path looks like that of a policy: `secret/data/app`.
+    pub(super) fn without_route(&self) -> Option<String> {
+        let (mount, rest) = self.path.split_once('/')?;
+        let name = rest.strip_prefix("data/").or_else(|| rest.strip_prefix("metadata/"))?;
+        Some(format!("{mount}/{name}"))
+    }
+
     pub(super) fn link(&self, page: &str) -> Link {
         Link::to(page).with("path", self.path).with("action", self.action).with("purpose", self.purpose)
     }
@@ -75,7 +82,12 @@ impl<'a> Question<'a> {
         }
         let (mount, mut path) = self.path.split_once('/').unwrap_or((self.path, ""));
         // The question itself reports a missing mount or right.
-        let info: MountInfo = context.data(Call::get("sys/internal/ui/mounts").path(mount)).await.unwrap_or_default();
+        let info: MountInfo =
+            context.data(Call::get("sys/internal/ui/mounts").path(self.path)).await.unwrap_or_default();
+        if let Some(cause) = unsupported(&info) {
+            let message = format!("This cannot be answered for {}, because {cause}.", info.path);
+            return Err(Failure::invalid(message).with_hint("Its ACL policies apply. Read them on the page Policies."));
+        }
         let is_database = info.kind == "database";
         let scheme = info.scheme.as_deref().unwrap_or(if is_database { "keyward+db" } else { OWN_SCHEME });
         if is_database && let Some((family, role)) = path.split_once('/') {
@@ -92,6 +104,14 @@ impl<'a> Question<'a> {
     }
 }
 
+/// The reason why the secrets of a mount have no URI, which the API's questions need.
+fn unsupported(mount: &MountInfo) -> Option<&'static str> {
+    if mount.path.trim_end_matches('/').contains('/') {
+        return Some("the mount has a slash in its name");
+    }
+    (mount.kind == "kv" && mount.scheme.is_none() && !mount.options.is_kv2()).then_some("it is KV version 1")
+}
+
 /// A URI of the API as `mount/path`.
 pub(super) fn path_of(uri: &str) -> String {
     match uri.split_once("://") {
@@ -106,4 +126,25 @@ pub(super) fn reworded(failure: Failure) -> Failure {
         return failure;
     }
     Failure::invalid("The path does not begin with a mount of secrets.").with_hint("Write it as in secret/prod/app/db.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_mounts_with_a_uri_are_supported() {
+        let is_supported = |path: &str, version: &str| {
+            let mount = json!({ "path": path, "type": "kv", "options": { "version": version } });
+            unsupported(&keyward_api::decode(&mount)).is_none()
+        };
+        assert_eq!([is_supported("a/", "2"), is_supported("a/", "1"), is_supported("a/b/", "2")], [true, false, false]);
+    }
+
+    #[test]
+    fn the_path_of_a_policy_is_recognised() {
+        let name = |path| Question { path, action: "read", purpose: "" }.without_route();
+        assert_eq!(name("secret/data/app").as_deref(), Some("secret/app"));
+        assert_eq!(name("secret/app/data/x"), None);
+    }
 }

@@ -35,6 +35,10 @@ pub(in crate::pages) async fn diagnose(context: &Context) -> Result<Diagnosis, F
     // A missing right is no fault of the cluster, and a node that serves this page is reachable.
     findings
         .retain(|finding| !matches!((finding.check, finding.status), (Check::Token, _) | (Check::Server, Status::Ok)));
+    // Requests that fail for lack of a leader are no fault of this node.
+    if findings.iter().any(|finding| finding.check == Check::Leader && finding.status == Status::Fail) {
+        findings.retain(|finding| finding.check != Check::Server || !finding.what.contains("no leader"));
+    }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.status));
     let is_operator = [METRICS, MEMBERS, BACKUPS, SEALS].iter().any(|path| !denied.iter().any(|other| other == path));
     Ok(Diagnosis { findings, denied, is_operator, has_peers: survey.members().len() > 1 })

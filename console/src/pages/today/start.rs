@@ -20,6 +20,8 @@ pub(super) struct Start {
     pub(super) places: Vec<(String, Link)>,
     /// Whether the person administers a server that has no secret.
     pub(super) is_empty: bool,
+    /// The mounts could not be read, so nothing is known about the places.
+    pub(super) has_failed: bool,
     pub(super) first_mount: Option<String>,
 }
 
@@ -30,7 +32,9 @@ struct Mount {
 
 /// This is only an aid, so a failed call leaves its part out.
 pub(super) async fn find(context: &Context) -> Start {
-    let Ok(visible) = context.send(Call::get("sys/internal/ui/mounts")).await else { return Start::default() };
+    let Ok(visible) = context.send(Call::get("sys/internal/ui/mounts")).await else {
+        return Start { has_failed: true, ..Start::default() };
+    };
     let table: MountTable = keyward_api::decode(&visible["data"]["secret"]);
     let has_store = table.0.iter().any(|(_, entry)| entry.provider.is_some());
     let mut mounts = Vec::new();
@@ -45,6 +49,7 @@ pub(super) async fn find(context: &Context) -> Start {
     Start {
         places: places(&mounts, &acl.unwrap_or_default()),
         is_empty: sees_all && !has_store && are_empty(context, &mounts).await,
+        has_failed: false,
         first_mount: mounts.first().map(|mount| mount.path.clone()),
     }
 }
