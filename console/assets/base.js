@@ -36,7 +36,9 @@ const keyward = (() => {
     if (response.status !== 401 || !session()) return response;
     const current = await attempt("session");
     const [person, token] = current.ok ? await current.json() : [];
-    if (person !== session().dataset.person || token === session().content) return response;
+    // A logout ends the browser's session, whoever has it now.
+    const mayRepeat = address === "logout" ? current.ok : person === session().dataset.person;
+    if (!mayRepeat || token === session().content) return response;
     session().content = token;
     return attempt(address, body);
   }

@@ -1,8 +1,11 @@
 //! Cookies. Each is encrypted with a key that all nodes have, and contains its name and its expiry.
 
+use std::net::IpAddr;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use http::{HeaderValue, StatusCode, header};
+use http::uri::Authority;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use keyward_model::Secret;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,7 +28,16 @@ pub(crate) struct Cookie {
 impl Cookie {
     /// The content, if the browser sent an authentic cookie that has not expired.
     pub(crate) fn read<T: DeserializeOwned>(&self, context: &Context) -> Option<T> {
-        let sealed = URL_SAFE_NO_PAD.decode(self.find(context)?).ok()?;
+        self.values(&context.headers).find_map(|value| self.open(context, value))
+    }
+
+    /// Whether the browser sent the cookie, readable or not.
+    pub(crate) fn is_sent(&self, context: &Context) -> bool {
+        self.values(&context.headers).next().is_some()
+    }
+
+    fn open<T: DeserializeOwned>(&self, context: &Context, value: &str) -> Option<T> {
+        let sealed = URL_SAFE_NO_PAD.decode(value).ok()?;
         let plaintext = context.server.open_cookie(&sealed)?;
         let (name, expiry, content): (String, i64, T) = serde_json::from_slice(plaintext.expose()).ok()?;
         (name == self.name && context.now().seconds() < expiry).then_some(content)
@@ -50,13 +62,13 @@ impl Cookie {
         if value.len() > COOKIE_BYTES_MAX {
             return Err(Failure::invalid("The token or text is too long for a cookie."));
         }
-        self.send(context, is_https(context), &value, more);
+        self.send(context, is_https(&context.headers), &value, more);
         Ok(())
     }
 
     pub(crate) fn clear(&self, context: &Context) {
         for is_secure in [true, false] {
-            if self.find_named(context, is_secure).is_some() {
+            if self.find(&context.headers, is_secure).is_some() {
                 self.send(context, is_secure, "", "; Max-Age=0");
             }
         }
@@ -71,30 +83,62 @@ impl Cookie {
         }
     }
 
-    fn find<'a>(&self, context: &'a Context) -> Option<&'a str> {
+    /// The values that may be this cookie, the one with the prefix first.
+    fn values<'a>(&self, headers: &'a HeaderMap) -> impl Iterator<Item = &'a str> + use<'a> {
         // Over HTTPS, a cookie without the prefix may have been set by another host.
-        self.find_named(context, true).or_else(|| self.find_named(context, false).filter(|_| !is_https(context)))
+        let plain = self.find(headers, false).filter(|_| !is_https(headers));
+        self.find(headers, true).into_iter().chain(plain)
     }
 
-    fn find_named<'a>(&self, context: &'a Context, is_secure: bool) -> Option<&'a str> {
+    fn find<'a>(&self, headers: &'a HeaderMap, is_secure: bool) -> Option<&'a str> {
         let prefix = if is_secure { HOST_PREFIX } else { "" };
-        pairs(context).find_map(|pair| pair.strip_prefix(prefix)?.strip_prefix(self.name)?.strip_prefix('='))
+        pairs(headers).find_map(|pair| pair.strip_prefix(prefix)?.strip_prefix(self.name)?.strip_prefix('='))
     }
 }
 
-fn pairs(context: &Context) -> impl Iterator<Item = &str> {
-    let headers = context.headers.get_all(header::COOKIE).iter();
+fn pairs(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     // Other applications on this host may have set cookies that are not text.
-    let pairs = headers.flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+    let pairs = headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
     pairs.filter_map(|pair| str::from_utf8(pair).ok()).map(str::trim)
 }
 
 /// Whether the browser uses HTTPS. A proxy may end TLS, so the listener does not tell.
-fn is_https(context: &Context) -> bool {
-    match context.header("origin") {
-        "" => {
-            pairs(context).any(|pair| pair.strip_prefix(HOST_PREFIX).is_some_and(|name| name.starts_with("keyward-")))
+fn is_https(headers: &HeaderMap) -> bool {
+    if let Some(origin) = headers.get(header::ORIGIN) {
+        return !origin.as_bytes().starts_with(b"http://");
+    }
+    // On loopback, browsers send the secure cookies of a server on another port over plain HTTP too.
+    let is_secure = |pair: &str| pair.strip_prefix(HOST_PREFIX).is_some_and(|name| name.starts_with("keyward-"));
+    !is_loopback(headers) && pairs(headers).any(is_secure)
+}
+
+fn is_loopback(headers: &HeaderMap) -> bool {
+    let authority = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    authority.is_some_and(|authority| {
+        let host = authority.host().trim_matches(['[', ']']);
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cookie_without_the_prefix_counts_only_where_http_is_possible() {
+        let cookie = Cookie { name: "keyward-session", same_site: "Strict" };
+        for (name, value, expected) in [
+            (header::HOST, "keyward.example", "secure"),
+            (header::HOST, "127.0.0.1:8200", "secure plain"),
+            (header::HOST, "localhost:8200", "secure plain"),
+            (header::HOST, "[::1]:8200", "secure plain"),
+            (header::ORIGIN, "https://127.0.0.1:8200", "secure"),
+            (header::ORIGIN, "http://127.0.0.1:8200", "secure plain"),
+        ] {
+            let sent = [(name, value), (header::COOKIE, "keyward-session=plain; __Host-keyward-session=secure")];
+            let headers: HeaderMap =
+                sent.into_iter().map(|(name, text)| (name, HeaderValue::from_static(text))).collect();
+            assert_eq!(cookie.values(&headers).collect::<Vec<_>>().join(" "), expected, "{value}");
         }
-        origin => !origin.starts_with("http://"),
     }
 }

@@ -120,7 +120,7 @@ impl Page {
         }
         let layout = Layout {
             page: &self,
-            session: context.session.as_ref().filter(|_| !context.has_session_ended() && !context.path.contains('/')),
+            session: shown_session(context),
             renew_in_s: context.session.as_ref().and_then(|session| session.renew_in_s(context)),
             section: SECTIONS.iter().find(|section| section.contains(&context.path)),
             path: &context.path,
@@ -170,9 +170,19 @@ pub(crate) fn failure_response(context: &Context, failure: &Failure) -> Response
     let response = if is_from_script(context) {
         Reply::fragment(&view).and_then(|reply| reply.into_response(context))
     } else {
-        Page::new(title, &view).and_then(|page| page.into_response(context))
+        Page::new(title, &view).and_then(|mut page| {
+            if shown_session(context).is_none() {
+                page = page.action("Open the console", Link::to(&format!("{}today", base(context))));
+            }
+            page.into_response(context)
+        })
     };
     (failure.status, response.unwrap_or_default()).into_response()
+}
+
+/// The session, if the page gets the navigation. Its links work only directly below `/ui/`.
+fn shown_session(context: &Context) -> Option<&Session> {
+    context.session.as_ref().filter(|_| !context.has_session_ended() && !context.path.contains('/'))
 }
 
 /// Whether the script sent the request, and not a navigation.

@@ -38,6 +38,11 @@ impl Session {
         COOKIE.read(context)
     }
 
+    /// Whether the browser may have a session that this node cannot read.
+    pub(crate) fn is_unreadable(context: &Context) -> bool {
+        context.server.is_sealed() && COOKIE.is_sent(context)
+    }
+
     /// Starts a session in place of the browser's present one. `created` is the response to the console's own login.
     pub(crate) async fn start(
         context: &Context,

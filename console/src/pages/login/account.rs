@@ -125,7 +125,7 @@ pub(super) async fn log_out(context: &Context) -> Outcome {
     let is_revoked = match &context.session {
         Some(session) if !session.has_csrf_token(context.header(CSRF_HEADER)) => return Err(session_ended()),
         Some(session) => session.revoke(context).await,
-        None => true,
+        None => !Session::is_unreadable(context),
     };
     Session::end(context);
     Ok(match is_revoked {

@@ -32,7 +32,8 @@ struct Form<'a> {
 
 pub(super) async fn show(context: &Context) -> Outcome {
     if context.server.is_sealed() {
-        return Ok(Reply::done(Link::to("unseal").with("next", context.param("next")), ""));
+        let unseal = Link::to("unseal").with("next", context.param("next"));
+        return Ok(Reply::done(unseal.with("logout", context.param("logout")), ""));
     }
     if context.session.is_some() {
         drop(context.send(Call::get(VISIBLE_MOUNTS)).await);
