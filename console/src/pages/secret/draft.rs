@@ -107,7 +107,11 @@ enum Edit {
 }
 
 /// The fields to set and to remove. All others stay.
-pub(super) struct Draft(BTreeMap<String, Edit>);
+pub(super) struct Draft {
+    edits: BTreeMap<String, Edit>,
+    /// The first field that the form lists as one to keep.
+    kept: Option<String>,
+}
 
 /// The effect of a draft on one field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +159,7 @@ impl Draft {
                 rows.entry(row).or_default().insert(input, value);
             }
         }
-        let mut edits = BTreeMap::new();
+        let (mut edits, mut kept) = (BTreeMap::new(), None);
         for row in rows.values() {
             let input = |name: &str| row.get(name).copied().unwrap_or_default();
             let name = match row.get("field") {
@@ -165,7 +169,10 @@ impl Draft {
                 None => return Err("A value has no name. Name its field, or clear it.".to_owned()),
             };
             let edit = match (input("action"), Format::parse(input("format"))) {
-                ("keep", _) => continue,
+                ("keep", _) => {
+                    kept.get_or_insert(name);
+                    continue;
+                }
                 ("remove", _) => Edit::Remove,
                 ("set", Some(format)) => Edit::Set(input("value").to_owned(), format),
                 _ => return Err(format!("The form has no valid action or type for “{name}”.")),
@@ -178,7 +185,17 @@ impl Draft {
             }
             edits.insert(name, edit);
         }
-        Ok(Self(edits))
+        Ok(Self { edits, kept })
+    }
+
+    /// Checks that the draft can stand for the whole value.
+    ///
+    /// # Errors
+    /// A sentence that names a field which the form keeps, and which would be lost.
+    pub(super) fn check_whole(&self) -> Result<(), String> {
+        self.kept.as_ref().map_or(Ok(()), |name| {
+            Err(format!("Replacing the whole value cannot keep “{name}”. Change or remove that field."))
+        })
     }
 
     /// The new value, and how it differs from `old`.
@@ -186,7 +203,7 @@ impl Draft {
     /// # Errors
     /// A sentence that names a field whose text does not fit its type.
     pub(super) fn apply(&self, mut fields: Fields) -> Result<(Fields, Vec<Change>), String> {
-        let untouched = fields.iter().filter(|(name, _)| !self.0.contains_key(*name));
+        let untouched = fields.iter().filter(|(name, _)| !self.edits.contains_key(*name));
         let untouched: Vec<_> = untouched
             .map(|(name, old)| Change {
                 name: name.clone(),
@@ -196,7 +213,7 @@ impl Draft {
             })
             .collect();
         let mut changes = Vec::new();
-        for (name, edit) in &self.0 {
+        for (name, edit) in &self.edits {
             let old = fields.remove(name);
             let new = match edit {
                 Edit::Set(typed, format) => Some(encode(name, typed, *format, old.as_deref())?),
@@ -223,7 +240,7 @@ impl Draft {
     /// A sentence that names a field whose text is not valid, or that a merge patch would not store as typed.
     pub(super) fn patch(&self) -> Result<(Fields, Vec<Change>), String> {
         let (mut patch, mut changes) = (Fields::new(), Vec::new());
-        for (name, edit) in &self.0 {
+        for (name, edit) in &self.edits {
             let (value, effect, after) = match edit {
                 Edit::Remove => (RawValue::NULL.to_owned(), Effect::Removed, String::new()),
                 Edit::Set(typed, format) => {
@@ -333,6 +350,13 @@ mod tests {
             [("f", Effect::Removed, ""), ("new", Effect::Added, "text, 3 characters, ends with a line break")]
         );
         assert_eq!(changes.len(), 6);
+    }
+
+    #[test]
+    fn a_kept_field_is_not_lost_by_replacing() {
+        let draft = Draft::parse([("field.0", "\"a\""), ("action.0", "keep")].into_iter()).unwrap();
+        assert!(draft.check_whole().unwrap_err().contains("“a”"));
+        assert!(set("a", "text", "1").check_whole().is_ok());
     }
 
     #[test]

@@ -17,6 +17,8 @@ struct Editor<'a> {
     path: &'a str,
     is_new: bool,
     names: Option<Names>,
+    /// Whether to offer a write that needs no read.
+    offers_replace: bool,
     /// The version that was current when the page was opened.
     base: Option<u64>,
     back: Link,
@@ -26,7 +28,8 @@ pub(super) async fn create(context: &Context) -> Outcome {
     let path = context.param("path");
     let folder = Link::to("secrets").with("path", path.rfind('/').map_or("", |end| &path[..=end]));
     let path = if path.is_empty() || path.contains('/') { path.to_owned() } else { format!("{path}/") };
-    let editor = Editor { path: &path, is_new: true, names: None, base: None, back: folder.clone() };
+    let editor =
+        Editor { path: &path, is_new: true, names: None, offers_replace: false, base: None, back: folder.clone() };
     let name = match path.as_str() {
         "" => "secret/NAME".to_owned(),
         folder if folder.ends_with('/') => format!("{folder}NAME"),
@@ -43,7 +46,8 @@ pub(super) async fn change(context: &Context) -> Outcome {
         Some(names) => names.version,
         None => place.current_version(context).await?,
     };
-    let editor = Editor { path: &place.path, is_new: false, names, base, back: place.link("secret") };
+    let offers_replace = names.is_none() || context.permits([("read", place.api("data").as_str())]).await == [false];
+    let editor = Editor { path: &place.path, is_new: false, names, offers_replace, base, back: place.link("secret") };
     // In KV version 1 a write replaces all fields, so the example gives the whole value.
     let (words, input) = if place.is_versioned { ("kv patch", "key=-") } else { ("kv put", "@value.json") };
     let command = Command::new(words).flag("cas", base.map(|base| base.to_string()).unwrap_or_default());
@@ -77,6 +81,7 @@ impl Plan {
         } else if context.param("replace").is_empty() {
             plan.read_current(context).await?
         } else {
+            draft.check_whole().map_err(Failure::invalid)?;
             plan.cas = plan.place.current_version(context).await?;
             plan.warnings.push("This replaces the whole value. Fields that are not listed here are removed.".into());
             Some(Fields::new())
@@ -130,7 +135,13 @@ impl Plan {
             && self.place.is_versioned
             && context.permits([("patch", data.as_str())]).await == [true];
         if !has_no_value && !may_patch {
-            return Err(value::explain(failure));
+            let failure = value::explain(failure);
+            if failure.code != value::READ_REFUSED {
+                return Err(failure);
+            }
+            let advice = "Keeping the other fields needs read or patch. With update alone, replace the whole value.";
+            let hint = if failure.hint.is_empty() { advice.to_owned() } else { format!("{}. {advice}", failure.hint) };
+            return Err(failure.with_hint(hint));
         }
         let deleted = failure.body["data"]["metadata"]["version"].as_u64();
         self.cas = self.place.current_version(context).await?.or(deleted);

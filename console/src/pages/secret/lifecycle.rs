@@ -58,6 +58,11 @@ pub(super) async fn delete(context: &Context) -> Outcome {
         context.send(Call::delete(&data)).await.map_err(|failure| needs(failure, "delete", &data))?;
         return Ok(Reply::done(place.folder(), format!("{} is deleted.", place.path)));
     }
+    if context.param("version") == "current" {
+        // Without the metadata no number is known, and the API reports success for a missing secret too.
+        context.send(Call::delete(&data)).await.map_err(|failure| needs(failure, "delete", &data))?;
+        return Ok(Reply::done(place.link("secret"), "The current version is deleted, if there was one."));
+    }
     let version = version(context)?;
     // The question that the person answered depends on whether the version is the current one.
     let current = place.current_version(context).await?;

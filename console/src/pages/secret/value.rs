@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::reply::{Outcome, Reply};
 
 /// The code on which the script offers a purpose, a ticket and break-glass.
-const READ_REFUSED: &str = "READ_REFUSED";
+pub(super) const READ_REFUSED: &str = "READ_REFUSED";
 
 /// One version of a secret.
 pub(super) struct Read {
@@ -139,9 +139,10 @@ impl Names {
 
 impl askama::filters::HtmlSafe for Names {}
 
-/// Reads the value to list its fields. The values stay on the server.
+/// Reads the value to list its fields, or the one field that a rule permits. The values stay on the server.
 pub(super) async fn names(context: &Context) -> Outcome {
     let place = Place::of(context).await?;
-    let read = read(context, &place, version_param(context, "version")?, None).await.map_err(explain)?;
+    let only = Some(context.typed("only")).filter(|only| !only.is_empty());
+    let read = read(context, &place, version_param(context, "version")?, only).await.map_err(explain)?;
     Reply::fragment(&Names::new(read.fields.keys(), read.version, !context.param("editor").is_empty()))
 }
