@@ -139,12 +139,18 @@ impl Context {
     /// Whether the person has each capability on each path of a policy. Asking first spares the audit log a denial. All are
     /// true if the person may not ask; the call itself decides in any case.
     pub(crate) async fn permits<const N: usize>(&self, wanted: [(&str, &str); N]) -> [bool; N] {
+        self.permits_each(&wanted).await.try_into().unwrap_or([true; N])
+    }
+
+    /// Like [`Self::permits`], for any number of paths.
+    pub(crate) async fn permits_each(&self, wanted: &[(&str, &str)]) -> Vec<bool> {
         let paths: Vec<_> = wanted.iter().map(|(_, path)| *path).collect();
         let Ok(body) = self.send(Call::ask("sys/capabilities-self").body(json!({ "paths": paths }))).await else {
-            return [true; N];
+            return vec![true; wanted.len()];
         };
         let has = |held: &Vec<Value>, capability: &str| held.iter().any(|one| one == capability || one == "root");
-        wanted.map(|(capability, path)| body["data"][path].as_array().is_none_or(|held| has(held, capability)))
+        let held = |path: &str| body["data"][path].as_array();
+        wanted.iter().map(|(capability, path)| held(path).is_none_or(|held| has(held, capability))).collect()
     }
 
     pub(crate) fn has_session_ended(&self) -> bool {

@@ -70,8 +70,14 @@ async fn page(context: &Context) -> Outcome {
         folder: Link::to("leases-folder").with("prefix", &prefix).with("after", context.param("after")),
         own: Link::to("leases-own").with("after", context.param("own_after")),
     };
-    let page = Page::new("Leases", &overview)?.command(Command::new("lease list").arg(&prefix));
-    Ok(page.command(Command::new("lease queue")).reply())
+    let mut page = Page::new("Leases", &overview)?;
+    if queue {
+        page = page.command(Command::new("lease queue"));
+    }
+    for listed in folder::listable(context, &prefix).await {
+        page = page.command(Command::new("lease list").arg(listed));
+    }
+    Ok(page.command(Command::new("read leases")).reply())
 }
 
 async fn own(context: &Context) -> Outcome {

@@ -5,7 +5,7 @@ mod matrix;
 use askama::Template;
 
 use self::matrix::{Column, Matrix, State};
-use super::mounts::Mounts;
+use super::mounts::{self, Mounts};
 use super::open::typed_path;
 use super::{as_folder, link_to, listing, places};
 use crate::call::Failure;
@@ -15,6 +15,8 @@ use crate::view::{Command, Link};
 
 /// Environments in one table.
 const ENVIRONMENTS_MAX: usize = 6;
+/// Pages of a folder in which environments are looked for.
+const SIBLING_PAGES_MAX: usize = 10;
 /// The `path` whose environments are the mounts.
 const ALL_MOUNTS: &str = "/";
 /// The usual names of environments, in the order in which a change passes them.
@@ -42,7 +44,19 @@ struct Environments<'a> {
     mounts: Vec<&'a str>,
     /// The folders to choose from, and whether they are chosen.
     choices: Vec<(&'a str, bool)>,
+    /// The number of names that were examined, if the folder has more.
+    examined: Option<usize>,
     table: Option<Link>,
+}
+
+/// The folders or mounts that can be compared.
+struct Siblings {
+    /// Known stages first.
+    names: Vec<String>,
+    /// For a person who may list only below them, the folder to begin with.
+    start: String,
+    /// The number of names that were examined, if their folder has more.
+    examined: Option<usize>,
 }
 
 #[derive(Template)]
@@ -87,14 +101,20 @@ fn parent(context: &Context, mounts: &Mounts) -> String {
     as_folder(&typed_path(context.typed("path")))
 }
 
-/// The folders or mounts in `parent`, known stages first. For a person who may list only below them, also the folder to
-/// begin with.
-async fn siblings(context: &Context, mounts: &Mounts, parent: &str) -> Result<(Vec<String>, String), Failure> {
-    let (mut names, mut start) = (Vec::new(), None::<String>);
+/// The folders or mounts in `parent`.
+async fn siblings(context: &Context, mounts: &Mounts, parent: &str) -> Result<Siblings, Failure> {
+    let (mut names, mut start, mut has_more) = (Vec::<String>::new(), None::<String>, false);
     if let Some(mount) = mounts.find(parent) {
         let folder = mount.relative(parent);
         if context.permits([("list", &mount.route("metadata", folder))]).await == [true] {
-            names.extend(listing::list(context, mount, folder, "").await?.entries.into_iter().map(|entry| entry.name));
+            for _ in 0..SIBLING_PAGES_MAX {
+                let listing = listing::list(context, mount, folder, names.last().map_or("", String::as_str)).await?;
+                names.extend(listing.entries.into_iter().map(|entry| entry.name));
+                has_more = listing.has_more;
+                if !has_more {
+                    break;
+                }
+            }
         } else {
             for place in places::below(context, mounts, parent).await {
                 let path = place.path.strip_prefix(parent).filter(|path| place.may_list && path.ends_with('/'));
@@ -109,10 +129,11 @@ async fn siblings(context: &Context, mounts: &Mounts, parent: &str) -> Result<(V
             mounts.require(parent)?;
         }
     }
+    let examined = has_more.then_some(names.len());
     names.retain(|name| name.ends_with('/'));
     names.sort_by_key(|name| (stage(name).unwrap_or(usize::MAX), name.clone()));
     names.dedup();
-    Ok((names, start.unwrap_or_default()))
+    Ok(Siblings { names, start: start.unwrap_or_default(), examined })
 }
 
 /// The environments to compare: those asked for, or else the known stages, or else the first ones.
@@ -134,7 +155,7 @@ fn comparison(page: &str, parent: &str, chosen: &[&str]) -> Link {
 pub(super) async fn page(context: &Context) -> Outcome {
     let mounts = Mounts::read(context).await?;
     let (parent, folder) = (parent(context, &mounts), as_folder(context.typed("folder")));
-    let (siblings, start) = siblings(context, &mounts, &parent).await?;
+    let Siblings { names: siblings, start, examined } = siblings(context, &mounts, &parent).await?;
     let folder = if folder.is_empty() { start } else { folder };
     let chosen = choose(&siblings, &context.params("env"));
     let table = comparison("environments-table", &parent, &chosen).with("folder", &folder);
@@ -143,13 +164,14 @@ pub(super) async fn page(context: &Context) -> Outcome {
         folder: &folder,
         mounts: mounts.0.iter().map(|mount| mount.path.as_str()).collect(),
         choices: siblings.iter().map(|name| (name.as_str(), chosen.contains(&name.as_str()))).collect(),
+        examined,
         table: (!chosen.is_empty()).then(|| table.with("after", context.param("after"))),
     };
     let mut page = Page::new("Environments", &view)?;
     for name in chosen.iter().take(ENVIRONMENTS_MAX) {
         page = page.command(Command::new("kv list").arg(format!("{parent}{name}{folder}")));
     }
-    Ok(if chosen.is_empty() { page.command(Command::new("secrets list")) } else { page }.reply())
+    Ok(if chosen.is_empty() { page.command(mounts::command(context).await) } else { page }.reply())
 }
 
 pub(super) async fn table(context: &Context) -> Outcome {

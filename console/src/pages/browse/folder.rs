@@ -3,7 +3,7 @@
 use askama::Template;
 
 use super::listing::{self, Details};
-use super::mounts::{Mount, Mounts};
+use super::mounts::{self, Mount, Mounts};
 use super::places::{self, Place};
 use super::{as_folder, environments, link_to, readers_link};
 use crate::context::Context;
@@ -51,7 +51,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
     // The name of a mount may have several segments.
     if path.is_empty() || mounts.0.iter().any(|mount| mount.path != path && mount.path.starts_with(&path)) {
         let top = Top { mounts: &mounts.0, places: places::below(context, &mounts, "").await, path: "" };
-        return Ok(Page::new("Secrets", &top)?.command(Command::new("secrets list")).reply());
+        return Ok(Page::new("Secrets", &top)?.command(mounts::command(context).await).reply());
     }
     if mounts.find(&path).is_none() {
         mounts.add(context, &path).await;

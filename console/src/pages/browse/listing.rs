@@ -1,6 +1,7 @@
 //! The names in a folder, and the metadata that lists show beside them.
 
 use futures_util::future::join_all;
+use http::StatusCode;
 use keyward_model::Timestamp;
 use serde_json::Value;
 
@@ -67,7 +68,12 @@ impl Details {
 /// Lists the names after `after` in a folder below the mount. They have details if the same request can return them.
 pub(super) async fn list(context: &Context, mount: &Mount, folder: &str, after: &str) -> Result<Listing, Failure> {
     let (plain, detailed) = (mount.route("metadata", folder), mount.route("detailed-metadata", folder));
-    let has_details = mount.has_local_metadata() && context.permits([("list", &detailed)]).await == [true];
+    let [may_list, may_detail] = context.permits([("list", &plain), ("list", &detailed)]).await;
+    let has_details = mount.has_local_metadata() && may_detail;
+    // The way to a person's own folder leads through others, which should not count as denials.
+    if !may_list && !has_details {
+        return Err(Failure::new(StatusCode::FORBIDDEN, format!("You need the right to list {plain}.")));
+    }
     let call = |path: &str, limit: &str| {
         let call = Call::list(path);
         if mount.is_versioned { call.query("after", after).query("limit", limit) } else { call }
@@ -76,10 +82,7 @@ pub(super) async fn list(context: &Context, mount: &Mount, folder: &str, after: 
     let mut result =
         context.send(call(if has_details { &detailed } else { &plain }, &(PAGE_NAMES + 1).to_string())).await;
     // A policy with a lower `pagination_limit` refuses the page.
-    if mount.is_versioned
-        && result.as_ref().is_err_and(Failure::is_denied)
-        && context.permits([("list", &plain)]).await == [true]
-    {
+    if mount.is_versioned && may_list && result.as_ref().is_err_and(Failure::is_denied) {
         is_limited = true;
         result = context.send(call(&plain, "max")).await;
     }
@@ -104,9 +107,8 @@ fn page(data: &Value, after: &str, is_limited: bool, now: Timestamp) -> Listing 
 pub(super) async fn fill_details(context: &Context, wanted: Vec<(String, &mut Option<Details>)>) {
     let mut permitted = Vec::new();
     for batch in wanted.chunks(PAGE_NAMES) {
-        // The question has a fixed size, so a short batch repeats its paths.
-        let rights: [_; PAGE_NAMES] = std::array::from_fn(|index| ("read", batch[index % batch.len()].0.as_str()));
-        permitted.extend(context.permits(rights).await);
+        let rights: Vec<_> = batch.iter().map(|(path, _)| ("read", path.as_str())).collect();
+        permitted.extend(context.permits_each(&rights).await);
     }
     let mut reads = Vec::new();
     for ((path, details), is_permitted) in wanted.into_iter().zip(permitted) {

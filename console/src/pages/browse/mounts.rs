@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
+use crate::view::Command;
 
 /// A KV mount.
 #[derive(Clone, Debug, Default)]
@@ -53,6 +54,12 @@ impl Mount {
     pub(super) fn has_local_metadata(&self) -> bool {
         self.is_versioned && self.provider.is_empty()
     }
+}
+
+/// The command that lists the mounts for this person.
+pub(super) async fn command(context: &Context) -> Command {
+    let [may_list_all] = context.permits([("read", "sys/mounts")]).await;
+    Command::new(if may_list_all { "secrets list" } else { "read -format=json sys/internal/ui/mounts" })
 }
 
 /// The mounts in which the person has any right, by path.

@@ -4,7 +4,7 @@ use askama::Template;
 use serde_json::{Value, json};
 
 use super::listing::PAGE_NAMES;
-use super::mounts::{Mount, Mounts};
+use super::mounts::{self, Mount, Mounts};
 use super::open::{Target, probe, typed_path};
 use super::{link_to, readers_link, split_name};
 use crate::call::{Call, Failure};
@@ -79,8 +79,22 @@ pub(super) async fn page(context: &Context) -> Outcome {
         secrets: Link::to("search-secrets").with("q", &query).with("in", scope).with("after", after),
         principals: (is_first && mount.is_none()).then(|| Link::to("search-principals").with("q", &query)),
     };
-    let command = Command::new("kv search").arg(name).arg(mount.map_or("", |mount| &mount.path));
+    let command = match (name, mount) {
+        ("", None) => mounts::command(context).await,
+        (_, None) => Command::new("kv search").arg(name),
+        (_, Some(mount)) => command_in(mount, name),
+    };
     Ok(Page::new("Search", &search)?.command(command).reply())
+}
+
+/// The command for a search in one mount. `kv search` cannot name a mount that has no URI.
+fn command_in(mount: &Mount, name: &str) -> Command {
+    match (name, mount.uri()) {
+        ("", Some(_)) => Command::new("kv search ''").arg(&mount.path),
+        (_, Some(_)) => Command::new("kv search").arg(name).arg(&mount.path),
+        (_, None) if mount.is_versioned && !name.is_empty() => Command::new("kv search").arg(name),
+        (_, None) => Command::new("kv list").arg(&mount.path),
+    }
 }
 
 pub(super) async fn results(context: &Context) -> Outcome {

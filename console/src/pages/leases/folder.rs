@@ -49,15 +49,13 @@ pub(super) fn prefix(context: &Context) -> String {
 
 pub(super) async fn fragment(context: &Context) -> Outcome {
     let (mut prefix, after) = (prefix(context), context.param("after"));
-    let mut names = if may_list(context, &prefix).await {
-        names_in(context, &prefix, after).await?
-    } else {
-        let tops = if prefix.is_empty() { permitted_tops(context).await } else { Vec::new() };
-        if tops.is_empty() {
-            return Reply::fragment(&Denied { prefix: &prefix });
-        }
-        tops
-    };
+    let mut names = listable(context, &prefix).await;
+    if names.is_empty() {
+        return Reply::fragment(&Denied { prefix: &prefix });
+    }
+    if names.contains(&prefix) {
+        names = names_in(context, &prefix, after).await?;
+    }
     for _ in 0..DESCENTS_MAX {
         match names.as_slice() {
             [only]
@@ -99,6 +97,17 @@ async fn names_in(context: &Context, prefix: &str, after: &str) -> Result<Vec<St
         Ok(body) => strictly(&body["data"]["keys"]),
         Err(failure) if failure.is_absent() => Ok(Vec::new()),
         Err(failure) => Err(failure),
+    }
+}
+
+/// The folder itself if the person may list it; otherwise, for the top folder, those in it that the person may list.
+pub(super) async fn listable(context: &Context, prefix: &str) -> Vec<String> {
+    if may_list(context, prefix).await {
+        vec![prefix.to_owned()]
+    } else if prefix.is_empty() {
+        permitted_tops(context).await
+    } else {
+        Vec::new()
     }
 }
 

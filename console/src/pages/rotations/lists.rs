@@ -47,6 +47,8 @@ struct Rotations<'a> {
 #[template(path = "rotations/overdue.html")]
 struct Overdue {
     rows: Vec<Deadline>,
+    /// The filter matches no secret, so an empty list does not mean that all is well.
+    is_unchecked: bool,
     next: Option<Link>,
 }
 
@@ -87,7 +89,12 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
             let call = || Call::get("rotations/overdue").query("prefix", &prefix);
             let Rows::<Deadline> { mut rows, next } = paging::fill(context, call, "overdue", after).await?;
             rows.sort_by(|a, b| a.deadline.cmp(&b.deadline));
-            Reply::fragment(&Overdue { rows, next: next.map(link) })
+            let is_unchecked = rows.is_empty()
+                && next.is_none()
+                && after.is_empty()
+                && !path.is_empty()
+                && context.send(call()).await?["checked"] == 0;
+            Reply::fragment(&Overdue { rows, is_unchecked, next: next.map(link) })
         }
         "schedules" => {
             let prefix = folder_uri(path)?;

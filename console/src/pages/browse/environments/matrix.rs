@@ -145,10 +145,6 @@ impl Column<'_> {
         let folder = format!("{}{folder}", self.mount.relative(&self.path));
         let route = self.mount.route("metadata", &folder);
         let denied = format!("you need the right to list {route}");
-        // After one refusal, more would only fill the audit log.
-        if self.problem.is_some() && context.permits([("list", &route)]).await == [false] {
-            return Err(denied);
-        }
         let result = listing::list(context, self.mount, &folder, after).await;
         result.map_err(|failure: Failure| if failure.is_denied() { denied } else { failure.message })
     }
