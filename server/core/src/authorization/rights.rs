@@ -212,9 +212,11 @@ impl<'a> Rights<'a> {
     /// The capabilities on a path.
     pub fn capabilities(&self, path: &str) -> Vec<&'static str> {
         let acl = self.compiled.acl.capabilities(path);
-        let question = self
-            .rule_evaluator()
-            .and_then(|evaluator| AccessRequest::from_path(evaluator.mounts, Operation::Read, path));
+        // Routes such as `undelete/` have no read.
+        let question = self.rule_evaluator().and_then(|evaluator| {
+            let of = |operation| AccessRequest::from_path(evaluator.mounts, operation, path);
+            of(Operation::Read).or_else(|| of(Operation::Update))
+        });
         if (question.is_none() && self.extension(Operation::Read, path).is_none()) || acl == ["root"] {
             return acl;
         }

@@ -248,3 +248,19 @@ fn who_can_is_paginated() {
         assert_eq!(seen.len(), 1006);
     });
 }
+
+#[test]
+fn capabilities_include_rules_on_routes_without_a_read() {
+    on_a_node(async |worker, _| {
+        token(worker, "ci", r#"path "sys/capabilities-self" { capabilities = ["update"] }"#).await;
+        let text = json!({ "effect": "allow", "principal": "policy:ci", "actions": ["secrets:undelete"],
+            "resources": ["secret/prod/*"] });
+        let change = json!([{ "name": "restore", "text": text.to_string() }]);
+        assert_eq!(activate(worker, change, false).await.0, 200);
+        for (path, is_permitted) in [("secret/undelete/prod/db", true), ("secret/destroy/prod/db", false)] {
+            let (_, response) = call(worker, "ci", "POST", "sys/capabilities-self", json!({ "path": path })).await;
+            let held = response["capabilities"].as_array().unwrap();
+            assert_eq!(held.contains(&json!("update")), is_permitted, "{path}: {response}");
+        }
+    });
+}
