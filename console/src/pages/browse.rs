@@ -9,6 +9,9 @@ mod places;
 mod principals;
 mod search;
 
+use self::mounts::Mounts;
+use crate::call::Call;
+use crate::context::Context;
 use crate::routes::Route;
 use crate::view::Link;
 
@@ -41,4 +44,15 @@ fn split_name(path: &str) -> (&str, &str) {
 fn as_folder(path: &str) -> String {
     let path = path.trim_start_matches('/');
     if path.is_empty() || path.ends_with('/') { path.to_owned() } else { format!("{path}/") }
+}
+
+/// Whether a path without a slash at its end names a mount, or a folder that the person may list.
+pub(super) async fn is_folder(context: &Context, path: &str) -> bool {
+    let Ok(mounts) = Mounts::read(context).await else { return false };
+    let folder = as_folder(path);
+    let Some(mount) = mounts.find(&folder) else { return false };
+    let route = mount.route("metadata", mount.relative(&folder));
+    mount.path == folder
+        || (context.permits([("list", &route)]).await == [true]
+            && context.send(Call::list(&route).query("limit", 1)).await.is_ok())
 }

@@ -14,6 +14,7 @@ use self::chart::Chart;
 use self::query::{Kind, Query};
 use self::rows::{Links, Row};
 use self::table::{Cell, Column};
+use super::browse::is_folder;
 use super::browse::mounts::Mounts;
 use crate::call::{Call, Failure};
 use crate::context::Context;
@@ -91,7 +92,12 @@ async fn page(context: &Context) -> Outcome {
     let query = Query::read(context)?;
     let is_complete = query.kind != Kind::Exposure || !query.principal.is_empty();
     let rows = is_complete.then(|| query.link("report-rows").with("skip", context.param("skip")));
-    let view = Filters { query: &query, rows, audit: query.audit_link() };
+    // The audit log is searched for one secret, and a folder may be named without its slash.
+    let audit = match query.audit_link() {
+        Some(link) if !is_folder(context, query.prefix).await => Some(link),
+        _ => None,
+    };
+    let view = Filters { query: &query, rows, audit };
     Ok(Page::new("Reports", &view)?.command(query.command()).reply())
 }
 

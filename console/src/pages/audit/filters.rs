@@ -80,6 +80,10 @@ impl<'a> Filters<'a> {
         }
     }
 
+    pub(super) fn of_secret(&self, secret: &'a str) -> Self {
+        Self { secret, ..*self }
+    }
+
     pub(super) fn has_own_period(&self) -> bool {
         !self.since.is_empty() || !self.until.is_empty()
     }
@@ -88,9 +92,10 @@ impl<'a> Filters<'a> {
         self.has_own_period() || !self.accessor.is_empty() || !self.subject.is_empty()
     }
 
-    /// Without a filter, the console's own requests would fill the page.
+    /// The console's own requests would fill the page. Its lookups of the token have the action `read`.
     pub(super) fn skips_status(&self) -> bool {
-        !self.all && !self.denied && [self.secret, self.action, self.accessor, self.subject] == [""; 4]
+        let is_broad = matches!(self.action, "" | "read") && [self.secret, self.accessor, self.subject] == [""; 3];
+        is_broad && !self.all && !self.denied
     }
 
     pub(super) fn has_other_action(&self) -> bool {
@@ -174,8 +179,14 @@ mod tests {
     #[test]
     fn yesterday_is_one_whole_day() {
         let now = Timestamp::parse_rfc3339("2026-03-01T09:30:00Z").unwrap();
-        let body = Filters { action: "read", period: "yesterday", now, ..Filters::default() }.body("");
+        let body = Filters { secret: "kv/a", action: "read", period: "yesterday", now, ..Filters::default() }.body("");
         let (since, until) = ("2026-02-28T00:00:00Z", "2026-03-01T00:00:00Z");
         assert_eq!(body, json!({ "actions": "read", "denied": false, "since": since, "until": until }));
+    }
+
+    #[test]
+    fn a_search_for_all_reads_leaves_out_lookups_of_tokens() {
+        assert_eq!(Filters { action: "read", ..Filters::default() }.body("")["skip_status"], true);
+        assert!(!Filters { action: "administer", ..Filters::default() }.skips_status());
     }
 }

@@ -111,7 +111,7 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
         may_resolve,
         is_folder: search.secret.ends_with('/'),
         failure,
-        plain_path: (plain_path != search.secret).then(|| Link::to("audit").with("secret", plain_path)),
+        plain_path: (plain_path != search.secret).then(|| search.of_secret(&plain_path).link("audit")),
         newest: (!after.is_empty()).then(|| search.link("audit")),
         older: found.next.as_ref().map(|next| search.link("audit").with("after", next)),
     })
