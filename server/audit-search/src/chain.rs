@@ -89,7 +89,10 @@ fn check(head: Head, last: u64, path: &Path, end: u64) -> io::Result<Chain> {
         return Ok(chain);
     }
     let mut buffer = Vec::new();
-    let (_, lines) = lines_before(&File::open(path)?, end, CHECKED_BYTES_MAX, &mut buffer)?;
+    let file = File::open(path)?;
+    // A file that was cut short is damaged, not unreadable.
+    let end = end.min(file.metadata()?.len());
+    let (_, lines) = lines_before(&file, end, CHECKED_BYTES_MAX, &mut buffer)?;
     let place = |line: &[u8]| serde_json::from_slice::<Place>(line).ok();
     let checkpoints = Filter { event: Some(EventKind::AuditCheckpoint.name().to_owned()), ..Filter::default() };
     chain.checkpoint = Prefilter::new(&checkpoints).candidates(lines).pop().and_then(|line| place(&lines[line]));

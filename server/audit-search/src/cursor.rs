@@ -35,3 +35,33 @@ impl Cursor {
         serde_json::from_slice(&json).ok()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(64) })]
+
+        #[test]
+        fn a_cursor_decodes_whole_or_not_at_all(
+            period in any::<(Option<i64>, Option<i64>)>(),
+            places in btree_map(any::<u64>(), ("[ -~]{0,40}", any::<u64>(), any::<u64>()), 0..9),
+            writes in vec("[0-9a-f]{10}", 0..33),
+            cut in any::<usize>(),
+        ) {
+            let missing = places.keys().map(|member| (member ^ 1, Cause::Busy)).collect();
+            let positions = places.into_iter().map(|(member, at)| (member, Position(at.0, at.1, at.2))).collect();
+            let period = (period.0.map(Timestamp), period.1.map(Timestamp));
+            let cursor = Cursor { period, positions, missing, writes };
+            let text = cursor.encode().unwrap();
+            prop_assert_eq!(format!("{:?}", Cursor::decode(&text).unwrap()), format!("{cursor:?}"));
+            let (start, _) = text.split_at(cut % text.len());
+            prop_assert!(Cursor::decode(start).is_none());
+        }
+    }
+}

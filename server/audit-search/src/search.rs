@@ -33,6 +33,9 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let (is_first_page, mut cursor) = (after.is_none(), after.unwrap_or_default());
     let members = members::all(worker)?;
     let name = |member: u64| members.iter().find(|(number, _)| *number == member).map(|(_, name)| name);
+    // A member that was removed since the previous page had records left.
+    let gone = cursor.positions.keys().filter(|member| name(**member).is_none());
+    cursor.missing.extend(gone.map(|member| (*member, Cause::NoAnswer)));
 
     let queries = members.iter().filter_map(|(member, _)| {
         let before = cursor.positions.get(member).cloned();

@@ -1,3 +1,6 @@
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -64,4 +67,42 @@ fn counts_damaged_lines_and_goes_on() {
     std::fs::write(dir.path().join(format!("n-0000.{:020}.jsonl", 1)), text).unwrap();
     let (found, last) = all(&files, &Filter::default(), 1000, false);
     assert!(found.ends_with(&[101, 2, 1]) && last.damaged > 0, "{found:?}");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(48) })]
+
+    /// Lines of any length and content lie between the records, and a search may begin at any offset.
+    #[test]
+    fn finds_the_records_that_a_forward_read_finds(
+        parts in vec((0..900_usize, vec(any::<u8>(), 0..4), 0..1500_usize), 1..25),
+        zeros in 0..5000_usize,
+        limit in 1..9_usize,
+        is_late in any::<bool>(),
+        offset in any::<u64>(),
+    ) {
+        let (mut bytes, mut ends) = (Vec::new(), Vec::new());
+        for (seq, (padding, noise, repeats)) in (1_u64..).zip(parts) {
+            let record = json!({ "padding": "x".repeat(padding), "seq": seq, "ts": at(seq).rfc3339() });
+            bytes.extend(format!("{record}\n").into_bytes());
+            ends.push((seq, bytes.len() as u64));
+            if !noise.is_empty() {
+                bytes.extend(noise.repeat(repeats));
+                bytes.push(b'\n');
+            }
+        }
+        bytes.resize(bytes.len() + zeros, 0);
+        let dir = TempDir::new().unwrap();
+        let (path, size) = (dir.path().join(format!("n-0001.{:020}.jsonl", 1)), bytes.len() as u64);
+        std::fs::write(&path, bytes).unwrap();
+        let files = Files { dir: dir.path().to_owned(), stream: "n-0001".into(), tail: (path, size) };
+        let before = |offset: u64| ends.iter().rev().filter(|it| it.1 <= offset).map(|it| it.0).collect::<Vec<_>>();
+        prop_assert_eq!(all(&files, &Filter::default(), limit, is_late).0, before(size));
+
+        let offset = offset % (2 * size);
+        let query = Query { filter: Filter::default(), before: Some(Position("n-0001".into(), 1, offset)), limit: 100 };
+        let hits = scan(&files, &query, || false).unwrap().hits;
+        let found: Vec<_> = hits.iter().map(|hit| hit.record["seq"].as_u64().unwrap()).collect();
+        prop_assert_eq!(found, before(offset));
+    }
 }
