@@ -97,8 +97,8 @@ impl Call {
         Ok(self)
     }
 
-    pub(crate) fn body(self, body: Value) -> Self {
-        self.raw_body(body.to_string())
+    pub(crate) fn body(self, body: impl Into<Value>) -> Self {
+        self.raw_body(body.into().to_string())
     }
 
     /// Sets a body that is JSON already.

@@ -87,6 +87,7 @@ pub fn router() -> axum::Router {
             .route("/", to_console.clone())
             .route("/ui", to_console)
             .route("/ui/assets/{name}", get(async |request: Request| with_headers(assets::serve(request.uri()))))
+            .method_not_allowed_fallback(|request| serve(UNKNOWN, request))
             .fallback(|request| serve(UNKNOWN, request))
     });
     ROUTER.clone()

@@ -18,12 +18,14 @@ pub(super) const FOLDER: &str = "sys/policies/acl";
 const PATHS_SHOWN: usize = 3;
 const EXAMPLE: &str = "path \"secret/data/app/*\" {\n  capabilities = [\"read\"]\n}\n";
 
+/// A policy, its first paths, and the number of its others.
+type Row = (Named, Vec<(String, Rule)>, usize);
+
 #[derive(Template)]
 #[template(path = "access/policies.html")]
 struct List<'a> {
     filter: &'a str,
-    /// A policy, its first paths, and the number of its others.
-    rows: Vec<(Named, Vec<(String, Rule)>, usize)>,
+    rows: Vec<Row>,
     next: Option<Link>,
 }
 
