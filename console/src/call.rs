@@ -137,7 +137,7 @@ pub(crate) struct Failure {
     /// How to make the request succeed, or empty.
     pub(crate) hint: String,
     /// The body of the API's response, or null.
-    pub(crate) body: Value,
+    pub(crate) body: Box<Value>,
 }
 
 /// The code of the failure that ends a session.
@@ -145,7 +145,7 @@ const INVALID_TOKEN: &str = "INVALID_TOKEN";
 
 impl Failure {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, code: String::new(), message: message.into(), hint: String::new(), body: Value::Null }
+        Self { status, code: String::new(), message: message.into(), hint: String::new(), body: Box::default() }
     }
 
     /// The input is wrong.
@@ -174,7 +174,7 @@ impl Failure {
             (false, true) => (status, status.canonical_reason().unwrap_or("The request failed").to_owned()),
             (false, false) => (status, lines.join("; ")),
         };
-        Self { status, code, message, hint: problem.hint.unwrap_or_default(), body }
+        Self { status, code, message, hint: problem.hint.unwrap_or_default(), body: Box::new(body) }
     }
 
     pub(crate) fn is_denied(&self) -> bool {
