@@ -134,7 +134,7 @@ pub(crate) struct Failure {
     /// The code of a problem document, or empty.
     pub(crate) code: String,
     pub(crate) message: String,
-    /// How to make the request succeed, or empty.
+    /// The remedy, or empty.
     pub(crate) hint: String,
     /// The body of the API's response, or null.
     pub(crate) body: Box<Value>,

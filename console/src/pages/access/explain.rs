@@ -1,4 +1,4 @@
-//! Why a request is denied or allowed.
+//! The explanation of an authorization decision.
 
 use askama::Template;
 use keyward_api::policies::{AclMatch, Explanation};
@@ -94,7 +94,7 @@ struct Decision {
     /// The principal as it was asked for.
     who: String,
     path: String,
-    /// How the principal was understood, or empty.
+    /// The interpretation of the principal, or empty.
     remark: String,
     explanation: Explanation,
     who_can: Link,

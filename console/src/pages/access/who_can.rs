@@ -1,4 +1,4 @@
-//! Who may do something with a secret.
+//! The subjects that are permitted an action on a secret.
 
 use askama::Template;
 use keyward_api::decode;

@@ -79,7 +79,7 @@ impl Run {
     }
 }
 
-/// How far a rehearsal shows that the last backup can be restored.
+/// The evidence from rehearsals that the last backup can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Proof {
     NoBackup,

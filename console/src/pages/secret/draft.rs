@@ -12,7 +12,7 @@ pub(super) const FIELDS_MAX: usize = 500;
 /// The value of a secret. It must not be logged.
 pub(super) type Fields = BTreeMap<String, Box<RawValue>>;
 
-/// How typed text becomes a JSON value.
+/// The conversion of typed text to a JSON value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     /// The type and the line ends of the old value; text if there is none.

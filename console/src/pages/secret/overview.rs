@@ -88,7 +88,7 @@ struct Overview<'a> {
     may: &'a Rights,
     /// `None` without metadata.
     details: Option<Details>,
-    /// Why the metadata is missing, if a right is not the cause.
+    /// The error of the metadata request, unless it was a denial.
     failure: Option<Failure>,
     entries: Vec<Entry>,
     older: Option<Link>,

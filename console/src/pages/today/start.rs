@@ -1,4 +1,4 @@
-//! Where a person starts: the folders and secrets that their policies name, or the first steps on an empty server.
+//! The folders and secrets that a person's policies name, or the first steps on an empty server.
 
 use std::collections::BTreeMap;
 
