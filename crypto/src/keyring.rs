@@ -36,6 +36,8 @@ pub struct Keyring {
     base: LockedKey,
     token: LockedKey,
     state: LockedKey,
+    /// Replaces `token` for batch tokens and cookies, from the first root key rotation on.
+    client: Option<LockedKey>,
     /// The current input key for references. Earlier ones are in `older_references`, numbered from 1.
     reference: LockedKey,
     older_references: Vec<LockedKey>,
@@ -89,7 +91,7 @@ impl Keyring {
     pub fn generate(domain: Id, now: Timestamp, entropy: &dyn Entropy) -> Self {
         let [key, base, token, state, reference] = [(); 5].map(|()| LockedKey::random(entropy));
         let active = Epoch::new(1, now, 0, EpochKey::new(key));
-        Self::assemble(domain, (active, Vec::new()), (reference, Vec::new()), [base, token, state])
+        Self::assemble(domain, (active, Vec::new()), (reference, Vec::new()), [base, token, state], None)
     }
 
     /// Builds the keyring and derives its subkeys. Epochs and reference keys are passed as `(current, older)`.
@@ -98,6 +100,7 @@ impl Keyring {
         (active, older): (Epoch<EpochKey>, Vec<Epoch<Option<EpochKey>>>),
         (reference, older_references): (LockedKey, Vec<LockedKey>),
         [base, token, state]: [LockedKey; 3],
+        client: Option<LockedKey>,
     ) -> Self {
         let (from_token, from_state) = (Prf::new(&token), Prf::new(&state));
         Self {
@@ -108,13 +111,14 @@ impl Keyring {
             older_references,
             tokens: from_token.child("token"),
             accessors: from_token.child("accessor"),
-            sealed_tokens: from_token.child("sealed token"),
+            sealed_tokens: tokens::prf(client.as_ref().unwrap_or(&token)),
             sums: from_state.child("sum"),
             hedge: from_state.child("hedge"),
             names: Names::new(&Prf::new(&base)),
             base,
             token,
             state,
+            client,
         }
     }
 

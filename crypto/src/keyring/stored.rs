@@ -2,7 +2,7 @@
 //!
 //! Plaintext layout (big-endian): format (1); base, token and state keys (32 each); reference key count (4) and the
 //! keys (32 each); epoch count (4) and, per epoch, number (4), created (8), uses (8), key present (1), key (32 if
-//! present).
+//! present). In format 2, the client key (32) follows the state key.
 
 use std::sync::atomic::Ordering;
 
@@ -14,6 +14,7 @@ use crate::memory::LockedKey;
 use crate::{CryptoError, RootKey};
 
 const FORMAT: u8 = 1;
+const FORMAT_WITH_CLIENT_KEY: u8 = 2;
 
 impl Keyring {
     /// Encrypts the keyring with `root`, bound to its data domain.
@@ -35,9 +36,9 @@ impl Keyring {
     fn to_bytes(&self) -> SecretBytes {
         // Allocate the full size up front, since reallocation would leave copies of keys in memory.
         let (references, epochs) = (self.older_references.len() + 1, self.older.len() + 1);
-        let mut out = Vec::with_capacity(1 + 3 * 32 + 8 + 32 * references + 53 * epochs);
-        out.push(FORMAT);
-        for key in [&self.base, &self.token, &self.state] {
+        let mut out = Vec::with_capacity(1 + 4 * 32 + 8 + 32 * references + 53 * epochs);
+        out.push(if self.client.is_some() { FORMAT_WITH_CLIENT_KEY } else { FORMAT });
+        for key in [&self.base, &self.token, &self.state].into_iter().chain(&self.client) {
             out.extend_from_slice(&**key);
         }
         out.extend_from_slice(&(references as u32).to_be_bytes());
@@ -53,10 +54,13 @@ impl Keyring {
     }
 
     fn from_bytes(domain: Id, from: &mut Reader<'_>) -> Result<Self, CryptoError> {
-        if from.take::<1>()? != &[FORMAT] {
-            return Err(CryptoError::Malformed);
-        }
+        let [format] = *from.take()?;
         let keys = [from.key()?, from.key()?, from.key()?];
+        let client = match format {
+            FORMAT => None,
+            FORMAT_WITH_CLIENT_KEY => Some(from.key()?),
+            _ => return Err(CryptoError::Malformed),
+        };
         let mut references = (0..from.count()?).map(|_| from.key()).collect::<Result<Vec<_>, _>>()?;
         let mut epochs = (0..from.count()?).map(|_| from.epoch()).collect::<Result<Vec<_>, _>>()?;
         let ascending = epochs.is_sorted_by(|a, b| a.number < b.number);
@@ -65,7 +69,7 @@ impl Keyring {
         };
         let Epoch { number, created, uses, key: Some(key) } = active else { return Err(CryptoError::Malformed) };
         let active = Epoch { number, created, uses, key };
-        Ok(Self::assemble(domain, (active, epochs), (reference, references), keys))
+        Ok(Self::assemble(domain, (active, epochs), (reference, references), keys, client))
     }
 }
 

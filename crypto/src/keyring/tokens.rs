@@ -8,13 +8,26 @@ use super::Keyring;
 use crate::CryptoError;
 use crate::aad::{Aad, Kind};
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
+use crate::kdf::Prf;
+use crate::memory::LockedKey;
 
 /// A token's contents, under a key derived from the sealed-token key.
 const TOKEN: u8 = 0x04;
 
 const LABEL: &str = "sealed token";
 
+/// Derives the function that keys tokens and cookies.
+pub(super) fn prf(key: &LockedKey) -> Prf {
+    Prf::new(key).child(LABEL)
+}
+
 impl Keyring {
+    /// Replaces the key of batch tokens and cookies. All existing ones become invalid, and so do those that a holder of
+    /// the old keyring forges. Releases before format 10 cannot open the keyring afterwards.
+    pub fn rotate_client_key(&mut self, entropy: &dyn Entropy) {
+        self.sealed_tokens = prf(self.client.insert(LockedKey::random(entropy)));
+    }
+
     /// Encrypts a token's contents. Only keyrings of this data domain can decrypt it.
     pub fn seal_token(&self, plaintext: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
         self.seal_for_client(Kind::Token, plaintext, entropy)
@@ -75,6 +88,20 @@ mod tests {
         assert_eq!(ring.open_cookie(&cookie).unwrap().expose(), b"facts");
         assert_eq!(ring.open_token(&cookie).unwrap_err(), CryptoError::Integrity);
         assert_eq!(ring.open_cookie(&token).unwrap_err(), CryptoError::Integrity);
+    }
+
+    #[test]
+    fn new_client_key_rejects_tokens_of_the_old_keyring() {
+        let entropy = SeededEntropy::new(5);
+        let (domain, root) = (Id([7; 16]), RootKey::generate(&entropy));
+        let mut ring = Keyring::generate(domain, Timestamp(0), &entropy);
+        let (old, hash) = (ring.seal_token(b"facts", &entropy), ring.token_hash(b"t"));
+        ring.rotate_client_key(&entropy);
+        let new = ring.seal_token(b"facts", &entropy);
+        let stored = Keyring::open_from(&root, domain, &ring.seal_to(&root, &entropy)).unwrap();
+        assert_eq!(stored.open_token(&old).unwrap_err(), CryptoError::Integrity);
+        assert_eq!(stored.open_token(&new).unwrap().expose(), b"facts");
+        assert_eq!(stored.token_hash(b"t"), hash);
     }
 
     #[test]

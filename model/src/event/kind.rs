@@ -203,6 +203,12 @@ kinds! {
     SysRead = "SYS_READ",
     /// Leadership changed.
     SysLeader = "SYS_LEADER",
+    /// A transit key was used.
+    KeyUsed = "KEY_USED",
+    /// A transit key was created, rotated, configured, trimmed, imported, restored or deleted.
+    KeyChanged = "KEY_CHANGED",
+    /// The material of a transit key was exported or backed up.
+    KeyExported = "KEY_EXPORTED",
 }
 
 #[cfg(test)]

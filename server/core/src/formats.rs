@@ -13,6 +13,7 @@
 //! 7. Rotations and their schedules; leases; database mounts.
 //! 8. Egress rules; grants for the action `use`.
 //! 9. Second factors and the source cluster of tokens; approvals, break-glass and access requests; notifications.
+//! 10. Seals by a key service; rotated root keys; transit mounts; the list of destroyed versions.
 //!
 //! Each member publishes its supported format next to its version (`peers::rows`). The tenant row holds the format in
 //! use; without that row it is 1. A command that writes newer data calls [`require`] first. After that, no node can be
@@ -35,6 +36,8 @@ use crate::error::Refusal;
 pub const FIRST: u32 = 1;
 /// The format of second factors, approvals and notifications.
 pub const APPROVALS: u32 = 9;
+/// The format of key services, root key rotation, transit keys and the list of destroyed versions.
+pub const KEYS: u32 = 10;
 
 /// The row of a tenant.
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,0 +1,1 @@
+//! AWS credentials and signed requests.
