@@ -81,6 +81,13 @@ impl Network {
         self.inside(receiver, &["nft", "-f", "-"], &rule).unwrap();
     }
 
+    /// Drops the packets from `sender` to `receiver` once `bytes` more have passed.
+    pub fn drop_incoming_after(&self, receiver: usize, sender: usize, bytes: u64) {
+        let from = self.address(sender);
+        let rule = format!("add rule inet cut input ip saddr {from} quota over {bytes} bytes counter drop\n");
+        self.inside(receiver, &["nft", "-f", "-"], &rule).unwrap();
+    }
+
     /// Cuts both ways between two nodes.
     pub fn cut(&self, one: usize, other: usize) {
         self.drop_incoming(one, other);

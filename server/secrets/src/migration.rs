@@ -25,7 +25,7 @@ use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::provider::external;
 use keyward_core::runtime::worker::Worker;
-use keyward_core::tables::mounts::{Closed, Mount, current_at, put};
+use keyward_core::tables::mounts::{self, Closed, Mount, current_at, put};
 use keyward_kv::KvConfig;
 use keyward_model::{Id, Table};
 use keyward_state::Draft;
@@ -48,7 +48,10 @@ const FORMAT: u32 = 6;
 /// The row cannot be read.
 pub fn read(context: &Context<'_>, mount: &Mount) -> Result<ApiResponse, Refusal> {
     let migration = row::load(context.worker, mount.id)?.unwrap_or_default();
-    Ok(context.with_parameter_warnings(ApiResponse::data(&status(mount, &migration)), &[]))
+    // A switch may have been applied since the request was routed, so the mount is read again, after its migration.
+    let row = context.worker.app.barrier.read(context.reader(), Table::Mounts, &mounts::key_of(mount.id))?;
+    let mount = mounts::decode(row.ok_or_else(Refusal::mount_closed)?.body.expose())?;
+    Ok(context.with_parameter_warnings(ApiResponse::data(&status(&mount, &migration)), &[]))
 }
 
 fn status(mount: &Mount, migration: &Migration) -> Value {

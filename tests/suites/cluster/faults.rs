@@ -449,14 +449,13 @@ fn a_snapshot_that_was_cut_off_completes_and_leaves_no_files() {
         }
     });
     let joiner = cluster.add();
+    // Set beforehand: on a busy machine the whole snapshot arrives before this test could cut the link.
+    cluster.network().drop_incoming_after(joiner, 0, 64 << 20);
     cluster.join(joiner, &cluster.join_token(0, &json!({}))).unwrap();
     let state = |node: usize| cluster.nodes[node].data.join("state");
     let arrived = || std::fs::metadata(state(joiner).join("incoming.snapshot")).map_or(0, |file| file.len());
     cluster.wait("a part of the snapshot", || (arrived() > 16 << 20).then_some(()));
     cluster.network().cut(0, joiner);
-    let cut = arrived();
-    eprintln!("cluster: the link was cut after {} MiB of the snapshot", cut >> 20);
-    assert!(cut > 0 && cut < SNAPSHOT_MIB << 20, "the cut came too late: {cut}");
     // Longer than the timeout on either side.
     suite::rest(Duration::from_secs(12));
     assert!(cluster.network().heal() > 0, "no packet was dropped");
