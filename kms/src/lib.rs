@@ -1,1 +1,44 @@
 //! Key services that protect the root key: AWS KMS, a transit engine, and PKCS#11.
+//!
+//! Each module has the `Settings` of one service. Their `service` method checks them and does no I/O, so that a server
+//! starts while its key service is down. Secrets are read again at each use.
+
+pub mod aws_kms;
+mod error;
+pub mod transit;
+
+pub use error::{Cause, KmsError};
+pub use futures_util::future::BoxFuture;
+pub use keyward_aws::{Environment, SourceKind};
+use keyward_model::SecretBytes;
+use serde::{Deserialize, Serialize};
+
+/// A service that encrypts small values with a key that never leaves it.
+///
+/// Every call has a deadline. Its future needs a Tokio runtime with I/O and time, which may have a single thread.
+pub trait KeyService: Send + Sync {
+    /// Returns `aws_kms`, `transit` or `pkcs11`.
+    fn kind(&self) -> &'static str;
+
+    /// Encrypts with the configured key. `context` is not secret, and decryption needs the same.
+    fn encrypt<'a>(&'a self, plaintext: &'a [u8], context: &'a str) -> BoxFuture<'a, Result<Encrypted, KmsError>>;
+
+    /// Decrypts with the key that `encrypted` names, which need not be the configured one.
+    fn decrypt<'a>(
+        &'a self,
+        encrypted: &'a Encrypted,
+        context: &'a str,
+    ) -> BoxFuture<'a, Result<SecretBytes, KmsError>>;
+
+    /// Describes the credentials of the last call for operators, without secrets. Does no I/O.
+    fn identity(&self) -> Option<String>;
+}
+
+/// A value that a key service encrypted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Encrypted {
+    /// The id of the key, with its version if the service tells it.
+    pub key: String,
+    /// The ciphertext, in the service's format.
+    pub ciphertext: Vec<u8>,
+}

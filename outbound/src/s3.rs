@@ -21,7 +21,8 @@ use rusty_s3::Method;
 use tokio::runtime::{self, Runtime};
 use url::Position;
 
-pub use self::credentials::Credentials;
+pub use self::credentials::{CredentialSource, Credentials};
+pub use self::endpoint::amazon_domain;
 pub use self::list::Object;
 use self::request::{Call, RETRY_PAUSES};
 pub use self::transfer::{PART_BYTES, Upload};
@@ -29,7 +30,6 @@ pub use self::xml::Element;
 use crate::{Address, Service};
 
 /// The connection settings of a store.
-#[derive(Debug)]
 pub struct Access {
     /// The URL of the store. Without one, the store is Amazon S3.
     pub endpoint: Option<String>,
@@ -39,14 +39,14 @@ pub struct Access {
     pub virtual_host: Option<bool>,
     /// Certificate authorities in PEM that are trusted in addition to the system's.
     pub authorities: Option<String>,
-    /// The access key.
-    pub credentials: Credentials,
+    /// The source of the access key.
+    pub credentials: CredentialSource,
 }
 
 /// One bucket.
 pub struct Bucket {
     urls: rusty_s3::Bucket,
-    credentials: rusty_s3::Credentials,
+    credentials: CredentialSource,
     clock: Arc<dyn Clock>,
     pauses: [Duration; RETRY_PAUSES.len()],
     // The connections of the service are dropped before their runtime.
@@ -67,7 +67,7 @@ impl Bucket {
         let service =
             Service::new(vec![address], access.authorities.as_deref(), Arc::clone(&clock)).map_err(unusable)?;
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { urls, credentials: access.credentials.0, clock, pauses: RETRY_PAUSES, service, runtime })
+        Ok(Self { urls, credentials: access.credentials, clock, pauses: RETRY_PAUSES, service, runtime })
     }
 
     /// Deletes an object, if it exists.

@@ -1,7 +1,12 @@
-//! The access key of an S3 store, and AWS's file format for it.
+//! The access key of an S3 store.
+
+use std::io;
+
+/// Returns the current access key. It is called for each request, so that a transfer outlasts a temporary key. It may block.
+pub type CredentialSource = Box<dyn Fn() -> io::Result<Credentials> + Send + Sync>;
 
 /// An access key. Its secret parts are never printed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Credentials(pub(super) rusty_s3::Credentials);
 
 impl Credentials {
@@ -12,36 +17,6 @@ impl Credentials {
             None => rusty_s3::Credentials::new(id, secret),
         })
     }
-
-    /// Reads one profile of a shared credentials file. Lines before the first section belong to the profile `default`, and
-    /// names are case-insensitive, so that a file of environment variables works, too.
-    ///
-    /// # Errors
-    /// A line is malformed or a setting is missing. The message never quotes the file.
-    pub fn parse(text: &str, profile: &str) -> Result<Self, String> {
-        let (mut section, mut settings) = ("default", Vec::new());
-        for (index, line) in text.lines().map(str::trim).enumerate() {
-            if line.is_empty() || line.starts_with(['#', ';']) {
-                continue;
-            }
-            if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-                section = name.trim();
-            } else if section == profile {
-                let setting = line.strip_prefix("export ").unwrap_or(line).split_once('=');
-                let (name, value) = setting.ok_or_else(|| format!("line {} is not `name = value`", index + 1))?;
-                settings.push((name.trim(), unquoted(value.trim())));
-            }
-        }
-        let get = |wanted: &str| {
-            let found = settings.iter().rfind(|(name, value)| name.eq_ignore_ascii_case(wanted) && !value.is_empty());
-            found.map(|(_, value)| *value).ok_or_else(|| format!("the profile `{profile}` has no `{wanted}`"))
-        };
-        Ok(Self::new(get("aws_access_key_id")?, get("aws_secret_access_key")?, get("aws_session_token").ok()))
-    }
-}
-
-fn unquoted(value: &str) -> &str {
-    ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(value)
 }
 
 #[cfg(test)]
@@ -49,16 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_common_profile_formats() {
-        for text in [
-            "[default]\naws_access_key_id=id\naws_secret_access_key=a/b=\n[other]\naws_access_key_id=no",
-            "; key\r\n[ default ] \r\n\r\n aws_access_key_id = id \r\naws_secret_access_key = a/b=\r\n",
-            "export AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=\"a/b=\"\nAWS_SESSION_TOKEN=\n",
-        ] {
-            assert_eq!(Credentials::parse(text, "default"), Ok(Credentials::new("id", "a/b=", None)), "{text}");
-            assert_eq!(Credentials::parse(text, "ci").unwrap_err(), "the profile `ci` has no `aws_access_key_id`");
-        }
-        assert_eq!(Credentials::parse("\nhunter2", "default").unwrap_err(), "line 2 is not `name = value`");
+    fn debug_hides_secrets() {
         assert!(!format!("{:?}", Credentials::new("id", "hunter2", Some("hunter2"))).contains("hunter2"));
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn urls(
     // Amazon's wildcard certificate does not cover a name with dots, and old names may not be valid in a host name.
     let is_label = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
     let virtual_host = virtual_host.unwrap_or(endpoint.is_none() && is_label);
-    let endpoint = endpoint.map_or_else(|| amazon(region), str::to_owned);
+    let endpoint = endpoint.map_or_else(|| format!("https://s3.{region}.{}", amazon_domain(region)), str::to_owned);
     Address::parse(&endpoint, false)?;
     let endpoint = Url::parse(&endpoint).map_err(|_| "it is not a URL")?;
     if virtual_host && endpoint.domain().is_none() {
@@ -39,9 +39,10 @@ pub(super) fn urls(
         .map_err(|_| "the name of the bucket is not valid in a host name: use the addressing style `path`")
 }
 
-fn amazon(region: &str) -> String {
+/// Returns the domain of Amazon's services in a region.
+pub fn amazon_domain(region: &str) -> &'static str {
     let partition = PARTITIONS.iter().find(|(start, _)| region.starts_with(start));
-    format!("https://s3.{region}.{}", partition.map_or("amazonaws.com", |(_, domain)| domain))
+    partition.map_or("amazonaws.com", |(_, domain)| *domain)
 }
 
 #[cfg(test)]

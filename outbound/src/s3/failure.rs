@@ -32,6 +32,8 @@ pub(super) enum Failure {
     Outage(String, Outage),
     /// The request cannot be built.
     Local(&'static str),
+    /// There is no access key.
+    Credentials(io::Error),
 }
 
 impl Failure {
@@ -64,7 +66,7 @@ impl Failure {
                 is_temporary.then(|| usual.max(retry_after.unwrap_or_default()))
             }
             Self::Outage(_, outage) => (outage.is_transient() && attempts < OUTAGE_ATTEMPTS).then_some(usual),
-            Self::Local(_) => None,
+            Self::Local(_) | Self::Credentials(_) => None,
         }
     }
 }
@@ -80,6 +82,7 @@ impl From<Failure> for io::Error {
             Failure::Outage(host, Outage::Redirect) => format!("{host} redirects: check the region of the bucket"),
             Failure::Outage(host, outage) => format!("the store {host} is not available: {}", outage.text()),
             Failure::Local(why) => why.to_owned(),
+            Failure::Credentials(error) => return error,
         })
     }
 }

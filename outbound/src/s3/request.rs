@@ -73,7 +73,9 @@ impl Bucket {
 
     /// Repeats a request after temporary failures, until `accept` takes a response that has a successful status.
     fn send_until<T>(&self, call: Call<'_>, accept: impl Fn(Response) -> Result<T, Failure>) -> Result<T, Failure> {
-        let request = self.sign(call).ok_or(Failure::Local("the request to the store cannot be signed"))?;
+        let credentials = (self.credentials)().map_err(Failure::Credentials)?;
+        let request =
+            self.sign(call, &credentials.0).ok_or(Failure::Local("the request to the store cannot be signed"))?;
         let host = &self.urls.base_url()[Position::BeforeHost..Position::BeforePath];
         let attempt = || async {
             let response = self.service.send_now(&request).await;
@@ -88,14 +90,18 @@ impl Bucket {
         self.runtime.block_on(attempt.retry(self.pauses.into_iter()).adjust(pause))
     }
 
-    fn sign(&self, Call { method, key, query, headers, body }: Call<'_>) -> Option<Request> {
+    fn sign(
+        &self,
+        Call { method, key, query, headers, body }: Call<'_>,
+        credentials: &rusty_s3::Credentials,
+    ) -> Option<Request> {
         let url = rusty_s3::signing::sign(
             &jiff::Timestamp::from_second(self.clock.now().seconds()).ok()?,
             method,
             if key.is_empty() { self.urls.base_url().clone() } else { self.urls.object_url(key) },
-            self.credentials.key(),
-            self.credentials.secret(),
-            self.credentials.token(),
+            credentials.key(),
+            credentials.secret(),
+            credentials.token(),
             self.urls.region(),
             REQUEST_MAX.as_secs(),
             query.iter().map(|(name, value)| (*name, *value)),

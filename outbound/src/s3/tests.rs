@@ -26,7 +26,7 @@ async fn with_store<T: Send + 'static>(
         region: "auto".into(),
         virtual_host: None,
         authorities: None,
-        credentials: Credentials::new("id", "secret", None),
+        credentials: Box::new(|| Ok(Credentials::new("id", "secret", None))),
     };
     let result = tokio::task::spawn_blocking(move || {
         let mut bucket = Bucket::new("b", access, Arc::new(SystemClock))?;

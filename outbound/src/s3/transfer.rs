@@ -84,9 +84,8 @@ impl Upload<'_> {
     /// The store is unavailable or rejects a request, or an earlier write failed.
     pub fn finish(mut self) -> io::Result<()> {
         self.send_part()?;
-        let Bucket { urls, credentials, .. } = self.bucket;
         let etags = self.etags.iter().map(String::as_str);
-        let parts = urls.complete_multipart_upload(Some(credentials), &self.key, &self.id, etags).body();
+        let parts = self.bucket.urls.complete_multipart_upload(None, &self.key, &self.id, etags).body();
         let call = self.call(Method::Post).header("content-type", "application/xml").body(parts.into_bytes());
         match self.bucket.document(call, "CompleteMultipartUpload") {
             Ok(_) => {}

@@ -152,7 +152,7 @@ pub fn path(bytes: &[u8]) {
 /// Fuzzes the parsers for backup destinations, backup file names, S3 credentials files and S3 responses.
 pub fn destination(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    keyward_outbound::s3::Credentials::parse(&text, "default").ok();
+    drop(keyward_aws::Credentials::parse_file(&text, "default"));
     drop(keyward_outbound::s3::Element::parse(bytes));
     assert!(Name::parse(&text).is_none() || !text.contains('/'), "{text}: the name escapes its directory");
     if let Ok(location) = Location::try_from(text.into_owned()) {

@@ -34,7 +34,10 @@ pub(super) fn read(settings: &Backup) -> io::Result<Access> {
             AddressingStyle::Virtual => Some(true),
         },
         authorities: ca_file.as_deref().map(text).transpose()?,
-        credentials: credentials(settings)?,
+        credentials: {
+            let settings = settings.clone();
+            Box::new(move || credentials(&settings))
+        },
     })
 }
 
@@ -65,7 +68,8 @@ fn from_file(file: &Path) -> io::Result<Credentials> {
         tracing::warn!("{warning}");
     }
     let (text, profile) = (Secret::new(text(file)?), env_var(&["AWS_PROFILE"]));
-    Credentials::parse(text.expose(), profile.as_deref().unwrap_or("default"))
+    keyward_aws::Credentials::parse_file(text.expose(), profile.as_deref().unwrap_or("default"))
+        .map(|key| key.for_s3())
         .map_err(|why| io::Error::other(format!("{}: {why}", file.display())))
 }
 

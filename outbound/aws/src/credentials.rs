@@ -1,0 +1,76 @@
+//! An access key, and the formats in which files and endpoints hold it.
+
+use keyward_model::{Secret, Timestamp};
+use keyward_outbound::s3;
+
+/// An access key. Its secret parts are never printed.
+#[derive(Debug)]
+pub struct Credentials {
+    pub(crate) id: String,
+    pub(crate) secret: Secret<String>,
+    pub(crate) token: Option<Secret<String>>,
+    /// Known only for a key from an endpoint.
+    pub expires: Option<Timestamp>,
+}
+
+impl Credentials {
+    pub(crate) fn new(id: &str, secret: &str, token: Option<&str>) -> Self {
+        let wrap = |text: &str| Secret::new(text.to_owned());
+        Self { id: id.to_owned(), secret: wrap(secret), token: token.map(wrap), expires: None }
+    }
+
+    /// Reads one profile of a shared credentials file. Lines before the first section belong to the profile `default`, and
+    /// names are case-insensitive, so that a file of environment variables works, too.
+    ///
+    /// # Errors
+    /// A line is malformed or a setting is missing. The message never quotes the file.
+    pub fn parse_file(text: &str, profile: &str) -> Result<Self, String> {
+        let (mut section, mut settings) = ("default", Vec::new());
+        for (index, line) in text.lines().map(str::trim).enumerate() {
+            if line.is_empty() || line.starts_with(['#', ';']) {
+                continue;
+            }
+            if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+                section = name.trim();
+            } else if section == profile {
+                let setting = line.strip_prefix("export ").unwrap_or(line).split_once('=');
+                let (name, value) = setting.ok_or_else(|| format!("line {} is not `name = value`", index + 1))?;
+                settings.push((name.trim(), unquoted(value.trim())));
+            }
+        }
+        let get = |wanted: &str| {
+            let found = settings.iter().rfind(|(name, value)| name.eq_ignore_ascii_case(wanted) && !value.is_empty());
+            found.map(|(_, value)| *value).ok_or_else(|| format!("the profile `{profile}` has no `{wanted}`"))
+        };
+        Ok(Self::new(get("aws_access_key_id")?, get("aws_secret_access_key")?, get("aws_session_token").ok()))
+    }
+
+    /// Returns a copy for the S3 client.
+    pub fn for_s3(&self) -> s3::Credentials {
+        s3::Credentials::new(&self.id, self.secret.expose(), self.token.as_ref().map(|token| token.expose().as_str()))
+    }
+}
+
+fn unquoted(value: &str) -> &str {
+    ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_common_profile_formats() {
+        for text in [
+            "[default]\naws_access_key_id=id\naws_secret_access_key=a/b=\n[other]\naws_access_key_id=no",
+            "; key\r\n[ default ] \r\n\r\n aws_access_key_id = id \r\naws_secret_access_key = a/b=\r\n",
+            "export AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=\"a/b=\"\nAWS_SESSION_TOKEN=\n",
+        ] {
+            let key = Credentials::parse_file(text, "default").unwrap();
+            assert_eq!((key.id.as_str(), key.secret.expose().as_str(), key.token.is_some()), ("id", "a/b=", false));
+            assert_eq!(Credentials::parse_file(text, "ci").unwrap_err(), "the profile `ci` has no `aws_access_key_id`");
+        }
+        assert_eq!(Credentials::parse_file("\nhunter2", "default").unwrap_err(), "line 2 is not `name = value`");
+        assert!(!format!("{:?}", Credentials::new("id", "hunter2", Some("hunter2"))).contains("hunter2"));
+    }
+}
