@@ -24,6 +24,8 @@ pub struct Backup {
     pub keep: usize,
     /// Number of days for which the last backup of the day is also retained.
     pub keep_daily: usize,
+    /// Whether a restore erases the versions that were destroyed since its backup, unless its request says otherwise.
+    pub apply_destructions: bool,
     /// The URL of an S3-compatible store; default Amazon S3.
     pub s3_endpoint: Option<String>,
     /// The region of the bucket.
@@ -55,6 +57,7 @@ impl Default for Backup {
             interval_s: 3600,
             keep: 48,
             keep_daily: 0,
+            apply_destructions: false,
             s3_endpoint: None,
             s3_region: None,
             s3_addressing_style: AddressingStyle::Auto,
@@ -79,7 +82,7 @@ impl Backup {
             Address::parse(endpoint, false).map_err(|why| format!("backup.s3_endpoint cannot be used: {why}"))?;
         }
         match &self.destination {
-            None if *self != Self::default() => {
+            None if *self != (Self { apply_destructions: self.apply_destructions, ..Self::default() }) => {
                 Err("backup.destination is missing: without it, the other settings of [backup] have no effect".into())
             }
             Some(Location::Directory(folder)) if path::absolute(data).is_ok_and(|data| folder.starts_with(data)) => {
