@@ -5,8 +5,8 @@
 //! - Clusters: [`cluster`] runs several nodes and injects faults, [`network`] partitions them and [`proxy`] delays their
 //!   links. [`load`] runs clients and records a [`history`], which [`order`] and [`linearizable`] check with the help of
 //!   [`owners`]. [`uses`] is a load on grants.
-//! - Other programs: [`hashicorp`], [`minio`], [`database`], [`kafka`], [`slapd`] and [`sshd`].
-//! - Outgoing calls: [`target`] is their destination, and [`collector`] that of traces.
+//! - Other programs: [`hashicorp`], [`minio`], [`moto`], [`database`], [`kafka`], [`slapd`] and [`sshd`].
+//! - Outgoing calls: [`target`] is their destination, and [`collector`] that of traces. [`scripted`] stands in for other services.
 //! - Checks: [`replay`] compares responses with recorded ones, [`guide`] runs a guide, and [`disguise`] searches for leaked secrets.
 //! - Environment: [`suite`] has directories, waiting and seeds, [`prerequisite`] finds programs and records skips, and
 //!   [`reservation`] keeps concurrent tests off each other's ports and addresses.
@@ -29,6 +29,10 @@ pub mod client;
 pub mod hashicorp;
 
 pub mod minio;
+
+pub mod moto;
+
+pub mod scripted;
 
 pub mod database;
 
