@@ -125,6 +125,8 @@ pub struct AuditSpec {
     pub object: Option<&'static str>,
     /// Whether the text captured by [`Endpoint::pattern`] is the path of a secret.
     pub secret: bool,
+    /// Finds the name of a transit key in the captured text, so that denials have its reference, too.
+    pub key_name: Option<fn(&str) -> &str>,
     /// Whether sampling may leave out its grant uses, metadata reads and listings.
     pub may_be_sampled: bool,
 }
@@ -262,7 +264,7 @@ impl AuditSpec {
 
     /// A record that names no secret.
     pub const fn new(kind: EventKind, action: &'static str, engine: &'static str) -> Self {
-        Self { kind, action, engine, object: None, secret: false, may_be_sampled: false }
+        Self { kind, action, engine, object: None, secret: false, key_name: None, may_be_sampled: false }
     }
 
     /// A record of an operator's read.

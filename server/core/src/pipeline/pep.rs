@@ -268,6 +268,10 @@ fn canonicalise(
             audit.borrow_mut().set_secret(mount.references(&keys, path, selected.as_deref()));
         }
     }
+    if let (Some(key_name), Some(mount)) = (route.endpoint.audit.key_name, &route.mount) {
+        let name = key_name(route.captured(request));
+        audit.borrow_mut().set_secret(mount.references(&*worker.app.barrier.keyring()?, name, None));
+    }
     Ok(Target { route, call: None })
 }
 

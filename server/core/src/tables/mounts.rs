@@ -65,6 +65,12 @@ pub const DATABASE: &str = "database";
 /// The URI scheme of the roles of this server's database engine.
 pub const OWN_DATABASE_SCHEME: &str = "keyward+db";
 
+/// The kind of a mount of the transit engine.
+pub const TRANSIT: &str = "transit";
+
+/// The scheme from which the audit references of transit keys are derived.
+const TRANSIT_SCHEME: &str = "keyward+transit";
+
 /// Most remounts retained per mount, so that any node can report their status.
 pub const MOVES_MAX: usize = 8;
 
@@ -203,7 +209,11 @@ impl Mount {
     /// Returns the URI scheme of its secrets, without `://`. KV v1 has no scheme of its own, so audit references
     /// survive an upgrade.
     pub fn scheme(&self) -> &str {
-        self.scheme.as_deref().unwrap_or(if self.kind == DATABASE { OWN_DATABASE_SCHEME } else { OWN_SCHEME })
+        self.scheme.as_deref().unwrap_or(match &*self.kind {
+            DATABASE => OWN_DATABASE_SCHEME,
+            TRANSIT => TRANSIT_SCHEME,
+            _ => OWN_SCHEME,
+        })
     }
 
     /// Whether it serves database credentials, its own or those of an external store.
