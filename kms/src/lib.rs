@@ -5,6 +5,7 @@
 
 pub mod aws_kms;
 mod error;
+mod json_call;
 pub mod transit;
 
 pub use error::{Cause, KmsError};

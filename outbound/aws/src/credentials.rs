@@ -1,7 +1,8 @@
 //! An access key, and the formats in which files and endpoints hold it.
 
 use keyward_model::{Secret, Timestamp};
-use keyward_outbound::s3;
+use keyward_outbound::s3::{self, Element};
+use serde::Deserialize;
 
 /// An access key. Its secret parts are never printed.
 #[derive(Debug)]
@@ -10,13 +11,15 @@ pub struct Credentials {
     pub(crate) secret: Secret<String>,
     pub(crate) token: Option<Secret<String>>,
     /// Known only for a key from an endpoint.
-    pub expires: Option<Timestamp>,
+    pub(crate) expires: Option<Timestamp>,
+    /// The role, if the source names it.
+    pub(crate) role: Option<String>,
 }
 
 impl Credentials {
     pub(crate) fn new(id: &str, secret: &str, token: Option<&str>) -> Self {
         let wrap = |text: &str| Secret::new(text.to_owned());
-        Self { id: id.to_owned(), secret: wrap(secret), token: token.map(wrap), expires: None }
+        Self { id: id.to_owned(), secret: wrap(secret), token: token.map(wrap), expires: None, role: None }
     }
 
     /// Reads one profile of a shared credentials file. Lines before the first section belong to the profile `default`, and
@@ -45,9 +48,46 @@ impl Credentials {
         Ok(Self::new(get("aws_access_key_id")?, get("aws_secret_access_key")?, get("aws_session_token").ok()))
     }
 
+    /// Reads the response of a container endpoint or of the instance metadata service.
+    pub fn parse_json(body: &[u8]) -> Option<Self> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Issued {
+            access_key_id: String,
+            secret_access_key: String,
+            token: Option<String>,
+            expiration: Option<String>,
+            role_arn: Option<String>,
+        }
+        let issued: Issued = serde_json::from_slice(body).ok()?;
+        let (secret, token) = (Secret::new(issued.secret_access_key), issued.token.map(Secret::new));
+        let expires = match issued.expiration {
+            Some(text) => Some(Timestamp::parse_expiry(&text)?),
+            None => None,
+        };
+        let token = token.filter(|token| !token.expose().is_empty());
+        let key = Self { id: issued.access_key_id, secret, token, expires, role: issued.role_arn };
+        Some(key).filter(|key| !key.id.is_empty() && !key.secret.expose().is_empty())
+    }
+
+    /// Reads the response to `AssumeRoleWithWebIdentity`.
+    pub fn parse_xml(body: &[u8]) -> Option<Self> {
+        let root = Element::parse(body)?;
+        let key = root.children("AssumeRoleWithWebIdentityResult").next()?.children("Credentials").next()?;
+        let text = |name| key.text(name).map(str::trim);
+        Some(Self {
+            expires: Some(Timestamp::parse_expiry(text("Expiration")?)?),
+            ..Self::new(text("AccessKeyId")?, text("SecretAccessKey")?, Some(text("SessionToken")?))
+        })
+    }
+
+    pub(crate) fn session_token(&self) -> Option<&str> {
+        self.token.as_ref().map(|token| token.expose().as_str())
+    }
+
     /// Returns a copy for the S3 client.
     pub fn for_s3(&self) -> s3::Credentials {
-        s3::Credentials::new(&self.id, self.secret.expose(), self.token.as_ref().map(|token| token.expose().as_str()))
+        s3::Credentials::new(&self.id, self.secret.expose(), self.session_token())
     }
 }
 

@@ -149,10 +149,12 @@ pub fn path(bytes: &[u8]) {
     }
 }
 
-/// Fuzzes the parsers for backup destinations, backup file names, S3 credentials files and S3 responses.
+/// Fuzzes the parsers for backup destinations, backup file names, AWS credentials, and the responses of S3 and AWS.
 pub fn destination(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     drop(keyward_aws::Credentials::parse_file(&text, "default"));
+    drop((keyward_aws::Credentials::parse_json(bytes), keyward_aws::Credentials::parse_xml(bytes)));
+    assert!(!keyward_aws::Refusal::parse(400, bytes, None).to_string().contains(char::is_control));
     drop(keyward_outbound::s3::Element::parse(bytes));
     assert!(Name::parse(&text).is_none() || !text.contains('/'), "{text}: the name escapes its directory");
     if let Ok(location) = Location::try_from(text.into_owned()) {

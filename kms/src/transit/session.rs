@@ -1,0 +1,200 @@
+//! The requests of one call to the transit server, and the renewal of its token.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError};
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Method};
+use keyward_aws::{ATTEMPT_MAX, RESPONSE_BYTES_MAX, RETRY_PAUSES, connect, read_secret, secret_header};
+use keyward_model::text::printable;
+use keyward_model::{Secret, SecretBytes, Timestamp};
+use keyward_outbound::{Outage, Request, Response, Service};
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+use tokio::time::{Instant, sleep};
+
+use super::{Key, NAME, TOKEN_VARIABLE, Transit};
+use crate::json_call::secret_json;
+use crate::{Cause, KmsError};
+
+/// Most seconds between renewals, if calls come that often.
+const RENEWAL_INTERVAL_MAX: i64 = 60;
+/// Seconds until the next attempt after the server refused a renewal.
+const RENEWAL_REFUSED_PAUSE: i64 = 3600;
+/// Maximum length of a quoted error.
+const ERROR_CHARS_MAX: usize = 300;
+
+/// The time of the next renewal.
+#[derive(Default)]
+pub(super) struct Renewal {
+    /// The digest of the token that `due` is for.
+    token: [u8; 32],
+    due: Timestamp,
+}
+
+pub(super) struct Session<'a> {
+    transit: &'a Transit,
+    service: Service,
+    token: Secret<String>,
+    headers: HeaderMap,
+}
+
+#[derive(Default, Deserialize)]
+pub(super) struct Data {
+    pub(super) plaintext: Option<String>,
+    pub(super) ciphertext: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+struct Body {
+    data: Option<Data>,
+    auth: Option<Auth>,
+    errors: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct Auth {
+    lease_duration: i64,
+}
+
+impl Body {
+    fn of(response: &Response) -> Self {
+        serde_json::from_slice(response.body.expose()).unwrap_or_default()
+    }
+}
+
+impl<'a> Session<'a> {
+    pub(super) async fn open(transit: &'a Transit) -> Result<Self, KmsError> {
+        let settings = &transit.settings;
+        let token = match &settings.token_file {
+            Some(file) => read_secret(file).await,
+            None => settings.environment.secret(TOKEN_VARIABLE).ok_or_else(|| {
+                format!("there is no token for {NAME}: set seal.transit.token_file or {TOKEN_VARIABLE}")
+            }),
+        };
+        let token = token.map_err(|why| KmsError::new(Cause::Credentials, why))?;
+        let header = secret_header(token.expose().trim_matches(['"', '\''])).ok_or_else(|| {
+            KmsError::new(Cause::Credentials, format!("{} is not one line of text", transit.token_name()))
+        })?;
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert("x-vault-request", HeaderValue::from_static("true"));
+        headers.insert("x-vault-token", header);
+        if let Some(namespace) = &transit.namespace {
+            headers.insert("x-vault-namespace", namespace.clone());
+        }
+        let service = connect(transit.addresses.clone(), settings.ca_file.as_deref(), Arc::clone(&transit.clock)).await;
+        let service = service.map_err(|why| KmsError::new(Cause::Configuration, why))?;
+        Ok(Self { transit, service, token, headers })
+    }
+
+    /// Calls `encrypt` or `decrypt` with one parameter.
+    pub(super) async fn use_key(&self, action: &str, key: Key<'_>, parameter: (&str, &str)) -> Result<Data, KmsError> {
+        let path = format!("{}/{action}/{}", key.mount, key.name);
+        let body = secret_json(&BTreeMap::from([parameter]))?;
+        let mut pauses = RETRY_PAUSES.into_iter();
+        let response = loop {
+            let response = self.post(&path, &body).await;
+            let is_temporary = match &response {
+                Ok(response) => matches!(response.status.as_u16(), 412 | 429 | 500 | 502..=504),
+                Err(outage) => {
+                    *outage == Outage::Closed || (*outage == Outage::Timeout && self.service.addresses() > 1)
+                }
+            };
+            match pauses.next().filter(|_| is_temporary) {
+                Some(pause) => sleep(pause).await,
+                None => break response,
+            }
+            if self.service.addresses() > 1 {
+                let (path, deadline) =
+                    ("/v1/sys/health?standbyok=true&perfstandbyok=true", Instant::now() + ATTEMPT_MAX);
+                self.service.choose(&Request::for_status(Method::GET, path.into(), HeaderMap::new(), deadline)).await;
+            }
+        };
+        let response = response.map_err(|outage| {
+            let address = &self.transit.settings.address;
+            KmsError::new(Cause::Unreachable, format!("{NAME} at {address} is not available: {}", outage.text()))
+        })?;
+        // The token must also outlast a time in which the key is unusable.
+        if response.status.as_u16() < 429 {
+            self.renew_if_due().await;
+        }
+        if response.status.is_success() {
+            return Ok(Body::of(&response).data.unwrap_or_default());
+        }
+        Err(self.explain(&response, key, &path))
+    }
+
+    async fn post(&self, path: &str, body: &SecretBytes) -> Result<Response, Outage> {
+        let (path, deadline) = (format!("/v1/{path}"), Instant::now() + ATTEMPT_MAX);
+        let request = Request::new(Method::POST, path, self.headers.clone(), deadline, RESPONSE_BYTES_MAX)
+            .with_body(Secret::new(body.expose().clone()));
+        self.service.send_now(&request).await
+    }
+
+    /// A failure does not fail the call: the token may still be valid.
+    async fn renew_if_due(&self) {
+        let renewal = || self.transit.renewal.lock().unwrap_or_else(PoisonError::into_inner);
+        let (token, now): ([u8; 32], _) = (Sha256::digest(self.token.expose()).into(), self.transit.clock.now());
+        let is_early = |renewal: &Renewal| renewal.token == token && now < renewal.due;
+        if !self.transit.settings.renew_token || is_early(&renewal()) {
+            return;
+        }
+        let Ok(response) = self.post("auth/token/renew-self", &Secret::new(b"{}".to_vec())).await else { return };
+        let pause = match (response.status.as_u16(), Body::of(&response).auth) {
+            (200, Some(auth)) => (auth.lease_duration / 4).min(RENEWAL_INTERVAL_MAX),
+            // The token is not renewable.
+            (400, _) => RENEWAL_REFUSED_PAUSE,
+            (status, _) => {
+                tracing::warn!("{NAME} answered {status} to the renewal of {}", self.transit.token_name());
+                RENEWAL_INTERVAL_MAX
+            }
+        };
+        *renewal() = Renewal { token, due: now.plus_seconds(pause) };
+    }
+
+    fn explain(&self, response: &Response, Key { mount, name }: Key<'_>, path: &str) -> KmsError {
+        let errors = Body::of(response).errors.unwrap_or_default().join("; ").replace(self.token.expose(), "[token]");
+        let errors = errors.split_whitespace().collect::<Vec<_>>().join(" ");
+        let errors = printable(&errors.chars().take(ERROR_CHARS_MAX).collect::<String>());
+        let says = |words: &[&str]| words.iter().any(|word| errors.contains(word));
+        let (status, token, key) =
+            (response.status.as_u16(), self.transit.token_name(), format!("{mount}/keys/{name}"));
+        let (cause, message) = match status {
+            401 | 403 if status == 401 || says(&["invalid token", "bad token"]) => (
+                Cause::Credentials,
+                format!("{NAME} does not accept {token}: it is wrong, expired or revoked; replace it"),
+            ),
+            403 => (
+                Cause::Denied,
+                format!(
+                    "{NAME} denied {path}: check that the key exists, and that {token} is valid and may update that path"
+                ),
+            ),
+            404 => (Cause::KeyMissing, format!("{NAME} has no {path}: check the mount and the namespace")),
+            429 => (Cause::Throttled, format!("{NAME} throttles requests: wait, or raise its rate limit")),
+            503 if says(&["sealed"]) => (Cause::Unreachable, format!("{NAME} is sealed: unseal it")),
+            _ if says(&["key not found"]) => {
+                (Cause::KeyMissing, format!("the transit key {key} does not exist: check its name, or restore it"))
+            }
+            _ if says(&["too old"]) => (
+                Cause::KeyDisabled,
+                format!("the needed version of the transit key {key} is disabled: lower its min_decryption_version"),
+            ),
+            _ if says(&["soft deleted", "soft-deleted"]) => {
+                (Cause::KeyDisabled, format!("the transit key {key} is soft-deleted: restore it"))
+            }
+            _ if says(&["authentication failed", "invalid ciphertext", "decryption error"]) => (
+                Cause::WrongKey,
+                format!("the transit key {key} does not decrypt the stored value: it is another key of that name"),
+            ),
+            _ if says(&["not supported", "does not support", "derivation"]) => (
+                Cause::WrongKey,
+                format!("the transit key {key} is of the wrong type: use an encryption key that is not derived"),
+            ),
+            500.. => (Cause::Unreachable, format!("{NAME} is not available: it answered {status} {errors}")),
+            _ => (Cause::Other, format!("{NAME} refused {path}: it answered {status} {errors}")),
+        };
+        KmsError::new(cause, message.trim_end())
+    }
+}

@@ -1,0 +1,54 @@
+//! Exchanges an OIDC token for the credentials of a role, with STS's `AssumeRoleWithWebIdentity`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Method};
+use keyward_model::{Clock, Secret};
+use keyward_outbound::Request;
+use tokio::time::Instant;
+use url::form_urlencoded::Serializer;
+
+use crate::{ATTEMPT_MAX, Credentials, Endpoint, RESPONSE_BYTES_MAX, Refusal, connect, read_secret};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct WebIdentity {
+    pub(crate) role: String,
+    /// Kubernetes replaces the token in it before it expires.
+    pub(crate) token_file: PathBuf,
+    pub(crate) session: String,
+    pub(crate) sts: Endpoint,
+}
+
+impl WebIdentity {
+    pub(crate) async fn assume(&self, ca_file: Option<&Path>, clock: Arc<dyn Clock>) -> Result<Credentials, String> {
+        let token = read_secret(&self.token_file).await?;
+        let form = Serializer::new(String::with_capacity(3 * token.expose().len() + 4096))
+            .append_pair("Action", "AssumeRoleWithWebIdentity")
+            .append_pair("Version", "2011-06-15")
+            .append_pair("RoleArn", &self.role)
+            .append_pair("RoleSessionName", &self.session)
+            .append_pair("WebIdentityToken", token.expose())
+            .finish();
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
+        let request = Request::new(Method::POST, "/".into(), headers, Instant::now() + ATTEMPT_MAX, RESPONSE_BYTES_MAX)
+            .with_body(Secret::new(form.into_bytes()));
+        let service = connect(vec![self.sts.address.clone()], ca_file, clock).await?;
+        let response = service.send_now(&request).await;
+        let response = response.map_err(|outage| format!("{} is not available: {}", self.sts.host(), outage.text()))?;
+        if !response.status.is_success() {
+            let refusal = Refusal::of(&response, Some(token.expose()));
+            let advice = match refusal.code.as_str() {
+                "AccessDenied" => ": check the role's trust policy",
+                "InvalidIdentityToken" => ": check the account's OIDC provider, and the token's audience",
+                _ if refusal.is_expiry() => ": the token file must be renewed",
+                _ => "",
+            };
+            return Err(format!("STS answered {refusal} for {}{advice}", self.role));
+        }
+        let key = Credentials::parse_xml(response.body.expose()).ok_or("the response of STS has no credentials")?;
+        Ok(Credentials { role: Some(self.role.clone()), ..key })
+    }
+}
