@@ -56,7 +56,11 @@ impl Settings {
     ///
     /// # Errors
     /// See [`Settings::service`].
-    pub fn service_with_names(&self, clock: Arc<dyn Clock>, names: [&'static str; 2]) -> Result<Arc<dyn KeyService>, KmsError> {
+    pub fn service_with_names(
+        &self,
+        clock: Arc<dyn Clock>,
+        names: [&'static str; 2],
+    ) -> Result<Arc<dyn KeyService>, KmsError> {
         let invalid = |message: &str| KmsError::new(Cause::Configuration, message);
         let arn = Arn::parse(&self.key_id);
         if !is_key_id(&self.key_id) || (self.key_id.starts_with("arn:") && arn.is_none()) {

@@ -12,12 +12,14 @@ import os
 import socket
 import sys
 import threading
+import uuid
 
 os.environ.update(INITIAL_NO_AUTH_ACTION_COUNT="0", AWS_EC2_METADATA_DISABLED="true")
 
 from moto.core.authorization import ActionAuthenticatorMixin
 from moto.core.exceptions import JsonRESTError
 from moto.iam.models import iam_backends
+from moto.kms import models as kms_models
 from moto.kms.models import KmsBackend, kms_backends
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, MotoRequestHandler, create_backend_app
 from werkzeug.serving import make_server
@@ -98,6 +100,8 @@ def application(environ, start_response):
     return moto(environ, start_response)
 
 
+# moto's ids of multi-Region keys are longer than AWS's, and do not fit into its ciphertexts.
+kms_models.generate_key_id = lambda multi_region: f"mrk-{uuid.uuid4().hex}" if multi_region else str(uuid.uuid4())
 KmsBackend.encrypt = checking_key_state(KmsBackend.encrypt)
 KmsBackend.decrypt = checking_key_state(KmsBackend.decrypt)
 ActionAuthenticatorMixin._authenticate_and_authorize_normal_action = except_for_web_identity(
