@@ -48,6 +48,9 @@ fn main() -> ExitCode {
         Ok(arguments) => args::normalise(arguments),
         Err(error) => return end(&error),
     };
+    if arguments.get(1).is_some_and(|command| command == keyward_pkcs11::SUBCOMMAND) {
+        return pkcs11_helper();
+    }
     let program = program::Program::adopt(&mut arguments);
     let cli = match args::parse(&arguments) {
         Ok(cli) => cli,
@@ -67,6 +70,16 @@ fn main() -> ExitCode {
     match Session::new(environment, cli.global).and_then(|mut session| command::run(&mut session, cli.command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => end(&error),
+    }
+}
+
+/// Runs as the process in which a server loads a PKCS#11 library.
+fn pkcs11_helper() -> ExitCode {
+    // `deploy/static/build` compiles only this crate with that feature.
+    let is_static = cfg!(target_feature = "crt-static");
+    match keyward_crypto::memory::harden_process().and_then(|()| keyward_pkcs11::serve(is_static)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => end(&CliError::Usage(format!("this command is for a server with a `pkcs11` seal: {error}"))),
     }
 }
 

@@ -6,6 +6,7 @@
 pub mod aws_kms;
 mod error;
 mod json_call;
+pub mod pkcs11;
 pub mod transit;
 
 pub use error::{Cause, KmsError};

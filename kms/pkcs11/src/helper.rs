@@ -12,13 +12,12 @@ use crate::protocol::{
 };
 use crate::token::{Library, Token};
 
-/// Serves one request on standard input. `is_static` says whether the binary is statically linked, which only its last
-/// crate knows.
+/// Serves one request on standard input, in a process that the caller has hardened. `is_static` says whether the binary
+/// is statically linked, which only its last crate knows.
 ///
 /// # Errors
-/// The process cannot be hardened, or standard input is not a server's socket.
+/// Standard input is not a server's socket.
 pub fn serve(is_static: bool) -> io::Result<()> {
-    keyward_crypto::memory::harden_process()?;
     // A library that hangs must not outlive a server that is killed.
     set_parent_process_death_signal(Some(Signal::KILL))?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -64,7 +63,7 @@ fn operate(token: &Token, request: &Request, step: &dyn Fn(&str)) -> Result<Outc
             // may be the same key under a new name.
             let decrypt = |name| decrypt(token, name, ciphertext, step);
             decrypt(&ciphertext.key).or_else(|first| match first.cause {
-                Cause::KeyMissing | Cause::WrongKey => decrypt(&request.key).map_err(|second| {
+                Cause::KeyMissing | Cause::WrongKey | Cause::Configuration => decrypt(&request.key).map_err(|second| {
                     if first.cause == Cause::KeyMissing && second.cause == Cause::WrongKey {
                         Failure::new(second.cause, format!("{second}; the data names the key {}", ciphertext.key))
                     } else {

@@ -86,7 +86,8 @@ impl Key<'_> {
 
     /// Encrypts in this process, because many tokens have no operations with public keys.
     fn encrypt_oaep(&self, plaintext: &[u8], hash: Hash) -> Result<Vec<u8>, Failure> {
-        let unusable = |problem: &str| Failure::new(Cause::Configuration, format!("the RSA key {} {problem}", self.name));
+        let unusable =
+            |problem: &str| Failure::new(Cause::Configuration, format!("the RSA key {} {problem}", self.name));
         let components = match self.public_components(self.handle) {
             Some(components) => Some(components),
             None => match self.token.objects(&self.name, ObjectClass::PUBLIC_KEY, KeyType::RSA)?[..] {
@@ -94,12 +95,15 @@ impl Key<'_> {
                 _ => None,
             },
         };
-        let components = components.ok_or_else(|| unusable("has no public key; store it with the same label and id"))?;
+        let components =
+            components.ok_or_else(|| unusable("has no public key; store it with the same label and id"))?;
         let key: Option<PublicEncryptingKey> = components.try_into().ok();
         let key = key.and_then(|key| OaepPublicEncryptingKey::new(key).ok());
-        let key = key.filter(|key| key.key_size_bits() >= 2048).ok_or_else(|| unusable("must have 2048 to 8192 bits"))?;
+        let key =
+            key.filter(|key| key.key_size_bits() >= 2048).ok_or_else(|| unusable("must have 2048 to 8192 bits"))?;
         let mut data = vec![0; key.ciphertext_size()];
-        key.encrypt(hash.algorithms().2, plaintext, &mut data, None).map_err(|_| unusable("is too short for the data"))?;
+        key.encrypt(hash.algorithms().2, plaintext, &mut data, None)
+            .map_err(|_| unusable("is too short for the data"))?;
         Ok(data)
     }
 
@@ -117,9 +121,15 @@ impl Key<'_> {
     fn failure(&self, error: &Error) -> Failure {
         let (name, detail) = (&self.name, describe(error));
         match error {
-            Error::Pkcs11(RvError::KeyFunctionNotPermitted | RvError::ActionProhibited | RvError::FunctionRejected, _) => {
+            Error::Pkcs11(
+                RvError::KeyFunctionNotPermitted | RvError::ActionProhibited | RvError::FunctionRejected,
+                _,
+            ) => {
                 let remedy = "it needs CKA_ENCRYPT and CKA_DECRYPT";
-                Failure::new(Cause::Denied, format!("the token forbids this use of the key {name} ({detail}); {remedy}"))
+                Failure::new(
+                    Cause::Denied,
+                    format!("the token forbids this use of the key {name} ({detail}); {remedy}"),
+                )
             }
             Error::Pkcs11(RvError::MechanismInvalid | RvError::MechanismParamInvalid | RvError::ArgumentsBad, _) => {
                 let (mechanism, remedy) = match self.mechanism {

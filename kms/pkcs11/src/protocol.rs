@@ -176,6 +176,25 @@ impl Failure {
     }
 }
 
+impl KeyName {
+    /// Parses an id as tools show it: hexadecimal, with an optional `0x` or colons.
+    pub fn parse_id(text: &str) -> Option<Vec<u8>> {
+        hex::decode(text.strip_prefix("0x").unwrap_or(text).replace(':', "")).ok().filter(|id| !id.is_empty())
+    }
+
+    /// Returns the name as a PKCS#11 URI (RFC 7512).
+    pub fn uri(&self) -> String {
+        let escape = |byte: u8| format!("%{byte:02X}");
+        let of_text = |byte: u8| match byte {
+            b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'-' | b'.' | b'_' => char::from(byte).to_string(),
+            _ => escape(byte),
+        };
+        let label = self.label.iter().map(|label| format!("object={}", label.bytes().map(of_text).collect::<String>()));
+        let id = self.id.iter().map(|id| format!("id={}", id.iter().copied().map(escape).collect::<String>()));
+        format!("pkcs11:{}", label.chain(id).collect::<Vec<_>>().join(";"))
+    }
+}
+
 impl fmt::Display for TokenName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let label = self.label.iter().map(|label| format!("`{label}`"));

@@ -60,7 +60,8 @@ impl Library {
     pub(crate) fn log_in(&self, name: &TokenName, pin: &SecretBytes, step: &dyn Fn(&str)) -> Result<Token, Failure> {
         step("searching for the token");
         let (slot, info) = self.find(name)?;
-        let unusable = |problem: &str| Failure::new(Cause::PinUnusable, format!("the PIN of the token {name} {problem}"));
+        let unusable =
+            |problem: &str| Failure::new(Cause::PinUnusable, format!("the PIN of the token {name} {problem}"));
         let locked = "is locked; have the HSM's security officer unlock it";
         if info.user_pin_locked() {
             return Err(unusable(locked));
@@ -147,10 +148,7 @@ impl Token {
             }
             _ => Err(Failure::new(
                 Cause::Configuration,
-                format!(
-                    "the token {token} has {} keys {name}; give each its own id, and set `key_id`",
-                    found.len()
-                ),
+                format!("the token {token} has {} keys {name}; give each its own id, and set `key_id`", found.len()),
             )),
         }
     }
@@ -173,7 +171,9 @@ impl Token {
         let attributes = self.session.get_attributes(handle, &[AttributeType::Label, AttributeType::Id]);
         for attribute in attributes.unwrap_or_default() {
             match attribute {
-                Attribute::Label(label) if !label.is_empty() => name.label = name.label.or(String::from_utf8(label).ok()),
+                Attribute::Label(label) if !label.is_empty() => {
+                    name.label = name.label.or(String::from_utf8(label).ok())
+                }
                 Attribute::Id(id) if !id.is_empty() => name.id = Some(id),
                 _ => {}
             }
