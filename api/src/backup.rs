@@ -100,6 +100,12 @@ pub struct RestoreCheck {
     /// Whether the node's own key file decrypts the backup.
     #[serde(deserialize_with = "lenient")]
     pub key_file_opens: bool,
+    /// The key service of the node that decrypts the backup.
+    #[serde(deserialize_with = "lenient")]
+    pub key_service: Option<String>,
+    /// The reasons why no key service of the backup does.
+    #[serde(deserialize_with = "lenient")]
+    pub key_service_error: Option<String>,
 }
 
 /// The response to a full restore.

@@ -76,6 +76,30 @@ pub struct SealInfo {
     /// Whether it is removed once every node has its key file.
     #[serde(deserialize_with = "lenient")]
     pub retiring: bool,
+    /// For a key service: the id and version of the key that encrypted its record.
+    #[serde(deserialize_with = "lenient")]
+    pub key: Option<String>,
+    /// For a key service: the last probe of each member.
+    #[serde(deserialize_with = "lenient")]
+    pub probes: Vec<Probe>,
+}
+
+/// The last call in which one member had a key service decrypt its record.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Probe {
+    /// The name of the member.
+    #[serde(deserialize_with = "lenient")]
+    pub node: Option<String>,
+    /// The time of the call. Absent if there was none yet, or the member does not answer.
+    #[serde(deserialize_with = "lenient")]
+    pub time: Option<String>,
+    /// The credentials that it used.
+    #[serde(deserialize_with = "lenient")]
+    pub identity: Option<String>,
+    /// The failure, if it failed.
+    #[serde(deserialize_with = "lenient")]
+    pub error: Option<String>,
 }
 
 /// The response of the endpoints below `sys/rekey/`.

@@ -95,6 +95,15 @@ fn seals(survey: &Survey, report: &mut Report) {
         let why = "a rekey is not finished until every node has its new key file";
         report.warn(Check::Seal, "has no new key file yet", why, LOG).on(Some(name)).see("keys");
     }
+    for seal in &survey.seals.seals {
+        let name = seal.name.as_deref().unwrap_or_default();
+        for probe in &seal.probes {
+            let Some(error) = &probe.error else { continue };
+            let what = format!("the key service {name} would not unseal it after a restart");
+            let fix = format!("keyward operator seals check -with={name}    # once the cause is corrected");
+            report.fail(Check::Seal, &what, error, &fix).on(probe.node.as_deref()).see("incidents/key-service");
+        }
+    }
     if survey.seals.seals.iter().any(|seal| seal.name.as_deref() == Some("previous")) {
         let (what, why) = ("the new keys of a rekey were never entered", "the old keys still open the data");
         report.warn(Check::Seal, what, why, "keyward operator seals check").see("keys");

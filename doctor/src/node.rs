@@ -87,10 +87,11 @@ fn seal(node: &Node, report: &mut Report) {
             "shamir" => {
                 format!("once for each share: {} of {} are entered", json!(seal.progress), json!(seal.threshold))
             }
-            _ => "asks for the passphrase".to_owned(),
+            "passphrase" => "asks for the passphrase".to_owned(),
+            _ => "with the recovery shares, if the key service cannot be repaired".to_owned(),
         };
         let fix = format!("keyward operator unseal -address={address}    # {how}");
-        let why = "a sealed node returns 503 and cannot lead";
+        let why = seal.keyward_waiting.as_deref().unwrap_or("a sealed node returns 503 and cannot lead");
         report.fail(Check::Seal, &format!("sealed ({kind})"), why, &fix).see("incidents/sealed")
     };
     finding.on(node.name.as_deref());

@@ -39,7 +39,7 @@ use keyward_raft::fs::OsFs;
 use keyward_raft::{Candidacy, Node, REMOVED, StartError, Timing};
 use keyward_state::idempotency::IdempotencyCounts;
 use keyward_state::keys::KeySlot;
-use keyward_state::seal::NewSeal;
+use keyward_state::seal::{NewSeal, Seals};
 use keyward_state::{Barrier, Generations, StateError};
 use keyward_storage::{Store, StoreError};
 use tokio::runtime::{Builder, LocalOptions};
@@ -169,6 +169,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     config.limits.connections_max = limits::raise_descriptor_limit(config.limits.connections_max);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
+    config.seal.check_key_services(&clock).map_err(ConfigError::Value)?;
     create_dir(&config.data)?;
     update_waiting_marker(&config)?;
     // A node that is waiting for its peers will be invited again, so an unfinished join is not an error.
@@ -304,6 +305,12 @@ impl Running {
             }
             None => {}
         }
+    }
+
+    /// Whether a key service is among the seals.
+    pub fn has_key_service(&self) -> bool {
+        let seals = self.app.store.reader().ok().and_then(|reader| Seals::load(&reader).ok());
+        seals.is_some_and(|seals| seals.key_services().next().is_some())
     }
 
     /// Returns a channel that fires when the node must stop because of a failure.
@@ -479,7 +486,7 @@ async fn audit_startup(worker: &Worker) {
 async fn prepare_dev(worker: &Worker, dev: &Dev) -> Result<Initialised, BootError> {
     let new_seal = match worker.app.config.seal.kind {
         SealKind::KeyFile => NewSeal::KeyFile(key_file::ensure(&worker.app.config, worker.app.barrier.entropy())?),
-        SealKind::Shamir | SealKind::Passphrase => NewSeal::Shamir { shares: 1, threshold: 1 },
+        _ => NewSeal::Shamir { shares: 1, threshold: 1 },
     };
     let id = Id::random(worker.app.barrier.entropy());
     initialise(worker, id, new_seal, None, Some(dev)).await.map_err(BootError::Start)

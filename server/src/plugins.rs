@@ -72,6 +72,7 @@ pub static REGISTRY: Registry = Registry {
         audit_heads::SUBMIT,
         keyward_cluster::clock::TIME,
         key_files::ENROL,
+        keyward_cluster::key_services::members::ASK,
         status::REPORT_BACKUP,
         keyward_usage::READERS,
         keyward_usage::READS,

@@ -416,6 +416,9 @@ fn greet(running: &Running) {
             "Empty, and waiting for the nodes of cluster.peers; `keyward status` shows details.\n".to_owned()
         }
         (false, _) => first_steps(&here, app.config.seal.kind),
+        (true, true) if running.has_key_service() => {
+            "\nSealed until a key service answers; `keyward status` shows details.\n".to_owned()
+        }
         (true, true) => "\nSealed. Unseal with: keyward operator unseal\n".to_owned(),
         (true, false) => "Unsealed and ready.\n".to_owned(),
     };
@@ -426,8 +429,8 @@ fn greet(running: &Running) {
 fn first_steps(here: &LocalServer, seal: SealKind) -> String {
     let ca = here.ca.as_ref().map(|ca| format!(" KEYWARD_CACERT={}", ca.display())).unwrap_or_default();
     let unseal = match seal {
-        SealKind::KeyFile | SealKind::Passphrase => "",
         SealKind::Shamir => "\x20 keyward operator unseal                  # once for each share that is needed\n",
+        _ => "",
     };
     format!(
         "\nThis is a new installation. In another terminal:\n\

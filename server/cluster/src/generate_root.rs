@@ -1,7 +1,8 @@
 //! `sys/generate-root`: issues a new root token to the holders of a seal's keys.
 //!
 //! No token is required, since there may be none left. The keys of one seal are the proof; a key file is accepted only
-//! if there are no recovery shares. The new token is encoded with a one-time password known only to the initiator.
+//! if there are no recovery shares, and a key service never.
+//! The new token is encoded with a one-time password known only to the initiator.
 //! Responses under `sys/generate-root` have no envelope; those under `sys/generate-root-token` are wrapped in `data`.
 
 use base64::Engine as _;
@@ -94,7 +95,8 @@ fn authorising_seal(context: &Context<'_>) -> Result<(Seals, SealName), Refusal>
 }
 
 fn suffices(seals: &Seals, name: SealName) -> bool {
-    seals.has(name) && name != SealName::Previous && !(name == SealName::KeyFile && seals.has(SealName::Recovery))
+    let is_held = name != SealName::Previous && !name.is_key_service();
+    seals.has(name) && is_held && !(name == SealName::KeyFile && seals.has(SealName::Recovery))
 }
 
 fn status(context: &Context<'_>) -> Result<Value, Refusal> {

@@ -28,7 +28,7 @@ use keyward_peers::wire::{
     ApiAuthority, Join, JoinResponse, NodeInfo, RejectReason, Renew, Request, Welcome, is_version,
 };
 use keyward_peers::{rows, wire};
-use keyward_state::seal;
+use keyward_state::seal::{self, Seals};
 use sha2::{Digest as _, Sha256};
 
 use super::rotation;
@@ -240,6 +240,12 @@ async fn admit(
                     params.place.node_address, other.name
                 );
                 return Ok(Err(JoinResponse::refused(RejectReason::Request, text)));
+            }
+            let seals = Seals::of(draft)?;
+            let has_opened = seals.key_services().any(|record| Some(&record.wrapped) == params.opened_record.as_ref());
+            if seals.has_only_key_services() && !has_opened {
+                let records = seals.key_services().cloned().collect();
+                return Ok(Err(JoinResponse::KeyServices { domain: keys.domain(), records }));
             }
             let unseals = seal::add_key_file(draft, (&keys.root, keys.domain()), node, seal_key.as_ref())?;
             rows::put_token(draft, token, &TokenRow { used: Some(number), ..ticket })?;

@@ -11,6 +11,7 @@ pub mod invitation;
 pub mod jobs;
 pub mod join_server;
 pub mod key_files;
+pub mod key_services;
 pub mod keyring;
 pub mod members;
 pub mod promotion;

@@ -20,6 +20,7 @@ use keyward_state::seal::{self, SealName, Seals};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
+use crate::key_services;
 use crate::rekey::state::{Rekey, RekeyCeremony};
 
 /// The rekey and seal endpoints.
@@ -28,7 +29,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         name: "sys.seals",
         pattern: "seals",
         audit: AuditSpec::system("seal"),
-        handler: Handler::Sync(list),
+        handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
     step("sys.rekey.init", "rekey/init", ALL),
@@ -72,6 +73,10 @@ async fn handle_request(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let seals = Seals::load(context.reader())?;
     let body = match (step, operation) {
         ("init", Read) => status(&seals, current.as_ref(), recovery),
+        ("init", Update) if !recovery && let Some(name) = begin::checked_service(context)? => {
+            key_services::members::prove(context.worker, &[seals.require(name)?.clone()], context.keys()?.domain()).await?;
+            json!({ "complete": true, "keyward_change": format!("check seal {name}") })
+        }
         ("init", Update) => {
             *current = Some(begin::begin(context, &seals, recovery).await?);
             status(&seals, current.as_ref(), recovery)
@@ -118,15 +123,21 @@ fn status(seals: &Seals, rekey: Option<&Rekey>, recovery: bool) -> Value {
     body
 }
 
-fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let seals = Seals::load(context.reader())?;
-    let rendered = |name: SealName| {
-        let (record, retiring) = (seals.get(name)?, seals.is_retiring(name));
-        Some(json!({ "name": name, "shares": record.shares, "threshold": record.threshold, "retiring": retiring }))
-    };
+    let mut listed = Vec::new();
+    for name in seals.names() {
+        let (record, retiring) = (seals.require(name)?, seals.is_retiring(name));
+        let mut seal = json!({ "name": name, "shares": record.shares, "threshold": record.threshold, "retiring": retiring });
+        if let Some(encrypted) = &record.service {
+            seal["key"] = encrypted.key.as_str().into();
+            seal["probes"] = key_services::members::probes(context.worker, name).await?;
+        }
+        listed.push(seal);
+    }
     let pending = members(context)?.into_iter().filter(|(id, _)| seals.awaits(*id)).map(|(_, name)| name);
     Ok(ApiResponse::data(&json!({
-        "seals": seals.names().into_iter().filter_map(rendered).collect::<Value>(),
+        "seals": listed,
         "pending_key_files": pending.collect::<Value>(),
         "wrong_key_file": has_wrong_key_file(context, &seals)?.then(|| context.worker.app.cluster.name()),
     })))

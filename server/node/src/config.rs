@@ -16,6 +16,7 @@ mod egress;
 mod notifications;
 mod outbound;
 mod rotation;
+mod seal;
 mod settings;
 mod telemetry;
 mod tickets;
@@ -27,6 +28,7 @@ pub use self::egress::Egress;
 pub use self::notifications::Notifications;
 pub use self::outbound::Outbound;
 pub use self::rotation::Rotation;
+pub use self::seal::{Seal, SealKind};
 pub use self::telemetry::Telemetry;
 pub use self::tickets::TicketHookMode;
 pub use self::units::{Age, ByteSize};
@@ -132,42 +134,6 @@ pub enum Tls {
     Plain,
     /// Plain HTTP on any address, for use behind a TLS-terminating proxy.
     PlainAnywhere,
-}
-
-/// Settings of the seal that protects the root key.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Seal {
-    /// Seal kind for a new installation.
-    pub kind: SealKind,
-    /// The key file; defaults to `seal/key` in the data directory.
-    pub key_file: Option<PathBuf>,
-    /// Whether this node sends the root key to starting members that would otherwise need a manual unseal, and requests
-    /// it from its peers when it starts.
-    pub peer_unseal: bool,
-}
-
-/// Kinds of seal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SealKind {
-    /// A key in a file, read at start: the server unseals itself.
-    KeyFile,
-    /// Key shares entered by operators.
-    Shamir,
-    /// A passphrase entered by an operator.
-    Passphrase,
-}
-
-impl SealKind {
-    /// The name that `seal-status` shows.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::KeyFile => "keyfile",
-            Self::Shamir => "shamir",
-            Self::Passphrase => "passphrase",
-        }
-    }
 }
 
 /// Secret version lifecycle in the native API.
@@ -325,12 +291,6 @@ impl Default for Listen {
     }
 }
 
-impl Default for Seal {
-    fn default() -> Self {
-        Self { kind: SealKind::KeyFile, key_file: None, peer_unseal: false }
-    }
-}
-
 impl Default for Lifecycle {
     fn default() -> Self {
         Self { retention_min_s: 7 * 86_400 }
@@ -469,6 +429,7 @@ impl Config {
         if !(1000..=1 << 20).contains(&self.limits.body_strings_max) {
             return invalid("limits.body_strings_max must be between 1000 and 1048576".into());
         }
+        self.seal.check().map_err(ConfigError::Value)?;
         self.backup.check(&self.data).map_err(ConfigError::Value)?;
         self.outbound.check().map_err(ConfigError::Value)?;
         self.egress.check().map_err(ConfigError::Value)?;
@@ -653,6 +614,8 @@ mod tests {
             ("[limits]\nbody_strings_max = 999", "between 1000 and 1048576"),
             ("[limits]\nidle_timeout_s = 0", "between 1 and 86400"),
             ("[seal]\nkind = \"magic\"", "key_file"),
+            ("[seal]\nkind = \"aws_kms\"", "line 2: seal.kind = \"aws_kms\" needs the section [seal.aws_kms]"),
+            ("[seal]\nprobe_interval_s = 0", "from 1 to 86400"),
             ("[cluster]\nadvertise = \"node1\"", "host:port"),
             ("[cluster]\nadvertise = \"::1:8201\"", "host:port"),
             ("[cluster]\nnode_name = \"a b\"", "node_name"),

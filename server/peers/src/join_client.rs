@@ -4,16 +4,18 @@
 //! node. A rejected node leaves no files behind.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyward_model::{Clock, Entropy, Secret, SecretBytes};
+use keyward_model::{Clock, Entropy, Id, Secret, SecretBytes, SystemClock};
 use keyward_node::config::{Config, Tls};
 use keyward_node::files::write_private;
 use keyward_node::identity::{IdentityError, NewIdentity};
 use keyward_node::{build, files, identity};
+use keyward_state::seal::SealRecord;
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -24,6 +26,7 @@ use crate::dialer::DIAL_TIMEOUT;
 use crate::node::ClusterError;
 use crate::pending::{PendingJoin, SealKey};
 use crate::token::{EXPORTER, JoinToken, TokenError};
+use crate::unseal::key_service;
 use crate::wire::{Join, JoinResponse, NodeInfo, RejectReason, Request, Welcome};
 use crate::{certificate, node, pending, wire};
 
@@ -54,7 +57,7 @@ pub enum JoinError {
         /// Its content and the suggested fix.
         why: String,
     },
-    /// This node's address or key file is unusable.
+    /// This node's address, key file or key service is unusable.
     #[error("{0}")]
     LocalSetup(String),
     /// No node listed in the token could be reached.
@@ -96,6 +99,8 @@ enum JoinOutcome {
     Redirect(String),
     /// The node is temporarily unavailable.
     RetryLater(String),
+    /// The node must first open one of these records of the installation.
+    KeyServices(Id, Vec<SealRecord>),
 }
 
 /// Joins the cluster of `token` and prepares the data directory for startup. The directory must be empty or left by an
@@ -141,18 +146,19 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
             pending::undo(config, pending.seal_key);
         }
     })?;
-    let request = Join {
+    let mut request = Join {
         csr: STANDARD.encode(pending.applicant.csr()),
         node: pending.identity.node().to_uuid(),
         incarnation: identity::FIRST_INCARNATION,
         seal_key: seal_key.map(|key| Secret::new(STANDARD.encode(key.expose()))),
+        opened_record: None,
         now: clock.now().0,
         place: node_info,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| JoinError::File { path: "runtime".into(), source })?;
     let mut unanswered = false;
-    let welcome = runtime.block_on(request_join(&token, &request, &mut unanswered)).inspect_err(|_| {
+    let welcome = runtime.block_on(request_join(config, &token, &mut request, &mut unanswered)).inspect_err(|_| {
         // A node that was rejected or reached no member has not joined, unless an earlier request was accepted.
         if !pending.is_resumed && !unanswered {
             pending::undo(config, pending.seal_key);
@@ -345,7 +351,7 @@ fn certificates(
 
 /// Sends the request to each address in the token, following redirects, until it reaches the leader. Sets `unanswered`
 /// if a node may have admitted this one without confirming it.
-async fn request_join(token: &JoinToken, request: &Join, unanswered: &mut bool) -> Result<Box<Welcome>, JoinError> {
+async fn request_join(config: &Config, token: &JoinToken, request: &mut Join, unanswered: &mut bool) -> Result<Box<Welcome>, JoinError> {
     let mut errors = String::new();
     for round in 0..ROUNDS_MAX {
         if round > 0 {
@@ -359,6 +365,9 @@ async fn request_join(token: &JoinToken, request: &Join, unanswered: &mut bool) 
                 match request_join_at(token, request, &address, unanswered).await {
                     Ok(JoinOutcome::Welcome(welcome)) => return Ok(welcome),
                     Ok(JoinOutcome::Redirect(leader)) => address = leader,
+                    Ok(JoinOutcome::KeyServices(domain, records)) => {
+                        request.opened_record = Some(open_record(config, domain, &records).await?);
+                    }
                     Ok(JoinOutcome::RetryLater(text)) => {
                         later = true;
                         errors.push_str(&format!("  {address}: {text}\n"));
@@ -377,6 +386,16 @@ async fn request_join(token: &JoinToken, request: &Join, unanswered: &mut bool) 
         }
     }
     Err(JoinError::Unreachable(errors.trim_end().to_owned()))
+}
+
+/// Returns the `wrapped` of a record that this node's key services open.
+async fn open_record(config: &Config, domain: Id, records: &[SealRecord]) -> Result<String, JoinError> {
+    match key_service::unwrap_any(&config.seal, records, domain, Arc::new(SystemClock)).await {
+        Ok((_, record)) => Ok(record.wrapped.clone()),
+        Err(failures) => Err(JoinError::LocalSetup(format!(
+            "the cluster unseals by a key service, and this node could not: it has not joined\n{failures}"
+        ))),
+    }
 }
 
 enum AttemptError {
@@ -415,13 +434,14 @@ async fn request_join_at(
     match response {
         JoinResponse::Welcome(welcome) => Ok(JoinOutcome::Welcome(welcome)),
         JoinResponse::Elsewhere { node_address } => Ok(JoinOutcome::Redirect(node_address)),
+        JoinResponse::KeyServices { domain, records } => Ok(JoinOutcome::KeyServices(domain, records)),
         JoinResponse::Refused { why: RejectReason::Busy, text } => Ok(JoinOutcome::RetryLater(text)),
         JoinResponse::Refused { why, text } => Err(AttemptError::Refused(JoinError::Refused { why, text })),
     }
 }
 
 async fn connect(
-    config: std::sync::Arc<rustls::ClientConfig>,
+    config: Arc<rustls::ClientConfig>,
     name: ServerName<'static>,
     address: &str,
 ) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {

@@ -68,7 +68,7 @@ impl SealKey {
         match config.seal.kind {
             SealKind::KeyFile if config.key_file().exists() => Some(Self::Given),
             SealKind::KeyFile => Some(Self::Wanted),
-            SealKind::Shamir | SealKind::Passphrase => None,
+            _ => None,
         }
     }
 

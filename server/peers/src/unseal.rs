@@ -1,7 +1,10 @@
 //! Peer unseal: transfers the root key from an unsealed node to a starting one. Contains the encrypted envelope, the
-//! messages, the rate limit, and the marker that stops peers from unsealing a node that an operator sealed.
+//! messages, the rate limit, and the marker that stops peers from unsealing a node that an operator sealed. Also
+//! has the calls of key services, which a node makes before it joins.
 
 pub mod envelope;
+
+pub mod key_service;
 
 pub mod manual_seal;
 

@@ -5,6 +5,7 @@
 use std::io;
 
 use keyward_model::{Id, Secret, SecretBytes};
+use keyward_state::seal::SealRecord;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -52,6 +53,9 @@ pub struct Join {
     /// The key of its key-file seal, base64; `None` if it does not unseal itself.
     #[serde(with = "secret_text::optional")]
     pub seal_key: Option<Secret<String>>,
+    /// The `wrapped` of the record that it opened after [`JoinResponse::KeyServices`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub opened_record: Option<String>,
     /// Its clock, nanoseconds since 1970.
     pub now: i64,
     /// Its name and addresses.
@@ -125,6 +129,13 @@ pub enum JoinResponse {
     Elsewhere {
         /// The leader's node address.
         node_address: String,
+    },
+    /// The cluster unseals by key services alone. The node must open one of their records, and repeat the request.
+    KeyServices {
+        /// The installation.
+        domain: Id,
+        /// The records.
+        records: Vec<SealRecord>,
     },
     /// The request was rejected.
     Refused {
@@ -318,6 +329,7 @@ mod tests {
             node: Id([3; 16]).to_uuid(),
             incarnation: 1,
             seal_key: Some(Secret::new("c2VhbC1rZXk=".into())),
+            opened_record: None,
             now: 7,
             place: NodeInfo {
                 name: "two".into(),

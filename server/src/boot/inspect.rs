@@ -2,7 +2,9 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
+use keyward_model::{Clock, SystemClock};
 use keyward_node::config::{Config, ConfigError, SealKind, Tls};
 use keyward_node::tls::TlsError;
 use keyward_node::{files, key_file, tls};
@@ -29,6 +31,7 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
                 .map(|_| files::permission_warning(&path).into_iter().collect()),
         )?);
     }
+    config.seal.check_key_services(&(Arc::new(SystemClock) as Arc<dyn Clock>)).map_err(ConfigError::Value)?;
     if let Some(path) = &config.cluster.secret_file {
         if config.cluster.advertise.as_ref().is_none_or(|own| !config.cluster.peers.contains(own)) {
             warnings.push("`cluster.peers` does not list this node: the server will not start unless `--advertise` names its entry".into());

@@ -1,6 +1,7 @@
 //! `sys/init`, `sys/unseal` and `sys/seal`: initialising, unsealing and sealing a node.
 
 use keyward_cluster::ceremony::UnsealCeremony;
+use keyward_cluster::key_services::{self, KeyServices};
 use keyward_cluster::seal_keys::{invalid_config, share_config};
 use keyward_cluster::unseal::peer_client;
 use keyward_cluster::{founding, seal_keys};
@@ -25,6 +26,11 @@ use super::status;
 /// request, because anyone could then undo an operator's seal.
 const KEY_FILE_REQUIRED: &str = "this server is unsealed by its key file: pass the file's contents as the key (`keyward operator \
                            unseal` does so on the server's machine), or restart the server; there are no shares";
+
+/// Error for an initialisation that would leave operators without keys.
+const RECOVERY_REQUIRED: &str = "invalid recovery configuration: shares must be at least one\n\
+                                 with a key service, set recovery_shares and recovery_threshold: those shares authorise \
+                                 changes of the seals and new root tokens, and unseal if the service is lost";
 
 /// Init, unseal and seal endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
@@ -95,6 +101,11 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             })?;
             let passphrase = SecretBytes::new(passphrase.as_bytes().to_vec());
             NewSeal::Passphrase(passphrase)
+        }
+        SealKind::AwsKms | SealKind::Transit | SealKind::Pkcs11 => {
+            reject_share_params(context, &["secret_shares", "secret_threshold"], kind.name())?;
+            recovery()?.ok_or_else(|| Refusal::malformed(RECOVERY_REQUIRED))?;
+            NewSeal::KeyService(key_services::first_key(&context.worker.app, SealName::parse(kind.name())?).await?)
         }
     };
     let recovery = recovery()?;
@@ -193,6 +204,7 @@ async fn unseal_with(context: &Context<'_>, seals: &Seals, is_field_set: &str) -
     app.barrier.unseal(keys, &app.store)?;
     app.state::<UnsealCeremony>().reset();
     tracing::info!("an operator unsealed this node");
+    app.state::<KeyServices>().set_held(false);
     app.cluster.manual_seal.clear();
     persist_hold(context.worker).await;
     Ok(())
@@ -204,6 +216,11 @@ async fn root_key(context: &Context<'_>, seals: &Seals, is_field_set: &str) -> R
     let app = &context.worker.app;
     let wrong = || Refusal::malformed(format!("unable to retrieve stored keys: {}", seal_keys::INVALID_KEY));
     let name = match seal_keys::seal_param(context, "with")? {
+        Some(name) if name.is_key_service() => {
+            return Err(Refusal::malformed(
+                "a key service is not called on request: restart the node, or enter the keys of another seal",
+            ));
+        }
         Some(name) => name,
         None => {
             let length = seal_keys::decoded(is_field_set).map_or(0, |key| key.expose().len());
@@ -254,6 +271,11 @@ async fn seal_now(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit_context| audit_context.set(EventKind::SysSeal, "administer", "system"));
     let worker = context.worker;
     if worker.app.barrier.is_sealed() {
+        if worker.app.state::<KeyServices>().may_unseal(&Seals::load(context.reader())?) {
+            return Err(Refusal::Unavailable(
+                "this node is asking a key service to unseal it: stop it, or seal it once it is unsealed".into(),
+            ));
+        }
         let may_open = || {
             Refusal::Unavailable(
                 "this node is asking its peers to unseal it: stop it, or seal it once it is unsealed".into(),
@@ -263,7 +285,9 @@ async fn seal_now(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
     pep::require_operator(context)?;
     context.audit_before_effect().await?;
-    // Set the hold before dropping the keys, so that no peer unseals this node in between or after a crash.
+    // Set the hold before dropping the keys, so that no peer unseals this node in between or after a crash, and no
+    // key service in between.
+    worker.app.state::<KeyServices>().set_held(true);
     worker.app.cluster.manual_seal.set();
     let persisted = persist_hold(worker).await;
     worker.app.seal();

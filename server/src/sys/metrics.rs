@@ -19,6 +19,8 @@ mod grants;
 
 mod json;
 
+mod key_services;
+
 mod leases;
 
 mod mfa;
@@ -164,6 +166,7 @@ fn text(worker: &Worker) -> Result<String, Refusal> {
     collector.grants(worker, &totals);
     collector.providers(worker, &totals);
     collector.certificates(app);
+    collector.key_services(worker);
     collector.traces(app);
     let mut text = String::new();
     encode(&mut text, &collector.0).map_err(|error| Refusal::internal(error.to_string()))?;

@@ -2,6 +2,7 @@
 
 use keyward_cluster::audit_heads;
 use keyward_cluster::ceremony::UnsealCeremony;
+use keyward_cluster::key_services::KeyServices;
 use keyward_cluster::unseal::peer_client;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -158,14 +159,15 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     let seals = Seals::load(worker.reader())?;
     let sealed = worker.app.barrier.is_sealed();
     let main = seals.primary();
-    let beside_key_file = seals.default_share_seal().filter(|_| main == Some(SealName::KeyFile));
+    let is_automatic = |name: SealName| name == SealName::KeyFile || name.is_key_service();
+    let beside_automatic = seals.default_share_seal().filter(|_| main.is_some_and(is_automatic));
     let shape =
-        worker.app.state::<UnsealCeremony>().seal().or(beside_key_file).or(main).and_then(|name| seals.get(name));
+        worker.app.state::<UnsealCeremony>().seal().or(beside_automatic).or(main).and_then(|name| seals.get(name));
     let (progress, nonce) = worker.app.state::<UnsealCeremony>().progress();
     let kind = main.map_or(worker.app.config.seal.kind.name(), SealName::as_str);
-    // Also true for a key file seal without recovery shares, even before init: tools use it to choose between
+    // Also true for a key file or key service without recovery shares, even before init: tools use it to choose between
     // requesting recovery shares and unseal shares.
-    let recovers = shape.is_some_and(|record| record.recovery) || kind == seal::KEY_FILE;
+    let recovers = shape.is_some_and(|record| record.recovery) || SealName::parse(kind).is_ok_and(is_automatic);
     let mut status = json!({
         "type": kind,
         "initialized": installation.is_some(),
@@ -190,6 +192,9 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     }
     if let Some(report) = worker.app.cluster.discovery().and_then(Discovery::report) {
         status["keyward_waiting"] = json!(report);
+    }
+    if sealed && let Some(reason) = worker.app.state::<KeyServices>().waiting(&seals) {
+        status["keyward_waiting"] = json!(reason);
     }
     if recovers {
         status["recovery_seal_type"] = json!("shamir");

@@ -6,6 +6,8 @@ mod set;
 
 mod change;
 
+mod service;
+
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -16,6 +18,7 @@ use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 
 pub use self::change::Change;
+pub use self::service::{EncryptedKey, ServiceKey};
 pub use self::set::{SealName, Seals};
 use crate::draft::{Columns, Draft};
 use crate::error::{StateError, storage};
@@ -41,7 +44,7 @@ pub struct Installation {
 /// The root key as wrapped by one seal.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SealRecord {
-    /// `keyfile`, `shamir`, `passphrase`.
+    /// `keyfile`, `shamir`, `passphrase`, or the name of a key service.
     pub kind: String,
     /// Number of key shares; 1 if the key is not split.
     pub shares: u8,
@@ -55,6 +58,9 @@ pub struct SealRecord {
     /// file of a node that has always been standalone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
+    /// For a key service: the key that wraps the root key, as the service encrypted it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<EncryptedKey>,
 }
 
 impl SealRecord {
@@ -127,6 +133,8 @@ pub enum NewSeal {
     },
     /// A passphrase.
     Passphrase(SecretBytes),
+    /// A key that a key service has encrypted.
+    KeyService(ServiceKey),
 }
 
 impl NewSeal {
@@ -144,6 +152,7 @@ impl NewSeal {
         match self {
             Self::KeyFile(key) => whole(&KeyFileSeal::new(key)),
             Self::Passphrase(passphrase) => whole(&PassphraseSeal::new(passphrase, PassphraseCost::RECOMMENDED)),
+            Self::KeyService(key) => Ok((key.wrap(root, entropy)?, Vec::new())),
             Self::Shamir { shares, threshold } => {
                 let (seal, shape) = (ShamirSeal::generate(entropy), (shares, threshold));
                 Ok((record(&seal, root, domain, shape, false, entropy)?, split(&seal, shape, entropy)?))
@@ -226,7 +235,7 @@ pub fn prepare(
     now: Timestamp,
     entropy: &dyn Entropy,
 ) -> Result<Initialised, StateError> {
-    let domain = Id::random(entropy);
+    let domain = if let NewSeal::KeyService(key) = &seal { key.domain } else { Id::random(entropy) };
     let root = RootKey::generate(entropy);
     let keyring = Keyring::generate(domain, now, entropy);
     let (first, keys) = seal.wrap(&root, domain, entropy)?;
@@ -272,6 +281,7 @@ fn record(
         recovery,
         wrapped: STANDARD.encode(wrapped),
         node: None,
+        service: None,
     })
 }
 
@@ -495,6 +505,7 @@ mod tests {
             recovery: false,
             wrapped: String::new(),
             node: node.map(|node| node.to_uuid()),
+            service: None,
         };
         let seen = [None, Some(me), Some(other)].map(|node| record(node).is_bound_to(me));
         assert_eq!(seen, [false, true, false]);

@@ -35,7 +35,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("server/wire", &["policy"]),
     ("server/kv", &["api", "server/wire"]),
     ("server/state", &["crypto", "raft"]),
-    ("server/node", &["audit", "outbound"]),
+    ("server/node", &["audit", "kms", "outbound"]),
     ("server/peers", &["server/node", "server/state", "server/wire"]),
     ("server/core", &["crypto/dpop", "policy/cedar", "providers", "server/kv", "server/peers"]),
     ("server/leases", &["server/core"]),
@@ -53,7 +53,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("server/sinks", &["server/core"]),
     ("server/telemetry", &["server/core"]),
     ("server/auth", &["server/approvals"]),
-    ("server/cluster", &["kms", "server/approvals"]),
+    ("server/cluster", &["server/approvals"]),
     ("server/backup", &["server/cluster", "server/secrets"]),
     (
         "server",

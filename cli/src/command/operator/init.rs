@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::command::Session;
 use crate::command::operator::cells::cell_of;
+use crate::command::operator::seals::Seal;
 use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
@@ -23,10 +24,10 @@ pub(crate) struct Init {
     /// Number of shares needed to unseal [default: 3]
     #[arg(long, short = 't', value_name = "NUMBER")]
     key_threshold: Option<u64>,
-    /// Number of recovery shares; they unseal the server if its key file, passphrase or shares are lost
+    /// Number of recovery shares; they unseal the server if its other keys are lost [default: 5 with a key service]
     #[arg(long, value_name = "NUMBER")]
     recovery_shares: Option<u64>,
-    /// Number of recovery shares needed to unseal
+    /// Number of recovery shares needed to unseal [default: 3 with a key service]
     #[arg(long, value_name = "NUMBER")]
     recovery_threshold: Option<u64>,
     /// Only show whether the server is initialised: exit code 0 if so, 2 if not, 1 on an error
@@ -109,13 +110,20 @@ fn make_keys(client: &Client, arguments: &Init) -> Result<(InitRequest, Response
     if seal == "keyfile" && status.initialized == Some(false) {
         arguments.refuse_key_shares()?;
     }
+    let by_service = Seal::KEY_SERVICES.iter().any(|service| service.name() == seal);
+    if by_service && status.initialized == Some(false) && arguments.key_shares.or(arguments.key_threshold).is_some() {
+        return Err(CliError::Server(format!(
+            "this server is opened by the key service {seal}, so it has recovery shares only; nothing was done\n\
+             use -recovery-shares and -recovery-threshold"
+        )));
+    }
     let shamir = seal == "shamir";
     let passphrase = (seal == "passphrase").then(|| input::new_secret("passphrase")).transpose()?;
     let init_request = InitRequest {
         secret_shares: arguments.key_shares.or(shamir.then_some(5)),
         secret_threshold: arguments.key_threshold.or(shamir.then_some(3)),
-        recovery_shares: arguments.recovery_shares,
-        recovery_threshold: arguments.recovery_threshold,
+        recovery_shares: arguments.recovery_shares.or(by_service.then_some(5)),
+        recovery_threshold: arguments.recovery_threshold.or(by_service.then_some(3)),
         passphrase: passphrase.map(|passphrase| Hidden::new(passphrase.as_str())),
     };
     let response = client.put("sys/init", &json!(init_request))?;
@@ -145,7 +153,12 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
         return session.output.document(&response.body).map_err(|error| keys_not_printed_error(&init_request, error));
     }
     session.output.text(&format_keys(&keys)).map_err(|error| keys_not_printed_error(&init_request, error))?;
-    if keys.keys_base64.is_empty() {
+    if keys.keys_base64.is_empty() && !keys.recovery_keys_base64.is_empty() {
+        session.output.hint(
+            "\nKeep the recovery shares apart from each other and from the server: enough of them decrypt all data.\n\
+             They and the root token are not shown again. Next: keyward login",
+        );
+    } else if keys.keys_base64.is_empty() {
         session.output.hint("\nThe root token is not shown again. Next: keyward login");
     } else {
         let often = match init_request.secret_threshold {
@@ -170,6 +183,9 @@ fn keys_not_printed_error(init_request: &InitRequest, error: CliError) -> CliErr
     };
     let remedy = match init_request.secret_shares {
         Some(_) => "it cannot be unsealed; it holds no data yet: stop it, empty its data directory, and begin again",
+        None if init_request.recovery_shares.is_some() => {
+            "nobody has its recovery shares; it holds no data yet: stop it, empty its data directory, and begin again"
+        }
         None => "its key file or passphrase gives another root token: `keyward operator generate-root`",
     };
     CliError::Server(format!(

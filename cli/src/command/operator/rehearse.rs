@@ -32,7 +32,7 @@ pub(crate) struct Rehearse {
     /// destination of the schedule]
     source: Option<String>,
     /// A key file of the cluster, or a file with its passphrase or one share per line [default: the key file of a local
-    /// server; otherwise prompt, or read standard input]
+    /// server, or a key service of -config; otherwise prompt, or read standard input]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
@@ -73,6 +73,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
         let requested_at = Instant::now();
         let by_key_file = manifest.seals.iter().any(|seal| seal.kind == SealKind::KeyFile.name());
         let own_key = own_key.filter(|path| by_key_file && open(path).is_ok());
+        if let (None, None, Some(config)) = (&arguments.key_file, &own_key, &config)
+            && let Some(root) = keys::open_by_key_service(session, &manifest, config)?
+        {
+            return format::rehearse(file, folder.path(), &root).map_err(failed);
+        }
         if let (None, Some(path)) = (&arguments.key_file, &own_key) {
             let path = path.display();
             session

@@ -21,6 +21,8 @@ New shares, a new passphrase or new key files, whichever the server has:
   keyward operator rekey
 Another kind of seal:
   keyward operator rekey -seal=shamir -key-shares=5 -key-threshold=3
+The newest version of a key service's key, or the key that the configuration now names:
+  keyward operator rekey -seal=aws_kms
 After a key was lost:
   keyward operator rekey -with=recovery
 Each holder at their own terminal; the last one gets the new shares:
@@ -103,6 +105,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rekey) -> Result<(), CliErr
     }
     let (seals, _) = seals::read(&client)?;
     let mut regular = vec![Seal::KeyFile, Seal::Shamir, Seal::Passphrase];
+    regular.extend(Seal::KEY_SERVICES);
     regular.retain(|seal| seal.find(&seals).is_some());
     let only = |otherwise: &str| match regular[..] {
         [seal] => Ok(seal),

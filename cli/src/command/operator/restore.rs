@@ -30,7 +30,7 @@ pub(crate) struct Restore {
     /// A backup, `-` for standard input, or a directory or s3://bucket/prefix for its newest backup
     file: String,
     /// A key file of the cluster that made the backup, or a file with its passphrase or one share per line [default:
-    /// the node's own key file if it matches; otherwise prompt, or read standard input]
+    /// the node's own key file or key service if it matches; otherwise prompt, or read standard input]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Restore only this secret or folder, as new versions in the running cluster
@@ -73,9 +73,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
         return secrets::run(session, arguments, file, &summary.manifest, path);
     }
     let client = session.client_with(None)?.plain();
-    let has_key = client.post("sys/restore/check", &json!(summary.manifest))?.decode::<RestoreCheck>().key_file_opens;
+    let check: RestoreCheck = client.post("sys/restore/check", &json!(summary.manifest))?.decode();
+    if let Some(error) = &check.key_service_error {
+        session.output.hint(&format!("warning: until this is corrected, the node needs other keys at each start: {}", cell_of(error)));
+    }
     let (keys, source): (Vec<SecretBytes>, String) = match arguments.key_file.as_deref() {
-        None if has_key => (Vec::new(), "The node's own key file opens it.".into()),
+        None if check.key_file_opens => (Vec::new(), "The node's own key file opens it.".into()),
+        None if check.key_service.is_some() => {
+            (Vec::new(), format!("The node's key service {} opens it.", cell_of(&check.key_service)))
+        }
         None if arguments.unseal_later => (Vec::new(), "No key is available: the node will be sealed.".into()),
         None => (keys::read_keys(&summary.manifest, None)?, "The given key opens it.".into()),
         Some(key_file) => {

@@ -13,6 +13,7 @@ use crate::command::Session;
 use crate::command::operator::cells::{cell_of, number};
 use crate::error::CliError;
 use crate::input::keys::Kind;
+use crate::output::Format;
 
 /// How many times, and at what interval, to poll for the enrolment of new key files.
 const ROLLOUT_POLLS: usize = 25;
@@ -39,7 +40,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         proof: Proof,
     },
-    /// Test shares, a passphrase or a key file without sealing the server
+    /// Test shares, a passphrase, a key file or a key service without sealing the server
     Check(Proof),
 }
 
@@ -50,18 +51,28 @@ pub(crate) enum Seal {
     KeyFile,
     Shamir,
     Passphrase,
+    #[value(name = "aws_kms", aliases = ["awskms", "aws-kms"])]
+    AwsKms,
+    Transit,
+    Pkcs11,
     Recovery,
     #[value(hide = true)]
     Previous,
 }
 
 impl Seal {
+    /// The seals that the server opens by calling a key service.
+    pub(super) const KEY_SERVICES: [Self; 3] = [Self::AwsKms, Self::Transit, Self::Pkcs11];
+
     /// The name in the API.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::KeyFile => "keyfile",
             Self::Shamir => "shamir",
             Self::Passphrase => "passphrase",
+            Self::AwsKms => "awskms",
+            Self::Transit => "transit",
+            Self::Pkcs11 => "pkcs11",
             Self::Recovery => "recovery",
             Self::Previous => "previous",
         }
@@ -72,6 +83,7 @@ impl Seal {
         match self {
             Self::KeyFile => "key file",
             Self::Passphrase => "passphrase",
+            Self::AwsKms | Self::Transit | Self::Pkcs11 => "key service",
             Self::Recovery => "recovery share",
             Self::Shamir | Self::Previous => "share",
         }
@@ -156,19 +168,37 @@ fn list(session: &mut Session, seals: &Seals, document: &Value) -> Result<(), Cl
         let keys = match name.as_str() {
             "keyfile" => "a key file on each node".to_owned(),
             "passphrase" => "the passphrase".to_owned(),
+            _ if seal.key.is_some() => format!("the key {}", cell_of(&seal.key)),
             _ => format!("{} of {} shares", number(seal.threshold), number(seal.shares)),
         };
         let state = match name.as_str() {
             "previous" => "ends after an hour, or with `keyward operator seals check`",
             _ if seal.retiring => "ends when every node has its key file",
+            _ if seal.probes.iter().any(|probe| probe.error.is_some()) => "failing",
             _ => "active",
         };
         vec![name, keys, state.to_owned()]
     };
     let rows: Vec<_> = seals.seals.iter().map(row).collect();
     session.output.rows(document, &["Seal", "Opened By", "State"], &rows)?;
+    let probes: Vec<_> = seals.seals.iter().flat_map(probe_rows).collect();
+    if !probes.is_empty() && session.output.format() == Format::Table && session.output.field().is_none() {
+        session.output.text("\n")?;
+        session.output.rows(document, &["Key Service", "Node", "Identity", "Last Probe", "Result"], &probes)?;
+    }
     if let Some(text) = pending(seals) {
         session.output.hint(&text);
     }
     Ok(())
+}
+
+fn probe_rows(seal: &SealInfo) -> impl Iterator<Item = Vec<String>> {
+    seal.probes.iter().map(|probe| {
+        let result = match (&probe.error, &probe.time) {
+            (Some(error), _) => cell_of(&error.replace('\n', "; ")),
+            (None, Some(_)) => "ok".to_owned(),
+            (None, None) => "unknown".to_owned(),
+        };
+        vec![cell_of(&seal.name), cell_of(&probe.node), cell_of(&probe.identity), cell_of(&probe.time), result]
+    })
 }

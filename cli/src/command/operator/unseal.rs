@@ -42,6 +42,11 @@ pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), Cl
     if arguments.reset {
         return status::show(session, &client.put(UNSEAL, &json!({"reset": true}))?.body, &Value::Null);
     }
+    if arguments.with.is_some_and(|seal| Seal::KEY_SERVICES.contains(&seal)) {
+        return Err(CliError::Usage(
+            "a key service is not called on request: restart the node, or enter the keys of another seal".into(),
+        ));
+    }
     let text = match arguments.share.as_deref() {
         Some("-") => keys::read(PROMPT)?,
         Some(share) => {
@@ -152,6 +157,11 @@ pub(crate) fn seal(session: &mut Session) -> Result<(), CliError> {
     let client = session.client()?;
     client.put("sys/seal", &json!({}))?;
     let status = super::seal_status(&client).unwrap_or_default();
+    if Seal::KEY_SERVICES.iter().any(|service| status.keyward_seals.iter().any(|seal| seal == service.name())) {
+        return session.output.print_status(
+            "the server is sealed; a restart opens it again, or `keyward operator unseal` with the keys of another seal",
+        );
+    }
     let location = if status.kind.as_deref() == Some("keyfile") { " on its own machine" } else { "" };
     session.output.print_status(&format!("the server is sealed; `keyward operator unseal`{location} opens it again"))
 }

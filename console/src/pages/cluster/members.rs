@@ -102,7 +102,11 @@ fn describe(seals: &Seals) -> Vec<String> {
             .zip(seal.shares.filter(|all| *all > 1))
             .map(|(needed, all)| format!(", {needed} of {all} shares"));
         let retiring = if seal.retiring { " (retiring)" } else { "" };
-        format!("{}{}{retiring}", or_dash(seal.name.as_ref()), shares.unwrap_or_default())
+        let key = seal.key.as_ref().map(|key| format!(", key {key}"));
+        let failing: Vec<_> =
+            seal.probes.iter().filter(|probe| probe.error.is_some()).map(|probe| or_dash(probe.node.as_ref())).collect();
+        let failing = if failing.is_empty() { String::new() } else { format!(" (fails on {})", failing.join(", ")) };
+        format!("{}{}{retiring}{failing}", or_dash(seal.name.as_ref()), key.or(shares).unwrap_or_default())
     });
     each.collect()
 }

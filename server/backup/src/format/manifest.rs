@@ -1,6 +1,7 @@
 //! Backup metadata, all of which is readable without keys.
 
 use keyward_crypto::RootKey;
+use keyward_model::text::printable;
 use keyward_model::{Id, SecretBytes, StateSum, Table, Timestamp};
 use keyward_state::seal::{self, KEY_FILE, SealRecord};
 use keyward_storage::row_digest;
@@ -93,8 +94,9 @@ impl Manifest {
     /// Describes the keys that open the backup, e.g. `a key file or 3 of 5 recovery shares`.
     pub fn required_keys(&self) -> String {
         let mut ways = Vec::new();
-        for SealRecord { kind, shares, threshold, recovery, .. } in &self.seals {
+        for SealRecord { kind, shares, threshold, recovery, service, .. } in &self.seals {
             let way = match kind.as_str() {
+                _ if let Some(service) = service => format!("the key {} in {}", printable(&service.key), printable(kind)),
                 KEY_FILE => "a key file".to_owned(),
                 "passphrase" => "the passphrase".to_owned(),
                 _ => format!("{threshold} of {shares} {} shares", if *recovery { "recovery" } else { "unseal" }),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyward_approvals::changes::{self, Change};
-use keyward_cluster::founding;
+use keyward_cluster::{founding, key_services};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
@@ -19,9 +19,10 @@ use keyward_node::key_file;
 use keyward_peers::recovery::{Recovery, Restore};
 use keyward_peers::rows;
 use keyward_state::error::storage;
-use keyward_state::seal::{self, KEY_FILE, OpenedKeys, Seals};
+use keyward_state::seal::{self, KEY_FILE, OpenedKeys, SealName, Seals};
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
+use tokio::runtime::Handle;
 
 use super::staging::Staging;
 use crate::format::{Manifest, Summary, Unpacked};
@@ -60,15 +61,23 @@ struct Prepared {
 }
 
 /// `sys/restore/check`: reports whether this node would accept a backup with this manifest, and whether its key file
-/// opens it.
+/// or one of its key services opens it.
 pub(super) async fn check(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     check_target(context.worker, Target::Uninitialised)?;
     let manifest: Manifest = serde_json::from_slice(&context.request.body)
         .map_err(|_| Refusal::malformed("the body must be the meta.json of a backup"))?;
-    let app = Arc::clone(&context.worker.app);
-    let open_seal = tokio::task::spawn_blocking(move || open_backup_seal(&app, &manifest, &[])).await;
+    let (app, copy) = (Arc::clone(&context.worker.app), manifest.clone());
+    let open_seal = tokio::task::spawn_blocking(move || open_backup_seal(&app, &copy, &[])).await;
     let open_seal = open_seal.map_err(|error| Refusal::internal(error.to_string()))??;
-    Ok(ApiResponse::bare(200, &json!({ "key_file_opens": open_seal.is_some() })))
+    let mut body = json!({ "key_file_opens": open_seal.is_some() });
+    if open_seal.is_none() {
+        match open_by_key_service(&context.worker.app, &manifest).await {
+            Ok((name, _)) => body["key_service"] = json!(name),
+            Err(failures) if !failures.is_empty() => body["key_service_error"] = failures.join("\n").into(),
+            Err(_) => {}
+        }
+    }
+    Ok(ApiResponse::bare(200, &body))
 }
 
 /// Restores the backup in the request's body.
@@ -88,7 +97,8 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
         if target == Target::SameKeys {
             return Err(needs_force(manifest));
         }
-        match open_backup_seal(app, manifest, &given)? {
+        let by_service = || Handle::current().block_on(open_by_key_service(app, manifest)).ok().map(|(_, keys)| keys);
+        match open_backup_seal(app, manifest, &given)?.or_else(by_service) {
             None if !unseal_later => Err(manifest.wrong_key().into()),
             open_seal => Ok(open_seal),
         }
@@ -187,6 +197,20 @@ fn open_backup_seal(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Re
     }
     let files: Vec<_> = manifest.seals.iter().filter(|record| record.kind == KEY_FILE).cloned().collect();
     Ok(own.and_then(|key| open(&files, &[SecretBytes::new(key.expose().to_vec())])))
+}
+
+/// Opens the backup with one of this node's key services. Returns their failures otherwise. The caller may be anyone, so
+/// those have only the causes, and the log has the rest.
+async fn open_by_key_service(app: &App, manifest: &Manifest) -> Result<(SealName, BackupKeys), Vec<String>> {
+    let mut failures = Vec::new();
+    for name in SealName::KEY_SERVICES {
+        let Some(record) = manifest.seals.iter().find(|record| record.name() == name) else { continue };
+        match key_services::unwrap_for_anyone(app, record, manifest.domain).await {
+            Ok(root) => return Ok((name, BackupKeys { root, key_file: None })),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    Err(failures)
 }
 
 /// Verifies the signatures if a key is available, and writes the seals this node will start with into the database.

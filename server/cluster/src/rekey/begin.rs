@@ -9,7 +9,7 @@ use keyward_model::{Id, SecretBytes};
 use keyward_state::seal::{Change, NewSeal, SealName, SealRecord, Seals};
 
 use crate::rekey::state::Rekey;
-use crate::seal_keys;
+use crate::{key_services, seal_keys};
 
 /// First data format that allows any combination of seals.
 const FORMAT: u32 = 4;
@@ -26,21 +26,39 @@ pub(super) async fn begin(context: &Context<'_>, seals: &Seals, recovery: bool) 
     let verified = shape.is_some() && (remove.is_some() || context.params.bool("require_verification")? == Some(true));
     let members = super::members(context)?;
     let change = Change { set, remove, with, node: node(context, set, &members)?, verified };
-    seals.check(&change, &members.iter().map(|(id, _)| *id).collect::<Vec<_>>())?;
-    let record = if set == Some(SealName::Passphrase) { Some(passphrase(context).await?) } else { None };
+    let members: Vec<_> = members.into_iter().map(|(id, _)| id).collect();
+    seals.check(&change, &members)?;
+    let keys = context.keys()?;
+    let record = match set {
+        Some(SealName::Passphrase) => Some(passphrase(context).await?),
+        Some(name) if name.is_key_service() => {
+            Some(key_services::wrap(&context.worker.app, name, &keys.root, keys.domain()).await?)
+        }
+        _ => None,
+    };
+    // Repeated at the last step. Here it spares the key holders a change that cannot succeed.
+    key_services::members::prove(context.worker, &seals.relied_on(&change, record.as_ref(), &members), keys.domain()).await?;
     // Older releases can read new shares or a new passphrase for an existing seal, but no other change.
     if remove.is_some() || set.is_some_and(|name| name == SealName::KeyFile || !seals.has(name)) {
-        context.write_step(|draft| formats::require(draft, FORMAT)).await?;
+        let format = if set.is_some_and(SealName::is_key_service) { formats::KEYS } else { FORMAT };
+        context.write_step(|draft| formats::require(draft, format)).await?;
     }
     let nonce = super::new_nonce(context);
     Ok(Rekey { change, nonce, shape, record, verification: None, keys: Vec::new(), started_at: barrier.now(), term })
 }
 
+/// The key service that the request only checks. That needs no keys, and so no ceremony.
+pub(super) fn checked_service(context: &Context<'_>) -> Result<Option<SealName>, Refusal> {
+    let param = |field| seal_keys::seal_param(context, field);
+    let is_check = context.params.bool("check")? == Some(true) && param("seal")?.or(param("remove")?).is_none();
+    Ok(param("with")?.filter(|with| is_check && with.is_key_service()))
+}
+
 /// The seal that authorises a change unless the request names one.
 pub(super) fn authority(seals: &Seals, set: Option<SealName>, remove: Option<SealName>) -> Option<SealName> {
     let preferred = match (set, remove) {
-        (Some(set), _) => Some(set).filter(|set| *set != SealName::KeyFile && seals.has(*set)),
-        (None, Some(remove)) => seals.names().into_iter().find(|name| *name != remove),
+        (Some(set), _) => Some(set).filter(|set| *set != SealName::KeyFile && !set.is_key_service() && seals.has(*set)),
+        (None, Some(remove)) => seals.names().into_iter().find(|name| *name != remove && !name.is_key_service()),
         (None, None) => seals.get(SealName::Previous).map(SealRecord::name),
     };
     preferred.or_else(|| seals.authority())
@@ -55,7 +73,7 @@ fn target(context: &Context<'_>, seals: &Seals) -> Result<(Option<SealName>, Opt
         ((None, None), false) if seals.has(SealName::Shamir) => Ok((Some(SealName::Shamir), None)),
         ((None, None), false) => Err(Refusal::malformed(
             "this installation has no unseal shares: for recovery shares use -target=recovery (sys/rekey-recovery-key), for \
-             a key file or a passphrase `keyward operator rekey`",
+             a key file, a passphrase or a key service `keyward operator rekey`",
         )),
         _ => Ok(named),
     }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::new_nonce;
 use crate::ceremony::{RootCeremony, contains_share};
 use crate::rekey::state::Rekey;
-use crate::{key_files, seal_keys};
+use crate::{key_files, key_services, seal_keys};
 
 /// Accepts a key of the authorising seal. Once the threshold is reached, returns the response with the new shares.
 pub(super) async fn authorise(
@@ -114,8 +114,12 @@ async fn commit(context: &Context<'_>, current: &mut Option<Rekey>) -> Result<()
     context.update_audit(|audit_context| {
         audit_context.object = Some(if change.set.or(change.remove).is_some() { "seal" } else { "seal check" })
     });
+    let members: Vec<_> = super::members(context)?.into_iter().map(|(id, _)| id).collect();
+    let relied_on = Seals::load(context.reader())?.relied_on(&change, record.as_ref(), &members);
+    let proof = key_services::members::prove(context.worker, &relied_on, context.keys()?.domain()).await?;
     let decide = |draft: &mut Draft<'_>| {
         let members = key_files::members(context.worker, draft)?;
+        proof.covers(&Seals::of(draft)?.relied_on(&change, record.as_ref(), &members), &members)?;
         Ok(Seals::edit(draft, |seals| seals.apply(&change, record.as_ref(), &members))?)
     };
     context.write(decide).await?;

@@ -176,7 +176,8 @@ pub struct Distribution {
 }
 
 impl Distribution {
-    pub(super) fn of<'a, S: Scale>(histograms: impl Iterator<Item = &'a Histogram<S>>) -> Self {
+    /// Sums `histograms`.
+    pub fn of<'a, S: Scale>(histograms: impl Iterator<Item = &'a Histogram<S>>) -> Self {
         let bounds = S::BOUNDS.iter().map(|bound| *bound as f64 / S::DIVISOR).chain([f64::INFINITY]);
         let mut total = Self { sum: 0.0, buckets: bounds.map(|bound| (bound, 0)).collect() };
         for histogram in histograms {

@@ -17,9 +17,34 @@ const SETTINGS: &[(&str, &str)] = &[
     ("listen.open_metrics", BOOLEAN),
     ("listen.client_certificates", BOOLEAN),
     ("listen.tls_min_version", "\"tls12\" or \"tls13\""),
-    ("seal.kind", "\"key_file\", \"shamir\" or \"passphrase\""),
+    ("seal.kind", "\"key_file\", \"shamir\", \"passphrase\", \"aws_kms\", \"transit\" or \"pkcs11\""),
     ("seal.key_file", "a file, like \"/mnt/keyward-key/key\""),
     ("seal.peer_unseal", BOOLEAN),
+    ("seal.probe_interval_s", "a number of seconds, like 600"),
+    ("seal.aws_kms.key_id", "the id, ARN or alias of a key, like \"alias/keyward\""),
+    ("seal.aws_kms.region", "a region, like \"eu-central-1\""),
+    ("seal.aws_kms.endpoint", "a URL, like \"https://kms.example\""),
+    ("seal.aws_kms.ca_file", "a PEM file, like \"/etc/keyward/kms-ca.pem\""),
+    ("seal.aws_kms.credentials", "\"auto\", \"environment\", \"file\", \"web_identity\", \"container\" or \"instance_role\""),
+    ("seal.aws_kms.credentials_file", "a file, like \"/etc/keyward/aws-credentials\""),
+    ("seal.transit.address", "a URL, like \"https://vault.example:8200\""),
+    ("seal.transit.mount", "the path of a transit engine, like \"transit\""),
+    ("seal.transit.key_name", "a name, like \"keyward\""),
+    ("seal.transit.namespace", "a name, like \"platform\""),
+    ("seal.transit.ca_file", "a PEM file, like \"/etc/keyward/vault-ca.pem\""),
+    ("seal.transit.token_file", "a file, like \"/etc/keyward/transit-token\""),
+    ("seal.transit.renew_token", BOOLEAN),
+    ("seal.pkcs11.library", "a shared library, like \"/usr/lib/softhsm/libsofthsm2.so\""),
+    ("seal.pkcs11.token_label", "a name, like \"keyward\""),
+    ("seal.pkcs11.slot", "the id of a slot, like 0"),
+    ("seal.pkcs11.key_label", "a name, like \"keyward-root\""),
+    ("seal.pkcs11.key_id", "hexadecimal digits, like \"01\""),
+    ("seal.pkcs11.mechanism", "\"aes_gcm\" or \"rsa_oaep\""),
+    ("seal.pkcs11.rsa_oaep_hash", "\"sha1\", \"sha256\", \"sha384\" or \"sha512\""),
+    ("seal.pkcs11.pin_file", "a file, like \"/etc/keyward/hsm-pin\""),
+    ("seal.pkcs11.helper", "a program, like \"/usr/bin/keyward\""),
+    ("seal.pkcs11.pass_env", "a list of variable names, like [\"ChrystokiConfigurationPath\"]"),
+    ("seal.pkcs11.timeout_s", "a number of seconds, like 20"),
     ("audit.durability", "\"fsync\" or \"kernel\""),
     ("audit.segment_bytes", "a number of bytes, like 67108864"),
     ("audit.stream", "a file, like \"/var/log/keyward/audit.log\", or \"stdout\""),
@@ -262,7 +287,12 @@ mod tests {
                      [kafka]\ntls = true\nca_file = 'c'\ncert_file = 'c'\nkey_file = 'k'\n\
                      sasl_mechanism = 'plain'\nusername = 'u'\npassword_file = 'p'\n\
                      [http]\nauthorization_file = 'a'\nca_file = 'c'\ncert_file = 'c'\nkey_file = 'k'";
-        (config.seal.key_file, config.audit) = (Some("k".into()), toml::from_str(audit).unwrap());
+        let seal = "key_file = 'k'\n\
+                    [aws_kms]\nregion = 'r'\nendpoint = 'e'\nca_file = 'c'\ncredentials_file = 'c'\n\
+                    [transit]\nnamespace = 'n'\nca_file = 'c'\ntoken_file = 't'\n\
+                    [pkcs11]\ntoken_label = 't'\nslot = 0\nkey_label = 'k'\nkey_id = '01'\nmechanism = 'aes_gcm'\n\
+                    pin_file = 'p'\nhelper = 'h'";
+        (config.seal, config.audit) = (toml::from_str(seal).unwrap(), toml::from_str(audit).unwrap());
         config.enforcement.tenant_allowed_mounts = Some(vec!["secret".into()]);
         (config.enforcement.yaml_vault_path, config.enforcement.file_mount_path) = (Some("y".into()), Some("f".into()));
         config.enforcement.ticket_hook = Some("h".into());
@@ -308,7 +338,7 @@ mod tests {
                 "line 2: `listen.workers` must be a number of threads, like 4; 0 is one per core\nit is \"four\"",
             ),
             ("limits.body_bytes_max = -1", "line 1: `limits.body_bytes_max` must be a number of bytes"),
-            ("[seal]\nkind = \"magic\"", "line 2: `seal.kind` must be \"key_file\", \"shamir\" or \"passphrase\""),
+            ("[seal]\nkind = \"magic\"", "line 2: `seal.kind` must be \"key_file\", \"shamir\", \"passphrase\", \"aws_kms\""),
             ("[listen]\naddress = \"8200\"", "line 2: `listen.address` must be an address and port"),
             ("[listen]\n\nopen_metrics = \"yes\"", "line 3: `listen.open_metrics` must be true or false"),
             ("[listen]\nnames = [\"a\", 1]", "line 2: `listen.names` must be a list"),

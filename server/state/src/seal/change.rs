@@ -1,4 +1,5 @@
-//! Changes to the set of seals. No change leaves a member without a regular seal that unseals it.
+//! Changes to the set of seals. No change leaves a member without a regular seal that unseals it, or the operators
+//! without keys that authorise the next change.
 //!
 //! The root key stays the same, so a change rewrites one row and is atomic. Key files are the exception: only its own
 //! node can read a key file, so each member enrols its own, and a seal that key files replace remains until the last
@@ -34,6 +35,11 @@ impl Seals {
     pub fn check(&self, change: &Change, members: &[Id]) -> Result<(), StateError> {
         let reject = |text: &'static str| Err(StateError::invalid(text));
         let authority = self.require(change.with)?;
+        if change.with.is_key_service() {
+            return reject(
+                "a key service authorises no change, because the server calls it by itself: name another seal in `with`",
+            );
+        }
         if [change.set, change.remove].contains(&Some(SealName::Previous)) {
             return reject("previous shares end when the new ones are entered: keyward operator seals check");
         }
@@ -44,25 +50,50 @@ impl Seals {
         if remove != SealName::KeyFile || !self.has_rollout() {
             self.require(remove)?;
         }
-        let unseals_all = |name: SealName| match name {
-            SealName::KeyFile => members.iter().all(|member| self.key_file_of(*member).is_some()),
-            other => other.is_regular(),
-        };
+        let staying = self.staying(change, members);
+        let is_held = |name: &SealName| !name.is_key_service();
         match change.set {
-            Some(set) if set != remove && set.is_regular() && remove.is_regular() => Ok(()),
-            Some(_) => reject("only one of key_file, shamir and passphrase can replace another of them"),
-            None if !self.names().into_iter().any(|name| name != remove && unseals_all(name)) => reject(
-                "without this seal a node would have no key file, shares or passphrase: add another seal first, or replace \
-                 this one with `keyward operator rekey -seal=KIND`",
+            Some(set) if set == remove || !set.is_regular() || !remove.is_regular() => {
+                reject("only one of key_file, shamir, passphrase and the key services can replace another of them")
+            }
+            None if !staying.iter().any(|name| name.is_regular()) => reject(
+                "without this seal a node would have no key file, shares or passphrase, and no key service: add another \
+                 seal first, or replace this one with `keyward operator rekey -seal=KIND`",
+            ),
+            _ if !staying.iter().chain(&change.set).any(is_held) => reject(
+                "with key services alone nobody could authorise a change or generate a root token: keep this seal, or add \
+                 another one first, such as `keyward operator seals add recovery`",
             ),
             None if change.with == remove => {
                 reject("a seal is removed with the keys of a seal that stays: name that one in `with`")
             }
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
-    /// Applies a change authorised by the keys of `change.with`. `record` is the new record for shares or a passphrase.
+    /// The records of key services that `change` relies on. Each member must decrypt one of them, with its own
+    /// configuration, before the change is applied. `record` is as for [`Seals::apply`].
+    pub fn relied_on(&self, change: &Change, record: Option<&SealRecord>, members: &[Id]) -> Vec<SealRecord> {
+        if change.set.is_some() || !change.remove.is_some_and(SealName::is_regular) {
+            return record.filter(|record| record.name().is_key_service()).into_iter().cloned().collect();
+        }
+        if self.staying(change, members).into_iter().any(|name| name.is_regular() && !name.is_key_service()) {
+            return Vec::new();
+        }
+        self.key_services().filter(|record| Some(record.name()) != change.remove).cloned().collect()
+    }
+
+    /// The present seals that `change` keeps and that serve all `members`.
+    fn staying(&self, change: &Change, members: &[Id]) -> Vec<SealName> {
+        let serves_all = |name: SealName| match name {
+            SealName::KeyFile => members.iter().all(|member| self.key_file_of(*member).is_some()),
+            other => other != SealName::Previous,
+        };
+        self.names().into_iter().filter(|name| Some(*name) != change.remove && serves_all(*name)).collect()
+    }
+
+    /// Applies a change authorised by the keys of `change.with`. `record` is the new record, unless the change
+    /// is to key files.
     ///
     /// # Errors
     /// As [`Seals::check`].
@@ -165,17 +196,18 @@ impl fmt::Display for Change {
 
 #[cfg(test)]
 mod tests {
-    use super::SealName::{KeyFile, Passphrase, Previous, Recovery, Shamir};
+    use super::SealName::{AwsKms, KeyFile, Passphrase, Previous, Recovery, Shamir, Transit};
     use super::*;
     use crate::seal::set::Transition;
 
     const MEMBERS: [Id; 2] = [Id([1; 16]), Id([2; 16])];
-    const NAMES: [SealName; 5] = [KeyFile, Shamir, Passphrase, Recovery, Previous];
+    /// `Transit` stands for a key service that stops working after it was added.
+    const NAMES: [SealName; 7] = [KeyFile, Shamir, Passphrase, AwsKms, Transit, Recovery, Previous];
 
     fn record(name: SealName, node: Option<Id>) -> SealRecord {
         let kind = if name.is_regular() { name } else { Shamir }.to_string();
         let (recovery, node) = (name == Recovery, node.map(Id::to_uuid));
-        SealRecord { kind, shares: 1, threshold: 1, recovery, wrapped: String::new(), node }
+        SealRecord { kind, shares: 1, threshold: 1, recovery, wrapped: String::new(), node, service: None }
     }
 
     /// The results of every permitted change and of every enrolment.
@@ -184,8 +216,18 @@ mod tests {
         let mut found = Vec::new();
         for (set, remove) in optional().flat_map(|set| optional().map(move |remove| (set, remove))) {
             for with in seals.names() {
-                let (change, mut next) = (Change { set, remove, with, node: None, verified: false }, seals.clone());
-                if next.apply(&change, set.map(|name| record(name, None)).as_ref(), &MEMBERS).is_ok() {
+                let change = Change { set, remove, with, node: None, verified: false };
+                if seals.check(&change, &MEMBERS).is_err() {
+                    continue;
+                }
+                assert!(!with.is_key_service(), "{change}");
+                let (new, mut next) = (set.map(|name| record(name, None)), seals.clone());
+                let relied_on = seals.relied_on(&change, new.as_ref(), &MEMBERS);
+                let is_proved = relied_on.is_empty()
+                    || relied_on.iter().any(|record| record.name() == AwsKms)
+                    || (set, remove) == (Some(Transit), None);
+                if is_proved {
+                    next.apply(&change, new.as_ref(), &MEMBERS).unwrap();
                     found.push(next);
                 }
             }
@@ -200,22 +242,24 @@ mod tests {
     }
 
     #[test]
-    fn no_sequence_of_changes_leaves_a_member_without_a_regular_seal() {
+    fn no_sequence_of_changes_leaves_a_member_without_a_working_seal_or_operators_without_keys() {
         let first = Seals { domain: Id::ZERO, records: vec![record(Shamir, None)], transition: Transition::default() };
         let (mut open, mut seen) = (vec![first], std::collections::HashSet::new());
         while let Some(mut seals) = open.pop() {
             seals.records.sort_by_key(|record| (record.name().as_str(), record.node.clone()));
+            if let Some(rollout) = &mut seals.transition.rollout {
+                rollout.retiring.sort_by_key(|name| name.as_str());
+            }
             if !seen.insert(format!("{seals:?}")) {
                 continue;
             }
-            let has_operator_seal = seals.has(Shamir) || seals.has(Passphrase);
-            assert!(
-                has_operator_seal || MEMBERS.iter().all(|member| seals.key_file_of(*member).is_some()),
-                "{seals:?}"
-            );
+            let has_key_files = MEMBERS.iter().all(|member| seals.key_file_of(*member).is_some());
+            let has_operator_seal = seals.has(Shamir) || seals.has(Passphrase) || has_key_files;
+            assert!(has_operator_seal || (seals.has(AwsKms) && seals.has(Recovery)), "{seals:?}");
+            assert!(seals.authority().is_some_and(|name| !name.is_key_service()), "{seals:?}");
             assert!(seals.get(Previous).is_none_or(|previous| seals.has(previous.name())), "{seals:?}");
             open.extend(successors(&seals));
         }
-        assert!(seen.len() > 100, "{}", seen.len());
+        assert!(seen.len() > 1000, "{}", seen.len());
     }
 }

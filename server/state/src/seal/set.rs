@@ -27,6 +27,12 @@ pub enum SealName {
     Shamir,
     /// The passphrase.
     Passphrase,
+    /// A key in AWS KMS.
+    AwsKms,
+    /// A key in the transit engine of another server.
+    Transit,
+    /// A key in an HSM.
+    Pkcs11,
     /// The recovery shares.
     Recovery,
     /// Shares replaced by an unverified rekey. They remain valid for a while, in case the rekey response was lost.
@@ -57,7 +63,19 @@ pub(super) struct Rollout {
 }
 
 impl SealName {
-    const ALL: [Self; 5] = [Self::KeyFile, Self::Shamir, Self::Passphrase, Self::Recovery, Self::Previous];
+    /// The seals that a server opens by calling a key service.
+    pub const KEY_SERVICES: [Self; 3] = [Self::AwsKms, Self::Transit, Self::Pkcs11];
+
+    const ALL: [Self; 8] = [
+        Self::KeyFile,
+        Self::Shamir,
+        Self::Passphrase,
+        Self::AwsKms,
+        Self::Transit,
+        Self::Pkcs11,
+        Self::Recovery,
+        Self::Previous,
+    ];
 
     /// Reads a name as the API or the configuration spells it.
     ///
@@ -66,7 +84,7 @@ impl SealName {
     pub fn parse(text: &str) -> Result<Self, StateError> {
         let text = text.replace(['_', '-'], "");
         let found = Self::ALL.into_iter().find(|name| name.as_str() == text);
-        found.ok_or_else(|| StateError::invalid("unknown seal: use key_file, shamir, passphrase or recovery"))
+        found.ok_or_else(|| StateError::invalid("unknown seal: use key_file, shamir, passphrase, aws_kms, transit, pkcs11 or recovery"))
     }
 
     /// The name in the API.
@@ -75,6 +93,9 @@ impl SealName {
             Self::KeyFile => KEY_FILE,
             Self::Shamir => "shamir",
             Self::Passphrase => "passphrase",
+            Self::AwsKms => "awskms",
+            Self::Transit => "transit",
+            Self::Pkcs11 => "pkcs11",
             Self::Recovery => "recovery",
             Self::Previous => "previous",
         }
@@ -86,6 +107,7 @@ impl SealName {
             Self::KeyFile => "key file",
             Self::Shamir => "share",
             Self::Passphrase => "passphrase",
+            Self::AwsKms | Self::Transit | Self::Pkcs11 => "key service",
             Self::Recovery => "recovery share",
             Self::Previous => "previous share",
         }
@@ -93,7 +115,13 @@ impl SealName {
 
     /// Returns whether the seal is for routine unsealing rather than emergencies.
     pub fn is_regular(self) -> bool {
-        matches!(self, Self::KeyFile | Self::Shamir | Self::Passphrase)
+        !matches!(self, Self::Recovery | Self::Previous)
+    }
+
+    /// Returns whether the server opens the seal by calling a key service. Nobody holds keys of such a seal, so it
+    /// authorises nothing.
+    pub fn is_key_service(self) -> bool {
+        Self::KEY_SERVICES.contains(&self)
     }
 }
 
@@ -110,7 +138,7 @@ impl SealRecord {
             _ if self.recovery => SealName::Recovery,
             KEY_FILE => SealName::KeyFile,
             "passphrase" => SealName::Passphrase,
-            _ => SealName::Shamir,
+            kind => SealName::KEY_SERVICES.into_iter().find(|name| name.as_str() == kind).unwrap_or(SealName::Shamir),
         }
     }
 
@@ -119,6 +147,9 @@ impl SealRecord {
     /// # Errors
     /// [`OpenError::Keys`] or [`OpenError::Seal`].
     pub fn unlock(&self, domain: Id, keys: &[SecretBytes]) -> Result<RootKey, OpenError> {
+        if self.name().is_key_service() {
+            return Err(OpenError::Keys(StateError::invalid("a key service has no keys that can be entered")));
+        }
         let seal = super::from_keys(&self.kind, keys).map_err(OpenError::Keys)?;
         let wrapped = STANDARD.decode(&self.wrapped).map_err(|_| CryptoError::Malformed);
         wrapped.and_then(|wrapped| seal.unwrap(&wrapped, &super::context(domain))).map_err(OpenError::Seal)
@@ -138,6 +169,18 @@ impl Seals {
         })
     }
 
+    /// Reads the seals within a command.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn of(draft: &mut Draft<'_>) -> Result<Self, StateError> {
+        Ok(Self {
+            domain: draft_row::<Installation>(draft, INSTALLATION)?.ok_or(StateError::Sealed)?.domain,
+            records: super::draft_records(draft)?,
+            transition: draft_row(draft, TRANSITION)?.unwrap_or_default(),
+        })
+    }
+
     /// Changes the seals within a command. Only rows that differ afterwards are written.
     ///
     /// # Errors
@@ -146,11 +189,7 @@ impl Seals {
         draft: &mut Draft<'_>,
         change: impl FnOnce(&mut Self) -> Result<(), StateError>,
     ) -> Result<(), StateError> {
-        let before = Self {
-            domain: draft_row::<Installation>(draft, INSTALLATION)?.ok_or(StateError::Sealed)?.domain,
-            records: super::draft_records(draft)?,
-            transition: draft_row(draft, TRANSITION)?.unwrap_or_default(),
-        };
+        let before = Self::of(draft)?;
         let mut after = before.clone();
         change(&mut after)?;
         if encode(&after.records)? != encode(&before.records)? {
@@ -199,6 +238,10 @@ impl Seals {
     pub fn authority(&self) -> Option<SealName> {
         match self.primary() {
             Some(SealName::KeyFile) | None if self.has(SealName::Recovery) => Some(SealName::Recovery),
+            Some(name) if name.is_key_service() => {
+                let held = [SealName::Recovery, SealName::Shamir, SealName::Passphrase, SealName::KeyFile];
+                held.into_iter().find(|name| self.has(*name))
+            }
             primary => primary,
         }
     }
@@ -206,6 +249,17 @@ impl Seals {
     /// The seal that a submitted share applies to by default.
     pub fn default_share_seal(&self) -> Option<SealName> {
         [SealName::Shamir, SealName::Recovery].into_iter().find(|name| self.has(*name))
+    }
+
+    /// The records of the key services.
+    pub fn key_services(&self) -> impl Iterator<Item = &SealRecord> {
+        self.records.iter().filter(|record| record.name().is_key_service())
+    }
+
+    /// Whether key services are the only regular seals.
+    pub fn has_only_key_services(&self) -> bool {
+        let mut regular = self.records.iter().map(SealRecord::name).filter(|name| name.is_regular()).peekable();
+        regular.peek().is_some() && regular.all(SealName::is_key_service)
     }
 
     /// The record of the key file of `node`.

@@ -1,12 +1,17 @@
-//! Reads the keys that decrypt a backup: a key file, a passphrase or shares.
+//! Reads the keys that decrypt a backup: a key file, a passphrase or shares; or asks a key service.
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
+use std::sync::Arc;
 
 use keyward_backup::format::Manifest;
-use keyward_model::SecretBytes;
+use keyward_crypto::RootKey;
+use keyward_model::{SecretBytes, SystemClock};
+use keyward_node::config::Config;
+use keyward_peers::unseal::key_service;
 use keyward_snapshot::keys::{Keys, decode, single};
 
+use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
 
@@ -23,7 +28,8 @@ pub(crate) fn read_keys(manifest: &Manifest, key_file: Option<&Path>) -> Result<
             manifest.required_keys()
         ))
     };
-    let needed = manifest.seals.iter().filter(|seal| seal.kind != "keyfile").map(|seal| seal.threshold).max();
+    let entered = manifest.seals.iter().filter(|seal| seal.kind != "keyfile" && seal.service.is_none());
+    let needed = entered.map(|seal| seal.threshold).max();
     let mut shares = Vec::new();
     if key_file.is_none() && io::stdin().is_terminal() {
         for number in 1..=needed.ok_or_else(missing)? {
@@ -48,6 +54,29 @@ pub(crate) fn read_keys(manifest: &Manifest, key_file: Option<&Path>) -> Result<
         }
     }
     Err(CliError::Local(manifest.wrong_key().to_string()))
+}
+
+/// Opens the backup with a key service of `config`, and says so. Returns `None` if the backup has no such seal.
+///
+/// # Errors
+/// Every key service of the backup fails.
+pub(crate) fn open_by_key_service(
+    session: &mut Session,
+    manifest: &Manifest,
+    config: &Config,
+) -> Result<Option<RootKey>, CliError> {
+    if manifest.seals.iter().all(|seal| seal.service.is_none()) {
+        return Ok(None);
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| CliError::Server(error.to_string()))?;
+    let opening = key_service::unwrap_any(&config.seal, &manifest.seals, manifest.domain, Arc::new(SystemClock));
+    let (root, record) = runtime.block_on(opening).map_err(|failures| {
+        CliError::Local(format!("no key service opens it: {failures}\nto use other keys: -key-file=FILE, or -key-file=-"))
+    })?;
+    let name = record.name();
+    session.output.hint(&format!("Using the key service {name}. To try other keys: -key-file=FILE, or -key-file=-"));
+    Ok(Some(root))
 }
 
 /// Tries the keys in `text` as further shares, then its lines as a passphrase. Returns the keys once they open the backup.

@@ -41,6 +41,10 @@ pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, 
     }
     let response = client.put(INIT, &request)?;
     let started: RekeyStatus = response.decode();
+    // The check of a key service needs no keys.
+    if started.complete {
+        return report(session, client, &started, &response.body);
+    }
     if proof.init {
         show(session, &response.body)?;
         session.output.hint(&format!("\nEach holder runs: keyward operator rekey -nonce={}", cell_of(&started.nonce)));

@@ -1,0 +1,250 @@
+//! Key services as seals. A node calls one to unseal, for a periodic probe ([`job`]) and for a change of seals
+//! ([`members`]); never for a request.
+
+pub(crate) mod job;
+pub mod members;
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use keyward_core::error::Refusal;
+use keyward_core::metrics::{Distribution, Histogram, Milliseconds};
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_crypto::RootKey;
+use keyward_kms::{Cause, KeyService, KmsError};
+use keyward_model::{Id, Secret, Timestamp};
+use keyward_peers::unseal::key_service;
+use keyward_state::seal::{SealName, SealRecord, Seals, ServiceKey};
+use tokio::time::Instant;
+
+/// The key services of a node, and the results of its calls.
+pub struct KeyServices {
+    services: [Service; SealName::KEY_SERVICES.len()],
+    /// Whether an operator sealed the node since it started. It is then not unsealed by a key service.
+    is_held: AtomicBool,
+}
+
+struct Service {
+    name: SealName,
+    client: Result<Arc<dyn KeyService>, KmsError>,
+    latency: Histogram<Milliseconds>,
+    errors: Mutex<HashMap<Cause, u64>>,
+    last_probe: Mutex<Option<Probe>>,
+}
+
+/// The result of decrypting the stored record.
+#[derive(Clone)]
+struct Probe {
+    /// The `wrapped` of the record.
+    record: String,
+    time: Timestamp,
+    error: Option<KmsError>,
+}
+
+/// The metrics of one key service.
+#[derive(Debug)]
+pub struct Measurements {
+    /// The service.
+    pub name: SealName,
+    /// Whether the last probe succeeded; `None` before the first, and if the service is not a seal.
+    pub is_up: Option<bool>,
+    /// The durations of all calls.
+    pub latency: Distribution,
+    /// The number of failed calls for each cause.
+    pub errors: Vec<(&'static str, u64)>,
+}
+
+/// Wraps `root` for the key service `name` with its configured key, and verifies the record by decrypting it.
+///
+/// # Errors
+/// The service is not configured, or a call fails.
+pub async fn wrap(app: &App, name: SealName, root: &RootKey, domain: Id) -> Result<SealRecord, Refusal> {
+    let record = encrypted_key(app, name, domain).await?.wrap(root, app.barrier.entropy())?;
+    unwrap(app, &record, domain).await?;
+    Ok(record)
+}
+
+/// Unwraps the root key from the record of a key service.
+///
+/// # Errors
+/// The service is not configured, or the call fails.
+pub async fn unwrap(app: &App, record: &SealRecord, domain: Id) -> Result<RootKey, Refusal> {
+    let service = service(app, record.name())?;
+    service.unwrap(record, domain).await.map_err(|error| service.refusal(&error))
+}
+
+/// Like [`unwrap`], for a caller without a token. The details of a failure go to the log only.
+///
+/// # Errors
+/// The cause of the failure.
+pub async fn unwrap_for_anyone(app: &App, record: &SealRecord, domain: Id) -> Result<RootKey, String> {
+    let service = service(app, record.name()).map_err(|refusal| refusal.to_string())?;
+    service.unwrap(record, domain).await.map_err(|error| {
+        tracing::warn!(service = %service.name, error = %error, "the key service does not open a backup");
+        format!("the key service {} {}; the node's log has details", service.name, describe(error.cause))
+    })
+}
+
+/// Returns the key of the first seal of a new installation, verified by decrypting it.
+///
+/// # Errors
+/// As [`wrap`].
+pub async fn first_key(app: &App, name: SealName) -> Result<ServiceKey, Refusal> {
+    let entropy = app.barrier.entropy();
+    let new = encrypted_key(app, name, Id::random(entropy)).await?;
+    let copy = ServiceKey { key: Secret::new(*new.key.expose()), encrypted: new.encrypted.clone(), ..new };
+    unwrap(app, &copy.wrap(&RootKey::generate(entropy), entropy)?, new.domain).await?;
+    Ok(new)
+}
+
+async fn encrypted_key(app: &App, name: SealName, domain: Id) -> Result<ServiceKey, Refusal> {
+    let (service, key) = (service(app, name)?, Secret::new(*RootKey::generate(app.barrier.entropy()).expose()));
+    let encrypted = service.measure(async { key_service::encrypt(service.client()?, key.expose(), domain).await }).await;
+    Ok(ServiceKey { name, domain, key, encrypted: encrypted.map_err(|error| service.refusal(&error))? })
+}
+
+fn service(app: &App, name: SealName) -> Result<&Service, Refusal> {
+    let found = app.state::<KeyServices>().services.iter().find(|service| service.name == name);
+    found.ok_or_else(|| Refusal::internal(format!("the seal `{name}` is not a key service")))
+}
+
+impl KeyServices {
+    /// Stops, or again allows, unsealing by key services.
+    pub fn set_held(&self, is_held: bool) {
+        self.is_held.store(is_held, Ordering::Release);
+    }
+
+    /// Whether a key service may unseal this node.
+    pub fn may_unseal(&self, seals: &Seals) -> bool {
+        !self.is_held() && seals.key_services().next().is_some()
+    }
+
+    /// Explains why a node with a key service is sealed. Anyone may read the text, so it has the cause but not the
+    /// service's message, which names accounts, keys and addresses.
+    pub fn waiting(&self, seals: &Seals) -> Option<String> {
+        seals.key_services().next()?;
+        if self.is_held() {
+            return Some("an operator sealed this node: restart it, or enter the keys of another seal".to_owned());
+        }
+        let each = self.services.iter().filter_map(|service| {
+            let cause = service.probe_of(seals.get(service.name)?).and_then(|probe| probe.error);
+            let state = cause.map_or("is being asked", |error| describe(error.cause));
+            Some(format!("the key service {} {state}", service.name))
+        });
+        Some(format!("{}; the node keeps trying, and its log has details", each.collect::<Vec<_>>().join("; ")))
+    }
+
+    /// The metrics of the services that are configured or among the `seals`.
+    pub fn measurements(&self, seals: &Seals) -> Vec<Measurements> {
+        let used = self.services.iter().filter(|service| service.client.is_ok() || seals.has(service.name));
+        let measure = |service: &Service| {
+            let errors = lock(&service.errors);
+            let count = |cause: Cause| (cause.name(), errors.get(&cause).copied().unwrap_or(0));
+            let probe = seals.get(service.name).and_then(|record| service.probe_of(record));
+            Measurements {
+                name: service.name,
+                is_up: probe.map(|probe| probe.error.is_none()),
+                latency: Distribution::of([&service.latency].into_iter()),
+                errors: Cause::ALL.map(count).into(),
+            }
+        };
+        used.map(measure).collect()
+    }
+
+    fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Acquire)
+    }
+}
+
+impl NodeState for KeyServices {
+    fn new(app: &App) -> Self {
+        let service = |name: SealName| Service {
+            name,
+            client: app.config.seal.key_service(name.as_str(), app.barrier.clock()),
+            latency: Histogram::default(),
+            errors: Mutex::default(),
+            last_probe: Mutex::default(),
+        };
+        Self { services: SealName::KEY_SERVICES.map(service), is_held: AtomicBool::new(false) }
+    }
+}
+
+impl std::fmt::Debug for KeyServices {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeyServices").field("is_held", &self.is_held).finish_non_exhaustive()
+    }
+}
+
+impl Service {
+    fn client(&self) -> Result<&dyn KeyService, KmsError> {
+        self.client.as_deref().map_err(KmsError::clone)
+    }
+
+    async fn unwrap(&self, record: &SealRecord, domain: Id) -> Result<RootKey, KmsError> {
+        self.measure(async { key_service::unwrap(self.client()?, record, domain).await }).await
+    }
+
+    /// Unwraps the stored record, and keeps the result for status and metrics. Logs each change of the cause.
+    async fn probe(&self, app: &App, record: &SealRecord, domain: Id) -> Result<RootKey, KmsError> {
+        let root = self.unwrap(record, domain).await;
+        let error = root.as_ref().err().cloned();
+        let probe = Probe { record: record.wrapped.clone(), time: app.barrier.now(), error };
+        let cause_before = lock(&self.last_probe).replace(probe).and_then(|probe| Some(probe.error?.cause));
+        match &root {
+            Err(error) if cause_before != Some(error.cause) => {
+                let effect = if app.barrier.is_sealed() { "does not unseal" } else { "would not unseal" };
+                let (service, cause) = (self.name.as_str(), error.cause.name());
+                tracing::error!(service, cause, error = %error, "the key service {effect} this node; retrying");
+            }
+            Ok(_) if cause_before.is_some() => tracing::info!(service = %self.name, "the key service works again"),
+            _ => {}
+        }
+        root
+    }
+
+    /// The last probe, unless it was of an earlier record.
+    fn probe_of(&self, record: &SealRecord) -> Option<Probe> {
+        lock(&self.last_probe).clone().filter(|probe| probe.record == record.wrapped)
+    }
+
+    async fn measure<T>(&self, call: impl Future<Output = Result<T, KmsError>>) -> Result<T, KmsError> {
+        let began = Instant::now();
+        let result = call.await;
+        if self.client.is_ok() {
+            self.latency.observe_time(began.elapsed());
+        }
+        result.inspect_err(|error| *lock(&self.errors).entry(error.cause).or_default() += 1)
+    }
+
+    fn explain(&self, error: &KmsError) -> String {
+        format!("the key service {} {}: {error}", self.name, describe(error.cause))
+    }
+
+    fn refusal(&self, error: &KmsError) -> Refusal {
+        let text = self.explain(error);
+        match error.cause {
+            Cause::Unreachable | Cause::Throttled => Refusal::Unavailable(text.into()),
+            _ => Refusal::malformed(text),
+        }
+    }
+}
+
+fn describe(cause: Cause) -> &'static str {
+    match cause {
+        Cause::Unreachable => "is unreachable",
+        Cause::Configuration => "is not configured correctly",
+        Cause::Credentials => "has no valid credentials",
+        Cause::Denied => "denies access",
+        Cause::KeyMissing => "does not have the key",
+        Cause::KeyDisabled => "has the key disabled",
+        Cause::WrongKey => "has a wrong key",
+        Cause::Throttled => "throttles the calls",
+        Cause::Other => "fails",
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,103 @@
+//! Unseals this node by a key service, and probes the services while it is unsealed.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use backon::{BackoffBuilder as _, ExponentialBuilder};
+use futures_util::future::join_all;
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::job::{JOB_INTERVAL, Stop};
+use keyward_core::runtime::worker::Worker;
+use keyward_crypto::RootKey;
+use keyward_model::Id;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_state::seal::{self, OpenError, SealRecord};
+use tokio::time::Instant;
+
+use super::{KeyServices, Service};
+use crate::ceremony::UnsealCeremony;
+use crate::seal_keys;
+
+/// Delay after a failure. It doubles up to the maximum.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// Runs until the server stops. Each service has its own loop, so that one that hangs does not delay another.
+pub(crate) async fn run(worker: Rc<Worker>, mut stop: Stop) {
+    let services = &worker.app.state::<KeyServices>().services;
+    tokio::select! {
+        _ = join_all(services.iter().map(|service| watch(&worker, service))) => {}
+        _ = stop.wait_for(|stop| *stop) => {}
+    }
+}
+
+async fn watch(worker: &Worker, service: &Service) {
+    let app = &worker.app;
+    let interval = Duration::from_secs(app.config.seal.probe_interval_s);
+    let backoff =
+        ExponentialBuilder::new().with_min_delay(RETRY_DELAY).with_max_delay(RETRY_DELAY_MAX).without_max_times();
+    let (mut delays, mut due) = (backoff.build(), Instant::now());
+    let (mut last_seen, mut last_failure) = (None, None);
+    let mut tick = tokio::time::interval(JOB_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let Some((record, domain)) = stored(worker, service) else { continue };
+        // A new record, or a node that became sealed, does not wait for the next probe.
+        let seen = Some((record.wrapped.clone(), may_unseal(worker)));
+        if seen != last_seen {
+            delays = backoff.build();
+        } else if Instant::now() < due {
+            continue;
+        }
+        last_seen = seen;
+        let succeeded = match service.probe(app, &record, domain).await {
+            Ok(root) if may_unseal(worker) => {
+                let failure = unseal(worker, service, root).await.err();
+                if let Some(refusal) = failure.as_ref().filter(|_| failure != last_failure) {
+                    tracing::error!(error = %refusal, "the key service works, but this node stays sealed; retrying");
+                }
+                last_failure = failure;
+                last_seen = Some((record.wrapped, may_unseal(worker)));
+                !may_unseal(worker)
+            }
+            root => root.is_ok(),
+        };
+        if succeeded {
+            delays = backoff.build();
+        }
+        due = Instant::now() + if succeeded { interval } else { delays.next().unwrap_or(RETRY_DELAY_MAX).min(interval) };
+    }
+}
+
+/// The record of `service` and its installation. An unreadable state is reported by other jobs.
+fn stored(worker: &Worker, service: &Service) -> Option<(SealRecord, Id)> {
+    let record = seal::records(worker.reader()).ok()?.into_iter().find(|record| record.name() == service.name)?;
+    Some((record, seal::installation(worker.reader()).ok()??.domain))
+}
+
+fn may_unseal(worker: &Worker) -> bool {
+    worker.app.barrier.is_sealed() && !worker.app.state::<KeyServices>().is_held()
+}
+
+async fn unseal(worker: &Worker, service: &Service, root: RootKey) -> Result<(), Refusal> {
+    let app = &worker.app;
+    // As with a manual unseal: one at a time, and loaded keys are never overwritten.
+    let _guard = app.rotating.lock().await;
+    if !may_unseal(worker) {
+        return Ok(());
+    }
+    let store = app.store.clone();
+    let open = move || seal::open_with(&store.reader().map_err(|_| OpenError::Unreadable)?, root);
+    let opened = seal_keys::blocking(open).await?.map_err(|error| Refusal::malformed(error.to_string()))?;
+    let mut audit_context = AuditContext::for_server(&app.barrier);
+    audit_context.set(EventKind::SysUnseal, "administer", "system");
+    audit_context.object = Some(service.name.as_str());
+    worker.record(&audit_context, EventOutcome::Success, None).await.map_err(|_| Refusal::AuditUnavailable)?;
+    app.barrier.unseal(opened, &app.store)?;
+    app.state::<UnsealCeremony>().reset();
+    app.cluster.nudge();
+    tracing::info!(service = %service.name, "a key service unsealed this node");
+    Ok(())
+}

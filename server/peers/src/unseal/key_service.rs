@@ -1,0 +1,62 @@
+//! Encrypts and decrypts the key of a seal record with a key service.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyward_crypto::RootKey;
+use keyward_kms::{Cause, Encrypted, KeyService, KmsError};
+use keyward_model::{Clock, Id};
+use keyward_node::config;
+use keyward_state::seal::{EncryptedKey, SealRecord};
+
+/// Encrypts the key of a new record for the installation `domain`.
+///
+/// # Errors
+/// The call fails.
+pub async fn encrypt(service: &dyn KeyService, key: &[u8; 32], domain: Id) -> Result<EncryptedKey, KmsError> {
+    let Encrypted { key, ciphertext } = service.encrypt(key, &context(domain)).await?;
+    Ok(EncryptedKey { key, ciphertext: STANDARD.encode(ciphertext) })
+}
+
+/// Unwraps the root key from `record`.
+///
+/// # Errors
+/// The call fails, or its result does not open the record.
+pub async fn unwrap(service: &dyn KeyService, record: &SealRecord, domain: Id) -> Result<RootKey, KmsError> {
+    let encrypted = record.service.as_ref().and_then(|EncryptedKey { key, ciphertext }| {
+        Some(Encrypted { key: key.clone(), ciphertext: STANDARD.decode(ciphertext).ok()? })
+    });
+    let encrypted = encrypted.ok_or_else(|| KmsError::new(Cause::Other, "the record of this seal is damaged"))?;
+    let key = service.decrypt(&encrypted, &context(domain)).await?;
+    record.unlock_with_service_key(domain, key).map_err(|_| {
+        KmsError::new(Cause::WrongKey, "the decrypted value does not open the seal: the service has another key")
+    })
+}
+
+/// Returns the root key and the first of `records` that a key service of `settings` opens. For processes without a
+/// running node.
+///
+/// # Errors
+/// One line for each key service, with its failure.
+pub async fn unwrap_any<'a>(
+    settings: &config::Seal,
+    records: &'a [SealRecord],
+    domain: Id,
+    clock: Arc<dyn Clock>,
+) -> Result<(RootKey, &'a SealRecord), String> {
+    let mut failures = Vec::new();
+    for record in records.iter().filter(|record| record.name().is_key_service()) {
+        let root = async { unwrap(&*settings.key_service(&record.kind, &clock)?, record, domain).await };
+        match root.await {
+            Ok(root) => return Ok((root, record)),
+            Err(error) => failures.push(format!("{}: {error}", record.kind)),
+        }
+    }
+    Err(failures.join("\n"))
+}
+
+/// Binds a ciphertext to its installation. Stored records depend on this text.
+fn context(domain: Id) -> String {
+    domain.to_uuid()
+}

@@ -1,0 +1,51 @@
+//! Records of key services. The service encrypts a random key, and that key wraps the root key as a key file's does.
+
+use keyward_crypto::{KeyFileSeal, RootKey};
+use keyward_model::{Entropy, Id, Secret, SecretBytes};
+use serde::{Deserialize, Serialize};
+
+use super::{KEY_FILE, OpenError, SealName, SealRecord};
+use crate::error::StateError;
+
+/// A key as a key service encrypted it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct EncryptedKey {
+    /// The id of the service's key, with its version if the service tells it.
+    pub key: String,
+    /// The ciphertext, base64.
+    pub ciphertext: String,
+}
+
+/// A new key for the record of a key service.
+#[derive(Debug)]
+pub struct ServiceKey {
+    /// The service.
+    pub name: SealName,
+    /// The installation that the ciphertext is bound to.
+    pub domain: Id,
+    /// The key.
+    pub key: Secret<[u8; 32]>,
+    /// The same key, encrypted by the service.
+    pub encrypted: EncryptedKey,
+}
+
+impl ServiceKey {
+    /// Wraps `root`.
+    ///
+    /// # Errors
+    /// Wrapping fails.
+    pub fn wrap(self, root: &RootKey, entropy: &dyn Entropy) -> Result<SealRecord, StateError> {
+        let record = super::record(&KeyFileSeal::new(self.key), root, self.domain, (1, 1), false, entropy)?;
+        Ok(SealRecord { kind: self.name.to_string(), service: Some(self.encrypted), ..record })
+    }
+}
+
+impl SealRecord {
+    /// Unwraps the root key with the key that the service decrypted from [`SealRecord::service`].
+    ///
+    /// # Errors
+    /// As [`SealRecord::unlock`].
+    pub fn unlock_with_service_key(&self, domain: Id, key: SecretBytes) -> Result<RootKey, OpenError> {
+        Self { kind: KEY_FILE.to_owned(), ..self.clone() }.unlock(domain, &[key])
+    }
+}
