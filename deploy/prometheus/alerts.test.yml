@@ -31,6 +31,38 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'keyward_key_service_failing{job="keyward", instance="node1", service="awskms"}', values: 0x10 1x10}
+      - {series: 'keyward_key_service_errors_total{job="keyward", instance="node1", service="awskms", cause="unreachable"}', values: 0x10 2+2x10}
+      - {series: 'keyward_key_service_seconds_count{job="keyward", instance="node1", service="awskms"}', values: 0+1x10 12+2x10}
+      - {series: 'keyward_key_service_seconds_sum{job="keyward", instance="node1", service="awskms"}', values: 0+0.1x10 21+20x10}
+    alert_rule_test:
+      - {alertname: KeywardKeyServiceFailing, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardKeyServiceFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, service: awskms, severity: critical}
+            exp_annotations:
+              summary: "the key service awskms would not unseal node1"
+              runbook: docs/operate/incidents/key-service.md
+      - {alertname: KeywardKeyServiceErrors, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardKeyServiceErrors
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, service: awskms, cause: unreachable, severity: warning}
+            exp_annotations:
+              summary: "calls of node1 to the key service awskms fail: unreachable"
+              runbook: docs/operate/incidents/key-service.md
+      - {alertname: KeywardKeyServiceSlow, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardKeyServiceSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, service: awskms, severity: warning}
+            exp_annotations:
+              summary: "the key service awskms takes over 2 seconds to answer node1"
+              runbook: docs/operate/incidents/key-service.md
+
+  - interval: 1m
+    input_series:
       - {series: 'keyward_leader_known{job="keyward", instance="node1"}', values: 1x10 0x10}
     alert_rule_test:
       - {alertname: KeywardNoLeader, eval_time: 10m, exp_alerts: []}

@@ -26,6 +26,28 @@ groups:
           summary: "{{ $labels.instance }} is sealed"
           runbook: docs/operate/incidents/sealed.md
 
+      - alert: KeywardKeyServiceFailing
+        expr: keyward_key_service_failing == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the key service {{ $labels.service }} would not unseal {{ $labels.instance }}"
+          runbook: docs/operate/incidents/key-service.md
+
+      - alert: KeywardKeyServiceErrors
+        expr: increase(keyward_key_service_errors_total[1h]) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "calls of {{ $labels.instance }} to the key service {{ $labels.service }} fail: {{ $labels.cause }}"
+          runbook: docs/operate/incidents/key-service.md
+
+      - alert: KeywardKeyServiceSlow
+        expr: increase(keyward_key_service_seconds_sum[1h]) / increase(keyward_key_service_seconds_count[1h]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "the key service {{ $labels.service }} takes over 2 seconds to answer {{ $labels.instance }}"
+          runbook: docs/operate/incidents/key-service.md
+
       - alert: KeywardNoLeader
         expr: keyward_leader_known == 0
         for: 30s

@@ -48,8 +48,8 @@ struct Probe {
 pub struct Measurements {
     /// The service.
     pub name: SealName,
-    /// Whether the last probe succeeded; `None` before the first, and if the service is not a seal.
-    pub is_up: Option<bool>,
+    /// Whether it is a seal whose last probe failed.
+    pub is_failing: bool,
     /// The durations of all calls.
     pub latency: Distribution,
     /// The number of failed calls for each cause.
@@ -101,7 +101,8 @@ pub async fn first_key(app: &App, name: SealName) -> Result<ServiceKey, Refusal>
 
 async fn encrypted_key(app: &App, name: SealName, domain: Id) -> Result<ServiceKey, Refusal> {
     let (service, key) = (service(app, name)?, Secret::new(*RootKey::generate(app.barrier.entropy()).expose()));
-    let encrypted = service.measure(async { key_service::encrypt(service.client()?, key.expose(), domain).await }).await;
+    let encrypted =
+        service.measure(async { key_service::encrypt(service.client()?, key.expose(), domain).await }).await;
     Ok(ServiceKey { name, domain, key, encrypted: encrypted.map_err(|error| service.refusal(&error))? })
 }
 
@@ -145,7 +146,7 @@ impl KeyServices {
             let probe = seals.get(service.name).and_then(|record| service.probe_of(record));
             Measurements {
                 name: service.name,
-                is_up: probe.map(|probe| probe.error.is_none()),
+                is_failing: probe.is_some_and(|probe| probe.error.is_some()),
                 latency: Distribution::of([&service.latency].into_iter()),
                 errors: Cause::ALL.map(count).into(),
             }

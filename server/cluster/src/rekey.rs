@@ -74,7 +74,8 @@ async fn handle_request(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let body = match (step, operation) {
         ("init", Read) => status(&seals, current.as_ref(), recovery),
         ("init", Update) if !recovery && let Some(name) = begin::checked_service(context)? => {
-            key_services::members::prove(context.worker, &[seals.require(name)?.clone()], context.keys()?.domain()).await?;
+            key_services::members::prove(context.worker, &[seals.require(name)?.clone()], context.keys()?.domain())
+                .await?;
             json!({ "complete": true, "keyward_change": format!("check seal {name}") })
         }
         ("init", Update) => {
@@ -128,7 +129,8 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mut listed = Vec::new();
     for name in seals.names() {
         let (record, retiring) = (seals.require(name)?, seals.is_retiring(name));
-        let mut seal = json!({ "name": name, "shares": record.shares, "threshold": record.threshold, "retiring": retiring });
+        let mut seal =
+            json!({ "name": name, "shares": record.shares, "threshold": record.threshold, "retiring": retiring });
         if let Some(encrypted) = &record.service {
             seal["key"] = encrypted.key.as_str().into();
             seal["probes"] = key_services::members::probes(context.worker, name).await?;

@@ -351,7 +351,12 @@ fn certificates(
 
 /// Sends the request to each address in the token, following redirects, until it reaches the leader. Sets `unanswered`
 /// if a node may have admitted this one without confirming it.
-async fn request_join(config: &Config, token: &JoinToken, request: &mut Join, unanswered: &mut bool) -> Result<Box<Welcome>, JoinError> {
+async fn request_join(
+    config: &Config,
+    token: &JoinToken,
+    request: &mut Join,
+    unanswered: &mut bool,
+) -> Result<Box<Welcome>, JoinError> {
     let mut errors = String::new();
     for round in 0..ROUNDS_MAX {
         if round > 0 {

@@ -19,8 +19,9 @@ const RULE_TESTS: [&str; 2] = ["deploy/prometheus/alerts.test.yml", "deploy/prom
 
 #[test]
 fn prometheus_scrapes_a_cluster() {
-    // With a sink, so that the series of sinks exist.
-    let cluster = Cluster::start_with(2, "[audit]\nstream = \"/dev/null\"");
+    // With a sink and a key service, so that their series exist. The service is not a seal, so it is never called.
+    let settings = "[audit]\nstream = '/dev/null'\n[seal.transit]\naddress = 'https://vault.invalid'\nkey_name = 'k'";
+    let cluster = Cluster::start_with(2, settings);
     let leader = cluster.await_leader(&cluster.awake()).0;
     let follower = cluster.others(&[leader])[0];
     let token = token(&cluster);

@@ -75,7 +75,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     let client = session.client_with(None)?.plain();
     let check: RestoreCheck = client.post("sys/restore/check", &json!(summary.manifest))?.decode();
     if let Some(error) = &check.key_service_error {
-        session.output.hint(&format!("warning: until this is corrected, the node needs other keys at each start: {}", cell_of(error)));
+        session.output.hint(&format!(
+            "warning: until this is corrected, the node needs other keys at each start: {}",
+            cell_of(error)
+        ));
     }
     let (keys, source): (Vec<SecretBytes>, String) = match arguments.key_file.as_deref() {
         None if check.key_file_opens => (Vec::new(), "The node's own key file opens it.".into()),

@@ -103,8 +103,12 @@ fn describe(seals: &Seals) -> Vec<String> {
             .map(|(needed, all)| format!(", {needed} of {all} shares"));
         let retiring = if seal.retiring { " (retiring)" } else { "" };
         let key = seal.key.as_ref().map(|key| format!(", key {key}"));
-        let failing: Vec<_> =
-            seal.probes.iter().filter(|probe| probe.error.is_some()).map(|probe| or_dash(probe.node.as_ref())).collect();
+        let failing: Vec<_> = seal
+            .probes
+            .iter()
+            .filter(|probe| probe.error.is_some())
+            .map(|probe| or_dash(probe.node.as_ref()))
+            .collect();
         let failing = if failing.is_empty() { String::new() } else { format!(" (fails on {})", failing.join(", ")) };
         format!("{}{}{retiring}{failing}", or_dash(seal.name.as_ref()), key.or(shares).unwrap_or_default())
     });

@@ -96,7 +96,9 @@ impl Manifest {
         let mut ways = Vec::new();
         for SealRecord { kind, shares, threshold, recovery, service, .. } in &self.seals {
             let way = match kind.as_str() {
-                _ if let Some(service) = service => format!("the key {} in {}", printable(&service.key), printable(kind)),
+                _ if let Some(service) = service => {
+                    format!("the key {} in {}", printable(&service.key), printable(kind))
+                }
                 KEY_FILE => "a key file".to_owned(),
                 "passphrase" => "the passphrase".to_owned(),
                 _ => format!("{threshold} of {shares} {} shares", if *recovery { "recovery" } else { "unseal" }),

@@ -67,7 +67,8 @@ async fn watch(worker: &Worker, service: &Service) {
         if succeeded {
             delays = backoff.build();
         }
-        due = Instant::now() + if succeeded { interval } else { delays.next().unwrap_or(RETRY_DELAY_MAX).min(interval) };
+        due =
+            Instant::now() + if succeeded { interval } else { delays.next().unwrap_or(RETRY_DELAY_MAX).min(interval) };
     }
 }
 

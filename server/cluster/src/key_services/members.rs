@@ -76,7 +76,8 @@ impl Proof {
 /// # Errors
 /// The message names each member that opens none of them, and why.
 pub async fn prove(worker: &Worker, records: &[SealRecord], domain: Id) -> Result<Proof, Refusal> {
-    let ask_for = async |record: &SealRecord| ask_all(worker, &Question::Decrypt { record: record.clone(), domain }).await;
+    let ask_for =
+        async |record: &SealRecord| ask_all(worker, &Question::Decrypt { record: record.clone(), domain }).await;
     let replies = join_all(records.iter().map(ask_for)).await.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter();
     let (mut members, mut failures) = (Vec::new(), Vec::new());
     for (member, name, answer) in replies.flatten() {
@@ -131,8 +132,11 @@ async fn answer(worker: &Worker, question: &Question) -> Result<Answer, Refusal>
         Question::Decrypt { record, domain } => {
             let service = super::service(app, record.name())?;
             let is_stored = seals.get(service.name).is_some_and(|stored| stored.wrapped == record.wrapped);
-            let root =
-                if is_stored { service.probe(app, record, *domain).await } else { service.unwrap(record, *domain).await };
+            let root = if is_stored {
+                service.probe(app, record, *domain).await
+            } else {
+                service.unwrap(record, *domain).await
+            };
             (service, Some(app.barrier.now()), root.err())
         }
         Question::LastProbe(name) => {

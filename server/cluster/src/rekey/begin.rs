@@ -37,7 +37,8 @@ pub(super) async fn begin(context: &Context<'_>, seals: &Seals, recovery: bool) 
         _ => None,
     };
     // Repeated at the last step. Here it spares the key holders a change that cannot succeed.
-    key_services::members::prove(context.worker, &seals.relied_on(&change, record.as_ref(), &members), keys.domain()).await?;
+    key_services::members::prove(context.worker, &seals.relied_on(&change, record.as_ref(), &members), keys.domain())
+        .await?;
     // Older releases can read new shares or a new passphrase for an existing seal, but no other change.
     if remove.is_some() || set.is_some_and(|name| name == SealName::KeyFile || !seals.has(name)) {
         let format = if set.is_some_and(SealName::is_key_service) { formats::KEYS } else { FORMAT };

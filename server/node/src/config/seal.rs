@@ -82,7 +82,8 @@ impl Seal {
     /// # Errors
     /// A setting is missing or malformed.
     pub fn check_key_services(&self, clock: &Arc<dyn Clock>) -> Result<(), String> {
-        let mut clients = ["aws_kms", "transit", "pkcs11"].into_iter().filter_map(|section| self.client(section, clock));
+        let mut clients =
+            ["aws_kms", "transit", "pkcs11"].into_iter().filter_map(|section| self.client(section, clock));
         clients.try_for_each(|client| client.map(drop).map_err(|error| error.message))
     }
 

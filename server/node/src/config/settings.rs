@@ -25,7 +25,10 @@ const SETTINGS: &[(&str, &str)] = &[
     ("seal.aws_kms.region", "a region, like \"eu-central-1\""),
     ("seal.aws_kms.endpoint", "a URL, like \"https://kms.example\""),
     ("seal.aws_kms.ca_file", "a PEM file, like \"/etc/keyward/kms-ca.pem\""),
-    ("seal.aws_kms.credentials", "\"auto\", \"environment\", \"file\", \"web_identity\", \"container\" or \"instance_role\""),
+    (
+        "seal.aws_kms.credentials",
+        "\"auto\", \"environment\", \"file\", \"web_identity\", \"container\" or \"instance_role\"",
+    ),
     ("seal.aws_kms.credentials_file", "a file, like \"/etc/keyward/aws-credentials\""),
     ("seal.transit.address", "a URL, like \"https://vault.example:8200\""),
     ("seal.transit.mount", "the path of a transit engine, like \"transit\""),
@@ -338,7 +341,10 @@ mod tests {
                 "line 2: `listen.workers` must be a number of threads, like 4; 0 is one per core\nit is \"four\"",
             ),
             ("limits.body_bytes_max = -1", "line 1: `limits.body_bytes_max` must be a number of bytes"),
-            ("[seal]\nkind = \"magic\"", "line 2: `seal.kind` must be \"key_file\", \"shamir\", \"passphrase\", \"aws_kms\""),
+            (
+                "[seal]\nkind = \"magic\"",
+                "line 2: `seal.kind` must be \"key_file\", \"shamir\", \"passphrase\", \"aws_kms\"",
+            ),
             ("[listen]\naddress = \"8200\"", "line 2: `listen.address` must be an address and port"),
             ("[listen]\n\nopen_metrics = \"yes\"", "line 3: `listen.open_metrics` must be true or false"),
             ("[listen]\nnames = [\"a\", 1]", "line 2: `listen.names` must be a list"),

@@ -11,14 +11,18 @@ impl Collector {
         // If the state is unreadable, other metrics report it.
         let seals = Seals::load(worker.reader());
         let services = seals.map(|seals| worker.app.state::<KeyServices>().measurements(&seals)).unwrap_or_default();
-        let (mut up, mut latency, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut failing, mut latency, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for measured in services {
             let service = ("service", measured.name.as_str());
-            up.extend(measured.is_up.map(|is_up| ([service], u64::from(is_up))));
+            failing.push(([service], u64::from(measured.is_failing)));
             latency.push(([service], measured.latency));
             errors.extend(measured.errors.into_iter().map(|(cause, count)| ([service, ("cause", cause)], count)));
         }
-        self.gauges("key_service_up", "Whether a key service decrypted its seal at the last probe", up);
+        self.gauges(
+            "key_service_failing",
+            "Whether a key service failed to decrypt its seal at the last probe",
+            failing,
+        );
         self.histograms("key_service_seconds", "Duration of the calls of a key service", latency);
         self.counters("key_service_errors", "Failed calls of a key service", errors);
     }

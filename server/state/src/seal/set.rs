@@ -84,7 +84,9 @@ impl SealName {
     pub fn parse(text: &str) -> Result<Self, StateError> {
         let text = text.replace(['_', '-'], "");
         let found = Self::ALL.into_iter().find(|name| name.as_str() == text);
-        found.ok_or_else(|| StateError::invalid("unknown seal: use key_file, shamir, passphrase, aws_kms, transit, pkcs11 or recovery"))
+        found.ok_or_else(|| {
+            StateError::invalid("unknown seal: use key_file, shamir, passphrase, aws_kms, transit, pkcs11 or recovery")
+        })
     }
 
     /// The name in the API.

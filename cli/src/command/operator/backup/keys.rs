@@ -72,7 +72,9 @@ pub(crate) fn open_by_key_service(
     let runtime = runtime.map_err(|error| CliError::Server(error.to_string()))?;
     let opening = key_service::unwrap_any(&config.seal, &manifest.seals, manifest.domain, Arc::new(SystemClock));
     let (root, record) = runtime.block_on(opening).map_err(|failures| {
-        CliError::Local(format!("no key service opens it: {failures}\nto use other keys: -key-file=FILE, or -key-file=-"))
+        CliError::Local(format!(
+            "no key service opens it: {failures}\nto use other keys: -key-file=FILE, or -key-file=-"
+        ))
     })?;
     let name = record.name();
     session.output.hint(&format!("Using the key service {name}. To try other keys: -key-file=FILE, or -key-file=-"));
