@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::client::Client;
+use crate::moto::{self, Moto};
 use crate::reservation::Port;
 use crate::{prerequisite, suite};
 
@@ -23,12 +24,13 @@ pub struct Vault {
     program: PathBuf,
     folder: TempDir,
     process: Child,
+    variables: Vec<(&'static str, String)>,
     _ports: [Port; 2],
     /// `http://host:port`, the same after each start.
     pub address: String,
     /// Its root token.
     pub root: String,
-    /// All of its unseal keys in base64; under a transit seal, its recovery keys.
+    /// All of its unseal keys in base64; under an automatic seal, its recovery keys.
     pub keys: Vec<String>,
 }
 
@@ -38,12 +40,12 @@ impl Vault {
 
     /// Starts Vault with file storage and one unseal key, or records a skip if it is not installed.
     pub fn start() -> Option<Self> {
-        Self::with(false, "", &json!({ "secret_shares": 1, "secret_threshold": 1 }))
+        Self::with(false, "", &json!({ "secret_shares": 1, "secret_threshold": 1 }), Vec::new())
     }
 
     /// Like [`Vault::start`], with Raft storage and three unseal keys with a threshold of two.
     pub fn raft() -> Option<Self> {
-        Self::with(true, "", &json!({ "secret_shares": 3, "secret_threshold": 2 }))
+        Self::with(true, "", &json!({ "secret_shares": 3, "secret_threshold": 2 }), Vec::new())
     }
 
     /// Starts Vault with Raft storage and a transit seal backed by `other`.
@@ -56,10 +58,17 @@ impl Vault {
             other.root,
             Self::TRANSIT_KEY
         );
-        Self::with(true, &seal, &json!({ "recovery_shares": 3, "recovery_threshold": 2 })).unwrap()
+        Self::with(true, &seal, &json!({ "recovery_shares": 3, "recovery_threshold": 2 }), Vec::new()).unwrap()
     }
 
-    fn with(raft: bool, seal: &str, init: &Value) -> Option<Self> {
+    /// Starts Vault with Raft storage and the seal `awskms`, or records a skip. `moto` must allow `kms:DescribeKey`.
+    pub fn sealed_by_kms(moto: &Moto, key: &str) -> Option<Self> {
+        let (region, endpoint) = (moto::REGION, &moto.endpoint);
+        let seal = format!("seal \"awskms\" {{ region = {region:?} endpoint = {endpoint:?} kms_key_id = {key:?} }}\n");
+        Self::with(true, &seal, &json!({ "recovery_shares": 3, "recovery_threshold": 2 }), moto.variables())
+    }
+
+    fn with(raft: bool, seal: &str, init: &Value, variables: Vec<(&'static str, String)>) -> Option<Self> {
         let program = prerequisite::program("vault")?;
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
@@ -78,11 +87,12 @@ impl Vault {
              disable_mlock = true\napi_addr = \"http://{api}\"\n{seal}"
         );
         std::fs::write(folder.path().join("vault.hcl"), config).unwrap();
-        let process = run(&program, &folder);
+        let process = run(&program, &folder, &variables);
         let mut vault = Self {
             program,
             folder,
             process,
+            variables,
             _ports: ports,
             address: format!("http://{api}"),
             root: String::new(),
@@ -135,7 +145,7 @@ impl Vault {
 
     /// Restarts Vault, sealed.
     pub fn restart(&mut self) {
-        self.process = run(&self.program, &self.folder);
+        self.process = run(&self.program, &self.folder, &self.variables);
         self.await_listening();
     }
 
@@ -166,8 +176,12 @@ impl Drop for Vault {
     }
 }
 
-fn run(program: &PathBuf, folder: &TempDir) -> Child {
+fn run(program: &PathBuf, folder: &TempDir, variables: &[(&str, String)]) -> Child {
     let mut command = Command::new(program);
+    // The host's AWS variables would override the seal's endpoint and credentials.
+    if !variables.is_empty() {
+        command.env_clear().env("HOME", folder.path()).envs(variables.iter().cloned());
+    }
     command.arg("server").arg(format!("-config={}", folder.path().join("vault.hcl").display()));
     command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
 }

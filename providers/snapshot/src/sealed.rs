@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyward_model::{Secret, Timestamp};
+use keyward_model::{Secret, SecretBytes, Timestamp};
 
 use crate::barrier::{self, KEYRING, Keyring};
 use crate::json::Json;
@@ -36,6 +36,14 @@ pub enum Seal {
         /// The `ciphertext` parameter for `transit/decrypt/KEY`. Pass the resulting plaintext to
         /// [`Sealed::unseal_unwrapped`].
         ciphertext: String,
+    },
+    /// A key in AWS KMS.
+    AwsKms {
+        /// The ARN of the key.
+        key: String,
+        /// The ciphertext for `Decrypt`, without an encryption context. Pass the plaintext to
+        /// [`Sealed::unseal_with_data_key`].
+        wrapped_data_key: Vec<u8>,
     },
 }
 
@@ -100,9 +108,13 @@ impl Sealed {
     ///
     /// # Errors
     /// [`Error::MalformedKey`], [`Error::DuplicateKey`], [`Error::TooFewKeys`], [`Error::WrongKeys`],
-    /// [`Error::TransitSeal`]; [`Error::Entry`] for the keyring and the mount tables.
+    /// [`Error::TransitSeal`], [`Error::AwsKmsSeal`]; [`Error::Entry`] for the keyring and the mount tables.
     pub fn unseal(&self, keys: &[Secret<String>]) -> Result<Snapshot, Error> {
-        let Seal::Shamir { threshold, .. } = self.seal else { return Err(Error::TransitSeal) };
+        let threshold = match self.seal {
+            Seal::Shamir { threshold, .. } => threshold,
+            Seal::Transit { .. } => return Err(Error::TransitSeal),
+            Seal::AwsKms { .. } => return Err(Error::AwsKmsSeal),
+        };
         let key = shares::combine(keys, threshold.into())?;
         let Some(wrapped) = wrapped_root_key(&self.spool)? else {
             // In clusters from early releases, the shares combine to the root key itself.
@@ -125,6 +137,18 @@ impl Sealed {
         let list = STANDARD.decode(plaintext.expose().trim()).ok().map(Secret::new);
         let root = list.and_then(|list| root_key(list.expose())).ok_or(Error::WrongUnwrappedKey)?;
         self.with_root_key(&root)?.ok_or(Error::WrongUnwrappedKey)
+    }
+
+    /// Unseals with the plaintext that AWS KMS returned for [`Seal::AwsKms`].
+    ///
+    /// # Errors
+    /// [`Error::WrongDataKey`]; [`Error::Entry`] for the wrapped root key, the keyring and the mount tables.
+    pub fn unseal_with_data_key(&self, data_key: &SecretBytes) -> Result<Snapshot, Error> {
+        let data_key = data_key.expose().as_slice().try_into().map(Secret::new).map_err(|_| Error::WrongDataKey)?;
+        let body = read_wrapped(&self.spool, |blob| Ok([blob.bytes(2)?, blob.bytes(1)?].concat()))?;
+        let list = barrier::decrypt(&data_key, &body.unwrap_or_default(), b"");
+        let root = list.and_then(|list| root_key(list.expose())).ok_or(Error::WrongDataKey)?;
+        self.with_root_key(&root)?.ok_or(Error::WrongDataKey)
     }
 
     fn new(spool: Spool, raft_index: Option<u64>, taken: Option<Timestamp>) -> Result<Self, Error> {
@@ -168,13 +192,27 @@ fn seal(config: &Json, spool: &Spool) -> Result<Seal, Error> {
                     .ok_or_else(|| Error::entry("contains no transit ciphertext").at(WRAPPED_ROOT_KEY))?,
             })
         }
+        "awskms" => read_wrapped(spool, aws_kms_seal)?
+            .flatten()
+            .ok_or_else(|| Error::entry("contains no data key of AWS KMS").at(WRAPPED_ROOT_KEY)),
         other => Err(Error::OtherSeal(other.chars().take(40).collect())),
     }
 }
 
+fn aws_kms_seal(blob: &Message<'_>) -> Result<Option<Seal>, Error> {
+    let Some(info) = blob.message(5)? else { return Ok(None) };
+    let (key, wrapped_data_key) = (info.text(3)?, info.bytes(5)?.to_vec());
+    Ok((!wrapped_data_key.is_empty()).then_some(Seal::AwsKms { key, wrapped_data_key }))
+}
+
 fn wrapped_root_key(spool: &Spool) -> Result<Option<Vec<u8>>, Error> {
-    let ciphertext = |stored: Vec<u8>| Ok(Message::parse(&stored)?.bytes(1)?.to_vec());
-    spool.get(WRAPPED_ROOT_KEY)?.map(ciphertext).transpose().map_err(|error: Error| error.at(WRAPPED_ROOT_KEY))
+    read_wrapped(spool, |blob| Ok(blob.bytes(1)?.to_vec()))
+}
+
+/// Reads the entry of the wrapped root key. Its fields are the ciphertext (1), the nonce (2) and the seal's key (5).
+fn read_wrapped<T>(spool: &Spool, read: impl Fn(&Message<'_>) -> Result<T, Error>) -> Result<Option<T>, Error> {
+    let parse = |stored: Vec<u8>| read(&Message::parse(&stored)?);
+    spool.get(WRAPPED_ROOT_KEY)?.map(parse).transpose().map_err(|error: Error| error.at(WRAPPED_ROOT_KEY))
 }
 
 /// The first of a JSON list of keys.

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use keyward_tests::client::Client;
@@ -11,6 +11,7 @@ use keyward_tests::database::{Database, Product, ROLE};
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::hashicorp::filled::{self, PASSWORD};
 use keyward_tests::hashicorp::forged::Forged;
+use keyward_tests::moto::Moto;
 use keyward_tests::server::{self, Server};
 use keyward_tests::suite;
 use serde_json::{Value, json};
@@ -563,6 +564,32 @@ fn transit_seal_opens_and_bad_input_changes_nothing() {
     assert_eq!(read(&mut ours, "old/data/a"), "sealed");
 }
 
+#[test]
+fn aws_kms_seal_opens() {
+    let Some(moto) = Moto::start() else { return };
+    let key = moto.create_key();
+    moto.set_alias("alias/vault", &key);
+    moto.allow(&["kms:Encrypt", "kms:Decrypt", "kms:DescribeKey"]);
+    let Some(vault) = Vault::sealed_by_kms(&moto, "alias/vault") else { return };
+    kv2(&mut vault.client(), "old");
+    write(&mut vault.client(), "old/data/a", "sealed");
+    let (snapshot, keyward) = (vault.snapshot(), Server::dev());
+    moto.allow(&["kms:Decrypt"]);
+    let mut ours = keyward.client();
+    let import = |variables: &[(&str, String)], flags: &[&str]| {
+        let mut command = open_command(&keyward.address, &keyward.client(), &snapshot, flags);
+        RunOutput::of(command.envs(variables.iter().cloned()).output().unwrap())
+    };
+    let endpoint = format!("-kms-endpoint={}", moto.endpoint);
+    import(&[], &[&endpoint]).fails("set -kms-credentials to");
+    moto.disable_key(&key);
+    import(&moto.variables(), &[]).fails(&format!("{key} is disabled"));
+    ours.get("old/data/a").expect(404);
+    moto.enable_key(&key);
+    import(&moto.variables(), &["-kms-credentials=environment", "-kms-region=us-east-2"]).succeeds();
+    assert_eq!(read(&mut ours, "old/data/a"), "sealed");
+}
+
 struct RunOutput {
     code: Option<i32>,
     out: String,
@@ -570,6 +597,11 @@ struct RunOutput {
 }
 
 impl RunOutput {
+    fn of(output: Output) -> Self {
+        let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        Self { code: output.status.code(), out, err }
+    }
+
     fn succeeds(self) -> Self {
         assert_eq!(self.code, Some(0), "{}{}", self.out, self.err);
         self
@@ -585,14 +617,20 @@ impl RunOutput {
     }
 }
 
-/// Starts the command with the token of `client`, and `input` on its standard input.
-fn spawn_open(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str]) -> Child {
+/// Returns the command with the token of `client`.
+fn open_command(address: &str, client: &Client, file: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(server::binary());
     command
         .env_clear()
         .envs([("KEYWARD_ADDR", address), ("KEYWARD_TOKEN", client.token())])
         .env("HOME", suite::scratch_dir("home"));
     command.args(["migrate", "open", "-unseal-keys=-"]).args(flags).arg(file);
+    command
+}
+
+/// Starts the command with `input` on its standard input.
+fn spawn_open(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str]) -> Child {
+    let mut command = open_command(address, client, file, flags);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // The command may exit before reading its input.
     child.stdin.take().unwrap().write_all(input.as_bytes()).ok();
@@ -600,9 +638,7 @@ fn spawn_open(address: &str, client: &Client, file: &Path, input: &str, flags: &
 }
 
 fn open(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str]) -> RunOutput {
-    let output = spawn_open(address, client, file, input, flags).wait_with_output().unwrap();
-    let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-    RunOutput { code: output.status.code(), out, err }
+    RunOutput::of(spawn_open(address, client, file, input, flags).wait_with_output().unwrap())
 }
 
 /// The names in the remarks of one kind, sorted.

@@ -42,8 +42,10 @@ fn unsupported_snapshot_is_rejected_before_keys_are_needed() {
     assert!(matches!(with("core/namespaces/1", b""), Error::Namespaces));
     assert!(matches!(with("namespaces/a/sys/policy/default", b""), Error::Namespaces));
     assert!(matches!(with("core/keyring", &[field(1, b"wrapped"), vec![32, 1, b's']].concat()), Error::SealWrapped));
-    let other = with("core/seal-config", br#"{"type":"awskms"}"#).to_string();
-    assert!(other.contains("\"awskms\"") && other.contains("`vault operator unseal -migrate` first"), "{other}");
+    let keyless = with("core/seal-config", br#"{"type":"awskms"}"#).to_string();
+    assert!(keyless.contains("contains no data key of AWS KMS"), "{keyless}");
+    let other = with("core/seal-config", br#"{"type":"gcpckms"}"#).to_string();
+    assert!(other.contains("\"gcpckms\"") && other.contains("`vault operator unseal -migrate` first"), "{other}");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //!
 //! The import itself is in [`keyward_migrate`]; this module prompts and prints.
 
+mod aws_kms;
 mod unlock;
 
 use std::path::PathBuf;
@@ -64,6 +65,8 @@ pub(crate) struct Open {
     older: bool,
     #[command(flatten)]
     transit: unlock::Transit,
+    #[command(flatten)]
+    aws_kms: aws_kms::AwsKms,
     /// The output of `vault operator raft snapshot save`, or the directory of a stopped Vault with `file` storage
     file: PathBuf,
 }

@@ -1,4 +1,4 @@
-//! Opens a snapshot with its unseal keys or a transit seal.
+//! Opens a snapshot with its unseal keys, a transit server or AWS KMS.
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
@@ -52,6 +52,9 @@ pub(super) fn open(session: &mut Session, open: &Open) -> Result<Snapshot, CliEr
     let sealed = sealed?;
     let snapshot = match sealed.seal() {
         Seal::Transit { ciphertext } => sealed.unseal_unwrapped(&open.transit.decrypt(ciphertext)?)?,
+        Seal::AwsKms { key, wrapped_data_key } => {
+            sealed.unseal_with_data_key(&open.aws_kms.decrypt(session, key, wrapped_data_key)?)?
+        }
         Seal::Shamir { shares, threshold } if open.unseal_keys.is_none() && io::stdin().is_terminal() => {
             session.output.hint(&match (shares, threshold) {
                 (1, _) => "sealed by one key".to_owned(),
