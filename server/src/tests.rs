@@ -14,5 +14,6 @@ mod notifications;
 mod reports;
 mod schedules;
 mod secrets;
+mod transit;
 
 mod break_glass;

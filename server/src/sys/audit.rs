@@ -220,6 +220,10 @@ async fn resolve_uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<B
             let mut roles = rows::names::<Role>(context.worker, mount.id)?;
             roles.extend(static_roles::standings(context.worker, mount.id)?.into_iter().map(|(name, _)| name));
             roles.iter().for_each(|role| search.check_path(&scheme, &mount.path, role));
+        } else if mount.kind == keyward_transit::KIND {
+            let (scheme, names) =
+                (format!("{}://", mount.scheme()), keyward_transit::key_names(context.worker, mount.id)?);
+            names.iter().for_each(|name| search.check_path(&scheme, &mount.path, name));
         }
     }
     Ok(search.found)

@@ -1,1 +1,55 @@
 //! The transit secrets engine: encryption and signatures with keys that stay in the server.
+//!
+//! `rows` stores keys and their versions, and `cache` holds those in use. `uses` has the handlers that use a key and
+//! change nothing, so any node runs them; `lifecycle` has those that change one. The cryptography is in
+//! [`keyward_transit_keys`].
+
+mod backup;
+mod batch;
+mod cache;
+mod config;
+mod describe;
+mod endpoints;
+mod export;
+mod import;
+mod key;
+mod lifecycle;
+mod offload;
+mod operation;
+pub mod removal;
+mod rows;
+pub mod schedule;
+pub mod tools;
+mod upsert;
+mod uses;
+
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::runtime::job::Job;
+use keyward_transit_keys::KeyError;
+
+pub use crate::rows::key_names;
+
+/// The engine's type in the mount table.
+pub const KIND: &str = keyward_core::tables::mounts::TRANSIT;
+
+/// The transit secrets engine.
+pub static ENGINE: Engine = Engine {
+    kind: KIND,
+    endpoints: &[endpoints::KEYS, endpoints::USES, endpoints::TRANSFERS, endpoints::MOUNT],
+    excludes_path: Some(|path, _| !endpoints::has_valid_names(path)),
+    min_format: formats::KEYS,
+    ..Engine::SECRETS
+};
+
+/// Background jobs of this crate.
+pub const JOBS: &[Job] = &[schedule::JOB, removal::JOB];
+
+/// Gives an error the status that Vault gives it.
+fn refusal(error: KeyError) -> Refusal {
+    match error {
+        KeyError::Invalid(text) => Refusal::malformed(text),
+        KeyError::Failed(text) => Refusal::MalformedAs500(text.into()),
+    }
+}

@@ -122,6 +122,11 @@ fn tokens() {
 }
 
 #[test]
+fn transit() {
+    replay_scenarios("transit", &Scenario::read_all(&format!("{RECORDINGS}/transit")));
+}
+
+#[test]
 fn vault_only_features() {
     replay_scenarios("vault", &Scenario::read_all("compat/vault-2.0.1/kv"));
 }
@@ -134,7 +139,7 @@ fn keyward_specific_scenarios() {
 #[test]
 fn every_deviation_has_a_test() {
     let (mut steps, mut ours) = (BTreeSet::new(), BTreeSet::new());
-    for folder in ["kv", "sys", "auth"] {
+    for folder in ["kv", "sys", "auth", "transit"] {
         for scenario in Scenario::read_all(&format!("{RECORDINGS}/{folder}")) {
             steps.extend(scenario.steps.iter().map(|step| format!("{folder}/{} {}", scenario.name, step.id)));
         }

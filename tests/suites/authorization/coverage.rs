@@ -7,10 +7,10 @@ use keyward_server::plugins::REGISTRY;
 use keyward_tests::suite;
 use serde_json::{Value, json};
 
-use crate::database;
 use crate::fixture::{DEV, Target};
 use crate::http::Request;
 use crate::routes::{self, Check, Steps};
+use crate::{database, transit};
 
 type Names = BTreeSet<String>;
 
@@ -85,6 +85,7 @@ fn exercised() -> Names {
     for mount in &database::MOUNTS {
         names.extend(mount.requests().iter().filter_map(|request| endpoint_of(request, (mount.name, mount.engine))));
     }
+    names.extend(transit::requests().iter().filter_map(|request| endpoint_of(request, (transit::MOUNT, "transit"))));
     names
 }
 

@@ -226,7 +226,7 @@ fn static_role_requests() -> [Request; 2] {
     [Request::post("db/rotate-role/fixed", &json!({})), Request::get("db/static-roles/fixed")]
 }
 
-fn send(client: &mut Client, request: &Request, headers: &[(&str, &str)]) -> Response {
+pub(crate) fn send(client: &mut Client, request: &Request, headers: &[(&str, &str)]) -> Response {
     let body = request.body.as_ref().map(|body| serde_json::from_slice::<Value>(body).unwrap());
     client.call_with(request.verb, request.target.trim_start_matches("/v1/"), headers, body.as_ref())
 }
@@ -249,7 +249,7 @@ fn add_roles(root: &mut Client, database: &Database, user: &str) {
 }
 
 /// Returns a client whose token has only this policy.
-fn token(root: &mut Client, name: &str, acl: &[(&str, &str)]) -> Client {
+pub(crate) fn token(root: &mut Client, name: &str, acl: &[(&str, &str)]) -> Client {
     let line = |(path, capabilities): &(&str, &str)| {
         format!("path \"{path}\" {{ capabilities = {} }}\n", json!(capabilities.split(' ').collect::<Vec<_>>()))
     };

@@ -33,6 +33,8 @@ mod coverage;
 
 mod database;
 
+mod transit;
+
 mod console;
 
 use keyward_tests::suite::{self, SeededRng};

@@ -30,4 +30,5 @@ mod replace;
 mod reports;
 mod rotations;
 mod traces;
+mod transit;
 mod upgrade;

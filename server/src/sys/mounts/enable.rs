@@ -201,6 +201,7 @@ fn engine(registry: &Registry, auth: bool, name: &str, version: &str) -> Result<
         (false, "kv", _) => Err(Refusal::malformed("nil backend of type \"kv\" returned from factory")),
         (false, "generic", _) => Ok(kv1::GENERIC.kind),
         (false, keyward_dynamic::KIND, _) => Ok(keyward_dynamic::KIND),
+        (false, keyward_transit::KIND, _) => Ok(keyward_transit::KIND),
         (true, name, _) => {
             let engine = registry.engine(name).filter(|engine| engine.mount_point == MountPoint::Auth);
             engine.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, name))

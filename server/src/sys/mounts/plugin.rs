@@ -9,7 +9,7 @@ const UNSUPPORTED_AUTH_METHODS: [&str; 11] =
     ["alicloud", "aws", "azure", "cf", "gcp", "github", "kerberos", "ldap", "oci", "okta", "radius"];
 
 /// Secrets engines that are built into Vault or OpenBao but not into Keyward.
-const UNSUPPORTED_ENGINES: [&str; 20] = [
+const UNSUPPORTED_ENGINES: [&str; 19] = [
     "ad",
     "alicloud",
     "aws",
@@ -28,7 +28,6 @@ const UNSUPPORTED_ENGINES: [&str; 20] = [
     "terraform",
     "totp",
     "transform",
-    "transit",
     "kmip",
 ];
 
@@ -40,7 +39,7 @@ pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
             ": Keyward does not offer this login method, there is nothing to install; use `approle`, `cert`, `jwt`, `kubernetes`, `oidc`, `userpass` or tokens"
         }
         false if UNSUPPORTED_ENGINES.contains(&name) => {
-            ": Keyward does not offer this secrets engine, there is nothing to install; use `kv` or `database`"
+            ": Keyward does not offer this secrets engine, there is nothing to install; use `kv`, `database` or `transit`"
         }
         _ => "",
     };
@@ -119,7 +118,7 @@ mod tests {
             other => unreachable!("{other:?}"),
         };
         assert!(message(true, "ldap").starts_with("plugin not found in the catalog: ldap: Keyward does not offer"));
-        assert!(message(false, "transit").contains("does not offer this secrets engine"));
+        assert!(message(false, "pki").contains("does not offer this secrets engine"));
         for (auth, name) in [(false, "ldap-x"), (true, "transit"), (true, "nope")] {
             assert_eq!(message(auth, name), format!("plugin not found in the catalog: {name}"));
         }

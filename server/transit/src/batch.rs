@@ -1,0 +1,142 @@
+//! The items of a request: those of `batch_input`, or the one that its other parameters make.
+
+use std::borrow::Cow;
+
+use keyward_core::error::Refusal;
+use keyward_model::Secret;
+use keyward_wire::fields::{Input, Params};
+use keyward_wire::json::{Kind, Raw};
+
+/// The most items of `batch_input`.
+const BATCH_ITEMS_MAX: usize = 10_000;
+
+/// The parameters of one operation. Texts that hold bytes are still base64.
+#[derive(Default)]
+pub(crate) struct Item {
+    /// The position in the batch.
+    pub(crate) index: usize,
+    /// `plaintext` or `input`.
+    pub(crate) input: Option<Secret<String>>,
+    pub(crate) ciphertext: String,
+    pub(crate) signature: Option<String>,
+    pub(crate) hmac: Option<String>,
+    pub(crate) context: String,
+    pub(crate) associated_data: String,
+    /// 0 for the latest.
+    pub(crate) key_version: i64,
+    pub(crate) reference: String,
+}
+
+pub(crate) struct Items {
+    /// At least one.
+    pub(crate) items: Vec<Item>,
+    pub(crate) is_batch: bool,
+}
+
+/// The members that an endpoint reads of each item.
+#[derive(Clone, Copy)]
+pub(crate) struct Shape {
+    pub(crate) members: &'static [&'static str],
+    /// A member without which a batch is malformed, and the end of the message for that.
+    pub(crate) required: Option<(&'static str, &'static str)>,
+}
+
+impl Items {
+    pub(crate) fn read(params: &Params<'_>, shape: Shape) -> Result<Self, Refusal> {
+        let batch = match params.get("batch_input") {
+            Some(Input::Json(raw)) if raw.kind() != Kind::Null => raw,
+            Some(Input::Query(_)) => Raw::trusted("\"\""),
+            _ => return Ok(Self { items: vec![Item::of_params(params, shape.members)?], is_batch: false }),
+        };
+        let malformed = |cause| Refusal::MalformedAs500(format!("failed to parse batch input: {cause}").into());
+        if batch.kind() != Kind::Array {
+            return Err(malformed(format!("source data must be an array or slice, got {}", go_type(batch))));
+        }
+        let mut items = Vec::new();
+        for (index, raw) in batch.elements().enumerate() {
+            if index == BATCH_ITEMS_MAX {
+                let text = format!("batch_input has more than {BATCH_ITEMS_MAX} items: send several requests");
+                return Err(Refusal::malformed(text));
+            }
+            items.push(Item::of_json(index, raw, shape).map_err(malformed)?);
+        }
+        if items.is_empty() {
+            return Err(Refusal::malformed("missing batch input to process"));
+        }
+        Ok(Self { items, is_batch: true })
+    }
+
+    /// The item of a request without a batch.
+    pub(crate) fn single(&self) -> Option<&Item> {
+        self.items.first().filter(|_| !self.is_batch)
+    }
+
+    /// Whether the items have contexts. All must agree.
+    pub(crate) fn have_contexts(&self) -> Result<bool, Refusal> {
+        let with_context = self.items.iter().filter(|item| !item.context.is_empty()).count();
+        if with_context != 0 && with_context != self.items.len() {
+            return Err(Refusal::malformed("context should be set either in all the request blocks or in none"));
+        }
+        Ok(with_context != 0)
+    }
+}
+
+impl Item {
+    pub(crate) fn of_params(params: &Params<'_>, members: &[&str]) -> Result<Self, Refusal> {
+        let mut item = Self::default();
+        for &name in members.iter().filter(|name| params.get(name).is_some()) {
+            match name {
+                "key_version" => item.key_version = params.int(name)?.unwrap_or(0),
+                _ => item.set(name, params.string(name)?.unwrap_or_default()),
+            }
+        }
+        Ok(item)
+    }
+
+    /// The messages are Vault's, except that none quotes a value.
+    fn of_json(index: usize, raw: Raw<'_>, shape: Shape) -> Result<Self, String> {
+        if raw.kind() != Kind::Object {
+            return Err(format!("[{index}] expected a map, got '{}'", go_type(raw)));
+        }
+        let (mut item, mut missing) = (Self { index, ..Self::default() }, shape.required);
+        for (name, value) in raw.members().filter(|(name, _)| name == "reference" || shape.members.contains(&&**name)) {
+            missing = missing.filter(|(required, _)| name != *required);
+            let mismatch = |expected: &str| {
+                format!("'[{index}].{name}' expected type '{expected}', got unconvertible type '{}'", go_type(value))
+            };
+            match (&*name, value.kind()) {
+                ("key_version", Kind::Null) => {}
+                ("key_version", _) => item.key_version = value.text().parse().map_err(|_| mismatch("int"))?,
+                (_, Kind::Null) if name != "plaintext" => item.set(&name, Cow::Borrowed("")),
+                // Vault takes a number for a string in the endpoints that require no member.
+                (_, Kind::Number) if shape.required.is_none() => item.set(&name, value.text().into()),
+                _ => item.set(&name, value.string().ok_or_else(|| mismatch("string"))?),
+            }
+        }
+        missing.map_or(Ok(item), |(name, purpose)| Err(format!("'[{index}].{name}' missing {name} {purpose}")))
+    }
+
+    fn set(&mut self, name: &str, text: Cow<'_, str>) {
+        let text = text.into_owned();
+        match name {
+            "plaintext" | "input" => self.input = Some(Secret::new(text)),
+            "ciphertext" => self.ciphertext = text,
+            "signature" => self.signature = Some(text),
+            "hmac" => self.hmac = Some(text),
+            "context" => self.context = text,
+            "associated_data" => self.associated_data = text,
+            _ => self.reference = text,
+        }
+    }
+}
+
+fn go_type(raw: Raw<'_>) -> &'static str {
+    match raw.kind() {
+        Kind::Null => "<nil>",
+        Kind::Bool => "bool",
+        Kind::Number => "json.Number",
+        Kind::String => "string",
+        Kind::Array => "[]interface {}",
+        Kind::Object => "map[string]interface {}",
+    }
+}

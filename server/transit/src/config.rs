@@ -1,0 +1,78 @@
+//! The settings of a mount: `config/keys` and `cache-config`.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Id;
+use keyward_state::Draft;
+use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::lifecycle::flag;
+use crate::rows;
+
+const PATH: &str = "config";
+const KEYS_FIELDS: [Field; 1] = [Field::bool("disable_upsert")];
+const CACHE_FIELDS: [Field; 1] = [Field::int("size")];
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Config {
+    pub(crate) disable_upsert: bool,
+    /// Only stored and reported: the cache has a limit of its own.
+    cache_size: i64,
+}
+
+impl Config {
+    pub(crate) fn find(worker: &Worker, mount: Id) -> Result<Self, Refusal> {
+        Ok(rows::find(worker, mount, PATH)?.unwrap_or_default())
+    }
+
+    pub(crate) fn get(draft: &mut Draft<'_>, mount: Id) -> Result<Self, Refusal> {
+        Ok(rows::get(draft, mount, PATH)?.unwrap_or_default())
+    }
+}
+
+pub(crate) fn read_keys(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    let config = Config::find(context.worker, context.mount()?.id)?;
+    Ok(respond(context, &json!({ "disable_upsert": config.disable_upsert }), &KEYS_FIELDS))
+}
+
+pub(crate) async fn write_keys(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let disable_upsert = flag(context.params, "disable_upsert")?;
+    let data = json!({ "disable_upsert": disable_upsert });
+    update(context, |config| config.disable_upsert = disable_upsert, &data, &KEYS_FIELDS).await
+}
+
+pub(crate) fn read_cache(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    let config = Config::find(context.worker, context.mount()?.id)?;
+    Ok(respond(context, &json!({ "size": config.cache_size }), &CACHE_FIELDS))
+}
+
+pub(crate) async fn write_cache(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let size = context.params.int("size")?.unwrap_or(0);
+    if size != 0 && size < 10 {
+        return Err(Refusal::malformed("size must be 0 or a value greater or equal to 10"));
+    }
+    update(context, |config| config.cache_size = size, &json!({ "size": size }), &CACHE_FIELDS).await
+}
+
+async fn update(
+    context: &Context<'_>,
+    change: impl Fn(&mut Config),
+    data: &Value,
+    fields: &[Field],
+) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    let decide = |draft: &mut Draft<'_>| {
+        let mut config = Config::get(draft, mount)?;
+        change(&mut config);
+        rows::put(draft, mount, PATH, &config)
+    };
+    context.write_with_response(decide, |()| Ok(respond(context, data, fields))).await
+}
+
+fn respond(context: &Context<'_>, data: &Value, fields: &[Field]) -> ApiResponse {
+    context.with_parameter_warnings(ApiResponse::data(data), fields)
+}

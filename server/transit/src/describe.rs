@@ -1,0 +1,99 @@
+//! Lists keys and shows their settings and public keys.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
+use keyward_transit_keys::{BackupEvent, Kdf, KeyError, KeyType, KeyVersion, decode_base64};
+use keyward_wire::response::ApiResponse;
+use serde_json::{Map, Value, json};
+
+use crate::key::Key;
+use crate::offload::{self, INLINE_ITEMS_MAX};
+use crate::{cache, lifecycle, refusal, rows};
+
+pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&listing::FIELDS)?;
+    let response = listing::response(context, rows::key_names(context.worker, context.mount()?.id)?)?;
+    Ok(context.with_parameter_warnings(response, &listing::FIELDS))
+}
+
+pub(crate) async fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&lifecycle::KEY_FIELDS)?;
+    let key = cache::find(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
+    let derivation = decode_base64(&context.params.string("context")?.unwrap_or_default())
+        .map_err(|_| Refusal::malformed("failed to base64-decode context"))?;
+    Ok(context.with_parameter_warnings(response(context, &key, derivation).await?, &lifecycle::KEY_FIELDS))
+}
+
+/// Describes a key. `derivation` is the context for the public keys of a derived key, or empty.
+pub(crate) async fn response(context: &Context<'_>, key: &Key, derivation: Vec<u8>) -> Result<ApiResponse, Refusal> {
+    let mut data = settings(key);
+    if key.parameters.key_type != KeyType::Hmac {
+        let versions = rows::find_versions(context.worker, context.mount()?.id, key, key.usable_versions()).await?;
+        let described = offload::run(context.worker, versions.len() > INLINE_ITEMS_MAX, move |_| {
+            let each = versions.iter().map(|(number, found)| Ok((number.to_string(), version(found, &derivation)?)));
+            each.collect::<Result<Map<_, _>, KeyError>>()
+        });
+        data["keys"] = described.await?.map_err(refusal)?.into();
+    }
+    Ok(ApiResponse::data(&data))
+}
+
+fn settings(key: &Key) -> Value {
+    let (parameters, key_type) = (key.parameters, key.parameters.key_type);
+    let mut data = json!({
+        "allow_plaintext_backup": key.allow_plaintext_backup,
+        "auto_rotate_period": key.auto_rotate_period_s,
+        "deletion_allowed": key.deletion_allowed,
+        "derived": parameters.derived(),
+        "exportable": key.exportable,
+        "imported_key": key.imported,
+        "latest_version": key.latest_version,
+        "min_available_version": key.min_available_version,
+        "min_decryption_version": key.min_decryption_version,
+        "min_encryption_version": key.min_encryption_version,
+        "name": key.name,
+        "soft_deleted": key.soft_deleted,
+        "supports_decryption": key_type.supports_encryption(),
+        "supports_derivation": key_type.supports_derivation(),
+        "supports_encryption": key_type.supports_encryption(),
+        "supports_signing": key_type.supports_signing(),
+        "type": key_type.name(),
+    });
+    if parameters.key_size != 0 {
+        data["key_size"] = json!(parameters.key_size);
+    }
+    if key.imported {
+        data["imported_key_allow_rotation"] = json!(key.allow_imported_key_rotation);
+    }
+    for (name, event) in [("backup_info", key.backup_info), ("restore_info", key.restore_info)] {
+        if let Some(BackupEvent { time, version }) = event {
+            data[name] = json!({ "time": time.rfc3339(), "version": version });
+        }
+    }
+    if let Some(kdf) = parameters.kdf {
+        data["kdf"] = json!(kdf.name());
+        data["convergent_encryption"] = json!(parameters.convergent);
+        if kdf == Kdf::HmacSha256Counter {
+            data["kdf_mode"] = json!(kdf.name());
+        }
+        if parameters.convergent {
+            // Vault's way to say that each version has its own.
+            data["convergent_encryption_version"] = json!(-1);
+        }
+    }
+    data
+}
+
+fn version(version: &KeyVersion, derivation: &[u8]) -> Result<Value, KeyError> {
+    let key_type = version.parameters().key_type;
+    if !key_type.supports_signing() {
+        return Ok(json!(version.created().seconds()));
+    }
+    Ok(json!({
+        "certificate_chain": version.certificate_chain(),
+        "creation_time": version.created().rfc3339(),
+        "name": key_type.public_key_name(),
+        "public_key": version.public_key(derivation)?,
+    }))
+}

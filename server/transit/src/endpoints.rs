@@ -1,0 +1,270 @@
+//! The endpoints of a transit mount.
+
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
+use keyward_core::pipeline::login::is_valid_name;
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+
+use crate::{KIND, backup, cache, config, describe, export, import, lifecycle, tools, uses};
+
+/// The object in audit records and requests for approval.
+pub(crate) const OBJECT: &str = "transit key";
+pub(crate) const CREATE_ACTION: &str = "create_key";
+pub(crate) const ROTATE_ACTION: &str = "rotate_key";
+
+pub(crate) const KEYS: &[Endpoint] = &[
+    Endpoint { name: "transit.keys", pattern: "keys", verbs: &[], ..reads_mount(OBJECT) },
+    Endpoint {
+        name: "transit.keys.list",
+        pattern: "keys/",
+        verbs: &[Operation::List],
+        handler: Handler::Sync(describe::list),
+        ..reads_mount(OBJECT)
+    },
+    Endpoint {
+        name: "transit.key.read",
+        pattern: "keys/*",
+        audit: key_audit(EventKind::SysRead, "read_key", first_segment),
+        handler: Handler::Async(|context, name| Box::pin(describe::read(context, name))),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "transit.key.create",
+        pattern: "keys/*",
+        handler: Handler::Async(|context, name| Box::pin(lifecycle::create(context, name))),
+        ..changes_key(CREATE_ACTION)
+    },
+    Endpoint {
+        name: "transit.key.delete",
+        pattern: "keys/*",
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, name| Box::pin(lifecycle::delete(context, name))),
+        ..changes_key("delete_key")
+    },
+    Endpoint {
+        name: "transit.key.config",
+        pattern: "keys/*/config",
+        handler: Handler::Async(|context, name| Box::pin(lifecycle::configure(context, name))),
+        ..changes_key("configure_key")
+    },
+    Endpoint {
+        name: "transit.key.rotate",
+        pattern: "keys/*/rotate",
+        handler: Handler::Async(|context, name| Box::pin(lifecycle::rotate(context, name))),
+        ..changes_key(ROTATE_ACTION)
+    },
+    Endpoint {
+        name: "transit.key.trim",
+        pattern: "keys/*/trim",
+        handler: Handler::Async(|context, name| Box::pin(lifecycle::trim(context, name))),
+        ..changes_key("trim_key")
+    },
+    Endpoint {
+        name: "transit.key.soft-delete",
+        pattern: "keys/*/soft-delete",
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, name| Box::pin(lifecycle::set_soft_deleted(context, name, true))),
+        ..changes_key("soft_delete_key")
+    },
+    Endpoint {
+        name: "transit.key.soft-delete-restore",
+        pattern: "keys/*/soft-delete-restore",
+        handler: Handler::Async(|context, name| Box::pin(lifecycle::set_soft_deleted(context, name, false))),
+        ..changes_key("undelete_key")
+    },
+];
+
+pub(crate) const USES: &[Endpoint] = &[
+    Endpoint {
+        name: "transit.encrypt",
+        pattern: "encrypt/*",
+        existence_check: Some(|worker, _, mount, name| Ok(cache::find(worker, mount.id, name)?.is_some())),
+        handler: Handler::Async(|context, name| Box::pin(uses::encrypt(context, name))),
+        ..uses_key("encrypt", first_segment)
+    },
+    Endpoint {
+        name: "transit.decrypt",
+        pattern: "decrypt/*",
+        handler: Handler::Async(|context, name| Box::pin(uses::decrypt(context, name))),
+        ..uses_key("decrypt", first_segment)
+    },
+    Endpoint {
+        name: "transit.rewrap",
+        pattern: "rewrap/*",
+        handler: Handler::Async(|context, name| Box::pin(uses::rewrap(context, name))),
+        ..uses_key("rewrap", first_segment)
+    },
+    Endpoint {
+        name: "transit.datakey.plaintext",
+        pattern: "datakey/plaintext/*",
+        handler: Handler::Async(|context, name| Box::pin(uses::data_key(context, ("plaintext", name)))),
+        ..uses_key("data_key", first_segment)
+    },
+    Endpoint {
+        name: "transit.datakey.wrapped",
+        pattern: "datakey/**",
+        handler: Handler::Async(|context, path| Box::pin(uses::data_key(context, split(path)))),
+        ..uses_key("wrapped_data_key", second_segment)
+    },
+    Endpoint {
+        name: "transit.hmac",
+        pattern: "hmac/**",
+        handler: Handler::Async(|context, path| Box::pin(uses::hmac(context, split(path)))),
+        ..uses_key("hmac", first_segment)
+    },
+    Endpoint {
+        name: "transit.sign",
+        pattern: "sign/**",
+        handler: Handler::Async(|context, path| Box::pin(uses::sign(context, split(path)))),
+        ..uses_key("sign", first_segment)
+    },
+    Endpoint {
+        name: "transit.verify",
+        pattern: "verify/**",
+        handler: Handler::Async(|context, path| Box::pin(uses::verify(context, split(path)))),
+        ..uses_key("verify", first_segment)
+    },
+];
+
+/// Endpoints through which key material enters or leaves.
+pub(crate) const TRANSFERS: &[Endpoint] = &[
+    Endpoint {
+        name: "transit.export",
+        pattern: "export/**",
+        audit: key_audit(EventKind::KeyExported, "export_key", second_segment),
+        handler: Handler::Async(|context, path| Box::pin(export::export(context, path))),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "transit.byok-export",
+        pattern: "byok-export/**",
+        audit: key_audit(EventKind::KeyExported, "export_wrapped_key", second_segment),
+        handler: Handler::Async(|context, path| Box::pin(export::export_wrapped(context, path))),
+        ..Endpoint::READ
+    },
+    // The key notes its last backup.
+    Endpoint {
+        name: "transit.backup",
+        pattern: "backup/*",
+        verbs: &[Operation::Read],
+        audit: key_audit(EventKind::KeyExported, "back_up_key", first_segment),
+        handler: Handler::Async(|context, name| Box::pin(backup::back_up(context, name))),
+        ..Endpoint::WRITE
+    },
+    Endpoint { name: "transit.restore", pattern: "restore", ..RESTORE },
+    Endpoint { name: "transit.restore.named", pattern: "restore/**", ..RESTORE },
+    // The first read generates the key.
+    Endpoint {
+        name: "transit.wrapping-key",
+        pattern: "wrapping_key",
+        verbs: &[Operation::Read],
+        audit: reads_mount("transit wrapping key").audit,
+        handler: Handler::Async(|context, _| Box::pin(import::wrapping_key(context))),
+        ..Endpoint::WRITE
+    },
+    Endpoint {
+        name: "transit.key.import",
+        pattern: "keys/*/import",
+        handler: Handler::Async(|context, name| Box::pin(import::import(context, name))),
+        ..changes_key("import_key")
+    },
+    Endpoint {
+        name: "transit.key.import-version",
+        pattern: "keys/*/import_version",
+        handler: Handler::Async(|context, name| Box::pin(import::import_version(context, name))),
+        ..changes_key("import_key")
+    },
+];
+
+/// Endpoints that concern no key.
+pub(crate) const MOUNT: &[Endpoint] = &[
+    Endpoint {
+        name: "transit.config.read",
+        pattern: "config/keys",
+        handler: Handler::Sync(config::read_keys),
+        ..reads_mount(SETTINGS)
+    },
+    Endpoint {
+        name: "transit.config.write",
+        pattern: "config/keys",
+        handler: Handler::Async(|context, _| Box::pin(config::write_keys(context))),
+        ..CHANGES_MOUNT
+    },
+    Endpoint {
+        name: "transit.cache-config.read",
+        pattern: "cache-config",
+        handler: Handler::Sync(config::read_cache),
+        ..reads_mount(SETTINGS)
+    },
+    Endpoint {
+        name: "transit.cache-config.write",
+        pattern: "cache-config",
+        handler: Handler::Async(|context, _| Box::pin(config::write_cache(context))),
+        ..CHANGES_MOUNT
+    },
+    Endpoint { name: "transit.random", pattern: "random", ..RANDOM },
+    Endpoint { name: "transit.random.below", pattern: "random/**", ..RANDOM },
+    Endpoint { name: "transit.hash", pattern: "hash", ..HASH },
+    Endpoint { name: "transit.hash.below", pattern: "hash/**", ..HASH },
+];
+
+const SETTINGS: &str = "transit settings";
+const QUERY: Endpoint = Endpoint { verbs: &[Operation::Update], ..Endpoint::READ };
+const CHANGES_MOUNT: Endpoint =
+    Endpoint { audit: AuditSpec { engine: KIND, ..AuditSpec::config(SETTINGS) }, ..Endpoint::WRITE };
+const RESTORE: Endpoint = Endpoint {
+    handler: Handler::Async(|context, name| Box::pin(backup::restore(context, name))),
+    ..changes_key("restore_key")
+};
+const RANDOM: Endpoint = Endpoint {
+    audit: AuditSpec::new(EventKind::SysRead, "random", KIND),
+    handler: Handler::Sync(tools::random),
+    ..QUERY
+};
+const HASH: Endpoint = Endpoint {
+    audit: AuditSpec::new(EventKind::SysRead, "hash", KIND),
+    handler: Handler::Async(|context, algorithm| Box::pin(tools::hash_required_input(context, algorithm))),
+    ..QUERY
+};
+
+/// Whether the segments of a path that are names have the form of one.
+pub(crate) fn has_valid_names(path: &str) -> bool {
+    let (route, rest) = split(path);
+    let (first, rest) = split(rest);
+    match route {
+        "hash" | "random" | "restore" => true,
+        "datakey" => is_valid_name(first) && is_valid_name(rest),
+        "export" | "byok-export" => is_valid_name(first) && is_valid_name(first_segment(rest)),
+        _ => is_valid_name(first),
+    }
+}
+
+/// Splits off the first segment. The rest is empty if there is only one.
+pub(crate) fn split(path: &str) -> (&str, &str) {
+    path.split_once('/').unwrap_or((path, ""))
+}
+
+fn first_segment(path: &str) -> &str {
+    split(path).0
+}
+
+fn second_segment(path: &str) -> &str {
+    first_segment(split(path).1)
+}
+
+const fn key_audit(kind: EventKind, action: &'static str, key_name: fn(&str) -> &str) -> AuditSpec {
+    AuditSpec { key_name: Some(key_name), ..AuditSpec::new(kind, action, KIND) }
+}
+
+const fn uses_key(action: &'static str, key_name: fn(&str) -> &str) -> Endpoint {
+    Endpoint { audit: key_audit(EventKind::KeyUsed, action, key_name), ..QUERY }
+}
+
+const fn changes_key(action: &'static str) -> Endpoint {
+    let audit = AuditSpec { object: Some(OBJECT), ..key_audit(EventKind::KeyChanged, action, first_segment) };
+    Endpoint { audit, ..Endpoint::WRITE }
+}
+
+const fn reads_mount(object: &'static str) -> Endpoint {
+    Endpoint { audit: AuditSpec { engine: KIND, ..AuditSpec::system(object) }, ..Endpoint::READ }
+}

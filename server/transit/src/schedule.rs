@@ -1,0 +1,77 @@
+//! Rotates the keys that have an `auto_rotate_period`. It reads no row of any other key.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::job::{Job, RunsOn, repeat};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::{self, Mount};
+use keyward_model::event::EventKind;
+use keyward_model::{Row, Table};
+use keyward_state::Draft;
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+
+use crate::endpoints::{OBJECT, ROTATE_ACTION};
+use crate::key::Key;
+use crate::{KIND, lifecycle, offload, rows};
+
+const NAME: &str = "scheduled transit keys";
+/// The time between two searches for work.
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const PAGE_ROWS: usize = 256;
+
+pub(crate) const JOB: Job = Job {
+    name: NAME,
+    run: |worker, stop| Box::pin(repeat(worker, stop, NAME, (RunsOn::ResumedLeader, CHECK_INTERVAL), rotate_due)),
+};
+
+/// Rotates every key whose period has passed.
+///
+/// # Errors
+/// The schedule cannot be read; or the last failure of a key, after all others were tried.
+pub async fn rotate_due(worker: &Worker) -> Result<(), Refusal> {
+    let (barrier, mut result) = (&worker.app.barrier, Ok(()));
+    for mount in worker.tables()?.mounts.iter().filter(|mount| mount.kind == KIND && mount.closed.is_none()) {
+        let folder = barrier.keyring()?.names().folder(mount.id, rows::SCHEDULED.as_bytes());
+        let mut after: Option<Vec<u8>> = None;
+        loop {
+            let page = worker.reader().children(Table::Entries, &folder.0, after.as_deref(), PAGE_ROWS);
+            let (page, now) = (page.map_err(storage)?, barrier.effective_now());
+            for row in page.iter().filter(|row| row.due.is_some_and(|due| due <= now.0)) {
+                match rotate(worker, mount, row).await {
+                    Err(refusal @ (Refusal::NotLeader | Refusal::Sealed)) => return Err(refusal),
+                    rotated => result = rotated.and(result),
+                }
+            }
+            let Some(last) = page.into_iter().nth(PAGE_ROWS - 1) else { break };
+            after = Some(last.key);
+            tokio::task::yield_now().await;
+        }
+    }
+    result
+}
+
+async fn rotate(worker: &Worker, mount: &Mount, scheduled: &Row) -> Result<(), Refusal> {
+    let barrier = &worker.app.barrier;
+    let name: String = rows::decode(&open(&*barrier.keyring()?, Table::Entries, scheduled)?.body)?;
+    let Some(found) = rows::find::<Key>(worker, mount.id, &rows::key_path(&name))? else { return Ok(()) };
+    let version = offload::generate(worker, found.parameters).await?;
+    let mut audit = AuditContext::for_server(barrier);
+    audit.set(EventKind::KeyChanged, ROTATE_ACTION, KIND);
+    audit.set_secret(mount.references(&*barrier.keyring()?, &name, None));
+    audit.object = Some(OBJECT);
+    let audit = RefCell::new(audit);
+    let decide = |draft: &mut Draft<'_>| {
+        mounts::ensure_unchanged(draft, mount)?;
+        let key = rows::get_key(draft, mount.id, &name)?;
+        if let Some(mut key) = key.filter(|key| key.id == found.id && key.due().is_some_and(|due| due <= draft.now())) {
+            lifecycle::add_generated(draft, mount.id, &mut key, &version)?;
+            audit.borrow_mut().version = Some(key.latest_version.into());
+        }
+        Ok(())
+    };
+    worker.write(&audit, decide).await.map(drop)
+}
