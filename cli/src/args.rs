@@ -213,11 +213,12 @@ pub(crate) enum Command {
 }
 
 /// The final subcommand names of read-only commands, and `login`, which checks a token.
-const READS: [&str; 23] = [
+const READS: [&str; 24] = [
     "backup",
     "capabilities",
     "check",
     "doctor",
+    "erasure",
     "explain",
     "get",
     "heads",

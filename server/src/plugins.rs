@@ -76,6 +76,7 @@ pub static REGISTRY: Registry = Registry {
         key_files::ENROL,
         keyward_cluster::key_services::members::ASK,
         status::REPORT_BACKUP,
+        keyward_backup::destructions::erasure::LOG_AGE,
         keyward_usage::READERS,
         keyward_usage::READS,
         keyward_usage::DENIALS,

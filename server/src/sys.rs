@@ -54,6 +54,7 @@ pub static ENGINE: Engine = Engine {
         keyward_cluster::rekey::ENDPOINTS,
         metrics::ENDPOINTS,
         keyward_backup::endpoints::status::ENDPOINTS,
+        keyward_backup::destructions::ENDPOINTS,
         keyward_cluster::endpoints::ENDPOINTS,
         keyward_cluster::keyring::ENDPOINTS,
         keyward_cluster::endpoints::raft::ENDPOINTS,

@@ -15,11 +15,12 @@ use keyward_core::request::{Head, Request};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::observer::{ApplyObserver, Observed};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Id, ManualClock, Secret, SeededEntropy, Timestamp};
+use keyward_model::{Id, ManualClock, Secret, SeededEntropy, Table, Timestamp};
 use keyward_node::config::Config;
 use keyward_node::identity::Identity;
 use keyward_raft::fs::OsFs;
 use keyward_raft::{InitMode, Node, Timing};
+use keyward_secrets::store::destroyed;
 use keyward_state::keys::KeySlot;
 use keyward_state::seal::NewSeal;
 use keyward_state::{Barrier, Generations};
@@ -144,4 +145,10 @@ pub(crate) fn records(worker: &Worker) -> Vec<Value> {
         files.map(|file| file.unwrap().path()).filter(|path| path.extension().is_some_and(|end| end == "jsonl"));
     let text: String = files.map(|path| String::from_utf8(std::fs::read(path).unwrap()).unwrap()).collect();
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+}
+
+/// Counts the rows of a table, without the record of destructions, which outlasts secrets and mounts on purpose.
+pub(crate) fn count_rows(worker: &Worker, table: Table) -> u64 {
+    let recorded = worker.reader().children(table, destroyed::PREFIX, None, usize::MAX).unwrap().len();
+    worker.reader().count(table).unwrap() - recorded as u64
 }

@@ -28,6 +28,10 @@ mod rehearse;
 
 mod destination;
 
+mod destructions;
+
+mod erasure;
+
 use clap::Subcommand;
 use keyward_api::seals::KeyStatus;
 use keyward_api::status::SealStatus;
@@ -86,6 +90,8 @@ pub(crate) enum Command {
     Rehearse(rehearse::Rehearse),
     /// End the pause after a restore, so that the cluster calls external systems again
     Resume,
+    /// Show where the destroyed versions of a secret can still be recovered, and when the last copy expires
+    Erasure(erasure::Erasure),
 }
 
 /// Runs a subcommand.
@@ -114,6 +120,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Backup(arguments) => backup::run(session, arguments),
         Command::Rehearse(arguments) => rehearse::run(session, arguments),
         Command::Restore(arguments) => restore::run(session, arguments),
+        Command::Erasure(arguments) => erasure::run(session, arguments),
         Command::Resume => restore::resume(session),
     }
 }

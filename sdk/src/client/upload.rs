@@ -1,10 +1,12 @@
 //! Sends a backup as the body of a request.
 
 use std::fs::File;
+use std::io::{Cursor, Read as _};
 use std::path::Path;
 
 use keyward_api::backup::{KEY_HEADER, MEDIA_TYPE};
 use keyward_model::SecretBytes;
+use reqwest::blocking::Body;
 use zeroize::Zeroizing;
 
 use super::STREAM_TIME_MAX;
@@ -23,6 +25,21 @@ impl Client {
         file: &Path,
         keys: &[SecretBytes],
     ) -> Result<Response, Error> {
+        self.upload_after(path, query, None, file, keys)
+    }
+
+    /// Like [`Client::upload`]. `ahead` has bytes that precede the backup, and the header that announces their number.
+    ///
+    /// # Errors
+    /// As [`Client::upload`].
+    pub fn upload_after(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        ahead: Option<(&'static str, Vec<u8>)>,
+        file: &Path,
+        keys: &[SecretBytes],
+    ) -> Result<Response, Error> {
         let url = self.url(Method::Post, path, query)?;
         self.intercept(&Request { method: Method::Post, path, url: &url, body: None, is_upload: true })?;
         let mut headers = self.credentials("POST", &url)?;
@@ -32,7 +49,16 @@ impl Client {
             value.set_sensitive(true);
             headers.insert(KEY_HEADER, value);
         }
-        let body = File::open(file).map_err(|error| Error::file(file, "cannot read", &error))?;
+        let unreadable = |error| Error::file(file, "cannot read", &error);
+        let backup = File::open(file).map_err(unreadable)?;
+        let body = match ahead {
+            None => Body::from(backup),
+            Some((header, ahead)) => {
+                headers.insert(header, ahead.len().into());
+                let bytes = ahead.len() as u64 + backup.metadata().map_err(unreadable)?.len();
+                Body::sized(Cursor::new(ahead).chain(backup), bytes)
+            }
+        };
         let request = self.http.post(url).headers(headers).header("content-type", MEDIA_TYPE).timeout(STREAM_TIME_MAX);
         let response = request.body(body).send().map_err(|error| self.unreachable(&error))?;
         self.read(response, Method::Post, path)?

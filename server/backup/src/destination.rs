@@ -6,7 +6,7 @@ mod access;
 mod name;
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, Read as _, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -73,6 +73,27 @@ impl Destination {
         }
     }
 
+    /// Like [`Destination::put`], for a name that is written repeatedly: an interrupted write does not block it.
+    ///
+    /// # Errors
+    /// `write` or the destination failed. An earlier file of this name is unchanged.
+    pub fn replace(&self, file: &str, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
+        if let Self::Directory(_) = self {
+            self.remove(&format!("{file}{PARTIAL}"))?;
+        }
+        self.put(file, write)
+    }
+
+    /// Reads the first `bytes` bytes of `file`, which must have that many.
+    pub(crate) fn read_start(&self, file: &str, bytes: u64) -> io::Result<Vec<u8>> {
+        let mut start = Vec::new();
+        match self {
+            Self::Directory(folder) => drop(File::open(folder.join(file))?.take(bytes).read_to_end(&mut start)?),
+            Self::S3(bucket, prefix) => bucket.download(&format!("{prefix}{file}"), bytes, &mut start)?,
+        }
+        Ok(start)
+    }
+
     /// Removes `file`, if it exists.
     ///
     /// # Errors
@@ -103,7 +124,7 @@ impl Destination {
     }
 
     /// Lists the name and size of each file with the backup name prefix.
-    fn files(&self) -> io::Result<Vec<(String, u64)>> {
+    pub(crate) fn files(&self) -> io::Result<Vec<(String, u64)>> {
         match self {
             Self::Directory(folder) => {
                 let file = |entry: fs::DirEntry| {

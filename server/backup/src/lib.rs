@@ -1,7 +1,9 @@
-//! Backups: the file [`mod@format`], creation ([`create`], [`schedule`], [`destination`]) and [`restore`].
+//! Backups: the file [`mod@format`], creation ([`create`], [`schedule`], [`destination`]), [`restore`] and
+//! [`destructions`].
 
 pub mod create;
 pub mod destination;
+pub mod destructions;
 pub mod endpoints;
 pub mod format;
 pub mod restore;
@@ -11,4 +13,9 @@ pub mod status;
 use keyward_core::runtime::job::Job;
 
 /// Background jobs of this crate.
-pub const JOBS: &[Job] = &[Job { name: "backup", run: |worker, stop| Box::pin(schedule::run(worker, stop)) }];
+pub const JOBS: &[Job] = &[
+    Job { name: "backup", run: |worker, stop| Box::pin(schedule::run(worker, stop)) },
+    Job { name: "destructions-list", run: |worker, stop| Box::pin(destructions::publish::run(worker, stop)) },
+    Job { name: "destructions-restore", run: |worker, stop| Box::pin(destructions::pending::run(worker, stop)) },
+    Job { name: "destructions-retention", run: |worker, stop| Box::pin(destructions::retention::run(worker, stop)) },
+];

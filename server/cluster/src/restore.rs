@@ -4,6 +4,7 @@
 //! The node serves no requests until this is done. Every step can be repeated after a crash.
 
 use std::cell::RefCell;
+use std::path::PathBuf;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
@@ -11,10 +12,11 @@ use keyward_core::formats;
 use keyward_core::identity::lease_orders::{self, Selector};
 use keyward_core::identity::token;
 use keyward_core::identity::token::reaper::REAP_ROWS_MAX;
+use keyward_core::runtime::app::App;
 use keyward_core::runtime::pause::Restored;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::Table;
 use keyward_model::event::EventKind;
+use keyward_model::{Id, Table};
 use keyward_node::key_file;
 use keyward_peers::recovery::{Recovery, Restore};
 use keyward_peers::rows;
@@ -37,6 +39,9 @@ pub async fn finish(worker: &Worker, recovery: &Recovery, restore: Restore) -> R
     if seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?.cluster != recovery.cluster {
         renew_identity(worker, recovery, restore).await?;
     }
+    if !matches!(destructions_file(app, recovery.cluster).try_exists(), Ok(false)) {
+        return Ok(false);
+    }
     let revoked = restore_audit(worker, EventKind::TokenRevoked, "all tokens");
     while restore.revoke_tokens && worker.write(&revoked, revoke_some).await?.0 {}
     let alone = app.cluster.leave().and_then(|()| app.cluster.recovered());
@@ -46,6 +51,12 @@ pub async fn finish(worker: &Worker, recovery: &Recovery, restore: Restore) -> R
         "the restore is complete; this cluster calls no other system until `keyward operator resume`"
     );
     Ok(true)
+}
+
+/// The file with the destructions that the restore into `cluster` has to process. It does not finish before a job of the
+/// backup crate has removed this file.
+pub fn destructions_file(app: &App, cluster: Id) -> PathBuf {
+    app.config.data.join(format!("restore-{}.pending", cluster.to_uuid()))
 }
 
 /// In one command, removes the old members, their CA and their join tokens, and starts the pause.

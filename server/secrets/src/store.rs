@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `read`, `emergency`, `compare`, `readers`, `list`, `search`, `visibility`, `watch` | values, metadata, read counts and names |
 //! | `write`, `lifecycle`, `copy`, `restore`, `rotation` | changes |
+//! | [`destroyed`] | the record of destructions, which restores repeat |
 //! | `approval` | which changes need a second person |
 //! | `external` | the same for mounts of external stores and files |
 //! | `maintenance`, `migrated` | an operator's work on a whole mount |
@@ -19,6 +20,7 @@ pub(crate) mod approval;
 pub mod attribution;
 mod compare;
 mod copy;
+pub mod destroyed;
 mod emergency;
 mod external;
 mod lifecycle;

@@ -317,7 +317,9 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
         if let Some(change) = approval::removal(draft, mount)? {
             changes::gate(draft, context.authorizer()?, &change)?;
         }
-        mount.closed = Some(Closed::Removing);
+        if mount.closed.replace(Closed::Removing) != Some(Closed::Removing) {
+            keyward_secrets::store::SecretStore::record_mount_removal(draft, mount)?;
+        }
         put(draft, mount)?;
         keyward_leases::revoke_with_mount(draft, mount.id)
     };

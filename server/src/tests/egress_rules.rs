@@ -94,7 +94,7 @@ fn the_nearest_list_applies_at_once_and_goes_with_its_mount() {
     on_a_node(async |worker, _| {
         let root = Caller { worker, token: "root" };
         let verdicts = |name| ["a.example", "b.example"].map(|host| verdict(worker, name, host));
-        let rows = worker.reader().count(Table::Works).unwrap();
+        let rows = crate::testing::count_rows(worker, Table::Works);
         root.write("prod/pay/key").await;
         assert_eq!(verdicts("secret/prod/pay/key"), ["no_rules"; 2]);
         assert_eq!(root.allow("secret/", &["a.example"]).await, 200);
@@ -124,7 +124,7 @@ fn the_nearest_list_applies_at_once_and_goes_with_its_mount() {
         assert_eq!(verdicts("moved/prod/other"), ["allowed", "host"]);
 
         root.ok("DELETE", "sys/mounts/moved", Value::Null).await;
-        assert_eq!(worker.reader().count(Table::Works).unwrap(), rows);
+        assert_eq!(crate::testing::count_rows(worker, Table::Works), rows);
         root.ok("POST", "sys/mounts/moved", json!({ "type": "kv-v2" })).await;
         assert_eq!(verdicts("moved/prod/pay/key"), ["no_rules"; 2]);
 

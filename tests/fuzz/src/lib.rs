@@ -7,6 +7,7 @@
 mod audit_dump;
 mod audit_record;
 mod certificate;
+mod destructions;
 mod egress_request;
 mod egress_rule;
 mod kafka;
@@ -23,6 +24,7 @@ pub use audit_dump::audit_dump;
 pub use audit_record::audit_record;
 use bytes::Bytes;
 pub use certificate::certificate;
+pub use destructions::destructions;
 pub use egress_request::egress_request;
 pub use egress_rule::egress_rule;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
@@ -63,6 +65,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "envelope", run: envelope, corpus: envelopes },
     Target { name: "relay_frames", run: relay_frames, corpus: relay::corpus },
     Target { name: "backup", run: backup, corpus: backups },
+    Target { name: "destructions", run: destructions, corpus: destructions::corpus },
     Target { name: "audit_dump", run: audit_dump, corpus: audit_dump::corpus },
     Target { name: "audit_record", run: audit_record, corpus: audit_record::corpus },
     Target { name: "secret_uri", run: secret_uri, corpus: uris },

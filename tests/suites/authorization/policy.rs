@@ -184,10 +184,11 @@ impl Policy {
         merged
     }
 
-    /// Renders the ACL policy in Vault's JSON form. Folder restores are always allowed, so that the rights to each
-    /// secret decide the result.
+    /// Renders the ACL policy in Vault's JSON form. Folder restores and erasure reports are always allowed, so that the
+    /// rights to each secret decide the result.
     pub(crate) fn acl_text(&self) -> String {
         let mut paths = json!({ "sys/restore/secrets": { "capabilities": ["update"] } });
+        paths["sys/erasure/*"] = json!({ "capabilities": ["read"] });
         for mount in MOUNTS {
             for block in self.paths(mount) {
                 let outside = OUTSIDE.iter().find_map(|(family, top)| Some((*top, block.prefix.strip_prefix(family)?)));

@@ -38,7 +38,7 @@ fn compare(server: &Server, responses: &[Value]) {
 }
 
 /// Unpacks the data directory of a format, and returns it with the recorded responses.
-fn unpack(format: &Path) -> (TempDir, Value) {
+pub(crate) fn unpack(format: &Path) -> (TempDir, Value) {
     let dir = tempfile::tempdir().unwrap();
     let unpacked = Command::new("tar").arg("-xzf").arg(format.join("data.tar.gz")).arg("-C").arg(dir.path()).status();
     assert!(unpacked.unwrap().success(), "tar");

@@ -7,6 +7,7 @@ mod audit_heads;
 mod audit_retention;
 mod audit_use;
 mod backup;
+mod destroyed_data;
 mod doctor;
 mod formats;
 mod full_audit;

@@ -15,6 +15,7 @@ use keyward_sdk::Client;
 use serde_json::{Value, json};
 
 use super::destination::{Settings, is_location};
+use super::destructions;
 use crate::command::Session;
 use crate::error::CliError;
 
@@ -27,6 +28,12 @@ pub(crate) struct Backup {
     /// A file, a directory, s3://bucket/prefix, or `-` for standard output. An existing file is replaced once the
     /// backup is complete
     destination: String,
+    /// Also store the signed list of destroyed versions beside it, for restores of earlier backups
+    #[arg(long)]
+    with_destructions: bool,
+    /// Store only that list, in a directory or at s3://bucket/prefix
+    #[arg(long, conflicts_with = "with_destructions")]
+    only_destructions: bool,
     #[command(flatten)]
     settings: Settings,
 }
@@ -49,6 +56,16 @@ pub(crate) struct Inspect {
 /// The request fails or is interrupted, or the destination cannot be written.
 pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliError> {
     let (client, began) = (session.client()?.plain(), Instant::now());
+    let lists = arguments.with_destructions || arguments.only_destructions;
+    let folder = lists.then(|| arguments.settings.folder_for_list(&arguments.destination, arguments.only_destructions));
+    let store_list = |session: &mut Session, folder| destructions::store(session, &arguments.settings, &folder);
+    let folder = match folder.transpose()? {
+        Some(folder) if arguments.only_destructions => {
+            let name = store_list(session, folder)?;
+            return session.output.print_details(&json!({ "list": name }), &[("List", name.clone())]);
+        }
+        folder => folder,
+    };
     // Show the request before a partial file or an upload is begun.
     if session.global.is_dry_run() {
         return download(&client, &mut io::sink()).map(drop);
@@ -59,6 +76,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliEr
     }
     let (name, summary) = arguments.settings.store(&client, &arguments.destination)?;
     show(session, &name, &summary)?;
+    if let Some(folder) = folder {
+        let name = store_list(session, folder)?;
+        session.output.print_status(&format!("\nthe list of destroyed versions is in {name}"))?;
+    }
     session.output.print_status(&format!("\nbacked up in {:.1} s", began.elapsed().as_secs_f64()))
 }
 

@@ -25,7 +25,7 @@ const MARGIN_BYTES: u64 = 256 << 20;
 const COPY_BYTES: u64 = 8 << 20;
 
 /// The source of the S3 settings.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct Settings {
     /// A server's configuration, for the S3 settings of its [backup] section [default: AWS_ENDPOINT_URL, AWS_REGION,
     /// AWS_ACCESS_KEY_ID and AWS's other variables]
@@ -45,6 +45,8 @@ pub(crate) struct Fetched {
     pub(crate) name: String,
     /// The file, or a temporary copy of the object or the stream.
     pub(crate) path: PathBuf,
+    /// The directory or prefix that has it; `None` for a stream.
+    pub(crate) folder: Option<Location>,
     _download: Option<TempDir>,
 }
 
@@ -56,7 +58,7 @@ impl Fetched {
     pub(crate) fn local(path: &Path) -> Result<Self, CliError> {
         let name = path.display().to_string();
         if !backup::file::is_stream(path) {
-            return Ok(Self { name, path: path.to_owned(), _download: None });
+            return Ok(Self { name, path: path.to_owned(), folder: parent(path), _download: None });
         }
         let failed = |error: io::Error| CliError::file(path, "cannot make a temporary copy of", &error);
         let (stream, folder) = (backup::file::open(path)?, scratch(0)?);
@@ -69,7 +71,7 @@ impl Fetched {
             }
             check_room(folder.path(), 0)?;
         }
-        Ok(Self { name, path, _download: Some(folder) })
+        Ok(Self { name, path, folder: None, _download: Some(folder) })
     }
 }
 
@@ -137,7 +139,12 @@ impl Settings {
     fn fetch_file(&self, location: &Location, file: &str) -> Result<Option<Fetched>, CliError> {
         let name = format!("{location}{file}");
         let Destination::S3(bucket, prefix) = self.open(location)? else {
-            return Ok(Some(Fetched { path: PathBuf::from(&name), name, _download: None }));
+            return Ok(Some(Fetched {
+                path: PathBuf::from(&name),
+                name,
+                folder: Some(location.clone()),
+                _download: None,
+            }));
         };
         let key = format!("{prefix}{file}");
         let listed = bucket.list(&key).map_err(|error| failed(location, &error))?;
@@ -146,10 +153,26 @@ impl Settings {
         let path = folder.path().join(file);
         let downloaded = File::create(&path).and_then(|mut copy| bucket.download(&key, object.bytes, &mut copy));
         downloaded.map_err(|error| CliError::Local(format!("cannot download {name}: {error}")))?;
-        Ok(Some(Fetched { name, path, _download: Some(folder) }))
+        Ok(Some(Fetched { name, path, folder: Some(location.clone()), _download: Some(folder) }))
     }
 
-    fn open(&self, location: &Location) -> Result<Destination, CliError> {
+    /// The directory or prefix for the list of destructions that goes with `target`, which `is_alone` requires to be one.
+    ///
+    /// # Errors
+    /// There is none.
+    pub(super) fn folder_for_list(&self, target: &str, is_alone: bool) -> Result<Location, CliError> {
+        let path = Path::new(target);
+        let folder = match parse(target, self.s3_object)? {
+            Some((location, file)) => Some(location).filter(|_| file.is_none() || !is_alone),
+            None if is_alone || backup::file::own_output(path)?.is_some() => None,
+            None => parent(path).filter(|_| !path.metadata().is_ok_and(|found| !found.is_file())),
+        };
+        folder.ok_or_else(|| {
+            CliError::Usage("the list of destroyed versions needs an existing directory or s3://bucket/prefix".into())
+        })
+    }
+
+    pub(super) fn open(&self, location: &Location) -> Result<Destination, CliError> {
         let config = self.config()?.unwrap_or_default();
         if matches!(location, Location::S3 { .. }) {
             config.outbound.install_proxy().map_err(|error| failed(location, &error))?;
@@ -184,6 +207,11 @@ fn check_room(folder: &Path, bytes: u64) -> Result<(), CliError> {
         return Err(CliError::Local(format!("{path} needs {needed} MiB of free space: set TMPDIR to a larger disk")));
     }
     Ok(())
+}
+
+/// The directory of a local file.
+fn parent(path: &Path) -> Option<Location> {
+    Some(Location::Directory(std::path::absolute(path).ok()?.parent()?.to_owned()))
 }
 
 fn addressing_style(text: &str) -> Result<AddressingStyle, &'static str> {

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::backup::{self, SNAPSHOT, keys};
 use super::destination::{Fetched, Settings};
+use super::destructions::{self, Destructions};
 use crate::command::Session;
 use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
@@ -46,6 +47,8 @@ pub(crate) struct Restore {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
+    destructions: Destructions,
+    #[command(flatten)]
     settings: Settings,
 }
 
@@ -57,6 +60,8 @@ pub(crate) struct Replace {
     /// Also accept a backup that the node's keys cannot decrypt; the node must then be unsealed with the backup's keys
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    destructions: Destructions,
 }
 
 /// Restores a backup, or a part of it.
@@ -69,8 +74,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     let fetched = arguments.settings.fetch(&session.client_with(None)?.plain(), &arguments.file)?;
     let file = fetched.path.as_path();
     let summary = verify_and_show(session, &fetched.name, file)?;
+    let lists = arguments.destructions.find(&arguments.settings, &fetched)?;
     if let Some(path) = &arguments.path {
-        return secrets::run(session, arguments, file, &summary.manifest, path);
+        return secrets::run(session, arguments, file, (&summary.manifest, &lists), path);
     }
     let client = session.client_with(None)?.plain();
     let check: RestoreCheck = client.post("sys/restore/check", &json!(summary.manifest))?.decode();
@@ -94,19 +100,26 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     session.output.print_status(&source)?;
     let mut document = backup::document(&fetched.name, &summary);
     if arguments.dry_run {
-        return conclude(session, &document, "The node would accept it. Nothing was changed.");
+        let preview = arguments.destructions.preview(&lists, (file, &summary), &keys)?;
+        let destroyed = preview.as_ref().map_or_else(
+            || "To list the versions that were destroyed since the backup, give -key-file.".to_owned(),
+            |report| destructions::describe(report, true),
+        );
+        document["destructions"] = json!(preview);
+        return conclude(session, &document, &format!("{destroyed}\n\nThe node would accept it. Nothing was changed."));
     }
     let flags = [("revoke_tokens", arguments.revoke_tokens), ("unseal_later", arguments.unseal_later)];
     let query: Vec<_> = flags.iter().filter(|(_, set)| *set).map(|(name, _)| (*name, "true")).collect();
-    let done = client.upload("sys/restore", &query, file, &keys).inspect_err(|error| {
-        if matches!(error, Error::Unreachable(_)) {
-            session.output.hint(
-                "The restore was interrupted; it takes effect whole or not at all.\n\
+    let done =
+        arguments.destructions.upload(&client, ("sys/restore", &query), &lists, file, &keys).inspect_err(|error| {
+            if matches!(error, Error::Unreachable(_)) {
+                session.output.hint(
+                    "The restore was interrupted; it takes effect whole or not at all.\n\
                  Once the node runs, see `keyward status`: if it is not initialized, run this command again.",
-            );
-        }
-    })?;
-    let text = report(&done.decode(), arguments.revoke_tokens, began);
+                );
+            }
+        })?;
+    let text = report(&done.decode(), &done.body, arguments.revoke_tokens, began);
     document["restored"] = done.body;
     conclude(session, &document, &text)
 }
@@ -124,9 +137,15 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
     }
     let fetched = Fetched::local(&arguments.file)?;
     verify_and_show(session, &fetched.name, &fetched.path)?;
-    client.upload(&format!("{SNAPSHOT}{}", if arguments.force { "-force" } else { "" }), &[], &fetched.path, &[])?;
-    let status = client.get("sys/seal-status", &[])?.map_or(Value::Null, |response| response.body);
-    conclude(session, &status, &report(&keyward_api::decode(&status), false, began))
+    let lists = arguments.destructions.find(&Settings::default(), &fetched)?;
+    let route = format!("{SNAPSHOT}{}", if arguments.force { "-force" } else { "" });
+    let done = arguments.destructions.upload(&client, (&route, &[]), &lists, &fetched.path, &[])?;
+    let mut status = client.get("sys/seal-status", &[])?.map_or(Value::Null, |response| response.body);
+    let text = report(&keyward_api::decode(&status), &done.body, false, began);
+    if let (Some(status), Some(destructions)) = (status.as_object_mut(), done.body.get("destructions")) {
+        status.insert("destructions".into(), destructions.clone());
+    }
+    conclude(session, &status, &text)
 }
 
 /// Ends the pause after a restore.
@@ -150,7 +169,7 @@ fn verify_and_show(session: &mut Session, name: &str, file: &Path) -> Result<Sum
 }
 
 /// The result of a restore and the operator's next steps.
-fn report(done: &Restored, revoked: bool, began: Instant) -> String {
+fn report(done: &Restored, response: &Value, revoked: bool, began: Instant) -> String {
     let identity = done.cluster_id.as_ref().map_or("a new cluster".into(), |id| format!("the new cluster {id}"));
     let mut lines = vec![
         format!("Restored in {:.1} s as {identity}.\n", began.elapsed().as_secs_f64()),
@@ -170,6 +189,9 @@ fn report(done: &Restored, revoked: bool, began: Instant) -> String {
         lines.push(format!("The node unseals by its own key file from now on. Copy it to a safe place: {path}"));
     }
     lines.push(PAUSED.to_owned());
+    lines.extend(
+        destructions::report_in(response).map(|report| format!("\n{}", destructions::describe(&report, false))),
+    );
     if done.sealed {
         lines.push("\nThe node is sealed. First, with the keys of the backup: keyward operator unseal".to_owned());
     }

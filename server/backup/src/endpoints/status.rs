@@ -9,6 +9,7 @@ use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
+use crate::destructions::publish;
 use crate::status::{BackupStatus, Rehearsal};
 
 /// Maximum length of a rehearsal's location or error, in characters.
@@ -60,6 +61,7 @@ fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
             "attempts": failure.attempts,
             "error": failure.error,
         }))),
+        "destructions_error": publish::error(app),
         "overdue": status.is_overdue(app),
         "last_rehearsal": status.rehearsal.as_ref().map(|last| with_time(last.time, json!({
             "ok": last.error.is_none(),

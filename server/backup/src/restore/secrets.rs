@@ -15,11 +15,12 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::staging::Staging;
+use crate::destructions::restore::PARAMETER;
 use crate::format::{BackupError, Manifest, Unpacked};
 
 /// `sys/restore/secrets`.
 pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    super::check_request(context, &["path", "dry_run"])?;
+    super::check_request(context, &["path", "dry_run", PARAMETER])?;
     let path =
         context.params.string("path")?.ok_or_else(|| Refusal::malformed("`path` must name a secret or a folder"))?;
     let dry_run = context.params.bool("dry_run")?.unwrap_or(false);
@@ -49,8 +50,11 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
     };
     let staging = Staging::take(&context.worker.app).await?;
     let (keys, unpacked) = staging.receive(context, admit, open).await?;
-    let keyring = &keys.keyring;
     let (reader, created) = (&unpacked.store.reader().map_err(BackupError::from)?, unpacked.summary.manifest.created);
+    let (app, manifest) = (&context.worker.app, &unpacked.summary.manifest);
+    let destructions = staging.destructions(context, manifest).await?;
+    let (mut lists, destroyed, keys) = destructions.for_secrets(app, (manifest, reader), keys).await?;
+    let keyring = &keys.keyring;
 
     // A corrupt backup must not be reported as corruption of this node.
     let mounts = MountTable::load(keyring, reader, &context.worker.app)
@@ -67,14 +71,15 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let (id, mount, top) = found.map_err(|refusal| if can_see_mount { refusal } else { no_secrets() })?;
 
     context.audit_before_effect().await?;
-    let backup = BackupMount { reader, keyring, created, id };
-    let RestoreReport { counts, secrets } =
+    let backup = BackupMount { reader, keyring, created, id, destroyed: &destroyed, skips_destroyed: lists.applied };
+    let RestoreReport { counts, secrets, revived } =
         SecretStore::restore(context.authorizer()?, &backup, &mount, (&top, path.ends_with('/')), dry_run).await?;
     if counts.is_empty() {
         return Err(no_secrets());
     }
+    lists.count = revived;
     let mut response = ApiResponse::data(
-        &json!({ "as_of": created.rfc3339(), "dry_run": dry_run, "counts": counts, "secrets": secrets }),
+        &json!({ "as_of": created.rfc3339(), "dry_run": dry_run, "counts": counts, "secrets": secrets, "destructions": lists }),
     );
     if !is_root {
         response.warn("secrets to which this token has no right are neither restored nor counted".into());

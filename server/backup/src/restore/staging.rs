@@ -1,6 +1,7 @@
 //! Staging directory, next to the node's state, in which an uploaded backup is unpacked and verified. One restore uses
 //! it at a time.
 
+use std::cell::RefCell;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,10 +14,12 @@ use keyward_core::runtime::state::NodeState;
 use keyward_storage::Store;
 use tokio::sync::OwnedMutexGuard;
 
+use crate::destructions::files::ListFile;
+use crate::destructions::restore::{Destructions, announced_bytes, read_uploaded};
 use crate::format::{BackupError, Manifest, Unpacked};
 
 /// Name of the staging directory inside the state directory.
-const STAGING_DIR: &str = "restore";
+pub(crate) const STAGING_DIR: &str = "restore";
 /// Time a restore waits for the previous one to finish.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Free space an upload must leave above the reserve, so that the node still accepts writes.
@@ -26,6 +29,8 @@ const MARGIN_BYTES: u64 = 8 << 20;
 pub struct Staging {
     directory: PathBuf,
     guard: Option<OwnedMutexGuard<()>>,
+    /// The lists of destructions that came with the backup.
+    lists: RefCell<Vec<ListFile>>,
 }
 
 /// Removes files left by an interrupted restore.
@@ -41,7 +46,21 @@ impl Staging {
         let guard = tokio::time::timeout(LOCK_TIMEOUT, Arc::clone(&app.state::<RestoreLock>().0).lock_owned()).await;
         let guard =
             guard.map_err(|_| Refusal::Unavailable("another restore is running; nothing was changed".into()))?;
-        Ok(Self { directory: app.store.directory().join(STAGING_DIR), guard: Some(guard) })
+        Ok(Self { directory: app.store.directory().join(STAGING_DIR), guard: Some(guard), lists: RefCell::default() })
+    }
+
+    /// The directory of the unpacked database.
+    pub(super) fn directory(&self) -> PathBuf {
+        self.directory.clone()
+    }
+
+    /// The destructions for the backup that was received.
+    pub(super) async fn destructions(
+        &self,
+        context: &Context<'_>,
+        manifest: &Manifest,
+    ) -> Result<Destructions, Refusal> {
+        Destructions::collect(context, manifest, self.lists.take()).await
     }
 
     /// Path of the unpacked database.
@@ -58,13 +77,17 @@ impl Staging {
     ) -> Result<T, Refusal> {
         let upload = context.request.upload.as_ref().ok_or(BackupError::NotABackup("the request has no body"))?;
         let (app, directory) = (Arc::clone(&context.worker.app), self.directory.clone());
+        let lists_bytes = announced_bytes(context)?.unwrap_or(0);
         let work = move |body: &mut dyn Read| {
+            let lists = read_uploaded(body, lists_bytes)?;
             let mut admitted = A::default();
             let admit = |manifest: &Manifest| admit(&app, manifest).map(|found| admitted = found);
             let unpacked = Unpacked::new(DiskLimitedReader { body, app: &app }, &directory, admit)?;
-            finish(&app, unpacked, admitted)
+            Ok((finish(&app, unpacked, admitted)?, lists))
         };
-        upload.read(work).await
+        let (finished, lists) = upload.read(work).await?;
+        self.lists.replace(lists);
+        Ok(finished)
     }
 }
 

@@ -25,6 +25,8 @@ use serde_json::json;
 use tokio::runtime::Handle;
 
 use super::staging::Staging;
+use crate::destructions::assessment::Report;
+use crate::destructions::restore::{PARAMETER, Plan, announced_bytes};
 use crate::format::{Manifest, Summary, Unpacked};
 
 /// Number of log indexes to skip, so that the restored state is ahead of any write still in flight.
@@ -84,7 +86,7 @@ pub(super) async fn check(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<ApiResponse, Refusal> {
     let (worker, app) = (context.worker, &context.worker.app);
     check_target(worker, target)?;
-    super::check_request(context, &["revoke_tokens", "unseal_later"])?;
+    super::check_request(context, &["revoke_tokens", "unseal_later", PARAMETER])?;
     let revoke_tokens = context.params.bool("revoke_tokens")?.unwrap_or(false);
     // Vault's clients send no keys with a forced restore, and unseal afterwards.
     let unseal_later = target == Target::AnyKeys || context.params.bool("unseal_later")?.unwrap_or(false);
@@ -105,19 +107,30 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
     };
     let staging = Staging::take(app).await?;
     let Prepared { summary, keys, other_key_file } = staging.receive(context, admit, prepare).await?;
+    // A backup alone shows no names, and neither does the right to restore it.
+    let with_paths = has_keys || context.session().is_ok_and(|session| session.token.is_root());
+    let (destructions, unpacked) =
+        (staging.destructions(context, &summary.manifest).await?, (summary.manifest.clone(), staging.directory()));
+    let (plan, keys) = destructions.for_state(app, unpacked, keys, with_paths).await?;
 
     if target != Target::Uninitialised {
-        changes::consume(context.authorizer()?, &describe(&summary.manifest, revoke_tokens)).await?;
+        changes::consume(context.authorizer()?, &describe(&summary.manifest, revoke_tokens, plan.report.applied))
+            .await?;
     }
     let restore = Restore { backup: summary.manifest.created, revoke_tokens, sealed: keys.is_none() };
-    let cluster = install(context, target, &staging, &summary.manifest, restore, keys).await?;
+    let (cluster, destructions) = install(context, target, &staging, &summary.manifest, (restore, plan), keys).await?;
     if !restore.sealed {
         wait_until_finished(app).await?;
     }
     if target != Target::Uninitialised {
-        return Ok(ApiResponse::no_content());
+        // Vault's clients expect no body.
+        return Ok(match announced_bytes(context)? {
+            Some(_) => ApiResponse::bare(200, &json!({ "destructions": destructions })),
+            None => ApiResponse::no_content(),
+        });
     }
     let mut body = json!({ "cluster_id": cluster.to_uuid(), "sealed": restore.sealed, "paused": true });
+    body["destructions"] = json!(destructions);
     if other_key_file {
         body["new_key_file"] = json!(app.config.key_file().to_string_lossy());
     }
@@ -133,10 +146,11 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
 }
 
 /// Describes a restore to its approvers. It also replaces the policies, and the settings of approvals.
-fn describe(manifest: &Manifest, revoke_tokens: bool) -> Change {
+fn describe(manifest: &Manifest, revoke_tokens: bool, applies_destructions: bool) -> Change {
     let Manifest { created, cluster, index, sum, .. } = manifest;
     let summary = format!("replace all data by the backup of {}", created.rfc3339());
-    let text = format!("cluster: {}\nindex: {index}\nrevoke_tokens: {revoke_tokens}\n", cluster.to_uuid());
+    let mut text = format!("cluster: {}\nindex: {index}\nrevoke_tokens: {revoke_tokens}\n", cluster.to_uuid());
+    text.extend(applies_destructions.then_some("apply_destructions: true\n"));
     Change::new("installation", summary).with_texts("", text).bound_to(&manifest.domain.0).bound_to(sum.as_bytes())
 }
 
@@ -260,15 +274,15 @@ fn prepare(app: &App, unpacked: Unpacked, open_seal: Option<BackupKeys>) -> Resu
     Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file })
 }
 
-/// Installs the backup, irreversibly. Returns the new cluster ID.
+/// Installs the backup, irreversibly. Returns the new cluster ID, and the report about destructions.
 async fn install(
     context: &Context<'_>,
     target: Target,
     staging: &Staging,
     manifest: &Manifest,
-    restore: Restore,
+    (restore, plan): (Restore, Plan),
     keys: Option<OpenedKeys>,
-) -> Result<Id, Refusal> {
+) -> Result<(Id, Report), Refusal> {
     let app = &context.worker.app;
     if target == Target::Uninitialised {
         founding::claim(app).await?;
@@ -285,6 +299,11 @@ async fn install(
     let cluster = Id::random(app.barrier.entropy());
     let recovery = Recovery::begin(cluster, app.barrier.now(), (index, status.term)).restoring(restore);
     app.cluster.begin_recovery(recovery).map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
+    let saved = plan.save(app, cluster).await;
+    if saved.is_err() {
+        app.cluster.recovered().map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
+    }
+    let destructions = saved?;
     app.seal();
     if let Err(error) = app.barrier.node().restore(staging.file(), index).await {
         let text =
@@ -296,7 +315,7 @@ async fn install(
     if let Some(keys) = keys {
         app.barrier.unseal(keys, &app.store)?;
     }
-    Ok(cluster)
+    Ok((cluster, destructions))
 }
 
 async fn wait_until_finished(app: &App) -> Result<(), Refusal> {

@@ -77,6 +77,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("backup.interval_s", "a number of seconds, like 3600"),
     ("backup.keep", "a number of backups, like 48; 0 keeps all"),
     ("backup.keep_daily", "a number of days, like 30"),
+    ("backup.apply_destructions", "true or false"),
     ("backup.s3_endpoint", "a URL, like \"https://s3.example:9000\""),
     ("backup.s3_region", "a region, like \"eu-central-1\""),
     ("backup.s3_addressing_style", "\"auto\", \"path\" or \"virtual\""),

@@ -17,7 +17,7 @@ use keyward_state::{Draft, Opened};
 
 use super::rotation::lock;
 use super::write::{self, append_version};
-use super::{KV2, SecretStore, migrated, rows};
+use super::{KV2, SecretStore, destroyed, migrated, rows};
 
 /// A KV version 2 secret with its whole history, as another system has it.
 #[derive(Debug)]
@@ -98,6 +98,7 @@ impl SecretStore {
                     .into_iter()
                     .filter(|blob| !retained.contains(blob))
                     .for_each(|blob| draft.erase_version(blob));
+                destroyed::record_versions(draft, (operator.mount(), path), &known, &record)?;
                 record.attributes = known.attributes;
                 key
             }

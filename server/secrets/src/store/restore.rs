@@ -26,6 +26,7 @@ use serde_json::{Value, json};
 
 use self::source::Source;
 use super::attribution::Caller;
+use super::destroyed::Destroyed;
 use super::path::join;
 use super::write::{Writer, check_mount};
 use super::{SecretStore, rows};
@@ -46,6 +47,10 @@ pub struct BackupMount<'a> {
     pub created: Timestamp,
     /// The id that the mount had then.
     pub id: Id,
+    /// The destructions since it was made.
+    pub destroyed: &'a Destroyed,
+    /// Whether a value that was destroyed since is left out.
+    pub skips_destroyed: bool,
 }
 
 /// The results of a restore. Secrets that the caller has no right to know of are not in it.
@@ -53,8 +58,10 @@ pub struct BackupMount<'a> {
 pub struct RestoreReport {
     /// The number of secrets for each result.
     pub counts: BTreeMap<&'static str, u64>,
-    /// `{path, result, version, reason}` for each secret that the caller may read.
+    /// `{path, result, version, reason, destroyed}` for each secret that the caller may read.
     pub secrets: Vec<Value>,
+    /// The number of restored values that had been destroyed since the backup.
+    pub revived: usize,
 }
 
 /// The result for one secret.
@@ -134,7 +141,12 @@ impl Restore<'_> {
             }
             return Ok(());
         };
-        let (outcome, note) = match self.open(row, is_named) {
+        let opened = self.open(row, is_named);
+        let destroyed = opened.as_ref().ok().and_then(|opened| self.destroyed_at(opened.as_ref()?.0.as_ref()));
+        let (outcome, note) = match opened {
+            Ok(_) if destroyed.is_some() && self.backup.skips_destroyed => {
+                (Outcome::Skipped("its value was destroyed since the backup"), None)
+            }
             Ok(Some((earlier, value))) => {
                 (self.restore(&read, earlier.as_ref(), value).await?, earlier.and_then(|(_, source)| source.note()))
             }
@@ -150,11 +162,16 @@ impl Restore<'_> {
             Outcome::Failed(reason) => ("failed", None, Some(reason)),
             Outcome::Denied(reason) => ("denied", None, Some(reason)),
         };
+        report.revived += usize::from(destroyed.is_some() && matches!(outcome, Outcome::Restored(_)));
         let count = report.counts.entry(result).or_default();
         *count += 1;
         if *count <= LISTED_MAX {
             let path = format!("{}{path}", self.mount.path);
-            report.secrets.push(json!({ "path": path, "result": result, "version": version, "reason": reason }));
+            let mut secret = json!({ "path": path, "result": result, "version": version, "reason": reason });
+            if let Some(at) = destroyed {
+                secret["destroyed"] = json!(Timestamp(0).plus_seconds(at.seconds()).rfc3339());
+            }
+            report.secrets.push(secret);
         }
         Ok(())
     }
@@ -322,6 +339,12 @@ impl Restore<'_> {
         let blob = reader.version(version.blob).ok().flatten().ok_or(CryptoError::Malformed)?;
         let value = rows::open_blob(keyring, &record, version, &blob)?;
         Ok(Some((Some((record, source)), value)))
+    }
+
+    /// The time at which the value that [`Restore::open`] chose was destroyed, if that was since the backup.
+    fn destroyed_at(&self, earlier: Option<&Versioned>) -> Option<Timestamp> {
+        let version = earlier.and_then(|(record, source)| Some((record, record.version(source.number)?)));
+        self.backup.destroyed.of(self.backup.id, version).map(|destruction| destruction.at)
     }
 
     /// Whether a caller who may not read a secret learns on the KV routes that it exists.

@@ -21,7 +21,7 @@ use keyward_state::{Draft, StateError};
 use super::attribution::Caller;
 use super::read::{is_named, version_metadata};
 use super::rotation::lock;
-use super::{SecretStore, approval, canonical, migrated, rows};
+use super::{SecretStore, approval, canonical, destroyed, migrated, rows};
 
 /// The result of a change.
 #[derive(Debug, Default)]
@@ -363,6 +363,7 @@ impl Writer<'_> {
             return Err(lock::active(held.id).into());
         }
         if record != before {
+            destroyed::record_versions(draft, (self.mount, self.path), &before, &record)?;
             record.attribute(&before, self.caller.attribution(operation));
             rows::put_record(draft, &key, &record)?;
         }
@@ -409,6 +410,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(),
     lock::ensure_unlocked(&record)?;
     mark_secret_path(draft, mount, path)?;
     migrated::remember_removal(draft, mount, path)?;
+    destroyed::record_removal(draft, (mount, path), &record)?;
     rows::erase(draft, rows::records(mount), path)
 }
 

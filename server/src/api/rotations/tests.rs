@@ -93,7 +93,7 @@ fn with_secret(test: impl AsyncFnOnce(Caller<'_>, &ManualClock)) {
 }
 
 fn rows(worker: &Worker) -> u64 {
-    worker.reader().count(Table::Works).unwrap()
+    crate::testing::count_rows(worker, Table::Works)
 }
 
 #[test]

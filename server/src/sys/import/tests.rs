@@ -190,7 +190,7 @@ fn unparsable_imported_policy_denies_everything() {
 fn ledger_entries_are_removed_with_their_mount() {
     on_a_node(async |worker, _| {
         send(worker, None, json!([mount("m", "old/", "kv2")])).await;
-        let rows = || worker.reader().scan(keyward_model::Table::Works, None, 100).unwrap().len();
+        let rows = || crate::testing::count_rows(worker, keyward_model::Table::Works);
         let before = rows();
         send(worker, Some("m"), json!([secret("a", 1, &[1])])).await;
         assert_eq!(rows(), before + 1);

@@ -178,7 +178,8 @@ async fn metadata(worker: &Rc<Worker>, path: &str) -> Value {
 }
 
 fn rows(worker: &Worker) -> [u64; 4] {
-    [Table::Secrets, Table::SecretIds, Table::Folders, Table::Works].map(|table| worker.reader().count(table).unwrap())
+    [Table::Secrets, Table::SecretIds, Table::Folders, Table::Works]
+        .map(|table| crate::testing::count_rows(worker, table))
 }
 
 /// Fills the external store with secrets of every kind.

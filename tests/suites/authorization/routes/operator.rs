@@ -30,6 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
         refused("POST", &import, OWN_KV2, Some(json!({}))),
         refused("POST", &format!("{import}/names"), OWN_KV2, Some(json!({}))),
         refused("POST", &format!("{import}/items"), OWN_KV2, Some(json!({ "items": [] }))),
+        refused("GET", "sys/backups/destructions", OWN_KV2, None),
         refused("GET", "sys/storage/raft/snapshot", OWN_KV2, None),
         refused("POST", "sys/storage/raft/snapshot", OWN_KV2, None),
         refused("POST", "sys/storage/raft/snapshot-force", OWN_KV2, None),

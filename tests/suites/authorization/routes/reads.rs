@@ -197,7 +197,10 @@ fn metadata_reads() -> Vec<Route> {
     let operation = |secret: &Target, _: &Target| json!({ "op": "read_metadata", "uri": secret.uri() });
     let readers =
         |secret: &Target, _: &Target| Request::get(format!("sys/readers/{}/{}", secret.mount.name, secret.path));
+    let erasure =
+        |secret: &Target, _: &Target| Request::get(format!("sys/erasure/{}/{}", secret.mount.name, secret.path));
     vec![
+        Route::new("GET sys/erasure", OWN_KV2, "read_metadata", erasure, known("")),
         Route::new("GET sys/readers", VERSIONED, "read_metadata", readers, known("")).unsupported_on(UNVERSIONED),
         plain("metadata", VERSIONED, "label"),
         plain("aliases", OWN_KV2, "alias"),

@@ -250,7 +250,8 @@ fn version_with_an_expiry_never_reaches_the_store() {
 fn kv1_mount_migrates_and_returns() {
     with_external_store(async |worker, store| {
         mount_kv1(worker, store).await;
-        let rows = || [Table::Entries, Table::Folders, Table::Works].map(|table| worker.reader().count(table).unwrap());
+        let rows =
+            || [Table::Entries, Table::Folders, Table::Works].map(|table| crate::testing::count_rows(worker, table));
         let before = rows();
         let value = async |path: &str| call(worker, "GET", path).await.1["k"].take();
         for path in ["a", "both", "f/gone", "f/removed", "theirs"] {

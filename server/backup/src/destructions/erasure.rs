@@ -1,0 +1,245 @@
+//! `sys/erasure/<mount>/<path>`: the places that may still hold the destroyed versions of a secret.
+//!
+//! The caller needs the right to this path, and the right to read the secret's metadata. A place counts as free of a
+//! version only on evidence.
+
+mod backups;
+mod members;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::pause::Restored;
+use keyward_kv::{SecretRecord, Status};
+use keyward_model::{Id, Timestamp};
+use keyward_node::config::Location;
+use keyward_secrets::store::destroyed::{Coverage, Destruction, VersionId};
+use keyward_secrets::store::{KV2, SecretStore, canonical};
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+
+use self::backups::Stored;
+pub use self::members::LOG_AGE;
+use super::{NOT_RECORDED, shown};
+
+/// Maximum number of versions in a response.
+const ERASURE_VERSIONS_MAX: usize = 100;
+/// Maximum number of entries of the record that a request reads.
+const ENTRIES_READ_MAX: usize = 1000;
+
+/// The `data` of the response.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Erasure {
+    /// Whether a secret exists at the path now.
+    pub exists: bool,
+    /// The time from which the record lacks no destruction; `None` if there is no record.
+    pub complete_from: Option<String>,
+    /// The destination of the schedule, if its backups were listed.
+    pub destination: Option<String>,
+    /// The destroyed versions, the newest first.
+    pub versions: Vec<ErasedVersion>,
+    /// Whether older ones are left out.
+    pub truncated: bool,
+    /// The places about which Keyward knows nothing.
+    pub unknown: Vec<String>,
+}
+
+/// A destroyed version.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ErasedVersion {
+    /// Its number.
+    pub version: u64,
+    /// The time of its write.
+    pub created: String,
+    /// The time of its destruction, if the record has it.
+    pub destroyed: Option<String>,
+    /// Whether it belongs to a secret that was removed with its metadata.
+    pub secret_removed: bool,
+    /// Whether a restore has brought it back.
+    pub restored: bool,
+    /// The state of each member.
+    pub members: Vec<MemberCopy>,
+    /// The number of backups at the destination that may hold it.
+    pub backup_count: usize,
+    /// The newest of them.
+    pub backups: Vec<BackupCopy>,
+    /// Whether a member or a backup may hold it, or did not answer.
+    pub recoverable: bool,
+    /// The time at which the last of these copies is expected to go; `None` if there is none, or one has no known end.
+    pub last_copy_expires: Option<String>,
+}
+
+/// The Raft log and the snapshots of a member.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemberCopy {
+    /// The member's name.
+    pub name: String,
+    /// Whether they may hold the version; `None` if the member did not answer.
+    pub may_hold: Option<bool>,
+    /// The time at which that ends, if it is known.
+    pub until: Option<String>,
+    /// The reason.
+    pub reason: String,
+}
+
+/// A backup that may hold a version.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupCopy {
+    /// Its file name.
+    pub name: String,
+    /// The time at which retention removes it if the schedule keeps running; `None` if it never does.
+    pub expires: Option<String>,
+}
+
+/// A destroyed version, as the record and the secret's metadata have it.
+#[derive(Clone, Copy, Debug)]
+struct Subject {
+    secret: Id,
+    version: VersionId,
+    destroyed: Option<Timestamp>,
+    is_restored: bool,
+}
+
+pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
+    let (worker, now) = (context.worker, context.worker.app.barrier.now());
+    let tables = worker.tables()?;
+    // The error must not tell which mounts exist.
+    let named = tables.mounts.resolve(path).filter(|(mount, path)| mount.has_secrets() && canonical(path).is_ok());
+    let (mount, path) = named.ok_or(Refusal::Denied)?;
+    let authorization = context.authorizer()?.authorize(mount, path, ReadMetadata)?;
+    if mount.kind != KV2 {
+        return Err(Refusal::malformed(
+            "destructions are recorded only for KV version 2 secrets that this cluster stores",
+        ));
+    }
+    if context.params.names().iter().any(|name| name != "version") {
+        return Err(Refusal::malformed("unknown parameter; this path takes version"));
+    }
+    let wanted = context.params.int64("version")?.map(|number| u64::try_from(number).ok().filter(|number| *number > 0));
+    let wanted =
+        wanted.map(|number| number.ok_or_else(|| Refusal::malformed("`version` must be 1 or more"))).transpose()?;
+
+    let record = SecretStore::record(&authorization)?;
+    let entries = SecretStore::destructions(&authorization, ENTRIES_READ_MAX)?;
+    let coverage = Coverage::load(&*context.keys()?, context.reader(), now)?;
+    let restore = Restored::load(context.reader())?;
+    let mut subjects = subjects(record.as_ref(), &entries);
+    subjects.retain(|subject| wanted.is_none_or(|wanted| wanted == subject.version.number));
+    let mut erasure = Erasure {
+        exists: record.is_some(),
+        complete_from: coverage.map(|coverage| shown(coverage.complete_from())),
+        truncated: subjects.len() > ERASURE_VERSIONS_MAX || entries.len() == ENTRIES_READ_MAX,
+        unknown: unknown_places(worker.app.config.backup.destination.as_ref()),
+        ..Erasure::default()
+    };
+    erasure.unknown.extend(coverage.is_none().then(|| format!("removed secrets, because {NOT_RECORDED}")));
+    subjects.truncate(ERASURE_VERSIONS_MAX);
+    if !subjects.is_empty() {
+        let (members, stored) = tokio::join!(members::ask_all(worker), Stored::read(worker, &subjects));
+        let (members, stored) = (members?, stored?);
+        erasure.destination = stored.as_ref().ok().and_then(Stored::location);
+        erasure.unknown.extend(stored.as_ref().err().cloned());
+        for subject in &subjects {
+            let is_removed = record.as_ref().is_none_or(|record| record.id != subject.secret);
+            let last_held = subject.last_held(restore).unwrap_or(now);
+            erasure.versions.push(describe(subject, (is_removed, last_held), &members, stored.as_ref().ok(), now));
+        }
+    }
+    Ok(ApiResponse::json(serde_json::to_vec(&erasure).map_err(|error| Refusal::internal(error.to_string()))?))
+}
+
+/// Joins the entries, the newest first, with the versions that the metadata shows as destroyed.
+fn subjects(record: Option<&SecretRecord>, entries: &[Destruction]) -> Vec<Subject> {
+    let mut found = BTreeMap::new();
+    for entry in entries {
+        for version in &entry.versions {
+            let subject =
+                Subject { secret: entry.id, version: *version, destroyed: Some(entry.at), is_restored: false };
+            found.entry((entry.id, version.number, version.created)).or_insert(subject);
+        }
+    }
+    for (secret, version) in record.iter().flat_map(|record| record.versions.iter().map(|version| (record.id, version)))
+    {
+        let key = (secret, version.number, version.created);
+        if version.status == Status::Destroyed {
+            found.entry(key).or_insert(Subject {
+                secret,
+                version: version.into(),
+                destroyed: None,
+                is_restored: false,
+            });
+        } else if let Some(subject) = found.get_mut(&key) {
+            (subject.is_restored, subject.version.blob) = (true, subject.version.blob.min(version.blob));
+        }
+    }
+    let mut subjects: Vec<_> = found.into_values().collect();
+    subjects.sort_by_key(|subject| Reverse((subject.version.created, subject.version.number)));
+    subjects
+}
+
+/// `stored` is `None` if the destination could not be listed.
+fn describe(
+    subject: &Subject,
+    (secret_removed, last_held): (bool, Timestamp),
+    members: &[members::Member],
+    stored: Option<&Stored>,
+    now: Timestamp,
+) -> ErasedVersion {
+    let verdicts: Vec<_> = members.iter().map(|member| member.verdict(last_held, subject.is_restored, now)).collect();
+    let holding = stored.map(|stored| stored.holding(subject.version, last_held)).unwrap_or_default();
+    // The end of each copy, or `None` if it is not known.
+    let mut ends: Vec<_> = holding.iter().map(|(_, expires)| *expires).collect();
+    ends.extend(verdicts.iter().filter(|verdict| verdict.may_hold != Some(false)).map(|verdict| verdict.until));
+    ends.extend(stored.is_none().then_some(None));
+    let copy = |(member, verdict): (&members::Member, &members::Verdict)| MemberCopy {
+        name: member.name.clone(),
+        may_hold: verdict.may_hold,
+        until: verdict.until.map(shown),
+        reason: verdict.reason.to_owned(),
+    };
+    let backups = holding.iter().take(backups::BACKUPS_LISTED_MAX);
+    ErasedVersion {
+        version: subject.version.number,
+        created: shown(subject.version.created),
+        destroyed: subject.destroyed.map(shown),
+        secret_removed,
+        restored: subject.is_restored,
+        members: members.iter().zip(&verdicts).map(copy).collect(),
+        backup_count: holding.len(),
+        backups: backups.map(|(name, end)| BackupCopy { name: name.to_string(), expires: end.map(shown) }).collect(),
+        recoverable: !ends.is_empty(),
+        last_copy_expires: ends.into_iter().collect::<Option<Vec<_>>>().into_iter().flatten().max().map(shown),
+    }
+}
+
+impl Subject {
+    /// The time at which it left the state for good, if that is known. A version that `restore` brought back may have been
+    /// pruned at any time since.
+    fn last_held(&self, restore: Option<Restored>) -> Option<Timestamp> {
+        let came_back = |at: Timestamp| {
+            restore.is_some_and(|restore| at < restore.at && (self.version.created..=at).contains(&restore.backup))
+        };
+        self.destroyed.filter(|at| !self.is_restored && !came_back(*at))
+    }
+}
+
+fn unknown_places(destination: Option<&Location>) -> Vec<String> {
+    let at_destination = match destination {
+        None => "all backups, because no schedule is configured",
+        Some(Location::S3 { .. }) => "objects that the bucket keeps by versioning, object lock or replication",
+        Some(Location::Directory(_)) => "snapshots and copies of the directory of the backups",
+    };
+    let others = [
+        "manual backups and copies in other places",
+        "copies of data directories, the disks of removed members, and blocks that a disk has not overwritten",
+        "versions that max_versions has pruned, and secrets of removed mounts",
+    ];
+    [at_destination].into_iter().chain(others).map(String::from).collect()
+}

@@ -1,0 +1,146 @@
+//! Finds the backups at the destination that may hold a version, and predicts when retention removes them.
+
+use std::io;
+
+use keyward_core::error::Refusal;
+use keyward_core::runtime::pause;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Timestamp};
+use keyward_node::config::{Backup, Location};
+use keyward_secrets::store::destroyed::VersionId;
+
+use super::Subject;
+use crate::destination::{Destination, Name};
+use crate::destructions::ask_destination;
+use crate::format;
+use crate::status::{BackupStatus, period_end};
+
+/// Maximum number of backups that are named for a version. All are counted.
+pub(super) const BACKUPS_LISTED_MAX: usize = 50;
+/// A backup gets its name before it reads the state, so it may hold writes of up to this many seconds later.
+const NAMED_AHEAD_S: i64 = 600;
+/// Maximum number of such backups whose manifest is read. The others count as holding the version.
+const MANIFESTS_READ_MAX: usize = 32;
+const MANIFEST_BYTES: u64 = 128 << 10;
+const DAY_S: i64 = 86_400;
+
+/// The backups at the destination, the newest first.
+#[derive(Default)]
+pub(super) struct Stored {
+    location: Option<Location>,
+    backups: Vec<StoredBackup>,
+}
+
+struct StoredBackup {
+    name: Name,
+    expires: Option<Timestamp>,
+    /// The highest number of a blob in it, if its manifest was read.
+    last_blob: Option<u64>,
+}
+
+impl Stored {
+    /// Lists the destination. The inner error says why its backups are unknown.
+    pub(super) async fn read(worker: &Worker, subjects: &[Subject]) -> Result<Result<Self, String>, Refusal> {
+        let (app, settings) = (&worker.app, &worker.app.config.backup);
+        let status = BackupStatus::load(worker.reader())?;
+        let (Some(location), Some(next)) = (&settings.destination, status.next(settings, app.barrier.now())) else {
+            return Ok(Ok(Self::default()));
+        };
+        let is_paused = pause::is_paused(worker)?;
+        if is_paused && matches!(location, Location::S3 { .. }) {
+            return Ok(Err(format!("the backups in {location}, because the cluster is paused")));
+        }
+        let writes: Vec<_> = subjects.iter().map(|subject| subject.version.created).collect();
+        let mut backups = match ask_destination(app, location, move |destination| list(destination, &writes)).await {
+            Ok(backups) => backups,
+            Err(error) => return Ok(Err(format!("the backups in {location}, which cannot be listed: {error}"))),
+        };
+        // A schedule that does not run removes nothing.
+        if !is_paused && status.failing(app).is_none() {
+            predict(&mut backups, status.cluster, settings, next);
+        }
+        Ok(Ok(Self { location: Some(location.clone()), backups }))
+    }
+
+    pub(super) fn location(&self) -> Option<String> {
+        self.location.as_ref().map(Location::to_string)
+    }
+
+    /// The backups that may hold a version which the state held until `last_held`, each with its expiry.
+    pub(super) fn holding(&self, version: VersionId, last_held: Timestamp) -> Vec<(Name, Option<Timestamp>)> {
+        let may_hold = |backup: &&StoredBackup| {
+            (version.created.plus_seconds(-NAMED_AHEAD_S)..=last_held).contains(&backup.name.time)
+                && backup.last_blob.is_none_or(|last| last >= version.blob)
+        };
+        self.backups.iter().filter(may_hold).map(|backup| (backup.name, backup.expires)).collect()
+    }
+}
+
+/// Lists the backups, and reads the manifests of those that began shortly before one of `writes`. Blocks.
+fn list(destination: &Destination, writes: &[Timestamp]) -> io::Result<Vec<StoredBackup>> {
+    let mut left = MANIFESTS_READ_MAX;
+    let describe = |(name, bytes): (Name, u64)| {
+        let mut last_blob = None;
+        if left > 0 && writes.iter().any(|write| (write.plus_seconds(-NAMED_AHEAD_S)..=*write).contains(&name.time)) {
+            left -= 1;
+            let start = destination.read_start(&name.to_string(), bytes.min(MANIFEST_BYTES)).ok();
+            last_blob = start.and_then(|start| format::manifest(&start[..]).ok()).map(|manifest| manifest.last_version);
+        }
+        StoredBackup { name, expires: None, last_blob }
+    };
+    Ok(destination.backups()?.into_iter().rev().map(describe).collect())
+}
+
+/// Sets the time at which [`Name::supersedes`] returns each backup, if one is made at `next` and in each later period.
+fn predict(backups: &mut [StoredBackup], cluster: Id, settings: &Backup, next: Timestamp) {
+    if settings.keep == 0 {
+        return;
+    }
+    let day = |time: Timestamp| time.seconds() / DAY_S;
+    let nth_backup = |n: usize| match n {
+        0 => next,
+        n => period_end(next, settings).plus_seconds((n as i64 - 1) * i64::from(settings.interval_s)),
+    };
+    let first_of_next_day =
+        |time: &Timestamp| Some(period_end(Timestamp(0).plus_seconds((day(*time) + 1) * DAY_S - 1), settings));
+    let first_of_days: Vec<_> =
+        std::iter::successors(Some(next), first_of_next_day).take(settings.keep_daily + 1).collect();
+    // The number of days that have a later backup, including the day of `next`, and the earliest of them.
+    let (mut later_days, mut later_day) = (1, day(next));
+    for (newer, backup) in backups.iter_mut().filter(|backup| backup.name.is_scheduled_by(cluster)).enumerate() {
+        let mut expires = nth_backup((settings.keep - 1).saturating_sub(newer));
+        if day(backup.name.time) < later_day {
+            expires = expires.max(first_of_days[(settings.keep_daily + 1).saturating_sub(later_days)]);
+            (later_days, later_day) = (later_days + 1, day(backup.name.time));
+        }
+        backup.expires = Some(expires);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_prediction_agrees_with_retention() {
+        for (interval_h, keep, keep_daily) in [(1, 1, 0), (1, 48, 0), (1, 3, 2), (7, 2, 4), (7, 20, 1), (50, 2, 3)] {
+            let settings = Backup { interval_s: interval_h * 3600, keep, keep_daily, ..Backup::default() };
+            let name = |n: u32| Name::new(Timestamp(0).plus_seconds((n * settings.interval_s).into()), Id::ZERO, true);
+            let (mut kept, mut predicted) = (Vec::<Name>::new(), Vec::new());
+            for new in (0..400).map(name) {
+                let stored = kept.iter().rev().map(|name| StoredBackup { name: *name, expires: None, last_blob: None });
+                let mut stored: Vec<_> = stored.collect();
+                predict(&mut stored, Id::ZERO, &settings, new.time);
+                predicted.extend(stored);
+                for old in new.supersedes(kept.iter().copied(), &settings) {
+                    for backup in predicted.extract_if(.., |backup| backup.name == old) {
+                        assert_eq!(backup.expires, Some(new.time), "{old} with {settings:?}");
+                    }
+                    kept.retain(|name| *name != old);
+                }
+                kept.push(new);
+            }
+            assert!(kept.len() <= keep + keep_daily);
+        }
+    }
+}

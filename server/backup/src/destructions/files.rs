@@ -1,0 +1,93 @@
+//! Lists as files: their names, reading them beside backups, and sending them ahead of a backup in a restore.
+//!
+//! Each cluster has its own file. A restored cluster has a new id, so it never replaces the list of its predecessor.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use keyward_model::Id;
+use keyward_node::config::Location;
+use serde::{Deserialize, Serialize};
+
+use super::list::LIST_BYTES_MAX;
+use crate::destination::Destination;
+
+/// The request header of a restore that has the number of bytes of [`encode`] ahead of the backup.
+pub const HEADER: &str = "keyward-destructions-length";
+/// File name extension of a list.
+pub const EXTENSION: &str = ".destroyed";
+/// Maximum size of all lists of one restore.
+pub const LISTS_BYTES_MAX: usize = 128 << 20;
+
+/// A file that should be a list.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ListFile {
+    /// Its path or URL.
+    pub name: String,
+    /// Its bytes, or the reason why it cannot be read.
+    pub content: Result<Vec<u8>, String>,
+}
+
+/// The name of a cluster's list. A manual copy has its own, so that it never replaces the newer one of the schedule.
+pub fn name(cluster: Id, scheduled: bool) -> String {
+    format!("keyward-{}{}{EXTENSION}", cluster.to_uuid(), if scheduled { "" } else { "-manual" })
+}
+
+/// Reads all lists at a destination. Blocks.
+///
+/// # Errors
+/// The destination cannot be listed.
+pub fn read_all(destination: &Destination, location: &Location) -> io::Result<Vec<ListFile>> {
+    let mut files = destination.files()?;
+    files.retain(|(file, _)| file.ends_with(EXTENSION));
+    files.sort();
+    let mut left = LISTS_BYTES_MAX as u64;
+    let read = |(file, bytes): (String, u64)| {
+        let content = match left.checked_sub(bytes) {
+            _ if bytes > LIST_BYTES_MAX as u64 => Err(too_large()),
+            None => Err(io::Error::other("the lists are too large together; remove those of clusters without backups")),
+            Some(rest) => {
+                left = rest;
+                match destination {
+                    // The file may have been replaced since it was listed.
+                    Destination::Directory(folder) => read_file(&folder.join(&file)),
+                    Destination::S3(..) => destination.read_start(&file, bytes),
+                }
+            }
+        };
+        ListFile { name: format!("{location}{file}"), content: content.map_err(|error| error.to_string()) }
+    };
+    Ok(files.into_iter().map(read).collect())
+}
+
+/// Reads one list.
+///
+/// # Errors
+/// It cannot be read, or is too large.
+pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    File::open(path)?.take(LIST_BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
+    if content.len() > LIST_BYTES_MAX { Err(too_large()) } else { Ok(content) }
+}
+
+/// The bytes that precede the backup in a restore. Empty without lists, so that older servers accept the request.
+///
+/// # Errors
+/// The encoder fails, which does not happen in practice.
+pub fn encode(files: &[ListFile]) -> Result<Vec<u8>, postcard::Error> {
+    if files.is_empty() { Ok(Vec::new()) } else { postcard::to_extend(files, Vec::new()) }
+}
+
+/// The reverse of [`encode`].
+pub fn decode(bytes: &[u8]) -> Option<Vec<ListFile>> {
+    match postcard::take_from_bytes::<Vec<ListFile>>(bytes) {
+        _ if bytes.is_empty() => Some(Vec::new()),
+        Ok((files, [])) => Some(files),
+        _ => None,
+    }
+}
+
+fn too_large() -> io::Error {
+    io::Error::other(format!("it is larger than {} MiB", LIST_BYTES_MAX >> 20))
+}

@@ -1,0 +1,99 @@
+//! The leader stores the list beside the scheduled backups: after each destruction, each backup and each election.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use keyward_core::formats;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::job::{JOB_INTERVAL, RunsOn, Stop, repeat};
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Table};
+use keyward_secrets::store::destroyed;
+
+use super::list::List;
+use super::{NOT_RECORDED, at_destination, files};
+use crate::destination::Destination;
+use crate::status::BackupStatus;
+
+/// The job rests this multiple of the time that it worked, up to [`REST_MAX`], because it writes the whole list.
+const REST_FACTOR: u32 = 4;
+const REST_MAX: Duration = Duration::from_secs(60);
+/// Delay after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The state of the stored list, as this node knows it.
+#[derive(Default)]
+struct Publication {
+    is_outdated: AtomicBool,
+    error: Mutex<Option<String>>,
+}
+
+/// Keeps the list up to date, if a destination is configured, until the server stops.
+pub(crate) async fn run(worker: Rc<Worker>, stop: Stop) {
+    let Some(location) = worker.app.config.backup.destination.clone() else { return };
+    let (mut stored_for, mut not_before) = (None, Instant::now());
+    let turn = async |worker: &Worker| {
+        let (app, began) = (&worker.app, Instant::now());
+        let Some(term) = app.barrier.node().settled_term().filter(|_| began >= not_before) else { return Ok(()) };
+        let (state, status) = (app.state::<Publication>(), BackupStatus::load(worker.reader())?);
+        if formats::load(&*app.barrier.keyring()?, worker.reader())? < formats::KEYS {
+            state.set_error(Some(NOT_RECORDED.to_owned()));
+            return Ok(());
+        }
+        let occasion = Some((term, status.scheduled.map(|backup| backup.time)));
+        if !state.is_outdated.swap(false, Ordering::AcqRel) && stored_for == occasion {
+            return Ok(());
+        }
+        let cluster = status.cluster;
+        let stored = at_destination(app, &location, move |app, to| store(app, to, cluster, term)).await;
+        let rest = if stored.is_ok() { (began.elapsed() * REST_FACTOR).min(REST_MAX) } else { RETRY_DELAY };
+        (stored_for, not_before) = (occasion.filter(|_| stored.is_ok()), Instant::now() + rest);
+        state.set_error(stored.err().map(|error| format!("cannot store the list in {location}: {error}")));
+        Ok(())
+    };
+    repeat(worker, stop, "destructions-list", (RunsOn::ResumedLeader, JOB_INTERVAL), turn).await;
+}
+
+/// The reason why this node's last attempt did not store the list.
+pub(crate) fn error(app: &App) -> Option<String> {
+    let error = app.state::<Publication>().error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    error.filter(|_| app.barrier.node().is_leader())
+}
+
+fn store(app: &App, destination: &Destination, cluster: Id, term: u64) -> io::Result<()> {
+    let signed = List::signed_of(app).map_err(|refusal| io::Error::other(refusal.to_string()))?;
+    let signed = signed.ok_or_else(|| io::Error::other(NOT_RECORDED))?;
+    // A former leader must not replace the list of its successor. A restore also starts a new term.
+    let check_leader = || match app.barrier.node().settled_term() == Some(term) {
+        true => Ok(()),
+        false => Err(io::Error::other("this node is no longer the leader")),
+    };
+    check_leader()?;
+    destination.replace(&files::name(cluster, true), |out| out.write_all(&signed).and_then(|()| check_leader()))
+}
+
+impl Publication {
+    fn set_error(&self, error: Option<String>) {
+        let mut last = self.error.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(error) = error.as_ref().filter(|error| last.as_ref() != Some(*error)) {
+            tracing::warn!(%error, "the list of destructions beside the backups is not up to date");
+        }
+        *last = error;
+    }
+}
+
+impl NodeState for Publication {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_row_change(&self, table: Table, key: &[u8]) {
+        if table == Table::Works && key.starts_with(destroyed::PREFIX) {
+            self.is_outdated.store(true, Ordering::Release);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Finds destroyed versions in an earlier state, and erases them again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::tables::mounts::{self, Mount};
+use keyward_crypto::Keyring;
+use keyward_kv::{SecretRecord, Version};
+use keyward_model::{Id, Table, Timestamp};
+use keyward_state::Draft;
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_state::tenant::Tenant;
+use keyward_storage::Reader;
+
+use super::{Destruction, Scope, is_own_kv, record_removal, record_versions, stored};
+use crate::store::{SecretStore, rows, write};
+
+/// Destructions that happened after a backup, by the id of their secret or mount.
+#[derive(Debug, Default)]
+pub struct Destroyed(BTreeMap<Id, Vec<Destruction>>);
+
+/// A secret of an earlier state that was destroyed since, completely or in part.
+#[derive(Debug)]
+pub struct Revived {
+    /// Its mount.
+    pub mount: Arc<Mount>,
+    /// Its path in the mount.
+    pub path: String,
+    /// Its id; `None` in KV version 1.
+    pub id: Option<Id>,
+    /// The numbers of the destroyed versions.
+    pub versions: Vec<u64>,
+    /// The widest of its destructions.
+    pub scope: Scope,
+    /// The time of the last one.
+    pub at: Timestamp,
+}
+
+impl Destroyed {
+    /// Adds a destruction.
+    pub fn insert(&mut self, destruction: Destruction) {
+        self.0.entry(destruction.id).or_default().push(destruction);
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The destruction of a value in `mount`: of a version, or with `None` of a KV version 1 secret.
+    pub(in crate::store) fn of(&self, mount: Id, version: Option<(&SecretRecord, &Version)>) -> Option<&Destruction> {
+        let own = version.and_then(|(record, version)| {
+            self.0.get(&record.id)?.iter().find(|entry| {
+                entry.versions.contains(&version.into())
+                    || (entry.scope == Scope::Secret && version.created <= entry.at)
+            })
+        });
+        own.or_else(|| self.removal(mount, Scope::Mount))
+    }
+
+    fn removal(&self, id: Id, scope: Scope) -> Option<&Destruction> {
+        self.0.get(&id)?.iter().find(|entry| entry.scope == scope)
+    }
+
+    fn in_record(&self, mount: &Arc<Mount>, path: String, record: &SecretRecord) -> Option<Revived> {
+        let (versions, mut causes): (Vec<_>, Vec<_>) = stored(record)
+            .filter_map(|version| Some((version.number, self.of(mount.id, Some((record, version)))?)))
+            .unzip();
+        let removals = [self.removal(record.id, Scope::Secret), self.removal(mount.id, Scope::Mount)];
+        let is_whole = versions.len() == stored(record).count();
+        causes.extend(removals.into_iter().flatten().filter(|_| is_whole));
+        let at = causes.iter().map(|cause| cause.at).max()?;
+        let scope = causes.iter().map(|cause| cause.scope).max().filter(|_| is_whole).unwrap_or(Scope::Versions);
+        Some(Revived { mount: Arc::clone(mount), path, id: Some(record.id), versions, scope, at })
+    }
+}
+
+impl SecretStore {
+    /// The secrets in the state of `reader` that `destroyed` applies to, sorted by path. The caller decides who may see
+    /// their names. Slow: call it on a thread of its own.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn revived(keys: &Keyring, reader: &Reader, destroyed: &Destroyed) -> Result<Vec<Revived>, Refusal> {
+        let record_at = |mount: &Mount, path: &str| {
+            let row = reader.row(Table::Secrets, &rows::records(mount.id).key(keys, path)).map_err(storage)?;
+            row.map(|row| rows::open_record(keys, &row, SecretRecord::decode_unattributed)).transpose()
+        };
+        let (mut found, mut remaining) = (Vec::new(), BTreeMap::new());
+        for row in reader.children(Table::Mounts, Tenant::DEFAULT.mounts(), None, usize::MAX).map_err(storage)? {
+            let mount = Arc::new(mounts::decode(open(keys, Table::Mounts, &row)?.body.expose())?);
+            let Some(removal) = destroyed.removal(mount.id, Scope::Mount).filter(|_| is_own_kv(&mount)) else {
+                remaining.insert(mount.id, mount);
+                continue;
+            };
+            // A mount that is being upgraded has secrets of both KV versions.
+            for path in rows::records(mount.id).scan(keys, reader, "")? {
+                found.extend(record_at(&mount, &path)?.and_then(|record| destroyed.in_record(&mount, path, &record)));
+            }
+            // The entry without a name has the settings of a store.
+            for path in rows::entries(mount.id).scan(keys, reader, "")?.into_iter().filter(|path| !path.is_empty()) {
+                let (mount, at) = (Arc::clone(&mount), removal.at);
+                found.push(Revived { mount, path, id: None, versions: Vec::new(), scope: Scope::Mount, at });
+            }
+        }
+        for id in destroyed.0.keys() {
+            let Some(row) = reader.row(Table::SecretIds, &id.0).map_err(storage)? else { continue };
+            let location = rows::location(open(keys, Table::SecretIds, &row)?.body.expose());
+            let Some((mount, path)) = location.and_then(|(mount, path)| Some((remaining.get(&mount)?, path))) else {
+                continue;
+            };
+            found.extend(record_at(mount, &path)?.and_then(|record| destroyed.in_record(mount, path, &record)));
+        }
+        found.sort_by(|a, b| (&a.mount.path, &a.path).cmp(&(&b.mount.path, &b.path)));
+        Ok(found)
+    }
+
+    /// Repeats a destruction that a restore has undone. It was authorized and approved when it first happened.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn erase_again(draft: &mut Draft<'_>, revived: &Revived) -> Result<(), Refusal> {
+        let (mount, path) = (revived.mount.id, revived.path.as_str());
+        let Some(id) = revived.id else { return rows::erase(draft, rows::entries(mount), path) };
+        let Some((key, before)) = rows::current(draft, mount, path)?.filter(|(_, record)| record.id == id) else {
+            return Ok(());
+        };
+        // A rotation needs the record of its secret in order to end.
+        match if before.rotation.is_some() { Scope::Versions } else { revived.scope } {
+            Scope::Secret => write::remove(draft, mount, path),
+            // The removal of a mount leaves the store that it was migrated from as it is, so it is not tracked.
+            Scope::Mount => {
+                record_removal(draft, (mount, path), &before)?;
+                rows::erase(draft, rows::records(mount), path)
+            }
+            Scope::Versions => {
+                let numbers: Vec<_> = revived.versions.iter().filter_map(|number| (*number).try_into().ok()).collect();
+                let mut record = before.clone();
+                record.destroy(&numbers).into_iter().for_each(|blob| draft.erase_version(blob));
+                record_versions(draft, (mount, path), &before, &record)?;
+                rows::put_record(draft, &key, &record)
+            }
+        }
+    }
+}
