@@ -5,7 +5,7 @@
 //! - Clusters: [`cluster`] runs several nodes and injects faults, [`network`] partitions them and [`proxy`] delays their
 //!   links. [`load`] runs clients and records a [`history`], which [`order`] and [`linearizable`] check with the help of
 //!   [`owners`]. [`uses`] is a load on grants.
-//! - Other programs: [`hashicorp`], [`minio`], [`moto`], [`database`], [`kafka`], [`slapd`] and [`sshd`].
+//! - Other programs: [`hashicorp`], [`minio`], [`moto`], [`database`], [`kafka`], [`slapd`], [`softhsm`] and [`sshd`].
 //! - Outgoing calls: [`target`] is their destination, and [`collector`] that of traces. [`scripted`] stands in for other services.
 //! - Checks: [`replay`] compares responses with recorded ones, [`guide`] runs a guide, and [`disguise`] searches for leaked secrets.
 //! - Environment: [`suite`] has directories, waiting and seeds, [`prerequisite`] finds programs and records skips, and
@@ -39,6 +39,8 @@ pub mod database;
 pub mod kafka;
 
 pub mod slapd;
+
+pub mod softhsm;
 
 pub mod sshd;
 

@@ -7,6 +7,7 @@ mod agent;
 mod clients;
 mod console;
 mod database;
+mod hsm;
 mod kafka;
 mod migrate;
 mod migrate_open;
