@@ -40,6 +40,9 @@ pub struct Settings {
     /// The `AWS_*` variables. The keys, profile and role of Vault's `seal` block are overrides here.
     #[serde(skip)]
     pub environment: Environment,
+    /// Whether the settings are from Vault's `seal` block, whose parameters the messages then name.
+    #[serde(skip)]
+    pub is_seal_block: bool,
 }
 
 impl Settings {
@@ -48,7 +51,12 @@ impl Settings {
     /// # Errors
     /// A setting is missing or malformed. The message begins with its name.
     pub fn service(&self, clock: Arc<dyn Clock>) -> Result<Arc<dyn KeyService>, KmsError> {
-        self.service_with_names(clock, ["seal.aws_kms.credentials", "seal.aws_kms.credentials_file"])
+        let names = if self.is_seal_block {
+            ["the `seal` block's credentials", "the `seal` block's shared_creds_filename"]
+        } else {
+            ["seal.aws_kms.credentials", "seal.aws_kms.credentials_file"]
+        };
+        self.service_with_names(clock, names)
     }
 
     /// Like [`Settings::service`], for a command whose messages have other names for `credentials` and

@@ -74,7 +74,8 @@ impl SoftHsm {
     /// Returns a `[seal.pkcs11]` section for servers that do not have `SOFTHSM2_CONF`: its `helper` sets that.
     pub fn section(&self) -> String {
         let (library, helper, pin) = (&self.library, self.file("helper"), self.file("pin"));
-        let script = format!("#!/bin/sh\nSOFTHSM2_CONF={:?} exec {:?} \"$@\"\n", self.configuration(), server::binary());
+        let script =
+            format!("#!/bin/sh\nSOFTHSM2_CONF={:?} exec {:?} \"$@\"\n", self.configuration(), server::binary());
         fs::write(&helper, script).unwrap();
         fs::set_permissions(&helper, Permissions::from_mode(0o755)).unwrap();
         format!(
@@ -89,7 +90,9 @@ impl SoftHsm {
         let define = |name: &str, path: &Path| format!("-D{name}={path:?}");
         let mut command = Command::new("cc");
         command.args([define("REAL", &self.library), define("FOLDER", self.folder.path())]);
-        self.run(command.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(suite::data("pkcs11/faulty.c")).arg("-ldl"));
+        self.run(
+            command.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(suite::data("pkcs11/faulty.c")).arg("-ldl"),
+        );
         library
     }
 

@@ -1,5 +1,7 @@
 //! The `pkcs11` key service with SoftHSM, and with a library that misbehaves.
 
+mod cluster;
+
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -112,7 +114,8 @@ fn the_library_is_confined_to_its_process() {
         }
     });
     let encrypted = service.round_trip();
-    let expected = format!("dumpable 0, core limit 0\nSOFTHSM2_CONF={}\nVENDOR_CONFIG=a\n", hsm.configuration().display());
+    let expected =
+        format!("dumpable 0, core limit 0\nSOFTHSM2_CONF={}\nVENDOR_CONFIG=a\n", hsm.configuration().display());
     assert_eq!(suite::read(hsm.file("process")), expected);
 
     hsm.set_fault("crash");

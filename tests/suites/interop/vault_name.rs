@@ -1,5 +1,7 @@
 //! The binary under the names `vault` and `bao`, used as scripts for those programs use them.
 
+mod seals;
+
 use std::fs::{self, File};
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -101,10 +103,24 @@ fn rejects_configuration_that_cannot_be_honoured_safely() {
     shell.write("vault.db", "");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let tls = |setting| format!("storage \"inmem\" {{}}\n{}", LISTENER.replace("tls_disable = 1", setting));
+    let seal = |kind, settings| format!("{LISTENER}storage \"inmem\" {{}}\nseal \"{kind}\" {{ {settings} }}\n");
     for (config, expected) in [
         (format!("{LISTENER}storage \"raft\" {{ path = \".\" }}"), "holds data of Vault"),
         (format!("{LISTENER}storage \"consul\" {{}}"), "`consul` is not supported"),
-        (format!("{LISTENER}storage \"inmem\" {{}}\nseal \"awskms\" {{}}"), "`awskms` is not supported"),
+        (seal("gcpckms", ""), "`gcpckms` is not supported"),
+        (seal("awskms", ""), "`kms_key_id` must be"),
+        (seal("awskms", "kms_key_id = \"alias/a\" role_arn = \"b\""), "`role_arn` is supported only with"),
+        (seal("awskms", "access_key = \"a\""), "`secret_key` must both be set"),
+        (seal("awskms", "credentials = \"ec2\""), "`instance_role`"),
+        (seal("transit", "tls_skip_verify = \"true\""), "`tls_skip_verify` is not supported"),
+        (seal("transit", "address = \"https://127.0.0.1:1\" token = \"env://UNSET\""), "UNSET, which is not set"),
+        (seal("pkcs11", "generate_key = true"), "`generate_key` is not supported"),
+        (seal("pkcs11", "mechanism = \"0x1085\""), "`mechanism` must be"),
+        (seal("pkcs11", "pin = \"1\""), "`lib` is required"),
+        (
+            seal("pkcs11", "pin = \"1\" lib = \"a\" slot = \"0x2\" key_label = \"b\"") + "seal \"pkcs11\" {}",
+            "two seals",
+        ),
         (LISTENER.to_owned(), "one `storage` block"),
         (tls(""), "needs `tls_cert_file`"),
         (tls("tls_disable = \"no\""), "true or false"),
@@ -128,13 +144,14 @@ struct Shell {
     home: tempfile::TempDir,
     server: Option<Child>,
     address: String,
+    variables: Vec<(&'static str, String)>,
 }
 
 impl Shell {
     fn new(name: &'static str) -> Self {
         let home = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(binary(), home.path().join(name)).unwrap();
-        Self { name, home, server: None, address: String::new() }
+        Self { name, home, server: None, address: String::new(), variables: Vec::new() }
     }
 
     fn read(&self, file: &str) -> String {
@@ -154,6 +171,7 @@ impl Shell {
             ("KEYWARD_ADDR", "not used"),
             ("KEYWARD_TOKEN", "not used"),
         ]);
+        command.envs(self.variables.iter().cloned());
         command
     }
 

@@ -3,6 +3,7 @@
 mod address;
 mod ignored;
 mod listener;
+mod seal;
 mod settings;
 mod translate;
 

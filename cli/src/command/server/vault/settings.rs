@@ -93,7 +93,8 @@ impl Settings {
         self.take_all(name).pop()
     }
 
-    fn take_all(&mut self, name: &str) -> Vec<String> {
+    /// Removes and returns every value of a setting.
+    pub(super) fn take_all(&mut self, name: &str) -> Vec<String> {
         let all = self.0.extract_if(.., |setting| setting.name == name);
         all.map(|setting| setting.value).filter(|value| !value.is_empty()).collect()
     }

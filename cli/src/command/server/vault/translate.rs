@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use keyward_core::tables::mounts::SystemLeases;
-use keyward_node::config::{self, Config, SealKind};
+use keyward_node::config::{self, Config};
 use reqwest::Url;
 
 use super::settings::{Settings, or_ignored, refuse};
-use super::{address, listener};
+use super::{address, listener, seal};
 use crate::env::Environment;
 use crate::error::CliError;
 
@@ -20,9 +20,7 @@ pub(super) fn config(
     environment: &Environment,
     in_memory: impl FnOnce() -> Result<PathBuf, CliError>,
 ) -> Result<Config, CliError> {
-    check_seals(settings, environment)?;
-    let mut config = Config::default();
-    config.seal.kind = SealKind::Shamir;
+    let mut config = Config { seal: seal::translate(settings, environment)?, ..Config::default() };
     listener::translate(settings, &mut config)?;
     let labels = settings.labels("storage");
     let [kind] = labels.as_slice() else { return refuse("the configuration needs exactly one `storage` block") };
@@ -108,23 +106,6 @@ pub(super) fn explain(config: &Config, is_dev: bool, message: &str) -> String {
         Some((name, _)) => format!("`{name}`: {message}"),
         None => message,
     }
-}
-
-fn check_seals(settings: &mut Settings, environment: &Environment) -> Result<(), CliError> {
-    let mut seals = Vec::new();
-    for mut block in settings.blocks("seal") {
-        for kind in block.labels("seal") {
-            // A disabled seal is one that Vault migrates away from.
-            if !block.flag(&format!("seal.{kind}.disabled"))? {
-                seals.push((String::new(), kind));
-            }
-        }
-    }
-    seals.extend(environment.find("SEAL_TYPE").map(|found| (format!(" of {}", found.origin), found.value)));
-    let Some((origin, kind)) = seals.into_iter().find(|(_, kind)| kind != "shamir") else { return Ok(()) };
-    refuse(&format!(
-        "the seal `{kind}`{origin} is not supported\nremove it to unseal by shares, or use `keyward server` with a key file"
-    ))
 }
 
 fn data_directory(name: &str, path: PathBuf) -> Result<PathBuf, CliError> {
