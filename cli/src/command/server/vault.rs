@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_core::tables::mounts::SystemLeases;
 use keyward_model::text::quoted;
-use keyward_node::config::{Config, Tls};
+use keyward_node::config::{Config, SealKind, Tls};
 use keyward_node::{files, telemetry};
 use keyward_sdk::Method;
 use keyward_server::boot::{Dev, Running};
@@ -156,6 +156,10 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
         CliError::Server(message) => CliError::Server(translate::explain(&config, is_dev, &message)),
         other => other,
     })?;
+    if !is_dev && config.seal.kind != SealKind::Shamir && running.app.is_initialised() && !running.has_key_service() {
+        let kind = config.seal.kind.name();
+        tracing::warn!("this installation does not use the seal `{kind}` yet; see `operator rekey -help`");
+    }
     let banner = match prepare(environment, arguments, pid_file.as_deref(), &running) {
         Ok(banner) => banner,
         Err(error) => {

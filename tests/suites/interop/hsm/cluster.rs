@@ -10,8 +10,7 @@ const NODES: [usize; 3] = [0, 1, 2];
 fn three_nodes_unseal_through_an_hsm_and_its_faults() {
     let Some(mut hsm) = SoftHsm::start() else { return };
     hsm.library = hsm.faulty_library();
-    let mut cluster =
-        Cluster::start_with(3, &format!("[seal]\nkind = \"pkcs11\"\nprobe_interval_s = 1\n{}", hsm.section()));
+    let mut cluster = start(&hsm);
     let path = format!("{MOUNT}/data/app");
     cluster.client(0).put(&path, &json!({"data": {"password": "s3cr3t"}})).expect(200);
     let await_serving = |cluster: &Cluster| {
@@ -34,6 +33,7 @@ fn three_nodes_unseal_through_an_hsm_and_its_faults() {
             assert!(!cluster.server(node).stderr().contains(PIN));
         }
     };
+    await_serving(&cluster);
 
     // Running nodes notice a library that crashes, and keep serving.
     hsm.set_fault("crash");
@@ -53,4 +53,26 @@ fn three_nodes_unseal_through_an_hsm_and_its_faults() {
     assert_eq!(hsm.logins().len(), attempts, "the unseal loop tried the wrong PIN again");
     std::fs::write(hsm.file("pin"), PIN).unwrap();
     await_serving(&cluster);
+}
+
+fn start(hsm: &SoftHsm) -> Cluster {
+    let settings = format!("[seal]\nkind = \"pkcs11\"\nprobe_interval_s = 1\n{}", hsm.section());
+    let settings: toml::Table = settings.parse().unwrap();
+    let mut cluster = Cluster::without_nodes();
+    for node in NODES {
+        cluster.add();
+        cluster.nodes[node].configure(|table| table.extend(settings.clone()));
+    }
+    cluster.restart(0);
+    let recovery = json!({"recovery_shares": 3, "recovery_threshold": 2});
+    let created = cluster.client(0).put("sys/init", &recovery).expect(200).json();
+    cluster.root = created["root_token"].as_str().unwrap().to_owned();
+    let mount = json!({"type": "kv", "options": {"version": "2"}});
+    cluster.client(0).put(&format!("sys/mounts/{MOUNT}"), &mount).expect(204);
+    for node in [1, 2] {
+        let token = cluster.join_token(0, &json!({}));
+        cluster.join(node, &token).unwrap();
+    }
+    cluster.settle();
+    cluster
 }

@@ -25,7 +25,7 @@ fn awskms_takes_inline_keys_and_names_the_instance_role() {
     assert!(!shell.read("log").contains(&moto.secret_access_key));
 
     shell.serve_with(&block(""));
-    let hint = "set the `seal` block's credentials = \"instance_role\"";
+    let hint = "set the `seal` block's credentials to \"instance_role\"";
     wait_for(hint, Duration::from_secs(60), || shell.read("log").contains(hint).then_some(()));
 }
 

@@ -185,7 +185,7 @@ impl<'a> Block<'a> {
     }
 
     fn transit(&mut self) -> Result<transit::Settings, CliError> {
-        if self.flag("tls_skip_verify", "TRANSIT_SEAL_SKIP_VERIFY")? {
+        if self.settings.flag("seal.transit.tls_skip_verify")? {
             return self.refuse("tls_skip_verify", "is not supported\nname the server's authority in `tls_ca_cert`");
         }
         for (name, remedy) in [
