@@ -26,7 +26,7 @@ fn a_restore_lists_every_kind_of_destruction_and_erases_it_on_request() {
     client.put("sys/mounts/flat", &json!({"type": "kv"})).expect(204);
     client.put("gone/data/a/b", &json!({"data": {"v": "plain-value"}})).expect(200);
     client.put("flat/a", &json!({"v": "plain-value"})).expect(204);
-    ["plain-name", "plain-name", "again", "native", "pruned", "kept"]
+    ["plain-name", "plain-name", "again", "by-api", "pruned", "kept"]
         .iter()
         .for_each(|name| put(&mut client, name, "1"));
     old.ok("operator backup backups/first.snap");
@@ -36,9 +36,9 @@ fn a_restore_lists_every_kind_of_destruction_and_erases_it_on_request() {
     old.ok("kv destroy -versions=1 kv/plain-name");
     old.ok("kv metadata delete kv/again");
     put(&mut client, "again", "2");
-    client
-        .post("/api/secrets/destroy-versions", &json!({"uri": "keyward+kv2://kv/native", "versions": [1]}))
-        .expect(200);
+    let body = json!({"uri": "keyward+kv2://kv/by-api", "versions": [1]}).to_string();
+    let headers = [("X-Vault-Token", old.root.as_str()), ("Content-Type", "application/json")];
+    client.send("POST", "/api/secrets/destroy-versions", &headers, Some(body.as_bytes())).unwrap().expect(204);
     client.put("kv/metadata/pruned", &json!({"max_versions": 1})).expect(204);
     put(&mut client, "pruned", "2");
     client.delete("sys/mounts/gone").expect(204);
@@ -51,7 +51,7 @@ fn a_restore_lists_every_kind_of_destruction_and_erases_it_on_request() {
     let listed = [
         "5 secrets",
         "kv/plain-name: version 1, destroyed",
-        "kv/native: version 1, destroyed",
+        "kv/by-api: version 1, destroyed",
         "kv/again: version 1, removed with its metadata",
         "gone/a/b: version 1, removed with its mount",
         "flat/a: removed with its mount",
@@ -76,7 +76,7 @@ fn a_restore_lists_every_kind_of_destruction_and_erases_it_on_request() {
     assert_contains(&shown, &listed);
     assert_contains(&shown, &["are erased again"]);
     let mut client = erased.client();
-    for path in ["kv/data/plain-name?version=1", "kv/data/native", "kv/metadata/again", "gone/metadata/a/b", "flat/a"] {
+    for path in ["kv/data/plain-name?version=1", "kv/data/by-api", "kv/metadata/again", "gone/metadata/a/b", "flat/a"] {
         client.get(path).expect(404);
     }
     for name in ["plain-name", "pruned", "kept"] {
@@ -234,7 +234,8 @@ fn erasure_names_members_and_backups_and_a_new_leader_continues_the_list() {
     // The first may have begun before the write.
     let holding = [(); 2].map(|()| next_backup(&cluster))[1].clone();
     client.put("secret/destroy/a", &json!({"versions": [1]})).expect(204);
-    let after_destruction = [(); 2].map(|()| next_backup(&cluster))[1].clone();
+    // Names have whole seconds, so the second may have that of the destruction.
+    let after_destruction = [(); 3].map(|()| next_backup(&cluster))[2].clone();
 
     let version = client.get("sys/erasure/secret/a?version=1").expect(200).json()["data"]["versions"][0].take();
     let names = version["backups"].to_string();

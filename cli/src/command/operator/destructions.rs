@@ -160,15 +160,12 @@ pub(super) fn describe_for_secrets(report: &Report, is_dry_run: bool) -> String 
 fn describe_lists(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
     for list in &report.lists {
-        lines.push(
-            printable(&match (&list.problem, &list.made) {
-                (Some(problem), _) => {
-                    format!("warning: {} is not used as a list of destroyed versions: {problem}", list.name)
-                }
-                (None, made) => format!("Destroyed versions as of {}: {}", made.as_deref().unwrap_or("?"), list.name),
-            })
-            .to_string(),
-        );
+        lines.push(printable(&match (&list.problem, &list.made) {
+            (Some(problem), _) => {
+                format!("warning: {} is not used as a list of destroyed versions: {problem}", list.name)
+            }
+            (None, made) => format!("Destroyed versions as of {}: {}", made.as_deref().unwrap_or("?"), list.name),
+        }));
     }
     lines.push(match (&report.complete_until, &report.incomplete_before) {
         (None, _) => "warning: there is no list of destroyed versions from the cluster that made the backup: \

@@ -79,7 +79,7 @@ fn places(version: &ErasedVersion) -> Vec<Vec<String>> {
     });
     let more = version.backup_count.saturating_sub(version.backups.len());
     let more = (more > 0).then(|| [format!("{more} older backups"), "possibly".to_owned(), "-".to_owned()]);
-    members.chain(backups).chain(more).map(|row| row.iter().map(|cell| printable(cell).to_string()).collect()).collect()
+    members.chain(backups).chain(more).map(|row| row.iter().map(|cell| printable(cell)).collect()).collect()
 }
 
 fn conclusion(version: &ErasedVersion) -> String {
