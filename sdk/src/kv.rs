@@ -25,6 +25,7 @@ pub struct SecretPath {
     /// Whether the mount has a URI scheme of its own, as an external store behind Keyward has.
     pub has_scheme: bool,
     is_database: bool,
+    is_transit: bool,
     mount: String,
     path: String,
 }
@@ -81,12 +82,27 @@ impl SecretPath {
         Error::NotFound(format!("no value found at `{}`{which}", self.value()), hint)
     }
 
+    /// Requires a mount that can store a secret. In a transit mount, a write or a deletion would change a key instead.
+    ///
+    /// # Errors
+    /// The engine is `transit`.
+    pub fn writable(self) -> Result<Self, Error> {
+        if !self.is_transit {
+            return Ok(self);
+        }
+        Err(Error::Invalid(format!(
+            "`{0}/` is a transit engine, which holds keys and no secrets; `keyward list {0}/keys` shows them",
+            self.mount
+        )))
+    }
+
     /// Requires a versioned mount.
     ///
     /// # Errors
     /// The engine is version 1.
     pub fn versioned(self) -> Result<Self, Error> {
         match self.engine {
+            _ if self.is_transit => self.writable(),
             Engine::V2 => Ok(self),
             Engine::V1 => Err(Error::Invalid(format!(
                 "the mount `{}/` is not versioned; `keyward kv enable-versioning {}` enables versioning",
@@ -122,6 +138,7 @@ pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<Secret
         keeps_deleted,
         has_scheme: info.scheme.is_some(),
         is_database: info.kind == "database",
+        is_transit: info.kind == "transit",
         ..secret_path(engine, found, path)
     };
     if mount.is_some() {
@@ -173,6 +190,7 @@ fn secret_path(engine: Engine, mount: &str, path: &str) -> SecretPath {
         keeps_deleted: engine == Engine::V2,
         has_scheme: false,
         is_database: false,
+        is_transit: false,
         mount: mount.to_owned(),
         path: path.to_owned(),
     }

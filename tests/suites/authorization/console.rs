@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use keyward_tests::client::{Client, Response};
 use keyward_tests::cluster::Cluster;
+use keyward_tests::server::{ROOT, Server};
 use serde_json::{Value, json};
 
 /// Policies distinguish these folders. Each has one secret.
@@ -215,5 +216,25 @@ fn forged_requests_do_nothing(root: &mut Client, follower: &mut Client) {
     let headers = [("Cookie", &*browser.cookie), ("X-Vault-Token", browser.cookie.split_once('=').unwrap().1)];
     for header in headers {
         follower.send("GET", "/v1/sys/mounts", &[header], None).unwrap().expect(403);
+    }
+}
+
+#[test]
+fn a_transit_mount_is_not_a_folder_of_secrets() {
+    let server = Server::dev();
+    let mut root = server.client();
+    root.post("sys/mounts/vaultkeys", &json!({ "type": "transit" })).expect(204);
+    root.post("vaultkeys/keys/orders", &json!({})).expect(200);
+    let browser = Browser::log_in(&mut root, ROOT);
+    let mut page = |name: &str, parameters: &str| browser.send(&mut root, &format!("GET /ui/{name}"), parameters);
+    let mounts = page("mounts", "").expect(200).text();
+    assert!(mounts.contains(">vaultkeys/</th>") && mounts.contains(">transit</td>"), "{mounts}");
+    for name in ["today", "secrets", "leases", "mount-stores"] {
+        assert!(!page(name, "").expect(200).text().contains("vaultkeys"), "{name}");
+    }
+    page("secrets", "path=vaultkeys/").expect(404);
+    for name in ["secret", "who-can"] {
+        let text = page(name, "path=vaultkeys/keys/orders").text();
+        assert!(text.contains("no stored secrets") || text.contains("keys and no secrets"), "{name}: {text}");
     }
 }

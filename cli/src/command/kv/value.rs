@@ -80,7 +80,7 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     let given = input::members(&arguments.data)?;
     session.warn_exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
     let client = session.client()?;
-    let mut location = arguments.name.locate(&client)?;
+    let mut location = arguments.name.locate(&client)?.writable()?;
     if arguments.cas.is_some() {
         location = location.versioned()?;
     }

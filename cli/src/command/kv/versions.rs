@@ -44,7 +44,7 @@ pub(crate) struct Rollback {
 /// `kv delete`.
 pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), CliError> {
     let client = session.client()?;
-    let location = arguments.name.locate(&client)?;
+    let location = arguments.name.locate(&client)?.writable()?;
     if !arguments.versions.is_empty() {
         return post(session, &client, &arguments.name, &arguments.versions, "delete", "deleted");
     }

@@ -109,6 +109,9 @@ fn unsupported(mount: &MountInfo) -> Option<&'static str> {
     if mount.path.trim_end_matches('/').contains('/') {
         return Some("the mount has a slash in its name");
     }
+    if mount.kind == "transit" {
+        return Some("it is a transit engine, which holds keys and no secrets");
+    }
     (mount.kind == "kv" && mount.scheme.is_none() && !mount.options.is_kv2()).then_some("it is KV version 1")
 }
 
