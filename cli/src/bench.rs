@@ -23,6 +23,8 @@
 //! *Logins* use a mount that is created for the workload and removed afterwards with its tokens and entities. Each of
 //! the `--callers` logs in once before the first round. Credentials are drawn like keys.
 //!
+//! *Encryption* uses a temporary transit mount with one AES-256-GCM key, and one value of `--value-size` per request.
+//!
 //! *CPU time per request* covers the whole server process during warm-up and measurement, read from `/proc`. It is less
 //! noisy than the rate, and needs `--server-pid`.
 //!
@@ -43,6 +45,8 @@ mod endpoint;
 mod grants;
 
 mod logins;
+
+mod transit;
 
 mod workload;
 
@@ -88,7 +92,7 @@ pub(crate) struct Arguments {
     also: Vec<String>,
     /// Workloads to run: `mix` is 90 % reads and 10 % writes; `list` lists folders of ten; `grant` reads with unlimited
     /// grants, `counted-grant` with use-limited ones; `approle`, `jwt` and `kubernetes` log in for service tokens, or
-    /// with a suffix for batch tokens, as in `jwt-batch`
+    /// with a suffix for batch tokens, as in `jwt-batch`; `encrypt` uses a transit key
     #[arg(long, value_enum, value_delimiter = ',', default_value = "read")]
     workload: Vec<Workload>,
     /// Connections, each with one request in flight
@@ -143,7 +147,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     arguments.check()?;
     let clients = clients(session, &arguments.also)?;
     let folder = arguments.folder();
-    let uses_secrets = arguments.workload.iter().any(|workload| workload.login().is_none());
+    let uses_secrets = arguments.workload.iter().any(|workload| workload.uses_secrets());
     let mut nodes = Vec::with_capacity(clients.len());
     for client in &clients {
         if uses_secrets {
@@ -220,7 +224,7 @@ fn set_up<'a>(
     nodes: &mut [Node],
 ) -> Result<Option<Mount<'a>>, CliError> {
     let (Some((method, token_type)), Some(client)) = (workload.login(), clients.first()) else { return Ok(None) };
-    let path = format!("{}-{}-{}", trim(&arguments.prefix), workload.name(), std::process::id());
+    let path = arguments.temporary_mount(workload);
     session.output.hint(&format!("making {} callers at auth/{path} …", arguments.callers));
     let mut mount = Mount::enable(client, method, path)?;
     if let Err(error) = mount.prepare(arguments.callers, token_type) {
@@ -240,6 +244,14 @@ fn measure_all(
 ) -> Result<Vec<Line>, CliError> {
     let mut lines = Vec::new();
     for &workload in &arguments.workload {
+        if let (Workload::Encrypt, Some(client)) = (workload, clients.first()) {
+            let path = arguments.temporary_mount(workload);
+            for (node, client) in nodes.iter_mut().zip(clients) {
+                node.requests.set_encrypt(client, &path, arguments.value_size);
+            }
+            lines.extend(transit::with_mount(client, &path, || measure(session, arguments, workload, 1, nodes))?);
+            continue;
+        }
         let mount = set_up(session, arguments, workload, clients, nodes)?;
         let keys = mount.as_ref().map_or(arguments.keys, |mount| mount.credentials.len() as u64);
         let measured = measure(session, arguments, workload, keys, nodes);
@@ -320,6 +332,9 @@ impl Bulk<'_> {
 
 impl Arguments {
     fn check(&self) -> Result<(), CliError> {
+        if self.populate.is_some() && self.workload.contains(&Workload::Encrypt) {
+            return Err(CliError::Usage("the workload `encrypt` stores nothing, so it has no --populate".into()));
+        }
         let within = |what: &str, good: bool| {
             if good { Ok(()) } else { Err(CliError::Usage(format!("--{what} is out of range"))) }
         };
@@ -338,6 +353,11 @@ impl Arguments {
     fn folder(&self) -> String {
         let prefix = trim(&self.prefix);
         if self.populated || self.populate.is_some() { prefix.to_owned() } else { format!("{prefix}/passing") }
+    }
+
+    /// The path of the mount that exists only while `workload` runs.
+    fn temporary_mount(&self, workload: Workload) -> String {
+        format!("{}-{}-{}", trim(&self.prefix), workload.name(), std::process::id())
     }
 
     fn threads(&self) -> usize {

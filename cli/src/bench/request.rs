@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use keyward_sdk::{Client, encode_path};
 use serde_json::json;
 
 use super::grants::Grant;
 use super::logins::Mount;
+use super::transit;
 
 /// Digits of a folder's number.
 const FOLDER_DIGITS: usize = 7;
@@ -30,6 +33,8 @@ pub(crate) enum Operation {
     CountedGrant,
     /// Log in.
     Login,
+    /// Encrypt with a transit key.
+    Encrypt,
 }
 
 /// The requests for one server, one of each kind.
@@ -44,6 +49,8 @@ pub(crate) struct Requests {
     counted_grants: Vec<Vec<u8>>,
     /// Whole requests, one for each credential. Shared, since each connection has a copy of this.
     logins: Arc<[Vec<u8>]>,
+    /// The whole request.
+    encrypt: Vec<u8>,
 }
 
 /// A request with a key in it.
@@ -59,9 +66,7 @@ struct Template {
 impl Requests {
     /// Renders the requests that `client` would send for the secrets below `prefix`.
     pub(crate) fn new(client: &Client, mount: &str, prefix: &str, value_bytes: usize) -> Self {
-        // Arbitrary letters that vary by position, to avoid trivial compression.
-        let value: String = (0..value_bytes).map(|position| char::from(b'a' + (position * 7 % 26) as u8)).collect();
-        let body = json!({"data": {"value": value}, "options": {}}).to_string();
+        let body = json!({"data": {"value": value(value_bytes)}, "options": {}}).to_string();
         let render = |method: &str, part: &str, body: &str| {
             Template::new(client, method, &format!("{mount}/{part}/{prefix}"), body)
         };
@@ -73,6 +78,7 @@ impl Requests {
             grants: Vec::new(),
             counted_grants: Vec::new(),
             logins: Arc::default(),
+            encrypt: Vec::new(),
         }
     }
 
@@ -100,6 +106,14 @@ impl Requests {
         self.logins = mount.credentials.iter().map(|body| render(body.expose())).collect();
     }
 
+    /// Renders the request that encrypts a value with the key of this transit mount.
+    pub(crate) fn set_encrypt(&mut self, client: &Client, mount: &str, value_bytes: usize) {
+        let head = head(client, "POST", &format!("{}/encrypt/{}", encode_path(mount), transit::KEY));
+        let body = json!({ "plaintext": STANDARD.encode(value(value_bytes)) }).to_string();
+        self.encrypt = format!("{head}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+            .into_bytes();
+    }
+
     /// The bytes of one request, for the key of this number.
     pub(crate) fn bytes(&mut self, operation: Operation, key: u64) -> &[u8] {
         let number = usize::try_from(key).unwrap_or_default();
@@ -107,6 +121,7 @@ impl Requests {
             Operation::Grant => return &self.grants[number % self.grants.len()],
             Operation::CountedGrant => return &self.counted_grants[number % self.counted_grants.len()],
             Operation::Login => return &self.logins[number % self.logins.len()],
+            Operation::Encrypt => return &self.encrypt,
             Operation::Read => &mut self.read,
             Operation::Write => &mut self.write,
             Operation::List => &mut self.list,
@@ -144,6 +159,11 @@ impl Template {
             self.bytes[leaf] = b'0' + (key % FOLDER_SIZE) as u8;
         }
     }
+}
+
+/// Arbitrary letters that vary by position, to avoid trivial compression.
+fn value(bytes: usize) -> String {
+    (0..bytes).map(|position| char::from(b'a' + (position * 7 % 26) as u8)).collect()
 }
 
 /// The request line and headers that `client` would send, except for the content headers.

@@ -21,6 +21,7 @@ pub(super) enum Workload {
     JwtBatch,
     Kubernetes,
     KubernetesBatch,
+    Encrypt,
 }
 
 impl Workload {
@@ -32,6 +33,7 @@ impl Workload {
             Self::List => Operation::List,
             Self::Grant => Operation::Grant,
             Self::CountedGrant => Operation::CountedGrant,
+            Self::Encrypt => Operation::Encrypt,
             Self::Approle
             | Self::ApproleBatch
             | Self::Jwt
@@ -50,8 +52,15 @@ impl Workload {
             Self::JwtBatch => Some((Method::Jwt, "batch")),
             Self::Kubernetes => Some((Method::Kubernetes, "service")),
             Self::KubernetesBatch => Some((Method::Kubernetes, "batch")),
-            Self::Read | Self::Write | Self::Mix | Self::List | Self::Grant | Self::CountedGrant => None,
+            Self::Read | Self::Write | Self::Mix | Self::List | Self::Grant | Self::CountedGrant | Self::Encrypt => {
+                None
+            }
         }
+    }
+
+    /// Whether it needs secrets in a KV mount.
+    pub(super) const fn uses_secrets(self) -> bool {
+        !matches!(self.operation(), Operation::Login | Operation::Encrypt)
     }
 
     /// The key order of this workload.
