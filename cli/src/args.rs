@@ -187,6 +187,9 @@ pub(crate) enum Command {
     /// Database accounts: connect to PostgreSQL, MySQL or MariaDB, and define roles
     #[command(subcommand)]
     Database(database::Command),
+    /// Encrypt, decrypt, sign and verify with keys that stay on the server
+    #[command(subcommand)]
+    Transit(crate::command::transit::Command),
     /// Migrate secrets from an external store: plan, copy, verify, switch, roll back
     #[command(subcommand)]
     Migrate(migrate::Command),

@@ -52,6 +52,8 @@ pub(crate) mod secrets;
 
 pub(crate) mod database;
 
+pub(crate) mod transit;
+
 pub(crate) mod migrate;
 
 pub(crate) mod operator;
@@ -122,6 +124,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Lease(command) => lease::run(session, &command),
         Command::Secrets(command) => secrets::run(session, command),
         Command::Database(command) => database::run(session, &command),
+        Command::Transit(command) => transit::run(session, &command),
         Command::Migrate(command) => migrate::run(session, &command),
         Command::Operator(command) => operator::run(session, &command),
         Command::Audit(command) => audit::run(session, &command),

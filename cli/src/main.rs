@@ -16,6 +16,8 @@ mod rule;
 
 mod env;
 
+mod file;
+
 mod input;
 
 mod output;

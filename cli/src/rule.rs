@@ -74,6 +74,11 @@ pub(crate) fn block(method: &str, path: &str) -> String {
     format!("path {} {{\n  capabilities = [{}]\n}}\n", quoted(path), words(method, path))
 }
 
+/// The rule for a write that must not create anything, as a multi-line block.
+pub(crate) fn update_block(path: &str) -> String {
+    format!("path {} {{\n  capabilities = [\"update\"]\n}}\n", quoted(path))
+}
+
 fn words(method: &str, path: &str) -> String {
     capabilities(method, path).iter().map(|word| format!("\"{word}\"")).collect::<Vec<_>>().join(", ")
 }

@@ -17,7 +17,7 @@ const SYNONYMS: [&[&str]; 10] = [
 ];
 
 /// Commands of `vault` and `bao` that have no counterpart here.
-const UNSUPPORTED: [&str; 14] = [
+const UNSUPPORTED: [&str; 13] = [
     "debug",
     "events",
     "hcp",
@@ -29,7 +29,6 @@ const UNSUPPORTED: [&str; 14] = [
     "scan",
     "ssh",
     "transform",
-    "transit",
     "use",
     "version-history",
 ];

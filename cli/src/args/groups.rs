@@ -13,6 +13,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "alias",
             "rotate",
             "database",
+            "transit",
             "grant",
             "access",
             "break-glass",

@@ -16,3 +16,4 @@ mod responder;
 mod rotate;
 mod served;
 mod server;
+mod transit;

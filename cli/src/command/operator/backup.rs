@@ -71,7 +71,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliEr
         return download(&client, &mut io::sink()).map(drop);
     }
     // No summary: it would become a part of the backup, even from standard error after `2>&1`.
-    if let Some(stream) = file::own_output(Path::new(&arguments.destination))? {
+    if let Some(stream) = crate::file::own_output(Path::new(&arguments.destination))? {
         return file::write_in_place(&client, &stream).map(drop);
     }
     let (name, summary) = arguments.settings.store(&client, &arguments.destination)?;
