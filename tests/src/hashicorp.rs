@@ -52,13 +52,16 @@ impl Vault {
     pub fn sealed_by(other: &Self) -> Self {
         other.client().post("sys/mounts/transit", &json!({ "type": "transit" })).expect(204);
         other.client().post(&format!("transit/keys/{}", Self::TRANSIT_KEY), &json!({})).expect(200);
+        Self::sealed_through(&other.address, &other.root).unwrap()
+    }
+
+    /// Like [`Vault::sealed_by`], with any server that has the key [`Vault::TRANSIT_KEY`] in `transit/`.
+    pub fn sealed_through(address: &str, token: &str) -> Option<Self> {
         let seal = format!(
-            "seal \"transit\" {{ address = {:?} token = {:?} mount_path = \"transit/\" key_name = {:?} }}\n",
-            other.address,
-            other.root,
+            "seal \"transit\" {{ address = {address:?} token = {token:?} mount_path = \"transit/\" key_name = {:?} }}\n",
             Self::TRANSIT_KEY
         );
-        Self::with(true, &seal, &json!({ "recovery_shares": 3, "recovery_threshold": 2 }), Vec::new()).unwrap()
+        Self::with(true, &seal, &json!({ "recovery_shares": 3, "recovery_threshold": 2 }), Vec::new())
     }
 
     /// Starts Vault with Raft storage and the seal `awskms`, or records a skip. `moto` must allow `kms:DescribeKey`.

@@ -49,7 +49,7 @@ class Terraform(unittest.TestCase):
         keys = {"authority": CA.pem, "public_key": public_pem(self.issuer.key)}
         self.setup = Configuration(self.node, "setup", self.root.token, **keys)
 
-        self.assertIn("33 added", self.setup.apply())
+        self.assertIn("35 added", self.setup.apply())
         self.setup.has_nothing_to_do()
         self.assertEqual(self.word(self.setup.output("token")), "one")
 
@@ -59,7 +59,7 @@ class Terraform(unittest.TestCase):
         self.repair()
 
         token = self.setup.output("token")
-        self.assertIn("33 destroyed", self.setup.apply("-destroy"))
+        self.assertIn("35 destroyed", self.setup.apply("-destroy"))
         self.assertEqual(self.inventory(), before)
         self.assertFalse(self.node.client(token).is_authenticated())
 
@@ -108,6 +108,7 @@ class Terraform(unittest.TestCase):
             "sys/policies/acl/reader",
             "sys/quotas/rate-limit/apps",
             "apps/metadata/shop/db",
+            "transit/keys/orders",
             "auth/token/roles/service",
             "identity/entity/name/ann",
             "identity/group/name/readers",

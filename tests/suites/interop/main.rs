@@ -17,6 +17,7 @@ mod run_use;
 mod static_roles;
 mod store_leases;
 mod stores;
+mod transit;
 mod vault_name;
 mod vault_operator;
 mod vault_provider;

@@ -37,6 +37,19 @@ resource "vault_mount" "moved" {
   type = "kv-v2"
 }
 
+resource "vault_mount" "transit" {
+  path = "transit"
+  type = "transit"
+}
+
+resource "vault_transit_secret_backend_key" "orders" {
+  backend            = vault_mount.transit.path
+  name               = "orders"
+  deletion_allowed   = true
+  exportable         = var.changed
+  auto_rotate_period = local.ttl * 6
+}
+
 resource "vault_kv_secret_backend_v2" "apps" {
   mount                = vault_mount.v2.path
   max_versions         = var.changed ? 7 : 5
