@@ -164,7 +164,7 @@ impl Settings {
         let path = Path::new(target);
         let folder = match parse(target, self.s3_object)? {
             Some((location, file)) => Some(location).filter(|_| file.is_none() || !is_alone),
-            None if is_alone || backup::file::own_output(path)?.is_some() => None,
+            None if is_alone || crate::file::own_output(path)?.is_some() => None,
             None => parent(path).filter(|_| !path.metadata().is_ok_and(|found| !found.is_file())),
         };
         folder.ok_or_else(|| {
