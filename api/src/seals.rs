@@ -147,6 +147,54 @@ pub struct RekeyStatus {
     pub keyward_seal: Option<String>,
 }
 
+/// The `data` of the endpoints below `sys/root-rotation/`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct RootRotation {
+    /// Whether a rotation is in progress.
+    #[serde(deserialize_with = "lenient")]
+    pub started: bool,
+    /// The nonce for the awaited keys.
+    #[serde(deserialize_with = "lenient")]
+    pub nonce: Option<String>,
+    /// Whether the awaited keys are new shares.
+    #[serde(deserialize_with = "lenient")]
+    pub verifying: bool,
+    /// The kind of key that is awaited.
+    #[serde(deserialize_with = "lenient")]
+    pub key: Option<String>,
+    /// The number of these keys entered so far.
+    #[serde(deserialize_with = "lenient")]
+    pub progress: Option<u64>,
+    /// The number of these keys needed.
+    #[serde(deserialize_with = "lenient")]
+    pub required: Option<u64>,
+    /// The new unseal shares in base64.
+    #[serde(deserialize_with = "lenient")]
+    pub keys_base64: Vec<Hidden>,
+    /// The new recovery shares in base64.
+    #[serde(deserialize_with = "lenient")]
+    pub recovery_keys_base64: Vec<Hidden>,
+    /// Whether this request changed the root key.
+    #[serde(deserialize_with = "lenient")]
+    pub complete: bool,
+    /// Whether it replaced key files.
+    #[serde(deserialize_with = "lenient")]
+    pub new_key_files: bool,
+    /// The members that it left out.
+    #[serde(deserialize_with = "lenient")]
+    pub skipped: Vec<String>,
+    /// The members that did not confirm the change.
+    #[serde(deserialize_with = "lenient")]
+    pub unconfirmed: Vec<String>,
+    /// When the root key last changed.
+    #[serde(deserialize_with = "lenient")]
+    pub last_rotation: Option<String>,
+    /// The phase of the node CA; `settled` once the old one has ended.
+    #[serde(deserialize_with = "lenient")]
+    pub authority_rotation: Option<String>,
+}
+
 /// The response of the endpoints below `sys/generate-root/`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -193,4 +241,7 @@ pub struct KeyStatus {
     /// The number of encryptions with the key.
     #[serde(deserialize_with = "lenient")]
     pub encryptions: Option<u64>,
+    /// When the root key last changed, if it has.
+    #[serde(deserialize_with = "lenient")]
+    pub keyward_root_rotation_time: Option<String>,
 }

@@ -3,6 +3,7 @@
 
 use keyward_auth::{approle, cert, identity, jwt, kubernetes, token, userpass};
 use keyward_backup::status;
+use keyward_cluster::root_rotation::hand_over;
 use keyward_cluster::{audit_heads, key_files};
 use keyward_core::pipeline::registry::Registry;
 use keyward_secrets::engines::{cubbyhole, external, folder, kv1, kv2};
@@ -74,6 +75,9 @@ pub static REGISTRY: Registry = Registry {
         audit_heads::SUBMIT,
         keyward_cluster::clock::TIME,
         key_files::ENROL,
+        hand_over::OFFER,
+        hand_over::DELIVER,
+        hand_over::CONFIRM,
         keyward_cluster::key_services::members::ASK,
         status::REPORT_BACKUP,
         keyward_backup::destructions::erasure::LOG_AGE,

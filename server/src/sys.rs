@@ -52,6 +52,7 @@ pub static ENGINE: Engine = Engine {
         import::ENDPOINTS,
         keyward_cluster::generate_root::ENDPOINTS,
         keyward_cluster::rekey::ENDPOINTS,
+        keyward_cluster::root_rotation::ENDPOINTS,
         metrics::ENDPOINTS,
         keyward_backup::endpoints::status::ENDPOINTS,
         keyward_backup::destructions::ENDPOINTS,

@@ -10,6 +10,8 @@ mod generate_root;
 
 mod rekey;
 
+mod rotate;
+
 mod seals;
 
 pub(crate) mod cluster;
@@ -35,9 +37,9 @@ mod erasure;
 use clap::Subcommand;
 use keyward_api::seals::KeyStatus;
 use keyward_api::status::SealStatus;
-use keyward_sdk::{Client, Error, Refusal, Response};
+use keyward_sdk::{Client, Error, Response};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Session;
 use crate::command::operator::cells::cell_of;
@@ -59,8 +61,8 @@ pub(crate) enum Command {
     /// List, add, remove and check seals; any one of them can unseal the server
     #[command(subcommand)]
     Seals(Box<seals::Command>),
-    /// Rotate the encryption key; older data stays readable
-    Rotate,
+    /// Rotate the encryption key, or with -root the root key; older data stays readable
+    Rotate(Box<rotate::Rotate>),
     /// Show the term, install time and use count of the encryption key
     KeyStatus,
     /// Create a token that lets one new node join the cluster
@@ -106,7 +108,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::GenerateRoot(arguments) => generate_root::run(session, arguments),
         Command::Rekey(arguments) => rekey::run(session, arguments),
         Command::Seals(command) => seals::run(session, command),
-        Command::Rotate => rotate(session),
+        Command::Rotate(arguments) => rotate::run(session, arguments),
         Command::KeyStatus => key_status(session),
         Command::JoinToken(arguments) => cluster::join_token(session, arguments),
         Command::Members => cluster::members(session),
@@ -125,24 +127,15 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     }
 }
 
-fn rotate(session: &mut Session) -> Result<(), CliError> {
-    let client = session.client()?;
-    match client.post("sys/rotate/keyring", &json!({})) {
-        // Vault and older servers only have the short path.
-        Err(Error::Refused(Refusal { status: 404 | 405, .. })) => client.post("sys/rotate", &json!({})),
-        other => other,
-    }?;
-    key_status(session)
-}
-
 fn key_status(session: &mut Session) -> Result<(), CliError> {
     let (key, data) = read_data::<KeyStatus>(&session.client()?.plain(), "sys/key-status")?.unwrap_or_default();
     let rows = [
         ("Key Term", cell_of(&key.term)),
         ("Install Time", cell_of(&key.install_time)),
         ("Encryption Count", cell_of(&key.encryptions)),
-    ]
-    .map(|(label, value)| vec![label.to_owned(), value]);
+    ];
+    let rotated = key.keyward_root_rotation_time.iter().map(|time| ("Root Key Rotated", cell_of(time)));
+    let rows: Vec<_> = rows.into_iter().chain(rotated).map(|(label, value)| vec![label.to_owned(), value]).collect();
     session.output.rows(&data, &["Key", "Value"], &rows)
 }
 

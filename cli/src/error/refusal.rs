@@ -64,7 +64,13 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
         }
         400 if server_message.contains("failed to decrypt keys from storage") => (
             "the key material does not open this server; the shares given so far were discarded".into(),
-            vec!["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()],
+            // A further line says that the root key was rotated.
+            refusal
+                .errors
+                .iter()
+                .flat_map(|error| error.lines().skip(1).map(flatten))
+                .chain(["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()])
+                .collect(),
         ),
         400 if server_message.contains("already initialized") && !path.starts_with("sys/restore") => (
             "the server is initialised already; its keys and its root token were shown then".into(),

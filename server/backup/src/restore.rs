@@ -4,6 +4,8 @@ pub mod staging;
 
 pub mod state;
 
+mod own_keys;
+
 mod secrets;
 
 use keyward_api::backup::KEY_HEADER;

@@ -16,7 +16,7 @@ use keyward_peers::authority::fingerprint;
 use keyward_peers::discovery::Discovery;
 use keyward_peers::rows;
 use keyward_peers::rows::{NodeRow, TOKENS_MAX, TokenRow};
-use keyward_peers::token::JoinToken;
+use keyward_peers::token::{JoinToken, ProofKey};
 use keyward_raft::{Member, Role};
 use keyward_state::{Draft, seal};
 use tokio::time::Instant;
@@ -74,12 +74,15 @@ pub fn generate(
 /// Writes the row of a token.
 ///
 /// # Errors
-/// Too many tokens are pending.
+/// Too many tokens are pending, or the root key has changed since [`generate`].
 pub fn put(draft: &mut Draft<'_>, token: &JoinToken, row: &TokenRow) -> Result<(), Refusal> {
     if rows::draft_tokens(draft)? >= TOKENS_MAX {
         return Err(Refusal::malformed(format!(
             "{TOKENS_MAX} join tokens are already pending; they expire automatically"
         )));
+    }
+    if ProofKey::of_row(row, token.id, draft.keyring().domain(), draft.root()).is_none() {
+        return Err(Refusal::Unavailable("the root key was rotated meanwhile; try again".into()));
     }
     Ok(rows::put_token(draft, token.id, row)?)
 }

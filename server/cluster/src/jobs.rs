@@ -8,7 +8,7 @@ pub mod seals;
 use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
 
 use crate::unseal::peer_client;
-use crate::{clock, founding, invitation, key_services, members};
+use crate::{clock, founding, invitation, key_services, members, root_rotation};
 
 /// The jobs of this crate.
 pub const JOBS: &[Job] = &[
@@ -18,6 +18,7 @@ pub const JOBS: &[Job] = &[
     Job { name: "unseal", run: |worker, stop| Box::pin(peer_client::run(worker, stop)) },
     Job { name: "key services", run: |worker, stop| Box::pin(key_services::job::run(worker, stop)) },
     Job { name: "seals", run: |worker, stop| Box::pin(seals::run(worker, stop)) },
+    Job { name: "root key", run: |worker, stop| Box::pin(root_rotation::catch_up::run(worker, stop)) },
     Job { name: "audit", run: |worker, stop| Box::pin(audit::run(worker, stop)) },
     Job { name: "clock", run: |worker, stop| Box::pin(clock::run(worker, stop)) },
     Job { name: "certificate", run: |worker, stop| Box::pin(certificate::run(worker, stop)) },

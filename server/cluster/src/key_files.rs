@@ -17,7 +17,22 @@ use keyward_model::event::EventKind;
 use keyward_node::key_file;
 use keyward_peers::rows;
 use keyward_state::Draft;
+use keyward_state::error::storage;
+use keyward_state::seal::root::{self, RootRotation};
 use keyward_state::seal::{NewSeal, SealName, SealRecord, Seals};
+use serde::{Deserialize, Serialize};
+
+use crate::root_rotation::staged_key;
+
+/// The record of a member's new key file.
+#[derive(Serialize, Deserialize)]
+struct Enrolment {
+    #[serde(flatten)]
+    record: SealRecord,
+    /// The member's newest epoch, which tells whether the record wraps the present root key.
+    #[serde(default)]
+    epoch: u32,
+}
 
 /// Node call that submits the record of a member's new key file to the leader.
 pub const ENROL: NodeCall = NodeCall {
@@ -35,12 +50,12 @@ pub async fn enrol(worker: &Worker) -> Result<(), Refusal> {
     let (app, node) = (Arc::clone(&worker.app), worker.app.barrier.node());
     // A node that is catching up must not act on a rollout that has ended.
     node.read_point().await.map_err(|_| Refusal::NotLeader)?;
-    let (seals, me) = (Seals::load(worker.reader())?, app.cluster.node());
-    if !seals.awaits(me) {
+    let me = app.cluster.node();
+    if !Seals::load(worker.reader())?.awaits(me) {
         return Ok(());
     }
-    let record = tokio::task::spawn_blocking(move || new_record(&app, &seals)).await;
-    let record = record.map_err(|error| Refusal::internal(error.to_string()))??;
+    let record = tokio::task::spawn_blocking(move || new_record(&app)).await;
+    let Some(record) = record.map_err(|error| Refusal::internal(error.to_string()))?? else { return Ok(()) };
     let leadership = *node.leadership().borrow();
     match leadership.leader.filter(|_| !leadership.is_leader) {
         None => store(worker, me, &record).await?,
@@ -73,30 +88,40 @@ pub fn server_audit_context(worker: &Worker, object: &'static str) -> AuditConte
 }
 
 /// Wraps the root key with a new key file. An existing file that is not enrolled counts as new: the operator provided
-/// it, or an earlier attempt wrote it.
-fn new_record(app: &App, seals: &Seals) -> Result<SealRecord, Refusal> {
-    let (keys, entropy) = (app.barrier.keyring()?, app.barrier.entropy());
+/// it, or an earlier attempt wrote it. Returns `None` if a rotation of the root key has enrolled one meanwhile.
+fn new_record(app: &App) -> Result<Option<Enrolment>, Refusal> {
+    let (reader, node) = (app.store.reader().map_err(storage)?, app.cluster.node());
+    let _guard = staged_key::settle(&reader, &app.config.key_file(), node)?;
+    let (seals, keys, entropy) = (Seals::load(&reader)?, app.barrier.keyring()?, app.barrier.entropy());
+    if !seals.awaits(node) {
+        return Ok(None);
+    }
     let unusable = |error: key_file::KeyFileError| Refusal::Unavailable(error.to_string().into());
     let mut key = key_file::ensure(&app.config, entropy).map_err(unusable)?;
-    if seals.is_key_file_of(app.cluster.node(), key.expose()) {
+    if seals.is_key_file_of(node, key.expose()) || staged_key::is_stale(&reader, key.expose())? {
         key = key_file::replace(&app.config.key_file(), &key, entropy).map_err(unusable)?;
     }
-    Ok(NewSeal::KeyFile(key).wrap(&keys.root, keys.domain(), entropy)?.0)
+    let (record, _) = NewSeal::KeyFile(key).wrap(&keys.root, keys.domain(), entropy)?;
+    Ok(Some(Enrolment { record, epoch: keys.active_epoch() }))
 }
 
 async fn accept(worker: &Worker, peer: u64, body: &[u8]) -> Result<(), Refusal> {
     let member = rows::node(worker.reader(), peer)?.ok_or(Refusal::Denied)?;
-    let record = serde_json::from_slice::<SealRecord>(body).ok().filter(|record| record.name() == SealName::KeyFile);
-    store(worker, member.node, &record.ok_or(Refusal::MalformedSilent)?).await
+    let sent = serde_json::from_slice::<Enrolment>(body).ok().filter(|sent| sent.record.name() == SealName::KeyFile);
+    store(worker, member.node, &sent.ok_or(Refusal::MalformedSilent)?).await
 }
 
-async fn store(worker: &Worker, node: Id, record: &SealRecord) -> Result<(), Refusal> {
+async fn store(worker: &Worker, node: Id, Enrolment { record, epoch }: &Enrolment) -> Result<(), Refusal> {
     let facts = AuditContext { member: Some(node), ..server_audit_context(worker, "key file") }.into();
     let decide = |draft: &mut Draft<'_>| {
         let members = members(worker, draft)?;
         if !members.contains(&node) {
             return Err(Refusal::Denied);
         }
+        if RootRotation::of_draft(draft)?.is_some_and(|rotation| *epoch < rotation.epoch) {
+            return Err(Refusal::Unavailable("the root key was rotated meanwhile".into()));
+        }
+        root::forget_key_file(draft, node)?;
         let owner = (!rows::draft_nodes(draft)?.is_empty()).then(|| node.to_uuid());
         Ok(Seals::edit(draft, |seals| {
             seals.enrol(node, SealRecord { node: owner, ..record.clone() });

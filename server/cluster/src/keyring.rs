@@ -5,6 +5,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::runtime::keyring::{INTERVAL_MIN_S, OPERATIONS_MAX, OPERATIONS_MIN, RotatedKeyring, Settings};
 use keyward_state::Draft;
+use keyward_state::seal::root::RootRotation;
 use keyward_wire::duration;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
@@ -39,12 +40,11 @@ fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let active = keys.active_epoch();
     let epoch = keys.epochs().into_iter().find(|epoch| epoch.number == active);
     let (installed, uses) = epoch.map_or((context.worker.app.started, 0), |epoch| (epoch.created, epoch.uses));
-    let response = ApiResponse::injected(&json!({
-        "term": active,
-        "install_time": installed.rfc3339(),
-        "encryptions": uses,
-    }));
-    Ok(context.with_parameter_warnings(response, &[]))
+    let mut status = json!({ "term": active, "install_time": installed.rfc3339(), "encryptions": uses });
+    if let Some(rotation) = RootRotation::load(context.reader())? {
+        status["keyward_root_rotation_time"] = rotation.at.rfc3339().into();
+    }
+    Ok(context.with_parameter_warnings(ApiResponse::injected(&status), &[]))
 }
 
 /// Starts a new epoch for all new data. Existing data is rewrapped in the background.

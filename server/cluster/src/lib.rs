@@ -19,6 +19,7 @@ pub mod recovery;
 pub mod rekey;
 pub mod renewal;
 pub mod restore;
+pub mod root_rotation;
 pub mod rotation;
 pub mod seal_keys;
 pub mod unseal;

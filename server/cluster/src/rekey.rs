@@ -20,6 +20,7 @@ use keyward_state::seal::{self, SealName, Seals};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
+pub(crate) use self::begin::new_passphrase;
 use crate::key_services;
 use crate::rekey::state::{Rekey, RekeyCeremony};
 

@@ -20,6 +20,7 @@ use keyward_model::{Id, Table};
 use keyward_node::key_file;
 use keyward_peers::recovery::{Recovery, Restore};
 use keyward_peers::rows;
+use keyward_state::seal::root::RootRotation;
 use keyward_state::{Draft, seal};
 
 /// First data format in which every node rejects revoked batch tokens.
@@ -83,6 +84,10 @@ async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) 
             formats::require(draft, REVOKED_FORMAT)?;
             // This includes the leases of batch tokens, which have no rows whose removal would order it.
             lease_orders::revoke_selected(draft, Selector::All)?;
+        }
+        // The keyring of an older backup was put under the present root key.
+        if RootRotation::of_draft(draft)?.is_some() {
+            formats::require(draft, formats::KEYS)?;
         }
         restored.put(draft)
     };

@@ -8,7 +8,7 @@ use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
-use keyward_peers::authority::{fingerprint, fingerprints_of};
+use keyward_peers::authority::{Authority, fingerprint, fingerprints_of};
 use keyward_peers::rows::{AuthorityRow, NodeRow};
 use keyward_peers::{authority, rows};
 use keyward_state::Draft;
@@ -55,6 +55,9 @@ pub fn announce(draft: &mut Draft<'_>, next: AuthorityRow) -> Result<(), Refusal
     if Phase::of(&row) != Phase::Settled {
         return Err(Refusal::malformed("the node authority is already being rotated"));
     }
+    if Authority::from_row(&next, draft.keyring().domain(), draft.root()).is_err() {
+        return Err(Refusal::Unavailable("the root key was rotated meanwhile; try again".into()));
+    }
     Ok(rows::put_authority(draft, &AuthorityRow { next: Some(Box::new(next)), ..row })?)
 }
 
@@ -90,15 +93,16 @@ pub async fn advance(worker: &Worker) -> Result<(), Refusal> {
 
 /// The row after the next step, if it is time for one.
 fn step(row: AuthorityRow, members: &[(u64, NodeRow)]) -> Result<Option<AuthorityRow>, Refusal> {
-    if let Some(next) = &row.next {
-        let name = hex::encode(fingerprint(&certificate(next)?));
-        let all_trust = members.iter().all(|(_, member)| member.trusts.contains(&name));
-        return Ok(all_trust.then(|| AuthorityRow { before: Some(row.certificate), ..(**next).clone() }));
-    }
+    // A rotation of the root key may announce a CA before the last rotation has ended.
     if row.before.is_some() {
         let name = hex::encode(fingerprint(&certificate(&row)?));
         let all_have = members.iter().all(|(_, member)| member.trusts.first() == Some(&name));
         return Ok(all_have.then_some(AuthorityRow { before: None, ..row }));
+    }
+    if let Some(next) = &row.next {
+        let name = hex::encode(fingerprint(&certificate(next)?));
+        let all_trust = members.iter().all(|(_, member)| member.trusts.contains(&name));
+        return Ok(all_trust.then(|| AuthorityRow { before: Some(row.certificate), ..(**next).clone() }));
     }
     Ok(None)
 }
@@ -157,7 +161,6 @@ pub fn has_untrusted_issuer(worker: &Worker) -> bool {
 mod tests {
     use keyward_crypto::RootKey;
     use keyward_model::{Id, SeededEntropy};
-    use keyward_peers::authority::Authority;
 
     use super::*;
 
@@ -194,6 +197,9 @@ mod tests {
         assert_eq!(Phase::of(&switched), Phase::Switched);
         assert_eq!(authority::trusted(&switched).unwrap(), [new.certificate().clone(), old.certificate().clone()]);
         assert!(step(switched.clone(), &[has.clone(), knows]).unwrap().is_none());
+        let again = AuthorityRow { next: Some(Box::new(row(&made()))), ..switched.clone() };
+        let first_ended = step(again, &[has.clone(), has.clone()]).unwrap().unwrap();
+        assert!(first_ended.before.is_none() && first_ended.next.is_some());
         let settled = step(switched, &[has.clone(), has]).unwrap().unwrap();
         assert_eq!(Phase::of(&settled), Phase::Settled);
         assert_eq!(authority::trusted(&settled).unwrap(), [new.certificate().clone()]);

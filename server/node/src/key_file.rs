@@ -62,10 +62,46 @@ pub fn ensure_as(
 /// # Errors
 /// A file cannot be written; the old key is unchanged.
 pub fn replace(path: &Path, old: &Secret<[u8; 32]>, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
-    if replaced(path).is_none_or(|saved| saved.expose() != old.expose()) {
-        write(&old_path(path, last_old(path).saturating_add(1)), old)?;
-    }
+    save(path, old)?;
     generate(path, entropy)
+}
+
+/// Generates the key that replaces the `present` one at `path` if a rotation of the root key takes effect. It is stored next to
+/// the key file, in place of that of any earlier attempt.
+///
+/// # Errors
+/// A file cannot be written; the present key is unchanged.
+pub fn stage(path: &Path, present: &Secret<[u8; 32]>, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
+    write(path, present)?; // fails now, not in `promote`, if the file is a mount point
+    generate(&staged_path(path), entropy)
+}
+
+/// The key that [`stage`] generated, until [`promote`] moves it.
+pub fn staged(path: &Path) -> Option<Secret<[u8; 32]>> {
+    read(&staged_path(path)).ok().flatten()
+}
+
+/// Moves the staged key to `path`, and saves the key that is there as [`replace`] does.
+///
+/// # Errors
+/// A file cannot be read or written. The call can be repeated.
+pub fn promote(path: &Path) -> Result<(), KeyFileError> {
+    if let Some(old) = read(path)? {
+        save(path, &old)?;
+    }
+    // After a power loss that undoes the renaming, the key is staged again.
+    std::fs::rename(staged_path(path), path).map_err(|source| KeyFileError::File { path: path.to_owned(), source })
+}
+
+fn save(path: &Path, old: &Secret<[u8; 32]>) -> Result<(), KeyFileError> {
+    if replaced(path).is_some_and(|saved| saved.expose() == old.expose()) {
+        return Ok(());
+    }
+    write(&old_path(path, last_old(path).saturating_add(1)), old)
+}
+
+fn staged_path(path: &Path) -> PathBuf {
+    path.with_added_extension("next")
 }
 
 /// The key that [`replace`] saved last, if it is still there.

@@ -2,6 +2,7 @@
 
 use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::key_services::{self, KeyServices};
+use keyward_cluster::root_rotation::catch_up;
 use keyward_cluster::seal_keys::{invalid_config, share_config};
 use keyward_cluster::unseal::peer_client;
 use keyward_cluster::{founding, seal_keys};
@@ -198,7 +199,14 @@ async fn unseal_with(context: &Context<'_>, seals: &Seals, is_field_set: &str) -
     if !app.barrier.is_sealed() {
         return Ok(());
     }
-    let Some(root) = root_key(context, seals, is_field_set).await? else { return Ok(()) };
+    let root = root_key(context, seals, is_field_set).await;
+    if let Err(Refusal::Malformed(text)) = &root
+        && let Some(advice) = catch_up::advice(context.worker)?
+    {
+        // With key files alone, the text says to use this node's own, which is what failed.
+        return Err(Refusal::malformed(if text == KEY_FILE_REQUIRED { advice } else { format!("{text}\n{advice}") }));
+    }
+    let Some(root) = root? else { return Ok(()) };
     let keys = open(context, root).await?;
     context.audit_before_effect().await?;
     app.barrier.unseal(keys, &app.store)?;

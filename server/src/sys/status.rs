@@ -3,6 +3,7 @@
 use keyward_cluster::audit_heads;
 use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::key_services::KeyServices;
+use keyward_cluster::root_rotation::catch_up;
 use keyward_cluster::unseal::peer_client;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -192,6 +193,9 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     }
     if let Some(report) = worker.app.cluster.discovery().and_then(Discovery::report) {
         status["keyward_waiting"] = json!(report);
+    }
+    if let Some(advice) = catch_up::advice(worker)? {
+        status["keyward_waiting"] = json!(advice);
     }
     if sealed && let Some(reason) = worker.app.state::<KeyServices>().waiting(&seals) {
         status["keyward_waiting"] = json!(reason);

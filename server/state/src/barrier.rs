@@ -10,7 +10,6 @@ use std::cell::OnceCell;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyward_crypto::Keyring;
 use keyward_model::{Change, Clock, Command, Entropy, Id, Outcome, StateSum, Table, Timestamp, VersionBlob};
 use keyward_raft::Node;
 use keyward_storage::{Reader, Store};
@@ -21,6 +20,7 @@ use crate::error::{StateError, integrity, storage, submit};
 use crate::generations::Generations;
 use crate::keys::{KeySlot, Keys};
 use crate::pipeline::{CommandCompletion, InFlight, Pipeline, was_applied};
+use crate::seal::root::{ROTATION, RootRotation};
 use crate::seal::{self, OpenedKeys};
 use crate::thread_reader::ThreadReader;
 
@@ -125,11 +125,16 @@ impl Barrier {
     /// Drops the keys. In-flight requests finish with their own reference; the keys are zeroized when the last one
     /// ends.
     pub fn seal(&self) {
-        if !self.is_sealed() {
+        if self.keys.take_outdated() || !self.is_sealed() {
             self.sealed_s.store(self.now().seconds(), Ordering::Release);
         }
         self.keys.clear();
         self.generations.invalidate_all();
+    }
+
+    /// The slot of the keys, for a rotation of the root key.
+    pub fn key_slot(&self) -> &KeySlot {
+        &self.keys
     }
 
     /// The generation counters that invalidate caches of decrypted rows.
@@ -165,8 +170,14 @@ impl Barrier {
         mut decide: impl FnMut(&mut Draft<'_>) -> Result<T, E>,
     ) -> Result<(T, Option<Committed>), E> {
         for _ in 0..ATTEMPTS_MAX {
-            let keyring = self.keyring()?;
-            let (decided, in_flight) = match self.propose(&keyring, thread, request, intent, &mut decide)? {
+            if self.is_sealed() {
+                return Err(StateError::Sealed.into());
+            }
+            let (decided, in_flight) = match self.propose(thread, request, intent, &mut decide)? {
+                Proposal::RotatingRoot(newest) => {
+                    self.while_leading(was_applied(newest)).await?;
+                    continue;
+                }
                 Proposal::Draining => {
                     self.while_leading(self.until_drained()).await?;
                     continue;
@@ -191,14 +202,18 @@ impl Barrier {
     /// The synchronous half of a write: everything done under the lock.
     fn propose<T, E: From<StateError>>(
         self: &Arc<Self>,
-        keyring: &Keyring,
         thread: &ThreadReader,
         request: Id,
         intent: &dyn Fn() -> Vec<u8>,
         decide: &mut impl FnMut(&mut Draft<'_>) -> Result<T, E>,
     ) -> Result<Proposal<T, E>, E> {
         let Some(mut pipeline) = self.settled_pipeline() else { return Ok(Proposal::Draining) };
+        // A command that follows a new root key in the log must not use an epoch that the old one opens.
+        if pipeline.overlay.get(Table::Config, ROTATION).is_some() {
+            return Ok(Proposal::RotatingRoot(pipeline.newest_in_flight()));
+        }
         let (before, at) = self.prepare(&mut pipeline, thread)?;
+        let keyring = &self.keyring()?;
         let mut draft = Draft {
             keyring,
             entropy: &*self.entropy,
@@ -299,6 +314,7 @@ impl Barrier {
                 // An entry may be applied but not yet counted: make sure that no thread prepares a write on the earlier
                 // state.
                 self.generations.advance();
+                self.follow_root_rotation(thread.reader())?;
                 *pipeline.sum.insert(sum)
             }
         };
@@ -307,6 +323,16 @@ impl Barrier {
         }
         pipeline.last = clamp_time(pipeline.last.max(self.generations.newest()), self.clock.now());
         Ok((before, pipeline.last))
+    }
+
+    /// Loads the keyring of a root key rotation that is applied, but has not reached the observer yet.
+    fn follow_root_rotation(&self, reader: &Reader) -> Result<(), StateError> {
+        let epoch = self.keyring()?.active_epoch();
+        if RootRotation::load(reader)?.is_none_or(|rotation| rotation.epoch <= epoch) {
+            return Ok(());
+        }
+        let sealed = seal::keyring_row(reader)?.ok_or(StateError::Sealed)?;
+        self.keys.reload(&sealed).map_err(|_| StateError::Sealed)
     }
 }
 
@@ -320,6 +346,8 @@ impl std::fmt::Debug for Barrier {
 enum Proposal<T, E> {
     /// Stale commands are still in flight and must complete first.
     Draining,
+    /// A rotation of the root key is in flight and must complete first. Holds the newest in-flight command.
+    RotatingRoot(Option<CommandCompletion>),
     /// `decide` failed or changed nothing. Holds the newest command that was in flight at the time.
     NoChange(Result<T, E>, Option<CommandCompletion>),
     /// The command was enqueued.

@@ -2,12 +2,13 @@
 
 use std::cell::OnceCell;
 
-use keyward_crypto::Keyring;
+use keyward_crypto::{Keyring, RootKey};
 use keyward_model::{Change, Entropy, Id, Row, SecretBytes, StateSum, Table, Timestamp, VersionBlob};
 use keyward_storage::{Reader, row_digest};
 
 use crate::error::{StateError, integrity, storage};
 use crate::generations::Generations;
+use crate::keys::Keys;
 use crate::pipeline::Pipeline;
 use crate::thread_reader::ThreadReader;
 
@@ -52,7 +53,7 @@ pub(crate) struct Touched {
 
 /// A write transaction in progress: a view of the newest state, and the changes recorded so far.
 pub struct Draft<'a> {
-    pub(crate) keyring: &'a Keyring,
+    pub(crate) keyring: &'a Keys,
     pub(crate) entropy: &'a dyn Entropy,
     pub(crate) thread: &'a ThreadReader,
     /// A consistent view of the state from the first read on. Opened lazily, because most writes do not need it.
@@ -133,6 +134,11 @@ impl Draft<'_> {
     /// The keyring, for encrypted names, keyed hashes and the like.
     pub fn keyring(&self) -> &Keyring {
         self.keyring
+    }
+
+    /// The root key of the state that this draft sees. A key that was loaded before the draft may have been replaced.
+    pub fn root(&self) -> &RootKey {
+        &self.keyring.root
     }
 
     /// The source of randomness.

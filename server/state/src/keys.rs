@@ -1,10 +1,11 @@
 //! The keys held in memory while unsealed.
 //!
 //! When a keyring rotation is applied, whichever node performed it, these keys are updated before the rotation becomes
-//! visible.
+//! visible. The same holds for a rotation of the root key, on the nodes that were given the new key beforehand.
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
 use keyward_crypto::{CryptoError, Keyring, References, RootKey};
@@ -23,7 +24,13 @@ pub struct Keys {
 
 /// Holds the keys; empty while sealed.
 #[derive(Default)]
-pub struct KeySlot(ArcSwapOption<Keys>);
+pub struct KeySlot {
+    keys: ArcSwapOption<Keys>,
+    /// The root key that the leader has announced.
+    next_root: ArcSwapOption<RootKey>,
+    /// Whether the state has a root key that this node was not given.
+    is_outdated: AtomicBool,
+}
 
 impl Keys {
     fn new(opened: OpenedKeys) -> Self {
@@ -44,37 +51,64 @@ impl Deref for Keys {
 impl KeySlot {
     /// The keys, while unsealed.
     pub fn load(&self) -> Option<Arc<Keys>> {
-        self.0.load_full()
+        self.keys.load_full()
     }
 
     /// Returns whether the slot is empty.
     pub fn is_empty(&self) -> bool {
-        self.0.load().is_none()
+        self.keys.load().is_none()
     }
 
     /// Installs the keys.
     pub fn fill(&self, opened: OpenedKeys) {
-        self.0.store(Some(Arc::new(Keys::new(opened))));
+        self.is_outdated.store(false, Ordering::Release);
+        self.keys.store(Some(Arc::new(Keys::new(opened))));
     }
 
     /// Empties the slot. Existing references stay valid, and the keys are zeroized when the last is dropped.
     pub fn clear(&self) {
-        self.0.store(None);
+        self.keys.store(None);
+        self.next_root.store(None);
     }
 
-    /// Decrypts the given stored keyring with the in-memory root key and installs it. Does nothing while sealed.
+    /// Holds `root` for a keyring that is about to be wrapped by it.
+    pub fn expect_root(&self, root: Arc<RootKey>) {
+        self.next_root.store(Some(root));
+        if self.is_empty() {
+            self.next_root.store(None); // sealed meanwhile
+        }
+    }
+
+    /// Whether the keys were dropped because the root key changed, and the node has not been sealed or unsealed since.
+    pub fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Acquire) && self.is_empty()
+    }
+
+    /// Returns and resets the mark of [`KeySlot::is_outdated`].
+    pub(crate) fn take_outdated(&self) -> bool {
+        self.is_outdated.swap(false, Ordering::AcqRel)
+    }
+
+    /// Decrypts the given stored keyring with the present or the expected root key, and installs it. Does nothing while
+    /// sealed.
     ///
     /// # Errors
     /// The keyring cannot be decrypted: it was wrapped by another root key, or is damaged.
     pub fn reload(&self, sealed: &[u8]) -> Result<(), CryptoError> {
         while let Some(old) = self.load() {
-            let keyring = Keyring::open_from(&old.root, old.domain(), sealed)?;
+            let open = |root: Arc<RootKey>| Keyring::open_from(&root, old.domain(), sealed).map(|ring| (ring, root));
+            let opened = match (open(Arc::clone(&old.root)), self.next_root.load_full()) {
+                (Err(CryptoError::WrongKey), Some(next)) => open(next),
+                (opened, _) => opened,
+            };
+            self.is_outdated.store(matches!(opened, Err(CryptoError::WrongKey)), Ordering::Release);
+            let (keyring, root) = opened?;
             if keyring.active_epoch() < old.active_epoch() {
                 break; // older than the installed keyring
             }
-            let new = Arc::new(Keys::new(OpenedKeys { keyring, root: Arc::clone(&old.root) }));
+            let new = Arc::new(Keys::new(OpenedKeys { keyring, root }));
             let old = Some(old);
-            let found = self.0.compare_and_swap(&old, Some(new));
+            let found = self.keys.compare_and_swap(&old, Some(new));
             if found.as_ref().map(Arc::as_ptr) == old.as_ref().map(Arc::as_ptr) {
                 break;
             }
@@ -124,5 +158,24 @@ mod tests {
         let foreign = RootKey::generate(&entropy);
         assert!(slot.reload(&rotated.seal_to(&foreign, &entropy)).is_err());
         assert_eq!(slot.load().unwrap().active_epoch(), before + 1, "an undecryptable keyring changes nothing");
+        slot.clear();
+        assert!(slot.is_outdated());
+    }
+
+    #[test]
+    fn expected_root_key_takes_effect_with_its_keyring() {
+        let entropy = SeededEntropy::new(3);
+        let [old, new] = [(); 2].map(|()| Arc::new(RootKey::generate(&entropy)));
+        let keyring = Keyring::generate(Id([7; 16]), Timestamp(0), &entropy);
+        let [under_old, under_new] = [&old, &new].map(|root| keyring.seal_to(root, &entropy));
+        let slot = KeySlot::default();
+        slot.fill(OpenedKeys { keyring, root: Arc::clone(&old) });
+        slot.expect_root(Arc::clone(&new));
+        slot.reload(&under_old).unwrap();
+        assert!(Arc::ptr_eq(&slot.load().unwrap().root, &old));
+        slot.reload(&under_new).unwrap();
+        assert!(Arc::ptr_eq(&slot.load().unwrap().root, &new));
+        slot.clear();
+        assert_eq!(Arc::strong_count(&new), 1, "a sealed node holds no root key");
     }
 }

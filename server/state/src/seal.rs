@@ -2,6 +2,8 @@
 
 pub mod restore;
 
+pub mod root;
+
 mod set;
 
 mod change;

@@ -18,6 +18,7 @@ mod leases;
 mod metrics;
 mod notifications;
 mod rekey;
+mod root_rotation;
 mod scheduled_backups;
 mod seals;
 mod traces;

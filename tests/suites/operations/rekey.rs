@@ -9,10 +9,10 @@ use keyward_tests::server::binary;
 use keyward_tests::{prerequisite, suite};
 use serde_json::{Value, json};
 
-const NO_KEYS: &[String] = &[];
+pub(crate) const NO_KEYS: &[String] = &[];
 
 /// Runs `keyward operator` against a node with `keys` on stdin. Returns stdout, or stderr on failure.
-fn operator(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Result<String, String> {
+pub(crate) fn operator(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Result<String, String> {
     let input = cluster.folder().join("input");
     fs::write(&input, keys.join("\r\n")).unwrap();
     let mut command = Command::new(binary());
@@ -23,7 +23,7 @@ fn operator(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) ->
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-fn texts(list: &Value) -> Vec<String> {
+pub(crate) fn texts(list: &Value) -> Vec<String> {
     list.as_array().into_iter().flatten().map(|key| key.as_str().unwrap().to_owned()).collect()
 }
 
@@ -42,7 +42,7 @@ fn new_shares(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) 
 }
 
 /// Starts one unsealed node with this seal. Returns it with its unseal shares and recovery shares.
-fn single(kind: &str, init: &Value) -> (Cluster, Vec<String>, Vec<String>) {
+pub(crate) fn single(kind: &str, init: &Value) -> (Cluster, Vec<String>, Vec<String>) {
     let mut cluster = Cluster::without_nodes();
     cluster.add();
     cluster.nodes[0].configure(|table| drop(table.insert("seal".to_owned(), toml::toml! { kind = kind }.into())));
@@ -55,33 +55,33 @@ fn single(kind: &str, init: &Value) -> (Cluster, Vec<String>, Vec<String>) {
 }
 
 /// Submits up to two keys and returns whether the node is then unsealed.
-fn try_unseal(cluster: &Cluster, node: usize, command: &str, keys: &[String]) -> bool {
+pub(crate) fn try_unseal(cluster: &Cluster, node: usize, command: &str, keys: &[String]) -> bool {
     for key in keys.chunks(1).take(2) {
         operator(cluster, node, command, key).ok();
     }
     !is_sealed(cluster, node)
 }
 
-fn is_sealed(cluster: &Cluster, node: usize) -> bool {
+pub(crate) fn is_sealed(cluster: &Cluster, node: usize) -> bool {
     cluster.server(node).seal_status()["sealed"] == true
 }
 
-fn seals(cluster: &Cluster, node: usize) -> Vec<String> {
+pub(crate) fn seals(cluster: &Cluster, node: usize) -> Vec<String> {
     texts(&cluster.server(node).seal_status()["keyward_seals"])
 }
 
-fn crash(cluster: &mut Cluster, node: usize) {
+pub(crate) fn crash(cluster: &mut Cluster, node: usize) {
     cluster.kill(node);
     cluster.restart(node);
 }
 
-fn key_path(cluster: &Cluster, node: usize) -> PathBuf {
+pub(crate) fn key_path(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.nodes[node].data.join("seal/key")
 }
 
 /// Makes a change through the API, without verification and without waiting for key files.
 #[track_caller]
-fn by_api(cluster: &Cluster, node: usize, request: &Value, keys: &[String]) -> Value {
+pub(crate) fn by_api(cluster: &Cluster, node: usize, request: &Value, keys: &[String]) -> Value {
     let mut client = cluster.client(node);
     let nonce = client.put("sys/rekey/init", request).expect(200).json()["nonce"].take();
     let submit =
@@ -89,7 +89,7 @@ fn by_api(cluster: &Cluster, node: usize, request: &Value, keys: &[String]) -> V
     keys.iter().map(submit).find(|response| response["complete"] == true).unwrap()
 }
 
-fn await_pending(cluster: &Cluster, node: usize, names: &[&str]) {
+pub(crate) fn await_pending(cluster: &Cluster, node: usize, names: &[&str]) {
     let pending = || Some(texts(&cluster.query(node, "sys/seals")?["data"]["pending_key_files"]));
     cluster.wait("key files are enrolled", || pending().filter(|pending| pending == names));
 }

@@ -199,7 +199,11 @@ pub(crate) fn remove(session: &mut Session, arguments: &Remove) -> Result<(), Cl
         "removed {}; stop it if it still runs, keep its audit files, the only record of its requests, and empty its data directory: it \
          holds a copy of everything",
         arguments.id.trim()
-    ))
+    ))?;
+    session
+        .output
+        .hint("it has seen the root key; unless its disk is erased, replace that: keyward operator rotate -root");
+    Ok(())
 }
 
 /// Promotes a learner to voter.

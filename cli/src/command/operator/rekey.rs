@@ -23,6 +23,8 @@ Another kind of seal:
   keyward operator rekey -seal=shamir -key-shares=5 -key-threshold=3
 The newest version of a key service's key, or the key that the configuration now names:
   keyward operator rekey -seal=aws_kms
+The root key stays the same. If keys and a copy of the data may have leaked:
+  keyward operator rotate -root
 After a key was lost:
   keyward operator rekey -with=recovery
 Each holder at their own terminal; the last one gets the new shares:
@@ -145,20 +147,21 @@ impl NewKeys {
             return Err(CliError::Usage(text));
         }
         if seal == Seal::Passphrase {
-            request["passphrase"] = self.passphrase()?.as_str().into();
+            request["passphrase"] = new_passphrase(self.new_passphrase_file.as_deref())?.as_str().into();
         } else if self.new_passphrase_file.is_some() {
             return Err(CliError::Usage("-new-passphrase-file is for the seal `passphrase`".into()));
         }
         Ok(request)
     }
+}
 
-    fn passphrase(&self) -> Result<Zeroizing<String>, CliError> {
-        const NAME: &str = "new passphrase";
-        match (input::placeholder(NAME), &self.new_passphrase_file) {
-            (Some(name), _) => Ok(name),
-            (None, Some(file)) => Ok(Zeroizing::new(input::document(file)?.trim().to_owned())),
-            (None, None) if input::is_interactive() => input::new_secret(NAME),
-            (None, None) => Err(CliError::Usage("without a terminal, give -new-passphrase-file=FILE".into())),
-        }
+/// Reads a new passphrase from `file`, or asks for it at a terminal.
+pub(super) fn new_passphrase(file: Option<&str>) -> Result<Zeroizing<String>, CliError> {
+    const NAME: &str = "new passphrase";
+    match (input::placeholder(NAME), file) {
+        (Some(name), _) => Ok(name),
+        (None, Some(file)) => Ok(Zeroizing::new(input::document(file)?.trim().to_owned())),
+        (None, None) if input::is_interactive() => input::new_secret(NAME),
+        (None, None) => Err(CliError::Usage("without a terminal, give -new-passphrase-file=FILE".into())),
     }
 }

@@ -14,6 +14,7 @@ use keyward_secrets::store::{BackupMount, RestoreReport, SecretStore, canonical_
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
+use super::own_keys;
 use super::staging::Staging;
 use crate::destructions::restore::PARAMETER;
 use crate::format::{BackupError, Manifest, Unpacked};
@@ -44,9 +45,12 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
         Ok((!given.is_empty()).then(|| manifest.root_key(&given)).transpose()?)
     };
     let open = |app: &App, unpacked: Unpacked, root: Option<RootKey>| {
-        // A cluster's root key does not change when its seals do.
-        let current = app.barrier.keyring()?;
-        Ok((unpacked.open(root.as_ref().unwrap_or(&current.root))?, unpacked))
+        let keys = match root {
+            Some(root) => unpacked.open(&root)?,
+            None => own_keys::open(app, &unpacked)?
+                .ok_or_else(|| own_keys::unknown_root(&unpacked.summary.manifest, "give them with -key-file"))?,
+        };
+        Ok((keys, unpacked))
     };
     let staging = Staging::take(&context.worker.app).await?;
     let (keys, unpacked) = staging.receive(context, admit, open).await?;

@@ -24,6 +24,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 use tokio::runtime::Handle;
 
+use super::own_keys;
 use super::staging::Staging;
 use crate::destructions::assessment::Report;
 use crate::destructions::restore::{PARAMETER, Plan, announced_bytes};
@@ -91,10 +92,11 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
     // Vault's clients send no keys with a forced restore, and unseal afterwards.
     let unseal_later = target == Target::AnyKeys || context.params.bool("unseal_later")?.unwrap_or(false);
     let given = super::keys(context)?;
-    let has_keys = !given.is_empty();
+    let (has_keys, root_epoch) = (!given.is_empty(), own_keys::root_epoch(worker)?);
     let admit = move |app: &App, manifest: &Manifest| {
         if target != Target::Uninitialised && app.barrier.keyring()?.domain() == manifest.domain {
-            return Ok(None);
+            // Needed only if the backup turns out to have a root key that this node does not know.
+            return Ok((target == Target::AnyKeys).then(|| open_backup_seal(app, manifest, &given).ok()?).flatten());
         }
         if target == Target::SameKeys {
             return Err(needs_force(manifest));
@@ -105,6 +107,7 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
             open_seal => Ok(open_seal),
         }
     };
+    let prepare = move |app: &App, unpacked: Unpacked, open_seal| prepare(app, target, unpacked, open_seal);
     let staging = Staging::take(app).await?;
     let Prepared { summary, keys, other_key_file } = staging.receive(context, admit, prepare).await?;
     // A backup alone shows no names, and neither does the right to restore it.
@@ -118,7 +121,8 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
             .await?;
     }
     let restore = Restore { backup: summary.manifest.created, revoke_tokens, sealed: keys.is_none() };
-    let (cluster, destructions) = install(context, target, &staging, &summary.manifest, (restore, plan), keys).await?;
+    let (cluster, destructions) =
+        install(context, target, &staging, &summary.manifest, (restore, plan), keys, root_epoch).await?;
     if !restore.sealed {
         wait_until_finished(app).await?;
     }
@@ -228,18 +232,23 @@ async fn open_by_key_service(app: &App, manifest: &Manifest) -> Result<(SealName
 }
 
 /// Verifies the signatures if a key is available, and writes the seals this node will start with into the database.
-fn prepare(app: &App, unpacked: Unpacked, open_seal: Option<BackupKeys>) -> Result<Prepared, Refusal> {
+fn prepare(app: &App, target: Target, unpacked: Unpacked, open_seal: Option<BackupKeys>) -> Result<Prepared, Refusal> {
     let (manifest, entropy) = (&unpacked.summary.manifest, app.barrier.entropy());
-    let current = app.barrier.keyring().ok().filter(|keys| keys.domain() == manifest.domain);
-    if let Some(current) = current {
+    let is_own = app.barrier.keyring().is_ok_and(|keys| keys.domain() == manifest.domain);
+    let own = if is_own { own_keys::open(app, &unpacked)? } else { None };
+    if is_own && own.is_none() && target == Target::SameKeys {
+        return Err(own_keys::unknown_root(manifest, "restore with -force (snapshot-force), and unseal with them"));
+    }
+    if let Some(keys) = own {
         // Keep the current seals: the backup's may have been replaced deliberately, and their keys discarded.
-        let (keys, seals) = (unpacked.open(&current.root)?, Seals::load(&app.store.reader().map_err(storage)?)?);
+        let seals = Seals::load(&app.store.reader().map_err(storage)?)?;
         if seals.has_rollout() {
             return Err(Refusal::malformed(
                 "a change of the key file is unfinished; nothing was changed\n\
                  finish it first: `keyward operator seals list` and the server's log say what it waits for",
             ));
         }
+        let keys = own_keys::under_present_root(app, &unpacked, keys)?;
         seal::restore::carry_over(&unpacked.store, &keys.keyring, &seals)?;
         return Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file: false });
     }
@@ -282,6 +291,7 @@ async fn install(
     manifest: &Manifest,
     (restore, plan): (Restore, Plan),
     keys: Option<OpenedKeys>,
+    root_epoch: Option<u32>,
 ) -> Result<(Id, Report), Refusal> {
     let app = &context.worker.app;
     if target == Target::Uninitialised {
@@ -292,6 +302,9 @@ async fn install(
     check_target(context.worker, target)?;
     if (target != Target::Uninitialised && app.barrier.is_sealed()) || (target == Target::SameKeys && keys.is_none()) {
         return Err(Refusal::Sealed);
+    }
+    if own_keys::root_epoch(context.worker)? != root_epoch {
+        return Err(Refusal::Unavailable("the root key was rotated meanwhile; nothing was changed: try again".into()));
     }
     context.audit_before_effect().await?;
     let status = app.barrier.node().status();

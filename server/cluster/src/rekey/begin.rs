@@ -107,6 +107,13 @@ fn node(context: &Context<'_>, set: Option<SealName>, members: &[(Id, String)]) 
 
 /// The passphrase becomes a record at once, so that it does not stay in memory during the ceremony.
 async fn passphrase(context: &Context<'_>) -> Result<SealRecord, Refusal> {
+    let seal = NewSeal::Passphrase(new_passphrase(context)?);
+    let (keys, barrier) = (context.keys()?, Arc::clone(&context.worker.app.barrier));
+    Ok(seal_keys::blocking(move || seal.wrap(&keys.root, keys.domain(), barrier.entropy())).await??.0)
+}
+
+/// The parameter `passphrase`.
+pub(crate) fn new_passphrase(context: &Context<'_>) -> Result<SecretBytes, Refusal> {
     let text = context.params.string("passphrase")?.filter(|text| !text.is_empty());
     let text = text.ok_or_else(|| Refusal::malformed("the new `passphrase` must be given"))?;
     if text.trim() != text || text.contains(['\r', '\n']) {
@@ -114,7 +121,5 @@ async fn passphrase(context: &Context<'_>) -> Result<SealRecord, Refusal> {
             "the passphrase must be one line without leading or trailing whitespace, or it could not be entered at a prompt",
         ));
     }
-    let seal = NewSeal::Passphrase(SecretBytes::new(text.as_bytes().to_vec()));
-    let (keys, barrier) = (context.keys()?, Arc::clone(&context.worker.app.barrier));
-    Ok(seal_keys::blocking(move || seal.wrap(&keys.root, keys.domain(), barrier.entropy())).await??.0)
+    Ok(SecretBytes::new(text.as_bytes().to_vec()))
 }

@@ -8,7 +8,7 @@ use keyward_state::seal::{Change, SealRecord};
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Seconds after which an unfinished rekey is dropped, with the shares given to it.
-const LIFETIME_S: i64 = 24 * 3600;
+pub(crate) const LIFETIME_S: i64 = 24 * 3600;
 
 /// Holds the single rekey that can be in progress.
 #[derive(Debug, Default)]

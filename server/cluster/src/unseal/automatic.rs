@@ -8,9 +8,12 @@ use keyward_model::Id;
 use keyward_node::config::Config;
 use keyward_node::key_file;
 use keyward_node::key_file::KeyFileError;
+use keyward_state::seal::root::RootRotation;
 use keyward_state::seal::{self, OpenError, Seals};
 use keyward_state::{Barrier, StateError};
 use keyward_storage::{Store, StoreError};
+
+use crate::root_rotation::staged_key;
 
 /// Hint that lists the ways to unseal a node whose key file is lost.
 const OTHER_KEYS: &str =
@@ -44,12 +47,27 @@ impl From<StateError> for UnsealError {
 /// # Errors
 /// The file is missing or holds the wrong key.
 pub fn unseal_by_key_file(config: &Config, store: &Store, barrier: &Barrier, node: Id) -> Result<(), UnsealError> {
+    // The node applies entries meanwhile, and one of them may replace the root key.
+    let root_epoch = || Ok::<_, UnsealError>(RootRotation::load(&store.reader()?)?.map(|rotation| rotation.epoch));
+    loop {
+        let before = root_epoch()?;
+        let result = attempt(config, store, barrier, node);
+        if result.is_ok() || root_epoch()? == before {
+            return result;
+        }
+    }
+}
+
+fn attempt(config: &Config, store: &Store, barrier: &Barrier, node: Id) -> Result<(), UnsealError> {
     let reader = store.reader()?;
     let records = seal::records(&reader)?;
     if !records.iter().any(|record| record.opens_at_start(node)) {
         return Ok(());
     }
     let path = config.key_file();
+    if let Err(refusal) = staged_key::settle(&reader, &path, node) {
+        tracing::error!(error = %refusal, "the new key file is not in place; it stays beside the old one as *.next");
+    }
     let has_other = records.iter().any(|record| !record.opens_at_start(node));
     if !path.exists() && has_other {
         tracing::error!(
@@ -69,11 +87,13 @@ pub fn unseal_by_key_file(config: &Config, store: &Store, barrier: &Barrier, nod
     let open = |key| seal::open(&reader, &KeyFileSeal::new(key), false, node);
     let is_wrong = |opened: &Result<_, _>| matches!(opened, Err(OpenError::Seal(CryptoError::WrongKey)));
     let mut opened = open(key);
-    // The node may have stopped between writing a new key file and storing its record.
-    if is_wrong(&opened)
-        && let Some(old) = key_file::replaced(&path)
-    {
-        opened = open(old);
+    // The node may have stopped between writing a new key file and storing its record, or failed to move a staged one.
+    for other in [key_file::replaced, key_file::staged] {
+        if is_wrong(&opened)
+            && let Some(key) = other(&path)
+        {
+            opened = open(key);
+        }
     }
     if is_wrong(&opened) && Seals::load(&reader)?.awaits(node) {
         tracing::error!(

@@ -12,7 +12,7 @@ use rustls::crypto::hpke::{EncapsulatedSecret, Hpke as _, HpkePrivateKey, HpkePu
 
 /// TLS exporter label that binds an envelope to its session.
 pub const EXPORTER: &[u8] = b"EXPORTER-keyward-peer-unseal-1";
-/// Prefix of every `info`.
+/// Prefix of the `info` of a peer unseal.
 const LABEL: &[u8] = b"keyward peer unseal 1";
 
 /// One side of the exchange, by its certificate.
@@ -24,7 +24,13 @@ pub struct Party {
     pub certificate: [u8; 32],
 }
 
-/// The context an envelope is bound to.
+/// The context that an envelope is bound to.
+pub trait Binding {
+    /// HPKE's `info`: a label that is unique to the purpose, and the context in an unambiguous encoding.
+    fn info(&self) -> Vec<u8>;
+}
+
+/// The context of a peer unseal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EnvelopeBinding {
     /// The cluster.
@@ -61,7 +67,7 @@ pub struct Envelope {
 #[error("the envelope of the root key is not for this node, this session or this state of the seals")]
 pub struct EnvelopeError;
 
-impl EnvelopeBinding {
+impl Binding for EnvelopeBinding {
     /// Encodes the binding. All fields have a fixed length, so the encoding is unambiguous.
     fn info(&self) -> Vec<u8> {
         let party = |party: &Party| [&party.number.to_be_bytes()[..], &party.certificate].concat();
@@ -99,7 +105,7 @@ impl Recipient {
     ///
     /// # Errors
     /// [`EnvelopeError`].
-    pub fn open(self, envelope: &Envelope, binding: &EnvelopeBinding) -> Result<RootKey, EnvelopeError> {
+    pub fn open(self, envelope: &Envelope, binding: &impl Binding) -> Result<RootKey, EnvelopeError> {
         let encapsulated = EncapsulatedSecret(envelope.encapsulated.clone());
         let opened = SUITE.open(&encapsulated, &binding.info(), &[], &envelope.sealed, &self.private);
         let opened = opened.map(SecretBytes::new).map_err(|_| EnvelopeError)?;
@@ -118,7 +124,7 @@ impl std::fmt::Debug for Recipient {
 ///
 /// # Errors
 /// [`EnvelopeError`] if `to` is not a valid key.
-pub fn seal(root: &RootKey, to: &[u8], binding: &EnvelopeBinding) -> Result<Envelope, EnvelopeError> {
+pub fn seal(root: &RootKey, to: &[u8], binding: &impl Binding) -> Result<Envelope, EnvelopeError> {
     let sealed = SUITE.seal(&binding.info(), &[], root.expose(), &HpkePublicKey(to.to_vec()));
     let (encapsulated, sealed) = sealed.map_err(|_| EnvelopeError)?;
     Ok(Envelope { encapsulated: encapsulated.0, sealed })

@@ -69,9 +69,19 @@ pub fn carry_over(store: &Store, keyring: &Keyring, present: &Seals) -> Result<(
 }
 
 /// Writes a config row directly into a database that no node is running on, and signs the new sum.
-fn rewrite(store: &Store, keyring: &Keyring, key: &[u8], body: &impl serde::Serialize) -> Result<(), StateError> {
-    let old = store.reader().and_then(|reader| reader.row(Table::Config, key)).map_err(storage)?;
+pub(super) fn rewrite(
+    store: &Store,
+    keyring: &Keyring,
+    key: &[u8],
+    body: &impl serde::Serialize,
+) -> Result<(), StateError> {
     let body = serde_json::to_vec(body).map_err(|error| StateError::internal(error.to_string()))?;
+    rewrite_bytes(store, keyring, key, body)
+}
+
+/// Like [`rewrite`], for a body that is not JSON.
+pub(super) fn rewrite_bytes(store: &Store, keyring: &Keyring, key: &[u8], body: Vec<u8>) -> Result<(), StateError> {
+    let old = store.reader().and_then(|reader| reader.row(Table::Config, key)).map_err(storage)?;
     let rev = old.as_ref().map_or(1, |old| old.rev + 1);
     let row = Row { key: key.to_vec(), rev, group: Vec::new(), due: None, head: None, body };
     let mut writer = store.writer().map_err(storage)?;

@@ -216,5 +216,8 @@ fn report(session: &mut Session, client: &Client, rekey: &RekeyStatus, last_resp
     } else {
         session.output.hint(&format!("Done: {}.", cell_of(&rekey.keyward_change)));
     }
+    if rekey.keyward_seal.is_some() {
+        session.output.hint("The root key is unchanged. If old keys may have leaked: keyward operator rotate -root");
+    }
     Ok(())
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use keyward_crypto::Keyring;
 use keyward_model::{Table, Timestamp};
+use keyward_state::seal;
 
 use super::imported::LongToken;
 use super::{Session, Sessions, batch};
@@ -37,11 +37,13 @@ impl NodeState for TokenCache {
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Tokens {
             self.sessions.invalidate(key);
+        } else if table == Table::Config && seal::is_keyring(key) {
+            self.batches.clear(); // their key changes with the root key
         }
     }
 
     fn on_snapshot(&self) {
-        self.sessions.clear();
+        self.on_seal();
     }
 }
 
@@ -51,9 +53,8 @@ impl Worker {
     /// # Errors
     /// Sealed, or the row cannot be read.
     pub fn session(&self, token: &str) -> Result<Option<Arc<Session>>, Refusal> {
-        let keyring = self.app.barrier.keyring()?;
-        let key = super::key_of(&keyring, token);
-        match self.load_batch(&keyring, &key, token) {
+        let key = super::key_of(&*self.app.barrier.keyring()?, token);
+        match self.load_batch(&key, token) {
             Some(session) => Ok(self.is_batch_valid(&session)?.then_some(session)),
             None => match (self.session_by_key(&key)?, LongToken::read(token)) {
                 (Some(session), Some(long)) => Ok(long.is_signed_for(self, &session.token)?.then_some(session)),
@@ -63,14 +64,15 @@ impl Worker {
     }
 
     /// Decrypts a batch token; `None` if `token` is not one.
-    fn load_batch(&self, keyring: &Keyring, key: &[u8; 32], token: &str) -> Option<Arc<Session>> {
+    fn load_batch(&self, key: &[u8; 32], token: &str) -> Option<Arc<Session>> {
         if !batch::has_prefix(token) {
             return None;
         }
         let (found, generation) = self.app.state::<TokenCache>().batches.get(key);
         self.metrics.count_lookup(Cache::Token, found.is_some());
         found.or_else(|| {
-            let (opened, parent) = batch::open(keyring, token)?;
+            // Loaded after the generation, so that a token of a replaced key is not cached.
+            let (opened, parent) = batch::open(&*self.app.barrier.keyring().ok()?, token)?;
             if pause::is_revoked(self, opened.created).unwrap_or(true) {
                 return None;
             }

@@ -1,0 +1,369 @@
+//! `operator rotate`: a new epoch of the keyring, or with `-root` a new root key and new keys for every seal.
+
+use std::io::{self, IsTerminal as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use keyward_api::seals::RootRotation;
+use keyward_sdk::time::pause;
+use keyward_sdk::{Client, Error, Method, Refusal};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::cells::{cell_of, number};
+use super::seals::{self, Seal};
+use super::{read_data, rekey, split_data, unseal};
+use crate::command::Session;
+use crate::error::CliError;
+use crate::input::{self, keys};
+use crate::output::Format;
+
+const INIT: &str = "sys/root-rotation/init";
+const UPDATE: &str = "sys/root-rotation/update";
+/// How many times, and at what interval, to poll for the end of the old node CA.
+const AUTHORITY_POLLS: usize = 240;
+const AUTHORITY_PAUSE: Duration = Duration::from_millis(250);
+
+/// A status, decoded and as sent.
+type Status = (RootRotation, Value);
+type Keys = Vec<Zeroizing<String>>;
+
+/// Arguments of `operator rotate`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+A new encryption key:
+  keyward operator rotate
+A new root key, after a key leaked or a node was removed; every seal gets new keys:
+  keyward operator rotate -root
+From a script, if there are shares:
+  keyward operator rotate -root < old-shares > new-shares
+  keyward operator rotate -root -verify < new-shares
+Each holder at their own terminal; the last one gets the new shares:
+  keyward operator rotate -root -init
+  keyward operator rotate -root -nonce=NONCE
+  keyward operator rotate -root -verify")]
+pub(crate) struct Rotate {
+    /// Replace the root key, and the keys of every seal
+    #[arg(long)]
+    root: bool,
+    #[command(flatten)]
+    request: Request,
+    /// Authorise with this key file of a node; or, together with --with, a file with shares or the passphrase
+    #[arg(long, value_name = "FILE", requires = "root")]
+    key_file: Option<PathBuf>,
+    /// Only start the rotation, and show the nonce for -nonce
+    #[arg(long, group = "step", requires = "root")]
+    init: bool,
+    /// Submit a present key to the rotation with this nonce
+    #[arg(long, value_name = "NONCE", group = "step", requires = "root", conflicts_with = "Request")]
+    nonce: Option<String>,
+    /// Enter the new shares; the last one puts the new root key into effect
+    #[arg(long, group = "step", requires = "root", conflicts_with_all = ["Request", "key_file"])]
+    verify: bool,
+    /// Show the rotation in progress, and the last one
+    #[arg(long, group = "step", requires = "root", conflicts_with = "Request")]
+    status: bool,
+    /// Cancel the rotation in progress
+    #[arg(long, group = "step", requires = "root", conflicts_with = "Request")]
+    cancel: bool,
+}
+
+/// The arguments that describe a rotation.
+#[derive(Args, Debug)]
+#[group(requires = "root")]
+struct Request {
+    /// The present seal whose keys are entered
+    #[arg(long, value_name = "SEAL")]
+    with: Option<Seal>,
+    /// Number of new unseal shares [default: unchanged]
+    #[arg(long, short = 'n', value_name = "NUMBER")]
+    key_shares: Option<u64>,
+    /// Number of new unseal shares needed [default: unchanged]
+    #[arg(long, short = 't', value_name = "NUMBER")]
+    key_threshold: Option<u64>,
+    /// Number of new recovery shares [default: unchanged]
+    #[arg(long, value_name = "NUMBER")]
+    recovery_shares: Option<u64>,
+    /// Number of new recovery shares needed [default: unchanged]
+    #[arg(long, value_name = "NUMBER")]
+    recovery_threshold: Option<u64>,
+    /// A file with the new passphrase [default: prompt at a terminal]
+    #[arg(long, value_name = "FILE")]
+    new_passphrase_file: Option<String>,
+    /// Leave out members that are down or sealed; they need the new keys when they return
+    #[arg(long)]
+    skip_unavailable: bool,
+}
+
+/// Rotates the keyring, or runs one or all steps of a rotation of the root key.
+///
+/// # Errors
+/// A request fails, or the arguments are invalid.
+pub(crate) fn run(session: &mut Session, arguments: &Rotate) -> Result<(), CliError> {
+    if !arguments.root {
+        return rotate_keyring(session);
+    }
+    let (client, file) = (session.client()?.plain(), arguments.key_file.as_deref());
+    let running = status(&client)?;
+    if arguments.cancel {
+        client.send(Method::Delete, INIT, &[], None)?;
+        return session.output.print_status("no rotation of the root key is in progress any more");
+    }
+    if arguments.status {
+        return show(session, &running);
+    }
+    if arguments.verify || arguments.nonce.is_some() {
+        return contribute(session, &client, running, arguments);
+    }
+    let started: Status = split_data(client.put(INIT, &arguments.request.body(&client, file)?)?);
+    if arguments.init {
+        show(session, &started)?;
+        let nonce = cell_of(&started.0.nonce);
+        session.output.hint(&format!("\nEach holder runs: keyward operator rotate -root -nonce={nonce}"));
+        return Ok(());
+    }
+    let authorised = authorise(session, &client, &started.0, file).inspect_err(|_| {
+        // Another client may have started a different rotation in the meantime.
+        if status(&client).is_ok_and(|(now, _)| now.nonce == started.0.nonce) {
+            client.send(Method::Delete, INIT, &[], None).ok();
+        }
+    });
+    let mut last = authorised?;
+    if last.0.complete || !input::is_interactive() {
+        return report(session, &client, last);
+    }
+    print_shares(session, &last)?;
+    while !last.0.complete {
+        let keys = prompt(&last.0, last.0.required.unwrap_or(1).saturating_sub(last.0.progress.unwrap_or(0)))?;
+        last = send(session, &client, &last.0, &keys)?;
+    }
+    report(session, &client, last)
+}
+
+fn rotate_keyring(session: &mut Session) -> Result<(), CliError> {
+    let client = session.client()?;
+    match client.post("sys/rotate/keyring", &json!({})) {
+        // Vault and older servers only have the short path.
+        Err(Error::Refused(Refusal { status: 404 | 405, .. })) => client.post("sys/rotate", &json!({})),
+        other => other,
+    }?;
+    super::key_status(session)
+}
+
+impl Request {
+    fn body(&self, client: &Client, key_file: Option<&Path>) -> Result<Value, CliError> {
+        let (seals, _) = seals::read(client)?;
+        let mut body = json!({ "skip_unavailable": self.skip_unavailable });
+        if let Some(with) = self.with.or(key_file.map(|_| Seal::KeyFile)) {
+            body["with"] = with.name().into();
+        }
+        for (seal, prefix, shares, threshold) in [
+            (Seal::Shamir, "secret", self.key_shares, self.key_threshold),
+            (Seal::Recovery, "recovery", self.recovery_shares, self.recovery_threshold),
+        ] {
+            if shares.or(threshold).is_some() {
+                let absent =
+                    || CliError::Usage(format!("this server has no seal `{}`, so it gets no such shares", seal.name()));
+                let present = seal.find(&seals).ok_or_else(absent)?;
+                body[format!("{prefix}_shares")] = json!(shares.or(present.shares));
+                body[format!("{prefix}_threshold")] = json!(threshold.or(present.threshold));
+            }
+        }
+        if Seal::Passphrase.find(&seals).is_some() || self.new_passphrase_file.is_some() {
+            body["passphrase"] = rekey::new_passphrase(self.new_passphrase_file.as_deref())?.as_str().into();
+        }
+        Ok(body)
+    }
+}
+
+fn status(client: &Client) -> Result<Status, CliError> {
+    let absent = || CliError::Absent("this server cannot rotate its root key: upgrade it".into(), None);
+    read_data(client, INIT)?.ok_or_else(absent)
+}
+
+/// Submits all the present keys that the rotation needs.
+fn authorise(
+    session: &mut Session,
+    client: &Client,
+    started: &RootRotation,
+    file: Option<&Path>,
+) -> Result<Status, CliError> {
+    let required = started.required.unwrap_or(1);
+    let keys = present_keys(session, client, started, required, file)?;
+    let last = send(session, client, started, &keys)?;
+    if last.0.complete || last.0.verifying {
+        return Ok(last);
+    }
+    Err(CliError::Usage(format!("too few keys: {required} are needed ({}), one per line", cell_of(&started.key))))
+}
+
+/// Submits the keys of one holder, or a saved list of new shares.
+fn contribute(session: &mut Session, client: &Client, running: Status, arguments: &Rotate) -> Result<(), CliError> {
+    let (status, fail) = (&running.0, |text: &str| Err(CliError::Server(text.to_owned())));
+    if !status.started {
+        return fail(
+            "no rotation of the root key is in progress: it is complete, was cancelled, or ended with a restart or a change of \
+             leader\n`keyward operator seals check` tells whether keys are valid",
+        );
+    }
+    if status.verifying != arguments.verify {
+        return fail(match status.verifying {
+            true => "the rotation is authorised, and awaits the new shares: keyward operator rotate -root -verify",
+            false => "the rotation awaits the present keys: keyward operator rotate -root -nonce=NONCE",
+        });
+    }
+    if !arguments.verify && arguments.nonce != status.nonce {
+        return fail("the rotation in progress has another nonce: keyward operator rotate -root -status");
+    }
+    if !arguments.verify || io::stdin().is_terminal() {
+        let keys = match arguments.verify {
+            true => prompt(status, 1)?,
+            false => present_keys(session, client, status, 1, arguments.key_file.as_deref())?,
+        };
+        let last = send(session, client, status, &keys)?;
+        return report(session, client, last);
+    }
+    let (text, mut last, mut used) = (input::document("-")?, running, None);
+    // The text may have both kinds of shares. If it has one, that is returned for either.
+    while !last.0.complete {
+        let keys = keys::parse(&text, Seal::kind_of(&cell_of(&last.0.key)));
+        if used.as_ref() == Some(&keys) {
+            break;
+        }
+        last = send(session, client, &last.0, &keys)?;
+        used = Some(keys);
+    }
+    report(session, client, last)
+}
+
+/// The key file, `count` keys from the terminal, or all keys in `file` or of standard input.
+fn present_keys(
+    session: &Session,
+    client: &Client,
+    status: &RootRotation,
+    count: u64,
+    file: Option<&Path>,
+) -> Result<Keys, CliError> {
+    let key = cell_of(&status.key);
+    if key == Seal::KeyFile.key() {
+        return Ok(keys::parse(&unseal::key_file(session, client, file)?, Seal::kind_of(&key)));
+    }
+    if file.is_none() && io::stdin().is_terminal() {
+        return prompt(status, count);
+    }
+    Ok(keys::parse(&input::document(&file.map_or("-".into(), Path::to_string_lossy))?, Seal::kind_of(&key)))
+}
+
+fn prompt(status: &RootRotation, count: u64) -> Result<Keys, CliError> {
+    let (key, age) = (cell_of(&status.key), if status.verifying { "new" } else { "present" });
+    let name = |number| if count == 1 { format!("{age} {key}") } else { format!("{age} {key} {number} of {count}") };
+    let typed = (1..=count).map(|number| input::secret(&name(number))).collect::<Result<Keys, _>>()?;
+    Ok(typed.iter().flat_map(|text| keys::parse(text, Seal::kind_of(&key))).collect())
+}
+
+/// Sends keys until those of the awaited seal are complete. Returns the last response.
+fn send(session: &mut Session, client: &Client, status: &RootRotation, keys: &Keys) -> Result<Status, CliError> {
+    let mut last: Option<Status> = None;
+    for key in keys {
+        let sent = client.put(UPDATE, &json!({ "key": key.as_str(), "nonce": status.nonce })).inspect_err(|error| {
+            if !matches!(error, Error::Refused(refusal) if matches!(refusal.status, 400 | 403 | 429)) {
+                session.output.hint(
+                    "The root key may have been rotated: `keyward operator key-status` shows when it last changed.\n\
+                     Keep the old and the new keys until `keyward operator seals check` accepts one of them.",
+                );
+            }
+        });
+        if last.insert(split_data(sent?)).0.nonce != status.nonce {
+            break;
+        }
+    }
+    last.ok_or_else(|| CliError::Usage(format!("nothing was given for the {}", cell_of(&status.key))))
+}
+
+fn show(session: &mut Session, (status, document): &Status) -> Result<(), CliError> {
+    let mut rows = vec![("Started", status.started.to_string())];
+    if status.started {
+        rows.extend([
+            ("Nonce", cell_of(&status.nonce)),
+            ("Needs", format!("{} {}", if status.verifying { "new" } else { "present" }, cell_of(&status.key))),
+            ("Progress", format!("{}/{}", number(status.progress), number(status.required))),
+        ]);
+    }
+    rows.push(("Last Rotation", status.last_rotation.clone().unwrap_or_else(|| "never".into())));
+    rows.push(("Node CA", cell_of(&status.authority_rotation)));
+    let rows: Vec<_> = rows.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
+    session.output.rows(document, &["Key", "Value"], &rows)
+}
+
+fn print_shares(session: &mut Session, (status, document): &Status) -> Result<(), CliError> {
+    if session.output.format() != Format::Table || session.output.field().is_some() {
+        session.output.document(document)?;
+    } else {
+        for (label, shares) in [("Unseal Key", &status.keys_base64), ("Recovery Key", &status.recovery_keys_base64)] {
+            for (index, share) in shares.iter().enumerate() {
+                session.output.text(&format!("{label} {}: {}\n", index + 1, cell_of(share)))?;
+            }
+        }
+    }
+    session.output.hint(
+        "\nThese shares are not shown again, and are NOT VALID YET. The root key has not changed.\n\
+         Store them, then enter them to complete the rotation: keyward operator rotate -root -verify",
+    );
+    Ok(())
+}
+
+/// Prints the response to a key: the new shares, the progress or the result.
+fn report(session: &mut Session, client: &Client, last: Status) -> Result<(), CliError> {
+    if !last.0.keys_base64.is_empty() || !last.0.recovery_keys_base64.is_empty() {
+        return print_shares(session, &last);
+    }
+    if !last.0.complete {
+        show(session, &last)?;
+        session.output.hint("\nThe root key has not changed yet: more keys are needed.");
+        return Ok(());
+    }
+    let (done, mut document) = last;
+    session
+        .output
+        .hint("The root key was rotated. Batch tokens, console sessions and join tokens from before are void.");
+    let mut phase = done.authority_rotation;
+    let is_settled = |phase: &Option<String>| phase.as_deref() == Some("settled");
+    // A member that was left out holds up the new CA until it returns.
+    for _ in 0..AUTHORITY_POLLS {
+        if is_settled(&phase) || !done.skipped.is_empty() {
+            break;
+        }
+        pause(AUTHORITY_PAUSE);
+        match status(client) {
+            Ok((now, _)) => phase = now.authority_rotation,
+            Err(_) => break, // the caller's token may have been a batch token
+        }
+    }
+    document["authority_rotation"] = json!(phase);
+    if session.output.format() != Format::Table || session.output.field().is_some() {
+        session.output.document(&document)?;
+    }
+    let names = |names: &[String]| names.iter().map(cell_of).collect::<Vec<_>>().join(", ");
+    let notes = [
+        (!done.skipped.is_empty()).then(|| {
+            format!("Left out: {}. Each is sealed when it returns, until it gets the new keys.", names(&done.skipped))
+        }),
+        (!done.unconfirmed.is_empty()).then(|| {
+            format!("Not confirmed by: {}. See their logs, and keep their old keys until they are unsealed.", names(&done.unconfirmed))
+        }),
+        (!is_settled(&phase)).then(|| {
+            "NOT FINISHED: the members still trust the old node CA, with which a holder of the old root key can pose as one of \
+             them. It ends once every member is up or removed: keyward operator rotate -root -status"
+                .to_owned()
+        }),
+        done.new_key_files.then(|| {
+            "Copy the new key files to a safe place. The old ones are beside them as *.old.N: move those off the nodes.".to_owned()
+        }),
+        Some("Make a backup now. Keep the old keys for as long as you keep older backups.".to_owned()),
+    ];
+    for note in notes.iter().flatten() {
+        session.output.hint(note);
+    }
+    Ok(())
+}

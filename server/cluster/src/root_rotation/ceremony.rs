@@ -1,0 +1,242 @@
+//! The rotation in progress. It lives in the leader's memory, and changes nothing before its last key.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_crypto::RootKey;
+use keyward_model::{Id, SecretBytes, Timestamp};
+use keyward_state::Barrier;
+use keyward_state::seal::{self, NewSeal, SealName, SealRecord, Seals};
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, MutexGuard};
+
+use super::commit;
+use crate::ceremony::{RootCeremony, contains_share};
+use crate::rekey::state::LIFETIME_S;
+use crate::{rekey, seal_keys};
+
+/// The seals that have shares, with the parameters for their number and threshold, and the response field.
+const SHARE_SEALS: [(SealName, &str, &str, &str); 2] = [
+    (SealName::Shamir, "secret_shares", "secret_threshold", "keys"),
+    (SealName::Recovery, "recovery_shares", "recovery_threshold", "recovery_keys"),
+];
+
+/// Holds the single rotation that can be in progress.
+#[derive(Debug, Default)]
+pub(super) struct RotationCeremony(Mutex<Option<Ceremony>>);
+
+/// A rotation in progress.
+#[derive(Debug)]
+pub(super) struct Ceremony {
+    /// The new root key.
+    pub(super) root: Arc<RootKey>,
+    /// The new records of the passphrase and of shares.
+    pub(super) records: Vec<SealRecord>,
+    /// The records that are replaced.
+    pub(super) before: Vec<SealRecord>,
+    /// Whether members that are down or sealed are left out.
+    pub(super) skips_unavailable: bool,
+    /// The shares that are made once the rotation is authorised.
+    planned: Vec<PlannedShares>,
+    /// The record whose keys are being entered: a present one, then each new one that has shares.
+    awaited: SealRecord,
+    is_authorised: bool,
+    /// Changes with `awaited`, so that a repeated request does not count for the next seal.
+    nonce: String,
+    keys: Vec<SecretBytes>,
+    started_at: Timestamp,
+    term: Option<u64>,
+}
+
+#[derive(Debug)]
+struct PlannedShares {
+    seal: SealName,
+    field: &'static str,
+    shares: u8,
+    threshold: u8,
+}
+
+/// The result of one key.
+#[derive(Default)]
+pub(super) struct Step {
+    /// New shares, by the field of the response.
+    pub(super) shares: Vec<(&'static str, Vec<SecretBytes>)>,
+    /// Whether no further key is needed.
+    pub(super) is_last: bool,
+}
+
+impl RotationCeremony {
+    /// Locks the rotation in progress for one step. A stale one is dropped first.
+    pub(super) async fn lock(&self, barrier: &Barrier) -> MutexGuard<'_, Option<Ceremony>> {
+        let mut current = self.0.lock().await;
+        current.take_if(|ceremony| {
+            barrier.is_sealed()
+                || ceremony.term != barrier.node().settled_term()
+                || ceremony.started_at.plus_seconds(LIFETIME_S) <= barrier.now()
+        });
+        current
+    }
+}
+
+impl NodeState for RotationCeremony {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        if let Ok(mut current) = self.0.try_lock() {
+            *current = None;
+        }
+    }
+}
+
+impl Ceremony {
+    /// Validates the request, and checks the members and key services before any key is entered.
+    pub(super) async fn begin(context: &Context<'_>) -> Result<Self, Refusal> {
+        let barrier = &context.worker.app.barrier;
+        let term = barrier.node().settled_term();
+        let (seals, before) = (Seals::load(context.reader())?, seal::records(context.reader())?);
+        let with = seal_keys::seal_param(context, "with")?.or_else(|| seals.authority()).ok_or(Refusal::Sealed)?;
+        if with == SealName::Previous {
+            return Err(Refusal::malformed("previous shares can only repeat the rekey that replaced them"));
+        }
+        if with.is_key_service() {
+            return Err(Refusal::malformed("a key service authorises nothing: name a seal whose keys you hold"));
+        }
+        let awaited = seals.require(with)?.clone();
+        let planned = plan_shares(context, &seals)?;
+        let skips_unavailable = context.params.bool("skip_unavailable")?.unwrap_or(false);
+        let root = Arc::new(RootKey::generate(barrier.entropy()));
+        let records = passphrase(context, &seals, &root).await?.into_iter().collect();
+        context.write_step(|draft| formats::require(draft, formats::KEYS)).await?;
+        commit::check_ready(context.worker, &seals, &root, skips_unavailable).await?;
+        Ok(Self {
+            root,
+            records,
+            before,
+            skips_unavailable,
+            planned,
+            awaited,
+            is_authorised: false,
+            nonce: new_nonce(barrier),
+            keys: Vec::new(),
+            started_at: barrier.now(),
+            term,
+        })
+    }
+
+    pub(super) fn status(&self) -> Value {
+        let seal = self.awaited.name();
+        json!({
+            "started": true,
+            "nonce": self.nonce,
+            "verifying": self.is_authorised,
+            "seal": seal,
+            "key": seal.key(),
+            "progress": self.keys.len(),
+            "required": self.awaited.threshold,
+        })
+    }
+
+    /// Adds the request's key. Keys that turn out to be wrong are dropped, and can be entered again.
+    pub(super) async fn accept_key(&mut self, context: &Context<'_>) -> Result<Step, Refusal> {
+        let seal = self.awaited.name();
+        if context.params.string("nonce")?.unwrap_or_default() != self.nonce {
+            return Err(Refusal::malformed(
+                "incorrect nonce supplied; `keyward operator rotate -root -status` shows the present one",
+            ));
+        }
+        let key = seal_keys::key_param(context, seal)?;
+        if contains_share(&self.keys, &key) {
+            return Err(Refusal::malformed(format!("this {} has already been entered", seal.key())));
+        }
+        self.keys.push(key);
+        if self.keys.len() < usize::from(self.awaited.threshold) {
+            return Ok(Step::default());
+        }
+        let keys = std::mem::take(&mut self.keys);
+        let (shares, next) = if self.is_authorised {
+            if self.awaited.unlock(context.keys()?.domain(), &keys).is_err() {
+                return Err(Refusal::malformed(format!(
+                    "these are not the new {}s; nothing was changed: enter them again",
+                    seal.key()
+                )));
+            }
+            (Vec::new(), self.planned.iter().skip_while(|planned| planned.seal != seal).nth(1))
+        } else {
+            (self.authorise(context, keys).await?, self.planned.first())
+        };
+        let next = next.and_then(|next| self.records.iter().find(|record| record.name() == next.seal));
+        let Some(next) = next.cloned() else { return Ok(Step { shares, is_last: true }) };
+        (self.awaited, self.nonce) = (next, new_nonce(&context.worker.app.barrier));
+        Ok(Step { shares, is_last: false })
+    }
+
+    /// Checks the keys of a present seal, and makes the new shares.
+    async fn authorise(
+        &mut self,
+        context: &Context<'_>,
+        keys: Vec<SecretBytes>,
+    ) -> Result<Vec<(&'static str, Vec<SecretBytes>)>, Refusal> {
+        let (app, with) = (&context.worker.app, self.awaited.name());
+        if with == SealName::Passphrase {
+            app.state::<RootCeremony>().check_rate_limit(context.request.source)?;
+        }
+        let seals = Seals::load(context.reader())?;
+        if seal_keys::unlock(&seals, with, keys).await?.is_none() {
+            return Err(Refusal::malformed(format!("failed to read root key: {}", seal_keys::INVALID_KEY)));
+        }
+        let (domain, mut records, mut made) = (context.keys()?.domain(), Vec::new(), Vec::new());
+        for &PlannedShares { seal, field, shares, threshold } in &self.planned {
+            let (record, shares) =
+                NewSeal::Shamir { shares, threshold }.wrap(&self.root, domain, app.barrier.entropy())?;
+            records.push(SealRecord { recovery: seal == SealName::Recovery, ..record });
+            made.push((field, shares));
+        }
+        self.records.extend(records);
+        self.is_authorised = true;
+        Ok(made)
+    }
+}
+
+/// The numbers of the new shares: as requested, or else as they are.
+fn plan_shares(context: &Context<'_>, seals: &Seals) -> Result<Vec<PlannedShares>, Refusal> {
+    let mut planned = Vec::new();
+    for (seal, shares, threshold, field) in SHARE_SEALS {
+        let requested = seal_keys::share_config(context, shares, threshold)?;
+        if requested.is_some() || seals.has(seal) {
+            let present = seals.require(seal)?;
+            let (shares, threshold) = requested.unwrap_or((present.shares, present.threshold));
+            planned.push(PlannedShares { seal, field, shares, threshold });
+        }
+    }
+    Ok(planned)
+}
+
+/// The record of the new passphrase, if the installation has that seal.
+async fn passphrase(context: &Context<'_>, seals: &Seals, root: &Arc<RootKey>) -> Result<Option<SealRecord>, Refusal> {
+    if !seals.has(SealName::Passphrase) && context.params.string("passphrase")?.is_none() {
+        return Ok(None);
+    }
+    seals.require(SealName::Passphrase)?;
+    let (passphrase, app) = (rekey::new_passphrase(context)?, &context.worker.app);
+    // The comparison tells whether a guess is right, like any other attempt.
+    app.state::<RootCeremony>().check_rate_limit(context.request.source)?;
+    let copy = vec![SecretBytes::new(passphrase.expose().clone())];
+    if seal_keys::unlock(seals, SealName::Passphrase, copy).await?.is_some() {
+        return Err(Refusal::malformed(
+            "the new passphrase is the present one, and would open the new root key: choose another",
+        ));
+    }
+    let (root, domain, barrier) = (Arc::clone(root), context.keys()?.domain(), Arc::clone(&app.barrier));
+    let wrap = move || NewSeal::Passphrase(passphrase).wrap(&root, domain, barrier.entropy());
+    Ok(Some(seal_keys::blocking(wrap).await??.0))
+}
+
+fn new_nonce(barrier: &Barrier) -> String {
+    Id::random(barrier.entropy()).to_uuid()
+}
