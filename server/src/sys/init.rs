@@ -255,6 +255,10 @@ async fn root_key(context: &Context<'_>, seals: &Seals, is_field_set: &str) -> R
         }
     };
     let (threshold, key) = (seals.require(name)?.threshold, seal_keys::parse(is_field_set, name)?);
+    // The command line tries a share in hex as the passphrase first, which must not discard the shares entered so far.
+    if name == SealName::Passphrase {
+        return seal_keys::unlock(seals, name, vec![key]).await?.map(Some).ok_or_else(wrong);
+    }
     let Some(keys) = app.state::<UnsealCeremony>().add(name, key, threshold, app.barrier.entropy()) else {
         return Ok(None);
     };

@@ -188,7 +188,7 @@ fn a_member_that_was_down_returns_with_the_key_file_of_another() {
         assert_eq!(suite::read(key_path(&cluster, node).with_added_extension("old.1")), old_keys[node]);
         assert_eq!(look_up(&cluster, node), 403);
     }
-    let search = cluster.client(0).get("sys/audit-search?limit=500").expect(200).text();
+    let search = cluster.client(0).post("sys/audit-search", &json!({"limit": 500})).expect(200).text();
     assert!(search.contains("\"root key\"") && search.contains("root key hand-over"), "{search}");
     // The member misses a second rotation as well.
     rotate(&cluster, 0, &format!("{by_own_key} -skip-unavailable"), NO_KEYS);
