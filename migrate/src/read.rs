@@ -10,6 +10,8 @@ mod identity;
 
 mod database;
 
+mod transit;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,6 +77,7 @@ impl<'a> Reader<'a> {
             _ if is_method => METHODS.contains(&mount.kind.as_str()).then_some(mount.kind.as_str()),
             Some(2) => Some("kv2"),
             Some(_) => Some(if mount.kind == "generic" { "generic" } else { "kv1" }),
+            None if mount.kind == "transit" => Some("transit"),
             None => (mount.kind == "database" && !self.options.without_databases).then_some("database"),
         };
         engine.filter(|_| !mount.tainted)
@@ -153,6 +156,7 @@ impl<'a> Reader<'a> {
         match mount.content.kind.as_str() {
             _ if mount.path.starts_with("auth/") => self.method(mount.source, sink),
             "database" => self.database(mount.source, sink),
+            "transit" => self.transit(mount.source, sink),
             _ => self.secrets(mount.source, sink),
         }
     }

@@ -23,7 +23,7 @@
 //! Modules: `error`; `archive` and `folder` (the two containers), `spool` (temporary storage), `shares` and
 //! `sealed` (from unseal keys to the root key), `barrier` (from an entry to its plaintext), `proto` and `json` (the two
 //! encodings), `snapshot`; then the stored data: `mounts`, `kv`, `system`, `tokens`, `definitions` and `logins`,
-//! `identity`, `database`.
+//! `identity`, `database`, `transit`.
 
 mod error;
 
@@ -63,6 +63,8 @@ mod identity;
 
 mod database;
 
+mod transit;
+
 pub use database::StaticRole;
 pub use definitions::Definition;
 pub use error::{Error, UnsupportedInput};
@@ -74,3 +76,4 @@ pub use sealed::{Seal, Sealed};
 pub use snapshot::{Items, Product, Snapshot, SnapshotInfo};
 pub use system::{AuditDevice, MfaEnforcement, PasswordPolicy, Policy, PolicyKind, Quota};
 pub use tokens::{Lease, Token, TokenLease};
+pub use transit::TransitKey;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::lifecycle::flag;
 use crate::rows;
 
-const PATH: &str = "config";
+pub(crate) const PATH: &str = "config";
 const KEYS_FIELDS: [Field; 1] = [Field::bool("disable_upsert")];
 const CACHE_FIELDS: [Field; 1] = [Field::int("size")];
 

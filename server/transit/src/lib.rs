@@ -12,6 +12,7 @@ mod describe;
 mod endpoints;
 mod export;
 mod import;
+mod import_snapshot;
 mod key;
 mod lifecycle;
 mod offload;
@@ -29,6 +30,7 @@ use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::runtime::job::Job;
 use keyward_transit_keys::KeyError;
 
+pub use crate::import_snapshot::accompanies_key;
 pub use crate::rows::key_names;
 
 /// The engine's type in the mount table.
@@ -39,6 +41,7 @@ pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[endpoints::KEYS, endpoints::USES, endpoints::TRANSFERS, endpoints::MOUNT],
     excludes_path: Some(|path, _| !endpoints::has_valid_names(path)),
+    importers: &[import_snapshot::KEY, import_snapshot::CONFIG],
     min_format: formats::KEYS,
     ..Engine::SECRETS
 };

@@ -107,7 +107,8 @@ pub(crate) fn remove_key(draft: &mut Draft<'_>, mount: Id, key: &Key) -> Result<
 
 pub(crate) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
     let row_key = tree(mount).key(draft.keyring(), path);
-    Ok(draft.remove(Table::Entries, &row_key)?)
+    draft.remove(Table::Entries, &row_key)?;
+    Ok(tree(mount).remove_empty_folders(draft, path)?)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(body: &SecretBytes) -> Result<T, Refusal> {

@@ -1,5 +1,7 @@
 //! `keyward migrate open` with snapshots of a real HashiCorp Vault, whose API also provides the expected results.
 
+mod transit;
+
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};

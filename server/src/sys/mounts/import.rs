@@ -190,7 +190,7 @@ pub fn kept(mount: &Mount) -> Refusal {
     conflict(format!("{} contains data created or changed locally: disable it to remove it", mount.path))
 }
 
-/// Whether a KV mount has a secret that was not imported from `source`. Lets other requests run between pages.
+/// Whether a mount has a secret or key that was not imported from `source`. Lets other requests run between pages.
 ///
 /// # Errors
 /// Sealed, or a row cannot be read.
@@ -207,7 +207,8 @@ pub async fn has_local_secret(worker: &Worker, source: Id, mount: &Mount) -> Res
         if paths.is_empty() {
             return Ok(false);
         }
-        for path in paths {
+        let is_item = |path: &String| mount.kind != keyward_transit::KIND || !keyward_transit::accompanies_key(path);
+        for path in paths.into_iter().filter(is_item) {
             let key = ledger::Ledger { source, mount: mount.id }.key(&*worker.app.barrier.keyring()?, &path);
             if worker.app.barrier.read(worker.reader(), Table::Works, &key)?.is_none() {
                 return Ok(true);
