@@ -232,6 +232,7 @@ pub(crate) fn has_valid_names(path: &str) -> bool {
     let (route, rest) = split(path);
     let (first, rest) = split(rest);
     match route {
+        _ if path.ends_with('/') => false,
         "hash" | "random" | "restore" => true,
         "datakey" => is_valid_name(first) && is_valid_name(rest),
         "export" | "byok-export" => is_valid_name(first) && is_valid_name(first_segment(rest)),
