@@ -39,6 +39,7 @@ fn every_node_uses_a_key_and_obeys_its_changes_at_once() {
     }
 
     let kept = admin.post("transit/encrypt/k", &plaintext).expect(200).json()["data"].take();
+    let kept = json!({ "ciphertext": kept["ciphertext"] });
     let index = || cluster.query(leader, "sys/leader").unwrap()["raft_committed_index"].as_u64().unwrap();
     let before = index();
     (0..40).for_each(|_| all_decrypt(&kept, PLAINTEXT));
