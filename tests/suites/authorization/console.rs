@@ -233,7 +233,7 @@ fn a_transit_mount_is_not_a_folder_of_secrets() {
         assert!(!page(name, "").expect(200).text().contains("vaultkeys"), "{name}");
     }
     page("secrets", "path=vaultkeys/").expect(404);
-    for name in ["secret", "who-can"] {
+    for name in ["secret", "who-can-result"] {
         let text = page(name, "path=vaultkeys/keys/orders").text();
         assert!(text.contains("no stored secrets") || text.contains("keys and no secrets"), "{name}: {text}");
     }
