@@ -12,6 +12,7 @@ use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::disk::Disk;
 use keyward_tests::minio::{KEY_ID, Minio, SECRET};
+use keyward_tests::scripted::Scripted;
 use keyward_tests::server::{Server, binary};
 use keyward_tests::suite;
 use serde_json::{Value, json};
@@ -189,6 +190,28 @@ fn a_backup_goes_to_s3_in_parts_and_is_restored_from_there() {
         copy.client().get("kv/data/19").expect(200).json()["data"],
         node.client().get("kv/data/19").json()["data"]
     );
+}
+
+#[test]
+fn an_upload_outlasts_the_credentials_of_the_instance_role() {
+    let Some(minio) = Minio::start() else { return };
+    // Each key has expired on arrival, so each request to the store needs a new one.
+    let metadata = Scripted::start(|request, _| {
+        let key = json!({"AccessKeyId": KEY_ID, "SecretAccessKey": SECRET, "Expiration": "2020-01-01T00:00:00Z"});
+        ("200 OK", if request.contains("/security-credentials/node ") { key.to_string() } else { "node".into() })
+    });
+    let mut node = Node::start("").initialised();
+    node.variables =
+        vec![("AWS_ENDPOINT_URL", minio.endpoint.clone()), ("AWS_EC2_METADATA_SERVICE_ENDPOINT", metadata.url.clone())];
+    assert!(node.refused(&["operator", "backup", "s3://backups/role"]).contains("set backup.s3_credentials to"));
+    assert_eq!(metadata.requests().len(), 0);
+
+    let config = node.dir.path().join("role.toml");
+    fs::write(&config, "[backup]\ndestination = \"s3://backups/role\"\ns3_credentials = \"instance_role\"").unwrap();
+    node.ok(&["operator", "backup", "-config", config.to_str().unwrap(), "s3://backups/role"]);
+    assert!(files(&minio.objects("role")).iter().any(|name| name.starts_with("keyward-")));
+    let keys = metadata.requests().iter().filter(|request| request.contains("/security-credentials/node ")).count();
+    assert!(keys >= 3, "{keys} keys for the beginning, the part and the end");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::path::{self, Path, PathBuf};
 
+use keyward_kms::SourceKind;
 use keyward_outbound::Address;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +33,8 @@ pub struct Backup {
     pub s3_region: Option<String>,
     /// Where requests name the bucket.
     pub s3_addressing_style: AddressingStyle,
+    /// The source of credentials.
+    pub s3_credentials: SourceKind,
     /// The access key, in the format of `~/.aws/credentials`.
     pub s3_credentials_file: Option<PathBuf>,
     /// PEM file with the certificate authority of the store.
@@ -61,6 +64,7 @@ impl Default for Backup {
             s3_endpoint: None,
             s3_region: None,
             s3_addressing_style: AddressingStyle::Auto,
+            s3_credentials: SourceKind::Auto,
             s3_credentials_file: None,
             s3_ca_file: None,
         }
@@ -80,6 +84,9 @@ impl Backup {
         }
         if let Some(endpoint) = &self.s3_endpoint {
             Address::parse(endpoint, false).map_err(|why| format!("backup.s3_endpoint cannot be used: {why}"))?;
+        }
+        if self.s3_credentials_file.is_some() && !self.s3_credentials.takes_file() {
+            return Err("backup.s3_credentials_file has no effect, because s3_credentials names another source".into());
         }
         match &self.destination {
             None if *self != (Self { apply_destructions: self.apply_destructions, ..Self::default() }) => {
