@@ -44,7 +44,8 @@ impl Destination {
                 Err(io::Error::other("the folder does not exist: create it, or mount its volume"))
             }
             Location::S3 { bucket, prefix } => {
-                Ok(Self::S3(Box::new(Bucket::new(bucket, access::read(settings)?, clock)?), prefix.clone()))
+                let access = access::read(settings, Arc::clone(&clock))?;
+                Ok(Self::S3(Box::new(Bucket::new(bucket, access, clock)?), prefix.clone()))
             }
         }
     }

@@ -63,12 +63,12 @@ pub(crate) struct Open {
     /// Continue even if a later snapshot of this Vault was imported; its changes are reverted
     #[arg(long)]
     older: bool,
+    /// The output of `vault operator raft snapshot save`, or the directory of a stopped Vault with `file` storage
+    file: PathBuf,
     #[command(flatten)]
     transit: unlock::Transit,
     #[command(flatten)]
     aws_kms: aws_kms::AwsKms,
-    /// The output of `vault operator raft snapshot save`, or the directory of a stopped Vault with `file` storage
-    file: PathBuf,
 }
 
 /// Imports the snapshot.

@@ -81,6 +81,10 @@ const SETTINGS: &[(&str, &str)] = &[
     ("backup.s3_endpoint", "a URL, like \"https://s3.example:9000\""),
     ("backup.s3_region", "a region, like \"eu-central-1\""),
     ("backup.s3_addressing_style", "\"auto\", \"path\" or \"virtual\""),
+    (
+        "backup.s3_credentials",
+        "\"auto\", \"environment\", \"file\", \"web_identity\", \"container\" or \"instance_role\"",
+    ),
     ("backup.s3_credentials_file", "a file, like \"/etc/keyward/s3-credentials\""),
     ("backup.s3_ca_file", "a PEM file, like \"/etc/keyward/s3-ca.pem\""),
     ("telemetry.otlp_endpoint", "a URL, like \"http://collector.example:4318\""),
