@@ -3,6 +3,7 @@
 //! The digest of the context is encrypted with the plaintext and compared afterwards, because only some types of key
 //! and some versions of Vault take associated data.
 
+mod cluster;
 mod session;
 #[cfg(test)]
 mod tests;

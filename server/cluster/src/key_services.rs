@@ -16,7 +16,7 @@ use keyward_crypto::RootKey;
 use keyward_kms::{Cause, KeyService, KmsError};
 use keyward_model::{Id, Secret, Timestamp};
 use keyward_peers::unseal::key_service;
-use keyward_state::seal::{SealName, SealRecord, Seals, ServiceKey};
+use keyward_state::seal::{self, SealName, SealRecord, Seals, ServiceKey};
 use tokio::time::Instant;
 
 /// The key services of a node, and the results of its calls.
@@ -59,8 +59,10 @@ pub struct Measurements {
 /// Wraps `root` for the key service `name` with its configured key, and verifies the record by decrypting it.
 ///
 /// # Errors
-/// The service is not configured, or a call fails.
+/// The service is not configured or is this cluster itself, or a call fails.
 pub async fn wrap(app: &App, name: SealName, root: &RootKey, domain: Id) -> Result<SealRecord, Refusal> {
+    let service = service(app, name)?;
+    service.check_is_external(app).await.map_err(|error| service.refusal(&error))?;
     let record = encrypted_key(app, name, domain).await?.wrap(root, app.barrier.entropy())?;
     unwrap(app, &record, domain).await?;
     Ok(record)
@@ -185,6 +187,20 @@ impl Service {
 
     async fn unwrap(&self, record: &SealRecord, domain: Id) -> Result<RootKey, KmsError> {
         self.measure(async { key_service::unwrap(self.client()?, record, domain).await }).await
+    }
+
+    /// Rejects this cluster's own transit engine. It passes every probe, and is gone once all nodes are sealed.
+    async fn check_is_external(&self, app: &App) -> Result<(), KmsError> {
+        let settings = app.config.seal.transit.as_ref().filter(|_| self.name == SealName::Transit);
+        let Some(settings) = settings else { return Ok(()) };
+        let installation = app.store.reader().ok().and_then(|reader| seal::installation(&reader).ok()?);
+        let installation = installation.ok_or_else(|| KmsError::new(Cause::Other, "this node has no state yet"))?;
+        if settings.leads_to(&installation.cluster.to_uuid(), app.barrier.clock()).await {
+            let text = "seal.transit.address leads to this cluster itself, which could not unseal its first node: use \
+                        the transit engine of another cluster";
+            return Err(KmsError::new(Cause::Configuration, text));
+        }
+        Ok(())
     }
 
     /// Unwraps the stored record, and keeps the result for status and metrics. Logs each change of the cause.

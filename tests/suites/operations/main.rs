@@ -14,6 +14,7 @@ mod full_audit;
 mod full_disk;
 mod hooks;
 mod http_sink;
+mod key_services;
 mod leases;
 mod metrics;
 mod notifications;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// Time for a member to call its key service, and to report its last probe.
-const DECRYPT_TIMEOUT: Duration = Duration::from_secs(20);
+const DECRYPT_TIMEOUT: Duration = Duration::from_secs(35);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Size limit of a member's response.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -132,12 +132,13 @@ async fn answer(worker: &Worker, question: &Question) -> Result<Answer, Refusal>
         Question::Decrypt { record, domain } => {
             let service = super::service(app, record.name())?;
             let is_stored = seals.get(service.name).is_some_and(|stored| stored.wrapped == record.wrapped);
-            let root = if is_stored {
-                service.probe(app, record, *domain).await
-            } else {
-                service.unwrap(record, *domain).await
+            let root =
+                if is_stored { service.probe(app, record, *domain).await } else { service.unwrap(record, *domain).await };
+            let error = match root.err() {
+                None => service.check_is_external(app).await.err(),
+                error => error,
             };
-            (service, Some(app.barrier.now()), root.err())
+            (service, Some(app.barrier.now()), error)
         }
         Question::LastProbe(name) => {
             let service = super::service(app, *name)?;
