@@ -31,7 +31,11 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
                 .map(|_| files::permission_warning(&path).into_iter().collect()),
         )?);
     }
-    config.seal.check_key_services(&(Arc::new(SystemClock) as Arc<dyn Clock>)).map_err(ConfigError::Value)?;
+    match config.seal.check_key_services(&(Arc::new(SystemClock) as Arc<dyn Clock>)) {
+        // The server's variables may differ from those of this process.
+        Err(why) if why.contains("AWS_REGION") => warnings.push(format!("{why}; the server will not start without it")),
+        checked => checked.map_err(ConfigError::Value)?,
+    }
     if let Some(path) = &config.cluster.secret_file {
         if config.cluster.advertise.as_ref().is_none_or(|own| !config.cluster.peers.contains(own)) {
             warnings.push("`cluster.peers` does not list this node: the server will not start unless `--advertise` names its entry".into());

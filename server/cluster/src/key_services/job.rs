@@ -1,6 +1,7 @@
 //! Unseals this node by a key service, and probes the services while it is unsealed.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{BackoffBuilder as _, ExponentialBuilder};
@@ -100,5 +101,13 @@ async fn unseal(worker: &Worker, service: &Service, root: RootKey) -> Result<(),
     app.state::<UnsealCeremony>().reset();
     app.cluster.nudge();
     tracing::info!(service = %service.name, "a key service unsealed this node");
+    // An operator's seal from before the restart has ended, and must not stop a later unseal by a peer.
+    if app.cluster.manual_seal.is_set() {
+        app.cluster.manual_seal.clear();
+        let cluster = Arc::clone(&app.cluster);
+        if let Err(error) = seal_keys::blocking(move || cluster.manual_seal.save()).await? {
+            tracing::error!(error = %error, "could not remove the manual-seal marker");
+        }
+    }
     Ok(())
 }
