@@ -151,7 +151,7 @@ fn aws_kms_unseals_from_init_to_restore() {
     assert_eq!(status(&cluster, 0)["sealed"], false);
     moto.set_down(false);
     await_serving(&cluster);
-    assert_eq!(cluster.server(1).log().matches("the key service does not unseal this node").count(), 1);
+    assert_eq!(cluster.server(1).stderr().matches("the key service does not unseal this node").count(), 1);
 
     // A check makes the sealed node decrypt its record, and still does not undo the operator's seal.
     let leader = cluster.leader_among(&ALL).unwrap();
