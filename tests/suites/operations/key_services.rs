@@ -50,7 +50,8 @@ fn status(cluster: &Cluster, node: usize) -> Value {
 }
 
 fn await_unsealed(cluster: &Cluster, nodes: &[usize]) {
-    cluster.wait("the nodes unseal", || nodes.iter().all(|node| status(cluster, *node)["sealed"] == false).then_some(()));
+    cluster
+        .wait("the nodes unseal", || nodes.iter().all(|node| status(cluster, *node)["sealed"] == false).then_some(()));
 }
 
 /// Waits until the node is sealed for this reason, and returns the whole reason.
@@ -63,6 +64,12 @@ fn await_reason(cluster: &Cluster, node: usize, reason: &str) -> String {
 fn crash(cluster: &mut Cluster, nodes: &[usize]) {
     nodes.iter().for_each(|node| cluster.kill(*node));
     nodes.iter().for_each(|node| cluster.restart(*node));
+}
+
+/// Stops and starts all nodes. After a crash of all, they could start with the seals from before the last change.
+fn restart_all(cluster: &mut Cluster) {
+    ALL.iter().for_each(|node| cluster.stop(*node));
+    ALL.iter().for_each(|node| cluster.restart(*node));
 }
 
 /// Waits until all nodes are unsealed, have caught up, and serve the secret.
@@ -161,7 +168,13 @@ fn aws_kms_unseals_from_init_to_restore() {
     std::thread::sleep(Duration::from_secs(2));
     await_reason(&cluster, follower, "an operator sealed this node");
     moto.disable_key(&key);
-    assert_refused(&cluster, leader, "operator seals check -with=aws_kms", NO_KEYS, &["`node0`", "`node2`", "disabled"]);
+    assert_refused(
+        &cluster,
+        leader,
+        "operator seals check -with=aws_kms",
+        NO_KEYS,
+        &["`node0`", "`node2`", "disabled"],
+    );
     crash(&mut cluster, &[follower]);
     await_reason(&cluster, follower, "has the key disabled");
     moto.enable_key(&key);
@@ -176,7 +189,7 @@ fn aws_kms_unseals_from_init_to_restore() {
     run(&cluster, 0, "operator rekey", &recovery).unwrap();
     cluster.await_applied(&ALL);
     moto.schedule_key_deletion(&key);
-    crash(&mut cluster, &ALL);
+    restart_all(&mut cluster);
     await_serving(&cluster);
 
     run(&cluster, 0, "operator backup all.snap", NO_KEYS).unwrap();
@@ -188,7 +201,13 @@ fn aws_kms_unseals_from_init_to_restore() {
         configure(&cluster, node, seal);
         cluster.restart(node);
         if !keys.is_empty() {
-            assert_refused(&cluster, node, "operator restore all.snap", NO_KEYS, &["not configured", "recovery shares"]);
+            assert_refused(
+                &cluster,
+                node,
+                "operator restore all.snap",
+                NO_KEYS,
+                &["not configured", "recovery shares"],
+            );
         }
         run(&cluster, node, "operator restore all.snap", keys).unwrap();
         if !keys.is_empty() {
@@ -196,7 +215,8 @@ fn aws_kms_unseals_from_init_to_restore() {
             let is_replaced = || status(&cluster, node)["keyward_seals"] == json!(["keyfile", "recovery"]);
             cluster.wait("the key file replaces the service", || is_replaced().then_some(()));
         }
-        crash(&mut cluster, &[node]);
+        cluster.stop(node);
+        cluster.restart(node);
         cluster.wait("the restored node serves", || cluster.query(node, "secret/data/app"));
         cluster.kill(node);
     }
@@ -261,7 +281,7 @@ fn transit_replaces_key_files_and_is_replaced_by_them() {
     let retire = json!({"min_decryption_version": 2, "deletion_allowed": true});
     vault.client().post("transit/keys/seal/config", &retire).expect(200);
     vault.stop();
-    crash(&mut cluster, &ALL);
+    restart_all(&mut cluster);
     ALL.iter().for_each(|node| drop(await_reason(&cluster, *node, "transit is unreachable")));
     vault.restart();
     vault.unseal();
@@ -281,7 +301,7 @@ fn transit_replaces_key_files_and_is_replaced_by_them() {
     let is_replaced = |node: &usize| status(&cluster, *node)["keyward_seals"] == json!(["keyfile", "recovery"]);
     cluster.wait("the key files replace the service", || ALL.iter().all(is_replaced).then_some(()));
     vault.stop();
-    crash(&mut cluster, &ALL);
+    restart_all(&mut cluster);
     await_serving(&cluster);
 }
 

@@ -132,8 +132,11 @@ async fn answer(worker: &Worker, question: &Question) -> Result<Answer, Refusal>
         Question::Decrypt { record, domain } => {
             let service = super::service(app, record.name())?;
             let is_stored = seals.get(service.name).is_some_and(|stored| stored.wrapped == record.wrapped);
-            let root =
-                if is_stored { service.probe(app, record, *domain).await } else { service.unwrap(record, *domain).await };
+            let root = if is_stored {
+                service.probe(app, record, *domain).await
+            } else {
+                service.unwrap(record, *domain).await
+            };
             let error = match root.err() {
                 None => service.check_is_external(app).await.err(),
                 error => error,
