@@ -244,8 +244,10 @@ fn schedule_recovers_from_an_s3_outage() {
     assert!(log.contains("the backup schedule failed") && !log.contains(SECRET) && !log.contains("X-Amz"), "{log}");
 }
 
+/// The entries of `dir` but the list of destroyed versions, which stays beside the backups.
 fn files(dir: &Path) -> BTreeSet<String> {
-    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    let names = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    names.filter(|name| !name.ends_with(".destroyed")).collect()
 }
 
 fn fails(status: &Value, message: &str) -> bool {
