@@ -1,8 +1,6 @@
 //! A symmetric key in AWS Key Management Service.
 
 mod failure;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -5,8 +5,6 @@
 
 mod cluster;
 mod session;
-#[cfg(test)]
-mod tests;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

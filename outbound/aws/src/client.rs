@@ -85,7 +85,7 @@ impl Client {
     fn sign(&self, endpoint: &Endpoint, target: &str, body: &[u8], key: &Credentials) -> Option<HeaderMap> {
         let token = key.session_token().map(str::to_owned);
         let identity =
-            aws_credential_types::Credentials::new(&key.id, key.secret.expose(), token, None, "keyward").into();
+            aws_credential_types::Credentials::new(key.id(), key.secret.expose(), token, None, "keyward").into();
         let now = self.provider.clock.now().seconds().saturating_add(self.skew.load(Ordering::Relaxed));
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(now.try_into().ok()?);
         let parameters = v4::SigningParams::builder().identity(&identity).region(&endpoint.region);

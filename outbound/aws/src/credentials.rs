@@ -81,6 +81,11 @@ impl Credentials {
         })
     }
 
+    /// Returns the id of the key.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
     pub(crate) fn session_token(&self) -> Option<&str> {
         self.token.as_ref().map(|token| token.expose().as_str())
     }

@@ -12,8 +12,6 @@ mod local_http;
 mod metadata;
 mod provider;
 mod source;
-#[cfg(test)]
-mod tests;
 mod transport;
 mod web_identity;
 

@@ -4,11 +4,14 @@
 #![expect(clippy::print_stderr, reason = "tests print their measurements")]
 
 mod agent;
+mod aws_credentials;
 mod clients;
 mod console;
 mod database;
 mod hsm;
 mod kafka;
+mod kms_aws;
+mod kms_transit;
 mod migrate;
 mod migrate_open;
 mod providers;

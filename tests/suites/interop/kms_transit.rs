@@ -1,19 +1,17 @@
-//! The service against a real Vault.
+//! The key service `transit` against a real Vault.
 
+use std::sync::Arc;
+
+use keyward_kms::transit::{Settings, TOKEN_VARIABLE};
+use keyward_kms::{Cause, Encrypted, Environment};
 use keyward_model::{ManualClock, Timestamp};
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::scripted::Scripted;
 use serde_json::json;
 
-use super::*;
+use super::kms_aws::assert_fails;
 
 const KEY: &[u8] = b"\0\xff key";
-
-#[track_caller]
-fn assert_fails<T: std::fmt::Debug>(result: Result<T, KmsError>, cause: Cause, expected: &str) {
-    let error = result.unwrap_err();
-    assert!(error.cause == cause && error.message.contains(expected), "{error:?}");
-}
 
 #[tokio::test]
 async fn decrypts_by_the_stored_key_renews_its_token_and_names_each_failure() {

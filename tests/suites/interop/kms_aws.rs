@@ -1,10 +1,12 @@
-//! The service against moto, and against a scripted server for the errors that moto does not have.
+//! The key service `aws_kms` against moto, and against a scripted server for the errors that moto does not have.
 
+use std::sync::Arc;
+
+use keyward_kms::aws_kms::Settings;
+use keyward_kms::{Cause, Environment, KeyService, KmsError, SourceKind};
 use keyward_model::SystemClock;
 use keyward_tests::moto::{self, Moto};
 use keyward_tests::scripted::Scripted;
-
-use super::*;
 
 fn settings(moto: &Moto, key_id: &str, overrides: &[(&str, &str)]) -> Settings {
     let variables = moto.variables();
@@ -18,7 +20,7 @@ fn service(settings: &Settings) -> Arc<dyn KeyService> {
 }
 
 #[track_caller]
-fn assert_fails<T: std::fmt::Debug>(result: Result<T, KmsError>, cause: Cause, expected: &str) {
+pub(super) fn assert_fails<T: std::fmt::Debug>(result: Result<T, KmsError>, cause: Cause, expected: &str) {
     let error = result.unwrap_err();
     assert!(error.cause == cause && error.message.contains(expected), "{error:?}");
 }

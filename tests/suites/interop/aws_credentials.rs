@@ -1,11 +1,10 @@
-//! The sources and the retries, against scripted servers on 127.0.0.1. `keyward-kms` has the tests with moto.
+//! The sources of AWS credentials and the retries of calls, against scripted servers on 127.0.0.1.
 
 use std::sync::Arc;
 
+use keyward_aws::{Client, Endpoint, Environment, Provider, RESPONSE_BYTES_MAX, Settings, SourceKind};
 use keyward_model::{ManualClock, Secret, Timestamp};
 use keyward_tests::scripted::Scripted;
-
-use super::*;
 
 const START: Timestamp = Timestamp(1_800_000_000_000_000_000);
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
@@ -27,8 +26,9 @@ fn issued(nth: usize) -> (&'static str, String) {
     ("200 OK", format!(r#"{{"AccessKeyId":"id{nth}","SecretAccessKey":"s","Token":"session","Expiration":"{end}"}}"#))
 }
 
+/// Returns the id of the current key, or the error.
 async fn id(provider: &Provider) -> String {
-    provider.credentials().await.map_or_else(|error| error.to_string(), |key| key.id.clone())
+    provider.credentials().await.map_or_else(|error| error.to_string(), |key| key.id().to_owned())
 }
 
 async fn call(client: &Client, server: &Scripted) -> Result<(), String> {
