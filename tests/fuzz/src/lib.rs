@@ -15,6 +15,7 @@ mod relay;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod transit;
 mod yaml;
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -43,6 +44,7 @@ use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
 pub use relay::relay_frames;
 pub use snapshot::{long_token, vault_snapshot};
+pub use transit::transit;
 pub use yaml::{yaml, yaml_edit};
 
 /// A fuzz target with its seed corpus.
@@ -85,6 +87,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "yaml", run: yaml, corpus: yaml::corpus },
     Target { name: "yaml_edit", run: yaml_edit, corpus: yaml::corpus },
     Target { name: "vault_snapshot", run: vault_snapshot, corpus: snapshot::corpus },
+    Target { name: "transit", run: transit, corpus: transit::corpus },
     Target { name: "long_token", run: long_token, corpus: snapshot::long_tokens },
 ];
 
