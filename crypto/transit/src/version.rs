@@ -36,6 +36,9 @@ pub struct KeyVersion {
     pub(crate) hmac_key: Vec<u8>,
     /// 0 unless the key is convergent.
     pub(crate) convergent_version: u8,
+    /// Set in the convergent versions that Keyward generates. Vault computes the nonce from the plaintext alone, and
+    /// its versions keep doing so, since their stored ciphertexts must still compare equal.
+    pub(crate) nonce_covers_associated_data: bool,
     /// DER certificates that Vault stored with the version.
     pub(crate) certificates: Vec<Vec<u8>>,
     #[serde(skip)]
@@ -105,7 +108,9 @@ impl KeyVersion {
             Family::Ecdsa(curve) => ecdsa::generate(curve, entropy),
             Family::Rsa { bits } => rsa_key::generate(bits)?,
         };
-        Ok(Self::with_new_hmac_key(parameters, material, now, entropy))
+        let mut version = Self::with_new_hmac_key(parameters, material, now, entropy);
+        version.nonce_covers_associated_data = parameters.convergent;
+        Ok(version)
     }
 
     pub(crate) fn new(mut parameters: Parameters, material: Material, created: Timestamp) -> Self {
@@ -118,6 +123,7 @@ impl KeyVersion {
             material,
             hmac_key: Vec::new(),
             convergent_version: if parameters.convergent { CONVERGENT_VERSION } else { 0 },
+            nonce_covers_associated_data: false,
             certificates: Vec::new(),
             parsed: Arc::default(),
         }

@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
+use std::collections::BTreeSet;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::{SeededEntropy, Timestamp};
@@ -162,6 +164,24 @@ fn generated_keys_survive_a_backup_and_wrapping() {
             let signature = public.with_private_key(&private).unwrap().sign(1, INPUT, b"", &options, &ENTROPY).unwrap();
             assert!(public.verify(Versioned::signature(&signature.text).unwrap(), INPUT, b"", &options).unwrap());
         }
+    }
+}
+
+#[test]
+fn convergent_nonces_of_generated_versions_cover_the_associated_data() {
+    let key = recorded().into_iter().find(|key| key["convergent_encryption"] == true).unwrap();
+    let mut backup = Backup::parse(text(&key["backup"])).unwrap();
+    let (theirs, ours) = (backup.latest_version(), backup.latest_version() + 1);
+    backup.versions.insert(ours, KeyVersion::generate(backup.parameters, Timestamp(1), &ENTROPY).unwrap());
+    let restored = Backup::parse(backup.encode().unwrap().expose()).unwrap();
+    for (number, distinct) in [(theirs, 1), (ours, 3)] {
+        let nonces = ["", "a", "b"].map(|header| {
+            let [before, after] = [&backup, &restored]
+                .map(|key| key.versions[&number].encrypt(1, INPUT, CONTEXT, header.as_bytes(), &ENTROPY).unwrap());
+            assert_eq!(before, after);
+            STANDARD.decode(after.strip_prefix("vault:v1:").unwrap()).unwrap()[..12].to_vec()
+        });
+        assert_eq!(BTreeSet::from(nonces).len(), distinct, "version {number}");
     }
 }
 

@@ -137,5 +137,10 @@ fn exchange(maker: &mut Client, checker: &mut Client, key: &Value, version: u32)
     let ciphertext =
         call(maker, "encrypt", json!({ "plaintext": PLAINTEXT, "key_version": version }))["ciphertext"].take();
     assert_eq!(call(checker, "decrypt", json!({ "ciphertext": ciphertext }))["plaintext"], PLAINTEXT);
+    if key["convergent_encryption"] == true {
+        let made = call(maker, "encrypt", json!({ "plaintext": PLAINTEXT, "associated_data": CONTEXT }));
+        let body = json!({ "ciphertext": made["ciphertext"], "associated_data": CONTEXT });
+        assert_eq!(call(checker, "decrypt", body)["plaintext"], PLAINTEXT);
+    }
     ciphertext
 }

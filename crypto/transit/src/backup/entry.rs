@@ -30,6 +30,9 @@ pub(super) struct Entry {
     rsa_public_key: Option<RsaPublicKey>,
     public_key: String,
     convergent_version: i64,
+    /// Only Keyward writes this; Vault ignores it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    nonce_covers_associated_data: bool,
     /// Unix seconds; the only time in old entries.
     creation_time: i64,
     certificate_chain: Option<Vec<Bytes>>,
@@ -82,6 +85,7 @@ impl Entry {
                 (0, -1 | 3) | (3, _) => CONVERGENT_VERSION,
                 _ => return Err(KeyError::invalid("its version of convergent encryption is unknown")),
             };
+            version.nonce_covers_associated_data = self.nonce_covers_associated_data;
         }
         if parameters.key_type != KeyType::Hmac {
             version.hmac_key = bytes(self.hmac_key.as_ref()).to_vec();
@@ -139,6 +143,7 @@ impl Entry {
             hmac_key: version.hmac_key().ok().map(Bytes::of),
             time: Some(version.created.rfc3339()),
             convergent_version: version.convergent_version.into(),
+            nonce_covers_associated_data: version.nonce_covers_associated_data,
             creation_time: version.created.seconds(),
             certificate_chain: (!certificates.is_empty())
                 .then(|| certificates.iter().map(|der| Bytes::of(der)).collect()),

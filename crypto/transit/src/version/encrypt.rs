@@ -12,7 +12,7 @@ use crate::text::{self, BASE64};
 use crate::{HashAlgorithm, KeyType, Versioned, WrappingHash, decode_base64, rsa_key};
 
 const TAG_BYTES: usize = 16;
-/// Convergent encryption derives a second key of this size, for the nonce.
+/// Convergent encryption derives two more keys of this size: for nonces without associated data, and with it.
 const NONCE_KEY_BYTES: usize = 32;
 
 impl KeyVersion {
@@ -80,7 +80,7 @@ impl KeyVersion {
                 self.convergent_version
             )));
         }
-        let length = key_bytes + if convergent { NONCE_KEY_BYTES } else { 0 };
+        let length = key_bytes + if convergent { 2 * NONCE_KEY_BYTES } else { 0 };
         let derived = self.parameters.kdf.map(|kdf| self.derive(kdf, context, length)).transpose()?;
         let keys = derived.as_ref().map(|derived| derived.expose().split_at(key_bytes));
 
@@ -88,8 +88,8 @@ impl KeyVersion {
         let mut sealed = Vec::with_capacity(nonce_bytes + plaintext.len() + TAG_BYTES);
         sealed.resize(nonce_bytes, 0);
         match keys {
-            Some((_, nonce_key)) if convergent => {
-                sealed.copy_from_slice(&HashAlgorithm::Sha256.hmac(nonce_key, plaintext)?[..nonce_bytes]);
+            Some((_, nonce_keys)) if convergent => {
+                sealed.copy_from_slice(&self.convergent_nonce(nonce_keys, plaintext, associated_data)?[..nonce_bytes]);
             }
             _ => entropy.fill(&mut sealed),
         }
@@ -98,6 +98,17 @@ impl KeyVersion {
         let tag = self.with_cipher(keys.map(|(key, _)| key), |cipher| cipher.seal(nonce, associated_data, message))?;
         sealed.extend_from_slice(&tag.ok_or_else(|| KeyError::invalid("the plaintext is too long"))?);
         Ok(sealed)
+    }
+
+    /// Two messages that share a nonce reveal the key of the tag, even if only their associated data differs.
+    fn convergent_nonce(&self, nonce_keys: &[u8], plaintext: &[u8], associated_data: &[u8]) -> Result<Vec<u8>> {
+        // With only one key, a chosen plaintext could have the nonce of another that has associated data.
+        let (plain_key, associated_key) = nonce_keys.split_at(NONCE_KEY_BYTES);
+        if associated_data.is_empty() || !self.nonce_covers_associated_data {
+            return HashAlgorithm::Sha256.hmac(plain_key, plaintext);
+        }
+        let key = SecretBytes::new(HashAlgorithm::Sha256.hmac(associated_key, associated_data)?);
+        HashAlgorithm::Sha256.hmac(key.expose(), plaintext)
     }
 
     fn open(&self, key_bytes: usize, sealed: &[u8], context: &[u8], associated_data: &[u8]) -> Result<SecretBytes> {
