@@ -15,8 +15,8 @@ use crate::error::{KeyError, Result};
 use crate::text::BASE64;
 use crate::{KeyVersion, Parameters, decode_base64};
 
-/// The most versions that a backup may hold.
-pub const VERSIONS_MAX: u32 = 10_000;
+/// The most versions that a backup may hold. A restore writes them all in one command.
+pub const BACKUP_VERSIONS_MAX: u32 = 10_000;
 
 /// A key with its settings and all its versions.
 ///

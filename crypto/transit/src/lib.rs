@@ -23,7 +23,7 @@ mod rsa_key;
 mod text;
 mod version;
 
-pub use backup::{Backup, BackupEvent, VERSIONS_MAX};
+pub use backup::{BACKUP_VERSIONS_MAX, Backup, BackupEvent};
 pub use error::KeyError;
 pub use hash::{HashAlgorithm, WrappingHash};
 pub use key_type::{Kdf, KeyType, Parameters};

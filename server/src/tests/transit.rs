@@ -216,6 +216,8 @@ fn every_type_of_key_works_after_a_backup_and_restore() {
             transit.post(&format!("keys/{name}/config"), json!({ "allow_plaintext_backup": true })).await;
             let backup = transit.get(&format!("backup/{name}")).await["backup"].take();
             transit.refuses("POST", "restore", json!({ "backup": backup }), "already exists").await;
+            let misplaced = json!({ "backup": backup, "force": true, "name": "copy" });
+            transit.refuses("POST", "restore", misplaced, "put the name in the path").await;
             transit.post("restore/copy", json!({ "backup": backup, "force": true })).await;
             assert_eq!(transit.get("keys/copy").await["keys"], key["keys"], "{name}");
             for mut check in checks {
@@ -272,6 +274,9 @@ fn large_batches_keep_their_order_and_have_a_limit() {
         let batch =
             |count| json!({ "batch_input": (0..count).map(item).collect::<Value>(), "convergent_encryption": true });
         transit.refuses("POST", "encrypt/k", batch(10_001), "more than 10000 items").await;
+        let both = "'[0].plaintext' missing plaintext to encrypt\n'[1].plaintext' missing";
+        transit.refuses("POST", "encrypt/k", json!({ "batch_input": [{}, {}] }), both).await;
+        transit.refuses("POST", "encrypt/k", json!({ "plaintext": "", "type": "rsa-2048" }), "unknown key type").await;
         assert_eq!(transit.rows(), 0);
         let mut items = transit.post("encrypt/k", batch(600)).await["batch_results"].take();
         assert_eq!(transit.post("encrypt/k", item(599)).await["ciphertext"], items[599]["ciphertext"]);

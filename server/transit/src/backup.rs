@@ -6,7 +6,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_model::{Id, Secret};
 use keyward_state::Draft;
-use keyward_transit_keys::{Backup, BackupEvent, KeyVersion};
+use keyward_transit_keys::{BACKUP_VERSIONS_MAX, Backup, BackupEvent, KeyVersion};
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
@@ -15,8 +15,6 @@ use crate::key::{Key, as_failure};
 use crate::lifecycle::{NAME, change_of, flag, record_version, reload};
 use crate::{cache, export, offload, refusal, removal, rows};
 
-/// The most versions of a key that is backed up or restored. One command writes them all.
-const BACKUP_VERSIONS_MAX: usize = 10_000;
 const RESTORE: [Field; 3] = [NAME, Field::text("backup"), Field::bool("force")];
 
 pub(crate) async fn back_up(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -69,6 +67,13 @@ pub(crate) async fn restore(context: &Context<'_>, name: &str) -> Result<ApiResp
         if let Some(existing) = rows::get_key(draft, mount.id, &name)? {
             if !flag(params, "force")? {
                 return Err(Refusal::MalformedAs500(format!("key \"{name}\" already exists").into()));
+            }
+            // Vault ignores a name in the body, and so destroys a key that the caller did not name.
+            if params.string("name")?.is_some_and(|meant| !meant.is_empty() && meant != name) {
+                return Err(Refusal::malformed(format!(
+                    "this would replace the key \"{name}\", since the parameter 'name' is ignored: \
+                     put the name in the path, as restore/<name>"
+                )));
             }
             let change = change_of(context, &existing, "destroy, and replace with a backup,")?;
             changes::gate(draft, context.authorizer()?, &change.bound_to(text.as_bytes()))?;
@@ -135,7 +140,7 @@ fn backup_of(key: &Key, versions: Vec<(u32, KeyVersion)>) -> Backup {
 }
 
 fn check_count(versions: usize) -> Result<(), Refusal> {
-    if versions <= BACKUP_VERSIONS_MAX {
+    if versions <= BACKUP_VERSIONS_MAX as usize {
         return Ok(());
     }
     let text =

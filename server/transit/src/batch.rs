@@ -48,17 +48,26 @@ impl Items {
             Some(Input::Query(_)) => Raw::trusted("\"\""),
             _ => return Ok(Self { items: vec![Item::of_params(params, shape.members)?], is_batch: false }),
         };
-        let malformed = |cause| Refusal::MalformedAs500(format!("failed to parse batch input: {cause}").into());
+        let malformed = |cause: String| Refusal::MalformedAs500(format!("failed to parse batch input: {cause}").into());
         if batch.kind() != Kind::Array {
             return Err(malformed(format!("source data must be an array or slice, got {}", go_type(batch))));
         }
-        let mut items = Vec::new();
+        let (mut items, mut causes) = (Vec::new(), Vec::new());
         for (index, raw) in batch.elements().enumerate() {
             if index == BATCH_ITEMS_MAX {
                 let text = format!("batch_input has more than {BATCH_ITEMS_MAX} items: send several requests");
                 return Err(Refusal::malformed(text));
             }
-            items.push(Item::of_json(index, raw, shape).map_err(malformed)?);
+            if raw.kind() != Kind::Object {
+                return Err(malformed(format!("[{index}] expected a map, got '{}'", go_type(raw))));
+            }
+            match Item::of_json(index, raw, shape) {
+                Ok(item) => items.push(item),
+                Err(cause) => causes.push(cause),
+            }
+        }
+        if !causes.is_empty() {
+            return Err(malformed(causes.join("\n")));
         }
         if items.is_empty() {
             return Err(Refusal::malformed("missing batch input to process"));
@@ -95,9 +104,6 @@ impl Item {
 
     /// The messages are Vault's, except that none quotes a value.
     fn of_json(index: usize, raw: Raw<'_>, shape: Shape) -> Result<Self, String> {
-        if raw.kind() != Kind::Object {
-            return Err(format!("[{index}] expected a map, got '{}'", go_type(raw)));
-        }
         let (mut item, mut missing) = (Self { index, ..Self::default() }, shape.required);
         for (name, value) in raw.members().filter(|(name, _)| name == "reference" || shape.members.contains(&&**name)) {
             missing = missing.filter(|(required, _)| name != *required);

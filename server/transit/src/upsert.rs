@@ -73,7 +73,9 @@ fn parameters(context: &Context<'_>, derived: bool) -> Result<Parameters, Refusa
         Some(key_type) if key_type.supports_associated_data() => {
             Parameters::new(key_type, derived, convergent, 0).map_err(refusal)
         }
-        Some(KeyType::Ed25519 | KeyType::Hmac) | None => Err(Refusal::malformed(format!("unknown key type {name}"))),
-        Some(_) => Err(Refusal::malformed(format!("key type {name} not supported for this operation"))),
+        Some(KeyType::EcdsaP256 | KeyType::EcdsaP384 | KeyType::EcdsaP521) => {
+            Err(Refusal::malformed(format!("key type {name} not supported for this operation")))
+        }
+        _ => Err(Refusal::malformed(format!("unknown key type {name}"))),
     }
 }

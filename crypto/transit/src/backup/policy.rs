@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::entry::{Bytes, Entry};
-use super::{Backup, BackupEvent, VERSIONS_MAX};
+use super::{BACKUP_VERSIONS_MAX, Backup, BackupEvent};
 use crate::error::{KeyError, Result};
 use crate::version::CONVERGENT_VERSION;
 use crate::{Kdf, KeyType, Parameters};
@@ -182,8 +182,8 @@ pub(super) fn read(mut policy: Policy<&RawValue>, archive: &Archive<&RawValue>) 
     if !(first..=latest).contains(&min_decryption_version) || !min_encryption_valid {
         return Err(invalid("its minimum versions contradict each other or the latest version"));
     }
-    if latest - first >= VERSIONS_MAX || latest > i32::MAX.unsigned_abs() {
-        return Err(invalid(format!("it has more than {VERSIONS_MAX} versions; trim the key first")));
+    if latest - first >= BACKUP_VERSIONS_MAX || latest > i32::MAX.unsigned_abs() {
+        return Err(invalid(format!("it has more than {BACKUP_VERSIONS_MAX} versions; trim the key first")));
     }
 
     let entry = |number: u32, json: Option<&&RawValue>| {
