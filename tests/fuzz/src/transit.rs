@@ -47,7 +47,8 @@ pub(crate) fn corpus() -> Vec<Vec<u8>> {
     for key in KEYS.iter() {
         let export = |part, format| key.export(part, format).map(|text| text.expose().clone());
         let signature = key.sign(1, b"signed", b"", &SignOptions::default(), &entropy).map(|signature| signature.text);
-        let texts = [key.encrypt(1, b"a", b"", b"", &entropy), signature, export(ExportType::PublicKey, ExportFormat::Pem)];
+        let texts =
+            [key.encrypt(1, b"a", b"", b"", &entropy), signature, export(ExportType::PublicKey, ExportFormat::Pem)];
         inputs.extend(texts.into_iter().flatten().map(String::into_bytes));
         inputs.extend(export(ExportType::SigningKey, ExportFormat::Der).and_then(|der| decode_base64(&der)));
     }
