@@ -24,11 +24,10 @@ use std::time::Duration;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, RunsOn};
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_model::Timestamp;
-use keyward_model::event::EventKind;
 use keyward_node::config::Location;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use tokio::sync::{Semaphore, oneshot};
@@ -46,24 +45,14 @@ const CONCURRENT_READS: usize = 2;
 const NOT_RECORDED: &str = "destructions are not recorded before format 10 of the data is in use: \
                             run `keyward operator formats -upgrade`";
 
-/// The endpoints.
-pub const ENDPOINTS: &[Endpoint] = &[
-    Endpoint {
-        name: "sys.backups.destructions",
-        pattern: "backups/destructions",
-        audit: AuditSpec::system("list of destructions"),
-        handler: Handler::Async(|context, _| Box::pin(download(context))),
-        ..Endpoint::READ
-    },
-    Endpoint {
-        name: "sys.erasure",
-        pattern: "erasure/**",
-        runs_on: RunsOn::PreferLeader,
-        audit: AuditSpec::new(EventKind::MetadataRead, "read_metadata", "kv2"),
-        handler: Handler::Async(|context, path| Box::pin(erasure::read(context, path))),
-        ..Endpoint::READ
-    },
-];
+/// The endpoint.
+pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
+    name: "sys.backups.destructions",
+    pattern: "backups/destructions",
+    audit: AuditSpec::system("list of destructions"),
+    handler: Handler::Async(|context, _| Box::pin(download(context))),
+    ..Endpoint::READ
+}];
 
 async fn download(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if context.request.wrap_ttl.is_some() {

@@ -1,15 +1,17 @@
-//! `sys/readers/<mount>/<path>`: who has read which version of a secret. Policies and rules see it as a read of the
-//! secret's metadata.
+//! Reports about one secret: `sys/readers/<mount>/<path>`, who has read which version, and `sys/erasure/<mount>/<path>`.
+//! Policies and rules see each as a read of the secret's metadata.
 
 use std::sync::Arc;
 
 use keyward_api::readers::{SecretReaders, VersionReader};
+use keyward_backup::destructions::erasure;
 use keyward_cedar::Action;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Change, Read, ReadMetadata};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{AuditSpec, Call, Endpoint, Handler};
+use keyward_core::pipeline::endpoint::{AuditSpec, Call, Endpoint, Handler, RunsOn};
+use keyward_core::pipeline::pep::acl_verdict;
 use keyward_core::request::{Reply, Request};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
@@ -22,16 +24,34 @@ use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
 use serde_json::Value;
 
-/// The endpoint.
-pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
-    name: "sys.readers",
-    pattern: "readers/**",
-    audit: AuditSpec::new(EventKind::MetadataRead, "read_metadata", "kv2"),
-    handler: Handler::Call(parse),
-    ..Endpoint::READ
-}];
+/// The endpoints.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.readers",
+        pattern: "readers/**",
+        audit: AUDIT,
+        handler: Handler::Call(|worker, request, _, audit| parse(worker, request, Report::Readers, audit)),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "sys.erasure",
+        pattern: "erasure/**",
+        runs_on: RunsOn::PreferLeader,
+        audit: AUDIT,
+        handler: Handler::Call(|worker, request, _, audit| parse(worker, request, Report::Erasure, audit)),
+        ..Endpoint::READ
+    },
+];
+const AUDIT: AuditSpec = AuditSpec::new(EventKind::MetadataRead, "read_metadata", "kv2");
 
-struct ReadersCall {
+#[derive(Clone, Copy)]
+enum Report {
+    Readers,
+    Erasure,
+}
+
+struct ReportCall {
+    report: Report,
     mount: Arc<Mount>,
     secret_path: String,
     acl_path: String,
@@ -43,24 +63,38 @@ struct NoParameters;
 fn parse(
     worker: &Worker,
     request: &Request,
-    _: &Params<'_>,
+    report: Report,
     audit: &mut AuditContext,
 ) -> Result<Box<dyn Call>, Refusal> {
     let tables = worker.tables()?;
-    let named = request.path.strip_prefix("sys/readers/").and_then(|name| tables.mounts.resolve(name));
+    let (prefix, accepts): (_, fn(&Mount) -> bool) = match report {
+        Report::Readers => ("sys/readers/", Mount::has_uris),
+        // The report itself explains which mounts it covers.
+        Report::Erasure => ("sys/erasure/", Mount::has_secrets),
+    };
+    let named = request.path.strip_prefix(prefix).and_then(|name| tables.mounts.resolve(name));
     // No policy has been checked yet, so the error must not tell which mounts exist.
-    let named = named.filter(|(mount, path)| mount.has_uris() && !path.is_empty() && canonical(path).is_ok());
+    let named = named.filter(|(mount, path)| accepts(mount) && !path.is_empty() && canonical(path).is_ok());
     let (mount, path) = named.ok_or(Refusal::Denied)?;
     audit.set_secret(mount.references(&*worker.app.barrier.keyring()?, path, None));
     audit.provider = mount.provider_name();
-    let acl_path = format!("{}metadata/{path}", mount.path);
-    Ok(Box::new(ReadersCall { mount: Arc::clone(mount), secret_path: path.to_owned(), acl_path }))
+    let acl_path = format!("{}{}{path}", mount.path, if mount.has_uris() { "metadata/" } else { "" });
+    Ok(Box::new(ReportCall { report, mount: Arc::clone(mount), secret_path: path.to_owned(), acl_path }))
 }
 
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let readers = SecretStore::readers(&context.authorization::<ReadMetadata>()?).await?;
     let body = serde_json::to_vec(&render(readers, context.worker.app.barrier.now()));
     Ok(ApiResponse::json(body.map_err(|error| Refusal::internal(error.to_string()))?))
+}
+
+/// The report names members and backups, so the caller also needs the right to its own path.
+async fn read_erasure(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let is_allowed = acl_verdict(&context.rights()?, context.request, context.params, Operation::Read).allowed;
+    if !is_allowed {
+        return Err(Refusal::Forbidden("permission denied: the token also needs `read` on this path".into()));
+    }
+    erasure::read(context).await
 }
 
 fn render(found: Readers, now: Timestamp) -> SecretReaders {
@@ -81,7 +115,7 @@ fn render(found: Readers, now: Timestamp) -> SecretReaders {
     }
 }
 
-impl Call for ReadersCall {
+impl Call for ReportCall {
     fn path(&self) -> &str {
         &self.acl_path
     }
@@ -115,7 +149,10 @@ impl Call for ReadersCall {
     }
 
     fn execute<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a> {
-        Box::pin(read(context))
+        match self.report {
+            Report::Readers => Box::pin(read(context)),
+            Report::Erasure => Box::pin(read_erasure(context)),
+        }
     }
 }
 

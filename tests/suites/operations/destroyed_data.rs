@@ -91,6 +91,35 @@ fn a_restore_lists_every_kind_of_destruction_and_erases_it_on_request() {
 }
 
 #[test]
+fn a_copy_for_tests_that_shares_the_destination_erases_nothing_from_later_backups() {
+    let dir = TempDir::new().unwrap();
+    fs::create_dir(dir.path().join("backups")).unwrap();
+    let settings = format!("destination = {:?}\n{WEEKLY}", dir.path().join("backups"));
+    let original = Node::start(&dir, "original", &settings).initialised();
+    ["a", "b"].iter().for_each(|name| put(&mut original.client(), name, "1"));
+    original.ok("operator backup first.snap");
+    let restore = "operator restore -key-file=original/seal/key";
+    let copy = Node::start(&dir, "copy", "").with_token_of(&original);
+    copy.ok(&format!("{restore} first.snap"));
+    original.ok("operator backup backups/second.snap");
+    original.ok("kv destroy -versions=1 kv/b");
+    original.ok("operator backup -only-destructions backups");
+
+    // A backup of the copy has the version, however long after the destruction it is made.
+    let name = format!("keyward-2100-01-01T000000Z-{}-manual.snap", copy.cluster_id());
+    copy.ok(&format!("operator backup backups/{name}"));
+    assert_contains(&original.ok("operator erasure kv/b"), &[&name]);
+
+    copy.ok("kv destroy -versions=1 kv/a");
+    copy.ok("operator backup -only-destructions backups");
+    let new = Node::start(&dir, "new", "").with_token_of(&original);
+    let shown = new.ok(&format!("{restore} -apply-destructions backups/second.snap"));
+    assert_contains(&shown, &["another cluster that ran", "1 secret were", "kv/b: version 1"]);
+    assert_eq!(["a", "b"].map(|name| value(&mut new.client(), name)), [Some("1".to_owned()), None]);
+    assert_contains(&new.ok("operator erasure kv/a"), &["No such version"]);
+}
+
+#[test]
 fn an_unusable_list_is_named_and_stops_a_restore_that_needs_it() {
     let dir = TempDir::new().unwrap();
     let (old, other) = (Node::start(&dir, "old", "").initialised(), Node::start(&dir, "other", "").initialised());
@@ -286,6 +315,8 @@ fn a_destruction_does_not_change_the_format_in_use() {
     node.ok("kv destroy -versions=1 later/a");
     assert_contains(&node.ok("operator formats"), &["Format 5 of the data is in use"]);
     assert_contains(&node.ok("operator erasure later/a"), &["at a time that is not recorded", "formats -upgrade"]);
+    node.client().put("sys/mounts/flat", &json!({"type": "kv"})).expect(204);
+    assert_contains(&node.refused("operator erasure flat/a"), &["only for KV version 2"]);
 
     node.ok("operator formats -upgrade");
     node.ok("kv destroy -versions=1 later/b");

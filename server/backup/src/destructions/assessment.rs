@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::files::ListFile;
 use super::list::{List, ListError, Parsed};
+use super::restore::OWN_RECORD;
 use super::shown;
 use crate::format::{BackupError, Manifest, Unpacked};
 
@@ -129,6 +130,12 @@ impl Origin {
         // In its own cluster a destroyed version never returns, so the result does not depend on the clock there.
         if list.cluster == self.cluster { self.restored.unwrap_or_default() } else { self.newest.min(self.created) }
     }
+
+    /// Whether `list` is from a cluster that had its own state before the backup was made, such as a copy for tests.
+    /// A recovery changes the cluster id, but continues the state.
+    fn is_independent(&self, list: &List) -> bool {
+        list.restored != self.restored && list.restored < Some(self.created)
+    }
 }
 
 impl Assessment {
@@ -139,6 +146,13 @@ impl Assessment {
         for file in files {
             let mut status = ListStatus { name: file.name.clone(), ..ListStatus::default() };
             match file.content.as_ref().map(|content| Parsed::new(content)?.verify(origin.domain, keys)) {
+                Ok(Ok(list)) if origin.is_independent(&list) && file.name != OWN_RECORD => {
+                    // The list of a predecessor ends before the backup, and needs no warning.
+                    if list.entries.iter().all(|entry| entry.at < origin.counts_from(&list)) {
+                        continue;
+                    }
+                    status.problem = Some("it is from another cluster that ran when the backup was made".into());
+                }
                 Ok(Ok(list)) => {
                     status.made = Some(shown(list.made));
                     this.lists.push(list);

@@ -17,7 +17,7 @@ use keyward_kv::{SecretRecord, Status};
 use keyward_model::{Id, Timestamp};
 use keyward_node::config::Location;
 use keyward_secrets::store::destroyed::{Coverage, Destruction, VersionId};
-use keyward_secrets::store::{KV2, SecretStore, canonical};
+use keyward_secrets::store::{KV2, SecretStore};
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 
@@ -107,14 +107,14 @@ struct Subject {
     is_restored: bool,
 }
 
-pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
+/// Makes the report about the secret that the request was permitted for.
+///
+/// # Errors
+/// The mount is not one of this cluster's KV version 2 mounts, a parameter is invalid, or a row cannot be read.
+pub async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (worker, now) = (context.worker, context.worker.app.barrier.now());
-    let tables = worker.tables()?;
-    // The error must not tell which mounts exist.
-    let named = tables.mounts.resolve(path).filter(|(mount, path)| mount.has_secrets() && canonical(path).is_ok());
-    let (mount, path) = named.ok_or(Refusal::Denied)?;
-    let authorization = context.authorizer()?.authorize(mount, path, ReadMetadata)?;
-    if mount.kind != KV2 {
+    let authorization = context.authorization::<ReadMetadata>()?;
+    if authorization.mount().kind != KV2 {
         return Err(Refusal::malformed(
             "destructions are recorded only for KV version 2 secrets that this cluster stores",
         ));
@@ -142,7 +142,7 @@ pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<ApiRespons
     erasure.unknown.extend(coverage.is_none().then(|| format!("removed secrets, because {NOT_RECORDED}")));
     subjects.truncate(ERASURE_VERSIONS_MAX);
     if !subjects.is_empty() {
-        let (members, stored) = tokio::join!(members::ask_all(worker), Stored::read(worker, &subjects));
+        let (members, stored) = tokio::join!(members::ask_all(worker), Stored::read(worker, &subjects, restore));
         let (members, stored) = (members?, stored?);
         erasure.destination = stored.as_ref().ok().and_then(Stored::location);
         erasure.unknown.extend(stored.as_ref().err().cloned());
@@ -237,7 +237,7 @@ fn unknown_places(destination: Option<&Location>) -> Vec<String> {
         Some(Location::Directory(_)) => "snapshots and copies of the directory of the backups",
     };
     let others = [
-        "manual backups and copies in other places",
+        "backups with other file names or in other places, and copies of backups",
         "copies of data directories, the disks of removed members, and blocks that a disk has not overwritten",
         "versions that max_versions has pruned, and secrets of removed mounts",
     ];

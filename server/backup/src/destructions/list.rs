@@ -5,6 +5,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::pause::Restored;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Timestamp};
 use keyward_secrets::store::destroyed::{Coverage, Destruction};
@@ -27,6 +28,8 @@ pub struct List {
     pub domain: Id,
     /// The cluster that made it.
     pub cluster: Id,
+    /// The time of the restore that the cluster's state comes from, if there was one.
+    pub restored: Option<Timestamp>,
     /// The time at which it was made.
     pub made: Timestamp,
     /// The period for which it is complete.
@@ -74,7 +77,8 @@ impl List {
         let installation = seal::installation(&reader)?.ok_or(Refusal::Sealed)?;
         let mut entries = Destruction::all(&keys, &reader)?;
         entries.sort_by_key(|entry| entry.at);
-        Ok(Some(Self { domain: installation.domain, cluster: installation.cluster, made, coverage, entries }))
+        let restored = Restored::load(&reader)?.map(|restored| restored.at);
+        Ok(Some(Self { domain: installation.domain, cluster: installation.cluster, restored, made, coverage, entries }))
     }
 
     /// The file with the record of this node. Blocks.
@@ -145,7 +149,7 @@ mod tests {
         let versions = vec![VersionId { number: 1, created: Timestamp(2), blob: 3 }];
         let entry = Destruction { at: Timestamp(4), scope: Scope::Versions, id: domain, place: domain, versions };
         let coverage = Coverage { since: Timestamp(1), dropped_until: None };
-        let list = List { domain, cluster: Id([2; 16]), made: Timestamp(5), coverage, entries: vec![entry] };
+        let list = List { domain, cluster: Id([2; 16]), restored: None, made: Timestamp(5), coverage, entries: vec![entry] };
         let (file, forged) =
             (list.sign(&keys).unwrap(), list.sign(&Keyring::generate(domain, Timestamp(0), &entropy)).unwrap());
         keys.rotate(Timestamp(6), &entropy);

@@ -23,7 +23,7 @@ use crate::format::{BackupError, Manifest};
 /// The parameter that overrides `backup.apply_destructions`.
 pub(crate) const PARAMETER: &str = "apply_destructions";
 /// The name of this node's record among the lists.
-const OWN_RECORD: &str = "the record of the running cluster";
+pub(super) const OWN_RECORD: &str = "the record of the running cluster";
 /// Room for the names of the lists in a request.
 const NAMES_BYTES: usize = 1 << 20;
 

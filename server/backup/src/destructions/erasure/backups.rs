@@ -3,7 +3,7 @@
 use std::io;
 
 use keyward_core::error::Refusal;
-use keyward_core::runtime::pause;
+use keyward_core::runtime::pause::{self, Restored};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Timestamp};
 use keyward_node::config::{Backup, Location};
@@ -29,6 +29,10 @@ const DAY_S: i64 = 86_400;
 pub(super) struct Stored {
     location: Option<Location>,
     backups: Vec<StoredBackup>,
+    /// This cluster.
+    cluster: Option<Id>,
+    /// The time of the backup that it was restored from.
+    restored_from: Option<Timestamp>,
 }
 
 struct StoredBackup {
@@ -40,7 +44,7 @@ struct StoredBackup {
 
 impl Stored {
     /// Lists the destination. The inner error says why its backups are unknown.
-    pub(super) async fn read(worker: &Worker, subjects: &[Subject]) -> Result<Result<Self, String>, Refusal> {
+    pub(super) async fn read(worker: &Worker, subjects: &[Subject], restore: Option<Restored>) -> Result<Result<Self, String>, Refusal> {
         let (app, settings) = (&worker.app, &worker.app.config.backup);
         let status = BackupStatus::load(worker.reader())?;
         let (Some(location), Some(next)) = (&settings.destination, status.next(settings, app.barrier.now())) else {
@@ -59,7 +63,8 @@ impl Stored {
         if !is_paused && status.failing(app).is_none() {
             predict(&mut backups, status.cluster, settings, next);
         }
-        Ok(Ok(Self { location: Some(location.clone()), backups }))
+        let restored_from = restore.map(|restore| restore.backup);
+        Ok(Ok(Self { location: Some(location.clone()), backups, cluster: Some(status.cluster), restored_from }))
     }
 
     pub(super) fn location(&self) -> Option<String> {
@@ -69,7 +74,11 @@ impl Stored {
     /// The backups that may hold a version which the state held until `last_held`, each with its expiry.
     pub(super) fn holding(&self, version: VersionId, last_held: Timestamp) -> Vec<(Name, Option<Timestamp>)> {
         let may_hold = |backup: &&StoredBackup| {
-            (version.created.plus_seconds(-NAMED_AHEAD_S)..=last_held).contains(&backup.name.time)
+            let Name { time, cluster, .. } = backup.name;
+            // A destruction does not reach the copy of a version in another cluster.
+            let is_independent = Some(cluster) != self.cluster && Some(time) > self.restored_from;
+            time >= version.created.plus_seconds(-NAMED_AHEAD_S)
+                && (time <= last_held || is_independent)
                 && backup.last_blob.is_none_or(|last| last >= version.blob)
         };
         self.backups.iter().filter(may_hold).map(|backup| (backup.name, backup.expires)).collect()
