@@ -166,6 +166,15 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
             vec!["this needs a mount with KV version 2 paths, and `read` on the secret's metadata".into()],
         );
     }
+    if let Some(secret) = refusal.path.strip_prefix("sys/erasure/") {
+        return (
+            format!("{token} may not see the destroyed versions of `{secret}`"),
+            vec![format!(
+                "this needs a KV version 2 mount that exists, and `read` on `{}` and on the secret's metadata",
+                refusal.path
+            )],
+        );
+    }
     if server_message.contains("permission denied") {
         let verb = match refusal.method {
             "GET" => "read",

@@ -299,7 +299,8 @@ fn erasure_names_members_and_backups_and_a_new_leader_continues_the_list() {
     assert!(
         members(&report["versions"][0]).contains(&Value::Null) && report["versions"][0]["last_copy_expires"].is_null()
     );
-    assert_contains(&keyward("operator erasure secret/typo").unwrap_err(), &["there is no secret"]);
+    assert_contains(&keyward("operator erasure secret/typo").unwrap_err(), &["there is no secret", "disabled"]);
+    assert_contains(&keyward("operator erasure typo/b").unwrap_err(), &["a KV version 2 mount that exists"]);
 }
 
 #[test]

@@ -38,7 +38,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Erasure) -> Result<(), CliE
     );
     if report.versions.is_empty() && !report.exists {
         let message = format!("there is no secret at {secret}, and no such destruction is recorded there");
-        return Err(CliError::Absent(message, Some(complete)));
+        let hint = format!("{complete} Secrets of a mount that was disabled are not reported.");
+        return Err(CliError::Absent(message, Some(hint)));
     }
     if session.output.format() != Format::Table || session.output.field().is_some() {
         return session.output.document(&data);

@@ -240,6 +240,7 @@ fn unknown_places(destination: Option<&Location>) -> Vec<String> {
         "backups with other file names or in other places, and copies of backups",
         "copies of data directories, the disks of removed members, and blocks that a disk has not overwritten",
         "versions that max_versions has pruned, and secrets of removed mounts",
+        "backups from before the mount's upgrade to KV version 2, if it had one",
     ];
     [at_destination].into_iter().chain(others).map(String::from).collect()
 }

@@ -149,7 +149,8 @@ mod tests {
         let versions = vec![VersionId { number: 1, created: Timestamp(2), blob: 3 }];
         let entry = Destruction { at: Timestamp(4), scope: Scope::Versions, id: domain, place: domain, versions };
         let coverage = Coverage { since: Timestamp(1), dropped_until: None };
-        let list = List { domain, cluster: Id([2; 16]), restored: None, made: Timestamp(5), coverage, entries: vec![entry] };
+        let list =
+            List { domain, cluster: Id([2; 16]), restored: None, made: Timestamp(5), coverage, entries: vec![entry] };
         let (file, forged) =
             (list.sign(&keys).unwrap(), list.sign(&Keyring::generate(domain, Timestamp(0), &entropy)).unwrap());
         keys.rotate(Timestamp(6), &entropy);

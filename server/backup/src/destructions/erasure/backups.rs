@@ -44,7 +44,11 @@ struct StoredBackup {
 
 impl Stored {
     /// Lists the destination. The inner error says why its backups are unknown.
-    pub(super) async fn read(worker: &Worker, subjects: &[Subject], restore: Option<Restored>) -> Result<Result<Self, String>, Refusal> {
+    pub(super) async fn read(
+        worker: &Worker,
+        subjects: &[Subject],
+        restore: Option<Restored>,
+    ) -> Result<Result<Self, String>, Refusal> {
         let (app, settings) = (&worker.app, &worker.app.config.backup);
         let status = BackupStatus::load(worker.reader())?;
         let (Some(location), Some(next)) = (&settings.destination, status.next(settings, app.barrier.now())) else {
