@@ -57,9 +57,13 @@ pub(super) fn checked_service(context: &Context<'_>) -> Result<Option<SealName>,
 
 /// The seal that authorises a change unless the request names one.
 pub(super) fn authority(seals: &Seals, set: Option<SealName>, remove: Option<SealName>) -> Option<SealName> {
+    let staying = |remove: SealName| {
+        seals.names().into_iter().find(|name| ![remove, SealName::Previous].contains(name) && !name.is_key_service())
+    };
     let preferred = match (set, remove) {
+        (Some(set), Some(remove)) if set.is_key_service() && !remove.is_key_service() => staying(remove),
         (Some(set), _) => Some(set).filter(|set| *set != SealName::KeyFile && !set.is_key_service() && seals.has(*set)),
-        (None, Some(remove)) => seals.names().into_iter().find(|name| *name != remove && !name.is_key_service()),
+        (None, Some(remove)) => staying(remove),
         (None, None) => seals.get(SealName::Previous).map(SealRecord::name),
     };
     preferred.or_else(|| seals.authority())

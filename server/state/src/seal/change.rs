@@ -64,7 +64,8 @@ impl Seals {
                 "with key services alone nobody could authorise a change or generate a root token: keep this seal, or add \
                  another one first, such as `keyward operator seals add recovery`",
             ),
-            None if change.with == remove => {
+            // A key service gives the operators no new keys, so they must show that they have others.
+            set if change.with == remove && set.is_none_or(SealName::is_key_service) => {
                 reject("a seal is removed with the keys of a seal that stays: name that one in `with`")
             }
             _ => Ok(()),
@@ -221,6 +222,8 @@ mod tests {
                     continue;
                 }
                 assert!(!with.is_key_service(), "{change}");
+                let gives_keys = set.is_some_and(|name| !name.is_key_service());
+                assert!(gives_keys || remove != Some(with), "{change} leaves only keys that nobody has shown");
                 let (new, mut next) = (set.map(|name| record(name, None)), seals.clone());
                 let relied_on = seals.relied_on(&change, new.as_ref(), &MEMBERS);
                 let is_proved = relied_on.is_empty()
