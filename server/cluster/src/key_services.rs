@@ -7,6 +7,7 @@ pub mod members;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use keyward_core::error::Refusal;
 use keyward_core::metrics::{Distribution, Histogram, Milliseconds};
@@ -18,6 +19,9 @@ use keyward_model::{Id, Secret, Timestamp};
 use keyward_peers::unseal::key_service;
 use keyward_state::seal::{self, SealName, SealRecord, Seals, ServiceKey};
 use tokio::time::Instant;
+
+/// Minimum time between two requests without a token that make a node call a key service.
+const ANONYMOUS_CALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The key services of a node, and the results of its calls.
 pub struct KeyServices {
@@ -32,6 +36,8 @@ struct Service {
     latency: Histogram<Milliseconds>,
     errors: Mutex<HashMap<Cause, u64>>,
     last_probe: Mutex<Option<Probe>>,
+    /// The earliest time of the next call for a request without a token.
+    next_anonymous_call: tokio::sync::Mutex<Instant>,
 }
 
 /// The result of decrypting the stored record.
@@ -83,6 +89,7 @@ pub async fn unwrap(app: &App, record: &SealRecord, domain: Id) -> Result<RootKe
 /// The cause of the failure.
 pub async fn unwrap_for_anyone(app: &App, record: &SealRecord, domain: Id) -> Result<RootKey, String> {
     let service = service(app, record.name()).map_err(|refusal| refusal.to_string())?;
+    let _turn = service.anonymous_turn().await;
     service.unwrap(record, domain).await.map_err(|error| {
         tracing::warn!(service = %service.name, error = %error, "the key service does not open a backup");
         format!("the key service {} {}; the node's log has details", service.name, describe(error.cause))
@@ -94,7 +101,7 @@ pub async fn unwrap_for_anyone(app: &App, record: &SealRecord, domain: Id) -> Re
 /// # Errors
 /// As [`wrap`].
 pub async fn first_key(app: &App, name: SealName) -> Result<ServiceKey, Refusal> {
-    let entropy = app.barrier.entropy();
+    let (entropy, _turn) = (app.barrier.entropy(), service(app, name)?.anonymous_turn().await);
     let new = encrypted_key(app, name, Id::random(entropy)).await?;
     let copy = ServiceKey { key: Secret::new(*new.key.expose()), encrypted: new.encrypted.clone(), ..new };
     unwrap(app, &copy.wrap(&RootKey::generate(entropy), entropy)?, new.domain).await?;
@@ -169,6 +176,7 @@ impl NodeState for KeyServices {
             latency: Histogram::default(),
             errors: Mutex::default(),
             last_probe: Mutex::default(),
+            next_anonymous_call: tokio::sync::Mutex::new(Instant::now()),
         };
         Self { services: SealName::KEY_SERVICES.map(service), is_held: AtomicBool::new(false) }
     }
@@ -183,6 +191,15 @@ impl std::fmt::Debug for KeyServices {
 impl Service {
     fn client(&self) -> Result<&dyn KeyService, KmsError> {
         self.client.as_deref().map_err(KmsError::clone)
+    }
+
+    /// Waits until a request without a token may call the service. Anyone can send those to an empty node, and the
+    /// service's quota also serves other nodes.
+    async fn anonymous_turn(&self) -> tokio::sync::MutexGuard<'_, Instant> {
+        let mut next = self.next_anonymous_call.lock().await;
+        tokio::time::sleep_until(*next).await;
+        *next = Instant::now() + ANONYMOUS_CALL_INTERVAL;
+        next
     }
 
     async fn unwrap(&self, record: &SealRecord, domain: Id) -> Result<RootKey, KmsError> {
