@@ -21,8 +21,8 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 pub(crate) use self::begin::new_passphrase;
-use crate::key_services;
 use crate::rekey::state::{Rekey, RekeyCeremony};
+use crate::{key_services, seal_keys};
 
 /// The rekey and seal endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
@@ -71,7 +71,7 @@ async fn handle_request(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let hidden = recovery && locked.as_ref().is_some_and(|rekey| rekey.change.set != Some(SealName::Recovery));
     let mut none = None;
     let current = if hidden { &mut none } else { &mut *locked };
-    let seals = Seals::load(context.reader())?;
+    let (seals, was_started) = (Seals::load(context.reader())?, current.is_some());
     let body = match (step, operation) {
         ("init", Read) => status(&seals, current.as_ref(), recovery),
         ("init", Update) if !recovery && let Some(name) = begin::checked_service(context)? => {
@@ -96,7 +96,21 @@ async fn handle_request(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         (_, Read) => return Err(Refusal::malformed("no backed-up keys found")),
         _ => return Ok(ApiResponse::no_content()),
     };
+    if was_started && current.is_none() {
+        make_durable(context).await;
+    }
     Ok(if route.starts_with("rotate/") { ApiResponse::data(&body) } else { ApiResponse::bare(200, &body) })
+}
+
+/// Flushes a completed change before it is reported. After a crash of all nodes, one must start with the new seals: no
+/// sealed node leads, so none would learn that the change was committed. A failure stops the node but does not withhold
+/// the response, which may hold the new shares.
+async fn make_durable(context: &Context<'_>) {
+    let app = &context.worker.app;
+    let store = app.store.clone();
+    if let Ok(Err(error)) = seal_keys::blocking(move || store.make_durable()).await {
+        app.fail(&format!("the state cannot be flushed: {error}"));
+    }
 }
 
 fn status(seals: &Seals, rekey: Option<&Rekey>, recovery: bool) -> Value {
