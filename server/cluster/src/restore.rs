@@ -85,8 +85,8 @@ async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) 
             // This includes the leases of batch tokens, which have no rows whose removal would order it.
             lease_orders::revoke_selected(draft, Selector::All)?;
         }
-        // The keyring of an older backup was put under the present root key.
-        if RootRotation::of_draft(draft)?.is_some() {
+        // An older backup got the present seals, or its keyring was put under the present root key.
+        if seals.iter().any(|record| record.name().is_key_service()) || RootRotation::of_draft(draft)?.is_some() {
             formats::require(draft, formats::KEYS)?;
         }
         restored.put(draft)
