@@ -126,7 +126,9 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 /// Returns the error for a repeated initialisation. As in Vault, invalid share parameters are reported first.
 fn already_initialised_error(context: &Context<'_>, kind: SealKind) -> Result<Refusal, Refusal> {
-    let requested = share_config(context, "secret_shares", "secret_threshold")?;
+    // With a key service, Vault's clients send zero for these.
+    let by_service = SealName::parse(kind.name())?.is_key_service();
+    let requested = if by_service { None } else { share_config(context, "secret_shares", "secret_threshold")? };
     Ok(match requested {
         None if kind == SealKind::Shamir => invalid_config("shares must be at least one"),
         _ => Refusal::malformed("Vault is already initialized"),
