@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keyward_tests::cluster::Cluster;
 use keyward_tests::hashicorp::Vault;
@@ -66,7 +66,7 @@ fn crash(cluster: &mut Cluster, nodes: &[usize]) {
     nodes.iter().for_each(|node| cluster.restart(*node));
 }
 
-/// Stops and starts all nodes. After a crash of all, they could start with the seals from before the last change.
+/// Stops and starts all nodes.
 fn restart_all(cluster: &mut Cluster) {
     ALL.iter().for_each(|node| cluster.stop(*node));
     ALL.iter().for_each(|node| cluster.restart(*node));
@@ -115,11 +115,15 @@ fn aws_kms_unseals_from_init_to_restore() {
     // Init needs recovery shares and a working key.
     assert_contains(&cluster.client(0).put("sys/init", &json!({})).expect(400).text(), &["recovery_shares"]);
     moto.allow(&["kms:Encrypt"]);
-    assert_refused(&cluster, 0, "operator init", NO_KEYS, &["denies access"]);
+    let began = Instant::now();
+    (0..3).for_each(|_| assert_refused(&cluster, 0, "operator init", NO_KEYS, &["denies access"]));
+    assert!(began.elapsed() >= Duration::from_secs(2), "requests without a token call the service once a second");
     moto.allow(&["kms:Encrypt", "kms:Decrypt"]);
     let created = run(&cluster, 0, "operator init -format=json", NO_KEYS).unwrap();
     let recovery = texts(&created, "recovery_keys_b64");
     cluster.root = serde_json::from_str::<Value>(&created).unwrap()["root_token"].as_str().unwrap().to_owned();
+    let again = json!({"secret_shares": 0, "secret_threshold": 0, "recovery_shares": 5, "recovery_threshold": 3});
+    assert_contains(&cluster.client(0).put("sys/init", &again).expect(400).text(), &["already initialized"]);
     let shown = ["type", "recovery_seal", "t", "n", "sealed"].map(|field| status(&cluster, 0)[field].take());
     assert_eq!(json!(shown), json!(["awskms", true, 3, 5, false]));
     cluster.client(0).put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
@@ -252,6 +256,9 @@ fn transit_replaces_key_files_and_is_replaced_by_them() {
     let added = run(&cluster, 0, "operator seals add recovery -format=json -key-file=node0/data/seal/key", NO_KEYS);
     let recovery = texts(&added.unwrap(), "keys_base64");
     run(&cluster, 0, "operator rekey -verify", &recovery).unwrap();
+    // The key file that a service replaces does not show that anybody still has the recovery shares.
+    let replace = json!({"seal": "transit", "remove": "keyfile", "with": "keyfile"});
+    assert_contains(&cluster.client(0).put("sys/rekey/init", &replace).expect(400).text(), &["a seal that stays"]);
 
     // In an outage the probe reports it, the nodes serve, and the key files cannot be removed.
     vault.stop();
@@ -271,21 +278,21 @@ fn transit_replaces_key_files_and_is_replaced_by_them() {
     cluster.await_applied(&ALL);
     assert_eq!(status(&cluster, 2)["keyward_seals"], json!(["transit", "recovery"]));
 
-    // After a rekey the old version of the service's key can be retired.
+    // After a rekey the old version of the service's key can be retired, even if all nodes crash at once.
     let listed = |cluster: &Cluster| cluster.query(0, "sys/seals").unwrap()["data"]["seals"][0]["key"].take();
     let before = listed(&cluster);
     vault.client().post("transit/keys/seal/rotate", &json!({})).expect(200);
     run(&cluster, 0, "operator rekey", &recovery).unwrap();
-    assert_ne!(listed(&cluster), before);
-    cluster.await_applied(&ALL);
+    ALL.iter().for_each(|node| cluster.kill(*node));
     let retire = json!({"min_decryption_version": 2, "deletion_allowed": true});
     vault.client().post("transit/keys/seal/config", &retire).expect(200);
     vault.stop();
-    restart_all(&mut cluster);
+    ALL.iter().for_each(|node| cluster.restart(*node));
     ALL.iter().for_each(|node| drop(await_reason(&cluster, *node, "transit is unreachable")));
     vault.restart();
     vault.unseal();
     await_serving(&cluster);
+    assert_ne!(listed(&cluster), before);
 
     // Another key of the same name opens nothing; the recovery shares lead back to key files.
     vault.client().delete("transit/keys/seal").expect(204);
@@ -313,4 +320,25 @@ fn own_transit_engine_is_refused() {
     cluster.wait("the node leads", || cluster.leader_among(&[0]));
     let add = "operator seals add transit -key-file=node0/data/seal/key";
     assert_refused(&cluster, 0, add, NO_KEYS, &["this cluster itself"]);
+}
+
+#[test]
+fn a_backup_of_an_older_format_takes_the_format_of_the_present_seals() {
+    let Some(vault) = Vault::start() else { return };
+    vault.client().post("sys/mounts/transit", &json!({"type": "transit"})).expect(204);
+    vault.client().post("transit/keys/seal", &json!({})).expect(200);
+    let (old, recorded) = crate::formats::unpack(&keyward_tests::suite::root().join("tests/formats/5"));
+    let mut cluster = Cluster::without_nodes();
+    cluster.root = recorded["root_token"].as_str().unwrap().to_owned();
+    cluster.add();
+    configure(&cluster, 0, &transit_settings(&cluster, &vault.address, &vault.root));
+    let data = old.path().join("data").display().to_string();
+    cluster.nodes[0].configure(|table| drop(table.insert("data".to_owned(), data.clone().into())));
+    cluster.restart(0);
+    cluster.wait("the node leads", || cluster.leader_among(&[0]));
+
+    assert!(!run(&cluster, 0, "operator backup old.snap", NO_KEYS).unwrap().contains("format 10"));
+    run(&cluster, 0, &format!("operator seals add transit -key-file={data}/seal/key"), NO_KEYS).unwrap();
+    run(&cluster, 0, "operator raft snapshot restore old.snap", NO_KEYS).unwrap();
+    assert_contains(&run(&cluster, 0, "operator backup new.snap", NO_KEYS).unwrap(), &["transit/seal", "format 10"]);
 }
