@@ -9,6 +9,8 @@ mod json_call;
 pub mod pkcs11;
 pub mod transit;
 
+use std::time::Duration;
+
 pub use error::{Cause, KmsError};
 pub use futures_util::future::BoxFuture;
 pub use keyward_aws::{Environment, SourceKind};
@@ -34,6 +36,11 @@ pub trait KeyService: Send + Sync {
 
     /// Describes the credentials of the last call for operators, without secrets. Does no I/O.
     fn identity(&self) -> Option<String>;
+
+    /// Returns the longest pause between calls that keeps the credentials valid, if calls renew them. Does no I/O.
+    fn pause_max(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// A value that a key service encrypted.

@@ -7,7 +7,8 @@ mod cluster;
 mod session;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -159,6 +160,10 @@ impl KeyService for Transit {
     fn identity(&self) -> Option<String> {
         Some(self.token_name())
     }
+
+    fn pause_max(&self) -> Option<Duration> {
+        self.renewal.lock().unwrap_or_else(PoisonError::into_inner).pause_max()
+    }
 }
 
 impl Transit {
@@ -169,6 +174,7 @@ impl Transit {
     fn token_name(&self) -> String {
         match &self.settings.token_file {
             Some(file) => format!("the token in {}", file.display()),
+            None if self.settings.environment != Environment::default() => "the token of the `seal` block".to_owned(),
             None => format!("the token in {TOKEN_VARIABLE}"),
         }
     }

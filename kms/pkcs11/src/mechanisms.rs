@@ -50,8 +50,8 @@ impl Key<'_> {
             ) => Failure::new(
                 Cause::WrongKey,
                 format!(
-                    "the key {} is not the one that encrypted the data ({}); restore that key, or unseal with \
-                     another seal",
+                    "the key {} is not the one that encrypted the data ({}), unless the HSM's log shows a \
+                     fault; restore that key, or unseal with another seal",
                     self.name,
                     describe(&error)
                 ),

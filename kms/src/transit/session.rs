@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
@@ -30,6 +31,15 @@ pub(super) struct Renewal {
     /// The digest of the token that `due` is for.
     token: [u8; 32],
     due: Timestamp,
+    /// The token's TTL in seconds, as of its last renewal.
+    ttl: Option<i64>,
+}
+
+impl Renewal {
+    /// A third of the TTL, so that the token outlasts one failed renewal.
+    pub(super) fn pause_max(&self) -> Option<Duration> {
+        self.ttl.filter(|ttl| *ttl > 0).map(|ttl| Duration::from_secs((ttl.unsigned_abs() / 3).max(1)))
+    }
 }
 
 pub(super) struct Session<'a> {
@@ -73,7 +83,8 @@ impl<'a> Session<'a> {
             }),
         };
         let token = token.map_err(|why| KmsError::new(Cause::Credentials, why))?;
-        let header = secret_header(token.expose().trim_matches(['"', '\''])).ok_or_else(|| {
+        let token = Secret::new(token.expose().trim_matches(['"', '\'']).to_owned());
+        let header = secret_header(token.expose()).filter(|header| !header.is_empty()).ok_or_else(|| {
             KmsError::new(Cause::Credentials, format!("{} is not one line of text", transit.token_name()))
         })?;
         let mut headers = HeaderMap::new();
@@ -141,16 +152,17 @@ impl<'a> Session<'a> {
             return;
         }
         let Ok(response) = self.post("auth/token/renew-self", &Secret::new(b"{}".to_vec())).await else { return };
-        let pause = match (response.status.as_u16(), Body::of(&response).auth) {
-            (200, Some(auth)) => (auth.lease_duration / 4).min(RENEWAL_INTERVAL_MAX),
+        let (pause, ttl) = match (response.status.as_u16(), Body::of(&response).auth) {
+            (200, Some(auth)) => ((auth.lease_duration / 4).min(RENEWAL_INTERVAL_MAX), Some(auth.lease_duration)),
             // The token is not renewable.
-            (400, _) => RENEWAL_REFUSED_PAUSE,
+            (400, _) => (RENEWAL_REFUSED_PAUSE, None),
             (status, _) => {
                 tracing::warn!("{NAME} answered {status} to the renewal of {}", self.transit.token_name());
-                RENEWAL_INTERVAL_MAX
+                let ttl = renewal().ttl;
+                (ttl.map_or(RENEWAL_INTERVAL_MAX, |ttl| (ttl / 4).min(RENEWAL_INTERVAL_MAX)), ttl)
             }
         };
-        *renewal() = Renewal { token, due: now.plus_seconds(pause) };
+        *renewal() = Renewal { token, due: now.plus_seconds(pause), ttl };
     }
 
     fn explain(&self, response: &Response, Key { mount, name }: Key<'_>, path: &str) -> KmsError {
@@ -179,7 +191,10 @@ impl<'a> Session<'a> {
             }
             _ if says(&["too old"]) => (
                 Cause::KeyDisabled,
-                format!("the needed version of the transit key {key} is disabled: lower its min_decryption_version"),
+                format!(
+                    "the needed version of the transit key {key} is disabled: lower its min_decryption_version; if the \
+                     version was trimmed, use another seal"
+                ),
             ),
             _ if says(&["soft deleted", "soft-deleted"]) => {
                 (Cause::KeyDisabled, format!("the transit key {key} is soft-deleted: restore it"))

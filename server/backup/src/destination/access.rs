@@ -38,10 +38,15 @@ pub(super) fn read(settings: &Backup, clock: Arc<dyn Clock>) -> io::Result<Acces
         environment,
     };
     let provider = Provider::new(credentials, clock);
-    if let Some(warning) = provider.file().map_err(io::Error::other)?.as_deref().and_then(files::permission_warning) {
+    let file = provider.file().map_err(io::Error::other)?;
+    if let Some(warning) = file.as_deref().and_then(files::permission_warning) {
         tracing::warn!("{warning}");
     }
+    let authorities = provider.ca_file().as_deref().map(text).transpose()?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let fetch = move || runtime.block_on(provider.credentials()).map_err(io::Error::other);
+    // A pipe can be read only once.
+    let kept = if file.is_some_and(|file| !file.is_file()) { Some(fetch()?) } else { None };
     Ok(Access {
         endpoint,
         region,
@@ -50,8 +55,11 @@ pub(super) fn read(settings: &Backup, clock: Arc<dyn Clock>) -> io::Result<Acces
             AddressingStyle::Path => Some(false),
             AddressingStyle::Virtual => Some(true),
         },
-        authorities: provider.ca_file().as_deref().map(text).transpose()?,
-        credentials: Box::new(move || Ok(runtime.block_on(provider.credentials()).map_err(io::Error::other)?.for_s3())),
+        authorities,
+        credentials: Box::new(move || match &kept {
+            Some(key) => Ok(key.for_s3()),
+            None => fetch().map(|key| key.for_s3()),
+        }),
     })
 }
 

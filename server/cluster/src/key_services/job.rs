@@ -68,8 +68,13 @@ async fn watch(worker: &Worker, service: &Service) {
         if succeeded {
             delays = backoff.build();
         }
-        due =
-            Instant::now() + if succeeded { interval } else { delays.next().unwrap_or(RETRY_DELAY_MAX).min(interval) };
+        // Only calls renew a transit token, and its TTL may be shorter than the interval.
+        let pause = if succeeded {
+            service.client().ok().and_then(|client| client.pause_max()).unwrap_or(interval)
+        } else {
+            delays.next().unwrap_or(RETRY_DELAY_MAX)
+        };
+        due = Instant::now() + pause.min(interval);
     }
 }
 
