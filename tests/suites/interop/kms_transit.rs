@@ -91,6 +91,7 @@ async fn renews_when_due_and_sends_the_namespace() {
             transit.encrypt(KEY, "a").await.unwrap();
             assert_eq!(server.requests().iter().filter(|request| request.contains("renew-self")).count(), renewals);
         }
+        assert_eq!(transit.pause_max().map(|pause| pause.as_secs()), renew_token.then_some(13));
     }
     assert!(server.requests().iter().all(|request| request.contains("x-vault-namespace: team/\r\n")));
 }

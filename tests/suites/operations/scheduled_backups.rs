@@ -193,6 +193,24 @@ fn a_backup_goes_to_s3_in_parts_and_is_restored_from_there() {
 }
 
 #[test]
+fn s3_credentials_from_a_pipe_precede_web_identity() {
+    let Some(minio) = Minio::start() else { return };
+    let node = Node::start("").initialised();
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    let key = format!("aws_access_key_id={KEY_ID}\r\naws_secret_access_key={SECRET}\r\n");
+    std::io::Write::write_all(&mut writer, key.as_bytes()).unwrap();
+    drop(writer);
+    let mut command = Command::new(binary());
+    command.args(["operator", "backup", "s3://backups/pipe"]).env_clear().stdin(reader);
+    command.env("KEYWARD_ADDR", &node.server.address).env("KEYWARD_TOKEN", &node.root);
+    command.env("AWS_ENDPOINT_URL", &minio.endpoint).env("AWS_SHARED_CREDENTIALS_FILE", "/dev/stdin");
+    command.env("AWS_ROLE_ARN", "arn:role").env("AWS_WEB_IDENTITY_TOKEN_FILE", node.dir.path().join("missing"));
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(files(&minio.objects("pipe")).len(), 1);
+}
+
+#[test]
 fn an_upload_outlasts_the_credentials_of_the_instance_role() {
     let Some(minio) = Minio::start() else { return };
     // Each key has expired on arrival, so each request to the store needs a new one.
