@@ -157,6 +157,9 @@ pub struct RootRotation {
     /// The nonce for the awaited keys.
     #[serde(deserialize_with = "lenient")]
     pub nonce: Option<String>,
+    /// The description of the rotation, for the key holders.
+    #[serde(deserialize_with = "lenient")]
+    pub change: Option<String>,
     /// Whether the awaited keys are new shares.
     #[serde(deserialize_with = "lenient")]
     pub verifying: bool,

@@ -28,6 +28,7 @@ use keyward_peers::wire::{
     ApiAuthority, Join, JoinResponse, NodeInfo, RejectReason, Renew, Request, Welcome, is_version,
 };
 use keyward_peers::{rows, wire};
+use keyward_state::seal::root::RootRotation;
 use keyward_state::seal::{self, Seals};
 use sha2::{Digest as _, Sha256};
 
@@ -246,6 +247,15 @@ async fn admit(
             if seals.has_only_key_services() && !has_opened {
                 let records = seals.key_services().cloned().collect();
                 return Ok(Err(JoinResponse::KeyServices { domain: keys.domain(), records }));
+            }
+            if let Some((key, rotation)) = seal_key.as_ref().zip(RootRotation::of_draft(draft)?)
+                && seals.uses_key_files()
+                && rotation.is_stale_key_file(keys.domain(), key.expose())
+            {
+                return Ok(Err(JoinResponse::refused(
+                    RejectReason::Request,
+                    "this node's key file is from before a rotation of the root key: remove it, or put a new key there",
+                )));
             }
             let unseals = seal::add_key_file(draft, (&keys.root, keys.domain()), node, seal_key.as_ref())?;
             rows::put_token(draft, token, &TokenRow { used: Some(number), ..ticket })?;

@@ -18,7 +18,7 @@ use keyward_node::key_file;
 use keyward_peers::rows;
 use keyward_state::Draft;
 use keyward_state::error::storage;
-use keyward_state::seal::root::{self, RootRotation};
+use keyward_state::seal::root::RootRotation;
 use keyward_state::seal::{NewSeal, SealName, SealRecord, Seals};
 use serde::{Deserialize, Serialize};
 
@@ -121,7 +121,6 @@ async fn store(worker: &Worker, node: Id, Enrolment { record, epoch }: &Enrolmen
         if RootRotation::of_draft(draft)?.is_some_and(|rotation| *epoch < rotation.epoch) {
             return Err(Refusal::Unavailable("the root key was rotated meanwhile".into()));
         }
-        root::forget_key_file(draft, node)?;
         let owner = (!rows::draft_nodes(draft)?.is_empty()).then(|| node.to_uuid());
         Ok(Seals::edit(draft, |seals| {
             seals.enrol(node, SealRecord { node: owner, ..record.clone() });

@@ -65,6 +65,11 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 /// Accepts one key. The last one completes the rotation.
 async fn update(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    if context.request.wrap_ttl.is_some() {
+        return Err(Refusal::malformed(
+            "this response cannot be wrapped: the new shares would be stored under a key that the old root key opens",
+        ));
+    }
     let app = &context.worker.app;
     let mut current = app.state::<RotationCeremony>().lock(&app.barrier).await;
     let ceremony = current.as_mut().ok_or_else(|| {

@@ -92,6 +92,14 @@ fn every_seal_gets_new_keys_and_old_keys_open_only_old_backups() {
     assert_refused(operator(&cluster, 0, "rotate -root", &shares), &["-new-passphrase-file"]);
     assert_refused(operator(&cluster, 0, "rotate -root -new-passphrase-file=second", &recovery), &["does not open"]);
     assert_eq!(cluster.client(0).without_token().put(INIT, &json!({})).status, 403);
+    // Holders see the choices of the initiator. The old root key would open wrapped shares.
+    let started = rotate(&cluster, 0, "-init -new-passphrase-file=second -key-shares=1 -key-threshold=1", NO_KEYS);
+    let change = started["change"].as_str().unwrap();
+    assert!(change.contains("1 of 1 new shares") && change.contains("a passphrase chosen by"), "{change}");
+    let share = json!({"key": shares[0], "nonce": started["nonce"]});
+    let wrapped = cluster.client(0).call_with("PUT", UPDATE, &[("X-Vault-Wrap-TTL", "60")], Some(&share));
+    assert!(wrapped.expect(400).text().contains("cannot be wrapped"));
+    cluster.client(0).delete(INIT).expect(204);
     // Until the last new share is entered, nothing has changed.
     let abandoned = rotate(&cluster, 0, "-new-passphrase-file=second", &shares);
     assert_eq!(rotate(&cluster, 0, "-verify", &texts(&abandoned["keys"]))["seal"], "recovery");
@@ -228,6 +236,42 @@ fn a_member_that_was_down_returns_with_the_key_file_of_another() {
         await_secret(&cluster, node, "old");
         await_secret(&cluster, node, "new");
     }
+}
+
+/// As on Kubernetes, where all nodes get their key file from one Secret.
+#[test]
+fn operators_provide_the_key_files_and_an_old_one_is_never_enrolled_again() {
+    let mut cluster = Cluster::start(3);
+    write(&cluster, 0, "old");
+    let (old, new) = (key_file(&cluster, 0), "A".repeat(43) + "=");
+    let provide = |cluster: &Cluster, node, key: &str| fs::write(key_path(cluster, node), key).unwrap();
+    fs::write(cluster.folder().join("old"), &old).unwrap();
+    fs::write(cluster.folder().join("new"), &new).unwrap();
+    cluster.kill(2);
+    cluster.await_leader(&[0, 1]);
+    ALL.into_iter().for_each(|node| provide(&cluster, node, &new));
+    rotate(&cluster, 0, "-key-file=old -skip-unavailable", NO_KEYS);
+    cluster.restart(2);
+    cluster.wait("the node learns of the rotation", || {
+        cluster.server(2).seal_status()["keyward_waiting"].as_str()?.contains("root key was rotated").then_some(())
+    });
+    operator(&cluster, 2, "unseal -key-file=new", NO_KEYS).unwrap();
+    crate::rekey::await_pending(&cluster, 0, &[]);
+    assert_eq!(ALL.map(|node| key_file(&cluster, node)), [new.as_str(); 3]);
+
+    operator(&cluster, 0, "backup after.snap", NO_KEYS).unwrap();
+    let (token, joiner, standby) = (cluster.join_token(0, &json!({})), cluster.add(), cluster.add());
+    let stale = "key file is from before a rotation";
+    for node in [joiner, standby] {
+        let path = cluster.folder().join("old").display().to_string();
+        cluster.nodes[node].configure(|table| drop(table.insert("seal".to_owned(), toml::toml! { key_file = path }.into())));
+    }
+    assert_refused(cluster.join(joiner, &token).map(|()| String::new()), &[stale]);
+    cluster.restart(standby);
+    assert_refused(operator(&cluster, standby, "restore -key-file=new after.snap", NO_KEYS), &[stale]);
+    provide(&cluster, 0, &old);
+    rotate(&cluster, 0, "-key-file=new", NO_KEYS);
+    assert_refused(operator(&cluster, 0, "seals check -key-file=old", NO_KEYS), &["does not open"]);
 }
 
 /// A suspended third member holds up the leader between the hand-over to the second one and the command.

@@ -216,6 +216,9 @@ fn contribute(session: &mut Session, client: &Client, running: Status, arguments
     if !arguments.verify && arguments.nonce != status.nonce {
         return fail("the rotation in progress has another nonce: keyward operator rotate -root -status");
     }
+    if !arguments.verify {
+        session.output.hint(&format!("This key authorises: {}", cell_of(&status.change)));
+    }
     if !arguments.verify || io::stdin().is_terminal() {
         let keys = match arguments.verify {
             true => prompt(status, 1)?,
@@ -286,6 +289,7 @@ fn show(session: &mut Session, (status, document): &Status) -> Result<(), CliErr
     if status.started {
         rows.extend([
             ("Nonce", cell_of(&status.nonce)),
+            ("Change", cell_of(&status.change)),
             ("Needs", format!("{} {}", if status.verifying { "new" } else { "present" }, cell_of(&status.key))),
             ("Progress", format!("{}/{}", number(status.progress), number(status.required))),
         ]);
@@ -358,7 +362,7 @@ fn report(session: &mut Session, client: &Client, last: Status) -> Result<(), Cl
                 .to_owned()
         }),
         done.new_key_files.then(|| {
-            "Copy the new key files to a safe place. The old ones are beside them as *.old.N: move those off the nodes.".to_owned()
+            "Copy the new key files to a safe place. A node that wrote its own has saved the old one as *.old.N: move that off the node.".to_owned()
         }),
         Some("Make a backup now. Keep the old keys for as long as you keep older backups.".to_owned()),
     ];

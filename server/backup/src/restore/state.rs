@@ -19,6 +19,7 @@ use keyward_node::key_file;
 use keyward_peers::recovery::{Recovery, Restore};
 use keyward_peers::rows;
 use keyward_state::error::storage;
+use keyward_state::seal::root::RootRotation;
 use keyward_state::seal::{self, KEY_FILE, OpenedKeys, SealName, Seals};
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
@@ -253,6 +254,17 @@ fn prepare(app: &App, target: Target, unpacked: Unpacked, open_seal: Option<Back
         return Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file: false });
     }
     let by_key_files = manifest.seals.iter().any(seal::restore::is_key_file);
+    // This node's key file is enrolled below, or after the unseal.
+    if by_key_files
+        && let Some(rotation) = RootRotation::load(&unpacked.store.reader().map_err(storage)?)?
+        && let Some(own) = key_file::read(&app.config.key_file()).map_err(unusable)?
+        && rotation.is_stale_key_file(manifest.domain, own.expose())
+    {
+        return Err(Refusal::malformed(
+            "this node's key file is from before a rotation of the root key, and must not open newer data; nothing was changed\n\
+             restore into an empty node that has no key file, or one of the backup's time",
+        ));
+    }
     let Some(BackupKeys { root, key_file: given }) = open_seal else {
         if manifest.seals.iter().all(seal::restore::is_key_file) {
             return Err(Refusal::malformed(

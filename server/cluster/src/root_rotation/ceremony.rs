@@ -134,12 +134,28 @@ impl Ceremony {
         json!({
             "started": true,
             "nonce": self.nonce,
+            "change": self.describe(),
             "verifying": self.is_authorised,
             "seal": seal,
             "key": seal.key(),
             "progress": self.keys.len(),
             "required": self.awaited.threshold,
         })
+    }
+
+    /// The description that key holders are asked to approve. A token is enough to choose all of it.
+    fn describe(&self) -> String {
+        let mut parts = vec!["a new root key".to_owned()];
+        for PlannedShares { seal, shares, threshold, .. } in &self.planned {
+            parts.push(format!("{threshold} of {shares} new {}s", seal.key()));
+        }
+        if self.records.iter().any(|record| record.name() == SealName::Passphrase) {
+            parts.push("a passphrase chosen by whoever started the rotation".to_owned());
+        }
+        if self.skips_unavailable {
+            parts.push("without members that are down or sealed".to_owned());
+        }
+        parts.join(", ")
     }
 
     /// Adds the request's key. Keys that turn out to be wrong are dropped, and can be entered again.

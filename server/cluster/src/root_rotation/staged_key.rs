@@ -36,7 +36,10 @@ pub(super) async fn wrap(app: &Arc<App>, root: &Arc<RootKey>) -> Result<Option<S
         // Any other key was put there by the operator, as on a read-only mount.
         let is_enrolled = seals.unlock(SealName::KeyFile, &[SecretBytes::new(key.expose().to_vec())]).is_ok();
         if is_enrolled || is_stale(&reader, key.expose())? {
-            key = key_file::stage(&path, &key, entropy).map_err(unusable)?;
+            key = key_file::stage(&path, &key, entropy).map_err(|error| {
+                let remedy = "if it is read-only, put a key there that was never used, and authorise with -key-file=OLD";
+                Refusal::Unavailable(format!("{error}\n{remedy}").into())
+            })?;
         }
         Ok(Some(NewSeal::KeyFile(key).wrap(&root, domain, entropy)?.0))
     })
@@ -70,7 +73,7 @@ pub(crate) fn settle(reader: &Reader, path: &Path, node: Id) -> Result<MutexGuar
     Ok(guard)
 }
 
-/// Whether `key` opened an earlier root key on a member that missed the rotation.
+/// Whether `key` opened an earlier root key.
 pub(crate) fn is_stale(reader: &Reader, key: &[u8; 32]) -> Result<bool, Refusal> {
     let domain = seal::installation(reader)?.ok_or(Refusal::Sealed)?.domain;
     Ok(RootRotation::load(reader)?.is_some_and(|rotation| rotation.is_stale_key_file(domain, key)))

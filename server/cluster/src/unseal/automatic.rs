@@ -102,6 +102,17 @@ fn attempt(config: &Config, store: &Store, barrier: &Barrier, node: Id) -> Resul
         );
         return Ok(());
     }
+    // Only a running member learns of a rotation of the root key, for which its file may have been replaced.
+    let is_member = records.iter().any(|record| seal::restore::is_key_file(record) && !record.opens_at_start(node));
+    if is_wrong(&opened) && is_member {
+        tracing::error!(
+            "{}: wrong key for this node's data; the server starts sealed\n\
+             if the node missed a rotation of the root key, `keyward status` says so once it has caught up; otherwise put \
+             its key file there and restart, or give {OTHER_KEYS}",
+            path.display()
+        );
+        return Ok(());
+    }
     let opened = opened.map_err(|error| {
         let mut text = format!("{}: {error}", path.display());
         if matches!(error, OpenError::Seal(CryptoError::WrongKey)) {

@@ -18,6 +18,8 @@ use crate::error::{StateError, integrity};
 
 /// Row of the [`RootRotation`]. Absent while the installation has its first root key.
 pub(crate) const ROTATION: &[u8] = b"root-key";
+/// The number of replaced key files that are remembered, besides those of members that have no new one yet.
+const STALE_KEY_FILES_MAX: usize = 64;
 
 /// The last rotation of the root key. Readable while sealed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -28,7 +30,7 @@ pub struct RootRotation {
     pub epoch: u32,
     /// The earlier root keys, oldest first, each wrapped by the present one, in base64.
     earlier: Vec<String>,
-    /// The key-file records of members that missed a rotation. They identify key files that must not be enrolled again.
+    /// The key-file records that rotations replaced, oldest first. These key files must not be enrolled again.
     stale_key_files: Vec<SealRecord>,
 }
 
@@ -50,7 +52,7 @@ impl RootRotation {
         serde_json::from_slice(row.body.expose()).map_err(|error| StateError::undecodable("config row", error))
     }
 
-    /// Whether `key` is the key file of a member that missed a rotation.
+    /// Whether `key` is a key file that a rotation made void.
     pub fn is_stale_key_file(&self, domain: Id, key: &[u8; 32]) -> bool {
         let keys = [SecretBytes::new(key.to_vec())];
         self.stale_key_files.iter().any(|record| record.unlock(domain, &keys).is_ok())
@@ -120,21 +122,12 @@ pub fn replace(
     Seals::edit(draft, |seals| {
         stale_key_files.extend(seals.records.iter().filter(|record| record.name() == SealName::KeyFile).cloned());
         seals.replace_all(records, members)?;
+        let newest = stale_key_files.split_off(stale_key_files.len().saturating_sub(STALE_KEY_FILES_MAX));
         stale_key_files.retain(|old| members.iter().any(|member| old.is_for(*member) && seals.awaits(*member)));
+        stale_key_files.extend(newest);
         Ok(())
     })?;
     RootRotation { at: draft.now(), epoch, earlier, stale_key_files }.put(draft)
-}
-
-/// Drops the stale key-file record of `node`, which has enrolled a new key file.
-///
-/// # Errors
-/// The row cannot be read.
-pub fn forget_key_file(draft: &mut Draft<'_>, node: Id) -> Result<(), StateError> {
-    let Some(mut rotation) = RootRotation::of_draft(draft)? else { return Ok(()) };
-    let before = rotation.stale_key_files.len();
-    rotation.stale_key_files.retain(|record| !record.is_for(node));
-    if rotation.stale_key_files.len() == before { Ok(()) } else { rotation.put(draft) }
 }
 
 /// Puts an unpacked, verified backup from before `rotation` under the `present` root key, so that restoring it does not
