@@ -90,7 +90,7 @@ pub async fn form_cluster(worker: &Worker) -> Result<(), Refusal> {
     app.barrier
         .write(&worker.reader, request, &|| intent.clone(), |draft| {
             if is_new && rows::draft_authority(draft)?.is_none() {
-                rows::put_authority(draft, &authority.to_row(keys.domain(), &keys.root, draft.entropy()))?;
+                rows::put_authority(draft, &authority.to_row(keys.domain(), draft.root(), draft.entropy()))?;
             }
             seal::bind_key_file(draft, cluster.node())?;
             let NodeInfo { name, node_address, api_address, version, format } = node_info.clone();

@@ -258,13 +258,17 @@ fn operators_provide_the_key_files_and_an_old_one_is_never_enrolled_again() {
     operator(&cluster, 2, "unseal -key-file=new", NO_KEYS).unwrap();
     crate::rekey::await_pending(&cluster, 0, &[]);
     assert_eq!(ALL.map(|node| key_file(&cluster, node)), [new.as_str(); 3]);
+    cluster.wait("the old node CA has ended", || {
+        (cluster.query(0, INIT)?["data"]["authority_rotation"] == "settled").then_some(())
+    });
 
     operator(&cluster, 0, "backup after.snap", NO_KEYS).unwrap();
     let (token, joiner, standby) = (cluster.join_token(0, &json!({})), cluster.add(), cluster.add());
     let stale = "key file is from before a rotation";
     for node in [joiner, standby] {
         let path = cluster.folder().join("old").display().to_string();
-        cluster.nodes[node].configure(|table| drop(table.insert("seal".to_owned(), toml::toml! { key_file = path }.into())));
+        cluster.nodes[node]
+            .configure(|table| drop(table.insert("seal".to_owned(), toml::toml! { key_file = path }.into())));
     }
     assert_refused(cluster.join(joiner, &token).map(|()| String::new()), &[stale]);
     cluster.restart(standby);

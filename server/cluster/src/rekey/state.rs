@@ -1,5 +1,7 @@
 //! The change of seals in progress. It lives in the leader's memory, and nothing is stored before its last step.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_model::{SecretBytes, Timestamp};
@@ -12,7 +14,11 @@ pub(crate) const LIFETIME_S: i64 = 24 * 3600;
 
 /// Holds the single rekey that can be in progress.
 #[derive(Debug, Default)]
-pub struct RekeyCeremony(Mutex<Option<Rekey>>);
+pub struct RekeyCeremony {
+    rekey: Mutex<Option<Rekey>>,
+    /// The keyring's epoch when no rekey was last in progress.
+    epoch_before: AtomicU32,
+}
 
 /// A rekey in progress.
 #[derive(Debug)]
@@ -38,18 +44,28 @@ pub struct Rekey {
 impl RekeyCeremony {
     /// Locks the rekey in progress for one step. A stale rekey is dropped first.
     pub async fn lock(&self, barrier: &Barrier) -> MutexGuard<'_, Option<Rekey>> {
-        let mut current = self.0.lock().await;
+        let mut current = self.rekey.lock().await;
         current.take_if(|rekey| {
             barrier.is_sealed()
                 || rekey.term != barrier.node().settled_term()
                 || rekey.started_at.plus_seconds(LIFETIME_S) <= barrier.now()
         });
+        if current.is_none()
+            && let Ok(keys) = barrier.keyring()
+        {
+            self.epoch_before.store(keys.active_epoch(), Ordering::Release);
+        }
         current
+    }
+
+    /// The keyring's epoch before the locked rekey began. Its record wraps the root key of that epoch, or a later one.
+    pub fn epoch_before(&self) -> u32 {
+        self.epoch_before.load(Ordering::Acquire)
     }
 
     /// Drops the rekey of a node that was sealed. If a step is running, the next [`RekeyCeremony::lock`] does.
     pub fn cancel(&self) {
-        if let Ok(mut current) = self.0.try_lock() {
+        if let Ok(mut current) = self.rekey.try_lock() {
             *current = None;
         }
     }

@@ -5,12 +5,13 @@ use keyward_core::pipeline::context::Context;
 use keyward_model::SecretBytes;
 use keyward_policy::Operation;
 use keyward_state::Draft;
+use keyward_state::seal::root::RootRotation;
 use keyward_state::seal::{NewSeal, SealName, SealRecord, Seals};
 use serde_json::{Value, json};
 
 use super::new_nonce;
 use crate::ceremony::{RootCeremony, contains_share};
-use crate::rekey::state::Rekey;
+use crate::rekey::state::{Rekey, RekeyCeremony};
 use crate::{key_files, key_services, seal_keys};
 
 /// Accepts a key of the authorising seal. Once the threshold is reached, returns the response with the new shares.
@@ -117,7 +118,12 @@ async fn commit(context: &Context<'_>, current: &mut Option<Rekey>) -> Result<()
     let members: Vec<_> = super::members(context)?.into_iter().map(|(id, _)| id).collect();
     let relied_on = Seals::load(context.reader())?.relied_on(&change, record.as_ref(), &members);
     let proof = key_services::members::prove(context.worker, &relied_on, context.keys()?.domain()).await?;
+    let epoch = context.worker.app.state::<RekeyCeremony>().epoch_before();
     let decide = |draft: &mut Draft<'_>| {
+        // A rotation whose client disconnects releases the lock of the rekey before its command is applied.
+        if RootRotation::of_draft(draft)?.is_some_and(|rotation| epoch < rotation.epoch) {
+            return Err(Refusal::malformed("the root key was rotated meanwhile; nothing was changed: begin again"));
+        }
         let members = key_files::members(context.worker, draft)?;
         proof.covers(&Seals::of(draft)?.relied_on(&change, record.as_ref(), &members), &members)?;
         Ok(Seals::edit(draft, |seals| seals.apply(&change, record.as_ref(), &members))?)

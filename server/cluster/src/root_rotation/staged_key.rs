@@ -37,7 +37,8 @@ pub(super) async fn wrap(app: &Arc<App>, root: &Arc<RootKey>) -> Result<Option<S
         let is_enrolled = seals.unlock(SealName::KeyFile, &[SecretBytes::new(key.expose().to_vec())]).is_ok();
         if is_enrolled || is_stale(&reader, key.expose())? {
             key = key_file::stage(&path, &key, entropy).map_err(|error| {
-                let remedy = "if it is read-only, put a key there that was never used, and authorise with -key-file=OLD";
+                let remedy =
+                    "if it is read-only, put a key there that was never used, and authorise with -key-file=OLD";
                 Refusal::Unavailable(format!("{error}\n{remedy}").into())
             })?;
         }
