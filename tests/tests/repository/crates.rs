@@ -44,7 +44,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("server/approvals", &["server/notifications"]),
     ("server/secrets", &["server/approvals", "server/leases", "server/usage"]),
     ("server/dynamic", &["database", "server/leases", "server/usage"]),
-    ("server/transit", &["crypto/transit", "server/approvals", "server/usage"]),
+    ("server/transit", &["crypto/transit", "server/approvals"]),
     ("server/rotation", &["server/dynamic", "server/secrets"]),
     ("server/execute", &["egress/connectors", "egress/redact", "server/dynamic", "server/secrets"]),
     ("server/break-glass", &["server/rotation"]),
