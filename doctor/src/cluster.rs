@@ -85,7 +85,8 @@ fn seals(survey: &Survey, report: &mut Report) {
         report.warn(Check::Seal, "there is only one seal", why, "keyward operator seals add recovery").see("keys");
     }
     if let Some(name) = survey.seals.wrong_key_file.as_deref() {
-        let why = "the node will not start again until the right file is back, or a rekey enrols this one";
+        let why =
+            "the node cannot unseal itself after a restart until the right file is back, or a rekey enrols this one";
         let fix =
             format!("keyward operator rekey -seal=key_file -node={name} -with=recovery    # if the right file is lost");
         report.fail(Check::Seal, "its key file holds a wrong key", why, &fix).on(Some(name)).see("keys");

@@ -11,7 +11,7 @@ use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use crate::key::{Key, as_failure};
+use crate::key::{Key, ROTATION_PERIOD_S_MIN, as_failure};
 use crate::lifecycle::{NAME, change_of, flag, record_version, reload};
 use crate::{cache, export, offload, refusal, removal, rows};
 
@@ -104,7 +104,11 @@ pub(crate) fn store(draft: &mut Draft<'_>, mount: Id, name: &str, backup: &Backu
         deletion_allowed: backup.deletion_allowed,
         exportable: backup.exportable,
         allow_plaintext_backup: backup.allow_plaintext_backup,
-        auto_rotate_period_s: backup.auto_rotate_period.try_into().unwrap_or(i64::MAX),
+        auto_rotate_period_s: match backup.auto_rotate_period.try_into().unwrap_or(i64::MAX) {
+            0 => 0,
+            // Only an edited backup has a shorter one, with which versions would pile up.
+            period => period.max(ROTATION_PERIOD_S_MIN),
+        },
         imported: backup.imported,
         allow_imported_key_rotation: backup.allow_imported_key_rotation,
         soft_deleted: backup.soft_deleted,

@@ -9,7 +9,7 @@ use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 
 /// The shortest `auto_rotate_period`, in seconds.
-const ROTATION_PERIOD_S_MIN: i64 = 3600;
+pub(crate) const ROTATION_PERIOD_S_MIN: i64 = 3600;
 
 /// The row of a key. It holds no key material.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

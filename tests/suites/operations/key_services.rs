@@ -8,6 +8,7 @@ use keyward_tests::cluster::Cluster;
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::moto::{Moto, REGION};
 use keyward_tests::server::binary;
+use keyward_tests::suite;
 use serde_json::{Value, json};
 
 const ALL: [usize; 3] = [0, 1, 2];
@@ -169,7 +170,8 @@ fn aws_kms_unseals_from_init_to_restore() {
     let follower = (leader + 1) % ALL.len();
     run(&cluster, follower, "operator seal", NO_KEYS).unwrap();
     run(&cluster, leader, "operator seals check -with=aws_kms", NO_KEYS).unwrap();
-    std::thread::sleep(Duration::from_secs(2));
+    // Longer than the interval of the job that would unseal it.
+    suite::rest(Duration::from_secs(2));
     await_reason(&cluster, follower, "an operator sealed this node");
     moto.disable_key(&key);
     assert_refused(

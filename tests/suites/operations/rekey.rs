@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use keyward_tests::cluster::Cluster;
 use keyward_tests::server::binary;
@@ -13,14 +13,19 @@ pub(crate) const NO_KEYS: &[String] = &[];
 
 /// Runs `keyward operator` against a node with `keys` on stdin. Returns stdout, or stderr on failure.
 pub(crate) fn operator(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Result<String, String> {
+    let output = operator_output(cluster, node, arguments, keys);
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+/// Like [`operator`], with the exit code and both outputs.
+pub(crate) fn operator_output(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Output {
     let input = cluster.folder().join("input");
     fs::write(&input, keys.join("\r\n")).unwrap();
     let mut command = Command::new(binary());
     command.arg("operator").args(arguments.split(' ')).current_dir(cluster.folder()).env_clear();
     command.env("KEYWARD_ADDR", &cluster.nodes[node].address).env("KEYWARD_TOKEN", &cluster.root);
-    let output = command.env("KEYWARD_FORMAT", "json").stdin(fs::File::open(input).unwrap()).output().unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    command.env("KEYWARD_FORMAT", "json").stdin(fs::File::open(input).unwrap()).output().unwrap()
 }
 
 pub(crate) fn texts(list: &Value) -> Vec<String> {

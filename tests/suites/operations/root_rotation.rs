@@ -11,7 +11,7 @@ use keyward_tests::hashicorp::Vault;
 use keyward_tests::suite;
 use serde_json::{Value, json};
 
-use crate::rekey::{NO_KEYS, crash, is_sealed, key_path, operator, seals, single, texts, try_unseal};
+use crate::rekey::{NO_KEYS, crash, is_sealed, key_path, operator, operator_output, seals, single, texts, try_unseal};
 
 const ALL: [usize; 3] = [0, 1, 2];
 const INIT: &str = "sys/root-rotation/init";
@@ -45,7 +45,11 @@ fn key_file(cluster: &Cluster, node: usize) -> String {
 /// Runs `operator rotate -root` with further arguments, and returns its output.
 #[track_caller]
 fn rotate(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Value {
-    serde_json::from_str(&operator(cluster, node, format!("rotate -root {arguments}").trim(), keys).unwrap()).unwrap()
+    let output = operator_output(cluster, node, format!("rotate -root {arguments}").trim(), keys);
+    let shown: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
+    let is_unfinished = shown["complete"] == true && shown["authority_rotation"] != "settled";
+    assert_eq!(output.status.code(), Some(if is_unfinished { 3 } else { 0 }), "{output:?}");
+    shown
 }
 
 #[track_caller]

@@ -265,7 +265,7 @@ fn schedule_recovers_from_an_s3_outage() {
 /// The entries of `dir` but the list of destroyed versions, which stays beside the backups.
 fn files(dir: &Path) -> BTreeSet<String> {
     let names = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    names.filter(|name| !name.ends_with(".destroyed")).collect()
+    names.filter(|name| !name.contains(".destroyed")).collect()
 }
 
 fn fails(status: &Value, message: &str) -> bool {

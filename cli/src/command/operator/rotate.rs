@@ -19,6 +19,8 @@ use crate::error::CliError;
 use crate::input::{self, keys};
 use crate::output::Format;
 
+/// The exit code if the root key was rotated, but the old node CA is still trusted.
+const EXIT_NOT_FINISHED: u8 = 3;
 const INIT: &str = "sys/root-rotation/init";
 const UPDATE: &str = "sys/root-rotation/update";
 /// How many times, and at what interval, to poll for the end of the old node CA.
@@ -369,5 +371,5 @@ fn report(session: &mut Session, client: &Client, last: Status) -> Result<(), Cl
     for note in notes.iter().flatten() {
         session.output.hint(note);
     }
-    Ok(())
+    if is_settled(&phase) { Ok(()) } else { Err(CliError::Quiet(EXIT_NOT_FINISHED)) }
 }

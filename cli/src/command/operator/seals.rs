@@ -156,7 +156,7 @@ pub(super) fn await_key_files(session: &mut Session, client: &Client) {
 fn pending(seals: &Seals) -> Option<String> {
     let nodes = Some(&seals.pending_key_files).filter(|nodes| !nodes.is_empty())?;
     Some(format!(
-        "No new key file yet on: {}. The old keys stay valid until then.\n\
+        "No new key file yet on: {}. After a rekey, the old keys stay valid until then.\n\
          Start and unseal these nodes; if they are unsealed, their logs name the cause.",
         nodes.iter().map(cell_of).collect::<Vec<_>>().join(", ")
     ))

@@ -125,7 +125,7 @@ impl KeyVersion {
         let mut plaintext = SecretBytes::new(message.to_vec());
         let key = derived.as_ref().map(|key| key.expose().as_slice());
         self.with_cipher(key, |cipher| cipher.open(nonce, associated_data, plaintext.expose_mut()))?
-            .ok_or_else(|| match self.parameters.key_type {
+            .ok_or(match self.parameters.key_type {
                 KeyType::Aes128Gcm96 | KeyType::Aes256Gcm96 => "cipher: message authentication failed",
                 _ => "chacha20poly1305: message authentication failed",
             })
