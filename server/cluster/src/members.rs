@@ -108,8 +108,10 @@ struct JobState {
 pub async fn run(worker: Rc<Worker>, mut stop: watch::Receiver<bool>) {
     let mut tick = tokio::time::interval(RECONCILE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut state =
-        JobState { waits_for_seal: worker.app.barrier.is_sealed() && !has_seal(&worker), ..JobState::default() };
+    // The seal of a joining node may have been replicated since the attempt to unseal at startup.
+    let tries_again = !worker.app.cluster.manual_seal.is_set() && worker.app.cluster.restore().is_none();
+    let waits_for_seal = worker.app.barrier.is_sealed() && (tries_again || !has_seal(&worker));
+    let mut state = JobState { waits_for_seal, ..JobState::default() };
     loop {
         tokio::select! {
             _ = tick.tick() => {}
@@ -418,7 +420,9 @@ async fn unseal(worker: &Worker) -> Result<(), String> {
         automatic::unseal_by_key_file(&app.config, &app.store, &app.barrier, me).map_err(|error| error.to_string())
     });
     opening.await.map_err(|error| error.to_string())??;
-    tracing::info!("this node unsealed itself with its own seal");
+    if !worker.app.barrier.is_sealed() {
+        tracing::info!("this node unsealed itself with its own seal");
+    }
     Ok(())
 }
 
