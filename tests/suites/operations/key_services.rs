@@ -329,7 +329,7 @@ fn a_backup_of_an_older_format_takes_the_format_of_the_present_seals() {
     let Some(vault) = Vault::start() else { return };
     vault.client().post("sys/mounts/transit", &json!({"type": "transit"})).expect(204);
     vault.client().post("transit/keys/seal", &json!({})).expect(200);
-    let (old, recorded) = crate::formats::unpack(&keyward_tests::suite::root().join("tests/formats/5"));
+    let (old, recorded) = crate::formats::unpack(&suite::root().join("tests/formats/5"));
     let mut cluster = Cluster::without_nodes();
     cluster.root = recorded["root_token"].as_str().unwrap().to_owned();
     cluster.add();
