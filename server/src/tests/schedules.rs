@@ -10,6 +10,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_model::{ManualClock, Table};
 use keyward_rotation::controller::Controller;
 use keyward_rotation::schedules;
+use keyward_secrets::store::destroyed;
 use serde_json::{Value, json};
 
 use crate::testing::{execute_request, on_a_node, on_a_node_with, request_with};
@@ -143,7 +144,10 @@ fn a_missed_window_causes_one_rotation_and_a_write_begins_the_interval_again() {
 
         root.ok("DELETE", "sys/mounts/secret", Value::Null).await;
         root.after(30 * DAY).await;
-        assert_eq!(worker.reader().children(Table::Works, b"~", None, 1).unwrap(), []);
+        let mut rows = worker.reader().children(Table::Works, b"~", None, usize::MAX).unwrap();
+        // The record of destructions outlasts the mount on purpose.
+        rows.retain(|row| !row.key.starts_with(destroyed::PREFIX));
+        assert_eq!(rows, []);
     });
 }
 
