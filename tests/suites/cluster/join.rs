@@ -96,8 +96,8 @@ fn new_node_logs_its_promotion_to_voter() {
     let votes = |node| cluster.server(node).stderr().contains("this node votes now");
     cluster.wait("the node logs that it is a voter", || votes(1).then_some(()));
     assert!(!votes(0), "the first node was always a voter");
-    let output = cluster.server(0).stderr();
-    assert!(output.contains("let `node1` vote"), "{output}");
+    let is_logged = || cluster.server(0).stderr().contains("let `node1` vote");
+    cluster.wait("the leader logs the promotion", || is_logged().then_some(()));
 }
 
 #[test]
