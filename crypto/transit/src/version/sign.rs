@@ -91,7 +91,7 @@ impl RsaPadding {
 pub enum SaltLength {
     /// The longest when signing, any when verifying.
     Auto,
-    /// That of the digest.
+    /// The length of the digest.
     Hash,
     /// A number of bytes.
     Bytes(usize),
