@@ -26,6 +26,10 @@ pub enum EventKind {
     Resync,
     /// A new policy version is active, so permissions may have changed.
     PolicyActivated,
+    /// The permissions of the token may have changed.
+    RightsChanged,
+    /// The token was revoked, or its entity disabled. This is the last event of a stream.
+    TokenRevoked,
     /// Any other kind.
     #[default]
     #[serde(other)]

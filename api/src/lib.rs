@@ -35,6 +35,7 @@ pub mod replay;
 pub mod reports;
 pub mod rotations;
 pub mod schedules;
+pub mod sdk;
 pub mod seals;
 pub mod status;
 pub mod token;

@@ -70,6 +70,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("sdk", &["api", "crypto/dpop", "outbound/trust"]),
+    ("sdk/rust", &["sdk"]),
     ("agent", &["sdk", "server/wire"]),
     ("migrate", &["crypto/transit", "kms", "policy", "providers/snapshot", "sdk"]),
     ("cli", &["agent", "migrate", "server"]),
@@ -95,6 +96,7 @@ fn crates_use_only_what_they_may() {
                 let is_harness = matches!(
                     (member, section, used),
                     ("cli" | "outbound" | "database" | "egress/connectors", "dev-dependencies", "tests")
+                        | ("cli", "dev-dependencies", "sdk/rust")
                 );
                 assert!(allowed.contains(used) || is_harness, "{member} may not use {used} ({section})");
             }

@@ -1,0 +1,53 @@
+//! The messages between the server and clients that cache secrets.
+
+use serde::{Deserialize, Serialize};
+
+use crate::lenient;
+
+/// The path of a [`Report`], below `/v1/`.
+pub const REPORT_PATH: &str = "sdk/report";
+/// The most versions in one report.
+pub const HOLDS_MAX: usize = 2000;
+
+/// The member `cache` of a read: the longest that a client may use the value. A client's own bounds can be shorter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct CacheGuidance {
+    /// For how long the value is fresh.
+    #[serde(deserialize_with = "lenient")]
+    pub ttl_seconds: Option<u64>,
+    /// For how much longer it may be served while it cannot be refreshed.
+    #[serde(deserialize_with = "lenient")]
+    pub max_stale_seconds: Option<u64>,
+}
+
+/// The state of one client. It replaces the earlier reports of the same `instance`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Report {
+    /// A random id of the client: 32 hexadecimal digits.
+    pub instance: String,
+    /// Grows with each report of the instance.
+    pub sequence: u64,
+    /// The library and its version, such as `python/0.14.0`.
+    pub client: String,
+    /// All versions that the client holds.
+    #[serde(default)]
+    pub holds: Vec<Held>,
+    /// Expired values served since the last accepted report.
+    #[serde(default)]
+    pub stale_serves: u64,
+    /// Failed refreshes since the last accepted report.
+    #[serde(default)]
+    pub refresh_failures: u64,
+}
+
+/// A version of a secret in a client's memory or files.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Held {
+    /// The secret's URI, without key and version.
+    pub uri: String,
+    /// The version's number.
+    pub version: u64,
+}

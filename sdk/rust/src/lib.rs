@@ -1,0 +1,1 @@
+//! The Keyward client library for applications.

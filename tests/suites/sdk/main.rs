@@ -1,0 +1,1 @@
+//! The scenarios that the client libraries of all languages pass.
